@@ -527,11 +527,11 @@ fn statements_have_succeeded(there: &Node) -> Result<()> {
     let found = there.sql(
         "select (select string_agg(c.relname, ' ' order by c.relname) from pg_class as c
                   where c.relname in ('events_created_at', 'first_zone', 'second_zone', 'outcome', 'begins',
-                                      'hidden')),
+                                      'hidden', 'immediate', 'twin_again', 'twin_id_idx')),
                 (select seqmax - seqmin from pg_sequence where seqrelid = 'public.ordered_id_seq'::regclass),
                 (select count(*) from pg_attrdef where pg_get_expr(adbin, adrelid) ~ 'CASE.*CASE')",
     )?;
-    let wanted = "begins first_zone outcome second_zone|70368744177662|0";
+    let wanted = "begins first_zone immediate outcome second_zone twin_again|70368744177662|0";
     ensure!(found == wanted, "{found}");
     there.sql("insert into public.fed (a) values (2)")?;
     // The range of this node lay above the new type.

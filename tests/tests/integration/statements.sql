@@ -206,4 +206,13 @@ create table public.ordered (id bigint generated always as identity primary key)
 create table app.ordered (id smallint generated always as identity primary key);
 alter table ordered alter id type int;
 
+begin;
+set constraints all immediate;
+create table immediate (id int primary key);
+commit;
+
+create temp table twin (id int);
+create table public.twin (id int primary key);
+do $do$ begin create index on twin (id); drop table twin; create index twin_again on twin (id); end $do$;
+
 create table last_one (id int primary key)

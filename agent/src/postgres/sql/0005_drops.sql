@@ -6,7 +6,7 @@
 -- pglogical then drops the membership with the table, and PostgreSQL itself still goes by what
 -- the role has written. Event triggers don't fire for DROP EVENT TRIGGER, so nothing recurses.
 CREATE FUNCTION pgaa.drop_memberships() RETURNS event_trigger
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning
+    LANGUAGE plpgsql SET client_min_messages = warning
 AS $function$
 BEGIN
     DROP EVENT TRIGGER IF EXISTS pgaa_never_created CASCADE;

@@ -45,6 +45,7 @@ DECLARE
     frame text := pg_catalog.format('pgaa.run_as_%s_%s', pg_catalog.pg_backend_pid(),
         (1000000 * extract(epoch FROM pg_catalog.clock_timestamp()))::int8);
     author text := coalesce(pg_catalog.current_setting('pgaa.author', true), '');
+    locked oid[];
     written text;
 BEGIN
     -- Event triggers follow the statement itself, not this function.
@@ -74,13 +75,13 @@ BEGIN
     END IF;
     -- ALTER TABLE refuses tables with pending trigger events. Nothing else tells of them. Tables that
     -- were written can't be renamed meanwhile; their schemas could be, but for the lock.
+    locked := ARRAY(SELECT l.relation FROM pg_catalog.pg_locks AS l
+                     WHERE l.pid = pg_catalog.pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384);
     FOR written IN
         SELECT pg_catalog.format('%I.%I', n.nspname, t.relname)
           FROM pg_catalog.pg_class AS t
           JOIN pg_catalog.pg_namespace AS n ON n.oid = t.relnamespace
-         WHERE t.oid IN (SELECT l.relation FROM pg_catalog.pg_locks AS l
-                          WHERE l.pid = pg_catalog.pg_backend_pid()
-                            AND l.mode NOT IN ('AccessShareLock', 'RowShareLock'))
+         WHERE t.oid = ANY (locked) AND n.nspname <> 'pgaa'
            AND EXISTS (SELECT FROM pg_catalog.pg_trigger AS g
                         WHERE g.tgrelid = t.oid AND g.tgdeferrable)
            FOR SHARE OF n

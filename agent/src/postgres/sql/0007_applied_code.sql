@@ -180,33 +180,16 @@ SELECT CASE WHEN NOT o.rolsuper
  WHERE f.oid = function
 $function$;
 
--- Notes who changes the schema, and two settings that the functions behind it have other values for: they run as their
--- owner, and can't tell. Event triggers fire in the order of their names, and nothing of the role's runs between these.
+-- Notes who changes the schema: the event triggers behind this one run as their owner, and can't tell. They fire in the
+-- order of their names, and nothing of the role's runs between these.
 --
--- Applications that create temporary tables all the time change nothing on other nodes, and must hardly notice the
--- event triggers. So those behind this one return at once.
---
--- Such functions, which run around each statement, have no settings of their own: they take time, and all that is used is
--- named with its schema. An assignment is faster than PERFORM.
+-- Functions that run around each statement have no settings of their own, because these take time. So all that they use
+-- is named with its schema. An assignment is faster than PERFORM.
 CREATE FUNCTION pgaa.note_caller() RETURNS event_trigger LANGUAGE plpgsql AS $function$
 DECLARE
     noted text;
 BEGIN
-    -- DROP OWNED and ALTER PUBLICATION name no objects.
-    IF TG_EVENT OPERATOR(pg_catalog.=) 'ddl_command_end'
-       AND TG_TAG OPERATOR(pg_catalog.<>) ALL (ARRAY['DROP OWNED', 'ALTER PUBLICATION']) THEN
-        IF NOT EXISTS (SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
-                        WHERE coalesce(c.schema_name, '') OPERATOR(pg_catalog.<>) 'pg_temp') THEN
-            noted := pg_catalog.set_config('pgaa.temporary', 'on', true);
-            RETURN;
-        END IF;
-    END IF;
-    noted := pg_catalog.concat(
-        pg_catalog.set_config('pgaa.temporary', 'off', true),
-        pg_catalog.set_config('pgaa.caller', current_user, true),
-        pg_catalog.set_config('pgaa.caller_path', pg_catalog.current_setting('search_path'), true),
-        pg_catalog.set_config('pgaa.caller_strings',
-            pg_catalog.current_setting('standard_conforming_strings'), true));
+    noted := pg_catalog.set_config('pgaa.caller', current_user, true);
 END
 $function$;
 
@@ -214,7 +197,7 @@ CREATE FUNCTION pgaa.refuse_code() RETURNS event_trigger LANGUAGE plpgsql SECURI
 DECLARE
     done text;
 BEGIN
-    IF pg_catalog.current_setting('pgaa.temporary', true) OPERATOR(pg_catalog.<>) 'on' THEN
+    IF NOT pgaa.ignores_statement() THEN
         done := pgaa.refuse_untrusted_code();
     END IF;
 END
@@ -222,7 +205,7 @@ $function$;
 CREATE FUNCTION pgaa.refuse_untrusted_code() RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
     -- It reads four catalogues for a few objects: by their indexes, not by hashing all of each.
-    SET enable_hashjoin = off SET enable_mergejoin = off SET enable_seqscan = off
+    SET enable_hashjoin = off SET enable_mergejoin = off SET enable_seqscan = off SET jit = off
 AS $function$
 DECLARE
     tables oid[];
@@ -243,14 +226,15 @@ BEGIN
       LEFT JOIN pg_catalog.pg_statistic_ext AS s
              ON s.oid = c.objid AND c.classid = 'pg_catalog.pg_statistic_ext'::pg_catalog.regclass
       LEFT JOIN pg_catalog.pg_cast AS k
-             ON k.oid = c.objid AND c.classid = 'pg_catalog.pg_cast'::pg_catalog.regclass;
+             ON k.oid = c.objid AND c.classid = 'pg_catalog.pg_cast'::pg_catalog.regclass
+     WHERE c.schema_name IS DISTINCT FROM 'pg_temp';
     IF tables IS NULL AND types IS NULL AND functions IS NOT TRUE
        OR (SELECT r.rolsuper FROM pg_catalog.pg_roles AS r
             WHERE r.rolname = pg_catalog.current_setting('pgaa.caller')) THEN
         RETURN;
     END IF;
     IF functions THEN
-        -- refuse_concurrent_code() waits for it.
+        -- refuse_untrusted_index() waits for it.
         LOCK TABLE pgaa.code_lock IN ROW EXCLUSIVE MODE;
     ELSIF types IS NULL AND NOT pgaa.have_code(tables) THEN
         RETURN;
@@ -282,8 +266,15 @@ $function$;
 -- role: one that it names, or one behind an operator that it uses, or behind any cast. Nobody makes one
 -- between the check and the commit.
 CREATE TABLE pgaa.code_lock ();
-CREATE FUNCTION pgaa.refuse_concurrent_code() RETURNS event_trigger
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+CREATE FUNCTION pgaa.refuse_concurrent_code() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER AS $function$
+BEGIN
+    IF pg_catalog.current_query() OPERATOR(pg_catalog.~~*) ('%concurrently%' COLLATE pg_catalog."C") THEN
+        PERFORM pgaa.refuse_untrusted_index();
+    END IF;
+END
+$function$;
+CREATE FUNCTION pgaa.refuse_untrusted_index() RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     escapes boolean := pg_catalog.current_setting('standard_conforming_strings') = 'off';
     statement text := pgaa.without_comments(pg_catalog.current_query(), escapes);
@@ -298,7 +289,7 @@ BEGIN
           AND pg_catalog.regexp_replace(statement, '"[^"]*"', 'name', 'g')
               !~* '[(][^()]*[(]|[[:<:]]where[[:>:]]'
        OR (SELECT r.rolsuper FROM pg_catalog.pg_roles AS r
-            WHERE r.rolname = pg_catalog.current_setting('pgaa.caller')) THEN
+            WHERE r.rolname = coalesce(nullif(pg_catalog.current_setting('role'), 'none'), session_user)) THEN
         RETURN;
     END IF;
     LOCK TABLE pgaa.code_lock IN SHARE MODE;
@@ -325,7 +316,7 @@ BEGIN
 END
 $function$;
 
-CREATE EVENT TRIGGER pgaa_caller ON ddl_command_start WHEN TAG IN ('CREATE INDEX', 'ALTER TABLE', 'ALTER SEQUENCE')
+CREATE EVENT TRIGGER pgaa_caller ON ddl_command_start WHEN TAG IN ('ALTER TABLE', 'ALTER SEQUENCE')
     EXECUTE FUNCTION pgaa.note_caller();
 CREATE EVENT TRIGGER pgaa_index ON ddl_command_start WHEN TAG IN ('CREATE INDEX')
     EXECUTE FUNCTION pgaa.refuse_concurrent_code()

@@ -2,19 +2,17 @@
 
 -- What event triggers have to remember during a transaction, they keep in settings. Everybody can read and write every
 -- setting that he knows by name, and functions of superusers change the schema for ordinary roles. So what a role must
--- not choose has a name that it can't find out: SHOW ALL leaves such settings out, and only we read this table.
-ALTER TABLE pgaa.local ADD COLUMN state text NOT NULL
-    DEFAULT 'pgaa_' || pg_catalog.replace(pg_catalog.gen_random_uuid()::text, '-', '') || '.';
-CREATE FUNCTION pgaa.remembered(name text) RETURNS text LANGUAGE plpgsql AS $function$
-BEGIN
-    RETURN pg_catalog.current_setting((SELECT pg_catalog.concat(l.state, name) FROM pgaa.local AS l), true);
-END
-$function$;
-CREATE FUNCTION pgaa.remember(name text, value text) RETURNS text LANGUAGE plpgsql AS $function$
-BEGIN
-    RETURN pg_catalog.set_config((SELECT pg_catalog.concat(l.state, name) FROM pgaa.local AS l), value, true);
-END
-$function$;
+-- not choose has a name that it can't find out: SHOW ALL leaves such settings out, and only we read the random number in
+-- the name. It is the value of a sequence, because that can be read without a query.
+CREATE SEQUENCE pgaa.state_name MINVALUE 0;
+SELECT pg_catalog.setval('pgaa.state_name',
+           pg_catalog.uuid_hash_extended(pg_catalog.gen_random_uuid(), 0) & 9223372036854775807);
+CREATE FUNCTION pgaa.remembered(name text) RETURNS text LANGUAGE sql
+    RETURN pg_catalog.current_setting(
+        pg_catalog.concat('pgaa_', pg_catalog.pg_sequence_last_value('pgaa.state_name'), '.', name), true);
+CREATE FUNCTION pgaa.remember(name text, value text) RETURNS text LANGUAGE sql
+    RETURN pg_catalog.set_config(
+        pg_catalog.concat('pgaa_', pg_catalog.pg_sequence_last_value('pgaa.state_name'), '.', name), value, true);
 
 -- Whoever changes the schema holds ROW EXCLUSIVE on it until the transaction ends, also when that is
 -- prepared; whoever waits for the lease holds ROW SHARE. Ordinary roles can't lock it themselves.
@@ -50,10 +48,9 @@ CREATE TABLE pgaa.schema_term (
 -- settings of its own. Those who call it have them.
 CREATE FUNCTION pgaa.schema_lease_held() RETURNS int8 LANGUAGE plpgsql VOLATILE AS $function$
 BEGIN
-    RETURN (SELECT t.last_value
-              FROM pgaa.schema_lease_until AS u, pgaa.schema_lease_term AS t
-             WHERE u.last_value - (extract(epoch FROM pg_catalog.clock_timestamp()) * 1000000)::int8
-                   BETWEEN 1 AND 10000000);
+    RETURN CASE WHEN pg_catalog.pg_sequence_last_value('pgaa.schema_lease_until')
+                     - (extract(epoch FROM pg_catalog.clock_timestamp()) * 1000000)::int8 BETWEEN 1 AND 10000000
+                THEN pg_catalog.pg_sequence_last_value('pgaa.schema_lease_term') END;
 END
 $function$;
 
@@ -146,10 +143,11 @@ BEGIN
     END IF;
     LOOP
         term := pgaa.schema_lease_held();
-        IF term IS NULL AND (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
-            RETURN 0;
-        END IF;
-        IF term IS NOT NULL THEN
+        IF term IS NULL THEN
+            IF (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
+                RETURN 0;
+            END IF;
+        ELSE
             -- The agent may be giving the lease back, and then this waits until it has. The lock must not stay in that case: the
             -- agent would take this for a change that goes on.
             BEGIN
@@ -163,6 +161,8 @@ BEGIN
             END;
             IF term IS NOT NULL THEN
                 PERFORM pg_catalog.nextval('pgaa.schema_lease_uses');
+                -- Migrations run SET CONSTRAINTS ALL IMMEDIATE before they alter a table whose rows they have changed.
+                SET CONSTRAINTS pgaa.confirm_lease DEFERRED;
                 INSERT INTO pgaa.schema_commit (term, after, node, ordinal)
                 SELECT term, a.last_value, l.node, l.ordinal FROM pgaa.local AS l, pgaa.schema_lease_after AS a WHERE written;
                 RETURN term;
@@ -195,8 +195,9 @@ $function$;
 -- checked here has three seconds to commit before another node can get the lease.
 CREATE FUNCTION pgaa.check_schema_lease(term int8) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
-    IF term = pgaa.schema_lease_held()
-       OR term = 0 AND (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
+    IF term = pgaa.schema_lease_held() THEN
+        RETURN;
+    ELSIF term = 0 AND (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
         RETURN;
     END IF;
     RAISE EXCEPTION USING

@@ -185,23 +185,23 @@ CREATE FUNCTION pgaa.is_temporary(statement text) RETURNS boolean
     LANGUAGE plpgsql AS $function$
 DECLARE
     name text;
-    temporary boolean;
+    relation oid;
 BEGIN
     IF statement ~* '^[[:space:]]*create[[:space:]]+((global|local|or[[:space:]]+replace)[[:space:]]+)*temp' THEN
         RETURN true;
-    ELSIF pg_catalog.pg_my_temp_schema() = 0 OR NOT EXISTS (
-       SELECT FROM pg_catalog.pg_class AS c
-        WHERE c.relnamespace = pg_catalog.pg_my_temp_schema()
-          AND c.relname = ANY (pg_catalog.regexp_split_to_array(
-                  pg_catalog.concat(statement, ' ', pg_catalog.lower(statement)), '[^[:alnum:]_$]+')::name[])) THEN
+    ELSIF pg_catalog.pg_my_temp_schema() = 0 THEN
+        RETURN statement IS NULL;
+    ELSIF NOT EXISTS (
+       SELECT FROM pg_catalog.regexp_split_to_table(
+                       pg_catalog.concat(statement, ' ', pg_catalog.lower(statement)), '[^[:alnum:]_$]+') AS w(word)
+        WHERE pg_catalog.to_regclass('pg_temp.' || pg_catalog.quote_ident(nullif(w.word, ''))) IS NOT NULL) THEN
         RETURN statement IS NULL;
     END IF;
     -- A permanent table may have the same name.
     name := (pg_catalog.regexp_match(statement, pg_catalog.replace(
         '[[:<:]](?:table|index|sequence|view|on)#(?:if#exists#)?(?:only#)?((?:[[:alnum:]_$.]|"[^"]*")+)', '#', '[[:space:]]+'), 'i'))[1];
-    temporary := (SELECT c.relpersistence = 't' FROM pg_catalog.pg_class AS c
-                   WHERE c.oid = pgaa.relation_in(pg_catalog.current_setting('pgaa.caller_path'), '', name));
-    RETURN temporary IS NOT FALSE;
+    relation := pgaa.relation_in(pg_catalog.current_setting('pgaa.caller_path'), '', name);
+    RETURN (SELECT c.relpersistence = 't' FROM pg_catalog.pg_class AS c WHERE c.oid = relation) IS NOT FALSE;
 END
 $function$;
 
@@ -256,7 +256,7 @@ BEGIN
                   HINT = 'Copy the rows as an application does: pg_dump --data-only --inserts, for example. A superuser '
                          'can keep the subscription to this node: SET pgaa.replicate_schema = off.';
     END IF;
-    PERFORM pgaa.remember('depth', (depth + 1)::text), pg_catalog.set_config('pgaa.announced', 'on', true);
+    PERFORM pgaa.remember('depth', (depth + 1)::text);
     IF depth > 0 THEN
         RETURN;
     END IF;
@@ -275,8 +275,8 @@ BEGIN
             PERFORM pgaa.keep_table_names(statement);
         END IF;
         -- For note_unsent().
-        PERFORM pgaa.remember('unsent', CASE
-            WHEN tag = 'ALTER TABLE' AND statement ~* '[[:<:]](set[[:space:]]+logged|primary[[:space:]]+key)[[:>:]]' THEN (
+        IF tag = 'ALTER TABLE' AND statement ~* '[[:<:]](set[[:space:]]+logged|primary[[:space:]]+key)[[:>:]]' THEN
+            PERFORM pgaa.remember('unsent', (
                     SELECT pg_catalog.array_agg(c.oid)::text
                       FROM pg_catalog.pg_class AS c
                      WHERE c.relkind = 'r' AND c.relpersistence = 'u'
@@ -285,8 +285,8 @@ BEGIN
                                        FROM pglogical.replication_set_table AS t
                                        JOIN pglogical.replication_set AS s
                                          ON s.set_id = t.set_id AND s.set_name = 'default_insert_only')
-                       AND statement ~* 'primary[[:space:]]+key')
-            END);
+                       AND statement ~* 'primary[[:space:]]+key'));
+        END IF;
     END IF;
 END
 $function$;
@@ -337,27 +337,58 @@ BEGIN
 END
 $function$;
 
+-- Notes two settings of the role: the functions behind the event triggers have other values for them.
+CREATE FUNCTION pgaa.note_settings() RETURNS text LANGUAGE sql
+    RETURN pg_catalog.concat(
+        pg_catalog.set_config('pgaa.caller_strings', pg_catalog.current_setting('standard_conforming_strings'), true),
+        pg_catalog.set_config('pgaa.caller_path', pg_catalog.current_setting('search_path'), true));
+
+-- Applications that create temporary tables all the time must hardly notice the event triggers. So begin_change() recognises
+-- their usual statements without a query, and all other triggers return at once.
+CREATE FUNCTION pgaa.ignores_statement() RETURNS boolean LANGUAGE sql
+    RETURN (pgaa.remembered('ignored') = 'on') IS TRUE;
+
+-- The table of a DROP TABLE or CREATE INDEX that is written in the usual way; else NULL.
+CREATE FUNCTION pgaa.plain_table_of(statement text) RETURNS text LANGUAGE sql
+    RETURN pg_catalog.split_part(pg_catalog.rtrim(pg_catalog.regexp_substr(statement COLLATE "C", pg_catalog.replace(
+        '(?i)^(?:drop table (?:if exists )?#$|create (?:unique )?index (?:if not exists )?(?:# )?on # ?[(])',
+        '#', '(?:[a-z0-9_]+|"[a-z0-9_]+")')), ' ('), ' ', -1);
+
+-- Does this name mean a temporary table for the role? "$user" in the search path is another one here than for the role.
+CREATE FUNCTION pgaa.names_temporary(name text) RETURNS boolean LANGUAGE sql
+    RETURN pg_catalog.pg_table_is_visible(pg_catalog.to_regclass('pg_temp.' || name))
+       AND pg_catalog.current_setting('search_path') COLLATE "C" NOT ILIKE '%$user%pg_temp%';
+
 CREATE FUNCTION pgaa.begin_change() RETURNS event_trigger
     LANGUAGE plpgsql SECURITY DEFINER AS $function$
 DECLARE
     context text;
+    sent text COLLATE pg_catalog."C";
+    temporary boolean;
     noted text;
 BEGIN
-    -- Each expression and each subquery costs a transaction time when it is first evaluated: so this is one.
-    IF pg_catalog.current_query() OPERATOR(pg_catalog.~*) '^create temp[^;]*[;[:space:]]*$'
-       -- Should this drop another table than the temporary one, end_drop() sees it.
-       OR pg_catalog.to_regclass('pg_temp.' OPERATOR(pg_catalog.||) pg_catalog.lower(pg_catalog.substring(
-              pg_catalog.current_query(),
-              '(?i)^drop table (?:if exists )?([a-z_][a-z0-9_]*)[;[:space:]]*$'))) IS NOT NULL THEN
-        -- A client has sent this by itself, unless there are callers.
-        GET DIAGNOSTICS context = PG_CONTEXT;
-        IF pg_catalog.strpos(context, pg_catalog.chr(10)) OPERATOR(pg_catalog.=) 0 THEN
-            RETURN;
-        END IF;
+    -- Its first line is this function. The second one is the statement, if a function runs it.
+    GET DIAGNOSTICS context = PG_CONTEXT;
+    IF pg_catalog.strpos(context, pg_catalog.chr(10)) OPERATOR(pg_catalog.=) 0 THEN
+        sent := pg_catalog.btrim(pg_catalog.current_query(), '; ' OPERATOR(pg_catalog.||) pg_catalog.chr(10));
+    ELSIF pg_catalog.starts_with(pg_catalog.split_part(context, pg_catalog.chr(10), 2), 'SQL statement "')
+          AND pg_catalog.strpos(context, ';') OPERATOR(pg_catalog.=) 0
+          AND coalesce(pgaa.remembered('depth'), '') OPERATOR(pg_catalog.=) ANY ('{"",0}') THEN
+        sent := pg_catalog.split_part(
+                    pg_catalog.substr(context, pg_catalog.strpos(context, pg_catalog.chr(10)) OPERATOR(pg_catalog.+) 16),
+                    '"' OPERATOR(pg_catalog.||) pg_catalog.chr(10) OPERATOR(pg_catalog.||) 'PL/', 1);
     END IF;
-    noted := pg_catalog.concat(
-        pg_catalog.set_config('pgaa.caller_strings', pg_catalog.current_setting('standard_conforming_strings'), true),
-        pg_catalog.set_config('pgaa.caller_path', pg_catalog.current_setting('search_path'), true));
+    IF TG_TAG OPERATOR(pg_catalog.=) ANY ('{CREATE INDEX,DROP TABLE}') THEN
+        temporary := pgaa.names_temporary(pgaa.plain_table_of(sent));
+    ELSE
+        temporary := sent OPERATOR(pg_catalog.~~*) 'create temp%';
+    END IF;
+    IF temporary AND pg_catalog.strpos(sent, ';') OPERATOR(pg_catalog.=) 0 THEN
+        noted := pgaa.remember('ignored', 'on');
+        RETURN;
+    END IF;
+    noted := pgaa.remember('ignored', '');
+    noted := pgaa.note_settings();
     PERFORM pgaa.announce_change(TG_TAG);
     IF TG_TAG OPERATOR(pg_catalog.=) ANY (ARRAY['ALTER TABLE', 'ALTER SEQUENCE']) THEN
         -- The next trigger runs this with the rights of whoever runs the statement: it may be refused to him.
@@ -621,8 +652,8 @@ $function$;
 --
 -- This and the next function read rows as superuser, because policies may hide them from their owner. So they run nothing but
 -- PostgreSQL's own functions.
-CREATE FUNCTION pgaa.note_unsent() RETURNS event_trigger
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on
+CREATE FUNCTION pgaa.note_unsent() RETURNS void
+    LANGUAGE plpgsql SET enable_seqscan = on
     SET datestyle = 'ISO' SET intervalstyle = 'postgres' SET timezone = 'UTC' SET extra_float_digits = 1
     SET bytea_output = 'hex'
 AS $function$
@@ -672,11 +703,10 @@ $function$;
 -- Values of new columns that would be others on each node, because their default is now(),
 -- gen_random_uuid() or the next value of a sequence: they follow the statement. Where
 -- they are too many, the agents compare them.
-CREATE FUNCTION pgaa.note_values() RETURNS event_trigger
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on
+CREATE FUNCTION pgaa.note_values() RETURNS void
+    LANGUAGE plpgsql
     SET datestyle = 'ISO' SET intervalstyle = 'postgres' SET timezone = 'UTC' SET extra_float_digits = 1
-    SET bytea_output = 'hex' SET plan_cache_mode = force_generic_plan
-    SET enable_hashjoin = off SET enable_mergejoin = off SET enable_seqscan = off SET jit = off
+    SET bytea_output = 'hex'
 AS $function$
 DECLARE
     one record;
@@ -696,8 +726,7 @@ BEGIN
     PERFORM pgaa.remember('values', '');
     -- Does it add columns, and not constraints alone?
     IF differs IS NOT TRUE
-       AND altered !~* '[[:<:]]add("|[[:space:]]+(?!(constraint|foreign|primary|unique|check|exclude)[[:>:]])[^[:space:]])'
-       OR pg_catalog.current_setting('pgaa.replicate_schema', true) = 'off' THEN
+       AND altered !~* '[[:<:]]add("|[[:space:]]+(?!(constraint|foreign|primary|unique|check|exclude)[[:>:]])[^[:space:]])' THEN
         RETURN;
     END IF;
     -- Most new columns have a constant, or nothing. The query below takes much longer than this.
@@ -981,7 +1010,12 @@ BEGIN
         RAISE EXCEPTION 'this % was sent together with a change of standard_conforming_strings', tag
             USING ERRCODE = 'feature_not_supported', HINT = 'Send that by itself.';
     END IF;
-    PERFORM pgaa.refuse_unreplicable(objects);
+    IF tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE SCHEMA') THEN
+        PERFORM pgaa.refuse_unreplicable(objects);
+    END IF;
+    IF tag = 'ALTER TABLE' THEN
+        PERFORM pgaa.note_unsent(), pgaa.note_values();
+    END IF;
     -- It may be the first statement of a role that was just created, or name one, even before the agent has published
     -- any.
     roles := pgaa.print_of_roles();
@@ -991,7 +1025,7 @@ BEGIN
     END IF;
     IF queried THEN
         statement := pgaa.set_rows_aside(objects[1]);
-    ELSIF tag = 'CREATE TABLE' THEN
+    ELSIF tag = 'CREATE TABLE' AND pg_catalog.pg_my_temp_schema() <> 0 THEN
         statement := pgaa.columns_for_like(statement);
     ELSIF tag = 'CREATE INDEX' AND statement ~* '^[^(]*[[:<:]]index[[:space:]]+(concurrently[[:space:]]+)?on[[:>:]]' THEN
         -- PostgreSQL may give it another name there, and a later statement would mean another index.
@@ -1034,12 +1068,14 @@ BEGIN
            FROM pgaa.check_of_detached(pg_catalog.current_query()) AS c(statement)
           WHERE c.statement IS NOT NULL;
     END IF;
-    PERFORM pgaa.remember('columns', (
-                coalesce(nullif(pgaa.remembered('columns'), ''), '{}')::jsonb
-                || pg_catalog.jsonb_object_agg(c.oid, c.relnatts))::text)
-       FROM pg_catalog.pg_class AS c
-      WHERE c.oid = ANY (objects) AND c.relkind IN ('r', 'p') AND tag ~ 'TABLE|INTO'
-     HAVING pg_catalog.count(*) > 0;
+    IF tag = 'ALTER TABLE' OR tag = 'CREATE TABLE' OR queried THEN
+        PERFORM pgaa.remember('columns', (
+                    coalesce(nullif(pgaa.remembered('columns'), ''), '{}')::jsonb
+                    || pg_catalog.jsonb_object_agg(c.oid, c.relnatts))::text)
+           FROM pg_catalog.pg_class AS c
+          WHERE c.oid = ANY (objects) AND c.relkind IN ('r', 'p')
+         HAVING pg_catalog.count(*) > 0;
+    END IF;
     IF pgaa.renames_tables(tag, statement) THEN
         PERFORM pgaa.remember('renamed', (coalesce(nullif(pgaa.remembered('renamed'), ''), '{}')::oid[] || objects)::text);
         PERFORM pgaa.rename_suspects();
@@ -1060,10 +1096,14 @@ CREATE FUNCTION pgaa.note_concurrent() RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     sent record := pgaa.mask(pg_catalog.current_query(), pg_catalog.current_setting('pgaa.caller_strings') = 'off');
+    context text;
 BEGIN
-    -- begin_change() takes the second for one that drops a temporary table. It may drop another with this name.
-    IF sent.masked !~* '[[:<:]]concurrently[[:>:]]|^drop table ' THEN
-        RAISE EXCEPTION 'this statement was not announced' USING ERRCODE = 'object_not_in_prerequisite_state';
+    GET DIAGNOSTICS context = PG_CONTEXT;
+    -- No function has run it: else the text is that of its caller.
+    IF sent.masked !~* '^[[:space:];]*(create|drop|alter)[[:>:]].*[[:<:]]concurrently[[:>:]]'
+       OR pg_catalog.split_part(context, pg_catalog.chr(10), -1) !~ 'end_(change|drop)[(][)]' THEN
+        RAISE EXCEPTION 'the text of this statement was lost while it ran'
+            USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'Call no function in it that runs RESET ALL.';
     END IF;
     PERFORM pgaa.remember('depth', '1'), pgaa.remember('rewritten', ''),
             pgaa.remember('statement', pgaa.unmask(
@@ -1108,17 +1148,6 @@ BEGIN
             PERFORM pgaa.note_owners(pgaa.objects_in(pg_catalog.current_query()));
         END IF;
         RETURN;
-    ELSIF depth > 1 THEN
-        -- The other nodes get the rows that the query has found, and don't run it.
-        IF pgaa.remembered('outer') IN ('CREATE TABLE AS', 'SELECT INTO')
-           AND pg_catalog.current_setting('pgaa.temporary') = 'off' THEN
-            RAISE EXCEPTION 'the query of this % changes the schema', pgaa.remembered('outer')
-                USING ERRCODE = 'feature_not_supported', HINT = 'Call the function that does so in a statement before it.';
-        END IF;
-        PERFORM pgaa.remember('depth', (depth - 1)::text);
-        RETURN;
-    ELSIF depth = 0 AND NOT applied THEN
-        PERFORM pgaa.note_concurrent();
     END IF;
     SELECT pg_catalog.count(*) FILTER (WHERE NOT t.temporary) AS permanent,
            pg_catalog.count(*) FILTER (WHERE t.temporary) AS temporary,
@@ -1133,6 +1162,17 @@ BEGIN
                                 OR pg_catalog.pg_my_temp_schema() <> 0 AND pgaa.is_of_temporary(c.classid, c.objid)
                             OFFSET 0) AS t(temporary)
      WHERE coalesce(c.schema_name, '') NOT IN ('pgaa', 'pglogical');
+    IF depth > 1 THEN
+        -- The other nodes get the rows that the query has found, and don't run it.
+        IF pgaa.remembered('outer') IN ('CREATE TABLE AS', 'SELECT INTO') AND found.permanent > 0 THEN
+            RAISE EXCEPTION 'the query of this % changes the schema', pgaa.remembered('outer')
+                USING ERRCODE = 'feature_not_supported', HINT = 'Call the function that does so in a statement before it.';
+        END IF;
+        PERFORM pgaa.remember('depth', (depth - 1)::text);
+        RETURN;
+    ELSIF depth = 0 AND NOT applied AND found.permanent > 0 THEN
+        PERFORM pgaa.note_concurrent();
+    END IF;
     IF applied AND coalesce(found.objects, found.created) IS NOT NULL AND NOT pgaa.leaves_rows_alone(tag) THEN
         relations := pgaa.with_heirs(found.objects);
         IF tag <> 'CREATE INDEX' THEN
@@ -1152,20 +1192,18 @@ END
 $function$;
 CREATE FUNCTION pgaa.end_change() RETURNS event_trigger
     LANGUAGE plpgsql SECURITY DEFINER AS $function$
+DECLARE
+    noted text;
 BEGIN
-    IF pg_catalog.current_setting('pgaa.temporary', true) OPERATOR(pg_catalog.=) 'on' THEN
-        IF coalesce(pg_catalog.current_setting('pgaa.announced', true), '') OPERATOR(pg_catalog.=) ''
-           OR coalesce(pgaa.remembered('depth'), '') OPERATOR(pg_catalog.=) ANY (ARRAY['', '0']) THEN
-            RETURN;
-        ELSIF pgaa.remembered('depth') OPERATOR(pg_catalog.=) '1' THEN
-            PERFORM pgaa.remember('depth', '0');
-            RETURN;
+    IF pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica' THEN
+        IF pg_catalog.current_setting('pgaa.author', true) OPERATOR(pg_catalog.<>) '' THEN
+            PERFORM pgaa.follow_statement(TG_TAG);
         END IF;
-    END IF;
-    IF pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.<>) 'replica' THEN
+    ELSIF pgaa.ignores_statement() THEN
+        noted := pgaa.remember('ignored', '');
+    ELSE
+        noted := pgaa.note_settings();
         PERFORM pgaa.refuse_while_joining(TG_TAG, false);
-        PERFORM pgaa.follow_statement(TG_TAG);
-    ELSIF pg_catalog.current_setting('pgaa.author', true) OPERATOR(pg_catalog.<>) '' THEN
         PERFORM pgaa.follow_statement(TG_TAG);
     END IF;
 END
@@ -1210,9 +1248,11 @@ $function$;
 CREATE FUNCTION pgaa.end_drop() RETURNS event_trigger
     LANGUAGE plpgsql SECURITY DEFINER AS $function$
 BEGIN
-    IF EXISTS (SELECT FROM pg_catalog.pg_event_trigger_dropped_objects() AS o
-                WHERE o.original AND NOT o.is_temporary) THEN
-        PERFORM pgaa.refuse_while_joining(TG_TAG, true);
+    IF pgaa.ignores_statement() THEN
+        RETURN;
+    ELSIF EXISTS (SELECT FROM pg_catalog.pg_event_trigger_dropped_objects() AS o
+                   WHERE o.original AND NOT o.is_temporary) THEN
+        PERFORM pgaa.note_settings(), pgaa.refuse_while_joining(TG_TAG, true);
         PERFORM pgaa.follow_drop(TG_TAG);
     END IF;
 END
@@ -1240,16 +1280,12 @@ $upgrade$;
 
 -- They fire in the order of their names.
 CREATE EVENT TRIGGER pgaa_schema_1 ON ddl_command_start EXECUTE FUNCTION pgaa.begin_change();
-CREATE EVENT TRIGGER pgaa_schema_1_widen ON ddl_command_start WHEN TAG IN ('ALTER TABLE', 'ALTER SEQUENCE')
+CREATE EVENT TRIGGER pgaa_schema_2 ON ddl_command_start WHEN TAG IN ('ALTER TABLE', 'ALTER SEQUENCE')
     EXECUTE FUNCTION pgaa.widen_sequences();
-CREATE EVENT TRIGGER pgaa_schema_2 ON ddl_command_end WHEN TAG IN ('ALTER TABLE')
-    EXECUTE FUNCTION pgaa.note_unsent();
-CREATE EVENT TRIGGER pgaa_schema_3 ON ddl_command_end WHEN TAG IN ('ALTER TABLE')
-    EXECUTE FUNCTION pgaa.note_values();
-CREATE EVENT TRIGGER pgaa_schema_4 ON ddl_command_end EXECUTE FUNCTION pgaa.note_caller();
-CREATE EVENT TRIGGER pgaa_schema_5 ON ddl_command_end EXECUTE FUNCTION pgaa.refuse_code();
-CREATE EVENT TRIGGER pgaa_schema_6 ON ddl_command_end EXECUTE FUNCTION pgaa.end_change();
-CREATE EVENT TRIGGER pgaa_schema_7 ON sql_drop EXECUTE FUNCTION pgaa.note_caller();
-CREATE EVENT TRIGGER pgaa_schema_8 ON sql_drop EXECUTE FUNCTION pgaa.end_drop();
-CREATE EVENT TRIGGER pgaa_schema_9 ON table_rewrite EXECUTE FUNCTION pgaa.note_rewrite();
-ALTER EVENT TRIGGER pgaa_schema_6 ENABLE ALWAYS
+CREATE EVENT TRIGGER pgaa_schema_3 ON ddl_command_end EXECUTE FUNCTION pgaa.note_caller();
+CREATE EVENT TRIGGER pgaa_schema_4 ON ddl_command_end EXECUTE FUNCTION pgaa.refuse_code();
+CREATE EVENT TRIGGER pgaa_schema_5 ON ddl_command_end EXECUTE FUNCTION pgaa.end_change();
+CREATE EVENT TRIGGER pgaa_schema_6 ON sql_drop EXECUTE FUNCTION pgaa.note_caller();
+CREATE EVENT TRIGGER pgaa_schema_7 ON sql_drop EXECUTE FUNCTION pgaa.end_drop();
+CREATE EVENT TRIGGER pgaa_schema_8 ON table_rewrite EXECUTE FUNCTION pgaa.note_rewrite();
+ALTER EVENT TRIGGER pgaa_schema_5 ENABLE ALWAYS

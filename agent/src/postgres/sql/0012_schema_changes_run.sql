@@ -488,9 +488,10 @@ CREATE FUNCTION pgaa.for_this_node(tag text, statement text, escapes boolean) RE
     LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     -- Others stay as they are, and may be long: rows, for example.
-    RETURN CASE WHEN tag ~ '^(ALTER|DROP) ' THEN (
-                SELECT pgaa.unmask(pgaa.change_for_this_node(tag, m.masked), m.parts) FROM pgaa.mask(statement, escapes) AS m)
-                ELSE statement END;
+    IF tag !~ '^(ALTER|DROP) ' OR tag = 'ALTER TABLE' AND statement !~* 'drop|start|value' THEN
+        RETURN statement;
+    END IF;
+    RETURN (SELECT pgaa.unmask(pgaa.change_for_this_node(tag, m.masked), m.parts) FROM pgaa.mask(statement, escapes) AS m);
 END
 $function$;
 
@@ -598,7 +599,7 @@ DECLARE
     setting text;
     widening text;
     renamed text;
-    locked regclass;
+    one text;
     plain boolean := false;
 BEGIN
     IF change.tag = 'DELETE' THEN
@@ -643,20 +644,17 @@ BEGIN
         PERFORM pgaa.fill_views(change.statement);
     END IF;
     -- Whoever writes to them now has late rows.
-    PERFORM pg_catalog.set_config('lock_timeout', '3s', true);
-    FOR locked IN
-        SELECT c.oid::regclass FROM pg_catalog.unnest(change.rewritten || renamed) AS r(name)
-          JOIN pg_catalog.pg_class AS c ON c.oid = pg_catalog.to_regclass(r.name) AND c.relkind = 'r'
-         WHERE change.tag <> 'DROP TABLE'
-    LOOP
-        EXECUTE pg_catalog.format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', locked);
+    FOREACH one IN ARRAY pg_catalog.array_remove(change.rewritten || renamed, NULL) LOOP
+        CONTINUE WHEN change.tag = 'DROP TABLE' OR NOT EXISTS (
+            SELECT FROM pg_catalog.pg_class AS c WHERE c.oid = pg_catalog.to_regclass(one) AND c.relkind = 'r');
+        PERFORM pg_catalog.set_config('lock_timeout', '3s', true);
+        EXECUTE pg_catalog.format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', pg_catalog.to_regclass(one));
+        -- This resets all settings at its end.
+        PERFORM pgaa.keep_late_rows(one, seen);
     END LOOP;
     IF pgaa.renames_tables(change.tag, change.statement) THEN
         PERFORM pgaa.keep_table_names(change.statement);
     END IF;
-    -- This resets all settings at its end.
-    PERFORM pgaa.keep_late_rows(r.name, seen) FROM pg_catalog.unnest(change.rewritten || renamed) AS r(name)
-      WHERE change.tag <> 'DROP TABLE';
     IF renamed IS NOT NULL THEN
         -- They arrive elsewhere under the old name.
         INSERT INTO pgaa.schema_dropped_row (name, types, key)
@@ -667,13 +665,14 @@ BEGIN
     FOREACH setting IN ARRAY change.settings LOOP
         IF pg_catalog.starts_with(setting, 'search_path=') THEN
             path := pg_catalog.substr(setting, 13);
-        ELSE
+        ELSIF pg_catalog.current_setting(pg_catalog.split_part(setting, '=', 1))
+              <> pg_catalog.substr(setting, pg_catalog.strpos(setting, '=') + 1) THEN
             PERFORM pg_catalog.set_config(pg_catalog.split_part(setting, '=', 1),
                 pg_catalog.substr(setting, pg_catalog.strpos(setting, '=') + 1), true);
         END IF;
     END LOOP;
     IF change.tag IN ('ALTER TABLE', 'ALTER SEQUENCE') THEN
-        plain := pgaa.alters_plain_sequence(change.statement, path, change.author);
+        plain := change.tag = 'ALTER SEQUENCE' AND pgaa.alters_plain_sequence(change.statement, path, change.author);
         FOR widening IN
             SELECT w.* FROM pgaa.widening_of(change.statement, path, change.author) AS w
              WHERE change.statement ~* '[[:<:]](type|as)[[:>:]]'
@@ -693,11 +692,11 @@ BEGIN
         CASE WHEN plain THEN change.statement ELSE pgaa.for_this_node(
             change.tag, change.statement, 'standard_conforming_strings=off' = ANY (change.settings)) END, NULL, NULL, NULL);
     PERFORM pg_catalog.set_config('pgaa.author', '', true);
-    -- Partitions that could not be attached here.
-    PERFORM pgaa.run_as(change.author, NULL, 'DROP TABLE ' || r.name, NULL, NULL, NULL)
-       FROM pg_catalog.unnest(change.rewritten) AS r(name)
-      WHERE change.tag = 'DROP TABLE' AND pg_catalog.to_regclass(r.name) IS NOT NULL;
     IF change.tag = 'DROP TABLE' THEN
+        -- Partitions that could not be attached here.
+        PERFORM pgaa.run_as(change.author, NULL, 'DROP TABLE ' || r.name, NULL, NULL, NULL)
+           FROM pg_catalog.unnest(change.rewritten) AS r(name)
+          WHERE pg_catalog.to_regclass(r.name) IS NOT NULL;
         -- Of tables that are only called like those.
         DELETE FROM pgaa.repairs AS r
          WHERE pg_catalog.age(r.xmin) <= 0 AND r.rule ~ 'has dropped the table' AND pg_catalog.to_regclass(r.relation) IS NOT NULL;
@@ -783,7 +782,7 @@ BEGIN
     END LOOP;
     LOOP
         BEGIN
-            forced := pgaa.policies_forced(NEW);
+            forced := CASE WHEN NEW.tag IN ('INSERT', 'UPDATE', 'DELETE') THEN pgaa.policies_forced(NEW) END;
             IF forced IS NOT NULL THEN
                 EXECUTE pg_catalog.format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', forced);
             END IF;

@@ -1,6 +1,6 @@
 //! What a migration costs an application on a mesh, and temporary tables: the same statements on one of three nodes
-//! and on a server of its own, in turn. The servers of tests don't wait for the disk (`fsync = off`): with it the
-//! ratios are smaller.
+//! and on a server of its own, in turn. All servers share the processors of one machine, and none waits for the disk
+//! (`fsync = off`).
 
 use crate::{NEVER, median, report, script};
 use anyhow::{Context, Result};
@@ -16,8 +16,38 @@ const ROUNDS: usize = 5;
 /// Tables in a round, with five statements each.
 const TABLES: usize = 60;
 
-/// Temporary tables in a round.
-const TEMPORARY: usize = 400;
+/// Temporary tables in a round, and their rounds: a few per cent show only in many short ones.
+const TEMPORARY: usize = 200;
+const TEMPORARY_ROUNDS: usize = 9;
+
+/// How applications use a temporary table.
+const USES: [(&str, &str); 3] = [
+    (
+        "ON COMMIT DROP",
+        "begin;
+         create temp table part (id int primary key, v text) on commit drop;
+         insert into part select i, 'row ' || i from generate_series(1, 100) as i;
+         select count(*) from part;
+         commit;\n",
+    ),
+    (
+        "with index and DROP",
+        "create temp table part (id int primary key, v text);
+         insert into part select i, 'row ' || i from generate_series(1, 100) as i;
+         create index on part (v);
+         select count(*) from part;
+         drop table part;\n",
+    ),
+    (
+        "in PL/pgSQL",
+        "do $$ begin
+             create temp table part (id int primary key, v text);
+             insert into part select i, 'row ' || i from generate_series(1, 100) as i;
+             perform count(*) from part;
+             drop table part;
+         end $$;\n",
+    ),
+];
 
 /// Measures and reports.
 pub fn measure() -> Result<()> {
@@ -48,8 +78,10 @@ pub fn measure() -> Result<()> {
         compare(&several, "1.5", &servers, |round| migration(round, false))?;
         let at_once = "the same in one transaction";
         compare(at_once, "1.5", &servers, |round| migration(round, true))?;
-        let temporary = format!("{TEMPORARY} temporary tables with 100 rows each");
-        compare(&temporary, "1.05", &servers, |_| temporary_tables())
+        // The agent would enable them again under their own names.
+        alter_triggers(nodes[0], "rename to bench_%1$s")?;
+        USES.iter()
+            .try_for_each(|used| temporary_tables(used, &servers))
     })
 }
 
@@ -113,11 +145,38 @@ fn migration(round: usize, at_once: bool) -> String {
     }
 }
 
-fn temporary_tables() -> String {
-    let one = "begin;
-        create temp table part (id int primary key, v text) on commit drop;
-        insert into part select i, 'row ' || i from generate_series(1, 100) as i;
-        select count(*) from part;
-        commit;\n";
-    one.repeat(TEMPORARY)
+/// The same change of all event triggers; `%1$s` is the name of each.
+fn alter_triggers(node: &Node, change: &str) -> Result<()> {
+    node.sql(&format!(
+        "do $$ declare name text; begin
+             for name in select evtname from pg_event_trigger loop
+                 execute format('alter event trigger %s {change}', name);
+             end loop;
+         end $$"
+    ))
+    .map(drop)
+}
+
+/// The rate on a member, as a share of that without its event triggers, and of that on one server.
+fn temporary_tables((name, one): &(&str, &str), servers: &Servers<'_>) -> Result<()> {
+    let text = one.repeat(TEMPORARY);
+    let with_triggers = |state| {
+        alter_triggers(servers.member, state)?;
+        seconds(servers.member, &text)
+    };
+    let (mut of_member, mut of_one) = (Vec::new(), Vec::new());
+    for _ in 0..TEMPORARY_ROUNDS {
+        // The first run after a pause is faster than the others, and doesn't count.
+        with_triggers("disable")?;
+        let first = with_triggers("enable")?;
+        let plain = with_triggers("disable")? + with_triggers("disable")?;
+        let ours = first + with_triggers("enable")?;
+        of_member.push(plain / ours);
+        of_one.push(2.0 * seconds(servers.alone, &text)? / ours);
+    }
+    let what = format!("temporary tables {name}: rate / without triggers");
+    report(&what, &format!("{:.2}", median(&mut of_member)), "0.95");
+    let what = "the same / on one server without slots";
+    report(what, &format!("{:.2}", median(&mut of_one)), "0.95");
+    Ok(())
 }
