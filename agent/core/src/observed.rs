@@ -5,6 +5,7 @@
 
 use crate::clock::ClockView;
 use crate::ids::{DataEpoch, Lsn, NodeId};
+use crate::schema::order::Diverged;
 use crate::time::{Mono, Wall};
 use crate::unreplicated::Unreplicated;
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,8 @@ pub struct ApplyFailure {
     pub command: String,
     /// Is nothing more to be applied until a person has decided?
     pub halts: bool,
+    /// Who has to be resynchronised, because schema changes of the two nodes conflict.
+    pub diverged: Option<Diverged>,
 }
 
 /// The file system that holds the WAL.

@@ -90,6 +90,9 @@ pub struct EdgeReport {
     /// How far of the provider's WAL has been applied here.
     #[serde(default)]
     pub position: Lsn,
+    /// Has the provider made a schema change that can never be run here? Then it has to resynchronise.
+    #[serde(default)]
+    pub refused: bool,
 }
 
 /// The state of a directed edge, subscriber <- provider.
@@ -108,7 +111,7 @@ pub enum EdgeState {
     Connecting,
     /// Heartbeats arrive.
     Replicating,
-    /// The provider no longer holds what this edge would need next.
+    /// The provider no longer holds what this edge would need next, or the subscriber's schema has diverged from its.
     NeedsResync,
 }
 
@@ -197,6 +200,12 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
+    /// Does it apply nothing more of this provider, until that has resynchronised?
+    #[must_use]
+    pub fn refuses(&self, provider: NodeId) -> bool {
+        self.edges.get(&provider).is_some_and(|edge| edge.refused)
+    }
+
     /// Is it one of those whose rows must be the same?
     ///
     /// A joiner that still copies is not: it gets whatever its source has by then. One that is

@@ -151,6 +151,8 @@ pub struct Node {
     pub index_work: watch::Sender<IndexWork>,
     /// Rows that don't fit schema changes of other nodes, and wait for people: how many of which table.
     pub rows_aside: watch::Sender<Vec<(String, i64)>>,
+    /// The member that has another schema, because it has run the same changes in another order.
+    pub schema_unlike: watch::Sender<Option<NodeId>>,
     /// What is in the way of the join.
     pub join_problems: watch::Sender<Vec<JoinProblem>>,
     /// How far the join has come, while there is one.
@@ -279,6 +281,7 @@ impl Node {
             join_linked: Notify::new(),
             index_work: watch::channel(IndexWork::default()).0,
             rows_aside: watch::channel(Vec::new()).0,
+            schema_unlike: watch::channel(None).0,
             join_problems: watch::channel(Vec::new()).0,
             join_progress: watch::channel(None).0,
             comparisons: AtomicU64::new(0),

@@ -469,6 +469,7 @@ fn apply_failures(node: &Node, roster: Option<&Roster>) -> BTreeMap<NodeId, Appl
     for one in node.undecided.borrow().iter() {
         failures.insert(one.provider, one.failure(&names(one.provider)));
     }
+    failures.extend(super::schema::order::failure(node));
     failures
 }
 

@@ -17,7 +17,13 @@ const REST: Duration = Duration::from_secs(1);
 
 /// Compares the structure of these tables or, where none is named, of everything.
 pub async fn compare(circle: &Circle<'_>, tables: &[String]) -> StructureReport {
-    let outcome = structure(&Members { circle, tables }).await;
+    let nodes = circle.nodes();
+    let outcome = structure(&Members {
+        circle,
+        nodes,
+        tables,
+    })
+    .await;
     let report = StructureReport::compared(outcome, |node| circle.name(node));
     let count = report.different.len() + report.more;
     if count > 0 {
@@ -31,15 +37,31 @@ pub async fn compare(circle: &Circle<'_>, tables: &[String]) -> StructureReport 
     report
 }
 
+/// Has a member the same structure as this node? `None` where one of them doesn't answer.
+pub async fn is_like(circle: &Circle<'_>, other: NodeId) -> Option<bool> {
+    let nodes = vec![circle.me(), other];
+    let outcome = structure(&Members {
+        circle,
+        nodes,
+        tables: &[],
+    })
+    .await;
+    outcome
+        .left_out
+        .is_empty()
+        .then_some(outcome.unlike.is_empty() && outcome.more == 0)
+}
+
 /// The members, as a comparison of their structures sees them.
 struct Members<'a> {
     circle: &'a Circle<'a>,
+    nodes: Vec<NodeId>,
     tables: &'a [String],
 }
 
 impl Structures for Members<'_> {
     fn nodes(&self) -> Vec<NodeId> {
-        self.circle.nodes()
+        self.nodes.clone()
     }
 
     async fn pieces(

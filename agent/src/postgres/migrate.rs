@@ -108,6 +108,11 @@ const MIGRATIONS: &[Migration] = &[
         script: sql!("0018_owners"),
         check: sql!("0018_owners.check"),
     },
+    Migration {
+        number: 19,
+        script: sql!("0019_schema_order"),
+        check: sql!("0019_schema_order.check"),
+    },
 ];
 
 /// The newest migration that this agent knows.

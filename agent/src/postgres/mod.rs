@@ -45,6 +45,7 @@ mod roles;
 mod rows;
 mod schema_changes;
 mod schema_lease;
+mod schema_order;
 mod sequences;
 pub mod server;
 mod session;

@@ -2,11 +2,11 @@
 //!
 //! Event triggers and apply workers do the rest (`sql/0011_schema_changes.sql`, `sql/0012_schema_changes_run.sql`).
 
+use super::Postgres;
 use super::purpose::Purpose;
 use super::queries::{WHAT, queries_if_any};
 use super::session::{Session, SqlError, column, sql};
 use super::suspects;
-use super::{Postgres, Source};
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{NamedBy, Suspect};
 use pgaa_core::verify::Key;
@@ -120,37 +120,6 @@ impl Postgres {
         let restored = column(sql.name, &row, 0)?;
         self.give_back(session);
         Ok(restored)
-    }
-
-    /// Runs schema changes that are missing here and that another node has, but for its own: their authors are
-    /// down.
-    pub async fn run_missed_changes(&self, from: &Source) -> anyhow::Result<()> {
-        let session = self.take(Purpose::Long).await?;
-        for query in session.written(&sql!("schema_missed_query"), &[]).await? {
-            let missed = from.ask(&query).await?;
-            let run = sql!("schema_missed_run");
-            session.rows(&run, &[&missed]).await?;
-        }
-        // The statements may have left settings behind.
-        drop(session);
-        Ok(())
-    }
-
-    /// Has another node run schema changes that are missing here, but for its own?
-    pub async fn lacks_changes_of_others(&self, from: &Source) -> anyhow::Result<bool> {
-        let session = self.take(Purpose::Long).await?;
-        let queries = session.written(&sql!("schema_missed_query"), &[]).await?;
-        self.give_back(session);
-        for query in queries {
-            let missed: serde_json::Value = serde_json::from_str(&from.ask(&query).await?)?;
-            if missed
-                .get("changes")
-                .is_some_and(|changes| !changes.is_null())
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     /// Queues rows for comparison that this node wrote to a table while another node changed it: on some

@@ -12,6 +12,7 @@ use crate::config::Settings;
 use bytes::Bytes;
 use pgaa_core::ids::Lsn;
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use thiserror::Error;
@@ -245,38 +246,51 @@ impl Source {
         later: u64,
         mut take: impl FnMut(DecodedTransaction) + Send,
     ) -> Result<(), SourceError> {
-        let mut command = self.psql(&self.remote());
         let values = [
             ("slot", slot.to_owned()),
             ("commit", commit.to_string()),
             ("xid", xid.to_string()),
             ("later", later.to_string()),
         ];
-        for (name, value) in values {
-            command.arg("-v").arg(format!("{name}={value}"));
-        }
-        command.args(["-f", "-"]);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = spawn(&mut command, &self.bin_dir.join("psql"))?;
-        if let Some(mut input) = child.stdin.take() {
-            // A program that has ended says why below.
-            let script = include_str!("sql/export_transaction.sql");
-            let _ = input.write_all(script.as_bytes()).await;
-        }
+        let script = include_str!("sql/export_transaction.sql");
+        let mut child = self.start_script(script, &values, Stdio::piped()).await?;
         if let Some(output) = child.stdout.take() {
             let mut lines = BufReader::new(output).lines();
             while let Ok(Some(line)) = lines.next_line().await {
                 take(told(&line).ok_or_else(|| unexpected(&[&line]))?);
             }
         }
-        let complaint = complaint(&mut child).await;
-        match child.wait().await.is_ok_and(|status| status.success()) {
-            true => Ok(()),
-            false => Err(SourceError::Failed {
-                program: "psql",
-                complaint,
-            }),
+        end_of_script(child).await
+    }
+
+    /// Writes what applications have changed on this server, and the reader of `slot` has not `applied`.
+    pub async fn dump_unsent(&self, slot: &str, applied: Lsn, to: File) -> Result<(), SourceError> {
+        let values = [("slot", slot.to_owned()), ("applied", applied.to_string())];
+        let script = include_str!("sql/export_unsent.sql");
+        end_of_script(self.start_script(script, &values, to.into()).await?).await
+    }
+
+    /// Starts `psql` with a script and the values of its variables.
+    async fn start_script(
+        &self,
+        script: &str,
+        values: &[(&str, String)],
+        output: Stdio,
+    ) -> Result<Child, SourceError> {
+        let mut command = self.psql(&self.remote());
+        for (name, value) in values {
+            command.arg("-v").arg(format!("{name}={value}"));
         }
+        command
+            .args(["-f", "-"])
+            .stdin(Stdio::piped())
+            .stdout(output);
+        let mut child = spawn(&mut command, &self.bin_dir.join("psql"))?;
+        if let Some(mut input) = child.stdin.take() {
+            // A program that has ended complains at the end.
+            let _ = input.write_all(script.as_bytes()).await;
+        }
+        Ok(child)
     }
 
     /// Restores one section of a dumped structure here: "pre-data" or "post-data".
@@ -549,6 +563,17 @@ fn spawn(command: &mut Command, program: &Path) -> Result<Child, SourceError> {
         program: program.to_owned(),
         source,
     })
+}
+
+async fn end_of_script(mut child: Child) -> Result<(), SourceError> {
+    let complaint = complaint(&mut child).await;
+    match child.wait().await.is_ok_and(|status| status.success()) {
+        true => Ok(()),
+        false => Err(SourceError::Failed {
+            program: "psql",
+            complaint,
+        }),
+    }
 }
 
 /// What a child had to say before it ended.

@@ -37,6 +37,7 @@ mod rollback;
 mod rows;
 mod schema_changes;
 mod schema_lease;
+mod schema_order;
 mod slots;
 mod sql;
 mod strategies;

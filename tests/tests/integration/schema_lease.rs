@@ -130,48 +130,6 @@ fn one_dead_node_holds_up_nothing(cluster: &Cluster, dead: &Node, living: &Node)
     Ok(())
 }
 
-/// Of two nodes that follow a third one, only the first has its last change when it dies.
-#[test]
-fn a_change_of_a_dead_node_comes_from_another() -> Result<()> {
-    play(3, |cluster| {
-        let [a, b, c] = cluster.each()?;
-        cluster.await_assembly(ASSEMBLY_MAX)?;
-        a.application_sql("create table public.first (id int primary key)")?;
-        cluster.await_schema(a)?;
-        cluster.net.cut("a", "c")?;
-        a.application_sql("alter table public.first add note text")?;
-        cluster.await_schema_on(a, &[b])?;
-        // Until its lease is given back.
-        thread::sleep(seconds(4));
-        a.kill9_agent()?;
-        a.kill9_postmaster()?;
-        ensure!(
-            c.sql("select note from public.first").is_err(),
-            "c has the change already"
-        );
-        cluster.eventually(seconds(40), "b changes the schema", |_| {
-            b.application_sql("alter table public.first rename note to remark")
-                .map(drop)
-        })?;
-        cluster.eventually(seconds(60), "c has both changes", |_| {
-            c.sql("select remark from public.first").map(drop)
-        })?;
-        cluster.net.heal()?;
-        a.start_postgres()?;
-        a.start_agent()?;
-        cluster.await_assembly(seconds(60))?;
-        a.application_sql("insert into public.first values (1, 'x')")?;
-        cluster.eventually(seconds(30), "all follow one another again", |_| {
-            for node in cluster.nodes() {
-                let found = node.sql("select remark from public.first")?;
-                ensure!(found == "x", "{}: {found}", node.name());
-            }
-            Ok(())
-        })?;
-        Ok(())
-    })
-}
-
 #[test]
 fn of_two_nodes_one_alone_needs_its_operators_word() -> Result<()> {
     play(2, |cluster| {

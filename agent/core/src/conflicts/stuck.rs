@@ -3,6 +3,7 @@
 use super::Failure;
 use crate::ids::{Lsn, NodeId};
 use crate::observed::ApplyFailure;
+use crate::schema::order::Diverged;
 use crate::status::{Finding, Health};
 use crate::time::Mono;
 use std::collections::BTreeMap;
@@ -18,6 +19,8 @@ pub struct Unsettled {
     pub why: String,
     /// May a person do so?
     pub by_hand: bool,
+    /// Who is resynchronised because of it.
+    pub diverged: Option<Diverged>,
 }
 
 /// An edge that stands still.
@@ -47,6 +50,12 @@ impl Stuck {
     #[must_use]
     pub fn waits_for_lock(&self) -> bool {
         self.failure.sqlstate == LOCK_TIMEOUT
+    }
+
+    /// Who is resynchronised because of it.
+    #[must_use]
+    pub fn diverged(&self) -> Option<Diverged> {
+        self.unsettled.as_ref()?.diverged
     }
 
     /// What PostgreSQL says.
@@ -180,6 +189,7 @@ impl StuckEdges {
                 reason,
                 command: command(stuck, Some(&names(provider))),
                 halts: false,
+                diverged: stuck.diverged(),
             };
             Some((provider, failure))
         };
@@ -255,6 +265,9 @@ fn text(stuck: &Stuck, name: Option<&str>, held: Option<&str>, now: Mono) -> Str
 fn command(stuck: &Stuck, name: Option<&str>) -> String {
     if stuck.waits_for_lock() {
         return "end that transaction; else the agent does after postgres.schema_wait_s".to_owned();
+    }
+    if stuck.diverged().is_some() {
+        return "nothing: the agents see to it; pgaa-agent schema log shows the changes".to_owned();
     }
     let failure = &stuck.failure;
     let first = match failure.sqlstate.as_str() {
@@ -353,6 +366,7 @@ mod tests {
         let never = Unsettled {
             why: "it changes the schema".to_owned(),
             by_hand: false,
+            diverged: None,
         };
         edges.note_unsettled(7, never);
         let found = edges.failures(&|_| "db2".to_owned()).remove(&provider);

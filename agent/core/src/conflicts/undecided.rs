@@ -113,6 +113,7 @@ impl Undecided {
     #[must_use]
     pub fn failure(&self, provider: &str) -> ApplyFailure {
         ApplyFailure {
+            diverged: None,
             reason: format!("a conflict waits for a decision: {}", self.rows(provider)),
             command: self.command(),
             halts: true,

@@ -4,12 +4,16 @@
 //! and the row check makes them equal. Must not know how a transaction is read or left behind.
 
 use crate::policy::ConflictResolution;
+use crate::schema::order::{ChangeOrder, Diverged};
 
 /// How often a transaction is tried that met others, or a lock: that may pass by itself.
 const TRIES_MAX: u32 = 4;
 
 /// How often it is tried while a schema change is on its way. That may be behind it in the same stream.
 const SCHEMA_TRIES: u32 = 10;
+
+/// The SQLSTATE of a schema change that waits for earlier ones, which have not come from their author.
+pub const EARLIER_MISSING: &str = "PGAA2";
 
 /// What is known of a transaction that can't be applied.
 #[derive(Debug, Clone, Copy)]
@@ -26,6 +30,8 @@ pub struct StuckTransaction<'a> {
     pub index_unfinished: bool,
     /// Does it change the schema, or anything else of the mesh itself? `false` before it was read.
     pub changes_schema: bool,
+    /// How its schema changes relate to those that were run here; `None` without any, and before it was read.
+    pub order: Option<ChangeOrder>,
     /// Are rows left to the row check if it is skipped? `false` before it was read.
     pub changes_rows: bool,
 }
@@ -39,6 +45,8 @@ pub enum StuckRemedy {
     GoPast,
     /// Nothing, until a person decides.
     AskPerson(&'static str),
+    /// Schema changes of the two nodes conflict, and one of them is resynchronised.
+    Resynchronise(Diverged),
 }
 
 impl StuckRemedy {
@@ -48,6 +56,12 @@ impl StuckRemedy {
         match self {
             StuckRemedy::GoPast => None,
             StuckRemedy::TryAgain(why) | StuckRemedy::AskPerson(why) => Some(why),
+            StuckRemedy::Resynchronise(Diverged::Provider) => {
+                Some("its node was cut off when it changed the schema, and is resynchronised")
+            }
+            StuckRemedy::Resynchronise(Diverged::Subscriber) => Some(
+                "it conflicts with a schema change that its node didn't know, and this node is resynchronised",
+            ),
         }
     }
 }
@@ -55,6 +69,11 @@ impl StuckRemedy {
 /// Decides it.
 #[must_use]
 pub fn way(obstacle: &StuckTransaction<'_>) -> StuckRemedy {
+    if let Some(diverged) = obstacle.order.and_then(ChangeOrder::diverged)
+        && fails_for_good(obstacle)
+    {
+        return StuckRemedy::Resynchronise(diverged);
+    }
     if obstacle.changes_schema {
         return StuckRemedy::TryAgain(
             "it changes the schema, and such a transaction is never skipped",
@@ -82,6 +101,13 @@ pub fn way(obstacle: &StuckTransaction<'_>) -> StuckRemedy {
         );
     }
     StuckRemedy::GoPast
+}
+
+/// Does a schema change fail for a reason that no waiting ends? 55000: it waits for an index that is being created.
+fn fails_for_good(obstacle: &StuckTransaction<'_>) -> bool {
+    let sqlstate = obstacle.sqlstate;
+    let waits = passes(sqlstate, 0) || [EARLIER_MISSING, "55000"].contains(&sqlstate);
+    obstacle.times > 1 && !waits && !is_damaged(sqlstate)
 }
 
 /// Is there a row here that the new one can't exist beside?
@@ -121,8 +147,33 @@ mod tests {
             schema_behind: false,
             index_unfinished: false,
             changes_schema: false,
+            order: None,
             changes_rows: true,
         }
+    }
+
+    #[test]
+    fn a_node_is_resynchronised_only_for_a_change_out_of_order_that_keeps_failing() {
+        let change = |sqlstate, times, order| StuckTransaction {
+            times,
+            changes_schema: true,
+            order: Some(order),
+            ..obstacle(sqlstate)
+        };
+        for (order, diverged) in [
+            (ChangeOrder::Late, Diverged::Provider),
+            (ChangeOrder::Overtaking, Diverged::Subscriber),
+        ] {
+            assert_eq!(
+                way(&change("42701", 2, order)),
+                StuckRemedy::Resynchronise(diverged)
+            );
+            assert!(is_retried(&change("42701", 1, order)));
+            for waits in ["55P03", "40P01", "53100", "55000", "XX001", EARLIER_MISSING] {
+                assert!(is_retried(&change(waits, 50, order)), "{waits}");
+            }
+        }
+        assert!(is_retried(&change("42701", 50, ChangeOrder::Next)));
     }
 
     fn is_retried(obstacle: &StuckTransaction<'_>) -> bool {

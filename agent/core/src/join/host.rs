@@ -286,6 +286,8 @@ pub trait Host: Sync {
     /// Puts the tables, named as the source names them, into the own replication set, and gives
     /// sequences the ranges of this node.
     fn adopt_tables(&self, tables: BTreeSet<String>) -> impl Future<Output = Done<()>> + Send;
+    /// Has this node found that its schema has diverged from that of a member?
+    fn has_diverged(&self) -> bool;
     /// Becomes, durably, a member that is synchronised anew: its gate stays shut.
     fn resync(&self) -> Done<()>;
     /// Becomes a ready member again, durably.
@@ -299,6 +301,8 @@ pub trait Host: Sync {
     fn confirmed(&self, member: &OtherMember) -> impl Future<Output = Done<Option<Lsn>>> + Send;
     /// Exports what the own database holds, to a file that status names.
     fn export(&self) -> impl Future<Output = Done<()>> + Send;
+    /// Exports the changes of this node that a member has not applied, to a file that status names.
+    fn export_unsent(&self, member: &OtherMember) -> impl Future<Output = Done<()>> + Send;
     /// Returns when the plan sees every edge of this node alive both ways, or the node ready.
     fn linked(&self) -> impl Future<Output = ()> + Send;
     /// Returns when this node has declared itself ready.

@@ -19,6 +19,7 @@ pub use host::{
 };
 pub use lease::{Fenced, Heard, Lease};
 pub use preflight::{JoinProblem, ServerFacts, judge, remarks};
+pub use resync::UNSENT;
 
 use crate::ids::{NodeId, subscription_name};
 use crate::life::Stage;

@@ -2,6 +2,8 @@
 //! gate shut, and only after it is proven that every row of its own has arrived, for good, on every
 //! other member. What it held is exported before. Until [`prepare`] ends nothing is given up, and
 //! whatever fails puts the node back as it was.
+//!
+//! A member whose schema has diverged goes the same way. What the others refuse of it is exported instead.
 
 use super::host::{Host, MemberStep, OtherMember, StepAnswer};
 use super::leases::HeldLeases;
@@ -14,25 +16,45 @@ use std::time::Duration;
 /// while the last ones do.
 const DRAIN_MAX: Duration = Duration::from_secs(120);
 
+/// How the names of files end that hold changes which other members have refused.
+pub const UNSENT: &str = ".unsent";
+
 /// Between two looks while waiting.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// From a ready node to one that has nothing to lose. Returns when it is a joiner.
 pub(super) async fn prepare<H: Host>(host: &H, held: &HeldLeases) -> Result<(), JoinFailure> {
     let members = members(host)?;
-    confirm_loss(host, held, &members).await?;
+    let (refusing, following): (Vec<_>, Vec<_>) = members
+        .iter()
+        .cloned()
+        .partition(|member| refuses(host, member));
+    if refusing.is_empty() && !host.has_diverged() {
+        confirm_loss(host, held, &members).await?;
+    }
     let source = source(host, &members)?;
     preflight::pass_anew(host, held, &source, &members).await?;
     // Applications still write: members that can't follow them show before the gate is shut for it.
-    drain(host, held, &members).await?;
+    drain(host, held, &following).await?;
     host.resync()?;
     host.reached("resyncing").await;
     host.shut().await?;
-    drain(host, held, &members).await?;
+    drain(host, held, &following).await?;
     host.reached("drained").await;
     host.export().await?;
+    if let Some(member) = refusing.first() {
+        host.export_unsent(member).await?;
+    }
     host.reached("exported").await;
     host.enter(JoinPhase::Leasing)
+}
+
+/// Does a member apply nothing more of this node, because of a schema change that it can't run?
+fn refuses<H: Host>(host: &H, member: &OtherMember) -> bool {
+    host.roster().is_ok_and(|roster| {
+        let record = roster.records.get(&member.node);
+        record.is_some_and(|record| record.refuses(host.me()))
+    })
 }
 
 /// Members say themselves that the slot is gone: records may be late.
@@ -68,7 +90,8 @@ async fn drain<H: Host>(
     let began = host.now();
     for member in members {
         while !arrived(host, held, member, (heartbeat, position)).await? {
-            if host.now().since(began) > DRAIN_MAX {
+            // The next attempt exports what a member refuses by now.
+            if host.now().since(began) > DRAIN_MAX || refuses(host, member) {
                 return Err(JoinFailure(format!(
                     "the last changes of this node do not arrive on {}",
                     member.name

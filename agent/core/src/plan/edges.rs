@@ -1,7 +1,7 @@
 //! This node's own subscriptions: it alone creates, enables, kicks and drops them.
 
 use super::history::distrusted;
-use super::resync::{Loss, loss};
+use super::resync::{Loss, diverged, has_diverged, loss};
 use super::{HEARTBEAT_FRESH, Inputs, Plan, View, reach};
 use crate::action::Action;
 use crate::beats;
@@ -10,6 +10,7 @@ use crate::life::Stage;
 use crate::observed::{PostgresFacts, Reach, SubscriptionFacts};
 use crate::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord};
 use crate::roster::{Roster, Tombstone};
+use crate::schema::order::Diverged;
 use crate::state::NodeState;
 use crate::status::{Finding, Health, WaitingOn};
 use std::collections::BTreeMap;
@@ -354,6 +355,7 @@ pub fn recorded_edges(inputs: &Inputs<'_>) -> BTreeMap<NodeId, EdgeReport> {
             detail: "it is gone".to_owned(),
             command: String::new(),
             position: Lsn(0),
+            refused: false,
         };
         edges.insert(*node, report);
     }
@@ -383,6 +385,7 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
         detail: detail.to_owned(),
         command: String::new(),
         position: Lsn(0),
+        refused: false,
     };
     let Some(postgres) = inputs.observed.postgres.known() else {
         return unknown("PostgreSQL does not answer");
@@ -405,7 +408,13 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
     let vouched =
         heartbeat.is_none_or(|h| beats::series(h.number) <= beats::series(record.heartbeat));
     let beats = Beats { fresh, vouched };
-    let (state, detail) = judge(facts, slot_there, record.state, beats);
+    let (state, detail) = match has_diverged(inputs, record) {
+        true => (
+            EdgeState::NeedsResync,
+            "schema changes of the two nodes conflict",
+        ),
+        false => judge(facts, slot_there, record.state, beats),
+    };
     // Whatever arrives, and while it is still enabled: there is a gap behind it.
     let distrusted = distrusted(inputs, record).filter(|_| state != EdgeState::Missing);
     let stuck = inputs.observed.stuck.get(&record.node);
@@ -425,6 +434,8 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
         detail: distrusted.unwrap_or_else(|| detail.to_owned()),
         command: stuck.map_or_else(String::new, |failure| failure.command.clone()),
         position: facts.map_or(Lsn(0), |facts| facts.position),
+        refused: state != EdgeState::Replicating
+            && diverged(inputs, record) == Some(Diverged::Provider),
     }
 }
 
@@ -479,7 +490,9 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
             continue;
         }
         if report.state == EdgeState::NeedsResync {
-            plan.findings.push(needs_resync(&name, &loss(view)));
+            let diverged = record.is_some_and(|record| has_diverged(view.inputs, record));
+            plan.findings
+                .push(needs_resync(&name, diverged, &loss(view)));
             continue;
         }
         let down = reach(view.inputs, provider) == Reach::Down;
@@ -501,7 +514,7 @@ fn distrust(name: &str, because: &str) -> Finding {
 }
 
 /// What was lost, what this node does about it, and what it waits for.
-fn needs_resync(name: &str, loss: &Loss) -> Finding {
+fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
     let (what, command) = match loss {
         Loss::Nothing | Loss::Curable => (
             "nothing: this node resynchronises by itself".to_owned(),
@@ -525,9 +538,14 @@ fn needs_resync(name: &str, loss: &Loss) -> Finding {
     Finding {
         severity: Health::Critical,
         code: "needs_resync".to_owned(),
-        text: format!(
-            "{name} no longer holds what this node needs next: changes are missing here; {what}"
-        ),
+        text: match diverged {
+            true => format!(
+                "a schema change here conflicts with one that {name} has run meanwhile; {what}"
+            ),
+            false => format!(
+                "{name} no longer holds what this node needs next: changes are missing here; {what}"
+            ),
+        },
         command,
     }
 }

@@ -5,10 +5,11 @@
 use super::slots::{SlotView, holders};
 use super::{Inputs, Plan, View, edge_reports};
 use crate::ids::NodeId;
-use crate::join::{sound, takes_part};
+use crate::join::{UNSENT, sound, takes_part};
 use crate::life::Stage;
 use crate::observed::Reach;
 use crate::record::{EdgeState, NodeRecord};
+use crate::schema::order::Diverged;
 use crate::status::{Finding, Health};
 use std::collections::BTreeSet;
 
@@ -30,6 +31,17 @@ pub(super) enum Loss {
 #[must_use]
 pub fn resync_wanted(inputs: &Inputs<'_>) -> bool {
     View::of(inputs).is_some_and(|view| loss(&view) == Loss::Curable)
+}
+
+/// Which end of the edge from a member has a schema that the mesh can't follow, as far as this node has found.
+pub(super) fn diverged(inputs: &Inputs<'_>, record: &NodeRecord) -> Option<Diverged> {
+    inputs.observed.stuck.get(&record.node)?.diverged
+}
+
+/// Has the schema of this node diverged from that of a member? Either of them may have found it.
+pub(super) fn has_diverged(inputs: &Inputs<'_>, record: &NodeRecord) -> bool {
+    let found = diverged(inputs, record) == Some(Diverged::Subscriber) || record.refuses(inputs.me);
+    found && inputs.life.stage.took_writes()
 }
 
 pub(super) fn loss(view: &View<'_>) -> Loss {
@@ -75,6 +87,10 @@ pub(super) fn loss(view: &View<'_>) -> Loss {
 /// What this node held before it was emptied, as long as it is kept.
 pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
     for file in &view.inputs.observed.exports {
+        if file.ends_with(UNSENT) {
+            plan.findings.push(unsent(file));
+            continue;
+        }
         plan.findings.push(Finding {
             severity: Health::Ok,
             code: "exported".to_owned(),
@@ -83,6 +99,18 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
             ),
             command: format!("rm {file}, when nothing is missing"),
         });
+    }
+}
+
+fn unsent(file: &str) -> Finding {
+    Finding {
+        severity: Health::Degraded,
+        code: "changes_unsent".to_owned(),
+        text: format!(
+            "a schema change of this node conflicted with one of the others. That change, and what was written \
+             here after it, is not in the database any more, but in {file}"
+        ),
+        command: format!("write again what you need; then rm {file}"),
     }
 }
 
@@ -109,6 +137,6 @@ fn in_the_way(view: &View<'_>, record: &NodeRecord, kept: &BTreeSet<NodeId>) -> 
         return Some(text);
     }
     let edge = record.edges.get(&view.inputs.me);
-    let arrives = edge.is_some_and(|edge| edge.state == EdgeState::Replicating);
+    let arrives = edge.is_some_and(|edge| edge.state == EdgeState::Replicating || edge.refused);
     (!arrives).then(|| format!("changes of this node arrive on {name}"))
 }

@@ -3,15 +3,21 @@
 
 use super::decoded::{BadLine, DecodedChange, DecodedRow, decode, written};
 use super::rivals::key_of;
-use super::{Key, NamedBy, Suspect};
+use super::{Key, NamedBy, RowValues, Suspect};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Rows of one table that are named one by one. With more the table is compared as a whole.
 const ROWS_MAX: usize = 50_000;
 
-/// Our own schema. What stands in it is the mesh's, but for the heartbeat, of which the next follows.
+/// Our own schema.
 const OWN_SCHEMA: &str = "pgaa.";
-const HEARTBEAT: &str = "pgaa.heartbeat";
+
+/// The tables in it whose rows no node may miss. The others are not replicated, or their next row replaces the last.
+const SCHEMA_CHANGES: &str = "pgaa.schema_change";
+const OF_THE_MESH: [&str; 2] = ["pgaa.role", "pgaa.schema_term"];
+
+/// The columns of a schema change that give its place among the others.
+const ORDERING: [&str; 5] = ["node", "number", "term", "after", "known"];
 
 /// pglogical's own tables: what stands in them holds for one node.
 const PGLOGICAL: &str = "pglogical.";
@@ -34,8 +40,10 @@ pub struct Changes {
     pub emptied: BTreeSet<String>,
     /// Those of them in which it has done more afterwards than to insert rows.
     pub rewritten: BTreeSet<String>,
-    /// Has it written to tables of the mesh itself, such as schema changes?
+    /// Has it changed roles, or ended a schema lease?
     pub of_the_mesh: bool,
+    /// Its last schema change under each lease, with the columns that give its place among the others.
+    pub schema: Vec<RowValues>,
 }
 
 impl Changes {
@@ -50,6 +58,12 @@ impl Changes {
         let table = line
             .strip_prefix("table ")
             .and_then(|rest| rest.split_once(": "));
+        if table.is_some_and(|(name, _)| name == SCHEMA_CHANGES)
+            && let Some(row) = written(line)?.filter(|row| row.inserted)
+        {
+            self.note_schema_change(row.columns);
+            return Ok(None);
+        }
         if table.is_some_and(|(name, _)| self.is_ours(name)) {
             return Ok(None);
         }
@@ -81,9 +95,21 @@ impl Changes {
 
     /// Is it a table of the mesh or of pglogical? Their rows are not compared.
     fn is_ours(&mut self, table: &str) -> bool {
-        let own = table.starts_with(OWN_SCHEMA);
-        self.of_the_mesh |= own && table != HEARTBEAT;
-        own || table.starts_with(PGLOGICAL)
+        self.of_the_mesh |= table == SCHEMA_CHANGES || OF_THE_MESH.contains(&table);
+        table.starts_with(OWN_SCHEMA) || table.starts_with(PGLOGICAL)
+    }
+
+    fn note_schema_change(&mut self, mut columns: RowValues) {
+        columns.retain(|name, _| ORDERING.contains(&name.as_str()));
+        self.schema
+            .pop_if(|last| last.get("term") == columns.get("term"));
+        self.schema.push(columns);
+    }
+
+    /// Has it changed nothing but rows of users?
+    #[must_use]
+    pub fn only_rows(&self) -> bool {
+        !self.of_the_mesh && self.schema.is_empty()
     }
 
     fn remove(&mut self, change: &DecodedChange, keys: &BTreeMap<String, Vec<String>>) {
@@ -264,10 +290,12 @@ mod tests {
             for keys in [&BTreeMap::new(), &keyless] {
                 let mut changes = Changes::default();
                 assert_eq!(changes.take(line, keys), Ok(None));
-                assert!(changes.of_the_mesh && changes.tables.is_empty(), "{line}");
+                assert!(!changes.only_rows() && changes.tables.is_empty(), "{line}");
             }
         }
         assert!(!read(&["table pgaa.heartbeat: INSERT: node[uuid]:'x'"]).of_the_mesh);
+        // The agent sends late rows again in such a transaction, and the next schema change may stop it.
+        assert!(read(&["table pgaa.schema_late_row: DELETE: relation[oid]:1"]).only_rows());
         assert!(!read(&["table pgaa_of_users.a: INSERT: id[integer]:1"]).of_the_mesh);
     }
 }

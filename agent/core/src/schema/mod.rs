@@ -1,3 +1,4 @@
 //! Changes of the schema, which travel between the nodes.
 
 pub mod lease;
+pub mod order;

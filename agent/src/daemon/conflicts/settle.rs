@@ -5,12 +5,13 @@
 use super::past::go_past;
 use super::transaction::{Edge, edge, read};
 use crate::daemon::node::Node;
+use crate::daemon::schema::order::members_ahead;
 use crate::events::Severity;
 use pgaa_core::conflicts::Commit;
 use pgaa_core::conflicts::stuck::{Stuck, StuckEdges, Unsettled};
-use pgaa_core::conflicts::way::{StuckTransaction, way};
+use pgaa_core::conflicts::way::{EARLIER_MISSING, StuckRemedy, StuckTransaction, way};
 use pgaa_core::ids::{Lsn, NodeId};
-use pgaa_core::observed::Reach;
+use pgaa_core::schema::order::ChangeOrder;
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,6 +55,7 @@ pub async fn run(node: Arc<Node>) {
                 Err(error) => Unsettled {
                     why: format!("{error:#}"),
                     by_hand: true,
+                    diverged: edge.diverged(),
                 },
             };
             if !edge.waits_for_lock() && told.insert((subscription, commit.lsn)) {
@@ -106,9 +108,6 @@ impl Row {
     }
 }
 
-/// The SQLSTATE of a schema change that waits for earlier ones, which have not come from their author.
-const EARLIER_MISSING: &str = "PGAA2";
-
 impl Tries {
     /// After some tries it is one for ever more failures: to read a large transaction is work for both servers.
     fn is_due(&mut self, failures: u32) -> bool {
@@ -142,18 +141,21 @@ fn is_stuck_at(node: &Node, subscription: u32, commit: Commit) -> bool {
 /// those before it were run, and those behind it wait for it.
 async fn needs_schema_change(node: &Node, edge: &Edge) -> bool {
     let asked = async { node.postgres.lacks_changes_of_others(&edge.source).await };
-    is_behind(node) && asked.await.unwrap_or(true)
+    let own = node.last_facts().map_or(0, |facts| facts.schema_changes);
+    !members_ahead(node, own).is_empty() && asked.await.unwrap_or(true)
 }
 
-/// Has a member that can be reached run a schema change that isn't here yet?
-fn is_behind(node: &Node) -> bool {
-    let own = node.last_facts().map_or(0, |facts| facts.schema_changes);
-    let reach = node.knowledge.reach(node.clocks.mono());
-    let behind = node.knowledge.with_roster(|roster| {
-        let mut records = roster.records.values();
-        records.any(|r| r.schema_changes > own && reach.get(&r.node) == Some(&Reach::Up))
-    });
-    behind.unwrap_or(false)
+/// Why the stream doesn't continue behind a transaction; `None` where it does.
+fn why_not(obstacle: &StuckTransaction<'_>) -> Option<Unsettled> {
+    let remedy = way(obstacle);
+    Some(Unsettled {
+        why: remedy.why_not()?.to_owned(),
+        by_hand: !obstacle.changes_schema,
+        diverged: match remedy {
+            StuckRemedy::Resynchronise(diverged) => Some(diverged),
+            StuckRemedy::TryAgain(_) | StuckRemedy::GoPast | StuckRemedy::AskPerson(_) => None,
+        },
+    })
 }
 
 /// Goes past the transaction, or returns why not.
@@ -171,22 +173,25 @@ async fn settle(
         schema_behind: needs_schema_change(node, &edge).await,
         index_unfinished: node.postgres.has_unfinished_index().await?,
         changes_schema: false,
+        order: None,
         changes_rows: false,
-    };
-    let why_not = |obstacle: &StuckTransaction<'_>| {
-        way(obstacle).why_not().map(|why| Unsettled {
-            why: why.to_owned(),
-            by_hand: !obstacle.changes_schema,
-        })
     };
     if let Some(unsettled) = why_not(&obstacle) {
         return Ok(Some(unsettled));
     }
     if stuck.failure.sqlstate == EARLIER_MISSING {
         node.postgres.run_missed_changes(&edge.source).await?;
+        if stuck.times == 1 {
+            node.postgres.kick(&edge.subscription).await?;
+        }
+        obstacle.changes_schema = true;
+        return Ok(why_not(&obstacle));
     }
     let contents = read(node, (&edge, commit), later, |_| Ok(())).await?;
-    obstacle.changes_schema = contents.changes.of_the_mesh;
+    obstacle.order = node.postgres.order_of(&contents.changes.schema).await?;
+    // Only rows are left of a transaction whose statements a third node has passed on.
+    obstacle.changes_schema =
+        contents.changes.of_the_mesh || obstacle.order > Some(ChangeOrder::Repeated);
     obstacle.changes_rows = !contents.changes.tables.is_empty();
     if let Some(unsettled) = why_not(&obstacle) {
         return Ok(Some(unsettled));

@@ -37,7 +37,7 @@ pub async fn skip(node: &Arc<Node>, provider: &str, which: &str) -> anyhow::Resu
         .and_then(|file| file.sync_all())
         .with_context(unwritable)?;
     ensure!(
-        !contents.changes.of_the_mesh,
+        contents.changes.only_rows(),
         "transaction {} of {name} changes the schema, or settings of the mesh, and is never skipped: \
          correct here what status shows, and it is applied",
         commit.xid

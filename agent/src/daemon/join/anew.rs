@@ -4,18 +4,24 @@
 use super::super::act::set_gate;
 use super::super::node::Node;
 use crate::events::Severity;
-use crate::postgres::{Gate, Source};
+use crate::postgres::{Flush, Gate, Source};
 use anyhow::{Context, bail};
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name, subscription_name};
+use pgaa_core::join::UNSENT;
 use pgaa_core::life::Stage;
 use pgaa_core::record::JoinPhase;
 use pgaa_core::roster::Roster;
+use std::fs::File;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
 /// Where exports lie, in the state directory.
 const EXPORTS: &str = "exports";
+
+/// An export has this name until it is complete and on disk.
+const UNFINISHED: &str = "unfinished";
 
 /// Sessions that are ended take a moment to go; a commit may still come of one.
 const GONE_WITHIN: Duration = Duration::from_secs(30);
@@ -84,12 +90,19 @@ pub(super) async fn confirmed(
     node: &Node,
     member: (NodeId, DataEpoch),
 ) -> anyhow::Result<Option<Lsn>> {
+    Ok(node
+        .postgres
+        .find_slot(&slot_of(node, member).await?)
+        .await?)
+}
+
+/// The name of the slot that a member reads here.
+async fn slot_of(node: &Node, member: (NodeId, DataEpoch)) -> anyhow::Result<String> {
     let epoch = node.local.borrow().epoch;
     let me = (node.id(), epoch.context("the database is not prepared")?);
     let subscription = subscription_name(member, me);
     let provider = pglogical_node_name(me.0, me.1);
-    let slot = node.postgres.slot_name(&provider, &subscription).await?;
-    Ok(node.postgres.find_slot(&slot).await?)
+    Ok(node.postgres.slot_name(&provider, &subscription).await?)
 }
 
 /// The exports that nobody has removed yet.
@@ -101,11 +114,10 @@ pub fn exports(node: &Node) -> Vec<String> {
         return Vec::new();
     };
     let files = entries.flatten().map(|entry| entry.path());
-    let whole = files.filter(|file| {
-        file.extension()
-            .is_some_and(|extension| extension == "dump")
-    });
-    let mut names: Vec<String> = whole.map(|file| file.display().to_string()).collect();
+    let names = files.map(|file| file.display().to_string());
+    let mut names: Vec<String> = names
+        .filter(|name| name.ends_with(".dump") || name.ends_with(UNSENT))
+        .collect();
     names.sort();
     names
 }
@@ -128,20 +140,64 @@ pub(super) async fn export(node: &Arc<Node>) -> anyhow::Result<()> {
             directory.display()
         );
     }
-    let local = node.postgres.local_conninfo()?;
-    let here = Source::new(&node.settings, local.clone(), local);
-    // Half an export helps nobody: it gets its name when it is whole, and on disk.
-    let part = directory.join("unfinished");
-    here.dump_everything(&part).await?;
-    std::fs::File::open(&part)
-        .and_then(|whole| whole.sync_all())
-        .and_then(|()| std::fs::rename(&part, &file))
-        .and_then(|()| std::fs::File::open(&directory)?.sync_all())
-        .with_context(|| format!("{} can't be written", file.display()))?;
+    own_server(node)?
+        .dump_everything(&directory.join(UNFINISHED))
+        .await?;
+    finish(&directory, &file)?;
     let text = format!(
         "this node is emptied and resynchronises; its former data is in {} (pg_restore)",
         file.display()
     );
     node.event(Severity::Warning, "exported", text);
     Ok(())
+}
+
+/// Writes the changes of this node that a member has not applied to a file beside the export.
+pub(super) async fn export_unsent(node: &Node, member: (NodeId, DataEpoch)) -> anyhow::Result<()> {
+    let directory = node.settings.paths.state_dir.join(EXPORTS);
+    let file = directory.join(format!("{}{UNSENT}", node.clocks.wall().0));
+    let applied = |roster: &Roster| {
+        Some(
+            roster
+                .records
+                .get(&member.0)?
+                .edges
+                .get(&node.id())?
+                .position,
+        )
+    };
+    let applied = node
+        .knowledge
+        .with_roster(applied)
+        .flatten()
+        .unwrap_or_default();
+    // Only WAL that is on disk is decoded.
+    node.beat(Flush::Now).await?;
+    let part = File::create(directory.join(UNFINISHED));
+    let part = part.with_context(|| format!("{} can't be written", file.display()))?;
+    own_server(node)?
+        .dump_unsent(&slot_of(node, member).await?, applied, part)
+        .await?;
+    finish(&directory, &file)?;
+    let text = format!(
+        "the changes of this node that the others have refused are in {}",
+        file.display()
+    );
+    node.event(Severity::Warning, "exported", text);
+    Ok(())
+}
+
+fn own_server(node: &Node) -> anyhow::Result<Source> {
+    let local = node.postgres.local_conninfo()?;
+    Ok(Source::new(&node.settings, local.clone(), local))
+}
+
+/// Gives a complete export its name.
+fn finish(directory: &Path, file: &Path) -> anyhow::Result<()> {
+    let part = directory.join(UNFINISHED);
+    File::open(&part)
+        .and_then(|whole| whole.sync_all())
+        .and_then(|()| std::fs::rename(&part, file))
+        .and_then(|()| File::open(directory)?.sync_all())
+        .with_context(|| format!("{} can't be written", file.display()))
 }

@@ -7,6 +7,7 @@ mod copy;
 pub use anew::exports;
 
 use super::node::Node;
+use super::schema::order;
 use crate::events::Severity;
 use crate::peer::PeerError;
 use crate::postgres::Flush;
@@ -264,7 +265,8 @@ impl Host for Joiner<'_> {
     }
 
     async fn clear(&self) -> Done<()> {
-        self.0.postgres.drop_all_edges().await.map_err(failed)
+        self.0.postgres.drop_all_edges().await.map_err(failed)?;
+        order::start_over(self.0).await.map_err(failed)
     }
 
     fn given_up(&self) -> bool {
@@ -331,10 +333,14 @@ impl Host for Joiner<'_> {
         self.0.postgres.take_own_ranges().await.map_err(failed)
     }
 
+    fn has_diverged(&self) -> bool {
+        order::has_diverged(self.0)
+    }
+
     fn resync(&self) -> Done<()> {
         self.0.knowledge.enter(Stage::Resyncing).map_err(failed)?;
-        let text = "a provider has discarded WAL that this node still needed: client connections are \
-             blocked, and the node resynchronises as soon as its own changes have arrived everywhere";
+        let text = "this node lacks changes of another one, or its schema has diverged: client connections are \
+             blocked, and the node resynchronises as soon as the others have all that they can apply of its changes";
         self.0.event(Severity::Warning, "resyncing", text);
         Ok(())
     }
@@ -361,6 +367,11 @@ impl Host for Joiner<'_> {
 
     async fn export(&self) -> Done<()> {
         anew::export(self.0).await.map_err(failed)
+    }
+
+    async fn export_unsent(&self, member: &OtherMember) -> Done<()> {
+        let exported = anew::export_unsent(self.0, (member.node, member.epoch)).await;
+        exported.map_err(failed)
     }
 
     async fn linked(&self) {

@@ -84,6 +84,8 @@ struct LeaseKeeper<'a> {
     claim: LeaseClaim,
     look: LeaseObservation,
     uses: i64,
+    /// The last lease that transactions could use.
+    opened: Term,
     gone: BTreeSet<Ordinal>,
     bell: Option<Bell>,
     told: Option<Mono>,
@@ -135,6 +137,7 @@ impl<'a> LeaseKeeper<'a> {
             claim: LeaseClaim::start(seen.last, open, now),
             look: LeaseObservation::default(),
             uses: seen.uses,
+            opened: seen.last,
             gone,
             bell: None,
             told: None,
@@ -243,6 +246,9 @@ impl<'a> LeaseKeeper<'a> {
         match deed {
             Deed::Ask(ask) => self.ask(&ask),
             Deed::Open { term, after, until } => {
+                if std::mem::replace(&mut self.opened, term) != term {
+                    super::order::catch_up(node).await?;
+                }
                 let left = until.since(node.clocks.mono()).as_micros();
                 let left_us = i64::try_from(left).unwrap_or(0);
                 let until_us = node.clocks.wall_us().saturating_add(left_us);

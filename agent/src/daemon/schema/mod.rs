@@ -6,6 +6,7 @@ pub mod history;
 pub mod indexes;
 pub mod lease;
 pub mod locks;
+pub mod order;
 pub mod owners;
 pub mod ranges;
 mod tell;

@@ -197,6 +197,7 @@ fn edge(edge: wire::Edge) -> Taken<(NodeId, EdgeReport)> {
         detail: text("edge.detail", edge.detail, TEXT_BYTES_MAX)?,
         command: text("edge.command", edge.command, TEXT_BYTES_MAX)?,
         position: Lsn(edge.position),
+        refused: edge.refused,
     };
     Ok((node("edge.provider", &edge.provider)?, report))
 }
@@ -210,5 +211,6 @@ fn edge_out(provider: NodeId, edge: &EdgeReport) -> wire::Edge {
         detail: text_out(&edge.detail, TEXT_BYTES_MAX),
         command: text_out(&edge.command, TEXT_BYTES_MAX),
         position: edge.position.0,
+        refused: edge.refused,
     }
 }

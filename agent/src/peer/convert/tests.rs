@@ -139,6 +139,7 @@ impl Maker {
             detail: self.of(&["", "permission denied\nfor schema ä"]).to_owned(),
             command: self.of(&["", "pgaa-agent events"]).to_owned(),
             position: Lsn(self.0.random()),
+            refused: self.0.random(),
         }
     }
 

@@ -86,7 +86,12 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "the same",
     ),
     (
-        "0012_schema_changes_run.sql",
+        "schema_change_order.sql",
+        "casts to pgaa",
+        "rows of our own tables",
+    ),
+    (
+        "0019_schema_order.sql",
         "casts to pgaa",
         "rows of our own tables",
     ),

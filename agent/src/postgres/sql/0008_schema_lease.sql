@@ -98,10 +98,11 @@ $function$;
 -- pgaa.run_as.)
 CREATE TABLE pgaa.schema_commit (
     term int8 NOT NULL,
-    -- What each change says of its node, and of the newest lease that was complete here.
+    -- What each change says of its node, and of the changes that were here: see pgaa.schema_change.
     after int8 NOT NULL,
     node uuid NOT NULL,
-    ordinal int4 NOT NULL
+    ordinal int4 NOT NULL,
+    known jsonb
 );
 
 -- Apply workers that wait for a table would write to it when it has another name, although their rows may belong to the one
@@ -163,8 +164,12 @@ BEGIN
                 PERFORM pg_catalog.nextval('pgaa.schema_lease_uses');
                 -- Migrations run SET CONSTRAINTS ALL IMMEDIATE before they alter a table whose rows they have changed.
                 SET CONSTRAINTS pgaa.confirm_lease DEFERRED;
-                INSERT INTO pgaa.schema_commit (term, after, node, ordinal)
-                SELECT term, a.last_value, l.node, l.ordinal FROM pgaa.local AS l, pgaa.schema_lease_after AS a WHERE written;
+                INSERT INTO pgaa.schema_commit (term, after, node, ordinal, known)
+                SELECT term, a.last_value, l.node, l.ordinal,
+                       CASE WHEN pg_catalog.current_setting('transaction_isolation') LIKE 'read %'
+                            THEN pgaa.newest_changes() - l.node::text END
+                  FROM pgaa.local AS l, pgaa.schema_lease_after AS a
+                 WHERE written;
                 RETURN term;
             END IF;
         END IF;

@@ -15,6 +15,9 @@ CREATE TABLE pgaa.schema_change (
     -- it only when they have all changes of that.
     term int8 NOT NULL,
     after int8 NOT NULL,
+    -- The number of the newest change of each other node that was here. A node that was cut off leaves its lease
+    -- incomplete, so `after` doesn't cover its changes. NULL where the transaction's snapshot may be older than the lease.
+    known jsonb,
     -- The author's node by its ordinal: sequences of receivers keep apart from its.
     ordinal int4 NOT NULL,
     author name NOT NULL,
@@ -33,6 +36,23 @@ CREATE TABLE pgaa.schema_change (
 );
 COMMENT ON TABLE pgaa.schema_change IS 'Schema changes of all nodes: pgaa-agent schema log';
 CREATE SEQUENCE pgaa.schema_change_number;
+
+-- The number of the newest change of each node that is here. Reads one row of each node.
+CREATE FUNCTION pgaa.newest_changes() RETURNS jsonb LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+    newest jsonb := '{}';
+    below uuid := 'ffffffff-ffff-ffff-ffff-ffffffffffff';
+    highest int8;
+BEGIN
+    LOOP
+        SELECT c.node, c.number INTO below, highest FROM pgaa.schema_change AS c
+         WHERE c.node < below ORDER BY c.node DESC, c.number DESC LIMIT 1;
+        EXIT WHEN NOT FOUND;
+        newest := newest || pg_catalog.jsonb_build_object(below, highest);
+    END LOOP;
+    RETURN newest;
+END
+$function$;
 
 -- Statements that no other node has to run.
 CREATE FUNCTION pgaa.stays_here(tag text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
@@ -427,8 +447,8 @@ CREATE FUNCTION pgaa.record_change(
     LANGUAGE plpgsql AS $function$
 BEGIN
     INSERT INTO pgaa.schema_change
-           (node, number, term, after, ordinal, author, tag, statement, settings, rewritten, seen)
-    SELECT c.node, pg_catalog.nextval('pgaa.schema_change_number'), c.term, c.after, c.ordinal,
+           (node, number, term, after, known, ordinal, author, tag, statement, settings, rewritten, seen)
+    SELECT c.node, pg_catalog.nextval('pgaa.schema_change_number'), c.term, c.after, c.known, c.ordinal,
            author, tag, statement, settings, coalesce(rewritten, '{}'),
            (SELECT coalesce(pg_catalog.jsonb_object_agg(h.node, h.sent_at), '{}') FROM pgaa.heartbeat AS h)
       FROM pgaa.schema_commit AS c;

@@ -759,7 +759,6 @@ CREATE FUNCTION pgaa.run_change() RETURNS trigger
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     seen text := coalesce((SELECT NEW.seen ->> l.node::text FROM pgaa.local AS l), '-infinity');
-    waited int4 := 0;
     schema text;
     relation text;
     forced regclass;
@@ -771,15 +770,9 @@ BEGIN
                         WHERE a.backend_type ~ '^pglogical apply') THEN
         RETURN NEW;
     END IF;
-    -- Streams of two nodes arrive in any order.
-    WHILE NEW.after > 0 AND NOT EXISTS (SELECT FROM pgaa.schema_term AS t WHERE t.term = NEW.after) LOOP
-        IF waited >= 5000 THEN
-            RAISE EXCEPTION 'schema change %/% waits for earlier ones (lease %)', NEW.node, NEW.number, NEW.after
-                USING ERRCODE = 'PGAA2';
-        END IF;
-        PERFORM pg_catalog.pg_sleep(0.01);
-        waited := waited + 10;
-    END LOOP;
+    IF NOT pgaa.take_turn(NEW) THEN
+        RETURN NULL;
+    END IF;
     LOOP
         BEGIN
             forced := CASE WHEN NEW.tag IN ('INSERT', 'UPDATE', 'DELETE') THEN pgaa.policies_forced(NEW) END;
@@ -837,33 +830,13 @@ BEGIN
     IF cleared <> '{}' THEN
         PERFORM pgaa.put_back();
     END IF;
+    PERFORM pgaa.note_order(NEW);
     RETURN NEW;
 END
 $function$;
 CREATE TRIGGER run_change BEFORE INSERT ON pgaa.schema_change
     FOR EACH ROW EXECUTE FUNCTION pgaa.run_change();
 ALTER TABLE pgaa.schema_change ENABLE REPLICA TRIGGER run_change;
-
--- Runs changes that their authors can't send, because they are down: another node has them. The authors send
--- them once more when they are back, and then these rows are there already.
-CREATE FUNCTION pgaa.run_missed(missed jsonb) RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-    one jsonb;
-BEGIN
-    FOR one IN SELECT c.value FROM pg_catalog.jsonb_array_elements(nullif(missed -> 'changes', 'null')) AS c(value) LOOP
-        -- Each statement resets them at its end.
-        PERFORM pg_catalog.set_config('session_replication_role', 'replica', true),
-                pg_catalog.set_config('pgaa.missed', 'on', true);
-        INSERT INTO pgaa.schema_change
-        SELECT c.* FROM pg_catalog.jsonb_populate_record(NULL::pgaa.schema_change, one) AS c
-            ON CONFLICT ON CONSTRAINT schema_change_pkey DO NOTHING;
-    END LOOP;
-    INSERT INTO pgaa.schema_term
-    SELECT t.* FROM pg_catalog.jsonb_populate_recordset(NULL::pgaa.schema_term, nullif(missed -> 'terms', 'null')) AS t
-        ON CONFLICT ON CONSTRAINT schema_term_pkey DO NOTHING;
-END
-$function$;
 
 -- Which tables another node has changed here, and since when it may have missed what was written to them.
 CREATE FUNCTION pgaa.note_changed_tables(relations oid[]) RETURNS void

@@ -9,7 +9,6 @@ SELECT pg_catalog.jsonb_build_object(
     'terms', (SELECT pg_catalog.jsonb_agg(pg_catalog.to_jsonb(t)) FROM pgaa.schema_term AS t
                WHERE t.node <> (SELECT l.node FROM pgaa.local AS l) AND t.term > %2$L::int8))::text
 $query$,
-    (SELECT coalesce(pg_catalog.jsonb_object_agg(n.node, n.newest), '{}')
-       FROM (SELECT c.node, pg_catalog.max(c.number) AS newest FROM pgaa.schema_change AS c GROUP BY c.node) AS n),
+    pgaa.newest_changes(),
     -- Marks of other nodes may have come before those that are missing.
     (SELECT coalesce(pg_catalog.max(t.term), 0) - 10000000 FROM pgaa.schema_term AS t))

@@ -3,8 +3,13 @@
 -- whose ranges these are, and which are taken.
 -- Reads only.
 SELECT pg_catalog.format('UPDATE pgaa.local SET source = %L;', l.ordinal) FROM pgaa.local AS l
+-- A node that was rolled back has made more schema changes than it remembers.
  UNION ALL
-SELECT pg_catalog.format('SELECT pg_catalog.setval(%L, %s, true);',
+SELECT 'SELECT pg_catalog.setval(''pgaa.schema_change_number''::pg_catalog.regclass, c.number) FROM pgaa.schema_change AS c '
+       'JOIN pgaa.local AS l ON l.node = c.node JOIN pgaa.schema_change_number AS n ON c.number >= n.last_value '
+       'ORDER BY c.number DESC LIMIT 1;'
+ UNION ALL
+SELECT pg_catalog.format('SELECT pg_catalog.setval(%L::pg_catalog.regclass, %s, true);',
            pg_catalog.format('%I.%I', s.schemaname, s.sequencename), s.last_value)
   FROM pg_catalog.pg_sequences AS s
  WHERE s.last_value IS NOT NULL

@@ -226,19 +226,13 @@ fn refuse(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
     equal(cluster, nodes, "the row is everywhere once it is accepted")
 }
 
-/// A transaction that writes to a table of the mesh, as schema changes do, is never skipped.
+/// A transaction that changes the schema is never skipped.
 fn retry(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
     let [a, b, _] = *nodes;
-    for node in nodes {
-        node.sql_here(
-            "create table pgaa.of_a_test (id int primary key);
-             select pglogical.replication_set_add_table('default', 'pgaa.of_a_test')",
-        )?;
-    }
     b.sql_here("alter table public.goods add constraint cheap check (price < 1000)")?;
     a.sql(
         "begin; insert into public.goods values (3, 5000);
-         insert into pgaa.of_a_test values (1); commit",
+         create table public.of_a_test (id int primary key); insert into public.of_a_test values (1); commit",
     )?;
     cluster.eventually(seconds(30), "status says why it isn't skipped", |_| {
         let found = finding(b)?.context("nothing is stuck")?;
@@ -264,7 +258,7 @@ fn retry(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
     ensure!(!output.status.success(), "it was skipped by hand");
     b.sql_here("alter table public.goods drop constraint cheap")?;
     cluster.eventually(RECOVERY_MAX, "it is applied when it can be", |_| {
-        let found = b.sql("select count(*) from pgaa.of_a_test")?;
+        let found = b.sql("select count(*) from public.of_a_test")?;
         ensure!(found == "1", "{found} rows");
         holds(b, "goods", "(1,50);(2,500);(3,5000)")
     })?;

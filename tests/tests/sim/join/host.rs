@@ -233,6 +233,16 @@ impl Host for Joiner {
     }
 
     // No node of these stories is set apart.
+    fn has_diverged(&self) -> bool {
+        false
+    }
+
+    async fn export_unsent(&self, _: &OtherMember) -> Done<()> {
+        Err(JoinFailure::new(
+            "no member refuses anything in this simulation",
+        ))
+    }
+
     fn given_up(&self) -> bool {
         false
     }

@@ -146,6 +146,7 @@ impl World {
             for other in everybody.iter().filter(|other| **other != id) {
                 record.slots_for.insert(*other);
                 let edge = EdgeReport {
+                    refused: false,
                     state: EdgeState::Replicating,
                     lag_ms: Some(1),
                     heartbeat: 7,

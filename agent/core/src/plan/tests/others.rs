@@ -66,6 +66,7 @@ fn failure() -> ApplyFailure {
         reason: "INSERT in public.u fails: duplicate key".to_owned(),
         command: "pgaa-agent conflict skip-transaction n2 0/64".to_owned(),
         halts: false,
+        diverged: None,
     }
 }
 

@@ -230,3 +230,19 @@ fn what_was_exported_is_named_until_it_is_removed() {
     let text = &world.plan().findings[0].text;
     assert!(text.contains("/somewhere/1.dump"), "{text}");
 }
+
+#[test]
+fn a_node_whose_schema_change_is_refused_resynchronises_when_every_member_has_decided() {
+    let mut world = World::converged();
+    let refuse = |world: &mut World, n| {
+        world.record_mut(n).edges.get_mut(&node(1)).unwrap().refused = true;
+    };
+    world.says(2, 1, EdgeState::Down);
+    world.says(3, 1, EdgeState::Down);
+    assert_eq!(world.plan().actions, []);
+    refuse(&mut world, 2);
+    world.waits("a schema change here conflicts");
+    world.waits("changes of this node arrive on n3");
+    refuse(&mut world, 3);
+    assert_eq!(world.plan().actions, [Action::StartResync]);
+}

@@ -1,0 +1,76 @@
+//! Schema changes that arrive out of order, because their author was cut off right after its commit.
+//!
+//! The order of the node with the later lease counts. A node that can't reach the same schema is resynchronised.
+//! Must not know how changes are run, nor how a node is resynchronised. See `docs/design/schema-order.md`.
+
+use crate::time::Mono;
+use std::time::Duration;
+
+/// Schemas that differ for so long, while no change arrives, stay different. Generated columns have other
+/// expressions for some seconds after a change.
+const DIFFERENT_MAX: Duration = Duration::from_secs(15);
+
+/// How a schema change of another node relates to those that were run here. Of several in one transaction the
+/// greatest counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ChangeOrder {
+    /// It was run here already: a third node has passed it on.
+    Repeated,
+    /// Its author knew all changes that are here.
+    Next,
+    /// Changes of a later lease are here already.
+    Late,
+    /// Its author didn't know a change of an earlier lease that is here.
+    Overtaking,
+}
+
+/// Which end of an edge has a schema that the mesh can't follow, and is resynchronised.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Diverged {
+    /// This node.
+    Subscriber,
+    /// The node whose changes arrive here.
+    Provider,
+}
+
+impl ChangeOrder {
+    /// Who has diverged if such a change can't be applied.
+    #[must_use]
+    pub fn diverged(self) -> Option<Diverged> {
+        match self {
+            ChangeOrder::Repeated | ChangeOrder::Next => None,
+            ChangeOrder::Late => Some(Diverged::Provider),
+            ChangeOrder::Overtaking => Some(Diverged::Subscriber),
+        }
+    }
+}
+
+/// For how long the schema of this node has differed from that of another one.
+#[derive(Debug, Default)]
+pub struct SchemaDifference {
+    /// Which changes both had run, and when the schemas were first found different with these.
+    first: Option<((u64, u64), Mono)>,
+}
+
+impl SchemaDifference {
+    /// Notes that the schemas differ while the two nodes have run these changes. Returns whether that is final.
+    pub fn lasts(&mut self, changes: (u64, u64), now: Mono) -> bool {
+        self.first = self.first.filter(|(before, _)| *before == changes);
+        let (_, since) = self.first.get_or_insert((changes, now));
+        now.since(*since) >= DIFFERENT_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_difference_is_not_final_while_changes_arrive() {
+        let mut difference = SchemaDifference::default();
+        assert!(!difference.lasts((5, 4), Mono(0)));
+        assert!(!difference.lasts((5, 5), Mono(20_000)));
+        assert!(!difference.lasts((5, 5), Mono(34_000)));
+        assert!(difference.lasts((5, 5), Mono(35_000)));
+    }
+}

@@ -1,0 +1,150 @@
+//! Keeps the schema changes in one order when an author is cut off: gets its last ones from other members, and compares
+//! the schema where changes were run in another order. `pgaa_core::schema::order` decides.
+
+use super::super::circle::Circle;
+use super::super::conflicts::provider;
+use super::super::node::Node;
+use super::super::structure;
+use crate::postgres::SqlError;
+use anyhow::{Context, Result};
+use log::{debug, warn};
+use pgaa_core::conflicts::stuck::StuckEdges;
+use pgaa_core::ids::NodeId;
+use pgaa_core::life::Stage;
+use pgaa_core::observed::{ApplyFailure, Reach};
+use pgaa_core::record::{EdgeState, NodeRecord};
+use pgaa_core::roster::Roster;
+use pgaa_core::schema::order::{Diverged, SchemaDifference};
+use pgaa_core::state::NodeState;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Between two checks.
+const PERIOD: Duration = Duration::from_secs(2);
+
+/// The members that answer, and have run more schema changes than `own`.
+pub fn members_ahead(node: &Node, own: u64) -> Vec<NodeId> {
+    let reach = node.knowledge.reach(node.clocks.mono());
+    let ahead = |r: &&NodeRecord| r.schema_changes > own && reach.get(&r.node) == Some(&Reach::Up);
+    let found = |roster: &Roster| {
+        roster
+            .records
+            .values()
+            .filter(ahead)
+            .map(|r| r.node)
+            .collect()
+    };
+    node.knowledge.with_roster(found).unwrap_or_default()
+}
+
+/// Before this node changes the schema: runs the last changes of a node that is down, if they have reached another
+/// member. Where that fails they count as late.
+pub async fn catch_up(node: &Node) -> Result<(), SqlError> {
+    for member in members_ahead(node, node.postgres.schema_changes_now().await?) {
+        let run = async {
+            node.postgres
+                .run_missed_changes(&provider(node, member)?)
+                .await
+        };
+        if let Err(error) = run.await {
+            warn!(
+                "schema changes that {} has and this node lacks were not run: {error:#}",
+                member.short()
+            );
+        }
+    }
+    Ok(())
+}
+
+/// For as long as the agent runs. It asks the server only after schema changes.
+pub async fn run(node: Arc<Node>) {
+    let mut checked = None;
+    let mut difference = SchemaDifference::default();
+    loop {
+        sleep(PERIOD).await;
+        let own = node.last_facts().map(|facts| facts.schema_changes);
+        if own == checked || node.knowledge.life().stage != Stage::Ready {
+            continue;
+        }
+        match check(&node, &mut difference).await {
+            Ok(true) => checked = own,
+            Ok(false) => {}
+            Err(error) => {
+                difference = SchemaDifference::default();
+                debug!("the schema is compared later: {error:#}");
+            }
+        }
+    }
+}
+
+/// Returns whether nothing is left to compare.
+async fn check(node: &Arc<Node>, difference: &mut SchemaDifference) -> Result<bool> {
+    let Some((author, count)) = node.postgres.reordered().await? else {
+        return Ok(true);
+    };
+    let found = node
+        .knowledge
+        .with_roster(|roster| reference(roster, node.id(), author));
+    let (other, changes) = found.flatten().context("schema changes may still arrive")?;
+    let columns = node
+        .postgres
+        .has_columns_like(&provider(node, other)?)
+        .await?;
+    let equal = columns.context("indexes are being created")?
+        && structure::is_like(&Circle::gather(node).0, other)
+            .await
+            .context("no answer")?;
+    if equal {
+        node.postgres.clear_reordered(Some(count)).await?;
+    }
+    let lasts = !equal && difference.lasts(changes, node.clocks.mono());
+    let is_member = node.knowledge.life().stage.took_writes();
+    node.schema_unlike
+        .send_replace((lasts && is_member).then_some(other));
+    Ok(equal)
+}
+
+/// The member whose schema counts, with the changes that this node and it have run: the author of the later change,
+/// unless that was removed. `None` while changes may still arrive on either.
+fn reference(roster: &Roster, me: NodeId, author: NodeId) -> Option<(NodeId, (u64, u64))> {
+    let own = roster.records.get(&me)?;
+    let any = || roster.records.values().find(|record| record.node != me);
+    let other = roster.records.get(&author).or_else(any)?;
+    let follows_all = other
+        .edges
+        .values()
+        .all(|edge| edge.state == EdgeState::Replicating);
+    let settled = other.state == NodeState::Ready
+        && follows_all
+        && own.schema_changes >= other.schema_changes;
+    settled.then_some((other.node, (own.schema_changes, other.schema_changes)))
+}
+
+/// What the comparison has found, for the plan.
+pub fn failure(node: &Node) -> Option<(NodeId, ApplyFailure)> {
+    let other = (*node.schema_unlike.borrow())?;
+    let failure = ApplyFailure {
+        reason: "the same schema changes in another order have left another schema".to_owned(),
+        command: "pgaa-agent verify".to_owned(),
+        halts: false,
+        diverged: Some(Diverged::Subscriber),
+    };
+    Some((other, failure))
+}
+
+/// Has this node found that its own schema has diverged?
+pub fn has_diverged(node: &Node) -> bool {
+    let stuck = node.stuck.borrow();
+    let fails = stuck
+        .iter()
+        .any(|(_, edge)| edge.diverged() == Some(Diverged::Subscriber));
+    fails || node.schema_unlike.borrow().is_some()
+}
+
+/// This node gets the schema of another one: what was found about its own doesn't count any more.
+pub async fn start_over(node: &Node) -> Result<(), SqlError> {
+    node.stuck.send_replace(StuckEdges::default());
+    node.schema_unlike.send_replace(None);
+    node.postgres.clear_reordered(None).await
+}

@@ -1,0 +1,181 @@
+//! A node is cut off when it commits a schema change, and another one changes the same table before it is back.
+
+use crate::verify::verify;
+use crate::{ASSEMBLY_MAX, seconds};
+use anyhow::{Context, Result, ensure};
+use pgaa_core::verify::ComparisonResult;
+use pgaa_tests::cluster::Cluster;
+use pgaa_tests::node::Node;
+use pgaa_tests::scenario::play;
+use std::thread;
+
+fn prepare(cluster: &Cluster) -> Result<[&Node; 3]> {
+    cluster.await_assembly(ASSEMBLY_MAX)?;
+    cluster.change_schema("create table work (id int primary key, size int)")?;
+    cluster.each()
+}
+
+/// The author commits a change while it still has the lease, and no longer reaches these nodes.
+fn commit_unsent(cluster: &Cluster, author: &Node, cut: &[&Node], change: &str) -> Result<()> {
+    let transaction = format!("begin; {change}; select pg_sleep(3); commit");
+    thread::scope(|scope| {
+        let running = scope.spawn(|| author.application_sql(&transaction));
+        cluster.eventually(seconds(30), "the change is about to commit", |_| {
+            let found = author.sql(
+                "select count(*) from pg_stat_activity join pg_locks using (pid)
+                  where usename = 'app' and relation = 'pgaa.schema_change'::regclass and mode = 'RowExclusiveLock'",
+            )?;
+            ensure!(found == "1", "it has not got the lease");
+            Ok(())
+        })?;
+        for other in cut {
+            cluster.net.cut(author.name(), other.name())?;
+        }
+        running.join().expect("it does not panic").map(drop)
+    })
+}
+
+/// Both sides of a partition change the schema, first `a` and then `b`; each inserts a row afterwards.
+fn on_both_sides(cluster: &Cluster, unsent: &str, later: &str, id: u32) -> Result<()> {
+    let [a, b, c] = cluster.each()?;
+    commit_unsent(cluster, a, &[b, c], unsent)?;
+    a.application_sql(&format!("insert into work (id, size) values ({id}, 0)"))?;
+    b.application_sql(later)?;
+    b.application_sql(&format!(
+        "insert into work (id, size) values ({}, 0)",
+        id + 1
+    ))?;
+    cluster.net.heal()
+}
+
+/// All nodes replicate, and have one schema and these rows, with their columns in this order.
+fn await_rows(cluster: &Cluster, wanted: &str) -> Result<()> {
+    cluster.eventually(seconds(150), &format!("all nodes have {wanted}"), |_| {
+        cluster.assembled()?;
+        for node in cluster.nodes() {
+            let found =
+                node.application_sql("select string_agg(w::text, ' ' order by id) from work as w")?;
+            ensure!(found == wanted, "{}: {found}", node.name());
+        }
+        let report = verify(&cluster.nodes()[1], &[])?;
+        ensure!(report.finding() == ComparisonResult::Equal, "{report:?}");
+        Ok(())
+    })?;
+    Ok(())
+}
+
+/// How often each node was resynchronised.
+fn ensure_resynchronised(cluster: &Cluster, wanted: [usize; 3]) -> Result<()> {
+    for (node, wanted) in cluster.nodes().iter().zip(wanted) {
+        let findings = node.status()?.findings;
+        let found = findings.iter().filter(|one| one.code == "exported").count();
+        ensure!(
+            found == wanted,
+            "{} was resynchronised {found} times",
+            node.name()
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn a_late_change_is_run_and_no_row_is_lost_where_it_succeeds() -> Result<()> {
+    play(3, |cluster| {
+        let [a, ..] = prepare(cluster)?;
+        // Their order makes no difference.
+        on_both_sides(
+            cluster,
+            "create index on work (size)",
+            "alter table work add x text",
+            1,
+        )?;
+        await_rows(cluster, "(1,0,) (2,0,)")?;
+        cluster.eventually(seconds(60), "the author has compared its schema", |_| {
+            let left = a.sql("select count(*) from pgaa.schema_reordered")?;
+            ensure!(left == "0", "{left} changes are left");
+            Ok(())
+        })?;
+        ensure_resynchronised(cluster, [0, 0, 0])?;
+        // Both succeed everywhere, and leave the columns in another order.
+        on_both_sides(
+            cluster,
+            "alter table work add y int default 7",
+            "alter table work add z int default 8",
+            3,
+        )?;
+        await_rows(cluster, "(1,0,,8,7) (2,0,,8,7) (3,0,,8,7) (4,0,,8,7)")?;
+        ensure_resynchronised(cluster, [1, 0, 0])?;
+        // The later one fails on the author of the first.
+        on_both_sides(
+            cluster,
+            "alter table work drop x",
+            "comment on column work.x is 'old'",
+            5,
+        )?;
+        await_rows(
+            cluster,
+            "(1,0,8,7) (2,0,8,7) (3,0,8,7) (4,0,8,7) (5,0,8,7) (6,0,8,7)",
+        )?;
+        ensure_resynchronised(cluster, [2, 0, 0])
+    })
+}
+
+#[test]
+fn the_author_of_a_late_change_that_fails_exports_its_rows_and_is_resynchronised() -> Result<()> {
+    play(3, |cluster| {
+        let [a, b, _] = prepare(cluster)?;
+        on_both_sides(
+            cluster,
+            "alter table work add x int",
+            "alter table work add x text default 'b'",
+            1,
+        )?;
+        await_rows(cluster, "(2,0,b)")?;
+        let mut findings = a.status()?.findings.into_iter();
+        let finding = findings
+            .find(|one| one.code == "changes_unsent")
+            .context("status names no file")?;
+        let unsent = std::fs::read_to_string(finding.text.rsplit(' ').next().unwrap_or_default())?;
+        let lines: Vec<&str> = unsent.lines().collect();
+        ensure!(
+            matches!(lines[..], [change, row] if change.contains("add x int") && row.contains("work: INSERT: id[integer]:1 ")),
+            "{unsent}"
+        );
+        // A migration that was run again would succeed twice, and drop the new table.
+        let migration = "drop table work; create table work (id int primary key, size int)";
+        on_both_sides(cluster, migration, migration, 3)?;
+        await_rows(cluster, "(4,0)")?;
+        b.application_sql("alter table work add y int default 1")?;
+        a.application_sql("alter table work add z int default 2")?;
+        await_rows(cluster, "(4,0,1,2)")?;
+        ensure_resynchronised(cluster, [2, 0, 0])
+    })
+}
+
+/// One of the two others has the last change of a node when that dies: first the next author, then the third node.
+#[test]
+fn a_change_of_a_dead_node_comes_from_another() -> Result<()> {
+    play(3, |cluster| {
+        let [a, b, c] = prepare(cluster)?;
+        for (id, lacking, rows) in [(1, c, "(1,,x)"), (2, b, "(1,,x,) (2,,,x)")] {
+            let change = format!(
+                "alter table work add note text; insert into work (id, note) values ({id}, 'x')"
+            );
+            commit_unsent(cluster, a, &[lacking], &change)?;
+            cluster.await_schema_on(a, &[if id == 1 { b } else { c }])?;
+            a.kill9_agent()?;
+            a.kill9_postmaster()?;
+            ensure!(
+                lacking.sql("select note from public.work").is_err(),
+                "it has the change already"
+            );
+            b.application_sql(&format!("alter table work rename note to remark{id}"))?;
+            cluster.await_schema_on(b, &[c])?;
+            cluster.net.heal()?;
+            a.start_postgres()?;
+            a.start_agent()?;
+            await_rows(cluster, rows)?;
+        }
+        ensure_resynchronised(cluster, [0, 0, 0])
+    })
+}
