@@ -433,6 +433,17 @@ impl Node {
         self.remote_sql(self, statements)
     }
 
+    /// An application runs statements that must fail, with these words.
+    pub fn refuses(&self, statements: &str, words: &str) -> Result<()> {
+        let error = self.application_sql(statements).err();
+        let said = format!(
+            "{:#}",
+            error.with_context(|| format!("not refused: {statements}"))?
+        );
+        ensure!(said.contains(words), "{said}");
+        Ok(())
+    }
+
     /// Does an application on this node reach the server of another?
     pub fn reaches(&self, other: &Node) -> Result<()> {
         self.remote_sql(other, "select 1").map(drop)

@@ -113,6 +113,16 @@ const MIGRATIONS: &[Migration] = &[
         script: sql!("0019_schema_order"),
         check: sql!("0019_schema_order.check"),
     },
+    Migration {
+        number: 20,
+        script: sql!("0020_setval"),
+        check: sql!("0020_setval.check"),
+    },
+    Migration {
+        number: 21,
+        script: sql!("0021_servers"),
+        check: sql!("0021_servers.check"),
+    },
 ];
 
 /// The newest migration that this agent knows.

@@ -73,6 +73,7 @@ pub use migrate::{DatabaseIdentity, newest_migration};
 pub use pass::Passed;
 pub use provision::{archive_file, provision, standbys_file, wal_disk, write_conf};
 pub use recovery::{RecoveryProgress, recovery};
+pub use schema_changes::PastChange;
 pub use schema_lease::{Bell, LeaseLook};
 pub use sequences::SequenceFix;
 pub use server::{Restart, is_instance, restart, start_by_systemd};

@@ -10,6 +10,7 @@ use super::suspects;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{NamedBy, Suspect};
 use pgaa_core::verify::Key;
+use std::collections::BTreeSet;
 
 /// With more rows written meanwhile the table is compared as a whole.
 const WRITTEN_MAX: i64 = 100_000;
@@ -30,6 +31,8 @@ pub struct PastChange {
     pub at: String,
     /// Where.
     pub node: NodeId,
+    /// Its number among the changes of that node.
+    pub number: i64,
     /// By which role.
     pub author: String,
     /// What.
@@ -48,6 +51,7 @@ impl Postgres {
                 node: NodeId(column(sql.name, row, 1)?),
                 author: column(sql.name, row, 2)?,
                 statement: column(sql.name, row, 3)?,
+                number: column(sql.name, row, 4)?,
             })
         };
         let changes = rows.iter().map(one).collect();
@@ -61,9 +65,32 @@ impl Postgres {
         let sql = sql!("schema_check");
         let rows = session.rows(&sql, &[&self.inner.excluded_schemas]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
-        let found = rows.iter().map(one).collect();
+        let mut found: Vec<_> = rows.iter().map(one).collect::<Result<_, SqlError>>()?;
+        for code in self.untrusted_code(&session).await? {
+            let help =
+                "have a superuser own the function, or set security.trust_table_owners = true";
+            found.push((
+                format!("{code}: other nodes would run it as superuser, so none can join"),
+                help.to_owned(),
+            ));
+        }
         self.give_back(session);
-        found
+        Ok(found)
+    }
+
+    /// Tells the members which version of PostgreSQL and which extensions this node has, if that is news.
+    pub async fn publish_server(
+        &self,
+        name: &str,
+        members: &BTreeSet<NodeId>,
+    ) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Look).await?;
+        let members: Vec<_> = members.iter().map(|member| member.0).collect();
+        session
+            .rows(&sql!("server_publish"), &[&name, &members])
+            .await?;
+        self.give_back(session);
+        Ok(())
     }
 
     /// Has a schema change of another node left rows that are to be sent or compared?

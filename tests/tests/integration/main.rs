@@ -38,6 +38,8 @@ mod rows;
 mod schema_changes;
 mod schema_lease;
 mod schema_order;
+mod schema_rules;
+mod setval;
 mod slots;
 mod sql;
 mod strategies;

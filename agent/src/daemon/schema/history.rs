@@ -1,53 +1,85 @@
 //! The schema changes of all nodes, and what a schema has that can't be replicated well, for people.
 
+use super::super::conflicts::provider;
 use super::super::node::Node;
 use crate::control::ActOutcome;
-use pgaa_core::observed::Reach;
+use crate::postgres::PastChange;
+use futures_util::future::join_all;
+use pgaa_core::ids::NodeId;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long a member may take to say which changes it has.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// By the name of each member: its newest change of each node, or `None` if it doesn't answer.
+type NewestChanges = BTreeMap<String, Option<BTreeMap<NodeId, i64>>>;
 
 /// `schema log`
 pub async fn log(node: &Node, limit: u32) -> anyhow::Result<ActOutcome> {
     let changes = node.postgres.newest_schema_changes(limit).await?;
-    let roster = node.knowledge.roster();
-    let name = |id| match &roster {
-        Some(roster) => roster.name_of(id),
-        None => id.to_string(),
-    };
+    let others = ask_others(node).await;
     let mut lines: Vec<String> = Vec::new();
     let mut rows: Vec<Value> = Vec::new();
     for change in &changes {
-        let from = name(change.node);
-        lines.push(format!("{} UTC  {from}  {}", change.at, change.author));
+        let from = name(node, change.node);
+        let [mut on, missing, unknown] =
+            [Some(true), Some(false), None].map(|has| members(&others, change, has));
+        on.push(name(node, node.id()));
+        on.sort();
+        let places = [
+            ("on", &on),
+            ("not yet on", &missing),
+            ("no answer from", &unknown),
+        ];
+        let places = places.iter().filter(|(_, names)| !names.is_empty());
+        let places: Vec<String> = places
+            .map(|(words, names)| format!("{words} {}", names.join(", ")))
+            .collect();
+        lines.push(format!(
+            "{} UTC  {from}  {}  ({})",
+            change.at,
+            change.author,
+            places.join("; ")
+        ));
         lines.extend(change.statement.lines().map(|line| format!("    {line}")));
         rows.push(json!({
             "at": change.at, "node": from, "role": change.author, "statement": change.statement,
+            "on": on, "missing": missing, "unknown": unknown,
         }));
     }
     if lines.is_empty() {
         lines.push("no schema change was replicated yet".to_owned());
     }
-    let lacking = lacking(node);
-    if !lacking.is_empty() {
-        lines.push(format!(
-            "not all of them have arrived on {}",
-            lacking.join(", ")
-        ));
-    }
     Ok(ActOutcome::done(lines.join("\n")).with_json(Value::Array(rows)))
 }
 
-/// The other nodes that have fewer changes than this one, as far as they have told.
-fn lacking(node: &Node) -> Vec<String> {
-    let own = node.last_facts().map_or(0, |facts| facts.schema_changes);
-    let reach = node.knowledge.reach(node.clocks.mono());
-    let found = node.knowledge.with_roster(|roster| {
-        let behind = roster.records.values().filter(|record| {
-            let other = record.node != node.id();
-            other && (record.schema_changes < own || reach.get(&record.node) == Some(&Reach::Down))
-        });
-        behind.map(|record| record.name.to_string()).collect()
-    });
-    found.unwrap_or_default()
+fn name(node: &Node, of: NodeId) -> String {
+    let known = node.knowledge.with_roster(|roster| roster.name_of(of));
+    known.unwrap_or_else(|| of.to_string())
+}
+
+async fn ask_others(node: &Node) -> NewestChanges {
+    let ask = |(member, _)| async move {
+        let asked = async { provider(node, member)?.newest_changes().await };
+        let answer = timeout(ANSWER_MAX, asked).await;
+        (name(node, member), answer.ok().and_then(Result::ok))
+    };
+    join_all(node.knowledge.others().into_iter().map(ask))
+        .await
+        .into_iter()
+        .collect()
+}
+
+/// The members that have a change, that lack it, or of which that is unknown.
+fn members(others: &NewestChanges, change: &PastChange, has: Option<bool>) -> Vec<String> {
+    let covers = |newest: &BTreeMap<NodeId, i64>| newest.get(&change.node) >= Some(&change.number);
+    let found = others
+        .iter()
+        .filter(|(_, newest)| newest.as_ref().map(covers) == has);
+    found.map(|(name, _)| name.clone()).collect()
 }
 
 /// `schema check`

@@ -54,6 +54,7 @@ pub async fn run(node: Arc<Node>) {
             continue;
         };
         node.votes.set_able(false);
+        node.votes.obstacle.send_replace(None);
         let text = format!("{error:#}");
         if text != last {
             warn!("the schema can't be changed on this node now: {text}");
@@ -296,6 +297,8 @@ impl<'a> LeaseKeeper<'a> {
     /// Tells those who wait why the lease does not come, and `status` who uses it.
     async fn tell(&mut self) -> anyhow::Result<()> {
         let (node, now) = (self.node, self.node.clocks.mono());
+        let obstacle = self.claim.obstacle().filter(|_| self.look.waiting);
+        node.votes.obstacle.send_replace(obstacle.cloned());
         if self.told.is_some_and(|told| now.since(told) < TELL) {
             return Ok(());
         }
@@ -304,7 +307,6 @@ impl<'a> LeaseKeeper<'a> {
             node.votes
                 .set_users(node.postgres.schema_lease_users().await?);
         }
-        let obstacle = self.claim.obstacle().filter(|_| self.look.waiting);
         if let (Some(obstacle), Some(roster)) = (obstacle, node.knowledge.roster()) {
             self.told = Some(now);
             let text = in_words(obstacle, &roster);

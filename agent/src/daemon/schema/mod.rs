@@ -9,6 +9,7 @@ pub mod locks;
 pub mod order;
 pub mod owners;
 pub mod ranges;
+pub mod servers;
 mod tell;
 mod votes;
 

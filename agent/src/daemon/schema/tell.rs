@@ -98,6 +98,18 @@ pub fn findings(node: &Node) -> Vec<Finding> {
             "pgaa-agent node list",
         ));
     }
+    if let Some(obstacle) = node.votes.obstacle.borrow().as_ref() {
+        let text = format!(
+            "a schema change on this node waits: {}",
+            in_words(obstacle, &roster)
+        );
+        findings.push(finding(
+            Health::Ok,
+            "schema_queued",
+            text,
+            "pgaa-agent schema log",
+        ));
+    }
     if let Some((holder, time)) = node.votes.held(node.clocks.mono())
         && time >= LONG
     {

@@ -8,6 +8,7 @@ use crate::durable;
 use crate::peer::Refusal;
 use pgaa_core::ids::{ClusterId, NodeId};
 use pgaa_core::observed::Reach;
+use pgaa_core::schema::lease::claim::LeaseObstacle;
 use pgaa_core::schema::lease::voter::{Granted, Voter, VoterContext};
 use pgaa_core::schema::lease::{Answer, Ask, AskKind, Denial, Term, voters};
 use pgaa_core::time::Mono;
@@ -17,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// This node's vote, and what its own claim shares with it.
 #[derive(Debug)]
@@ -30,6 +31,8 @@ pub struct Votes {
     without: Mutex<BTreeMap<NodeId, Mono>>,
     /// Who uses the lease on this node, for people.
     users: Mutex<Vec<String>>,
+    /// Why a transaction of this node that waits for the lease doesn't get it.
+    pub obstacle: watch::Sender<Option<LeaseObstacle>>,
     /// Wakes the own claim: another node waits for this node's lease.
     pub awaited: Notify,
     /// Wakes the own claim: another node has given the lease back, so it is worth asking at once.
@@ -69,6 +72,7 @@ impl Votes {
             able: AtomicBool::new(false),
             without: Mutex::default(),
             users: Mutex::default(),
+            obstacle: watch::channel(None).0,
             awaited: Notify::new(),
             freed: Notify::new(),
         })

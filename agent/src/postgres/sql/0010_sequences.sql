@@ -103,13 +103,13 @@ BEGIN
       LEFT JOIN pgaa.sequence_range AS r
              ON r.sequence = s.seqrelid AND (pg_catalog.age(a.xmin) > 0 OR pg_catalog.age(r.xmin) <= 0)
      CROSS JOIN LATERAL (SELECT coalesce(range_sequence.start, r.start,
-                                         CASE WHEN pg_catalog.age(a.xmin) <= 0 THEN s.seqstart ELSE 1 END)) AS f(start)
+                                         CASE WHEN pg_catalog.age(a.xmin) <= 0 AND s.seqmin = 1 THEN s.seqstart ELSE 1 END)) AS f(start)
      WHERE s.seqrelid = range_sequence.sequence AND c.relpersistence <> 't' AND NOT s.seqcycle AND f.start <= 128 * w.width
        AND n.nspname <> ALL (l.excluded_schemas::name[])
        AND s.seqincrement BETWEEN 1 AND 1024
        AND (s.seqmin > 0 AND s.seqmax - s.seqmin IN (254, 16777214, 70368744177662)
-            -- A new one may have such limits by itself.
-            AND (r.sequence IS NOT NULL OR pg_catalog.age(a.xmin) > 0)
+            -- A new one has such limits by LIKE, or from the dump of a mesh. MAXVALUE 255 may be its own.
+            AND (r.sequence IS NOT NULL OR pg_catalog.age(a.xmin) > 0 OR s.seqmax - s.seqmin > 254)
             OR s.seqmin = 1 AND s.seqmax >= w.width * 127 - 1)
        AND l.ordinal IS NOT NULL AND range_sequence.base IS NOT NULL;
     IF NOT FOUND THEN
@@ -151,6 +151,21 @@ BEGIN
              THEN pg_catalog.format('START WITH %s', first) END);
     INSERT INTO pgaa.sequence_range (sequence, base, start) VALUES (sequence, base, made.start)
         ON CONFLICT ON CONSTRAINT sequence_range_pkey DO UPDATE SET base = excluded.base, start = excluded.start;
+END
+$function$;
+
+-- A sequence of which each node has a range can't begin to count down: each node would be at the end of its range.
+CREATE FUNCTION pgaa.refuse_descending(sequences oid[]) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    descending regclass := (SELECT s.seqrelid FROM pg_catalog.pg_sequence AS s
+                              JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
+                             WHERE s.seqrelid = ANY (sequences) AND s.seqincrement < 0 LIMIT 1);
+BEGIN
+    IF descending IS NOT NULL THEN
+        RAISE EXCEPTION 'the sequence % can''t count down: each node has a range of its values', descending
+            USING ERRCODE = 'feature_not_supported',
+                  HINT = 'Create another sequence that counts down. All nodes get the same values of that one.';
+    END IF;
 END
 $function$;
 

@@ -21,6 +21,8 @@ CREATE TABLE pgaa.schema_change (
     -- The author's node by its ordinal: sequences of receivers keep apart from its.
     ordinal int4 NOT NULL,
     author name NOT NULL,
+    -- What the author could do: see pgaa.rights_of().
+    rights text[] NOT NULL,
     tag text NOT NULL,
     statement text NOT NULL,
     -- name=value, of the author's session.
@@ -141,7 +143,7 @@ BEGIN
             IF pgaa.has_tag(statement, tag) THEN
                 PERFORM pgaa.remember(setting, pg_catalog.format('%s#%s#%s', run, first, ends));
                 IF NOT nested AND NOT pg_catalog.current_setting('transaction_read_only')::boolean THEN
-                    PERFORM pg_catalog.setval('pgaa.statement_place', (sent_at << 32) + first);
+                    PERFORM pg_catalog.setval('pgaa.statement_place'::pg_catalog.regclass, (sent_at << 32) + first);
                 END IF;
                 RETURN statement;
             END IF;
@@ -255,6 +257,27 @@ BEGIN
 END
 $function$;
 
+-- Rails, Prisma and others take an advisory lock, so that a second migration waits and then finds nothing to do. That lock
+-- holds on one node only. A second migration on another node is ended at its first statement, which the last holder of the
+-- lease has just run: else the two would take turns, and both could fail.
+CREATE FUNCTION pgaa.refuse_second_migration(next text) RETURNS void LANGUAGE plpgsql AS $function$
+BEGIN
+    IF next ~* '[[:<:]](exists|replace)[[:>:]]' OR NOT EXISTS (
+           SELECT FROM pg_catalog.pg_locks AS l WHERE l.locktype = 'advisory' AND l.pid = pg_catalog.pg_backend_pid()) THEN
+        RETURN;
+    ELSIF EXISTS (
+           SELECT FROM pgaa.schema_term AS t
+             JOIN pgaa.schema_lease_after AS a ON a.last_value = t.term
+             JOIN pgaa.local AS l ON l.node <> t.node
+             JOIN pgaa.schema_change AS c ON c.node = t.node AND c.term = t.term
+            WHERE c.statement = next AND t.ended_at > pg_catalog.transaction_timestamp() - interval '2 s') THEN
+        RAISE EXCEPTION 'another node has just run this statement: the same migration runs there'
+            USING ERRCODE = 'serialization_failure', DETAIL = 'Advisory locks hold on one node only.',
+                  HINT = 'Run the migration again when the other one has ended. Connect all migrations to one node to avoid this.';
+    END IF;
+END
+$function$;
+
 -- Before a statement: waits for the lease, and notes the statement. Statements within another one (of an
 -- extension's script, say) are run by that one on the other nodes as well.
 CREATE FUNCTION pgaa.announce_change(tag text) RETURNS void
@@ -267,6 +290,8 @@ DECLARE
     depth int4 := coalesce(nullif(pgaa.remembered('depth'), ''), '0');
     context text;
     statement text;
+    held int8;
+    term int8;
 BEGIN
     IF pgaa.stays_here(tag) OR pgaa.schema_is_local() THEN
         RETURN;
@@ -287,12 +312,22 @@ BEGIN
     PERFORM pgaa.remember('statement', coalesce(statement, '')), pgaa.remember('outer', tag), pgaa.remember('rewritten', ''),
             pgaa.remember('unsent', '');
     IF NOT pgaa.is_temporary(statement) THEN
-        PERFORM pgaa.need_schema_lease(statement !~* '[[:<:]]concurrently[[:>:]]');
+        held := pgaa.schema_lease_held();
+        term := pgaa.need_schema_lease(statement !~* '[[:<:]]concurrently[[:>:]]');
+        IF term <> 0 AND term IS DISTINCT FROM held THEN
+            PERFORM pgaa.refuse_second_migration(statement);
+        END IF;
+        IF term <> 0 THEN
+            PERFORM pgaa.refuse_on_newer_server();
+        END IF;
         IF tag ~ '^DROP' AND pgaa.have_new_owners(pgaa.objects_in(statement)) THEN
             PERFORM pgaa.publish_owners();
         END IF;
         IF pgaa.renames_tables(tag, statement) THEN
             PERFORM pgaa.keep_table_names(statement);
+        ELSIF term <> 0 AND tag IN ('ALTER TABLE', 'ALTER SEQUENCE') AND statement ILIKE '%start%' THEN
+            PERFORM pgaa.prepare_restart(
+                statement, pg_catalog.current_setting('pgaa.caller_path'), pg_catalog.current_setting('pgaa.caller'));
         END IF;
         -- For note_unsent().
         IF tag = 'ALTER TABLE' AND statement ~* '[[:<:]](set[[:space:]]+logged|primary[[:space:]]+key)[[:>:]]' THEN
@@ -447,9 +482,9 @@ CREATE FUNCTION pgaa.record_change(
     LANGUAGE plpgsql AS $function$
 BEGIN
     INSERT INTO pgaa.schema_change
-           (node, number, term, after, known, ordinal, author, tag, statement, settings, rewritten, seen)
+           (node, number, term, after, known, ordinal, author, rights, tag, statement, settings, rewritten, seen)
     SELECT c.node, pg_catalog.nextval('pgaa.schema_change_number'), c.term, c.after, c.known, c.ordinal,
-           author, tag, statement, settings, coalesce(rewritten, '{}'),
+           author, pgaa.rights_of(author, 'USAGE'), tag, statement, settings, coalesce(rewritten, '{}'),
            (SELECT coalesce(pg_catalog.jsonb_object_agg(h.node, h.sent_at), '{}') FROM pgaa.heartbeat AS h)
       FROM pgaa.schema_commit AS c;
     IF NOT FOUND THEN
@@ -1036,6 +1071,12 @@ BEGIN
     IF tag = 'ALTER TABLE' THEN
         PERFORM pgaa.note_unsent(), pgaa.note_values();
     END IF;
+    IF pgaa.remembered('restarted') <> '' THEN
+        PERFORM pgaa.finish_restart();
+    END IF;
+    IF tag <> 'CREATE TABLE' AND created IS NOT NULL THEN
+        PERFORM pgaa.refuse_descending(created);
+    END IF;
     -- It may be the first statement of a role that was just created, or name one, even before the agent has published
     -- any.
     roles := pgaa.print_of_roles();
@@ -1054,6 +1095,8 @@ BEGIN
                         FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
                         JOIN pg_catalog.pg_class AS i ON i.oid = c.objid AND i.relkind IN ('i', 'I')
                        LIMIT 1);
+    ELSIF tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
+        statement := pgaa.with_version(tag, statement);
     ELSIF tag ~ '^(GRANT|REVOKE|ALTER|CREATE (POLICY|SCHEMA)|(CREATE|DROP) USER MAPPING|DROP OWNED)' THEN
         -- The session is another one there.
         statement := pg_catalog.regexp_replace(statement, pg_catalog.concat(
@@ -1163,7 +1206,8 @@ DECLARE
 BEGIN
     IF applied AND author IS NULL
        OR NOT applied AND (pgaa.stays_here(tag) OR pgaa.schema_is_local()) THEN
-        IF NOT applied AND tag ~ '^ALTER' AND pg_catalog.current_query() ~* '[[:<:]]owner[[:space:]]+to[[:>:]]' THEN
+        IF NOT applied AND tag ~ '^ALTER' AND pg_catalog.current_query() ~* '[[:<:]]owner[[:space:]]+to[[:>:]]'
+           AND EXISTS (SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() AS c WHERE c.schema_name IS DISTINCT FROM 'pgaa') THEN
             -- It is to stay here.
             PERFORM pgaa.note_owners(pgaa.objects_in(pg_catalog.current_query()));
         END IF;

@@ -763,6 +763,8 @@ DECLARE
     relation text;
     forced regclass;
     cleared text[] := '{}';
+    lent text[];
+    item text;
 BEGIN
     -- A node that joins copies this table with all others.
     IF coalesce(pg_catalog.current_setting('pgaa.missed', true), '') <> 'on'
@@ -807,11 +809,15 @@ BEGIN
                 EXIT;
             END IF;
             cleared := cleared || relation;
-        WHEN syntax_error_or_access_rule_violation OR object_not_in_prerequisite_state THEN
+        WHEN syntax_error_or_access_rule_violation OR invalid_schema_name OR object_not_in_prerequisite_state THEN
             IF NEW.tag = 'UPDATE' THEN
                 -- The values of a new column. Their owner may have no right to write them.
                 PERFORM pgaa.compare_whole(NEW.rewritten[1]);
                 EXIT;
+            END IF;
+            IF lent IS NULL THEN
+                lent := pgaa.lend_rights(NEW);
+                CONTINUE WHEN lent <> '{}';
             END IF;
             CONTINUE WHEN SQLSTATE = '42704' AND pgaa.revive_roles(NEW, SQLERRM);
             -- It needs what could not be done here, or an index that a failed CREATE INDEX CONCURRENTLY has left on its
@@ -826,6 +832,9 @@ BEGIN
             INSERT INTO pgaa.schema_index (node, number, problem) VALUES (NEW.node, NEW.number, SQLERRM);
             EXIT;
         END;
+    END LOOP;
+    FOREACH item IN ARRAY coalesce(lent, '{}') LOOP
+        EXECUTE pgaa.role_statement(NEW.author, item, NULL);
     END LOOP;
     IF cleared <> '{}' THEN
         PERFORM pgaa.put_back();

@@ -71,7 +71,7 @@ SELECT r.name, r.oid, pg_catalog.concat_ws(' ', r.print, m.print, s.print, d.pri
                     pg_catalog.sum(pg_catalog.hashtidextended(s.ctid, s.xmin::text::int8)) AS print
                FROM pg_catalog.pg_db_role_setting AS s
               GROUP BY s.setrole) AS s ON s.setrole = r.oid
-  LEFT JOIN (SELECT pg_catalog.hashtextextended(d.datacl::text, 0) AS print
+  LEFT JOIN (SELECT pg_catalog.hashtextextended(pg_catalog.concat(pg_catalog.pg_get_userbyid(d.datdba), d.datacl), 0) AS print
                FROM pg_catalog.pg_database AS d
               WHERE d.datname = pg_catalog.current_database()) AS d ON true
 $function$;
@@ -84,7 +84,7 @@ BEGIN
         (SELECT pg_catalog.sum(pg_catalog.hashtidextended(m.ctid, m.xmin::text::int8)) FROM pg_catalog.pg_auth_members AS m),
         (SELECT pg_catalog.sum(pg_catalog.hashtidextended(s.ctid, s.xmin::text::int8))
            FROM pg_catalog.pg_db_role_setting AS s),
-        (SELECT pg_catalog.hashtextextended(d.datacl::text, 0)
+        (SELECT pg_catalog.hashtextextended(pg_catalog.concat(pg_catalog.pg_get_userbyid(d.datdba), d.datacl), 0)
            FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database()));
 END
 $function$;
@@ -147,6 +147,10 @@ RETURN (SELECT coalesce(pg_catalog.jsonb_object_agg(i.item, i.value), '{}')
      WHERE d.datname = pg_catalog.current_database() AND a.grantee = wanted AND a.grantee <> d.datdba
        AND NOT (a.grantee = 0 AND a.privilege_type IN ('CONNECT', 'TEMPORARY'))
      GROUP BY a.privilege_type
+     UNION ALL
+    SELECT 'owner', pg_catalog.to_jsonb(pg_catalog.pg_get_userbyid(d.datdba))
+      FROM pg_catalog.pg_database AS d
+     WHERE wanted = 0 AND d.datname = pg_catalog.current_database()
      UNION ALL
     -- Everybody has these two, until they are revoked.
     SELECT 'not on database: ' || pg_catalog.lower(p.privilege), pg_catalog.to_jsonb(true)
@@ -237,6 +241,8 @@ BEGIN
                                       ELSE 'ALTER ROLE %I RENAME TO %I' END, role, word);
     ELSIF kind = 'member of' THEN
         RETURN pgaa.change_membership(object, role, value);
+    ELSIF kind = 'owner' THEN
+        RETURN pg_catalog.format('ALTER DATABASE %I OWNER TO %I', pg_catalog.current_database(), word);
     ELSIF kind = 'on database' THEN
         object := pg_catalog.upper(object);
         RETURN CASE WHEN value IS NULL THEN pgaa.revoke_on_database(role, object, '')
@@ -285,6 +291,37 @@ BEGIN
 EXCEPTION WHEN OTHERS THEN
     GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL;
     RETURN pg_catalog.concat_ws('; ', SQLERRM, nullif(pg_catalog.left(detail, 200), ''));
+END
+$function$;
+
+-- The items that let a role change the schema. They change without the schema lease. `membership`: USAGE or MEMBER.
+CREATE FUNCTION pgaa.rights_of(role name, membership text) RETURNS text[] LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    IF (SELECT r.rolsuper FROM pg_catalog.pg_authid AS r WHERE r.rolname = role) THEN
+        RETURN '{superuser}';
+    END IF;
+    RETURN ARRAY(SELECT 'member of: ' || pg_catalog.pg_get_userbyid(m.roleid) FROM pg_catalog.pg_auth_members AS m
+                  WHERE pg_catalog.pg_has_role(role, m.roleid, membership) GROUP BY m.roleid)
+        || CASE WHEN pg_catalog.has_database_privilege(role, pg_catalog.current_database(), 'CREATE')
+                THEN ARRAY['on database: create'] END;
+END
+$function$;
+
+-- One node has revoked a right while the author of a change still used it on another one. Grants such rights again, and
+-- returns them: the caller revokes them after the statement, in the same transaction.
+CREATE FUNCTION pgaa.lend_rights(change pgaa.schema_change) RETURNS text[] LANGUAGE plpgsql AS $function$
+DECLARE
+    here text[] := pgaa.rights_of(change.author, 'MEMBER');
+    item text;
+    lent text[] := '{}';
+BEGIN
+    FOREACH item IN ARRAY change.rights LOOP
+        CONTINUE WHEN here && ARRAY[item, 'superuser'];
+        IF pgaa.attempt(pgaa.role_statement(change.author, item, 'false')) IS NULL THEN
+            lent := lent || item;
+        END IF;
+    END LOOP;
+    RETURN lent;
 END
 $function$;
 

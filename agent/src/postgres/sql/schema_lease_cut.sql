@@ -1,5 +1,5 @@
 -- Closes the schema lease, and ends the sessions that use it. Idempotent.
-SELECT pg_catalog.setval('pgaa.schema_lease_until', 0)
+SELECT pg_catalog.setval('pgaa.schema_lease_until'::pg_catalog.regclass, 0)
   FROM pgaa.schema_lease_until AS u
  WHERE u.last_value > 0
  UNION ALL

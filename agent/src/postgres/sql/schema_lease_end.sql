@@ -1,7 +1,7 @@
 -- Closes the schema lease $1 of node $2, which began after $3, and writes its end mark. Behind
 -- schema_lease_fence, in its transaction. The commit is flushed: others are told of it.
 WITH closed AS MATERIALIZED (
-    SELECT pg_catalog.setval('pgaa.schema_lease_until', 0) AS until,
+    SELECT pg_catalog.setval('pgaa.schema_lease_until'::pg_catalog.regclass, 0) AS until,
            pg_catalog.set_config('synchronous_commit', 'local', true) AS flush
 )
 INSERT INTO pgaa.schema_term (term, node, after, ended_at)

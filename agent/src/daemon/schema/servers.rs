@@ -1,0 +1,27 @@
+//! Tells the other nodes what is installed here, so that they refuse schema changes which this server can't run.
+//! See `postgres/sql/0021_servers.sql`.
+
+use super::super::node::Node;
+use log::debug;
+use pgaa_core::life::Stage;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Between two checks for new packages and members.
+const PERIOD: Duration = Duration::from_secs(5);
+
+/// For as long as the agent runs.
+pub async fn run(node: Arc<Node>) {
+    let mut stage = node.knowledge.stage.subscribe();
+    while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
+        let known = node
+            .knowledge
+            .with_roster(|roster| (roster.name_of(node.id()), roster.members()));
+        if let Some((name, members)) = known
+            && let Err(error) = node.postgres.publish_server(&name, &members).await
+        {
+            debug!("the versions of this server are published later: {error}");
+        }
+        node.clocks.pulse(PERIOD).await;
+    }
+}
