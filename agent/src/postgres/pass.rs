@@ -75,10 +75,15 @@ impl Postgres {
             }
         }
         // Somebody may have enabled it meanwhile: its worker has failed then, and the next would wait.
+        self.restart_worker(name).await?;
+        done
+    }
+
+    /// Starts the apply worker of a subscription again after it has failed. pglogical itself would wait.
+    pub async fn restart_worker(&self, name: &str) -> Result<(), SqlError> {
         self.rest(name).await?;
         self.enable(&[name]).await?;
-        self.start_workers(&[name], START_MAX).await?;
-        done
+        self.start_workers(&[name], START_MAX).await.map(drop)
     }
 
     async fn pass_at_rest(

@@ -6,28 +6,34 @@ use super::purpose::Purpose;
 use super::session::{SqlError, column, sql};
 use super::{Postgres, Source};
 use anyhow::bail;
-use pgaa_core::ids::NodeId;
+use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::rows::RowValues;
-use pgaa_core::schema::order::ChangeOrder;
-use std::collections::BTreeMap;
+use pgaa_core::schema::order::{ChangeOrder, SchemaProgress};
+
+fn progress(json: &str) -> anyhow::Result<SchemaProgress> {
+    let (newest, changed_at, wal) = serde_json::from_str(json)?;
+    Ok(SchemaProgress {
+        newest,
+        changed_at: Lsn(changed_at),
+        wal: Lsn(wal),
+    })
+}
 
 impl Source {
-    /// The number of the newest schema change of each node that this server has run.
-    pub async fn newest_changes(&self) -> anyhow::Result<BTreeMap<NodeId, i64>> {
-        Ok(serde_json::from_str(
-            &self.ask(sql!("schema_newest").text).await?,
-        )?)
+    /// Which schema changes this server has run.
+    pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
+        progress(&self.ask(sql!("schema_progress").text).await?)
     }
 }
 
 impl Postgres {
-    /// Which schema changes are here at this moment, as the number that records have.
-    pub async fn schema_changes_now(&self) -> Result<u64, SqlError> {
-        let session = self.take(Purpose::Lease).await?;
-        let sql = sql!("schema_changes");
+    /// Which schema changes this server has run.
+    pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
+        let session = self.take(Purpose::Look).await?;
+        let sql = sql!("schema_progress");
         let row = session.row(&sql, &[]).await?;
         self.give_back(session);
-        Ok(column::<i64>(sql.name, &row, 0)?.unsigned_abs())
+        progress(&column::<String>(sql.name, &row, 0)?)
     }
 
     /// Runs schema changes that are missing here and that another node has, but for its own: their authors are
@@ -42,23 +48,6 @@ impl Postgres {
         // The statements may have left settings behind.
         drop(session);
         Ok(())
-    }
-
-    /// Has another node run schema changes that are missing here, but for its own?
-    pub async fn lacks_changes_of_others(&self, from: &Source) -> anyhow::Result<bool> {
-        let session = self.take(Purpose::Long).await?;
-        let queries = session.written(&sql!("schema_missed_query"), &[]).await?;
-        self.give_back(session);
-        for query in queries {
-            let missed: serde_json::Value = serde_json::from_str(&from.ask(&query).await?)?;
-            if missed
-                .get("changes")
-                .is_some_and(|changes| !changes.is_null())
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     /// How the schema changes of another node's transaction relate to those that were run here.

@@ -197,6 +197,10 @@ fn a_slot_made_anew_while_no_agent_looked_hides_no_gap() -> Result<()> {
         let [a, b, c] = cluster.each()?;
         make_slot_anew(cluster, a)?;
         cluster.eventually(RECOVERY_MAX, "the heartbeats of before are old", |_| {
+            // The edge is also down for a moment while they are fresh.
+            let old =
+                c.sql("select max(received_at) < now() - interval '7 s' from pgaa.heartbeat")?;
+            ensure!(old == "t", "a heartbeat is fresh");
             let state = edge(c, a)?;
             ensure!(state != EdgeState::Replicating, "the edge is {state:?}");
             Ok(())

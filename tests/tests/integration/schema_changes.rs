@@ -92,8 +92,7 @@ fn every_schema_change_reaches_all_nodes_while_they_write() -> Result<()> {
             let delay = longest_delay(&nodes, || {
                 author.application_sql(statements)?;
                 cluster.await_schema(author)?;
-                thread::sleep(seconds(1));
-                Ok(())
+                await_streams(cluster)
             })?;
             eprintln!("{what}, from {}: delay {delay:.1} s", author.name());
             await_equality(cluster, b)?;
@@ -105,6 +104,19 @@ fn every_schema_change_reaches_all_nodes_while_they_write() -> Result<()> {
         load.stop()?;
         await_equality(cluster, a)
     })
+}
+
+/// Every stream has come past the rows that were written until now.
+fn await_streams(cluster: &Cluster) -> Result<()> {
+    let now = cluster.nodes()[0].sql("select clock_timestamp()")?;
+    cluster.eventually(seconds(60), "all streams have gone on", |_| {
+        for node in cluster.nodes() {
+            let passed = node.sql(&format!("select min(at) > '{now}' from public.pulse"))?;
+            ensure!(passed == "t", "{} is behind", node.name());
+        }
+        Ok(())
+    })?;
+    Ok(())
 }
 
 fn write(load: &mut Load, node: &Node) -> Result<()> {
@@ -121,6 +133,7 @@ fn while_one_is_cut_off(cluster: &Cluster, author: &Node, lonely: &Node) -> Resu
     thread::sleep(seconds(4));
     cluster.net.heal()?;
     cluster.await_schema(author)?;
+    await_streams(cluster)?;
     await_equality(cluster, author)
 }
 

@@ -178,7 +178,11 @@ fn failure(fields: &Fields<'_>, subscription: u32) -> Read<'static> {
     Read::Failure(Box::new(Failure {
         logged: Scan(&fields.timestamp.0).local_time().unwrap_or_default(),
         subscription,
-        sqlstate: words(&fields.state_code),
+        // pglogical reports an undefined column as an internal error.
+        sqlstate: match words(&fields.message).starts_with("unknown column name ") {
+            true => "42703".to_owned(),
+            false => words(&fields.state_code),
+        },
         message: words(&fields.message),
         detail: words(&fields.detail),
         action,

@@ -26,6 +26,8 @@ pub struct StuckTransaction<'a> {
     pub policy: ConflictResolution,
     /// Is a schema change of another node still to be run here? The transaction may need it.
     pub schema_behind: bool,
+    /// Was it written before its node ran a schema change that is here already?
+    pub late: bool,
     /// Is a unique index being created here concurrently? pglogical can't read it before it is ready.
     pub index_unfinished: bool,
     /// Does it change the schema, or anything else of the mesh itself? `false` before it was read.
@@ -83,6 +85,9 @@ pub fn way(obstacle: &StuckTransaction<'_>) -> StuckRemedy {
     {
         return StuckRemedy::TryAgain("it may need a schema change that is still to be run here");
     }
+    if lacks_structure(obstacle.sqlstate) && !obstacle.late && obstacle.times == 1 {
+        return StuckRemedy::TryAgain("the schema change that it needs may have arrived meanwhile");
+    }
     if passes(obstacle.sqlstate, obstacle.times) {
         return StuckRemedy::TryAgain("the cause may pass");
     }
@@ -127,7 +132,7 @@ fn passes(sqlstate: &str, times: u32) -> bool {
 
 /// Tables, columns, types or functions that aren't there, or are others.
 fn lacks_structure(sqlstate: &str) -> bool {
-    sqlstate.starts_with("42") || sqlstate.starts_with("55000")
+    sqlstate.starts_with("42") || ["3F000", "55000"].contains(&sqlstate)
 }
 
 /// Corrupted data or index.
@@ -145,6 +150,7 @@ mod tests {
             times: 1,
             policy: ConflictResolution::LastUpdateWins,
             schema_behind: false,
+            late: true,
             index_unfinished: false,
             changes_schema: false,
             order: None,
@@ -219,6 +225,13 @@ mod tests {
             ..obstacle("42P01")
         };
         assert!(is_retried(&early));
+        let arrived = |times| StuckTransaction {
+            times,
+            late: false,
+            ..obstacle("42703")
+        };
+        assert!(is_retried(&arrived(1)));
+        assert_eq!(way(&arrived(2)), StuckRemedy::GoPast);
     }
 
     #[test]

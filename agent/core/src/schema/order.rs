@@ -3,12 +3,52 @@
 //! The order of the node with the later lease counts. A node that can't reach the same schema is resynchronised.
 //! Must not know how changes are run, nor how a node is resynchronised. See `docs/design/schema-order.md`.
 
+use crate::ids::{Lsn, NodeId};
 use crate::time::Mono;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Schemas that differ for so long, while no change arrives, stay different. Generated columns have other
 /// expressions for some seconds after a change.
 const DIFFERENT_MAX: Duration = Duration::from_secs(15);
+
+/// Which schema changes a server has run.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SchemaProgress {
+    /// The number of the newest change of each node.
+    pub newest: BTreeMap<NodeId, i64>,
+    /// Where its WAL was when it ran the last change of another node.
+    pub changed_at: Lsn,
+    /// Where its WAL ends.
+    pub wal: Lsn,
+}
+
+impl SchemaProgress {
+    /// Has it run this change of a node?
+    #[must_use]
+    pub fn has(&self, author: NodeId, number: i64) -> bool {
+        self.newest.get(&author) >= Some(&number)
+    }
+
+    /// The nodes of which another server has run changes that this one lacks.
+    #[must_use]
+    pub fn lacks(&self, other: &SchemaProgress) -> Vec<NodeId> {
+        let lacking = other
+            .newest
+            .iter()
+            .filter(|(author, number)| !self.has(**author, **number));
+        lacking.map(|(author, _)| *author).collect()
+    }
+
+    /// Up to where in its WAL a provider has written rows for an older schema than that of a subscriber.
+    #[must_use]
+    pub fn late_until(&self, subscriber: &SchemaProgress) -> Lsn {
+        match self.lacks(subscriber).is_empty() {
+            true => self.changed_at,
+            false => self.wal,
+        }
+    }
+}
 
 /// How a schema change of another node relates to those that were run here. Of several in one transaction the
 /// greatest counts.
@@ -64,6 +104,19 @@ impl SchemaDifference {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rows_are_late_until_their_node_has_run_the_change() {
+        let author = NodeId(uuid::Uuid::from_u128(1));
+        let server = |number| SchemaProgress {
+            newest: BTreeMap::from([(author, number)]),
+            changed_at: Lsn(100),
+            wal: Lsn(900),
+        };
+        assert_eq!(server(4).lacks(&server(5)), [author]);
+        assert_eq!(server(4).late_until(&server(5)), Lsn(900));
+        assert_eq!(server(5).late_until(&server(5)), Lsn(100));
+    }
 
     #[test]
     fn a_difference_is_not_final_while_changes_arrive() {

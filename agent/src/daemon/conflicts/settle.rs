@@ -5,82 +5,191 @@
 use super::past::go_past;
 use super::transaction::{Edge, edge, read};
 use crate::daemon::node::Node;
-use crate::daemon::schema::order::members_ahead;
+use crate::daemon::schema::order::is_absent;
 use crate::events::Severity;
+use anyhow::Result;
+use futures_util::future::join_all;
+use log::debug;
 use pgaa_core::conflicts::Commit;
 use pgaa_core::conflicts::stuck::{Stuck, StuckEdges, Unsettled};
 use pgaa_core::conflicts::way::{EARLIER_MISSING, StuckRemedy, StuckTransaction, way};
 use pgaa_core::ids::{Lsn, NodeId};
-use pgaa_core::schema::order::ChangeOrder;
+use pgaa_core::schema::order::{ChangeOrder, SchemaProgress};
 use pgaa_core::time::Mono;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::sleep;
+
+/// Between two checks whether the schema changes have arrived that a stream waits for.
+const AWAITING: Duration = Duration::from_millis(100);
+
+/// Late transactions are skipped together, in so many bytes of WAL at most.
+const LATE_BYTES_MAX: u64 = 64 << 20;
 
 /// For as long as the agent runs.
 pub async fn run(node: Arc<Node>) {
     let mut stuck = node.stuck.subscribe();
-    let mut tried: BTreeMap<(u32, Lsn), Tries> = BTreeMap::new();
-    let mut told: BTreeSet<(u32, Lsn)> = BTreeSet::new();
-    let mut rows: BTreeMap<u32, Row> = BTreeMap::new();
+    let mut streams: BTreeMap<u32, StoppedStream> = BTreeMap::new();
     loop {
         let edges = all(&mut stuck);
-        let is_stuck = |subscription| edges.iter().any(|(number, _)| *number == subscription);
-        tried.retain(|(subscription, _), _| is_stuck(*subscription));
-        told.retain(|(subscription, _)| is_stuck(*subscription));
-        for (subscription, edge) in edges {
-            let Some((provider, commit)) = edge.provider.zip(edge.failure.commit) else {
-                continue;
-            };
-            let tries = tried.entry((subscription, commit.lsn)).or_default();
-            if !tries.is_due(edge.times) {
-                continue;
-            }
-            crate::failpoint::reached("transaction_failed").await;
-            if !is_stuck_at(&node, subscription, commit) {
-                // Somebody has skipped it by hand meanwhile.
-                continue;
-            }
-            let now = node.clocks.mono();
-            let row = rows.entry(subscription).or_default();
-            let unsettled = match settle(&node, (provider, commit), &edge, row.later(now)).await {
-                Ok(None) => {
-                    row.note(now);
-                    let passed = |stuck: &mut StuckEdges| stuck.passed(subscription, commit.lsn);
-                    node.stuck.send_modify(passed);
-                    continue;
-                }
-                Ok(Some(unsettled)) => unsettled,
-                Err(error) => Unsettled {
-                    why: format!("{error:#}"),
-                    by_hand: true,
-                    diverged: edge.diverged(),
-                },
-            };
-            if !edge.waits_for_lock() && told.insert((subscription, commit.lsn)) {
-                tell_stuck(&node, &edge);
-            }
-            node.stuck.send_if_modified(|stuck| {
-                stuck.note_unsettled(subscription, unsettled);
-                false
-            });
+        for subscription in edges.keys() {
+            streams.entry(*subscription).or_default();
         }
-        if stuck.changed().await.is_err() {
+        // A schema change stops the streams of all other nodes at once.
+        let turns = streams
+            .iter_mut()
+            .map(|(number, stream)| stream.turn(&node, *number, edges.get(number)));
+        join_all(turns).await;
+        let awaits = streams.values().any(|stream| stream.awaited.is_some());
+        tokio::select! {
+            changed = stuck.changed() => if changed.is_err() { return },
+            () = sleep(AWAITING), if awaits => {}
+        }
+    }
+}
+
+/// What was done about the transactions that have stopped one stream.
+#[derive(Debug, Default)]
+struct StoppedStream {
+    tries: Tries,
+    row: Row,
+    /// The changes of third nodes that the provider has run, while some of them are missing here.
+    awaited: Option<SchemaProgress>,
+}
+
+impl StoppedStream {
+    async fn turn(&mut self, node: &Arc<Node>, subscription: u32, stuck: Option<&Stuck>) {
+        let at = stuck.and_then(|stuck| Some((stuck, stuck.provider?, stuck.failure.commit?)));
+        let Some((stuck, provider, commit)) = at else {
+            (self.tries, self.awaited) = (Tries::default(), None);
+            return;
+        };
+        if self.tries.commit != commit.lsn {
+            self.tries = Tries {
+                commit: commit.lsn,
+                ..Tries::default()
+            };
+        }
+        if !self.tries.is_due(stuck.times) {
+            if let Err(error) = self.resume(node, provider).await {
+                debug!("a stream waits for schema changes until its next attempt: {error:#}");
+            }
             return;
         }
+        crate::failpoint::reached("transaction_failed").await;
+        // Somebody may have skipped it by hand meanwhile.
+        if is_stuck_at(node, subscription, commit) {
+            let outcome = self.settle(node, (provider, commit), stuck).await;
+            self.conclude(node, stuck, outcome);
+        }
+    }
+
+    fn conclude(&mut self, node: &Node, stuck: &Stuck, outcome: Result<Option<Unsettled>>) {
+        let subscription = stuck.failure.subscription;
+        let failed = |error| {
+            Some(Unsettled {
+                why: format!("{error:#}"),
+                by_hand: true,
+                diverged: stuck.diverged(),
+            })
+        };
+        let Some(unsettled) = outcome.unwrap_or_else(failed) else {
+            self.row.note(node.clocks.mono());
+            node.stuck
+                .send_modify(|edges| edges.passed(subscription, self.tries.commit));
+            return;
+        };
+        if !stuck.waits_for_lock()
+            && stuck.times > 1
+            && !std::mem::replace(&mut self.tries.told, true)
+        {
+            tell_stuck(node, stuck);
+        }
+        node.stuck.send_if_modified(|edges| {
+            edges.note_unsettled(subscription, unsettled);
+            false
+        });
+    }
+
+    /// Restarts the stream as soon as the schema changes are here that it waits for. Those of a node that is down
+    /// come from the provider.
+    async fn resume(&mut self, node: &Node, provider: NodeId) -> Result<()> {
+        let Some(awaited) = self.awaited.take() else {
+            return Ok(());
+        };
+        let edge = edge(node, provider)?;
+        let authors = node.postgres.schema_progress().await?.lacks(&awaited);
+        if authors.is_empty() {
+            return Ok(node.postgres.restart_worker(&edge.subscription).await?);
+        }
+        if authors.iter().all(|author| is_absent(node, *author)) {
+            node.postgres.run_missed_changes(&edge.source).await?;
+        }
+        self.awaited = Some(awaited);
+        Ok(())
+    }
+
+    /// Goes past the transaction, or returns why not.
+    async fn settle(
+        &mut self,
+        node: &Arc<Node>,
+        (provider, commit): (NodeId, Commit),
+        stuck: &Stuck,
+    ) -> Result<Option<Unsettled>> {
+        let edge = edge(node, provider)?;
+        if stuck.failure.sqlstate == EARLIER_MISSING {
+            node.postgres.run_missed_changes(&edge.source).await?;
+        }
+        let (own, mut theirs) = tokio::try_join!(
+            node.postgres.schema_progress(),
+            edge.source.schema_progress()
+        )?;
+        let late_bytes = theirs.late_until(&own).0.saturating_sub(commit.lsn.0);
+        // The provider's own changes come in the same stream: those behind the transaction wait for it.
+        theirs.newest.remove(&provider);
+        self.awaited = Some(theirs).filter(|theirs| !own.lacks(theirs).is_empty());
+        let obstacle = StuckTransaction {
+            sqlstate: &stuck.failure.sqlstate,
+            times: stuck.times,
+            policy: node.settings.policy.conflict_resolution,
+            schema_behind: self.awaited.is_some(),
+            late: late_bytes > 0,
+            index_unfinished: node.postgres.has_unfinished_index().await?,
+            changes_schema: stuck.failure.sqlstate == EARLIER_MISSING,
+            order: None,
+            changes_rows: false,
+        };
+        let later = self
+            .row
+            .later(node.clocks.mono())
+            .max(late_bytes.min(LATE_BYTES_MAX));
+        let unsettled = skip_if_allowed(node, (&edge, commit, later), stuck, obstacle).await?;
+        // The second attempt follows at once. Behind a change that waits for a lock other sessions come first.
+        if unsettled.is_some()
+            && stuck.times == 1
+            && self.awaited.is_none()
+            && !stuck.waits_for_lock()
+        {
+            node.postgres.restart_worker(&edge.subscription).await?;
+        }
+        Ok(unsettled)
     }
 }
 
 /// How often it was tried to go past a transaction, and how often that had failed to be applied then.
 #[derive(Debug, Default)]
 struct Tries {
+    commit: Lsn,
+    /// Has an event named it?
+    told: bool,
     count: u32,
     at_failure: u32,
 }
 
-/// Transactions of one edge that were skipped one after the other: after a schema change, all that were written
-/// before it arrived there. Ever more are skipped at once, so that the stream catches up.
+/// Transactions of one edge that were skipped one after the other.
+/// Ever more are skipped at once, so that the stream catches up.
 #[derive(Debug, Default)]
 struct Row {
     length: u32,
@@ -123,7 +232,7 @@ impl Tries {
     }
 }
 
-fn all(stuck: &mut watch::Receiver<StuckEdges>) -> Vec<(u32, Stuck)> {
+fn all(stuck: &mut watch::Receiver<StuckEdges>) -> BTreeMap<u32, Stuck> {
     let edges = stuck.borrow_and_update();
     let all = edges.iter().map(|(number, edge)| (number, edge.clone()));
     all.collect()
@@ -135,14 +244,6 @@ fn is_stuck_at(node: &Node, subscription: u32, commit: Commit) -> bool {
     edges.any(|(number, stuck)| {
         number == subscription && stuck.failure.commit.map(|at| at.lsn) == Some(commit.lsn)
     })
-}
-
-/// May the transaction need a schema change that is still to come here? Its node's own ones come in the same stream:
-/// those before it were run, and those behind it wait for it.
-async fn needs_schema_change(node: &Node, edge: &Edge) -> bool {
-    let asked = async { node.postgres.lacks_changes_of_others(&edge.source).await };
-    let own = node.last_facts().map_or(0, |facts| facts.schema_changes);
-    !members_ahead(node, own).is_empty() && asked.await.unwrap_or(true)
 }
 
 /// Why the stream doesn't continue behind a transaction; `None` where it does.
@@ -158,36 +259,17 @@ fn why_not(obstacle: &StuckTransaction<'_>) -> Option<Unsettled> {
     })
 }
 
-/// Goes past the transaction, or returns why not.
-async fn settle(
-    node: &Arc<Node>,
-    (provider, commit): (NodeId, Commit),
+/// Skips the transaction, with those that change the same tables in the `later` bytes behind it; or returns why not.
+async fn skip_if_allowed(
+    node: &Node,
+    (edge, commit, later): (&Edge, Commit, u64),
     stuck: &Stuck,
-    later: u64,
-) -> anyhow::Result<Option<Unsettled>> {
-    let edge = edge(node, provider)?;
-    let mut obstacle = StuckTransaction {
-        sqlstate: &stuck.failure.sqlstate,
-        times: stuck.times,
-        policy: node.settings.policy.conflict_resolution,
-        schema_behind: needs_schema_change(node, &edge).await,
-        index_unfinished: node.postgres.has_unfinished_index().await?,
-        changes_schema: false,
-        order: None,
-        changes_rows: false,
-    };
+    mut obstacle: StuckTransaction<'_>,
+) -> Result<Option<Unsettled>> {
     if let Some(unsettled) = why_not(&obstacle) {
         return Ok(Some(unsettled));
     }
-    if stuck.failure.sqlstate == EARLIER_MISSING {
-        node.postgres.run_missed_changes(&edge.source).await?;
-        if stuck.times == 1 {
-            node.postgres.kick(&edge.subscription).await?;
-        }
-        obstacle.changes_schema = true;
-        return Ok(why_not(&obstacle));
-    }
-    let contents = read(node, (&edge, commit), later, |_| Ok(())).await?;
+    let contents = read(node, (edge, commit), later, |_| Ok(())).await?;
     obstacle.order = node.postgres.order_of(&contents.changes.schema).await?;
     // Only rows are left of a transaction whose statements a third node has passed on.
     obstacle.changes_schema =
@@ -196,7 +278,7 @@ async fn settle(
     if let Some(unsettled) = why_not(&obstacle) {
         return Ok(Some(unsettled));
     }
-    let queued = go_past(node, (&edge, commit), contents).await?;
+    let queued = go_past(node, (edge, commit), contents).await?;
     let text = format!(
         "transaction {} of {} (commit {}) can't be applied here: {}; {queued}",
         commit.xid,

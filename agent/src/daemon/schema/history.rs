@@ -6,6 +6,7 @@ use crate::control::ActOutcome;
 use crate::postgres::PastChange;
 use futures_util::future::join_all;
 use pgaa_core::ids::NodeId;
+use pgaa_core::schema::order::SchemaProgress;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,8 +15,8 @@ use tokio::time::timeout;
 /// How long a member may take to say which changes it has.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// By the name of each member: its newest change of each node, or `None` if it doesn't answer.
-type NewestChanges = BTreeMap<String, Option<BTreeMap<NodeId, i64>>>;
+/// By the name of each member: which changes it has run, or `None` if it doesn't answer.
+type NewestChanges = BTreeMap<String, Option<SchemaProgress>>;
 
 /// `schema log`
 pub async fn log(node: &Node, limit: u32) -> anyhow::Result<ActOutcome> {
@@ -63,7 +64,7 @@ fn name(node: &Node, of: NodeId) -> String {
 
 async fn ask_others(node: &Node) -> NewestChanges {
     let ask = |(member, _)| async move {
-        let asked = async { provider(node, member)?.newest_changes().await };
+        let asked = async { provider(node, member)?.schema_progress().await };
         let answer = timeout(ANSWER_MAX, asked).await;
         (name(node, member), answer.ok().and_then(Result::ok))
     };
@@ -75,7 +76,7 @@ async fn ask_others(node: &Node) -> NewestChanges {
 
 /// The members that have a change, that lack it, or of which that is unknown.
 fn members(others: &NewestChanges, change: &PastChange, has: Option<bool>) -> Vec<String> {
-    let covers = |newest: &BTreeMap<NodeId, i64>| newest.get(&change.node) >= Some(&change.number);
+    let covers = |run: &SchemaProgress| run.has(change.node, change.number);
     let found = others
         .iter()
         .filter(|(_, newest)| newest.as_ref().map(covers) == has);

@@ -24,7 +24,7 @@ use tokio::time::sleep;
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// The members that answer, and have run more schema changes than `own`.
-pub fn members_ahead(node: &Node, own: u64) -> Vec<NodeId> {
+fn members_ahead(node: &Node, own: u64) -> Vec<NodeId> {
     let reach = node.knowledge.reach(node.clocks.mono());
     let ahead = |r: &&NodeRecord| r.schema_changes > own && reach.get(&r.node) == Some(&Reach::Up);
     let found = |roster: &Roster| {
@@ -38,10 +38,24 @@ pub fn members_ahead(node: &Node, own: u64) -> Vec<NodeId> {
     node.knowledge.with_roster(found).unwrap_or_default()
 }
 
+/// Can't a node send its changes, because it is down or was removed?
+pub fn is_absent(node: &Node, author: NodeId) -> bool {
+    let down = node.knowledge.reach(node.clocks.mono()).get(&author) == Some(&Reach::Down);
+    // A record has no position while its server doesn't answer.
+    let serves = |roster: &Roster| {
+        roster
+            .records
+            .get(&author)
+            .is_some_and(|record| record.wal.0 > 0)
+    };
+    down || node.knowledge.with_roster(serves) != Some(true)
+}
+
 /// Before this node changes the schema: runs the last changes of a node that is down, if they have reached another
 /// member. Where that fails they count as late.
-pub async fn catch_up(node: &Node) -> Result<(), SqlError> {
-    for member in members_ahead(node, node.postgres.schema_changes_now().await?) {
+pub async fn catch_up(node: &Node) -> Result<()> {
+    let own: i64 = node.postgres.schema_progress().await?.newest.values().sum();
+    for member in members_ahead(node, own.unsigned_abs()) {
         let run = async {
             node.postgres
                 .run_missed_changes(&provider(node, member)?)

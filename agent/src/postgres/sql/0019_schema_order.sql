@@ -7,6 +7,10 @@
 CREATE TABLE pgaa.schema_reordered (node uuid NOT NULL);
 ALTER TABLE pgaa.schema_reordered REPLICA IDENTITY FULL;
 
+-- The position of the WAL when the last change of another node was run here. What this node has written before it is
+-- late: a subscriber that can't apply one such transaction continues behind all of them.
+CREATE SEQUENCE pgaa.schema_run_at;
+
 -- The changes of other nodes that are here, and that the author of this one didn't know.
 CREATE FUNCTION pgaa.unknown_to(change pgaa.schema_change) RETURNS SETOF pgaa.schema_change
     LANGUAGE plpgsql STABLE AS $function$
@@ -83,6 +87,7 @@ $function$;
 -- After it was run, because it may have waited for the locks of a change that its author didn't know.
 CREATE FUNCTION pgaa.note_order(change pgaa.schema_change) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
+    PERFORM pg_catalog.setval('pgaa.schema_run_at'::regclass, (pg_catalog.pg_current_wal_insert_lsn() - '0/0'::pg_lsn)::int8);
     IF pgaa.order_of(change) = 'overtaking' THEN
         INSERT INTO pgaa.schema_reordered (node) VALUES (change.node);
     END IF;

@@ -3,7 +3,7 @@
 -- as test_decoding writes it, each change in one line as a JSON string, read through a copy of the slot
 -- :'slot' that ends with the session. The slot itself stays where it is.
 -- Of the :later bytes of WAL behind it, the transactions follow that have changed the same tables, and all
--- between them; but none from the first on that has written to the mesh's own tables, or emptied one.
+-- between them; but none from the first on that has changed the schema, roles or the like, or emptied a table.
 SELECT pg_catalog.format('pgaa_read_%s', pg_catalog.pg_backend_pid()) AS copy
 \gset
 SELECT pg_catalog.pg_copy_logical_replication_slot(:'slot', :'copy', true, 'test_decoding')
@@ -19,8 +19,7 @@ WITH change AS MATERIALIZED (
                FILTER (WHERE pg_catalog.starts_with(c.data, 'table ')
                          AND NOT pg_catalog.starts_with(c.data, 'table pgaa.')) AS tables,
            pg_catalog.bool_or(c.data ~ '^table .*: TRUNCATE: '
-               OR pg_catalog.starts_with(c.data, 'table pgaa.')
-                  AND NOT pg_catalog.starts_with(c.data, 'table pgaa.heartbeat: ')) AS alone
+               OR c.data ~ '^table pgaa[.](role|schema_change|schema_term|sequence_value|server): ') AS alone
       FROM change AS c
      GROUP BY c.xid
 ), named AS (
