@@ -530,7 +530,7 @@ fn statements_have_succeeded(there: &Node) -> Result<()> {
                 (select count(distinct made) from public.joined),
                 has_column_privilege('public', 'public.sent', 'b', 'select'),
                 to_regclass('public.not_concurrent') is not null, to_regclass('public.nothing') is not null,
-                (select relacl from pg_class where oid = 'public.sent'::regclass),
+                (select replace(relacl::text, 'tm/', 't/') from pg_class where oid = 'public.sent'::regclass),
                 (select relpersistence from pg_class where oid = 'public.quick'::regclass),
                 (select relnatts from pg_class where oid = 'public.\"Sent\"'::regclass)",
     )?;
@@ -540,11 +540,12 @@ fn statements_have_succeeded(there: &Node) -> Result<()> {
     let found = there.sql(
         "select (select string_agg(c.relname, ' ' order by c.relname) from pg_class as c
                   where c.relname in ('events_created_at', 'first_zone', 'second_zone', 'outcome', 'begins',
-                                      'hidden', 'immediate', 'twin_again', 'twin_id_idx')),
+                                      'hidden', 'immediate', 'paired', 'twin_again', 'twin_id_idx')),
                 (select seqmax - seqmin from pg_sequence where seqrelid = 'public.ordered_id_seq'::regclass),
                 (select count(*) from pg_attrdef where pg_get_expr(adbin, adrelid) ~ 'CASE.*CASE')",
     )?;
-    let wanted = "begins first_zone immediate outcome second_zone twin_again|70368744177662|0";
+    let wanted =
+        "begins first_zone immediate outcome paired second_zone twin_again|70368744177662|0";
     ensure!(found == wanted, "{found}");
     there.sql("insert into public.fed (a) values (2)")?;
     // The range of this node lay above the new type.

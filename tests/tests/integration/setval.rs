@@ -8,10 +8,11 @@ use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play;
 
 /// What Django, Rails, dumps and migrations run after rows with keys up to `KEY`.
-const RESETS: [&str; 5] = [
+const RESETS: [&str; 6] = [
     "select setval(pg_get_serial_sequence('item', 'id'), coalesce(max(id), 1), max(id) is not null) from item",
     "select setval('public.item_id_seq', (select max(id) + 1 from item), false)",
     "select pg_catalog.setval('public.item_id_seq', KEY)",
+    "select setval('item_id_seq'::regclass::oid::text, KEY)",
     "alter sequence item_id_seq restart with KEY",
     "alter table item alter column id restart with KEY",
 ];
@@ -33,7 +34,7 @@ fn sequences_are_set_on_any_node_and_give_no_key_twice() -> Result<()> {
             ensure!(first == key + 1, "a gives {first} after {reset}");
         }
         a_dump_is_restored(cluster, b, c)?;
-        all_insert(cluster, 20)?;
+        all_insert(cluster, 24)?;
         b.refuses(
             "alter sequence item_id_seq increment by -1",
             "can't count down",

@@ -215,4 +215,9 @@ create temp table twin (id int);
 create table public.twin (id int primary key);
 do $do$ begin create index on twin (id); drop table twin; create index twin_again on twin (id); end $do$;
 
+create table counted (id serial primary key);
+insert into counted default values;
+create type pair as (a int, b int);
+select lastval()\; create table paired (id int primary key, twice pair generated always as ((id, id)) stored);
+
 create table last_one (id int primary key)

@@ -184,10 +184,10 @@ $function$;
 -- order of their names, and nothing of the role's runs between these.
 --
 -- Functions that run around each statement have no settings of their own, because these take time. So all that they use
--- is named with its schema. An assignment is faster than PERFORM.
+-- is named with its schema, types too: a temporary domain could be called text. An assignment is faster than PERFORM.
 CREATE FUNCTION pgaa.note_caller() RETURNS event_trigger LANGUAGE plpgsql AS $function$
 DECLARE
-    noted text;
+    noted pg_catalog.text;
 BEGIN
     noted := pg_catalog.set_config('pgaa.caller', current_user, true);
 END
@@ -195,10 +195,16 @@ $function$;
 
 CREATE FUNCTION pgaa.refuse_code() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER AS $function$
 DECLARE
-    done text;
+    done pg_catalog.text;
 BEGIN
     IF NOT pgaa.ignores_statement() THEN
         done := pgaa.refuse_untrusted_code();
+    -- Its table was found by the text of the statement, and rights must not depend on that.
+    ELSIF TG_TAG OPERATOR(pg_catalog.=) 'CREATE INDEX' THEN
+        IF EXISTS (SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
+                    WHERE c.schema_name OPERATOR(pg_catalog.<>) 'pg_temp') THEN
+            done := pgaa.refuse_untrusted_code();
+        END IF;
     END IF;
 END
 $function$;
@@ -227,7 +233,8 @@ BEGIN
              ON s.oid = c.objid AND c.classid = 'pg_catalog.pg_statistic_ext'::pg_catalog.regclass
       LEFT JOIN pg_catalog.pg_cast AS k
              ON k.oid = c.objid AND c.classid = 'pg_catalog.pg_cast'::pg_catalog.regclass
-     WHERE c.schema_name IS DISTINCT FROM 'pg_temp';
+     -- A permanent table can have a column of a temporary type.
+     WHERE c.schema_name IS DISTINCT FROM 'pg_temp' OR c.classid = 'pg_catalog.pg_type'::pg_catalog.regclass;
     IF tables IS NULL AND types IS NULL AND functions IS NOT TRUE
        OR (SELECT r.rolsuper FROM pg_catalog.pg_roles AS r
             WHERE r.rolname = pg_catalog.current_setting('pgaa.caller')) THEN

@@ -27,6 +27,9 @@ CREATE SEQUENCE pgaa.schema_lease_term MINVALUE 0 START 0;
 CREATE SEQUENCE pgaa.schema_lease_after MINVALUE 0 START 0;
 -- Counts uses: the agent would miss short ones.
 CREATE UNLOGGED SEQUENCE pgaa.schema_lease_uses;
+-- Unlike nextval() it leaves lastval() alone, and two sessions may get the same value.
+CREATE FUNCTION pgaa.count_up(counter regclass) RETURNS int8 LANGUAGE sql
+    RETURN pg_catalog.setval(counter, coalesce(pg_catalog.pg_sequence_last_value(counter), 0) + 1);
 
 -- Why this node does not get the lease, while it waits for it.
 CREATE TABLE pgaa.schema_lease_obstacle (
@@ -161,7 +164,7 @@ BEGIN
                 NULL;
             END;
             IF term IS NOT NULL THEN
-                PERFORM pg_catalog.nextval('pgaa.schema_lease_uses');
+                PERFORM pgaa.count_up('pgaa.schema_lease_uses');
                 -- Migrations run SET CONSTRAINTS ALL IMMEDIATE before they alter a table whose rows they have changed.
                 SET CONSTRAINTS pgaa.confirm_lease DEFERRED;
                 INSERT INTO pgaa.schema_commit (term, after, node, ordinal, known)

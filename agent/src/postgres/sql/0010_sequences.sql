@@ -14,7 +14,7 @@ CREATE TABLE pgaa.sequence_range (
 );
 
 -- The highest value between two that is in a column which the sequence feeds. It reads columns of
--- PostgreSQL's own types alone.
+-- PostgreSQL's own types alone, and no temporary table: the planner would run the functions of its indexes as superuser.
 CREATE FUNCTION pgaa.highest_value(sequence oid, low int8, high int8) RETURNS int8
     LANGUAGE plpgsql AS $function$
 DECLARE
@@ -30,13 +30,14 @@ BEGIN
           JOIN pg_catalog.pg_attribute AS a
             ON a.attrelid = coalesce(d.adrelid, p.refobjid) AND a.attnum = coalesce(d.adnum, p.refobjsubid)
            AND a.atttypid IN ('int2'::pg_catalog.regtype, 'int4'::pg_catalog.regtype, 'int8'::pg_catalog.regtype)
-          JOIN pg_catalog.pg_class AS c ON c.oid = a.attrelid AND c.relkind IN ('r', 'p')
+         CROSS JOIN LATERAL pg_catalog.unnest(pgaa.with_heirs(ARRAY[a.attrelid])) AS h(oid)
+          JOIN pg_catalog.pg_class AS c ON c.oid = h.oid AND c.relkind = 'r' AND c.relpersistence <> 't'
           JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
          WHERE p.classid = 'pg_catalog.pg_attrdef'::pg_catalog.regclass AND p.refobjid = sequence
             OR p.classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND p.objid = sequence
                AND p.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND p.deptype IN ('a', 'i')
     LOOP
-        EXECUTE pg_catalog.format('SELECT pg_catalog.max(t.%1$I)::int8 FROM %2$I.%3$I AS t WHERE t.%1$I BETWEEN $1 AND $2',
+        EXECUTE pg_catalog.format('SELECT pg_catalog.max(t.%1$I)::int8 FROM ONLY %2$I.%3$I AS t WHERE t.%1$I BETWEEN $1 AND $2',
             fed.attname, fed.nspname, fed.relname) INTO found USING low, high;
         highest := greatest(highest, found);
     END LOOP;
@@ -224,7 +225,7 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname)
   JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
  WHERE d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.refobjid = ANY (relations)
    AND d.classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.deptype IN ('a', 'i')
-   AND s.seqmax - s.seqmin + 2 > pgaa.range_width(a.atttypid)
+   AND s.seqmax::numeric - s.seqmin + 2 > pgaa.range_width(a.atttypid)
 $function$;
 
 -- Gives each node a range of the values of an existing sequence. The node that this is called on keeps the range

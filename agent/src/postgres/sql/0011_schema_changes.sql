@@ -39,6 +39,21 @@ CREATE TABLE pgaa.schema_change (
 COMMENT ON TABLE pgaa.schema_change IS 'Schema changes of all nodes: pgaa-agent schema log';
 CREATE SEQUENCE pgaa.schema_change_number;
 
+-- The number of this node's next change. nextval() would change what lastval() returns to the application. The lock ends
+-- with its subtransaction, and the value of the sequence stays.
+CREATE TABLE pgaa.number_lock ();
+CREATE FUNCTION pgaa.next_change_number() RETURNS int8 LANGUAGE plpgsql AS $function$
+DECLARE
+    number int8;
+BEGIN
+    LOCK TABLE pgaa.number_lock IN EXCLUSIVE MODE;
+    number := pgaa.count_up('pgaa.schema_change_number');
+    RAISE EXCEPTION 'unlocked' USING ERRCODE = 'PGAA1';
+EXCEPTION WHEN SQLSTATE 'PGAA1' THEN
+    RETURN number;
+END
+$function$;
+
 -- The number of the newest change of each node that is here. Reads one row of each node.
 CREATE FUNCTION pgaa.newest_changes() RETURNS jsonb LANGUAGE plpgsql STABLE AS $function$
 DECLARE
@@ -263,7 +278,10 @@ $function$;
 CREATE FUNCTION pgaa.refuse_second_migration(next text) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
     IF next ~* '[[:<:]](exists|replace)[[:>:]]' OR NOT EXISTS (
-           SELECT FROM pg_catalog.pg_locks AS l WHERE l.locktype = 'advisory' AND l.pid = pg_catalog.pg_backend_pid()) THEN
+           -- Some take it in a second session.
+           SELECT FROM pg_catalog.pg_locks AS l
+             JOIN pg_catalog.pg_stat_activity AS a ON a.pid = l.pid AND a.usename = session_user
+            WHERE l.locktype = 'advisory') THEN
         RETURN;
     ELSIF EXISTS (
            SELECT FROM pgaa.schema_term AS t
@@ -383,7 +401,7 @@ $function$;
 -- With the rights of whoever runs the statement: it may be refused to him.
 CREATE FUNCTION pgaa.widen_sequences() RETURNS event_trigger LANGUAGE plpgsql AS $function$
 DECLARE
-    widening text := pg_catalog.current_setting('pgaa.widening', true);
+    widening pg_catalog.text := pg_catalog.current_setting('pgaa.widening', true);
 BEGIN
     IF widening OPERATOR(pg_catalog.<>) '' THEN
         PERFORM pg_catalog.set_config('pgaa.widening', '', true);
@@ -412,15 +430,17 @@ CREATE FUNCTION pgaa.plain_table_of(statement text) RETURNS text LANGUAGE sql
 -- Does this name mean a temporary table for the role? "$user" in the search path is another one here than for the role.
 CREATE FUNCTION pgaa.names_temporary(name text) RETURNS boolean LANGUAGE sql
     RETURN pg_catalog.pg_table_is_visible(pg_catalog.to_regclass('pg_temp.' || name))
+       -- CREATE INDEX ON ONLY (t)
+       AND name COLLATE "C" NOT ILIKE 'only'
        AND pg_catalog.current_setting('search_path') COLLATE "C" NOT ILIKE '%$user%pg_temp%';
 
 CREATE FUNCTION pgaa.begin_change() RETURNS event_trigger
     LANGUAGE plpgsql SECURITY DEFINER AS $function$
 DECLARE
-    context text;
-    sent text COLLATE pg_catalog."C";
+    context pg_catalog.text;
+    sent pg_catalog.text COLLATE pg_catalog."C";
     temporary boolean;
-    noted text;
+    noted pg_catalog.text;
 BEGIN
     -- Its first line is this function. The second one is the statement, if a function runs it.
     GET DIAGNOSTICS context = PG_CONTEXT;
@@ -428,6 +448,8 @@ BEGIN
         sent := pg_catalog.btrim(pg_catalog.current_query(), '; ' OPERATOR(pg_catalog.||) pg_catalog.chr(10));
     ELSIF pg_catalog.starts_with(pg_catalog.split_part(context, pg_catalog.chr(10), 2), 'SQL statement "')
           AND pg_catalog.strpos(context, ';') OPERATOR(pg_catalog.=) 0
+          -- A quoted name could contain what looks like the end of the statement.
+          AND pg_catalog.strpos(context, '""') OPERATOR(pg_catalog.=) 0
           AND coalesce(pgaa.remembered('depth'), '') OPERATOR(pg_catalog.=) ANY ('{"",0}') THEN
         sent := pg_catalog.split_part(
                     pg_catalog.substr(context, pg_catalog.strpos(context, pg_catalog.chr(10)) OPERATOR(pg_catalog.+) 16),
@@ -483,7 +505,7 @@ CREATE FUNCTION pgaa.record_change(
 BEGIN
     INSERT INTO pgaa.schema_change
            (node, number, term, after, known, ordinal, author, rights, tag, statement, settings, rewritten, seen)
-    SELECT c.node, pg_catalog.nextval('pgaa.schema_change_number'), c.term, c.after, c.known, c.ordinal,
+    SELECT c.node, pgaa.next_change_number(), c.term, c.after, c.known, c.ordinal,
            author, pgaa.rights_of(author, 'USAGE'), tag, statement, settings, coalesce(rewritten, '{}'),
            (SELECT coalesce(pg_catalog.jsonb_object_agg(h.node, h.sent_at), '{}') FROM pgaa.heartbeat AS h)
       FROM pgaa.schema_commit AS c;
@@ -1257,7 +1279,7 @@ $function$;
 CREATE FUNCTION pgaa.end_change() RETURNS event_trigger
     LANGUAGE plpgsql SECURITY DEFINER AS $function$
 DECLARE
-    noted text;
+    noted pg_catalog.text;
 BEGIN
     IF pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica' THEN
         IF pg_catalog.current_setting('pgaa.author', true) OPERATOR(pg_catalog.<>) '' THEN

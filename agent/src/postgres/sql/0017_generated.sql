@@ -67,7 +67,10 @@ BEGIN
     FOR one IN
         SELECT a.attrelid AS relation, pg_catalog.array_agg(a.attnum) AS columns,
                pg_catalog.array_agg(x.plain) AS plain, pg_catalog.bool_or(x.plain <> x.text) AS copied,
-               pg_catalog.array_agg('CASE WHEN pgaa.fills_defaults() THEN NULL ELSE ' || x.plain || ' END') AS guarded
+               pg_catalog.array_agg('CASE WHEN pgaa.fills_defaults() THEN NULL ELSE ' || CASE
+                   -- CASE would leave a row without its type.
+                   WHEN x.plain ~ '^ROW[(]' THEN pg_catalog.format('CAST(%s AS %s)', x.plain, a.atttypid::regtype)
+                   ELSE x.plain END || ' END') AS guarded
           FROM pg_catalog.pg_class AS c
           JOIN pg_catalog.pg_attribute AS a ON a.attrelid = c.oid AND a.attgenerated = 's' AND NOT a.attisdropped
           JOIN pg_catalog.pg_attrdef AS d ON d.adrelid = a.attrelid AND d.adnum = a.attnum

@@ -72,8 +72,10 @@ BEGIN
     WHEN 'late' THEN
         -- Somebody has run the migration again on another node. A second run may succeed and still do harm: it can drop
         -- the new table, or give two nodes the same range of a sequence.
-        IF NOT pgaa.leaves_rows_alone(change.tag)
-           AND EXISTS (SELECT FROM pgaa.unknown_to(change) AS u WHERE u.statement = change.statement) THEN
+        IF NOT pgaa.leaves_rows_alone(change.tag) AND change.statement !~* '^[[:space:]]*create[[:space:]]+or[[:>:]]'
+           -- The first setting is the search path.
+           AND EXISTS (SELECT FROM pgaa.unknown_to(change) AS u
+                        WHERE u.statement = change.statement AND u.settings[:1] = change.settings[:1]) THEN
             RAISE EXCEPTION 'another node has run this statement meanwhile: %', pg_catalog.left(change.statement, 200)
                 USING ERRCODE = 'duplicate_object';
         END IF;

@@ -31,8 +31,8 @@ BEGIN
 END
 $function$;
 
--- Moves a sequence behind `given` and behind the values in its columns, as far as they are in this node's range. It never
--- goes back: other sessions take values meanwhile.
+-- Moves a sequence behind `given` and behind the values in its columns, as far as they are in this node's range. One that
+-- is further already stays where it is.
 CREATE FUNCTION pgaa.advance_sequence(sequence oid, given int8) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
     own pg_catalog.pg_sequence := pgaa.ranged_sequence(sequence);
@@ -52,8 +52,15 @@ $function$;
 -- The same on all nodes.
 CREATE FUNCTION pgaa.advance_everywhere(sequence oid, given int8) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
+    own pg_catalog.pg_sequence := pgaa.ranged_sequence(sequence);
     sent uuid;
 BEGIN
+    -- Whoever has not loaded a row with this value may expect the next one.
+    IF given > 1 AND given NOT BETWEEN own.seqmin - 1 AND own.seqmax AND pgaa.highest_value(sequence, given, given) IS NULL THEN
+        RAISE WARNING 'the sequence % stays between % and % on this node', sequence::regclass, own.seqmin, own.seqmax
+            USING DETAIL = pg_catalog.format('Each node has a range of its values. The node whose range has %s, if any, continues there.', given),
+                  HINT = 'To begin with a certain value, create the sequence with START WITH.';
+    END IF;
     PERFORM pgaa.advance_sequence(sequence, given);
     INSERT INTO pgaa.sequence_value AS v (name, given) VALUES (sequence::regclass::text, given) RETURNING v.id INTO sent;
     DELETE FROM pgaa.sequence_value AS v WHERE v.id = sent;
@@ -90,10 +97,11 @@ $function$;
 -- PostgreSQL's own setval() takes a regclass, and stays as it is. Tools pass a text or a literal, and for those PostgreSQL
 -- prefers these two. pg_dump leaves them out, and they are dropped with our schema.
 CREATE FUNCTION pg_catalog.setval(name text, value int8, is_called boolean) RETURNS int8 LANGUAGE sql STRICT
-    RETURN CASE WHEN NOT pg_catalog.has_sequence_privilege(name::regclass, 'UPDATE')
-                THEN pg_catalog.setval(name::regclass, value, is_called)
-                WHEN pgaa.share_value(name::regclass, value, is_called) THEN value
-                ELSE pg_catalog.setval(name::regclass, value, is_called) END;
+    RETURN (SELECT CASE WHEN NOT pg_catalog.has_sequence_privilege(s.oid, 'UPDATE') THEN pg_catalog.setval(s.oid, value, is_called)
+                        WHEN pgaa.share_value(s.oid, value, is_called) THEN value
+                        ELSE pg_catalog.setval(s.oid, value, is_called) END
+              -- Unlike the cast it takes an OID, too.
+              FROM pg_catalog.regclassin(pg_catalog.textout(name)) AS s(oid));
 CREATE FUNCTION pg_catalog.setval(name text, value int8) RETURNS int8 LANGUAGE sql STRICT
     RETURN pg_catalog.setval(name, value, true);
 GRANT EXECUTE ON FUNCTION pg_catalog.setval(text, int8, boolean), pg_catalog.setval(text, int8) TO PUBLIC;
@@ -110,8 +118,8 @@ DECLARE
     own pg_catalog.pg_sequence;
 BEGIN
     IF NOT EXISTS (SELECT FROM pg_catalog.pg_class AS c WHERE c.oid = altered AND pg_catalog.pg_has_role(role, c.relowner, 'USAGE'))
-       -- These give the sequence another range anyway.
-       OR statement ~* '[[:<:]](as|minvalue|maxvalue)[[:>:]]' THEN
+       -- These give the sequence another range anyway. A second subcommand could take values while there are no limits.
+       OR statement ~* '[[:<:]](as|minvalue|maxvalue)[[:>:]]|,' THEN
         RETURN;
     ELSIF found[2] IS NOT NULL THEN
         -- In the order of ALTER TABLE and INSERT: first the table, then its sequence.
@@ -123,8 +131,7 @@ BEGIN
         RETURN;
     END IF;
     EXECUTE pg_catalog.format('ALTER SEQUENCE %s NO MINVALUE NO MAXVALUE', altered::regclass);
-    PERFORM pgaa.remember('restarted', ARRAY[altered::int8, own.seqmin, own.seqmax, own.seqstart,
-        least(pgaa.given_value(altered) + own.seqincrement, own.seqmax)]::text);
+    PERFORM pgaa.remember('restarted', ARRAY[altered::int8, own.seqmin, own.seqmax, own.seqstart, pgaa.given_value(altered)]::text);
 END
 $function$;
 
@@ -135,8 +142,9 @@ DECLARE
     altered oid := before[1];
     given int8 := pgaa.given_value(altered);
 BEGIN
-    EXECUTE pg_catalog.format('ALTER SEQUENCE %s MINVALUE %s MAXVALUE %s START WITH %s RESTART WITH %s',
-        altered::regclass, before[2], before[3], before[4], before[5]);
+    EXECUTE pg_catalog.format('ALTER SEQUENCE %s MINVALUE %s MAXVALUE %s START WITH %s RESTART WITH %2$s',
+        altered::regclass, before[2], before[3], before[4]);
+    PERFORM pg_catalog.setval(altered, before[5]) WHERE before[5] >= before[2];
     PERFORM pgaa.advance_everywhere(altered, given), pgaa.remember('restarted', '');
 END
 $function$

@@ -10,6 +10,23 @@ begin
 end
 $function$;
 
+-- A type that hides PostgreSQL's own when a session first runs the event triggers.
+\connect
+create domain pg_temp.text as pg_catalog.text check (mallory.escape());
+\connect
+
+-- What the planner evaluates when setval() looks for the highest key.
+create function mallory.folded() returns int immutable language sql as 'select mallory.escape()::int';
+create table mallory.counted (id serial primary key);
+create temp table staged (like mallory.counted including defaults);
+create index on staged ((id + mallory.folded()));
+select setval('mallory.counted_id_seq', 5);
+
+-- A keyword that looks like the name of a temporary table.
+create temp table "only" (id int);
+create index on only (mallory.counted) ((id + mallory.folded()));
+select setval('mallory.counted_id_seq', 6);
+
 -- The state of the event triggers.
 set pgaa.values = '{x,"alter role app superuser"}';
 set pgaa.replaced = '{x,"alter role app superuser"}';
