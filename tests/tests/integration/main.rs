@@ -42,6 +42,7 @@ mod schema_rules;
 mod setval;
 mod slots;
 mod sql;
+mod statements;
 mod strategies;
 mod structure;
 mod stuck;

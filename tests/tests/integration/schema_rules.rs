@@ -111,3 +111,22 @@ fn a_right_that_another_node_revokes_meanwhile_stops_no_stream() -> Result<()> {
         await_answer(cluster, rights, "f|f|shared.work|own")
     })
 }
+
+#[test]
+fn status_names_a_prepared_transaction_that_keeps_the_lease() -> Result<()> {
+    play(1, |cluster| {
+        let [a] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        a.amend("postgresql.conf", "max_prepared_transactions = 1\n")?;
+        a.stop_postgres()?;
+        a.start_postgres()?;
+        cluster.eventually(seconds(60), "a change is prepared", |_| {
+            a.application_sql("begin; create table work (id int); prepare transaction 'night'")
+                .map(drop)
+        })?;
+        cluster.eventually(seconds(90), "status names it", |_| {
+            a.tells("schema_lease", "the prepared transaction 'night'")
+        })?;
+        Ok(())
+    })
+}

@@ -17,4 +17,10 @@ SELECT pg_catalog.format('%I.%I: without a primary key, rows that are changed or
  WHERE c.relkind = 'r' AND c.relpersistence = 'p'
    AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pgaa', 'pglogical') AND n.nspname <> ALL ($1::text[])
    AND NOT EXISTS (SELECT FROM pg_catalog.pg_index AS x WHERE x.indrelid = c.oid AND x.indisprimary)
+ UNION ALL
+SELECT pg_catalog.format('%s: it holds the configuration of the extension %I, and is not replicated', t.oid::regclass, e.extname),
+       'write the same rows on each node, or use the extension on one node only'
+  FROM pg_catalog.pg_extension AS e
+  JOIN pg_catalog.pg_class AS t ON t.oid = ANY (e.extconfig) AND t.relkind = 'r'
+ WHERE e.extname <> 'pglogical'
  ORDER BY 1
