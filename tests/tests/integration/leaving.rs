@@ -49,6 +49,7 @@ fn a_node_that_leaves_settles_what_it_deleted() -> Result<()> {
         })?;
         cluster.net.heal()?;
         c.order(&["wait", "--for=left", "--timeout=60s"])?;
+        c.sql("set role app; drop table public.orders")?;
         cluster.eventually(seconds(60), "c is gone, and the row", |cluster| {
             cluster.assembled_among(&[a, b])?;
             value(a, "none")?;

@@ -3,6 +3,7 @@
 use crate::schema_changes::await_index;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
+use pgaa_tests::command::{run, server_file};
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play;
 
@@ -50,7 +51,7 @@ fn ordinary_statements_stop_no_stream() -> Result<()> {
         cluster.await_assembly(ASSEMBLY_MAX)?;
         for part in STATEMENTS.split("\n\n") {
             let file = a.file("statements.sql");
-            pgaa_tests::command::server_file(&file, part, 0o644)?;
+            server_file(&file, part, 0o644)?;
             // Some are meant to fail.
             a.application(a, "psql")
                 .args(["-Xq", "-f"])
@@ -89,5 +90,31 @@ fn ordinary_statements_stop_no_stream() -> Result<()> {
         let left = b.sql("select count(*) from pg_class where relowner = 'app'::regrole")?;
         ensure!(left == "0", "{left} tables and indexes are left");
         Ok(())
+    })
+}
+
+#[test]
+fn temporary_objects_need_no_agent() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(
+            "create table work (id int primary key); create schema app;
+             create table app.own (id int primary key); create table app.other (id int primary key)",
+        )?;
+        // They are in the search path of the role, and not in that of the event triggers.
+        b.application_sql("drop table if exists own")?;
+        b.application_sql("drop table if exists missing, other")?;
+        cluster.await_schema(b)?;
+        let left = a.sql("select count(*) from pg_tables where schemaname = 'app'")?;
+        ensure!(left == "0", "{left} tables are left");
+        a.stop_agent()?;
+        let file = a.file("temporary.sql");
+        server_file(&file, include_str!("temporary.sql"), 0o644)?;
+        run(a
+            .application(a, "psql")
+            .args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"])
+            .arg(&file))?;
+        a.start_agent()
     })
 }

@@ -1,9 +1,6 @@
--- Check of migration 5: raises when its outcome is wrong. Reads only.
+-- Check of migration 5: raises when its outcome is wrong. Changes nothing.
 DO $check$
 BEGIN
-    IF NOT EXISTS (SELECT FROM pg_catalog.pg_event_trigger AS t
-                    WHERE t.evtname = 'pgaa_drop_memberships' AND t.evtenabled = 'O') THEN
-        RAISE EXCEPTION 'the event trigger pgaa_drop_memberships must be there';
-    END IF;
+    PERFORM pgaa.drop_memberships('DROP TABLE');
 END
 $check$

@@ -1,9 +1,8 @@
 -- Check of migration 7: raises when its outcome is wrong. Reads only.
 DO $check$
 BEGIN
-    IF (SELECT pg_catalog.count(*) FROM pg_catalog.pg_event_trigger AS t
-         WHERE t.evtname IN ('pgaa_caller', 'pgaa_index')) <> 2 THEN
-        RAISE EXCEPTION 'the event triggers pgaa_caller and pgaa_index must be there';
+    IF pgaa.trusts_table_owners() THEN
+        RAISE EXCEPTION 'owners of tables are not trusted before the agent has said so';
     END IF;
     PERFORM FROM pgaa.applied_code(ARRAY['pgaa.local'::pg_catalog.regclass::oid], '{}') AS a
       WHERE pgaa.why_untrusted(a.function) IS NOT NULL;

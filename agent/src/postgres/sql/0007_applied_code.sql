@@ -193,21 +193,12 @@ BEGIN
 END
 $function$;
 
-CREATE FUNCTION pgaa.refuse_code() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER AS $function$
-DECLARE
-    done pg_catalog.text;
-BEGIN
-    IF NOT pgaa.ignores_statement() THEN
-        done := pgaa.refuse_untrusted_code();
-    -- Its table was found by the text of the statement, and rights must not depend on that.
-    ELSIF TG_TAG OPERATOR(pg_catalog.=) 'CREATE INDEX' THEN
-        IF EXISTS (SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
-                    WHERE c.schema_name OPERATOR(pg_catalog.<>) 'pg_temp') THEN
-            done := pgaa.refuse_untrusted_code();
-        END IF;
-    END IF;
-END
-$function$;
+-- 1 with security.trust_table_owners: nothing is refused then. The agent sets it.
+CREATE SEQUENCE pgaa.trust_table_owners MINVALUE 0;
+CREATE FUNCTION pgaa.trusts_table_owners() RETURNS boolean LANGUAGE sql
+    RETURN (pg_catalog.pg_sequence_last_value('pgaa.trust_table_owners') = 1) IS TRUE;
+
+-- After each statement: see end_change().
 CREATE FUNCTION pgaa.refuse_untrusted_code() RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan
     -- It reads four catalogues for a few objects: by their indexes, not by hashing all of each.
@@ -219,6 +210,9 @@ DECLARE
     functions boolean;
     found record;
 BEGIN
+    IF pgaa.trusts_table_owners() THEN
+        RETURN;
+    END IF;
     -- An index and statistics stand for their table, a cast for its source. Temporary tables are never replicated.
     SELECT pg_catalog.array_agg(coalesce(x.indrelid, r.oid, s.stxrelid)) FILTER (WHERE r.relpersistence <> 't' OR s.oid IS NOT NULL),
            pg_catalog.array_agg(coalesce(k.castsource, c.objid)) FILTER (
@@ -268,18 +262,11 @@ BEGIN
 END
 $function$;
 
--- CREATE INDEX CONCURRENTLY commits before its end: an index that refuse_code() refuses is there, and
+-- CREATE INDEX CONCURRENTLY commits before its end: an index that refuse_untrusted_code() refuses is there, and
 -- apply workers evaluate its expressions. So it is refused before it begins if it may call a function of a
 -- role: one that it names, or one behind an operator that it uses, or behind any cast. Nobody makes one
 -- between the check and the commit.
 CREATE TABLE pgaa.code_lock ();
-CREATE FUNCTION pgaa.refuse_concurrent_code() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER AS $function$
-BEGIN
-    IF pg_catalog.current_query() OPERATOR(pg_catalog.~~*) ('%concurrently%' COLLATE pg_catalog."C") THEN
-        PERFORM pgaa.refuse_untrusted_index();
-    END IF;
-END
-$function$;
 CREATE FUNCTION pgaa.refuse_untrusted_index() RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -290,7 +277,7 @@ DECLARE
     culprit oid;
 BEGIN
     -- It is always sent by itself. Is it a plain list of columns? Strings could hide an expression.
-    IF statement !~* 'concurrently'
+    IF pgaa.trusts_table_owners() OR statement !~* 'concurrently'
        OR pgaa.first_words(statement, escapes) !~ '^CREATE (UNIQUE )?INDEX CONCURRENTLY'
        OR statement !~ '[''$]'
           AND pg_catalog.regexp_replace(statement, '"[^"]*"', 'name', 'g')
@@ -323,7 +310,6 @@ BEGIN
 END
 $function$;
 
-CREATE EVENT TRIGGER pgaa_caller ON ddl_command_start WHEN TAG IN ('ALTER TABLE', 'ALTER SEQUENCE')
-    EXECUTE FUNCTION pgaa.note_caller();
-CREATE EVENT TRIGGER pgaa_index ON ddl_command_start WHEN TAG IN ('CREATE INDEX')
-    EXECUTE FUNCTION pgaa.refuse_concurrent_code()
+CREATE EVENT TRIGGER pgaa_caller ON ddl_command_start
+    WHEN TAG IN ('ALTER TABLE', 'ALTER SEQUENCE', 'DROP TABLE', 'DROP VIEW', 'DROP INDEX', 'DROP SEQUENCE')
+    EXECUTE FUNCTION pgaa.note_caller()

@@ -11,12 +11,11 @@
 CREATE TABLE pgaa.schema_change (
     node uuid,
     number int8,
-    -- The lease under which it was made, and the newest one that was complete here then: receivers run
-    -- it only when they have all changes of that.
+    -- The lease under which it was made, and the newest end mark that was here then. Receivers wait for that mark, so
+    -- that they have the rows which the last migration has written behind its last change.
     term int8 NOT NULL,
     after int8 NOT NULL,
-    -- The number of the newest change of each other node that was here. A node that was cut off leaves its lease
-    -- incomplete, so `after` doesn't cover its changes. NULL where the transaction's snapshot may be older than the lease.
+    -- The number of the newest change of each other node that was here. Receivers wait for these too.
     known jsonb,
     -- The author's node by its ordinal: sequences of receivers keep apart from its.
     ordinal int4 NOT NULL,
@@ -217,20 +216,49 @@ BEGIN
 END
 $function$;
 
--- Is a statement only about temporary objects, as far as its text tells? They are nobody else's.
-CREATE FUNCTION pgaa.is_temporary(statement text) RETURNS boolean
+-- Is it a DROP of relations that are all temporary or missing? Applications run DROP TABLE IF EXISTS before they create a
+-- temporary table. Without IF EXISTS it waits for the lease: another node may have just created the table.
+CREATE FUNCTION pgaa.drops_nothing_permanent(statement text) RETURNS boolean LANGUAGE plpgsql AS $function$
+DECLARE
+    word text := '(?:[[:alpha:]_][[:alnum:]_$]*|"[^"]+")';
+    name text := pg_catalog.format('%s(?:[.]%1$s)?', word);
+    names text := (pg_catalog.regexp_match(statement, pg_catalog.format(
+        '^%1$s*drop%1$s+(?:table|view|index|sequence)%1$s+if%1$s+exists%1$s+(%2$s(?:%1$s*,%1$s*%2$s)*)'
+        '(?:%1$s+cascade|%1$s+restrict)?(?:%1$s|;)*$', '[[:space:]]', name), 'i'))[1];
+    relation oid;
+BEGIN
+    FOR name IN SELECT m.found[1] FROM pg_catalog.regexp_matches(names, name, 'g') AS m(found) LOOP
+        relation := pgaa.relation_in(pg_catalog.current_setting('pgaa.caller_path'), pg_catalog.current_setting('pgaa.caller'), name);
+        IF relation IS NOT NULL AND NOT EXISTS (
+                  SELECT FROM pg_catalog.pg_class AS c WHERE c.oid = relation AND c.relpersistence = 't') THEN
+            RETURN false;
+        END IF;
+    END LOOP;
+    RETURN names IS NOT NULL;
+END
+$function$;
+
+-- Is a statement only about temporary objects, as far as its text tells? They are nobody else's. If it changes a permanent
+-- one after all, it waits for the lease at its end.
+CREATE FUNCTION pgaa.is_temporary(tag text, statement text) RETURNS boolean
     LANGUAGE plpgsql AS $function$
 DECLARE
     name text;
     relation oid;
 BEGIN
-    IF statement ~* '^[[:space:]]*create[[:space:]]+((global|local|or[[:space:]]+replace)[[:space:]]+)*temp' THEN
+    IF statement ~* '^[[:space:]]*create[[:space:]]+((global|local|or[[:space:]]+replace)[[:space:]]+)*temp'
+       OR tag = 'SELECT INTO' AND statement ~* '[[:<:]]into[[:space:]]+((global|local)[[:space:]]+)?(temp|temporary)[[:space:]]'
+       -- Its first name is in the temporary schema.
+       OR statement ILIKE '%pg_temp%' AND statement ~* pg_catalog.replace(
+              '^[[:space:]]*[a-z]+#(or#replace#)?[a-z]+#(if#(not#)?exists#)?"?pg_temp"?[.]', '#', '[[:space:]]+')
+       OR tag LIKE 'DROP%' AND pgaa.drops_nothing_permanent(statement) THEN
         RETURN true;
     ELSIF pg_catalog.pg_my_temp_schema() = 0 THEN
         RETURN statement IS NULL;
     ELSIF NOT EXISTS (
-       SELECT FROM pg_catalog.regexp_split_to_table(
-                       pg_catalog.concat(statement, ' ', pg_catalog.lower(statement)), '[^[:alnum:]_$]+') AS w(word)
+       -- Its words, and its quoted names.
+       SELECT FROM pg_catalog.unnest(pg_catalog.regexp_split_to_array(pg_catalog.lower(statement), '[^[:alnum:]_$]+')
+                                     || pg_catalog.string_to_array(statement, '"')) AS w(word)
         WHERE pg_catalog.to_regclass('pg_temp.' || pg_catalog.quote_ident(nullif(w.word, ''))) IS NOT NULL) THEN
         RETURN statement IS NULL;
     END IF;
@@ -329,7 +357,7 @@ BEGIN
     statement := pgaa.without_comments(pgaa.statement_of(context, tag), pg_catalog.current_setting('pgaa.caller_strings') = 'off');
     PERFORM pgaa.remember('statement', coalesce(statement, '')), pgaa.remember('outer', tag), pgaa.remember('rewritten', ''),
             pgaa.remember('unsent', '');
-    IF NOT pgaa.is_temporary(statement) THEN
+    IF NOT pgaa.is_temporary(tag, statement) THEN
         held := pgaa.schema_lease_held();
         term := pgaa.need_schema_lease(statement !~* '[[:<:]]concurrently[[:>:]]');
         IF term <> 0 AND term IS DISTINCT FROM held THEN
@@ -417,15 +445,20 @@ CREATE FUNCTION pgaa.note_settings() RETURNS text LANGUAGE sql
         pg_catalog.set_config('pgaa.caller_path', pg_catalog.current_setting('search_path'), true));
 
 -- Applications that create temporary tables all the time must hardly notice the event triggers. So begin_change() recognises
--- their usual statements without a query, and all other triggers return at once.
+-- their usual statements, and all other triggers return at once. If "ignored" is 'check' instead of 'on', they only make sure
+-- that no permanent table was concerned.
 CREATE FUNCTION pgaa.ignores_statement() RETURNS boolean LANGUAGE sql
     RETURN (pgaa.remembered('ignored') = 'on') IS TRUE;
 
--- The table of a DROP TABLE or CREATE INDEX that is written in the usual way; else NULL.
-CREATE FUNCTION pgaa.plain_table_of(statement text) RETURNS text LANGUAGE sql
-    RETURN pg_catalog.split_part(pg_catalog.rtrim(pg_catalog.regexp_substr(statement COLLATE "C", pg_catalog.replace(
-        '(?i)^(?:drop table (?:if exists )?#$|create (?:unique )?index (?:if not exists )?(?:# )?on # ?[(])',
-        '#', '(?:[a-z0-9_]+|"[a-z0-9_]+")')), ' ('), ' ', -1);
+-- Is the last word of a DROP TABLE, or the last one before the columns of a CREATE INDEX, the only table? A regular
+-- expression for the whole statement would take longer than everything else here.
+CREATE FUNCTION pgaa.ends_with_table(tag text, words text, last text) RETURNS boolean LANGUAGE sql
+    RETURN tag IN ('DROP TABLE', 'CREATE INDEX')
+       AND pg_catalog.lower(pg_catalog.left(words, -pg_catalog.length(last)) COLLATE "C")
+               LIKE ANY ('{"drop table ","drop table if exists ","create % on "}')
+       -- That commits before end_change() can refuse it.
+       AND words COLLATE "C" NOT ILIKE '%concurrently%'
+       AND words COLLATE "C" || ' ' ~ '^(?:[A-Za-z0-9_]+ |"[A-Za-z0-9_]+" )+$';
 
 -- Does this name mean a temporary table for the role? "$user" in the search path is another one here than for the role.
 CREATE FUNCTION pgaa.names_temporary(name text) RETURNS boolean LANGUAGE sql
@@ -434,17 +467,25 @@ CREATE FUNCTION pgaa.names_temporary(name text) RETURNS boolean LANGUAGE sql
        AND name COLLATE "C" NOT ILIKE 'only'
        AND pg_catalog.current_setting('search_path') COLLATE "C" NOT ILIKE '%$user%pg_temp%';
 
+-- Does it mean no relation, not even in the role's own schema?
+CREATE FUNCTION pgaa.names_nothing(name text) RETURNS boolean LANGUAGE sql
+    RETURN pg_catalog.to_regclass(name) IS NULL
+       AND pg_catalog.to_regclass(pg_catalog.quote_ident(pg_catalog.current_setting('pgaa.caller')) || '.' || name) IS NULL;
+
 CREATE FUNCTION pgaa.begin_change() RETURNS event_trigger
     LANGUAGE plpgsql SECURITY DEFINER AS $function$
 DECLARE
     context pg_catalog.text;
     sent pg_catalog.text COLLATE pg_catalog."C";
-    temporary boolean;
+    nested boolean;
+    words pg_catalog.text;
+    last pg_catalog.text;
     noted pg_catalog.text;
 BEGIN
     -- Its first line is this function. The second one is the statement, if a function runs it.
     GET DIAGNOSTICS context = PG_CONTEXT;
-    IF pg_catalog.strpos(context, pg_catalog.chr(10)) OPERATOR(pg_catalog.=) 0 THEN
+    nested := pg_catalog.strpos(context, pg_catalog.chr(10)) OPERATOR(pg_catalog.>) 0;
+    IF NOT nested THEN
         sent := pg_catalog.btrim(pg_catalog.current_query(), '; ' OPERATOR(pg_catalog.||) pg_catalog.chr(10));
     ELSIF pg_catalog.starts_with(pg_catalog.split_part(context, pg_catalog.chr(10), 2), 'SQL statement "')
           AND pg_catalog.strpos(context, ';') OPERATOR(pg_catalog.=) 0
@@ -452,21 +493,38 @@ BEGIN
           AND pg_catalog.strpos(context, '""') OPERATOR(pg_catalog.=) 0
           AND coalesce(pgaa.remembered('depth'), '') OPERATOR(pg_catalog.=) ANY ('{"",0}') THEN
         sent := pg_catalog.split_part(
-                    pg_catalog.substr(context, pg_catalog.strpos(context, pg_catalog.chr(10)) OPERATOR(pg_catalog.+) 16),
+                    pg_catalog.split_part(context, pg_catalog.chr(10) OPERATOR(pg_catalog.||) 'SQL statement "', 2),
                     '"' OPERATOR(pg_catalog.||) pg_catalog.chr(10) OPERATOR(pg_catalog.||) 'PL/', 1);
     END IF;
-    IF TG_TAG OPERATOR(pg_catalog.=) ANY ('{CREATE INDEX,DROP TABLE}') THEN
-        temporary := pgaa.names_temporary(pgaa.plain_table_of(sent));
-    ELSE
-        temporary := sent OPERATOR(pg_catalog.~~*) 'create temp%';
-    END IF;
-    IF temporary AND pg_catalog.strpos(sent, ';') OPERATOR(pg_catalog.=) 0 THEN
+    IF pg_catalog.strpos(sent, ';') OPERATOR(pg_catalog.>) 0 THEN
+        NULL;
+    ELSIF sent OPERATOR(pg_catalog.~~*) 'create temp%' THEN
         noted := pgaa.remember('ignored', 'on');
         RETURN;
+    ELSE
+        words := pg_catalog.rtrim(pg_catalog.split_part(sent, '(', 1));
+        last := pg_catalog.split_part(words, ' ', -1);
+        IF pgaa.ends_with_table(TG_TAG, words, last) IS NOT TRUE THEN
+            NULL;
+        ELSIF pgaa.names_temporary(last) THEN
+            -- Rights must not depend on the text: an index that may call a function is checked afterwards.
+            noted := pgaa.remember('ignored', CASE
+                WHEN TG_TAG OPERATOR(pg_catalog.=) 'CREATE INDEX' AND (
+                         nested OR sent OPERATOR(pg_catalog.~~*) ANY ('{%(%(%,%where%}')) THEN 'check' ELSE 'on' END);
+            RETURN;
+        ELSIF sent OPERATOR(pg_catalog.~~*) 'drop table if %' AND pgaa.names_nothing(last) THEN
+            noted := pgaa.remember('ignored', 'check');
+            RETURN;
+        END IF;
     END IF;
     noted := pgaa.remember('ignored', '');
+    IF TG_TAG OPERATOR(pg_catalog.=) 'CREATE INDEX'
+       AND pg_catalog.current_query() OPERATOR(pg_catalog.~~*) ('%concurrently%' COLLATE pg_catalog."C") THEN
+        PERFORM pgaa.refuse_untrusted_index();
+    END IF;
     noted := pgaa.note_settings();
     PERFORM pgaa.announce_change(TG_TAG);
+    noted := pgaa.drop_memberships(TG_TAG);
     IF TG_TAG OPERATOR(pg_catalog.=) ANY (ARRAY['ALTER TABLE', 'ALTER SEQUENCE']) THEN
         -- The next trigger runs this with the rights of whoever runs the statement: it may be refused to him.
         noted := pg_catalog.set_config('pgaa.widening', CASE
@@ -1281,15 +1339,20 @@ CREATE FUNCTION pgaa.end_change() RETURNS event_trigger
 DECLARE
     noted pg_catalog.text;
 BEGIN
-    IF pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica' THEN
-        IF pg_catalog.current_setting('pgaa.author', true) OPERATOR(pg_catalog.<>) '' THEN
-            PERFORM pgaa.follow_statement(TG_TAG);
-        END IF;
-    ELSIF pgaa.ignores_statement() THEN
+    IF pgaa.ignores_statement() THEN
         noted := pgaa.remember('ignored', '');
-    ELSE
+    ELSIF pgaa.remembered('ignored') OPERATOR(pg_catalog.=) 'check' THEN
+        noted := pgaa.remember('ignored', '');
+        IF TG_TAG OPERATOR(pg_catalog.=) 'CREATE INDEX' THEN
+            PERFORM pgaa.refuse_untrusted_code() FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
+              WHERE c.schema_name OPERATOR(pg_catalog.<>) 'pg_temp';
+        END IF;
+    ELSIF pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.<>) 'replica' THEN
+        noted := pgaa.refuse_untrusted_code();
         noted := pgaa.note_settings();
         PERFORM pgaa.refuse_while_joining(TG_TAG, false);
+        PERFORM pgaa.follow_statement(TG_TAG);
+    ELSIF pg_catalog.current_setting('pgaa.author', true) OPERATOR(pg_catalog.<>) '' THEN
         PERFORM pgaa.follow_statement(TG_TAG);
     END IF;
 END
@@ -1369,9 +1432,8 @@ CREATE EVENT TRIGGER pgaa_schema_1 ON ddl_command_start EXECUTE FUNCTION pgaa.be
 CREATE EVENT TRIGGER pgaa_schema_2 ON ddl_command_start WHEN TAG IN ('ALTER TABLE', 'ALTER SEQUENCE')
     EXECUTE FUNCTION pgaa.widen_sequences();
 CREATE EVENT TRIGGER pgaa_schema_3 ON ddl_command_end EXECUTE FUNCTION pgaa.note_caller();
-CREATE EVENT TRIGGER pgaa_schema_4 ON ddl_command_end EXECUTE FUNCTION pgaa.refuse_code();
-CREATE EVENT TRIGGER pgaa_schema_5 ON ddl_command_end EXECUTE FUNCTION pgaa.end_change();
-CREATE EVENT TRIGGER pgaa_schema_6 ON sql_drop EXECUTE FUNCTION pgaa.note_caller();
-CREATE EVENT TRIGGER pgaa_schema_7 ON sql_drop EXECUTE FUNCTION pgaa.end_drop();
-CREATE EVENT TRIGGER pgaa_schema_8 ON table_rewrite EXECUTE FUNCTION pgaa.note_rewrite();
-ALTER EVENT TRIGGER pgaa_schema_5 ENABLE ALWAYS
+CREATE EVENT TRIGGER pgaa_schema_4 ON ddl_command_end EXECUTE FUNCTION pgaa.end_change();
+CREATE EVENT TRIGGER pgaa_schema_5 ON sql_drop EXECUTE FUNCTION pgaa.note_caller();
+CREATE EVENT TRIGGER pgaa_schema_6 ON sql_drop EXECUTE FUNCTION pgaa.end_drop();
+CREATE EVENT TRIGGER pgaa_schema_7 ON table_rewrite EXECUTE FUNCTION pgaa.note_rewrite();
+ALTER EVENT TRIGGER pgaa_schema_4 ENABLE ALWAYS

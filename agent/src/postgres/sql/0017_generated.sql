@@ -57,8 +57,7 @@ $function$;
 CREATE FUNCTION pgaa.guard_generated(relations oid[]) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-    trusted boolean := EXISTS (SELECT FROM pg_catalog.pg_event_trigger AS t
-                                WHERE t.evtfoid = 'pgaa.refuse_code'::regproc AND t.evtenabled = 'D');
+    trusted boolean := pgaa.trusts_table_owners();
     one record;
 BEGIN
     IF NOT EXISTS (SELECT FROM pg_catalog.pg_attribute AS a WHERE a.attrelid = ANY (relations) AND a.attgenerated = 's') THEN

@@ -3,7 +3,7 @@
 -- needs USAGE on its schema for that. With USAGE alone they could call its functions, which run any
 -- statement as superuser on other nodes. New versions of an extension bring new functions, which
 -- everybody may execute, and default privileges may have opened tables. SELECT stays where it was
--- granted. With $1 owners of tables are trusted, and the event triggers that judge their code are off.
+-- granted. With $1 owners of tables are trusted, and their code is not checked.
 -- What we have made belongs to the extension pglogical: pg_dump leaves it out then, and needs no access to it.
 -- Run it in one transaction. Nothing is written when all is right.
 WITH ours AS MATERIALIZED (
@@ -59,11 +59,13 @@ UNION ALL
 SELECT pg_catalog.format('ALTER EVENT TRIGGER %I %s', t.evtname, w.wanted)
   FROM pg_catalog.pg_event_trigger AS t
   JOIN pg_catalog.pg_proc AS f ON f.oid = t.evtfoid
- CROSS JOIN LATERAL (SELECT CASE WHEN $1 AND f.proname LIKE 'refuse_%code' THEN 'DISABLE'
-                                 WHEN f.proname = 'end_change' THEN 'ENABLE ALWAYS'
-                                 ELSE 'ENABLE' END) AS w(wanted)
+ CROSS JOIN LATERAL (SELECT CASE WHEN f.proname = 'end_change' THEN 'ENABLE ALWAYS' ELSE 'ENABLE' END) AS w(wanted)
  WHERE t.evtname LIKE 'pgaa_%'
-   AND t.evtenabled <> CASE w.wanted WHEN 'DISABLE' THEN 'D' WHEN 'ENABLE' THEN 'O' ELSE 'A' END
+   AND t.evtenabled <> CASE w.wanted WHEN 'ENABLE' THEN 'O' ELSE 'A' END
+UNION ALL
+SELECT pg_catalog.format('SELECT pg_catalog.setval(%L::pg_catalog.regclass, %s)', s.trust, $1::boolean::int4)
+  FROM pg_catalog.to_regclass('pgaa.trust_table_owners') AS s(trust)
+ WHERE s.trust IS NOT NULL AND coalesce(pg_catalog.pg_sequence_last_value(s.trust), 0) <> $1::boolean::int4
 UNION ALL
 SELECT pg_catalog.format('ALTER EXTENSION pglogical ADD %s %s', m.kind, m.name)
   FROM (SELECT 'pg_catalog.pg_class'::regclass AS class, c.oid, c.oid::regclass::text AS name,
