@@ -82,6 +82,8 @@ pub struct PublishedFacts {
     pub home: HomeWord,
     /// See [`NodeRecord::compares_lost`].
     pub compares_lost: bool,
+    /// See [`NodeRecord::copied_percent`].
+    pub copied_percent: Option<u32>,
 }
 
 fn make(
@@ -143,6 +145,7 @@ fn make(
         home: seen.home,
         joined: inputs.life.joined || inputs.life.stage.took_writes(),
         compares_lost: seen.compares_lost,
+        copied_percent: seen.copied_percent,
         written_at: seen.now.wall,
     })
 }
@@ -190,6 +193,7 @@ fn settled(record: &NodeRecord) -> NodeRecord {
     // A new series is what others wait for.
     settled.heartbeat = beats::series(record.heartbeat);
     settled.wal = Lsn(0);
+    settled.copied_percent = None;
     settled.written_at = crate::time::Wall(0);
     settled.clock.offset_us = 0;
     settled.clock.error_us = None;

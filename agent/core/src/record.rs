@@ -161,6 +161,9 @@ pub struct NodeRecord {
     pub state: NodeState,
     /// How far a joining node has come.
     pub phase: Option<JoinPhase>,
+    /// How much of the data it has copied, while it joins.
+    #[serde(default)]
+    pub copied_percent: Option<u32>,
     /// Is the gate open, so that applications can write?
     pub gate_open: bool,
     /// For whom a slot exists on this node.

@@ -386,6 +386,7 @@ mod tests {
             home: Default::default(),
             joined: true,
             compares_lost: false,
+            copied_percent: None,
             written_at: Wall(0),
         }
     }

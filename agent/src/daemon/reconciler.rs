@@ -372,6 +372,8 @@ impl Reconciler {
             backup: node.backups.word.borrow().clone(),
             home,
             compares_lost: node.rows.borrow().lost,
+            copied_percent: super::join::progress(node)
+                .and_then(|copy| copy.percent().try_into().ok()),
         };
         let inputs = look.inputs(node, &self.memory);
         let publication = publish(&self.publisher, &inputs, seen, previous);

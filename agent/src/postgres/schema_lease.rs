@@ -7,10 +7,10 @@ use super::session::{Session, SqlError, column, sql};
 use super::{OWN_SET, Postgres};
 use pgaa_core::ids::{NodeId, Ordinal};
 use pgaa_core::schema::lease::Term;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// What the database shows of the lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseLook {
     /// Does a transaction wait for it?
     pub waiting: bool,
@@ -18,12 +18,10 @@ pub struct LeaseLook {
     pub used: bool,
     /// How often it was used since the server started.
     pub uses: i64,
-    /// The newest lease whose changes have all arrived here.
-    pub complete: Term,
+    /// The newest end mark of each node that was asked for.
+    pub marks: BTreeMap<Ordinal, Term>,
     /// The last lease of this node.
     pub last: Term,
-    /// The newest lease that was complete when that one began.
-    pub after: Term,
     /// Where that one has no end mark: for how many microseconds it can still be used.
     pub open_us: Option<i64>,
 }
@@ -53,38 +51,39 @@ impl Postgres {
         Ok(Bell(self.open(Purpose::Bell).await?))
     }
 
-    /// Who uses the lease, or needs it; end marks of the nodes in `gone` are not missed.
-    pub async fn look_at_schema_lease(
-        &self,
-        gone: &BTreeSet<Ordinal>,
-    ) -> Result<LeaseLook, SqlError> {
+    /// Who uses the lease, or needs it, and which end marks of `holders` are here.
+    pub async fn look_at_schema_lease(&self, holders: &[Ordinal]) -> Result<LeaseLook, SqlError> {
         let session = self.take(Purpose::Lease).await?;
         let sql = sql!("schema_lease_look");
-        let gone: Vec<i32> = gone.iter().map(|ordinal| i32::from(ordinal.0)).collect();
-        let row = session.row(&sql, &[&gone]).await?;
+        let holders: Vec<i32> = holders.iter().map(|ordinal| i32::from(ordinal.0)).collect();
+        let row = session.row(&sql, &[&holders]).await?;
+        let marks: Vec<i64> = column(sql.name, &row, 3)?;
+        let marks = marks.into_iter().map(term);
         let look = LeaseLook {
             waiting: column(sql.name, &row, 0)?,
             used: column(sql.name, &row, 1)?,
             uses: column(sql.name, &row, 2)?,
-            complete: term(column(sql.name, &row, 3)?),
+            marks: marks.map(|mark| (mark.holder(), mark)).collect(),
             last: term(column(sql.name, &row, 4)?),
-            after: term(column(sql.name, &row, 5)?),
-            open_us: column(sql.name, &row, 6)?,
+            open_us: column(sql.name, &row, 5)?,
         };
         self.give_back(session);
         Ok(look)
     }
 
+    /// Notes which changes of other nodes are here, before a new lease is opened.
+    pub async fn begin_schema_lease(&self) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Lease).await?;
+        session.rows(&sql!("schema_lease_begin"), &[]).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
     /// Lets transactions use a lease until a time, microseconds since 1970.
-    pub async fn open_schema_lease(
-        &self,
-        lease: Term,
-        after: Term,
-        until_us: i64,
-    ) -> Result<(), SqlError> {
+    pub async fn open_schema_lease(&self, lease: Term, until_us: i64) -> Result<(), SqlError> {
         let session = self.take(Purpose::Lease).await?;
         let sql = sql!("schema_lease_open");
-        let values: super::session::Params<'_> = &[&number(lease), &number(after), &until_us];
+        let values: super::session::Params<'_> = &[&number(lease), &until_us];
         session.rows(&sql, values).await?;
         self.give_back(session);
         Ok(())
@@ -92,12 +91,7 @@ impl Postgres {
 
     /// Ends a lease when no transaction uses it. Returns `false` where one still does after two
     /// seconds.
-    pub async fn end_schema_lease(
-        &self,
-        node: NodeId,
-        lease: Term,
-        after: Term,
-    ) -> Result<bool, SqlError> {
+    pub async fn end_schema_lease(&self, node: NodeId, lease: Term) -> Result<bool, SqlError> {
         let session = self.take(Purpose::Lease).await?;
         session.begin().await?;
         let fence = sql!("schema_lease_fence");
@@ -106,7 +100,7 @@ impl Postgres {
             Err(SqlError::TimedOut { .. }) => return Ok(false),
             Err(error) => return Err(error),
         }
-        let values: super::session::Params<'_> = &[&number(lease), &node.0, &number(after)];
+        let values: super::session::Params<'_> = &[&number(lease), &node.0];
         session.rows(&sql!("schema_lease_end"), values).await?;
         session.commit().await?;
         self.give_back(session);

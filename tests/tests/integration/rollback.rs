@@ -19,6 +19,8 @@ fn a_machine_that_was_put_back_is_set_apart() -> Result<()> {
         create_orders(cluster)?;
         write_orders(c, 10)?;
         await_convergence(cluster, 10)?;
+        c.application_sql(CHANGE)?;
+        a.application_sql(CHANGE)?;
         c.stop_agent()?;
         c.stop_postgres()?;
         keep(c)?;
@@ -40,7 +42,16 @@ fn a_machine_that_was_put_back_is_set_apart() -> Result<()> {
             cluster.eventually(RECOVERY_MAX, &what, |_| distrusts(other, c))?;
         }
         others_go_on(cluster, a, b)?;
+        // As if the end marks of c had reached one node only. They don't come from a quarantined node, nor by its new streams.
+        let marks = format!(
+            "delete from pgaa.schema_term where node = '{}'",
+            c.sql("select node from pgaa.local")?
+        );
+        b.sql_unsent(&marks)?;
+        b.application_sql(CHANGE)?;
         its_operator_gives_it_up(cluster, c)?;
+        a.application_sql(CHANGE)?;
+        b.application_sql(CHANGE)?;
         write_orders(c, 10)?;
         all_hold_the_same(cluster, 70)
     })
@@ -60,6 +71,8 @@ fn all_hold_the_same(cluster: &Cluster, count: usize) -> Result<()> {
     })?;
     Ok(())
 }
+
+const CHANGE: &str = "comment on table public.orders is 'of all nodes'";
 
 /// A row that no other node ever had.
 const ONLY_HERE: &str = "7e57ab1e-0000-4000-8000-000000000001";

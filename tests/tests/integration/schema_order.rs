@@ -3,6 +3,7 @@
 use crate::verify::verify;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
+use pgaa_core::observed::Reach;
 use pgaa_core::verify::ComparisonResult;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::Node;
@@ -123,13 +124,22 @@ fn a_late_change_is_run_and_no_row_is_lost_where_it_succeeds() -> Result<()> {
 #[test]
 fn the_author_of_a_late_change_that_fails_exports_its_rows_and_is_resynchronised() -> Result<()> {
     play(3, |cluster| {
-        let [a, b, _] = prepare(cluster)?;
+        let [a, b, c] = prepare(cluster)?;
+        // A file in the place of the directory: the author can't export, and its changes stay refused.
+        let exports = a.file("state/exports");
+        std::fs::write(&exports, "")?;
         on_both_sides(
             cluster,
             "alter table work add x int",
             "alter table work add x text default 'b'",
             1,
         )?;
+        cluster.eventually(seconds(60), "the author tries to export", |_| {
+            ensure!(a.agent_log().contains("exports can't be made"), "not yet");
+            Ok(())
+        })?;
+        c.application_sql("comment on table work is 'nobody waits for the author'")?;
+        std::fs::remove_file(&exports)?;
         await_rows(cluster, "(2,0,b)")?;
         let mut findings = a.status()?.findings.into_iter();
         let finding = findings
@@ -176,6 +186,78 @@ fn a_change_of_a_dead_node_comes_from_another() -> Result<()> {
             a.start_agent()?;
             await_rows(cluster, rows)?;
         }
+        ensure_resynchronised(cluster, [0, 0, 0])
+    })
+}
+
+/// Delays the streams to a node: a session locks the table `gate` until [`open_gate`].
+fn close_gate(node: &Node) {
+    let ended = node.application_sql("begin; lock gate; select pg_sleep(100)");
+    assert!(ended.is_err(), "the lock was not released");
+}
+
+fn open_gate(node: &Node) -> Result<()> {
+    node.sql("select pg_terminate_backend(pid) from pg_stat_activity where query like 'begin; lock gate%'").map(drop)
+}
+
+/// The others have changed the schema without the author. When it is back, the next change needs its last one.
+#[test]
+fn a_change_waits_for_that_of_a_node_that_is_back() -> Result<()> {
+    play(3, |cluster| {
+        let [a, b, c] = prepare(cluster)?;
+        cluster.change_schema("create table gate (id int primary key)")?;
+        commit_unsent(
+            cluster,
+            a,
+            &[b, c],
+            "insert into gate values (1); alter table work add x int",
+        )?;
+        a.application_sql("insert into work values (1, 2, 3)")?;
+        c.application_sql("create index on work (size)")?;
+        thread::scope(|scope| {
+            for node in [b, c] {
+                scope.spawn(|| close_gate(node));
+            }
+            let await_locks = |node: &Node, which: &str| {
+                cluster.eventually(seconds(40), "the table is locked", |_| {
+                let locks = node.sql(&format!("select count(*) from pg_locks where relation = 'public.gate'::regclass and {which}"))?;
+                ensure!(locks != "0", "no lock is {which}");
+                Ok(())
+            })
+            };
+            await_locks(b, "granted")?;
+            await_locks(c, "granted")?;
+            cluster.net.heal()?;
+            cluster.eventually(seconds(40), "the author is back", |_| {
+                let members = b.status()?.members;
+                ensure!(
+                    members.iter().all(|member| member.reach == Reach::Up),
+                    "it is down"
+                );
+                Ok(())
+            })?;
+            await_locks(b, "not granted")?;
+            // Its snapshot is older than the change that it waits for.
+            let next = scope.spawn(|| {
+                b.application_sql(
+                    "begin isolation level repeatable read; alter table work rename x to y; commit",
+                )
+            });
+            let waited = cluster.eventually(seconds(15), "the change waits", |_| {
+                b.tells("schema_queued", "changes of a have not arrived")
+            });
+            open_gate(b)?;
+            let changed = next.join().expect("it does not panic");
+            open_gate(c)?;
+            changed.and(waited)
+        })?;
+        await_rows(cluster, "(1,2,3)")?;
+        let follows = c.sql("select (l.known ->> e.node::text)::int8 = e.number from pgaa.schema_change as e, pgaa.schema_change as l
+              where e.statement like '%add x%' and l.statement like '%rename x%'")?;
+        ensure!(
+            follows == "t",
+            "the later change doesn't name the earlier one"
+        );
         ensure_resynchronised(cluster, [0, 0, 0])
     })
 }

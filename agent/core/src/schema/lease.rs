@@ -105,14 +105,16 @@ pub enum Denial {
 }
 
 /// The answer to an [`Ask`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     /// Why not, if it was denied.
     pub denial: Option<Denial>,
     /// The newest lease that this member has granted.
     pub newest: Term,
-    /// The newest lease that the member knows to have ended.
-    pub ended: Term,
+    /// The last lease that the member has held itself.
+    pub last: Term,
+    /// The last lease that each node may have held with this member's grant.
+    pub leases: BTreeSet<Term>,
     /// Does another node wait for the lease, or for its end?
     pub awaited: bool,
 }

@@ -5,20 +5,24 @@
 //! the database shows.
 
 use super::super::node::Node;
+use super::order::{catch_up, is_absent};
 use super::tell::in_words;
 use super::votes::{answer, members, without};
 use crate::events::Severity;
-use crate::postgres::{Bell, LeaseLook};
+use crate::postgres::Bell;
 use log::{debug, warn};
 use pgaa_core::ids::{NodeId, Ordinal};
 use pgaa_core::life::Stage;
-use pgaa_core::observed::Reach;
+use pgaa_core::record::NodeRecord;
+use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease::claim::{
     Deed, FoundLease, LeaseClaim, LeaseObservation, LeaseVoters,
 };
+use pgaa_core::schema::lease::voter::Voter;
 use pgaa_core::schema::lease::{Answer, Ask, AskKind, Term};
+use pgaa_core::state::NodeState;
 use pgaa_core::time::Mono;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -46,11 +50,12 @@ pub fn replicates(stage: Stage) -> bool {
 pub async fn run(node: Arc<Node>) {
     let mut migrated = node.migrated.subscribe();
     let mut last = String::new();
+    let mut joins = false;
     loop {
         if migrated.wait_for(|migrated| *migrated).await.is_err() {
             return;
         }
-        let Err(error) = serve(&node).await else {
+        let Err(error) = serve(&node, &mut joins).await else {
             continue;
         };
         node.votes.set_able(false);
@@ -64,12 +69,16 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-/// Ends when the stage of this node has changed.
-async fn serve(node: &Arc<Node>) -> anyhow::Result<()> {
+/// Ends when the stage of this node has changed. `joins` is set from the beginning of a join until its end is handled.
+async fn serve(node: &Arc<Node>, joins: &mut bool) -> anyhow::Result<()> {
     let mut stage = node.knowledge.stage.subscribe();
     let replicated = replicates(*stage.borrow_and_update());
     let ordinal = node.knowledge.life().ordinal;
     node.postgres.replicate_schema(replicated, ordinal).await?;
+    if replicated && let Some(ordinal) = ordinal {
+        supply_end_mark(node, ordinal, *joins).await?;
+    }
+    *joins = !replicated;
     let mut keeper = LeaseKeeper::start(node).await?;
     node.votes.set_able(keeper.claim.settled());
     loop {
@@ -87,7 +96,6 @@ struct LeaseKeeper<'a> {
     uses: i64,
     /// The last lease that transactions could use.
     opened: Term,
-    gone: BTreeSet<Ordinal>,
     bell: Option<Bell>,
     told: Option<Mono>,
     answers: (mpsc::Sender<Heard>, mpsc::Receiver<Heard>),
@@ -98,39 +106,45 @@ struct ClaimContext {
     ordinal: Ordinal,
     members: BTreeSet<NodeId>,
     without: BTreeSet<NodeId>,
-    newest: Term,
-    awaited: bool,
+    reachable: BTreeMap<NodeId, Ordinal>,
 }
 
 impl ClaimContext {
-    fn circle<'a>(&'a self, gone: &'a BTreeSet<Ordinal>) -> LeaseVoters<'a> {
+    fn of(node: &Node) -> ClaimContext {
+        let mut members = members(node);
+        members.insert(node.id());
+        let ordinals = node
+            .knowledge
+            .with_roster(|roster| followed(roster, node.id()));
+        let mut reachable = ordinals.unwrap_or_default();
+        reachable.retain(|member, _| !is_absent(node, *member));
+        ClaimContext {
+            ordinal: node.knowledge.life().ordinal.unwrap_or(Ordinal(0)),
+            members,
+            without: without(node),
+            reachable,
+        }
+    }
+
+    fn circle(&self, me: NodeId, voter: &Voter, now: Mono) -> LeaseVoters<'_> {
         LeaseVoters {
             ordinal: self.ordinal,
             members: &self.members,
             without: &self.without,
-            gone,
-            newest: self.newest,
-            awaited: self.awaited,
+            reachable: &self.reachable,
+            newest: voter.granted().term,
+            awaited: voter.awaited(me, now),
         }
     }
 }
 
 impl<'a> LeaseKeeper<'a> {
     async fn start(node: &'a Arc<Node>) -> anyhow::Result<LeaseKeeper<'a>> {
-        let gone = gone(node);
-        let seen = node.postgres.look_at_schema_lease(&gone).await?;
+        let seen = node.postgres.look_at_schema_lease(&[]).await?;
         let now = node.clocks.mono();
-        // The others wait for an end mark that this node has written: not for ever, where it was lost
-        // with an earlier database.
-        let ended = node.votes.ended();
-        if ended > seen.last && Some(ended.holder()) == node.knowledge.life().ordinal {
-            let sql = &node.postgres;
-            sql.end_schema_lease(node.id(), ended, seen.complete)
-                .await?;
-        }
+        node.votes.with_voter(|voter| voter.note_last(seen.last));
         let open = seen.open_us.map(|left_us| FoundLease {
             term: seen.last,
-            after: seen.after,
             until: now.plus(Duration::from_micros(u64::try_from(left_us).unwrap_or(0))),
         });
         Ok(LeaseKeeper {
@@ -139,7 +153,6 @@ impl<'a> LeaseKeeper<'a> {
             look: LeaseObservation::default(),
             uses: seen.uses,
             opened: seen.last,
-            gone,
             bell: None,
             told: None,
             answers: mpsc::channel(64),
@@ -152,18 +165,23 @@ impl<'a> LeaseKeeper<'a> {
         while let Ok((from, asked, answer)) = self.answers.1.try_recv() {
             self.claim.answered(from, asked, answer);
         }
-        self.observe().await?;
-        let around = self.around();
-        let now = self.node.clocks.mono();
-        let deeds = self.claim.step(&self.look, &around.circle(&self.gone), now);
+        let around = ClaimContext::of(self.node);
+        self.observe(&around).await?;
+        let (me, now) = (self.node.id(), self.node.clocks.mono());
+        let (circle, deeds) = self.node.votes.with_voter(|voter| {
+            let circle = around.circle(me, voter, now);
+            let deeds = self.claim.step(&self.look, &circle, now);
+            voter.note_last(self.claim.last());
+            (circle, deeds)
+        });
         let ended = deeds.iter().any(|deed| matches!(deed, Deed::End { .. }));
         for deed in deeds {
-            self.perform(deed, &around).await?;
+            self.perform(deed, &circle).await?;
         }
         self.node.votes.set_able(self.claim.settled());
         self.tell().await?;
         let now = self.node.clocks.mono();
-        let wake = self.claim.wake(&self.look, &around.circle(&self.gone), now);
+        let wake = self.claim.wake(&self.look, &circle, now);
         if ended {
             return Ok(());
         }
@@ -176,38 +194,16 @@ impl<'a> LeaseKeeper<'a> {
         Ok(())
     }
 
-    async fn observe(&mut self) -> anyhow::Result<()> {
-        self.gone = gone(self.node);
-        let seen = self.node.postgres.look_at_schema_lease(&self.gone).await?;
-        let LeaseLook {
-            waiting,
-            used,
-            uses,
-            complete,
-            ..
-        } = seen;
-        let used = used || uses != self.uses;
-        self.uses = uses;
+    async fn observe(&mut self, around: &ClaimContext) -> anyhow::Result<()> {
+        let holders: Vec<Ordinal> = around.reachable.values().copied().collect();
+        let seen = self.node.postgres.look_at_schema_lease(&holders).await?;
         self.look = LeaseObservation {
-            waiting,
-            used,
-            complete,
+            waiting: seen.waiting,
+            used: seen.used || seen.uses != self.uses,
+            marks: seen.marks,
         };
+        self.uses = seen.uses;
         Ok(())
-    }
-
-    fn around(&self) -> ClaimContext {
-        let (node, now) = (self.node, self.node.clocks.mono());
-        let (newest, awaited) = node.votes.seen(node.id(), now);
-        let mut members = members(node);
-        members.insert(node.id());
-        ClaimContext {
-            ordinal: node.knowledge.life().ordinal.unwrap_or(Ordinal(0)),
-            members,
-            without: without(node),
-            newest,
-            awaited,
-        }
     }
 
     async fn rest(&mut self, time: Option<Duration>) {
@@ -242,26 +238,26 @@ impl<'a> LeaseKeeper<'a> {
         }
     }
 
-    async fn perform(&mut self, deed: Deed, around: &ClaimContext) -> anyhow::Result<()> {
+    async fn perform(&mut self, deed: Deed, circle: &LeaseVoters<'_>) -> anyhow::Result<()> {
         let (node, sql) = (self.node, &self.node.postgres);
         match deed {
             Deed::Ask(ask) => self.ask(&ask),
-            Deed::Open { term, after, until } => {
+            Deed::Open { term, until } => {
                 if std::mem::replace(&mut self.opened, term) != term {
-                    super::order::catch_up(node).await?;
+                    catch_up(node).await?;
+                    sql.begin_schema_lease().await?;
                 }
                 let left = until.since(node.clocks.mono()).as_micros();
                 let left_us = i64::try_from(left).unwrap_or(0);
                 let until_us = node.clocks.wall_us().saturating_add(left_us);
-                sql.open_schema_lease(term, after, until_us).await?;
+                sql.open_schema_lease(term, until_us).await?;
             }
-            Deed::End { term, after, lost } => {
+            Deed::End { term, lost } => {
                 if lost {
                     sql.cut_schema_lease().await?;
                 }
-                if sql.end_schema_lease(node.id(), term, after).await? {
-                    let circle = around.circle(&self.gone);
-                    let given_back = self.claim.ended(term, &circle, node.clocks.mono());
+                if sql.end_schema_lease(node.id(), term).await? {
+                    let given_back = self.claim.ended(term, circle, node.clocks.mono());
                     if let Deed::Ask(ask) = given_back {
                         self.ask(&ask);
                     }
@@ -333,19 +329,34 @@ async fn vote_of(node: &Arc<Node>, member: NodeId, ask: &Ask) -> Option<Answer> 
         .ok()
 }
 
-/// The ordinals of nodes whose missing end marks are not waited for. An end mark of its own that this
-/// node lacks was lost with a database that it had before.
-fn gone(node: &Node) -> BTreeSet<Ordinal> {
-    let reach = node.knowledge.reach(node.clocks.mono());
-    let own = node.knowledge.life().ordinal;
-    let gone = node.knowledge.with_roster(|roster| {
-        let removed = roster.tombstones.values().filter_map(|tomb| tomb.ordinal);
-        let silent = roster.records.values().filter(|record| {
-            let down = reach.get(&record.node) == Some(&Reach::Down);
-            down && record.node != node.id()
-        });
-        let silent = silent.filter_map(|record| record.ordinal);
-        removed.chain(silent).chain(own).collect()
-    });
-    gone.unwrap_or_default()
+/// The other members, without those of which this node applies nothing until they have been resynchronised.
+fn followed(roster: &Roster, me: NodeId) -> BTreeMap<NodeId, Ordinal> {
+    let own = roster.records.get(&me);
+    let follows = |record: &&NodeRecord| {
+        record.node != me
+            && record.state != NodeState::Quarantined
+            && roster.history.rolled_back(record).is_none()
+            && !own.is_some_and(|own| own.refuses(record.node))
+    };
+    let records = roster.records.values().filter(follows);
+    records
+        .filter_map(|record| Some((record.node, record.ordinal?)))
+        .collect()
+}
+
+/// Ends an empty lease where others would wait for an end mark that never comes: the agent has stopped between a grant
+/// and its use, or the node has `joined` again, and its new streams begin behind its last mark.
+async fn supply_end_mark(node: &Node, ordinal: Ordinal, joined: bool) -> anyhow::Result<()> {
+    let seen = node.postgres.look_at_schema_lease(&[ordinal]).await?;
+    let marked = seen.marks.get(&ordinal).copied();
+    let granted = node
+        .votes
+        .with_voter(|voter| voter.granted().leases.get(&node.id()).copied());
+    let unused = granted.filter(|term| term.holder() == ordinal && Some(*term) > marked);
+    let resent = marked.filter(|_| joined).map(|term| term.next(ordinal));
+    if let Some(term) = unused.max(resent).filter(|term| *term > seen.last) {
+        node.postgres.open_schema_lease(term, 0).await?;
+        node.postgres.end_schema_lease(node.id(), term).await?;
+    }
+    Ok(())
 }

@@ -140,7 +140,11 @@ pub fn in_words(obstacle: &LeaseObstacle, roster: &Roster) -> String {
         LeaseObstacle::Joins(joiner) => {
             let record = roster.records.get(joiner);
             let phase = record.and_then(|record| record.phase);
-            let phase = phase.map_or_else(String::new, |phase| format!(" ({})", phase.word()));
+            let phase = match (phase, record.and_then(|record| record.copied_percent)) {
+                (Some(phase), Some(percent)) => format!(" ({}, {percent} % copied)", phase.word()),
+                (Some(phase), None) => format!(" ({})", phase.word()),
+                (None, _) => String::new(),
+            };
             format!(
                 "{} is joining the mesh{phase}; wait until it is ready: pgaa-agent node list",
                 roster.name_of(*joiner)
@@ -164,9 +168,7 @@ pub fn in_words(obstacle: &LeaseObstacle, roster: &Roster) -> String {
             )
         }
         LeaseObstacle::Behind(author) => {
-            let mut records = roster.records.values();
-            let record = records.find(|record| record.ordinal == Some(*author));
-            let name = record.map_or_else(|| format!("node {author}"), |r| r.name.to_string());
+            let name = roster.name_of(*author);
             format!(
                 "the last schema changes of {name} have not arrived here yet: pgaa-agent topology"
             )

@@ -10,7 +10,7 @@ use pgaa_core::ids::{ClusterId, NodeId};
 use pgaa_core::observed::Reach;
 use pgaa_core::schema::lease::claim::LeaseObstacle;
 use pgaa_core::schema::lease::voter::{Granted, Voter, VoterContext};
-use pgaa_core::schema::lease::{Answer, Ask, AskKind, Denial, Term, voters};
+use pgaa_core::schema::lease::{Answer, Ask, AskKind, Denial, voters};
 use pgaa_core::time::Mono;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,11 +83,9 @@ impl Votes {
         self.able.store(able, Ordering::Relaxed);
     }
 
-    /// The newest lease that was granted here, and whether another node than `me` waits.
-    #[must_use]
-    pub fn seen(&self, me: NodeId, now: Mono) -> (Term, bool) {
-        let kept = lock(&self.kept);
-        (kept.voter.granted().term, kept.voter.awaited(me, now))
+    /// Runs `work` while no vote is given.
+    pub fn with_voter<T>(&self, work: impl FnOnce(&mut Voter) -> T) -> T {
+        work(&mut lock(&self.kept).voter)
     }
 
     /// May a joiner have this member's help? If not, returns who may change the schema.
@@ -103,12 +101,6 @@ impl Votes {
     pub fn allow_without(&self, member: NodeId, until: Mono) {
         lock(&self.without).insert(member, until);
         self.freed.notify_one();
-    }
-
-    /// The newest lease that is known to have ended.
-    #[must_use]
-    pub fn ended(&self) -> Term {
-        lock(&self.kept).voter.granted().ended
     }
 
     /// Who has the lease, as far as this member knows, and for how long.

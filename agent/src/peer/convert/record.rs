@@ -63,6 +63,7 @@ pub(super) fn record(record: wire::NodeRecord) -> Taken<NodeRecord> {
         home: home(record.home),
         joined: record.joined,
         compares_lost: record.compares_lost,
+        copied_percent: record.copied_percent,
         written_at: Wall(record.written_at_ms),
     })
 }
@@ -133,6 +134,7 @@ pub(super) fn record_out(record: &NodeRecord) -> wire::NodeRecord {
         written_at_ms: record.written_at.0,
         joined: record.joined,
         compares_lost: record.compares_lost,
+        copied_percent: record.copied_percent,
     }
 }
 

@@ -69,7 +69,11 @@ pub(in crate::peer) fn schema_answer(reply: wire::SchemaLeaseReply) -> Taken<Ans
     Ok(Answer {
         denial,
         newest: term("schema_lease.newest", reply.newest)?,
-        ended: term("schema_lease.ended", reply.ended)?,
+        last: term("schema_lease.last", reply.last)?,
+        leases: counted("schema_lease.leases", reply.leases)?
+            .into_iter()
+            .map(|number| term("schema_lease.leases", number))
+            .collect::<Taken<_>>()?,
         awaited: reply.awaited,
     })
 }
@@ -89,7 +93,8 @@ pub(in crate::peer) fn schema_answer_out(answer: &Answer) -> wire::SchemaLeaseRe
         denial: denial.into(),
         node: named.map(node_out).unwrap_or_default(),
         newest: answer.newest.0,
-        ended: answer.ended.0,
+        last: answer.last.0,
+        leases: answer.leases.iter().map(|term| term.0).collect(),
         awaited: answer.awaited,
     }
 }

@@ -206,6 +206,7 @@ impl Maker {
                 .collect(),
             joined: self.0.random(),
             compares_lost: self.0.random(),
+            copied_percent: Some(45),
             written_at: Wall(self.0.random()),
         }
     }

@@ -380,7 +380,8 @@ impl MeshHost for Host {
         Ok(Answer {
             denial,
             newest: ask.term,
-            ended: ask.last,
+            last: ask.last,
+            leases: [ask.last, ask.term].into(),
             awaited: ask.kind == AskKind::Take,
         })
     }

@@ -8,6 +8,6 @@ BEGIN
     IF pgaa.schema_lease_held() IS NOT NULL THEN
         RAISE EXCEPTION 'no node has the schema lease before it was granted';
     END IF;
-    PERFORM t.term, t.node, t.after, t.ended_at FROM pgaa.schema_term AS t WHERE false;
+    PERFORM t.term, t.node, t.ended_at FROM pgaa.schema_term AS t WHERE false;
 END
 $check$

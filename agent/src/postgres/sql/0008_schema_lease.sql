@@ -7,12 +7,12 @@
 CREATE SEQUENCE pgaa.state_name MINVALUE 0;
 SELECT pg_catalog.setval('pgaa.state_name',
            pg_catalog.uuid_hash_extended(pg_catalog.gen_random_uuid(), 0) & 9223372036854775807);
+CREATE FUNCTION pgaa.secret_setting(name text) RETURNS text LANGUAGE sql
+    RETURN 'pgaa.' || name || '_' || pg_catalog.to_hex(pg_catalog.pg_sequence_last_value('pgaa.state_name'));
 CREATE FUNCTION pgaa.remembered(name text) RETURNS text LANGUAGE sql
-    RETURN pg_catalog.current_setting(
-        pg_catalog.concat('pgaa_', pg_catalog.pg_sequence_last_value('pgaa.state_name'), '.', name), true);
+    RETURN pg_catalog.current_setting(pgaa.secret_setting(name), true);
 CREATE FUNCTION pgaa.remember(name text, value text) RETURNS text LANGUAGE sql
-    RETURN pg_catalog.set_config(
-        pg_catalog.concat('pgaa_', pg_catalog.pg_sequence_last_value('pgaa.state_name'), '.', name), value, true);
+    RETURN pg_catalog.set_config(pgaa.secret_setting(name), value, true);
 
 -- Whoever changes the schema holds ROW EXCLUSIVE on it until the transaction ends, also when that is
 -- prepared; whoever waits for the lease holds ROW SHARE. Ordinary roles can't lock it themselves.
@@ -22,7 +22,7 @@ CREATE TABLE pgaa.schema_lease_use ();
 -- Until when this node has the lease, microseconds since 1970 by this server's clock; 0: it has none;
 -- -1: its schema changes are not replicated.
 CREATE SEQUENCE pgaa.schema_lease_until MINVALUE -1 START -1;
--- The last lease of this node, and the newest one whose changes had all arrived when it began.
+-- The last lease of this node, and the newest end mark that was here when it began.
 CREATE SEQUENCE pgaa.schema_lease_term MINVALUE 0 START 0;
 CREATE SEQUENCE pgaa.schema_lease_after MINVALUE 0 START 0;
 -- Counts uses: the agent would miss short ones.
@@ -42,9 +42,41 @@ CREATE TABLE pgaa.schema_lease_obstacle (
 CREATE TABLE pgaa.schema_term (
     term int8 PRIMARY KEY,
     node uuid NOT NULL,
-    after int8 NOT NULL,
     ended_at timestamptz NOT NULL
 );
+-- The last five digits of a term are the ordinal of its holder.
+CREATE INDEX schema_term_holder ON pgaa.schema_term ((term % 100000), term);
+
+-- What newest_changes() returned when the lease began. A transaction that has waited for the lease may have an older
+-- snapshot, but it sees the newest definition of a function.
+CREATE FUNCTION pgaa.changes_before_lease() RETURNS jsonb LANGUAGE sql RETURN '{}'::jsonb;
+
+CREATE FUNCTION pgaa.begin_schema_lease() RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica AS $function$
+DECLARE
+    newest jsonb;
+BEGIN
+    PERFORM pg_catalog.setval('pgaa.schema_lease_after'::regclass, pg_catalog.max(t.term)) FROM pgaa.schema_term AS t;
+    newest := (SELECT pgaa.newest_changes() - l.node::text FROM pgaa.local AS l);
+    IF newest <> pgaa.changes_before_lease() THEN
+        EXECUTE pg_catalog.format(
+            'CREATE OR REPLACE FUNCTION pgaa.changes_before_lease() RETURNS jsonb LANGUAGE sql RETURN %L::jsonb', newest);
+    END IF;
+END
+$function$;
+
+-- The number of the newest change of each node that a change of this transaction follows.
+CREATE FUNCTION pgaa.known_changes() RETURNS jsonb LANGUAGE plpgsql AS $function$
+BEGIN
+    IF pg_catalog.current_setting('transaction_isolation') LIKE 'read %' THEN
+        RETURN pgaa.newest_changes();
+    END IF;
+    -- Of two values for a key the last one stays.
+    RETURN (SELECT coalesce(pg_catalog.jsonb_object_agg(k.key, k.value ORDER BY k.value), '{}')
+              FROM pg_catalog.unnest(ARRAY[pgaa.newest_changes(), pgaa.changes_before_lease()]) AS s(changes)
+             CROSS JOIN pg_catalog.jsonb_each(s.changes) AS k);
+END
+$function$;
 
 -- The lease that this node has now, or NULL. An end that is too far away was written before the clock
 -- was set back. Every schema change asks this several times: so it is in PL/pgSQL, which keeps the plan, and has no
@@ -105,7 +137,7 @@ CREATE TABLE pgaa.schema_commit (
     after int8 NOT NULL,
     node uuid NOT NULL,
     ordinal int4 NOT NULL,
-    known jsonb
+    known jsonb NOT NULL
 );
 
 -- Apply workers that wait for a table would write to it when it has another name, although their rows may belong to the one
@@ -168,9 +200,7 @@ BEGIN
                 -- Migrations run SET CONSTRAINTS ALL IMMEDIATE before they alter a table whose rows they have changed.
                 SET CONSTRAINTS pgaa.confirm_lease DEFERRED;
                 INSERT INTO pgaa.schema_commit (term, after, node, ordinal, known)
-                SELECT term, a.last_value, l.node, l.ordinal,
-                       CASE WHEN pg_catalog.current_setting('transaction_isolation') LIKE 'read %'
-                            THEN pgaa.newest_changes() - l.node::text END
+                SELECT term, a.last_value, l.node, l.ordinal, pgaa.known_changes() - l.node::text
                   FROM pgaa.local AS l, pgaa.schema_lease_after AS a
                  WHERE written;
                 RETURN term;

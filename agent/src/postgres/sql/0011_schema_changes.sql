@@ -16,7 +16,7 @@ CREATE TABLE pgaa.schema_change (
     term int8 NOT NULL,
     after int8 NOT NULL,
     -- The number of the newest change of each other node that was here. Receivers wait for these too.
-    known jsonb,
+    known jsonb NOT NULL,
     -- The author's node by its ordinal: sequences of receivers keep apart from its.
     ordinal int4 NOT NULL,
     author name NOT NULL,

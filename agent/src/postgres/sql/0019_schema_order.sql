@@ -19,8 +19,7 @@ BEGIN
     SELECT c.*
       FROM pg_catalog.jsonb_object_keys(pgaa.newest_changes() - change.node::text) AS n(node)
       JOIN pgaa.schema_change AS c
-        ON c.node = n.node::uuid AND c.number > coalesce((change.known ->> n.node)::int8, 0)
-     WHERE change.known IS NOT NULL OR c.term > change.after;
+        ON c.node = n.node::uuid AND c.number > coalesce((change.known ->> n.node)::int8, 0);
 END
 $function$;
 

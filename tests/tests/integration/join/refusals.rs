@@ -24,7 +24,9 @@ fn refused(node: &Node, statement: &str) -> Result<()> {
         .with_context(|| format!("{}: {statement} was done during a join", node.name()))?;
     let text = format!("{error:#}");
     ensure!(
-        text.contains("c is joining the mesh") && text.contains("pgaa-agent node list"),
+        text.contains("c is joining the mesh")
+            && text.contains("% copied")
+            && text.contains("pgaa-agent node list"),
         "{text}"
     );
     Ok(())

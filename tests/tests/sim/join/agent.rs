@@ -322,6 +322,7 @@ impl World {
             backup: Default::default(),
             home: Default::default(),
             compares_lost: false,
+            copied_percent: None,
         };
         let roster = inputs.roster;
         let previous = roster.and_then(|roster| roster.records.get(&inputs.me));

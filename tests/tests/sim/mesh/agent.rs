@@ -342,6 +342,7 @@ impl Agent {
             backup: Default::default(),
             home: Default::default(),
             compares_lost: false,
+            copied_percent: None,
         };
         let previous = self.roster.as_ref().and_then(|r| r.records.get(&self.id()));
         publish(&publisher, inputs, seen, previous)

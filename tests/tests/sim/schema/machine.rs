@@ -26,13 +26,15 @@ const PULL_MS: u64 = 500;
 /// The longest that a commit takes after it was checked.
 const COMMIT_MS: u64 = 2_500;
 
+pub const MACHINES_MAX: usize = 5;
+
 /// What a server has written, in the order in which others apply it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entry {
-    /// A change of the schema, under a lease.
-    Change(Term),
-    /// The end mark of a lease, which began after another.
-    Mark(Term, Term),
+    /// A change of the schema under a lease, and how many changes of each machine its author had.
+    Change(Term, [usize; MACHINES_MAX]),
+    /// The end mark of a lease.
+    Mark(Term),
 }
 
 #[derive(Debug, Clone)]
@@ -49,8 +51,10 @@ pub struct Disk {
     pub granted: Granted,
     /// What was written on each machine, as far as it is here.
     pub logs: Vec<Vec<Entry>>,
+    /// How many changes of each machine are in `logs`, and its newest end mark.
+    pub changes: [usize; MACHINES_MAX],
+    pub marks: BTreeMap<Ordinal, Term>,
     pub last: Term,
-    pub after: Term,
     /// Until when the last lease may be used, by this machine's clock.
     pub until: Mono,
     /// How this machine's clock runs: ahead by this, and faster by so many thousandths.
@@ -81,9 +85,8 @@ pub struct Machine {
     voter: Voter,
     transactions: Vec<Transaction>,
     used: bool,
-    /// The lease that ends, the one before, until when transactions are waited for, and whether it was
-    /// lost.
-    fence: Option<(Term, Term, Mono, bool)>,
+    /// The lease that ends, and until when transactions are waited for.
+    fence: Option<(Term, Mono)>,
     pull: Mono,
     /// When the agent looks again, and the next time that this machine wakes.
     look: Mono,
@@ -120,41 +123,38 @@ impl Disk {
         Mono(passed * 1_000 / rate)
     }
 
-    fn marks(&self) -> BTreeMap<Term, Term> {
-        let marks = self.logs.iter().flatten().filter_map(|entry| match entry {
-            Entry::Mark(term, after) => Some((*term, *after)),
-            Entry::Change(_) => None,
-        });
-        marks.collect()
+    /// Does an entry wait for changes of other machines, as in `pgaa.await_earlier()`?
+    fn awaits_earlier(&self, entry: Entry) -> bool {
+        match entry {
+            Entry::Change(_, known) => known
+                .iter()
+                .zip(&self.changes)
+                .any(|(had, here)| had > here),
+            Entry::Mark(_) => false,
+        }
     }
 
-    /// As `schema_lease_look.sql` has it.
-    fn complete(&self, gone: &BTreeSet<Ordinal>) -> Term {
-        let marks = self.marks();
-        let mut behind: BTreeSet<Term> = BTreeSet::new();
-        for (term, after) in &marks {
-            let missing =
-                after.0 > 0 && !gone.contains(&after.holder()) && !marks.contains_key(after);
-            if missing || behind.contains(after) {
-                behind.insert(*term);
-            }
+    fn apply(&mut self, author: usize, entry: Entry) {
+        self.logs[author].push(entry);
+        match entry {
+            Entry::Change(..) => self.changes[author] += 1,
+            Entry::Mark(term) => self.marks.extend([(term.holder(), term)]),
         }
-        let complete = marks.keys().rev().find(|term| !behind.contains(term));
-        complete.copied().unwrap_or_default()
     }
 }
 
 impl Machine {
     fn start(disk: &Disk, now: Mono) -> (LeaseClaim, Voter) {
         let clock = disk.clock(now);
-        let open = disk.last.0 > 0 && !disk.marks().contains_key(&disk.last);
+        let open = disk.last.0 > 0 && disk.marks.get(&disk.last.holder()) < Some(&disk.last);
         let found = open.then_some(FoundLease {
             term: disk.last,
-            after: disk.after,
             until: disk.until,
         });
         let claim = LeaseClaim::start(disk.last, found, clock);
-        (claim, Voter::start(disk.granted.clone(), clock))
+        let mut voter = Voter::start(disk.granted.clone(), clock);
+        voter.note_last(disk.last);
+        (claim, voter)
     }
 
     /// A transaction begins that changes the schema.
@@ -172,6 +172,11 @@ impl Machine {
     pub fn waiting(&self) -> usize {
         let waits = |t: &&Transaction| t.stage == Stage::Waits;
         self.transactions.iter().filter(waits).count()
+    }
+
+    /// How many changes are here.
+    pub fn changes(&self) -> usize {
+        self.disk.changes.iter().sum()
     }
 
     /// The agent ends, and starts again after a while. The server goes on.
@@ -218,7 +223,7 @@ impl Machine {
 
     fn arm(&mut self, turn: &mut Turn<'_, Machine>) {
         let transactions = self.transactions.iter().map(|t| t.next);
-        let fence = self.fence.map(|(_, _, until, _)| until);
+        let fence = self.fence.map(|(_, until)| until);
         let next = transactions
             .chain(fence)
             .chain([self.pull, self.look])
@@ -258,7 +263,7 @@ impl Machine {
                 }
                 Stage::Commits(term) if due => {
                     turn.shared.commit(turn.machine, term, turn.now);
-                    self.write(turn, Entry::Change(term));
+                    self.write(turn, Entry::Change(term, self.disk.changes));
                     continue;
                 }
                 Stage::Waits | Stage::Uses(_) | Stage::Commits(_) => {}
@@ -269,9 +274,8 @@ impl Machine {
     }
 
     fn write(&mut self, turn: &mut Turn<'_, Machine>, entry: Entry) {
-        let own = &mut self.disk.logs[turn.machine];
-        own.push(entry);
-        let message = Message::Log(own.len() - 1, vec![entry]);
+        let message = Message::Log(self.disk.logs[turn.machine].len(), vec![entry]);
+        self.disk.apply(turn.machine, entry);
         turn.persist(self.disk.clone());
         let machine = turn.machine;
         for other in (0..turn.shared.count).filter(|other| *other != machine) {
@@ -279,9 +283,33 @@ impl Machine {
         }
     }
 
+    /// Applies the entries of another machine, from place `at` of its log. One that has to wait is asked for again.
+    fn follow(
+        &mut self,
+        turn: &mut Turn<'_, Machine>,
+        author: usize,
+        at: usize,
+        entries: &[Entry],
+    ) {
+        let Some(repeated) = self.disk.logs[author].len().checked_sub(at) else {
+            return;
+        };
+        for entry in entries.iter().skip(repeated) {
+            if self.disk.awaits_earlier(*entry) {
+                break;
+            }
+            if let Entry::Change(term, _) = entry {
+                turn.shared
+                    .apply(turn.machine, *term, turn.now, &self.disk.logs);
+            }
+            self.disk.apply(author, *entry);
+        }
+        turn.persist(self.disk.clone());
+    }
+
     /// Has every transaction ended that the agent waits for?
     fn fenced(&mut self, turn: &mut Turn<'_, Machine>) {
-        let Some((term, after, until, lost)) = self.fence else {
+        let Some((term, until)) = self.fence else {
             return;
         };
         let clock = self.disk.clock(turn.now);
@@ -289,12 +317,7 @@ impl Machine {
             self.fence = None;
             self.disk.until = Mono(0);
             turn.shared.valid.remove(&turn.machine);
-            // One that is cut off can't tell the others that there is something to wait for.
-            let away = turn.shared.gone(turn.machine, turn.now, turn.links).len();
-            if !lost && away * 2 < turn.shared.count {
-                turn.shared.given_back.insert(term);
-            }
-            self.write(turn, Entry::Mark(term, after));
+            self.write(turn, Entry::Mark(term));
             let deed = self.with_circle(turn, |claim, circle, _| claim.ended(term, circle, clock));
             self.perform(turn, deed);
         } else if until <= turn.now {
@@ -309,11 +332,11 @@ impl Machine {
         turn: &Turn<'_, Machine>,
         work: impl FnOnce(&mut LeaseClaim, &LeaseVoters<'_>, &LeaseObservation) -> T,
     ) -> T {
-        let gone = turn.shared.gone(turn.machine, turn.now, turn.links);
+        let reachable = turn.shared.reachable(turn.machine, turn.links);
         let look = LeaseObservation {
             waiting: self.waiting() > 0,
             used: self.used || self.uses(),
-            complete: self.disk.complete(&gone),
+            marks: self.disk.marks.clone(),
         };
         let members = (0..turn.shared.count).map(id).collect();
         let clock = self.disk.clock(turn.now);
@@ -321,7 +344,7 @@ impl Machine {
             ordinal: Ordinal(turn.machine as u16 + 1),
             members: &members,
             without: &BTreeSet::new(),
-            gone: &gone,
+            reachable: &reachable,
             newest: self.voter.granted().term,
             awaited: self.voter.awaited(id(turn.machine), clock),
         };
@@ -334,6 +357,7 @@ impl Machine {
             let deeds = claim.step(look, circle, clock);
             (deeds, claim.wake(look, circle, clock))
         });
+        self.voter.note_last(self.claim.last());
         self.used = false;
         let wake = wake.map_or(u64::MAX, |wake| self.disk.true_time(wake).0 + 1);
         self.look = Mono(wake.max(turn.now.0 + 1));
@@ -347,8 +371,8 @@ impl Machine {
         turn.note(|| format!("{name}: {deed:?}"));
         match deed {
             Deed::Ask(ask) => self.ask(turn, &ask),
-            Deed::Open { term, after, until } => self.open(turn, (term, after), until),
-            Deed::End { term, after, lost } => {
+            Deed::Open { term, until } => self.open(turn, term, until),
+            Deed::End { term, lost } => {
                 if lost {
                     self.disk.until = Mono(0);
                     turn.shared.valid.remove(&turn.machine);
@@ -357,24 +381,23 @@ impl Machine {
                         .retain(|t| !matches!(t.stage, Stage::Uses(_)));
                     turn.shared.cut += before - self.transactions.len();
                 }
-                self.fence = Some((term, after, Mono(turn.now.0 + FENCE_MS), lost));
+                self.fence = Some((term, Mono(turn.now.0 + FENCE_MS)));
                 self.fenced(turn);
             }
         }
     }
 
-    fn open(&mut self, turn: &mut Turn<'_, Machine>, (term, after): (Term, Term), until: Mono) {
+    fn open(&mut self, turn: &mut Turn<'_, Machine>, term: Term, until: Mono) {
         self.disk.last = term;
-        self.disk.after = after;
         self.disk.until = until;
         turn.persist(self.disk.clone());
         let valid = Valid {
             term,
             until: self.disk.true_time(until),
         };
-        let gone = turn.shared.gone(turn.machine, turn.now, turn.links);
+        let reachable = turn.shared.reachable(turn.machine, turn.links);
         turn.shared
-            .open(turn.machine, valid, turn.now, (&self.disk.logs, &gone));
+            .open(turn.machine, valid, turn.now, (&self.disk.logs, &reachable));
         self.serve(turn);
     }
 
@@ -472,14 +495,7 @@ impl Program for Machine {
                 self.claim.answered(id(sender), asked, answer);
             }
             Message::Ask(..) | Message::Answer(..) => {}
-            Message::Log(at, entries) => {
-                let known = &mut self.disk.logs[sender];
-                if at <= known.len() && sender != turn.machine {
-                    let new = entries.into_iter().skip(known.len() - at);
-                    known.extend(new);
-                    turn.persist(self.disk.clone());
-                }
-            }
+            Message::Log(at, entries) => self.follow(turn, sender, at, &entries),
             Message::Pull(have) => {
                 let own = &self.disk.logs[turn.machine];
                 if have < own.len() && sender != turn.machine {

@@ -1,17 +1,21 @@
 //! The schema lease in virtual time: lossy lines, partitions, crashes, agents that restart, clocks that
 //! run at different speeds, and joiners. At most one node may change the schema, no transaction commits
-//! under a lost lease, nobody starts before what was changed last has arrived, and nobody starves.
+//! under a lost lease, nobody starts before the changes of all reachable nodes have arrived, all apply them
+//! in one order, and nobody starves.
 
 mod machine;
 mod oracle;
 
 use crate::seeds::{Run, Tally, try_all};
 use crate::world::{Fault, Weather, World};
-use machine::{Disk, Machine, address, id};
+use machine::{Disk, MACHINES_MAX, Machine, address, id};
 use oracle::Oracle;
 use pgaa_core::time::Mono;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+
+/// Seeds that have failed.
+const KEPT: &[u64] = &[447, 548, 1101, 1156, 1296, 1430, 1760, 2468, 2619, 2830];
 
 const STORY_MS: u64 = 120_000;
 
@@ -28,7 +32,7 @@ const FINE: Weather = Weather {
 };
 
 fn new_world(seed: u64, traced: bool, rng: &mut SmallRng) -> World<Machine> {
-    let count = rng.random_range(1..=5);
+    let count = rng.random_range(1..=MACHINES_MAX);
     let weather = Weather {
         loss: rng.random_range(0.0..0.2),
         twice: rng.random_range(0.0..0.2),
@@ -145,6 +149,8 @@ fn play(seed: u64, traced: bool) -> Run {
         ("failed at commit", shared.failed),
         ("ended because the lease was lost", shared.cut as u64),
         ("leases", shared.leases),
+        ("applied in order", shared.in_order),
+        ("applied late, because the author was cut off", shared.late),
         ("joins", joined),
     ]);
     Run {
@@ -173,21 +179,27 @@ fn calm_at_last(world: &mut World<Machine>) -> Result<(), String> {
     let starved: Vec<usize> = (0..world.shared.count)
         .filter(|n| waiting(*n) > 0)
         .collect();
-    match starved.is_empty() {
-        true => Ok(()),
-        false => Err(format!("{starved:?} wait for the lease for ever")),
+    if !starved.is_empty() {
+        return Err(format!("{starved:?} never get the lease"));
+    }
+    let all: usize = world.shared.changes.values().sum();
+    let mut running = world.machines.iter().filter_map(|m| m.running.as_ref());
+    match running.position(|machine| machine.changes() != all) {
+        None => Ok(()),
+        Some(machine) => Err(format!("{machine} never gets all {all} changes")),
     }
 }
 
 #[test]
 fn at_most_one_node_changes_the_schema() {
     let test = "at_most_one_node_changes_the_schema";
-    let tally = try_all(test, &[], 2_000, play);
+    let tally = try_all(test, KEPT, 2_000, play);
     if std::env::var_os("SEED").is_none() {
         for what in [
             "committed",
             "refused",
             "joins",
+            "applied in order",
             "ended because the lease was lost",
         ] {
             assert!(tally.get(what).is_some_and(|n| *n > 0), "never {what}");

@@ -1,8 +1,8 @@
 //! What must never happen, seen from outside with the true time.
 
-use super::machine::Entry;
+use super::machine::{Entry, id};
 use crate::world::Links;
-use pgaa_core::ids::Ordinal;
+use pgaa_core::ids::{NodeId, Ordinal};
 use pgaa_core::schema::lease::Term;
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +26,11 @@ pub struct Oracle {
     pub newest: Term,
     /// How many changes were committed under each lease.
     pub changes: BTreeMap<Term, usize>,
-    /// The leases that their holders gave back, in time.
-    pub given_back: BTreeSet<Term>,
+    /// Each lease with the earlier ones whose changes it lacked, because their holders could not be reached.
+    pub overtaken: BTreeSet<(Term, Term)>,
+    /// How often a change of another machine was applied: before all of later leases, and behind one.
+    pub in_order: u64,
+    pub late: u64,
     pub wrong: Option<String>,
     pub begun: u64,
     pub refused: u64,
@@ -42,11 +45,13 @@ impl Oracle {
         self.wrong.get_or_insert(format!("at {} ms {text}", now.0));
     }
 
-    /// The holders whose end marks a machine doesn't wait for: those that it can't reach.
-    pub fn gone(&self, machine: usize, _now: Mono, links: &Links) -> BTreeSet<Ordinal> {
-        let lost = |other: &usize| self.down.contains(other) || !links.both_ways(machine, *other);
-        let lost = (0..self.count).filter(lost);
-        lost.map(|other| Ordinal(other as u16 + 1)).collect()
+    /// The others whose end marks a machine waits for.
+    pub fn reachable(&self, machine: usize, links: &Links) -> BTreeMap<NodeId, Ordinal> {
+        let others = (0..self.count).filter(|other| *other != machine);
+        let up =
+            others.filter(|other| !self.down.contains(other) && links.both_ways(machine, *other));
+        up.map(|other| (id(other), Ordinal(other as u16 + 1)))
+            .collect()
     }
 
     /// Transactions of a machine may use a lease.
@@ -55,7 +60,7 @@ impl Oracle {
         machine: usize,
         valid: Valid,
         now: Mono,
-        (logs, gone): (&[Vec<Entry>], &BTreeSet<Ordinal>),
+        (logs, reachable): (&[Vec<Entry>], &BTreeMap<NodeId, Ordinal>),
     ) {
         let others = self.valid.iter().filter(|(other, _)| **other != machine);
         let clash = others.clone().find(|(_, theirs)| theirs.until > now);
@@ -69,7 +74,7 @@ impl Oracle {
         if valid.term > self.newest {
             self.leases += 1;
             self.newest = valid.term;
-            self.arrived(machine, valid.term, now, (logs, gone));
+            self.arrived(machine, valid.term, now, (logs, reachable));
         } else if valid.term < self.newest {
             self.complain(
                 now,
@@ -80,30 +85,44 @@ impl Oracle {
     }
 
     /// Everything that was changed before must be where the schema changes next, but for what a holder
-    /// has that can't be reached, or could not keep its lease.
+    /// has that can't be reached.
     fn arrived(
         &mut self,
         machine: usize,
         term: Term,
         now: Mono,
-        (logs, gone): (&[Vec<Entry>], &BTreeSet<Ordinal>),
+        (logs, reachable): (&[Vec<Entry>], &BTreeMap<NodeId, Ordinal>),
     ) {
-        let mut here: BTreeMap<Term, usize> = BTreeMap::new();
-        for entry in logs.iter().flatten() {
-            if let Entry::Change(of) = entry {
-                *here.entry(*of).or_default() += 1;
+        let here = count_changes(logs.iter().flatten());
+        let mut lacking = self.changes.clone();
+        lacking.retain(|of, count| here.get(of) < Some(count));
+        for of in lacking.into_keys() {
+            if reachable.values().any(|holder| *holder == of.holder()) {
+                self.complain(
+                    now,
+                    format!("{machine} began {term} without changes of {of}"),
+                );
             }
+            self.overtaken.insert((term, of));
         }
-        let missing = self.changes.iter().find(|(of, count)| {
-            let all = here.get(of).copied().unwrap_or(0) >= **count;
-            !all && self.given_back.contains(of) && !gone.contains(&of.holder())
-        });
-        if let Some((of, count)) = missing {
-            let text = format!(
-                "{machine} began {term} with {:?} of {count} changes of {of}",
-                here.get(of)
+    }
+
+    /// A machine applies a change of another one. All apply them in the order of the leases, unless the author was cut
+    /// off before it had sent the change.
+    pub fn apply(&mut self, machine: usize, term: Term, now: Mono, logs: &[Vec<Entry>]) {
+        let later = count_changes(logs.iter().flatten()).split_off(&Term(term.0 + 1));
+        match later.is_empty() {
+            true => self.in_order += 1,
+            false => self.late += 1,
+        }
+        if let Some(first) = later
+            .keys()
+            .find(|of| !self.overtaken.contains(&(**of, term)))
+        {
+            self.complain(
+                now,
+                format!("{machine} applied a change of {first} before one of {term}"),
             );
-            self.complain(now, text);
         }
     }
 
@@ -124,12 +143,17 @@ impl Oracle {
 
     /// A machine has stored what it wrote: from now on its changes count.
     pub fn stored(&mut self, written: &[Entry]) {
-        let mut counts: BTreeMap<Term, usize> = BTreeMap::new();
-        for entry in written {
-            if let Entry::Change(term) = entry {
-                *counts.entry(*term).or_default() += 1;
-            }
-        }
-        self.changes.extend(counts);
+        self.changes.extend(count_changes(written.iter()));
     }
+}
+
+/// How many changes each lease has among these entries.
+fn count_changes<'a>(entries: impl Iterator<Item = &'a Entry>) -> BTreeMap<Term, usize> {
+    let mut counts = BTreeMap::new();
+    for entry in entries {
+        if let Entry::Change(term, _) = entry {
+            *counts.entry(*term).or_default() += 1;
+        }
+    }
+    counts
 }

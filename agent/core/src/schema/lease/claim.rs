@@ -17,7 +17,7 @@ const KEPT: Duration = Duration::from_secs(2);
 /// How long the answers to a question are awaited.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// How long a node that has a majority waits for the end mark of the lease before. It keeps others
+/// How long a node that has a majority waits for the end marks of earlier leases. It keeps others
 /// from the lease meanwhile.
 const MARK_WAIT: Duration = Duration::from_secs(1);
 
@@ -36,14 +36,14 @@ const LOOK_MARK: Duration = Duration::from_millis(5);
 const TURN: Duration = Duration::from_secs(1);
 
 /// What the own database shows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LeaseObservation {
     /// Does a transaction wait for the lease?
     pub waiting: bool,
     /// Does a transaction use it, or has one since the last look?
     pub used: bool,
-    /// The newest lease whose changes have all arrived.
-    pub complete: Term,
+    /// The newest end mark of each reachable member. All its earlier changes are here.
+    pub marks: BTreeMap<Ordinal, Term>,
 }
 
 /// The members.
@@ -55,9 +55,8 @@ pub struct LeaseVoters<'a> {
     pub members: &'a BTreeSet<NodeId>,
     /// Those that an operator lets this node do without.
     pub without: &'a BTreeSet<NodeId>,
-    /// The ordinals of those that are gone, or have not answered for long: their end marks are not
-    /// waited for.
-    pub gone: &'a BTreeSet<Ordinal>,
+    /// The others whose changes can arrive: only their end marks are awaited.
+    pub reachable: &'a BTreeMap<NodeId, Ordinal>,
     /// The newest lease that this node has granted as a member.
     pub newest: Term,
     /// Does another node wait, as this node's own vote shows?
@@ -83,8 +82,6 @@ pub enum Deed {
     Open {
         /// Which.
         term: Term,
-        /// The newest lease that was complete here when this one began.
-        after: Term,
         /// Until when.
         until: Mono,
     },
@@ -93,8 +90,6 @@ pub enum Deed {
     End {
         /// Which.
         term: Term,
-        /// See [`Deed::Open`].
-        after: Term,
         /// Has it run out? Then the sessions that use it are ended first.
         lost: bool,
     },
@@ -117,13 +112,12 @@ pub enum LeaseObstacle {
         of: usize,
     },
     /// Changes of this node, under its last lease, have not arrived yet.
-    Behind(Ordinal),
+    Behind(NodeId),
 }
 
 #[derive(Debug, Clone)]
 struct Held {
     term: Term,
-    after: Term,
     /// When each member was asked for the grant that it has given last.
     grants: BTreeMap<NodeId, Mono>,
     /// Until when it counts at least: what was once true stays so when the members to be counted change.
@@ -169,10 +163,7 @@ enum Phase {
     Asking(Asking),
     Held(Held),
     /// It has run out, and its end mark is not written yet.
-    Lost {
-        term: Term,
-        after: Term,
-    },
+    Lost(Term),
 }
 
 /// This node's own part.
@@ -192,8 +183,6 @@ pub struct LeaseClaim {
 pub struct FoundLease {
     /// Which.
     pub term: Term,
-    /// See [`Deed::Open`].
-    pub after: Term,
     /// Until when transactions may use it.
     pub until: Mono,
 }
@@ -207,7 +196,6 @@ impl LeaseClaim {
             None => Phase::Rest { retry: now },
             Some(found) => Phase::Held(Held {
                 term: found.term,
-                after: found.after,
                 grants: BTreeMap::new(),
                 least: found.until,
                 patience: now.plus(ROUND),
@@ -238,15 +226,21 @@ impl LeaseClaim {
     pub fn held(&self) -> Option<Term> {
         match &self.phase {
             Phase::Held(held) => Some(held.term),
-            Phase::Rest { .. } | Phase::Asking(_) | Phase::Lost { .. } => None,
+            Phase::Rest { .. } | Phase::Asking(_) | Phase::Lost(_) => None,
         }
+    }
+
+    /// The last lease that this node has held.
+    #[must_use]
+    pub fn last(&self) -> Term {
+        self.last
     }
 
     /// Has every lease of this node ended? One that has run out may have left changes that the others
     /// don't know.
     #[must_use]
     pub fn settled(&self) -> bool {
-        !matches!(self.phase, Phase::Lost { .. })
+        !matches!(self.phase, Phase::Lost(_))
     }
 
     /// Somebody has given the lease back: it is worth asking at once.
@@ -275,16 +269,12 @@ impl LeaseClaim {
             Phase::Held(held) => {
                 let (deeds, lost) = keep(held, self.last, look, circle, now);
                 if lost {
-                    self.phase = Phase::Lost {
-                        term: held.term,
-                        after: held.after,
-                    };
+                    self.phase = Phase::Lost(held.term);
                 }
                 deeds
             }
-            Phase::Lost { term, after } => vec![Deed::End {
+            Phase::Lost(term) => vec![Deed::End {
                 term: *term,
-                after: *after,
                 lost: true,
             }],
         }
@@ -308,7 +298,7 @@ impl LeaseClaim {
                 let lost = held.until(circle).max(held.patience);
                 Some(now.plus(LOOK).min(lost))
             }
-            Phase::Lost { .. } => Some(now.plus(LOOK)),
+            Phase::Lost(_) => Some(now.plus(LOOK)),
         }
     }
 
@@ -341,7 +331,7 @@ impl LeaseClaim {
                     *granted = asked.max(*granted);
                 }
             }
-            Phase::Rest { .. } | Phase::Asking(_) | Phase::Held(_) | Phase::Lost { .. } => {}
+            Phase::Rest { .. } | Phase::Asking(_) | Phase::Held(_) | Phase::Lost(_) => {}
         }
     }
 
@@ -358,15 +348,17 @@ impl LeaseClaim {
             return self.give_up(asking, circle, Mono(0));
         }
         if granted(asking, circle) {
-            let before = asking.answers.values().map(|answer| answer.ended).max();
-            let before = before.unwrap_or_default();
-            if before <= look.complete || circle.gone.contains(&before.holder()) {
-                return self.take(asking, look, now, circle);
+            // This node has told the claimant of a newer lease which one was its last.
+            if circle.newest > asking.term {
+                return self.give_up(asking, circle, now);
             }
+            let Some(author) = awaited_author(asking, look, circle) else {
+                return self.take(asking, look, now, circle);
+            };
             if late < MARK_WAIT {
                 return Vec::new();
             }
-            self.obstacle = Some(LeaseObstacle::Behind(before.holder()));
+            self.obstacle = Some(LeaseObstacle::Behind(author));
             return self.give_up(asking, circle, now.plus(RETRY_MAX));
         }
         let open = |member: &&NodeId| {
@@ -396,7 +388,6 @@ impl LeaseClaim {
         let granting = asking.answers.iter().filter(|(_, a)| a.denial.is_none());
         let held = Held {
             term: asking.term,
-            after: look.complete,
             grants: granting
                 .map(|(member, _)| (*member, asking.asked))
                 .collect(),
@@ -455,6 +446,31 @@ fn granted(asking: &Asking, circle: &LeaseVoters<'_>) -> bool {
     circle.counted().filter(yes).count() >= circle.majority()
 }
 
+/// A reachable member that may have made changes which have not arrived here.
+fn awaited_author(
+    asking: &Asking,
+    look: &LeaseObservation,
+    circle: &LeaseVoters<'_>,
+) -> Option<NodeId> {
+    let grants = |answer: &&Answer| answer.denial.is_none();
+    let is_awaited = |member: &&NodeId| {
+        let Some(ordinal) = circle.reachable.get(member) else {
+            return false;
+        };
+        let unmarked =
+            |term: &Term| term.holder() == *ordinal && Some(term) > look.marks.get(ordinal);
+        // Only the member itself knows whether it has held a lease that others have granted.
+        match asking.answers.get(member).filter(grants) {
+            Some(own) => unmarked(&own.last),
+            None => {
+                let others = asking.answers.values().filter(grants);
+                others.flat_map(|answer| &answer.leases).any(unmarked)
+            }
+        }
+    };
+    circle.counted().find(is_awaited).copied()
+}
+
 /// Renews the lease, or ends it. The second value: it has run out.
 fn keep(
     held: &mut Held,
@@ -463,11 +479,11 @@ fn keep(
     circle: &LeaseVoters<'_>,
     now: Mono,
 ) -> (Vec<Deed>, bool) {
-    let (term, after) = (held.term, held.after);
+    let term = held.term;
     let until = held.until(circle);
     if until.max(held.patience) <= now {
         let lost = true;
-        return (vec![Deed::End { term, after, lost }], true);
+        return (vec![Deed::End { term, lost }], true);
     }
     let mut deeds = Vec::new();
     if held.renewed.is_none_or(|at| now.since(at) >= RENEWAL) {
@@ -477,7 +493,7 @@ fn keep(
     if until > held.published.max(now) {
         held.published = until;
         held.least = until;
-        deeds.push(Deed::Open { term, after, until });
+        deeds.push(Deed::Open { term, until });
     }
     if look.used {
         held.used = now;
@@ -486,7 +502,7 @@ fn keep(
     let wanted = (held.awaited || circle.awaited) && served;
     if wanted || now.since(held.used) >= KEPT {
         let lost = false;
-        deeds.push(Deed::End { term, after, lost });
+        deeds.push(Deed::End { term, lost });
     }
     (deeds, false)
 }

@@ -41,11 +41,12 @@ impl Mesh {
             ordinal: Ordinal(number),
             members: &members,
             without: &none,
-            gone: &BTreeSet::new(),
+            reachable: &(1..=3).map(|n| (id(n.into()), Ordinal(n))).collect(),
             newest: self.voters[&me].granted().term,
             awaited: self.voters[&me].awaited(me, self.now),
         };
         let deeds = claim.step(look, &circle, self.now);
+        self.voters.get_mut(&me).unwrap().note_last(claim.last());
         for deed in &deeds {
             if let Deed::Ask(ask) = deed {
                 self.ask(me, claim, ask, who);
@@ -72,7 +73,7 @@ impl Mesh {
 const WAITING: LeaseObservation = LeaseObservation {
     waiting: true,
     used: false,
-    complete: Term(0),
+    marks: BTreeMap::new(),
 };
 
 fn opened(deeds: &[Deed]) -> bool {
@@ -135,4 +136,29 @@ fn a_restart_does_not_shorten_what_was_granted() {
     let voter = Voter::start(granted, Mono(50_000));
     assert_eq!(voter.holder(Mono(59_999)), Some(id(1)));
     assert_eq!(voter.holder(Mono(60_000)), None);
+}
+
+#[test]
+fn a_lease_that_ran_out_is_awaited_unless_its_node_never_held_it() {
+    for (held, who, waits) in [
+        (true, &[1, 2, 3][..], true),
+        (true, &[2, 3], true),
+        (false, &[2, 3], true),
+        (false, &[1, 2, 3], false),
+    ] {
+        let mut mesh = Mesh::new();
+        let mut first = LeaseClaim::start(Term(0), None, mesh.now);
+        mesh.step(1, &mut first, &WAITING, &[1, 2]);
+        if held {
+            assert!(opened(&mesh.step(1, &mut first, &WAITING, &[1, 2])));
+        }
+        mesh.now = Mono(20_000);
+        let mut next = LeaseClaim::start(Term(0), None, mesh.now);
+        mesh.step(3, &mut next, &WAITING, who);
+        mesh.step(3, &mut next, &WAITING, who);
+        assert_eq!(next.held().is_none(), waits, "{held} {who:?}");
+        let marks = BTreeMap::from([(Ordinal(1), Term(100_001))]);
+        mesh.step(3, &mut next, &LeaseObservation { marks, ..WAITING }, who);
+        assert!(next.held().is_some());
+    }
 }

@@ -23,8 +23,10 @@ pub struct Granted {
     pub term: Term,
     /// Who has it, until it is given back or runs out.
     pub holder: Option<NodeId>,
-    /// The newest lease that is known to have ended with a mark.
-    pub ended: Term,
+    /// The last lease that each node may have held with this member's grant. Two majorities have a member in
+    /// common, so the next holder learns of every earlier lease.
+    #[serde(default)]
+    pub leases: BTreeMap<NodeId, Term>,
 }
 
 /// What else counts for an answer.
@@ -49,6 +51,8 @@ pub struct Voter {
     waiting: BTreeMap<NodeId, (Term, Mono)>,
     /// The joiner that was denied because of the lease, and when.
     joiner: Option<(NodeId, Mono)>,
+    /// The last lease that this member has held itself.
+    last: Term,
 }
 
 impl Voter {
@@ -61,7 +65,13 @@ impl Voter {
             until: now.plus(GRANT),
             waiting: BTreeMap::new(),
             joiner: None,
+            last: Term(0),
         }
+    }
+
+    /// Notes the last lease of this node. Must follow each step of the claim, before the next answer is given.
+    pub fn note_last(&mut self, last: Term) {
+        self.last = last;
     }
 
     /// What has to be stored before an answer is given.
@@ -122,7 +132,7 @@ impl Voter {
     ) -> Answer {
         let denial = match ask.kind {
             AskKind::Return { ended } => {
-                self.take_back(from, ask.term, ended, now);
+                self.take_back(from, ask, ended, now);
                 None
             }
             AskKind::Take => {
@@ -139,7 +149,8 @@ impl Voter {
         Answer {
             denial,
             newest: self.granted.term,
-            ended: self.granted.ended,
+            last: self.last,
+            leases: self.granted.leases.values().copied().collect(),
             awaited: self.awaited(from, now),
         }
     }
@@ -175,6 +186,10 @@ impl Voter {
         }
         self.granted.term = ask.term;
         self.granted.holder = Some(from);
+        self.granted
+            .leases
+            .retain(|node, _| ask.known.contains(node));
+        self.granted.leases.insert(from, ask.term);
         self.until = now.plus(GRANT);
         Ok(())
     }
@@ -192,9 +207,15 @@ impl Voter {
         }
     }
 
-    fn take_back(&mut self, from: NodeId, term: Term, ended: bool, now: Mono) {
+    fn take_back(&mut self, from: NodeId, ask: &Ask, ended: bool, now: Mono) {
+        let term = ask.term;
+        // A lease that was never held gets no end mark.
+        if let Some(lease) = self.granted.leases.get_mut(&from)
+            && *lease <= term
+        {
+            *lease = ask.last;
+        }
         if ended {
-            self.granted.ended = self.granted.ended.max(term);
             self.waiting.remove(&from);
         }
         let own = self.granted.term == term && self.granted.holder == Some(from);

@@ -267,7 +267,8 @@ fn schema_leases(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
         let told = Answer {
             denial,
             newest: Term(9),
-            ended: Term(8),
+            last: Term(8),
+            leases: [Term(7), Term(9)].into(),
             awaited: true,
         };
         note("schema-answer", schema_answer_out(&told).encode_to_vec());
