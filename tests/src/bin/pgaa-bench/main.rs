@@ -2,7 +2,7 @@
 //!
 //! Formation and overhead are ratios of two things that were measured side by side; absolute
 //! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `conflicts`,
-//! `copies`, `migration`, `rest` and `overhead` measure a part alone; `admission`, `copy`, `pause` and `crossed` those
+//! `copies`, `migration`, `rates`, `rest` and `overhead` measure a part alone; `admission`, `copy`, `pause` and `crossed` those
 //! of `join`. Must not decide whether anything passed: machines differ.
 
 mod conflicts;
@@ -13,6 +13,7 @@ mod join;
 mod migration;
 mod overhead;
 mod pause;
+mod rates;
 mod rest;
 mod script;
 mod verify;
@@ -30,7 +31,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone.
-const PARTS: [&str; 12] = [
+const PARTS: [&str; 13] = [
     "formation",
     "join",
     "admission",
@@ -41,6 +42,7 @@ const PARTS: [&str; 12] = [
     "conflicts",
     "copies",
     "migration",
+    "rates",
     "rest",
     "overhead",
 ];
@@ -88,6 +90,9 @@ fn measure() -> Result<()> {
     }
     if wanted("migration") {
         migration::measure()?;
+    }
+    if wanted("rates") {
+        rates::compare()?;
     }
     if !wanted("rest") && !wanted("overhead") {
         return Ok(());

@@ -1,7 +1,8 @@
 //! What a migration costs an application on a mesh, and temporary tables: the same statements on one of three nodes
-//! and on a server of its own, in turn. All servers share the processors of one machine, and none waits for the disk
-//! (`fsync = off`).
+//! and on a server of its own, in turn. All servers share the processors of one machine. Everything is measured twice: with
+//! `fsync = on`, as servers run, and with `fsync = off`, where no wait for the disk hides a cost.
 
+use crate::rates::{TABLE, USES, median_with_error, timed};
 use crate::{NEVER, median, report, script};
 use anyhow::{Context, Result};
 use pgaa_agent::clock::Clocks;
@@ -16,42 +17,34 @@ const ROUNDS: usize = 5;
 /// Tables in a round, with five statements each.
 const TABLES: usize = 60;
 
-/// Temporary tables in a round, and their rounds: a few per cent show only in many short ones.
-const TEMPORARY: usize = 200;
-const TEMPORARY_ROUNDS: usize = 9;
+/// Rates are compared in many short blocks of one session: the speed of a machine varies by a tenth from one second to
+/// the next. So many uses make a block, and four blocks make a round.
+const BLOCK: usize = 5;
+const RATE_ROUNDS: usize = 300;
 
-/// How applications use a temporary table.
-const USES: [(&str, &str); 3] = [
-    (
-        "ON COMMIT DROP",
-        "begin;
-         create temp table part (id int primary key, v text) on commit drop;
-         insert into part select i, 'row ' || i from generate_series(1, 100) as i;
-         select count(*) from part;
-         commit;\n",
-    ),
-    (
-        "with index and DROP",
-        "create temp table part (id int primary key, v text);
-         insert into part select i, 'row ' || i from generate_series(1, 100) as i;
-         create index on part (v);
-         select count(*) from part;
-         drop table part;\n",
-    ),
-    (
-        "in PL/pgSQL",
-        "do $$ begin
-             create temp table part (id int primary key, v text);
-             insert into part select i, 'row ' || i from generate_series(1, 100) as i;
-             perform count(*) from part;
-             drop table part;
-         end $$;\n",
-    ),
-];
+/// The uses that are compared with one server.
+const USES_ALONE: usize = 400;
+
+/// Lets the application change all event triggers; `%1$s` is the name of each.
+const ALTER_TRIGGERS: &str =
+    "create procedure public.alter_triggers(change text) language plpgsql security definer as $$
+    declare name text; begin
+        for name in select evtname from pg_event_trigger loop
+            execute format('alter event trigger %s ' || change, name);
+        end loop;
+    end $$";
 
 /// Measures and reports.
 pub fn measure() -> Result<()> {
+    ["on", "off"].into_iter().try_for_each(measure_with)
+}
+
+fn measure_with(fsync: &str) -> Result<()> {
     play_unstarted(4, |cluster| {
+        println!("fsync = {fsync}");
+        for node in cluster.nodes() {
+            node.amend("postgresql.conf", &format!("fsync = {fsync}\n"))?;
+        }
         let (alone, nodes) = cluster.nodes().split_last().context("no nodes")?;
         let nodes: Vec<&Node> = nodes.iter().collect();
         for node in &nodes {
@@ -78,10 +71,15 @@ pub fn measure() -> Result<()> {
         compare(&several, "1.5", &servers, |round| migration(round, false))?;
         let at_once = "the same in one transaction";
         compare(at_once, "1.5", &servers, |round| migration(round, true))?;
+        for node in [nodes[0], alone] {
+            node.application_sql(TABLE)?;
+        }
+        caught_up()?;
+        nodes[0].sql(ALTER_TRIGGERS)?;
         // The agent would enable them again under their own names.
-        alter_triggers(nodes[0], "rename to bench_%1$s")?;
+        nodes[0].application_sql("call alter_triggers('rename to bench_%1$s')")?;
         USES.iter()
-            .try_for_each(|used| temporary_tables(used, &servers))
+            .try_for_each(|(name, one)| compare_rates(name, one, &servers))
     })
 }
 
@@ -113,15 +111,19 @@ fn compare(
     Ok(())
 }
 
-/// An application runs them, one after the other.
-fn seconds(node: &Node, statements: &str) -> Result<f64> {
+/// An application runs them, one after the other. Returns what they `\echo`.
+fn run_script(node: &Node, statements: &str) -> Result<String> {
     let file = node.file("migration.sql");
     server_file(&file, statements, 0o644)?;
-    let clocks = Clocks::start();
     let mut psql = node.application(node, "psql");
     run(psql
         .args(["-Xq", "-v", "ON_ERROR_STOP=1", "-o", "/dev/null", "-f"])
-        .arg(&file))?;
+        .arg(&file))
+}
+
+fn seconds(node: &Node, statements: &str) -> Result<f64> {
+    let clocks = Clocks::start();
+    run_script(node, statements)?;
     Ok(clocks.mono().0 as f64 / 1000.0)
 }
 
@@ -145,38 +147,25 @@ fn migration(round: usize, at_once: bool) -> String {
     }
 }
 
-/// The same change of all event triggers; `%1$s` is the name of each.
-fn alter_triggers(node: &Node, change: &str) -> Result<()> {
-    node.sql(&format!(
-        "do $$ declare name text; begin
-             for name in select evtname from pg_event_trigger loop
-                 execute format('alter event trigger %s {change}', name);
-             end loop;
-         end $$"
-    ))
-    .map(drop)
-}
-
 /// The rate on a member, as a share of that without its event triggers, and of that on one server.
-fn temporary_tables((name, one): &(&str, &str), servers: &Servers<'_>) -> Result<()> {
-    let text = one.repeat(TEMPORARY);
-    let with_triggers = |state| {
-        alter_triggers(servers.member, state)?;
-        seconds(servers.member, &text)
-    };
-    let (mut of_member, mut of_one) = (Vec::new(), Vec::new());
-    for _ in 0..TEMPORARY_ROUNDS {
-        // The first run after a pause is faster than the others, and doesn't count.
-        with_triggers("disable")?;
-        let first = with_triggers("enable")?;
-        let plain = with_triggers("disable")? + with_triggers("disable")?;
-        let ours = first + with_triggers("enable")?;
-        of_member.push(plain / ours);
-        of_one.push(2.0 * seconds(servers.alone, &text)? / ours);
-    }
-    let what = format!("temporary tables {name}: rate / without triggers");
-    report(&what, &format!("{:.2}", median(&mut of_member)), "0.95");
-    let what = "the same / on one server without slots";
-    report(what, &format!("{:.2}", median(&mut of_one)), "0.95");
+fn compare_rates(name: &str, one: &str, servers: &Servers<'_>) -> Result<()> {
+    let text = one.repeat(USES_ALONE);
+    let of_one = seconds(servers.alone, &text)? / seconds(servers.member, &text)?;
+    let round = ["enable", "disable", "disable", "enable"]
+        .map(|state| format!("call alter_triggers('{state}'); {}", timed(one, BLOCK)));
+    let times = run_script(servers.member, &round.concat().repeat(RATE_ROUNDS))?;
+    let times: Vec<f64> = times.lines().map(str::parse).collect::<Result<_, _>>()?;
+    let share = |round: &[f64]| (round[1] + round[2]) / (round[0] + round[3]);
+    let mut shares: Vec<f64> = times.chunks_exact(4).map(share).collect();
+    report(
+        &format!("{name}: rate / without triggers"),
+        &median_with_error(&mut shares),
+        "0.95",
+    );
+    report(
+        "the same / on one server that replicates nothing",
+        &format!("{of_one:.2}"),
+        "none",
+    );
     Ok(())
 }
