@@ -5,6 +5,14 @@
 -- Can be repeated.
 BEGIN;
 SET LOCAL session_replication_role = replica;
+-- For a while after a schema change, generated columns call a function of ours.
+DO $guards$
+BEGIN
+    IF pg_catalog.to_regproc('pgaa.restore_generated') IS NOT NULL THEN
+        PERFORM pgaa.restore_generated();
+    END IF;
+END
+$guards$;
 DROP EXTENSION IF EXISTS pglogical CASCADE;
 -- The extension's schema outlives it.
 DROP SCHEMA IF EXISTS pglogical CASCADE;
