@@ -455,3 +455,23 @@ fn a_role_is_retired() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn a_change_that_is_committed_while_a_role_is_applied_travels() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        a.sql("create role clerk")?;
+        equal(cluster, "the role has arrived", &[a, b])?;
+        // The trigger stands for another session: it runs after apply_role() has read the role.
+        a.sql_here(
+            "create function pg_temp.meanwhile() returns trigger language plpgsql
+                 as $$ begin alter role clerk login; return null; end $$;
+             create trigger meanwhile after delete on pgaa.role_problem execute function pg_temp.meanwhile();
+             select pgaa.apply_role('clerk');
+             drop trigger meanwhile on pgaa.role_problem",
+        )?;
+        equal(cluster, "the change has arrived", &[a, b])?;
+        has(b, "r.rolname = 'clerk' and r.rolcanlogin")
+    })
+}

@@ -353,6 +353,7 @@ DECLARE
     change record;
     problem text;
     problems text;
+    applied text[] := '{}';
 BEGIN
     DELETE FROM pgaa.role_problem AS p WHERE p.name = wanted;
     IF id BETWEEN 1 AND 16383 OR EXISTS (SELECT FROM pgaa.role_kept AS k WHERE k.name = wanted)
@@ -375,6 +376,7 @@ BEGIN
         END IF;
         problem := pgaa.attempt(pgaa.role_statement(wanted, change.item, change.value));
         problems := pg_catalog.concat_ws('; ', problems, problem);
+        applied := applied || change.item;
         id := coalesce(id, (SELECT r.oid FROM pg_catalog.pg_authid AS r WHERE r.rolname = wanted));
         IF change.item = 'role' AND change.value IS DISTINCT FROM 'true' THEN
             -- One that was dropped elsewhere and can't be dropped yet lets nobody in any more.
@@ -387,7 +389,7 @@ BEGIN
     IF problems <> '' THEN
         INSERT INTO pgaa.role_problem (name, problem) VALUES (wanted, problems);
     END IF;
-    PERFORM pgaa.note_role(n.name, id, here, coalesce(known.items, here))
+    PERFORM pgaa.note_role(n.name, id, here, coalesce(known.items, here), applied)
        FROM (SELECT wanted AS name UNION
              SELECT r.rolname FROM pg_catalog.pg_authid AS r WHERE r.oid = id) AS n;
     RETURN here = '{}' AND id > 0;
@@ -399,7 +401,7 @@ $function$;
 
 -- Notes that mesh and catalogs are equal, but for what was changed here and is not published yet: that
 -- keeps its base.
-CREATE FUNCTION pgaa.note_role(wanted text, id oid, before jsonb, base jsonb) RETURNS void
+CREATE FUNCTION pgaa.note_role(wanted text, id oid, before jsonb, base jsonb, applied text[]) RETURNS void
     LANGUAGE plpgsql AS $function$
 DECLARE
     own jsonb := (SELECT pg_catalog.jsonb_object_agg(k.item, base->k.item)
@@ -413,9 +415,16 @@ BEGIN
     END IF;
     DELETE FROM pgaa.role_here AS h WHERE h.name = wanted;
     INSERT INTO pgaa.role_here (name, role, print, items)
-    SELECT p.name, p.role, CASE WHEN own IS NULL THEN p.print END,
-           pg_catalog.jsonb_strip_nulls(pgaa.role_items(id) || coalesce(own, '{}'))
+    SELECT p.name, p.role, CASE WHEN own IS NULL AND m.items IS NULL THEN p.print END,
+           pg_catalog.jsonb_strip_nulls(h.items || coalesce(m.items, '{}') || coalesce(own, '{}'))
       FROM pgaa.role_prints() AS p
+     CROSS JOIN pgaa.role_items(id) AS h(items)
+     -- What another session has committed meanwhile is still to be published. Two items change others when they are applied.
+     CROSS JOIN LATERAL (
+           SELECT pg_catalog.jsonb_object_agg(k.item, before->k.item)
+             FROM pg_catalog.jsonb_object_keys(before || h.items) AS k(item)
+            WHERE before->k.item IS DISTINCT FROM h.items->k.item
+              AND NOT applied && ARRAY[k.item, 'role', 'noinherit']) AS m(items)
      WHERE p.role = id AND p.name = wanted;
 END
 $function$;
