@@ -18,6 +18,7 @@ pub mod gossip;
 pub mod image;
 pub mod peer;
 pub mod postgres;
+pub mod renamed;
 pub mod restore;
 pub mod telemetry;
 pub mod trust;

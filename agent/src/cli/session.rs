@@ -4,6 +4,7 @@ use super::args::Global;
 use super::exit::CommandFailure;
 use crate::config::{self, Loaded, MachineFacts, Merged, Sources};
 use crate::control::client::{Client, Sockets};
+use std::io::Write;
 use std::path::Path;
 
 /// Where packages and units put the sockets.
@@ -21,10 +22,14 @@ pub fn sources(global: &Global) -> Sources {
     sources.with_variables(std::env::vars_os())
 }
 
-/// The configuration that counts, checked.
+/// The configuration that counts, checked. Old names in it are reported on standard error.
 pub fn load(global: &Global) -> Result<Loaded, CommandFailure> {
     let sources = sources(global);
-    Ok(config::load(&sources, &MachineFacts::of_machine(&sources))?)
+    let loaded = config::load(&sources, &MachineFacts::of_machine(&sources))?;
+    for notice in loaded.merged.old_names() {
+        let _ = writeln!(std::io::stderr(), "pgaa-agent: {notice}");
+    }
+    Ok(loaded)
 }
 
 /// Where to look for the agent. The configuration is read only when it was named, or when there

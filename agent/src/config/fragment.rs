@@ -2,8 +2,9 @@
 //!
 //! Checks names and types, not meaning: a value may yet be overridden by a later layer.
 
-use super::keys::{self, KeyKind};
+use super::keys::{self, ConfigKey, KeyKind};
 use super::problem::{ConfigProblem, SettingOrigin};
+use crate::renamed::NameKind;
 use std::path::Path;
 use toml_edit::{Document, Item, Key, TableLike};
 
@@ -38,6 +39,50 @@ pub struct Fragment {
     pub entries: Vec<Entry>,
     /// Everything else.
     pub problems: Vec<ConfigProblem>,
+    /// One notice for each key that is set by an old name.
+    pub old_names: Vec<ConfigProblem>,
+}
+
+impl Fragment {
+    /// Sets `key`, which the user wrote as `written`.
+    fn set(
+        &mut self,
+        key: &ConfigKey,
+        written: &str,
+        value: Result<SettingValue, String>,
+        origin: SettingOrigin,
+    ) {
+        let entry = match value {
+            Ok(value) => Entry {
+                key: key.name,
+                value,
+                origin,
+            },
+            Err(text) => {
+                self.problems
+                    .push(ConfigProblem::new(origin, written, text));
+                return;
+            }
+        };
+        if written == key.name {
+            self.entries.push(entry);
+            return;
+        }
+        let current = match entry.origin {
+            SettingOrigin::Environment(_) => key.variable(),
+            SettingOrigin::File { .. } | SettingOrigin::Default => key.name.to_owned(),
+        };
+        let text = format!("renamed to {current}; the old name still works");
+        self.old_names
+            .push(ConfigProblem::new(entry.origin.clone(), written, text));
+        // Later entries win, so the current name does if a fragment has both.
+        self.entries.insert(0, entry);
+    }
+}
+
+/// The key with this current or old name.
+fn find_key(name: &str) -> Option<&'static ConfigKey> {
+    keys::find(NameKind::Setting.current(name).unwrap_or(name))
 }
 
 struct File<'a> {
@@ -120,20 +165,11 @@ fn read_section(file: &File<'_>, section: &str, table: &dyn TableLike, fragment:
         let name = format!("{section}.{leaf}");
         let span = table.key(leaf).and_then(Key::span).or_else(|| item.span());
         let origin = file.origin(span);
-        let Some(key) = keys::find(&name) else {
+        let Some(key) = find_key(&name) else {
             fragment.problems.push(unknown_key(origin, &name));
             continue;
         };
-        match from_item(key.kind, item) {
-            Ok(value) => fragment.entries.push(Entry {
-                key: key.name,
-                value,
-                origin,
-            }),
-            Err(text) => fragment
-                .problems
-                .push(ConfigProblem::new(origin, key.name, text)),
-        }
+        fragment.set(key, &name, from_item(key.kind, item), origin);
     }
 }
 
@@ -236,18 +272,9 @@ pub fn from_environment(variables: &[(String, String)]) -> Fragment {
         };
         let origin = SettingOrigin::Environment(variable.clone());
         let name = format!("{}.{}", section.to_lowercase(), leaf.to_lowercase());
-        match keys::find(&name) {
+        match find_key(&name) {
             None => fragment.problems.push(unknown_variable(origin, &name)),
-            Some(key) => match from_text(key.kind, text) {
-                Ok(value) => fragment.entries.push(Entry {
-                    key: key.name,
-                    value,
-                    origin,
-                }),
-                Err(text) => fragment
-                    .problems
-                    .push(ConfigProblem::new(origin, key.name, text)),
-            },
+            Some(key) => fragment.set(key, &name, from_text(key.kind, text), origin),
         }
     }
     fragment

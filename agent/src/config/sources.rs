@@ -160,6 +160,7 @@ fn drop_ins(directory: &Path) -> io::Result<Vec<PathBuf>> {
 pub struct Merged {
     values: BTreeMap<&'static str, (SettingValue, SettingOrigin)>,
     main_file: PathBuf,
+    old_names: Vec<ConfigProblem>,
 }
 
 impl Merged {
@@ -180,6 +181,7 @@ impl Merged {
         let mut merged = Merged {
             values: BTreeMap::new(),
             main_file,
+            old_names: Vec::new(),
         };
         let mut problems = Vec::new();
         let files = sources.files().unwrap_or_else(|found| {
@@ -205,6 +207,7 @@ impl Merged {
         let mut merged = Merged {
             values: BTreeMap::new(),
             main_file: path.to_owned(),
+            old_names: Vec::new(),
         };
         let mut problems = Vec::new();
         merged.overlay(fragment::from_toml(path, text), &mut problems);
@@ -216,6 +219,13 @@ impl Merged {
             self.values.insert(entry.key, (entry.value, entry.origin));
         }
         problems.extend(fragment.problems);
+        self.old_names.extend(fragment.old_names);
+    }
+
+    /// One notice for each place that sets a key by an old name.
+    #[must_use]
+    pub fn old_names(&self) -> &[ConfigProblem] {
+        &self.old_names
     }
 
     /// The value somebody set.

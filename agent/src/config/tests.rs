@@ -428,3 +428,39 @@ fn nothing_that_is_read_makes_it_panic() {
         assert!(main_file(text).load().is_err(), "{text:?} was taken");
     }
 }
+
+#[test]
+fn an_old_name_sets_the_current_key_and_is_reported() {
+    let machine = changed("bootstrap_expect", "expect").with("PGAA_BACKUP__HAND_OVER_S", "77");
+    let Loaded {
+        settings, merged, ..
+    } = machine.load().unwrap();
+    assert_eq!(settings.policy.expect, 3);
+    assert_eq!(
+        merged.value("backup.failover_after_s"),
+        Some(fragment::SettingValue::Integer(77))
+    );
+    let notices: Vec<&str> = merged
+        .old_names()
+        .iter()
+        .map(|one| one.text.as_str())
+        .collect();
+    assert_eq!(
+        notices,
+        [
+            "renamed to cluster.bootstrap_expect; the old name still works",
+            "renamed to PGAA_BACKUP__FAILOVER_AFTER_S; the old name still works",
+        ]
+    );
+}
+
+#[test]
+fn the_current_name_wins_within_a_layer_and_a_later_layer_wins_by_either_name() {
+    let expect = |machine: Machine| machine.load().unwrap().settings.policy.expect;
+    assert_eq!(expect(changed("seeds =", "expect = 2\nseeds =")), 3);
+    assert_eq!(expect(changed("name =", "expect = 2\nname =")), 3);
+    assert_eq!(
+        expect(changed("= 3", "= 2").with("PGAA_CLUSTER__EXPECT", "3")),
+        3
+    );
+}
