@@ -43,7 +43,7 @@ RUN_TESTS = cargo test
 RUN_BOOT = cargo test --workspace --test boot -- --test-threads 1 --nocapture
 endif
 
-.PHONY: help test test-all packages build format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test deb demo bench sim fuzz
+.PHONY: help test test-all packages build releases format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test deb demo bench sim fuzz
 
 help:
 	@echo "make test         what every change has to pass: build, format, lints, tests, a dozen scenarios on real servers (root)"
@@ -68,6 +68,10 @@ build:
 	@echo "== build"
 	cargo build --workspace --all-targets
 
+# The agents and packages of the released commits, which scenarios upgrade from.
+releases:
+	@.ci/release >/dev/null
+
 format:
 	@echo "== format"
 	cargo fmt --check
@@ -77,7 +81,7 @@ lint:
 	cargo clippy --workspace --all-targets -- -D warnings
 
 # The scenarios start the agent's binary, which `build` makes.
-check-tests: build
+check-tests: build releases
 	@echo "== tests, simulation with $(TEST_SEEDS) seeds, essential scenarios on real servers"
 	SEEDS=$(TEST_SEEDS) $(RUN_SHORT)
 	cargo test --workspace --doc
@@ -94,7 +98,7 @@ boot-packages:
 	@.ci/install-packages $(BOOT_PACKAGES)
 
 # What the machines boot from. They get the package of the agent that was just built, not optimised.
-boot-image: boot-packages build
+boot-image: boot-packages build releases
 	@.ci/boot-image >/dev/null
 	@.ci/postgres-minors >/dev/null
 	@.ci/timesyncd >/dev/null

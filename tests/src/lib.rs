@@ -11,6 +11,7 @@ pub mod load;
 pub mod net;
 pub mod node;
 pub mod process;
+pub mod release;
 pub mod scenario;
 pub mod stale;
 mod template;

@@ -80,12 +80,14 @@ impl Node {
         for (part, mode) in PARTS {
             server_directory(&directory.join(part), mode)?;
         }
+        let link = directory.join("pgaa-agent");
+        fs::hard_link(agent_binary, &link)?;
         Ok(Node {
             name: name.to_owned(),
             namespace,
             address: Mutex::new(address),
             directory,
-            agent_binary,
+            agent_binary: link,
             agent: Mutex::new(None),
             postgres: Mutex::new(None),
         })

@@ -39,4 +39,5 @@ pub mod tables;
 pub mod time;
 pub mod unreplicated;
 pub mod untrusted;
+pub mod upgrade;
 pub mod verify;

@@ -108,6 +108,8 @@ pub struct PostgresFacts {
     pub access_wrong: Vec<String>,
     /// What replication runs as superuser although ordinary roles have defined it, for people.
     pub untrusted_code: Vec<String>,
+    /// Does this node wait until all members are upgraded (see [`crate::upgrade`])?
+    pub awaits_upgrade: bool,
     /// Settings that differ from what the mesh needs.
     pub drifts: Vec<SettingDrift>,
     /// Settings whose new value waits for a restart.

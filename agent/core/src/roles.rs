@@ -27,7 +27,10 @@ pub fn are_due(inputs: &Inputs<'_>, tried: Option<Mono>) -> bool {
         return false;
     };
     let roles = &postgres.roles;
-    if inputs.life.stage != Stage::Ready || inputs.life.quarantined.is_some() {
+    if inputs.life.stage != Stage::Ready
+        || inputs.life.quarantined.is_some()
+        || postgres.awaits_upgrade
+    {
         return false;
     }
     if !roles.travel {

@@ -38,6 +38,7 @@ mod store;
 mod structure;
 mod surroundings;
 mod twins;
+mod upgrade;
 mod verify;
 
 use crate::backup::PgBackRest;
@@ -79,6 +80,7 @@ const HINTS_MAX: usize = 1024;
 /// removed, and PostgreSQL goes on.
 pub async fn run(settings: Settings, systemd: Systemd) -> anyhow::Result<()> {
     let clocks = Clocks::start();
+    upgrade::refuse_downgrade(&settings).await?;
     let node = Arc::new(assemble(settings, clocks)?);
     let start = format!(
         "agent {} of node {} ({}) started, generation {}",

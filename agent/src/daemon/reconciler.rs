@@ -3,7 +3,7 @@
 use super::act::{self, Dsns};
 use super::home::Homes;
 use super::node::Node;
-use super::rhythm;
+use super::{rhythm, upgrade};
 use crate::durable::DurableError;
 use crate::events::Severity;
 use crate::postgres::conninfo::{BadConninfo, Remote};
@@ -29,6 +29,7 @@ use pgaa_core::state::NodeState;
 use pgaa_core::status::HomeReport;
 use pgaa_core::tables::Catalog;
 use pgaa_core::time::{Mono, Now, Wall};
+use pgaa_core::upgrade::can_finish;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -63,6 +64,7 @@ pub struct Reconciler {
     state: Option<NodeState>,
     since: Wall,
     last_failure: Option<String>,
+    upgrade_failure: Option<String>,
     status_line: String,
     /// When clocks were too far apart.
     distrust: Distrust,
@@ -128,6 +130,7 @@ impl Reconciler {
             state: None,
             since,
             last_failure: None,
+            upgrade_failure: None,
             status_line: String::new(),
             migrated: false,
             roles_carried: None,
@@ -168,7 +171,10 @@ impl Reconciler {
 
     /// One turn. Returns how long the next may wait when nothing wakes it.
     async fn turn(&mut self) -> Duration {
-        let look = self.look().await;
+        let mut look = self.look().await;
+        if self.upgrade(&look).await {
+            look = self.look().await;
+        }
         self.note_stage(&look);
         self.memory.note(&look.observed, look.now.mono);
         if let Some(roster) = &look.roster {
@@ -193,7 +199,6 @@ impl Reconciler {
             node.event(Severity::Critical, "plan_refused", flaw.to_string());
             return REST;
         }
-        self.migrate(&look).await;
         self.carry_roles(&look).await;
         let outcome = self.carry_out(&plan, &look.dsns).await;
         self.note_outcome(&look, &outcome);
@@ -218,25 +223,29 @@ impl Reconciler {
         }
     }
 
-    /// A new agent may bring migrations that no look can tell are missing: once after each start
-    /// the database is prepared again, which changes nothing when all is there.
-    async fn migrate(&mut self, look: &Look) {
-        let prepared = look
-            .observed
-            .postgres
-            .known()
-            .is_some_and(|p| p.epoch.is_some());
-        if self.migrated || !prepared {
-            return;
+    /// Takes the step of an upgrade that is due, and returns whether it has. A new agent may bring migrations and
+    /// functions, so the database is prepared again once after each start.
+    async fn upgrade(&mut self, look: &Look) -> bool {
+        let node = Arc::clone(&self.node);
+        let facts = look.observed.postgres.known();
+        let done = if !self.migrated && facts.is_some_and(|facts| facts.epoch.is_some()) {
+            upgrade::migrate(&node).await
+        } else if can_finish(&look.inputs(&node, &self.memory)) {
+            upgrade::finish(&node).await
+        } else {
+            return false;
+        };
+        self.upgrade_failure = done
+            .err()
+            .map(|error| format!("the database could not be upgraded: {error:#}"));
+        if let Some(failure) = &self.upgrade_failure {
+            warn!("{failure}");
+            return false;
         }
-        match prepare(&self.node).await {
-            Ok(()) => {
-                self.migrated = true;
-                self.publisher.schema = postgres::newest_migration();
-                self.node.migrated.send_replace(true);
-            }
-            Err(error) => warn!("the database could not be prepared: {error:#}"),
-        }
+        self.migrated = true;
+        self.publisher.schema = postgres::newest_migration();
+        node.migrated.send_replace(true);
+        true
     }
 
     /// Publishes and applies roles, before the plan lets applications in.
@@ -423,7 +432,7 @@ impl Reconciler {
             node.event(Severity::Info, "state_changed", text);
             self.state = Some(state);
         }
-        if let Some(failure) = &self.last_failure {
+        for failure in self.upgrade_failure.iter().chain(&self.last_failure) {
             around
                 .findings
                 .push(super::surroundings::failure_finding(failure));
@@ -436,15 +445,6 @@ impl Reconciler {
         }
         node.status.send_replace(Arc::new(report));
     }
-}
-
-/// Brings the schema to this agent's version, and the lines in pg_hba.conf to its settings.
-async fn prepare(node: &Node) -> anyhow::Result<()> {
-    node.postgres.prepare(node.id()).await?;
-    if postgres::refresh_access(&node.settings)?.any() {
-        node.postgres.reload_conf().await?;
-    }
-    Ok(())
 }
 
 /// Is it the join that goes on now, and not the loop?

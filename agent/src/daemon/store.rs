@@ -32,6 +32,16 @@ impl Store {
         self.directory.join(name)
     }
 
+    /// The newest migration that an agent has made on this node; 0 if none has stored it.
+    pub fn format(&self) -> Result<u32, DurableError> {
+        Ok(durable::read_json(&self.file("format.json"))?.unwrap_or_default())
+    }
+
+    /// Stores it.
+    pub fn set_format(&self, format: u32) -> Result<(), DurableError> {
+        durable::write_json(&self.file("format.json"), &format)
+    }
+
     /// This node's life; the default for a new node.
     pub fn life(&self) -> Result<Life, DurableError> {
         Ok(durable::read_json(&self.file("life.json"))?.unwrap_or_default())

@@ -16,16 +16,15 @@ impl Postgres {
             .await
     }
 
-    /// Corrects it, in one transaction: USAGE on pglogical's schema must never be there while everybody
+    /// Corrects it. Must run in a transaction: USAGE on pglogical's schema must never be there while everybody
     /// may execute its functions.
     pub(super) async fn correct_access(&self, session: &Session) -> Result<(), SqlError> {
-        session.begin().await?;
         let unfired = sql!("event_triggers_off");
         session.script(unfired.name, unfired.text).await?;
         session
             .run_written(&sql!("access_ddl"), &[&self.inner.trust_table_owners])
             .await?;
-        session.commit().await
+        Ok(())
     }
 
     /// Ends the judgement of what ordinary roles define: this node has left the mesh.

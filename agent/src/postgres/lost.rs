@@ -62,7 +62,7 @@ async fn write(
     let sql = sql!("run_as_application");
     let values: super::session::Params<'_> = &[&owner, &statement, &rows, &seen];
     let written = session.rows(&sql, values).await?;
-    // The session ends here: code of users ran in it (see `sql/0006_run_as.sql`).
+    // The session ends here: code of users ran in it (see `schema/functions/security/run_as.sql`).
     written.iter().map(|row| column(sql.name, row, 0)).collect()
 }
 

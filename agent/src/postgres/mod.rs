@@ -31,18 +31,19 @@ pub mod lock_holders;
 pub mod log_files;
 mod lost;
 mod mesh;
-mod migrate;
 pub mod needed;
 mod observe;
 pub mod owner;
 mod pass;
 pub mod pinned;
+mod prepare;
 pub mod provision;
 mod purpose;
 mod queries;
 mod recovery;
 mod roles;
 mod rows;
+mod schema;
 mod schema_changes;
 mod schema_lease;
 mod schema_order;
@@ -69,10 +70,11 @@ pub use inspect::Inspector;
 pub use join::{CopyInto, CopySession};
 pub use lost::WholeRow;
 pub use mesh::{RetiredOrigin, Slot, Subscription};
-pub use migrate::{DatabaseIdentity, newest_migration};
 pub use pass::Passed;
+pub use prepare::DatabaseIdentity;
 pub use provision::{archive_file, provision, standbys_file, wal_disk, write_conf};
 pub use recovery::{RecoveryProgress, recovery};
+pub use schema::newest_migration;
 pub use schema_changes::PastChange;
 pub use schema_lease::{Bell, LeaseLook};
 pub use sequences::SequenceFix;
@@ -88,7 +90,7 @@ use crate::config::Settings;
 use pgaa_core::time::Mono;
 use purpose::Purpose;
 use session::{Session, sql};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -208,7 +210,11 @@ impl Postgres {
 
     /// A session of one's own.
     async fn open(&self, purpose: Purpose) -> Result<Session, SqlError> {
-        Session::open(&self.inner.place, &self.inner.database, purpose).await
+        let session = Session::open(&self.inner.place, &self.inner.database, purpose).await?;
+        if !self.inner.migrated.load(Ordering::Relaxed) {
+            schema::supported_format(&session).await?;
+        }
+        Ok(session)
     }
 
     fn give_back(&self, session: Session) {

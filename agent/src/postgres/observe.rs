@@ -9,7 +9,7 @@ use super::needed::Needed;
 use super::purpose::Purpose;
 use super::session::{Session, SqlError, chain, column, sql};
 use super::tables::{self, Structure};
-use super::{Postgres, ServerPlace};
+use super::{Postgres, ServerPlace, schema};
 use crate::clock::Clocks;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
 use pgaa_core::observed::{Fact, HeartbeatFacts, PostgresFacts, SlotFacts, SubscriptionFacts};
@@ -131,6 +131,7 @@ impl Postgres {
     ) -> Result<PostgresFacts, SqlError> {
         let session = &looking.session;
         if !looking.prepared {
+            schema::supported_format(session).await?;
             let mut facts = PostgresFacts::default();
             let ours = server(session, &mut facts).await?;
             looking.prepared = looking.in_mesh && ours && facts.pglogical.is_some();
@@ -222,6 +223,7 @@ impl Postgres {
             facts.tables.clone_from(&slow.structure.tables);
             facts.catalog = slow.structure.catalog;
             facts.schema_changes = slow.structure.schema_changes;
+            facts.awaits_upgrade = slow.structure.awaits_upgrade;
             facts.new_owners = slow.structure.new_owners;
             let triggers = &slow.structure.replica_triggers;
             facts.replica_triggers.clone_from(triggers);

@@ -42,7 +42,7 @@ impl Postgres {
         session.run_written(&sql!("workers_undo_ddl"), &[]).await?;
         let missing = sql!("run_as_missing");
         if column(missing.name, &session.row(&missing, &[]).await?, 0)? {
-            let sql = sql!("0006_run_as");
+            let sql = super::schema::RUN_AS;
             session.script(sql.name, sql.text).await?;
         }
         Ok(())

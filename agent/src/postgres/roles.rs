@@ -1,6 +1,6 @@
-//! Roles travel between the nodes: what has changed, and carrying it on. The functions of migration 13
+//! Roles travel between the nodes: what has changed, and carrying it on. The functions in `schema/functions/roles/`
 //! decide what travels, because a transaction that changes the schema publishes roles as well. With them
-//! travel the owners that `REASSIGN OWNED` has changed (migration 18).
+//! travel the owners that `REASSIGN OWNED` has changed.
 
 use super::Postgres;
 use super::purpose::Purpose;

@@ -352,7 +352,7 @@ type Tried<'a> = (usize, &'a Repair, Result<RepairOutcome, SqlError>);
 
 impl Repairs {
     /// How many rows are repaired without waiting for the answer to each. After an error in code of
-    /// users nothing more may run in the session (see `sql/0006_run_as.sql`). Where a constraint has to be
+    /// users nothing more may run in the session (see `schema/functions/security/run_as.sql`). Where a constraint has to be
     /// checked from here, each row has a transaction of several statements.
     fn at_once(&self) -> usize {
         match self.queries.runs_code || self.queries.deferrable {

@@ -1,6 +1,6 @@
 //! Schema changes of other nodes, and what they leave to be done here.
 //!
-//! Event triggers and apply workers do the rest (`sql/0011_schema_changes.sql`, `sql/0012_schema_changes_run.sql`).
+//! Event triggers and apply workers do the rest (`schema/functions/capture/`, `schema/functions/apply/`).
 
 use super::Postgres;
 use super::purpose::Purpose;

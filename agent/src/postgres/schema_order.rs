@@ -1,4 +1,4 @@
-//! Which schema changes this node and others have run, and in which order (`sql/0019_schema_order.sql`).
+//! Which schema changes this node and others have run, and in which order (`schema/functions/apply/order.sql`).
 //!
 //! Must not know what follows from it.
 

@@ -1,6 +1,6 @@
 //! Sequences that feed primary keys: two nodes must never give out the same value.
 //!
-//! Each node has a range of the values; `0010_sequences.sql` divides them. Changes nothing unasked.
+//! Each node has a range of the values; `functions/sequences/` divides them. Changes nothing unasked.
 
 use super::Postgres;
 use super::purpose::Purpose;
@@ -19,7 +19,7 @@ pub(super) struct Feeding {
     table: String,
     sequence: String,
     column: String,
-    /// Has each node a range of its values?
+    /// Has each node a range of its values, or its own steps?
     ranged: bool,
     first: i64,
     last: i64,
@@ -45,6 +45,7 @@ impl Feeding {
 pub(super) async fn list(
     session: &Session,
     excluded: &Vec<String>,
+    migrated: bool,
 ) -> Result<Vec<Feeding>, SqlError> {
     let sql = sql!("sequences");
     let rows = session.rows(&sql, &[excluded]).await?;
@@ -68,7 +69,28 @@ pub(super) async fn list(
     for feeding in &mut found {
         feeding.given = states.get(&feeding.sequence_oid).copied().unwrap_or(0);
     }
+    if migrated {
+        mark_stepped(session, &mut found).await?;
+    }
     Ok(found)
+}
+
+/// A stepped sequence is as safe as a range while it gives this node's values.
+async fn mark_stepped(session: &Session, found: &mut [Feeding]) -> Result<(), SqlError> {
+    let sql = sql!("sequences_stepped");
+    let mut stepped: BTreeMap<u32, (i64, Option<i64>)> = BTreeMap::new();
+    for row in &session.rows(&sql, &[]).await? {
+        let step = (column(sql.name, row, 1)?, column(sql.name, row, 2)?);
+        stepped.insert(column(sql.name, row, 0)?, step);
+    }
+    for feeding in found {
+        if let Some((step, own)) = stepped.get(&feeding.sequence_oid) {
+            // The ordinal is unknown for a moment after the migration.
+            feeding.ranged =
+                own.is_none_or(|own| feeding.given.checked_rem_euclid(*step) == Some(own));
+        }
+    }
+    Ok(())
 }
 
 async fn states(session: &Session, oids: &Vec<u32>) -> Result<BTreeMap<u32, i64>, SqlError> {
@@ -111,7 +133,7 @@ impl Postgres {
     ) -> Result<Vec<SequenceFix>, SqlError> {
         let session = self.take(Purpose::Change).await?;
         let mut fixes: Vec<SequenceFix> = Vec::new();
-        for feeding in list(&session, &self.inner.excluded_schemas).await? {
+        for feeding in list(&session, &self.inner.excluded_schemas, true).await? {
             let named = names.is_empty() || names.contains(&feeding.sequence);
             if !named || fixes.iter().any(|fix| fix.sequence == feeding.sequence) {
                 continue;

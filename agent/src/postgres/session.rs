@@ -41,7 +41,12 @@ macro_rules! sql {
     ($name:literal) => {
         $crate::postgres::session::Sql {
             name: $name,
-            text: include_str!(concat!("sql/", $name, ".sql")),
+            text: include_str!(concat!(
+                env!("CARGO_MANIFEST_DIR"),
+                "/src/postgres/sql/",
+                $name,
+                ".sql"
+            )),
         }
     };
 }
@@ -101,6 +106,17 @@ pub enum SqlError {
         /// What the driver says.
         source: tokio_postgres::Error,
     },
+    /// A newer agent has migrated the database.
+    #[error(
+        "this agent is too old for the database, which has format {found}; it knows format {known}. \
+         Install the newer pgaa-agent again"
+    )]
+    AgentTooOld {
+        /// The database's newest migration.
+        found: u32,
+        /// This agent's.
+        known: u32,
+    },
     /// The server answered something that doesn't fit.
     #[error("{what}: {found}")]
     Unexpected {
@@ -142,7 +158,7 @@ impl SqlError {
             }
             SqlError::Rejected { sqlstate, .. } => passing(sqlstate),
             SqlError::Refused { sqlstate, .. } => passing(sqlstate),
-            SqlError::Unexpected { .. } => false,
+            SqlError::Unexpected { .. } | SqlError::AgentTooOld { .. } => false,
         }
     }
 

@@ -391,6 +391,12 @@ impl Source {
 
     /// Brings the sequences here to the source's values.
     pub async fn copy_sequences(&self) -> Result<(), SourceError> {
+        // The source's agent may be older.
+        let has_table = "SELECT pg_catalog.to_regclass('pgaa.stepped_sequence') IS NOT NULL";
+        if self.ask(has_table).await? == "t" {
+            self.run_here(include_str!("sql/source_stepped_sequences.sql"))
+                .await?;
+        }
         self.run_here(include_str!("sql/source_sequences.sql"))
             .await
     }

@@ -4,7 +4,7 @@
 
 use super::purpose::Purpose;
 use super::session::{Session, SqlError, column, sql};
-use super::{Postgres, USER_SET, sequences};
+use super::{Postgres, USER_SET, schema, sequences};
 use pgaa_core::observed::{ReplicaTrigger, SequenceFacts, TableFacts};
 use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind};
 use ring::digest::{Context, SHA256};
@@ -19,6 +19,7 @@ pub(super) struct Structure {
     pub(super) catalog: u64,
     pub(super) schema_changes: u64,
     pub(super) new_owners: bool,
+    pub(super) awaits_upgrade: bool,
     pub(super) has_rows: bool,
 }
 
@@ -39,7 +40,7 @@ pub(super) async fn read(
         true => (changes(session).await?, new_owners(session).await?),
         false => (0, false),
     };
-    let mut feeding = plain_sequences(session, excluded).await?;
+    let mut feeding = plain_sequences(session, excluded, migrated).await?;
     let mut tables = Vec::with_capacity(rows.len());
     let mut oids = Vec::with_capacity(rows.len());
     for row in &rows {
@@ -59,6 +60,7 @@ pub(super) async fn read(
         catalog: digest(&tables),
         schema_changes,
         new_owners,
+        awaits_upgrade: migrated && schema::awaits_upgrade(session).await?,
         unreplicated: unreplicated(session, excluded).await?,
         replica_triggers: replica_triggers(session, excluded).await?,
         tables,
@@ -87,9 +89,10 @@ async fn new_owners(session: &Session) -> Result<bool, SqlError> {
 async fn plain_sequences(
     session: &Session,
     excluded: &Vec<String>,
+    migrated: bool,
 ) -> Result<BTreeMap<u32, Vec<SequenceFacts>>, SqlError> {
     let mut feeding: BTreeMap<u32, Vec<SequenceFacts>> = BTreeMap::new();
-    for found in sequences::list(session, excluded).await? {
+    for found in sequences::list(session, excluded, migrated).await? {
         if let Some(trouble) = found.trouble() {
             feeding.entry(found.table_oid).or_default().push(trouble);
         }
@@ -190,7 +193,8 @@ impl Postgres {
         if !replicated {
             let enter = sql!("table_into_set");
             let values: super::session::Params<'_> = &[&oid];
-            if send_existing {
+            let separate = session.maybe(&sql!("upgrade_keyless"), values).await?;
+            if send_existing && separate.is_none() {
                 session.run_written(&sql!("table_lock"), &[&oid]).await?;
                 session
                     .run_written(&sql!("rows_set_aside"), &[&oid])

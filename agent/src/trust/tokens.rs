@@ -71,7 +71,8 @@ pub struct TokenEntry {
     pub expires_at: Option<Wall>,
     /// Taken back?
     pub revoked: bool,
-    /// How often each machine was enrolled with it; 0 for one that is expected.
+    /// 1 for each machine that was enrolled with it, 0 for one that is expected. Tokens of format 4 have instead
+    /// how many machines each member has enrolled.
     pub uses: BTreeMap<NodeId, u64>,
     /// How many machines it is for; `None` for any number.
     #[serde(default)]
@@ -90,6 +91,18 @@ pub struct Expected {
 }
 
 impl TokenEntry {
+    /// How many machines were enrolled with it.
+    fn machines(&self) -> usize {
+        let counts = self
+            .uses
+            .values()
+            .map(|count| usize::try_from(*count).unwrap_or(usize::MAX));
+        match self.machines_max {
+            Some(_) => counts.filter(|count| *count > 0).count(),
+            None => counts.fold(0, usize::saturating_add),
+        }
+    }
+
     /// May this machine use it? Without one: may any further machine?
     fn usable(&self, now: Wall, machine: Option<NodeId>) -> Result<(), TokenRefused> {
         if self.revoked {
@@ -262,7 +275,7 @@ impl Tokens {
             id: id.clone(),
             created_at: entry.created_at,
             expires_at: entry.expires_at,
-            uses: entry.uses.values().filter(|count| **count > 0).count(),
+            uses: entry.machines(),
             machines_max: entry.machines_max,
             refused: entry.usable(now, None).err(),
         };
@@ -305,7 +318,7 @@ impl Tokens {
                 .get_mut(id)
                 .ok_or_else(|| TokensError::Unknown(id.clone()))?;
             let count = entry.uses.entry(machine).or_default();
-            *count = count.saturating_add(1);
+            *count = (*count).max(1);
             Ok(())
         })
     }

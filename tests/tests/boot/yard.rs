@@ -118,6 +118,14 @@ impl Yard {
         Ok(yard)
     }
 
+    /// Machines that are added from now on have this package installed.
+    pub fn use_package(&mut self, package: &Path) -> Result<()> {
+        self.image = self
+            .bare
+            .with_package(package, &self.directory.0.join("other-package"))?;
+        Ok(())
+    }
+
     /// Makes one more machine.
     pub fn add(&mut self) -> Result<()> {
         let user_data = self.user_data.clone();

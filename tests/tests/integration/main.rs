@@ -29,6 +29,7 @@ mod ordinary;
 mod partitions;
 mod provision;
 mod random;
+mod releases;
 mod restore;
 mod resume;
 mod resync;

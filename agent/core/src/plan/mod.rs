@@ -310,7 +310,9 @@ fn tables_into_set(view: &View<'_>, plan: &mut Plan) {
     plan.findings.extend(verdict.findings);
     let triggers = tables::judge_triggers(&view.postgres.replica_triggers);
     plan.findings.extend(triggers);
-    if view.inputs.life.stage == Stage::Ready {
+    plan.findings.extend(crate::upgrade::finding(view.inputs));
+    // An outdated member doesn't subscribe to tables without a primary key.
+    if view.inputs.life.stage == Stage::Ready && !view.postgres.awaits_upgrade {
         let send_existing = !view.postgres.slots.is_empty();
         let add = verdict.add.into_iter();
         plan.actions.extend(add.map(|table| Action::AddTable {

@@ -8,10 +8,13 @@ use serde::{Deserialize, Serialize};
 pub enum RepairMode {
     /// Nothing.
     #[default]
+    #[serde(alias = "None")]
     Off,
     /// It is told what would be done.
+    #[serde(alias = "Told")]
     DryRun,
     /// They are repaired.
+    #[serde(alias = "Done")]
     On,
 }
 
@@ -23,6 +26,7 @@ pub struct ComparisonRequest {
     /// Without rests between ranges.
     pub eager: bool,
     /// What is done about rows that differ.
+    #[serde(alias = "mending")]
     pub repair_mode: RepairMode,
     /// Go on with the comparison that was broken off last, whatever else is wished.
     pub resume: bool,

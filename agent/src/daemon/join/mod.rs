@@ -24,6 +24,7 @@ use pgaa_core::record::JoinPhase;
 use pgaa_core::roster::Roster;
 use pgaa_core::status::Progress;
 use pgaa_core::time::Mono;
+use pgaa_core::upgrade::join_obstacle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -82,7 +83,13 @@ pub async fn run(node: Arc<Node>) {
             Stage::Ready if node.resync_wanted.swap(false, Ordering::Relaxed) => {}
             Stage::Single | Stage::Ready | Stage::Leaving | Stage::Left => continue,
         }
-        let ended = attempt(&Joiner(&node)).await;
+        let outdated = node
+            .knowledge
+            .with_roster(|roster| join_obstacle(roster, node.id()));
+        let ended = match outdated.flatten() {
+            Some(obstacle) => Err(JoinFailure(obstacle)),
+            None => attempt(&Joiner(&node)).await,
+        };
         node.join_progress.send_replace(None);
         match ended {
             Ok(()) => {

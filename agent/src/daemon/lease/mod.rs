@@ -122,6 +122,12 @@ pub async fn answer(node: &Arc<Node>, from: NodeId, ask: LeaseAsk) -> Result<Lea
     let heard = Heard::of(from, &roster);
     let mut verdict = lease.judge(me, (from, heard), &ask, now);
     let begins = matches!(ask.kind, LeaseKind::Acquire | LeaseKind::AcquireAnew);
+    if begins && let Some(reason) = pgaa_core::upgrade::join_obstacle(&roster, from) {
+        verdict = LeaseVerdict::Denied {
+            holder: None,
+            reason,
+        };
+    }
     if verdict == LeaseVerdict::Granted
         && begins
         && let Err(holder) = node.votes.admit_joiner(from, node.clocks.mono())

@@ -1,5 +1,5 @@
 //! Removes what keeps late rows from crashing pglogical, when no such row can arrive any more: generated columns get
-//! their own expressions back, and views lose a trigger. See `postgres/sql/0017_generated.sql`.
+//! their own expressions back, and views lose a trigger. See `postgres/schema/functions/apply/generated_columns.sql`.
 
 use super::super::node::Node;
 use log::debug;

@@ -1,5 +1,5 @@
 //! Tells the other nodes what is installed here, so that they refuse schema changes which this server can't run.
-//! See `postgres/sql/0021_servers.sql`.
+//! See `postgres/schema/functions/capture/servers.sql`.
 
 use super::super::node::Node;
 use log::debug;

@@ -230,6 +230,10 @@ fn no_statement_runs_code_of_an_ordinary_role() {
     };
     for file in files(&source().join("postgres"), ".sql") {
         let name = file.file_name().unwrap().to_str().unwrap();
+        // The functions of these frozen migrations are replaced before anybody can call them.
+        if ("0001".."0022").contains(&name) {
+            continue;
+        }
         add(name, &fs::read_to_string(&file).unwrap());
     }
     for (name, code) in sources() {

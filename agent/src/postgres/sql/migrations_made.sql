@@ -1,2 +1,2 @@
--- The migrations that were made. Reads only.
-SELECT m.number FROM pgaa.migration AS m ORDER BY m.number
+-- The newest migration that was made, or 0. Reads only.
+SELECT coalesce(pg_catalog.max(m.number), 0) FROM pgaa.migration AS m

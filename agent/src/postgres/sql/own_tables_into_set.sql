@@ -7,5 +7,6 @@ SELECT pglogical.replication_set_add_table(s.set_name, c.oid)
   JOIN pg_catalog.pg_class AS c ON c.relnamespace = n.oid
                                AND c.relname IN ('heartbeat', 'role', 'schema_change', 'schema_term', 'sequence_value', 'server')
  WHERE s.set_name = $1::name
+   AND (c.relname = 'heartbeat' OR NOT (SELECT l.awaits_upgrade FROM pgaa.local AS l))
    AND NOT EXISTS (SELECT FROM pglogical.replication_set_table AS t
                     WHERE t.set_id = s.set_id AND t.set_reloid = c.oid)

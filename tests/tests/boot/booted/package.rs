@@ -7,7 +7,9 @@ use crate::machine::Machine;
 use crate::seconds;
 use crate::yard::{Yard, play, play_with};
 use anyhow::{Result, ensure};
+use pgaa_agent::postgres::newest_migration;
 use pgaa_core::state::NodeState;
+use pgaa_tests::release;
 use pgaa_tests::workload::token;
 use std::path::Path;
 
@@ -32,10 +34,13 @@ fn an_existing_server_keeps_what_it_has() -> Result<()> {
     })
 }
 
-/// One machine after the other gets a newer package while all are written to.
+/// Machines of the newest release get this package one after the other, while all are written to.
 #[test]
 fn an_upgrade_under_load_breaks_no_edge() -> Result<()> {
-    play(3, |yard| {
+    let released = release::built(release::newest()?)?.join("pgaa-agent.deb");
+    play(0, |yard| {
+        yard.use_package(&released)?;
+        (0..3).try_for_each(|_| yard.add())?;
         yard.switch_on()?;
         let all: Vec<&Machine> = yard.machines().iter().collect();
         yard.await_mesh(seconds(120), &all)?;
@@ -155,6 +160,8 @@ fn is_upgraded(yard: &Yard, machine: &Machine, next: &Path) -> Result<()> {
         ensure!(node.state == NodeState::Ready && node.generation > generation);
         Ok(())
     })?;
+    let format = machine.sql("select max(number) from pgaa.migration")?;
+    ensure!(format == newest_migration().to_string(), "format {format}");
     let now = starts_of_postgres(machine)?;
     ensure!(now == starts, "the upgrade restarted PostgreSQL");
     is_sound(machine)

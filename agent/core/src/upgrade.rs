@@ -1,0 +1,63 @@
+//! What waits while members run an agent that replicates no schema changes and roles.
+//!
+//! Such a member lacks our replicated tables, and a row of one of them would stop its stream. Must not know how a
+//! database is migrated.
+
+use crate::ids::NodeId;
+use crate::life::Stage;
+use crate::plan::Inputs;
+use crate::record::NodeRecord;
+use crate::roster::Roster;
+use crate::state::NodeState;
+use crate::status::{Finding, Health};
+
+/// The migration from which on a node has all of our replicated tables.
+pub const SHARED_FORMAT: u32 = 21;
+
+/// The other members that are not known to have those tables.
+fn outdated(roster: &Roster, me: NodeId) -> Vec<String> {
+    let lacks = |member: &NodeId| {
+        let record = roster.records.get(member);
+        *member != me && record.is_none_or(|record| record.versions.schema < SHARED_FORMAT)
+    };
+    let members = roster.members().into_iter().filter(lacks);
+    members.map(|member| roster.name_of(member)).collect()
+}
+
+fn is_awaited(inputs: &Inputs<'_>) -> bool {
+    let postgres = inputs.observed.postgres.known();
+    postgres.is_some_and(|facts| facts.awaits_upgrade)
+}
+
+/// Does this node still wait, although no member is outdated any more?
+#[must_use]
+pub fn can_finish(inputs: &Inputs<'_>) -> bool {
+    let members = inputs.roster.filter(|_| inputs.life.stage != Stage::Left);
+    is_awaited(inputs) && members.is_none_or(|roster| outdated(roster, inputs.me).is_empty())
+}
+
+/// Names the members that this node waits for.
+#[must_use]
+pub fn finding(inputs: &Inputs<'_>) -> Option<Finding> {
+    let names = outdated(inputs.roster.filter(|_| is_awaited(inputs))?, inputs.me).join(", ");
+    (!names.is_empty()).then(|| Finding {
+        severity: Health::Degraded,
+        code: "upgrade_pending".to_owned(),
+        text: format!(
+            "schema changes, roles and joins wait until pgaa-agent is upgraded on {names}"
+        ),
+        command: format!("apt install ./pgaa-agent_*.deb, on {names}"),
+    })
+}
+
+/// Why `joiner` can't join: it runs such an agent, or a member does.
+#[must_use]
+pub fn join_obstacle(roster: &Roster, joiner: NodeId) -> Option<String> {
+    let blocks = |record: &&NodeRecord| {
+        // Later agents publish format 0 while their server is down, but always a key.
+        let outdated = record.versions.schema < SHARED_FORMAT && record.key.is_none();
+        outdated && (record.node == joiner || record.state == NodeState::Ready)
+    };
+    let record = roster.records.values().find(blocks)?;
+    Some(format!("upgrade pgaa-agent on {} first", record.name))
+}

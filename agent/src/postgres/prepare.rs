@@ -1,0 +1,94 @@
+//! Makes role, database, extensions and our schema, each when it is missing, and sets who may use
+//! the schemas.
+//!
+//! Must not touch anything of the user's.
+
+use super::purpose::Purpose;
+use super::session::{Session, SqlError, column, sql};
+use super::{OWN_SET, Postgres, schema};
+use pgaa_core::ids::{DataEpoch, NodeId};
+use std::sync::atomic::Ordering;
+use uuid::Uuid;
+
+/// Whose database it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DatabaseIdentity {
+    /// The node.
+    pub node: NodeId,
+    /// The epoch minted with the database.
+    pub epoch: DataEpoch,
+}
+
+impl Postgres {
+    /// Makes what is missing of role, database, extensions and schema, and claims the database
+    /// for `node`. May be run at any time; a second run changes nothing.
+    ///
+    /// A database that another node has claimed is refused: it came with an image or a copied
+    /// disk, and two nodes must not share an identity.
+    pub async fn prepare(&self, node: NodeId) -> Result<DatabaseIdentity, SqlError> {
+        self.refuse_newer_format().await?;
+        self.prepare_cluster().await?;
+        let session = self.take(Purpose::Long).await?;
+        session
+            .run_written(&sql!("extension_ddl"), &[&"pglogical"])
+            .await?;
+        session
+            .run_written(&sql!("extension_ddl"), &[&"pg_walinspect"])
+            .await?;
+        session.begin().await?;
+        schema::upgrade(&session).await?;
+        self.correct_access(&session).await?;
+        session.commit().await?;
+        self.take_in_own_tables(&session).await?;
+        self.inner.migrated.store(true, Ordering::Relaxed);
+        let sql = sql!("claim");
+        let row = session.row(&sql, &[&node.0]).await?;
+        let (holder, epoch): (Uuid, Uuid) =
+            (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+        self.give_back(session);
+        self.inner.watch.lock().await.forget();
+        if holder != node.0 {
+            return Err(SqlError::Unexpected {
+                what: "claiming the database",
+                found: format!(
+                    "database {} belongs to node {holder}, and this agent is {node}: restore that \
+                     node's state directory, or give this machine an empty data directory",
+                    self.inner.database
+                ),
+            });
+        }
+        Ok(DatabaseIdentity {
+            node,
+            epoch: DataEpoch(epoch),
+        })
+    }
+
+    /// What a new version of the agent brings to a node that is in a mesh already.
+    async fn take_in_own_tables(&self, session: &Session) -> Result<(), SqlError> {
+        session.run_written(&sql!("workers_ddl"), &[]).await?;
+        let own = [&self.inner.place.role, &self.inner.mesh_role];
+        session
+            .rows(&sql!("roles_keep"), &[&own.as_slice()])
+            .await?;
+        session
+            .rows(&sql!("own_tables_into_set"), &[&OWN_SET])
+            .await?;
+        Ok(())
+    }
+
+    /// Roles and the database.
+    async fn prepare_cluster(&self) -> Result<(), SqlError> {
+        let inner = &self.inner;
+        let session = Session::open(&inner.place, "postgres", Purpose::Long).await?;
+        session
+            .run_written(&sql!("role_ddl"), &[&inner.mesh_role])
+            .await?;
+        session
+            .run_written(&sql!("owner_ddl"), &[&inner.owner])
+            .await?;
+        session
+            .run_written(&sql!("database_ddl"), &[&inner.database, &inner.owner])
+            .await?;
+        Ok(())
+    }
+}

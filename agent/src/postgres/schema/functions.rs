@@ -1,0 +1,104 @@
+//! The SQL functions of the schema `pgaa`: one file for each function or small family.
+//!
+//! All are installed again when a file or a definition in the database has changed. `CREATE OR REPLACE` can't remove
+//! a function or change its signature: a migration drops it for that.
+//!
+//! Many of them run in the sessions of ordinary roles. So they set what they depend on, qualify every name, and
+//! contain no backslash, whose meaning depends on `standard_conforming_strings`.
+
+use crate::postgres::session::{Session, Sql, SqlError, sql};
+use ring::digest::{Context, SHA256};
+
+macro_rules! files {
+    ($($name:literal,)*) => {
+        &[$(Sql { name: $name, text: include_str!(concat!("functions/", $name, ".sql")) }),*]
+    };
+}
+
+/// In the order of installation: a function in the language SQL follows those that it calls.
+const FILES: &[Sql] = files![
+    "heartbeat/stamp_arrival",
+    "security/run_as",
+    "security/applied_code",
+    "security/refuse_untrusted",
+    "security/transaction_state",
+    "lease/known_changes",
+    "lease/acquire",
+    "lease/confirm",
+    "lexer/statements",
+    "lexer/current_statement",
+    "sequences/width",
+    "sequences/highest_value",
+    "sequences/range_sequence",
+    "sequences/next_range",
+    "sequences/stepped",
+    "sequences/spread",
+    "sequences/widen",
+    "sequences/setval",
+    "sequences/restart",
+    "capture/classify",
+    "capture/temporary",
+    "capture/begin_change",
+    "capture/end_change",
+    "capture/refusals",
+    "capture/drops",
+    "capture/change_log",
+    "capture/replication_sets",
+    "capture/follow_change",
+    "capture/unsent_rows",
+    "capture/column_values",
+    "capture/publish_change",
+    "capture/servers",
+    "apply/late_rows",
+    "apply/misfit_rows",
+    "apply/renamed_tables",
+    "apply/dropped_tables",
+    "apply/adapt_statement",
+    "apply/failed_statements",
+    "apply/run_statement",
+    "apply/run_change",
+    "apply/generated_columns",
+    "apply/guarded_names",
+    "apply/order",
+    "roles/items",
+    "roles/statements",
+    "roles/author_rights",
+    "roles/apply",
+    "roles/publish",
+    "roles/owners",
+];
+
+/// Installs the functions unless the database has exactly these. Must run in a transaction.
+pub(super) async fn install(session: &Session) -> Result<(), SqlError> {
+    let mut source = Context::new(&SHA256);
+    for file in FILES {
+        source.update(file.text.as_bytes());
+    }
+    let source = source.finish().as_ref().to_vec();
+    let store = sql!("functions_checksum");
+    if session.maybe(&store, &[&source]).await?.is_some() {
+        for file in FILES {
+            session.script(file.name, file.text).await?;
+        }
+        session.rows(&store, &[&source]).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs::read_dir;
+    use std::path::Path;
+
+    #[test]
+    fn every_file_is_installed() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/postgres/schema/functions");
+        let folders = read_dir(&root).unwrap().map(|entry| entry.unwrap().path());
+        for file in folders.flat_map(|folder| read_dir(folder).unwrap()) {
+            let path = file.unwrap().path().with_extension("");
+            let listed = FILES.iter().any(|file| root.join(file.name) == path);
+            assert!(listed, "add {} to FILES", path.display());
+        }
+    }
+}

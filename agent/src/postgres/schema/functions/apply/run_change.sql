@@ -1,0 +1,120 @@
+-- The trigger that runs a schema change when its row arrives.
+
+-- The table that a statement changes or indexes.
+CREATE OR REPLACE FUNCTION pgaa.table_of(change pgaa.schema_change) RETURNS text LANGUAGE plpgsql AS $function$
+DECLARE
+    name text := (pg_catalog.regexp_match(change.statement, pg_catalog.replace(
+        '[[:<:]](?:table|on)#(?:if#exists#)?(?:only#)?((?:[[:alnum:]_$.]|"[^"]*")+)', '#', '[[:space:]]+'), 'i'))[1];
+    found oid := (SELECT pgaa.relation_in(pg_catalog.substr(s.setting, 13), change.author, name)
+                    FROM pg_catalog.unnest(change.settings) AS s(setting)
+                   WHERE pg_catalog.starts_with(s.setting, 'search_path='));
+BEGIN
+    RETURN (SELECT pg_catalog.format('%I.%I', n.nspname, c.relname)
+              FROM pg_catalog.pg_class AS c
+              JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+             WHERE c.oid = found);
+END
+$function$;
+
+-- The table whose policies would hide rows from its owner, or refuse them, where all rows are written that the author of a
+-- change has.
+CREATE OR REPLACE FUNCTION pgaa.policies_forced(change pgaa.schema_change) RETURNS regclass LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN (SELECT c.oid FROM pg_catalog.pg_class AS c
+             WHERE c.relforcerowsecurity AND c.oid = pg_catalog.to_regclass(CASE
+                   WHEN change.tag IN ('UPDATE', 'DELETE') THEN change.rewritten[1]
+                   WHEN change.tag = 'INSERT' THEN
+                       pg_catalog.substring(change.statement, '^INSERT INTO ((?:[^" ]|"[^"]*")+) ') END));
+END
+$function$;
+
+-- On receivers: runs a statement of another node, in the place that it has in the stream. BEFORE, because
+-- pglogical never closes the table for an AFTER trigger, and PostgreSQL would log that each time.
+CREATE OR REPLACE FUNCTION pgaa.run_change() RETURNS trigger
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    seen text := coalesce((SELECT NEW.seen ->> l.node::text FROM pgaa.local AS l), '-infinity');
+    schema text;
+    relation text;
+    forced regclass;
+    cleared text[] := '{}';
+    lent text[];
+    item text;
+BEGIN
+    -- A node that joins copies this table with all others.
+    IF coalesce(pg_catalog.current_setting('pgaa.missed', true), '') <> 'on'
+       AND NOT EXISTS (SELECT FROM pg_catalog.pg_stat_get_activity(pg_catalog.pg_backend_pid()) AS a
+                        WHERE a.backend_type ~ '^pglogical apply') THEN
+        RETURN NEW;
+    END IF;
+    IF NOT pgaa.take_turn(NEW) THEN
+        RETURN NULL;
+    END IF;
+    LOOP
+        BEGIN
+            forced := CASE WHEN NEW.tag IN ('INSERT', 'UPDATE', 'DELETE') THEN pgaa.policies_forced(NEW) END;
+            IF forced IS NOT NULL THEN
+                EXECUTE pg_catalog.format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', forced);
+            END IF;
+            PERFORM pgaa.run_statement(NEW, seen);
+            IF forced IS NOT NULL THEN
+                EXECUTE pg_catalog.format('ALTER TABLE %s FORCE ROW LEVEL SECURITY', forced);
+            END IF;
+            EXIT;
+        EXCEPTION
+        -- The second: a value that its author didn't know, and that a cast or an expression can't take.
+        WHEN integrity_constraint_violation OR data_exception THEN
+            GET STACKED DIAGNOSTICS schema = SCHEMA_NAME, relation = TABLE_NAME;
+            relation := CASE WHEN relation = '' THEN pgaa.table_of(NEW)
+                             ELSE pg_catalog.format('%I.%I', schema, relation) END;
+            IF NEW.tag = 'INSERT' THEN
+                -- All rows of a table that has got a primary key. Some have come by themselves meanwhile.
+                PERFORM pgaa.compare_whole(relation);
+                EXIT;
+            END IF;
+            -- Code of the author may have written the error: it must not name tables of others.
+            IF relation = ANY (cleared)
+               OR NOT EXISTS (SELECT FROM pg_catalog.pg_class AS c
+                               WHERE c.oid = pg_catalog.to_regclass(relation)
+                                 AND pg_catalog.pg_has_role(NEW.author, c.relowner, 'USAGE'))
+               OR NOT pgaa.make_way(relation, NEW, NEW.tag = 'ALTER TABLE' AND relation = pgaa.table_of(NEW)
+                                                   AND NEW.statement ~* 'primary[[:space:]]+key') THEN
+                -- The agent tries it beside the streams, and says which rows have to be corrected.
+                INSERT INTO pgaa.schema_index (node, number, problem) VALUES (NEW.node, NEW.number, SQLERRM);
+                EXIT;
+            END IF;
+            cleared := cleared || relation;
+        WHEN syntax_error_or_access_rule_violation OR invalid_schema_name OR object_not_in_prerequisite_state THEN
+            IF NEW.tag = 'UPDATE' THEN
+                -- The values of a new column. Their owner may have no right to write them.
+                PERFORM pgaa.compare_whole(NEW.rewritten[1]);
+                EXIT;
+            END IF;
+            IF lent IS NULL THEN
+                lent := pgaa.lend_rights(NEW);
+                CONTINUE WHEN lent <> '{}';
+            END IF;
+            CONTINUE WHEN SQLSTATE = '42704' AND pgaa.revive_roles(NEW, SQLERRM);
+            -- It needs what could not be done here, or an index that a failed CREATE INDEX CONCURRENTLY has left on its
+            -- node.
+            IF NOT (NEW.tag = 'ALTER INDEX' AND SQLSTATE = '42P01' OR pgaa.concerns_failed_one(NEW.statement)) THEN
+                RAISE;
+            END IF;
+            INSERT INTO pgaa.schema_index (node, number, problem) VALUES (NEW.node, NEW.number, SQLERRM);
+            EXIT;
+        -- Code of users refuses it here, such as a function that a materialized view calls.
+        WHEN raise_exception OR assert_failure THEN
+            INSERT INTO pgaa.schema_index (node, number, problem) VALUES (NEW.node, NEW.number, SQLERRM);
+            EXIT;
+        END;
+    END LOOP;
+    FOREACH item IN ARRAY coalesce(lent, '{}') LOOP
+        EXECUTE pgaa.role_statement(NEW.author, item, NULL);
+    END LOOP;
+    IF cleared <> '{}' THEN
+        PERFORM pgaa.put_back();
+    END IF;
+    PERFORM pgaa.note_order(NEW);
+    RETURN NEW;
+END
+$function$;

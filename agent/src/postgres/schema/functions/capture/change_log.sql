@@ -1,0 +1,67 @@
+-- Writes and reads pgaa.schema_change. Changes are not numbered by nextval(), which would change the application's
+-- lastval().
+
+CREATE OR REPLACE FUNCTION pgaa.next_change_number() RETURNS int8 LANGUAGE plpgsql AS $function$
+DECLARE
+    number int8;
+BEGIN
+    LOCK TABLE pgaa.number_lock IN EXCLUSIVE MODE;
+    number := pgaa.count_up('pgaa.schema_change_number');
+    RAISE EXCEPTION 'unlocked' USING ERRCODE = 'PGAA1';
+EXCEPTION WHEN SQLSTATE 'PGAA1' THEN
+    RETURN number;
+END
+$function$;
+
+-- The number of the newest change of each node that is here. Reads one row of each node.
+CREATE OR REPLACE FUNCTION pgaa.newest_changes() RETURNS jsonb LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+    newest jsonb := '{}';
+    below uuid := 'ffffffff-ffff-ffff-ffff-ffffffffffff';
+    highest int8;
+BEGIN
+    LOOP
+        SELECT c.node, c.number INTO below, highest FROM pgaa.schema_change AS c
+         WHERE c.node < below ORDER BY c.node DESC, c.number DESC LIMIT 1;
+        EXIT WHEN NOT FOUND;
+        newest := newest || pg_catalog.jsonb_build_object(below, highest);
+    END LOOP;
+    RETURN newest;
+END
+$function$;
+
+-- Who runs the statement, and the settings that change its meaning. To be called before anything else:
+-- what an event trigger changes itself fires note_caller() again.
+CREATE OR REPLACE FUNCTION pgaa.caller(OUT author name, OUT settings text[]) LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    author := pg_catalog.current_setting('pgaa.caller');
+    settings := ARRAY['search_path=' || pg_catalog.current_setting('pgaa.caller_path'),
+        'standard_conforming_strings=' || pg_catalog.current_setting('pgaa.caller_strings'),
+        'array_nulls=' || pg_catalog.current_setting('array_nulls'),
+        'check_function_bodies=' || pg_catalog.current_setting('check_function_bodies'),
+        'datestyle=' || pg_catalog.current_setting('datestyle'),
+        'intervalstyle=' || pg_catalog.current_setting('intervalstyle'),
+        'default_toast_compression=' || pg_catalog.current_setting('default_toast_compression'),
+        'timezone=' || pg_catalog.current_setting('timezone'),
+        'timezone_abbreviations=' || pg_catalog.current_setting('timezone_abbreviations'),
+        'transform_null_equals=' || pg_catalog.current_setting('transform_null_equals'),
+        'xmloption=' || pg_catalog.current_setting('xmloption')];
+END
+$function$;
+
+-- Writes a statement for the other nodes. To be called after need_schema_lease().
+CREATE OR REPLACE FUNCTION pgaa.record_change(
+    author name, settings text[], tag text, statement text, rewritten text[]) RETURNS void
+    LANGUAGE plpgsql AS $function$
+BEGIN
+    INSERT INTO pgaa.schema_change
+           (node, number, term, after, known, ordinal, author, rights, tag, statement, settings, rewritten, seen)
+    SELECT c.node, pgaa.next_change_number(), c.term, c.after, c.known, c.ordinal,
+           author, pgaa.rights_of(author, 'USAGE'), tag, statement, settings, coalesce(rewritten, '{}'),
+           (SELECT coalesce(pg_catalog.jsonb_object_agg(h.node, h.sent_at), '{}') FROM pgaa.heartbeat AS h)
+      FROM pgaa.schema_commit AS c;
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'this transaction has no schema lease' USING ERRCODE = 'object_not_in_prerequisite_state';
+    END IF;
+END
+$function$;

@@ -1,0 +1,58 @@
+-- These relations, and those that inherit from them.
+CREATE OR REPLACE FUNCTION pgaa.with_heirs(relations oid[]) RETURNS oid[] LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+    heirs oid[] := relations;
+BEGIN
+    WHILE heirs IS NOT NULL LOOP
+        heirs := ARRAY(SELECT i.inhrelid FROM pg_catalog.pg_inherits AS i
+                        WHERE i.inhparent = ANY (heirs) AND i.inhrelid <> ALL (relations));
+        EXIT WHEN heirs = '{}';
+        relations := relations || heirs;
+    END LOOP;
+    RETURN relations;
+END
+$function$;
+
+-- What has to be done on every node after a statement, for the relations that it created or changed. `created`:
+-- sequences, also those that may have got other bounds.
+CREATE OR REPLACE FUNCTION pgaa.follow_change(tag text, relations oid[], created oid[], author int4) RETURNS void
+    LANGUAGE plpgsql AS $function$
+DECLARE
+    sequence record;
+    new record;
+BEGIN
+    PERFORM pgaa.replicate_tables(relations);
+    SELECT pg_catalog.bool_or(pg_catalog.age(t.xmin) <= 0) AS tables,
+           pg_catalog.bool_or(x.indisprimary AND pg_catalog.age(x.xmin) <= 0) AS keys
+      INTO new
+      FROM pg_catalog.pg_class AS c
+      JOIN pg_catalog.pg_type AS t ON t.oid = c.reltype
+      LEFT JOIN pg_catalog.pg_index AS x ON x.indrelid = c.oid
+     WHERE c.oid = ANY (relations);
+    IF new.keys THEN
+        PERFORM pgaa.replace_keys(relations);
+    END IF;
+    IF new.tables THEN
+        PERFORM pgaa.note_reused_names(tag, relations);
+        PERFORM pgaa.guard_names(relations);
+    END IF;
+    PERFORM pgaa.guard_generated(relations);
+    FOR sequence IN
+        -- An existing one has no range yet, or lost it to widening_of(). ALTER SEQUENCE writes its other rows anew.
+        SELECT s.seqrelid, s.seqmin = 1 AND s.seqmax > pgaa.range_width(s.seqtypid) AND NOT made.now AS used,
+               CASE WHEN made.now THEN author ELSE coalesce(r.base, author) END AS base
+          FROM pg_catalog.pg_sequence AS s
+          JOIN pg_catalog.pg_attribute AS a ON a.attrelid = s.seqrelid AND a.attnum = 1
+         CROSS JOIN LATERAL (SELECT pg_catalog.age(a.xmin) <= 0) AS made(now)
+          LEFT JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
+         WHERE s.seqrelid = ANY (created)
+           AND (made.now OR r.sequence IS NULL OR s.seqmax <> s.seqmin + pgaa.width_of(s.seqrelid) - 2)
+    LOOP
+        IF pgaa.is_stepped(sequence.seqrelid) THEN
+            PERFORM pgaa.align_sequence(sequence.seqrelid);
+        ELSE
+            PERFORM pgaa.range_sequence(sequence.seqrelid, sequence.base, sequence.used);
+        END IF;
+    END LOOP;
+END
+$function$;

@@ -1,0 +1,82 @@
+-- Schema changes that the mesh can't take.
+
+-- Fails if a node joins, for a statement that changes something or (`dropping`) drops it: end_change.sql calls it
+-- in event triggers. Objects of our own and pglogical's schema are nobody else's business, and a refreshed materialized
+-- view is no change of structure.
+CREATE OR REPLACE FUNCTION pgaa.refuse_while_joining(tag text, dropping boolean) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    joining pgaa.joining;
+    refused boolean;
+BEGIN
+    SELECT j.* INTO joining FROM pgaa.joining AS j
+     WHERE j.until OPERATOR(pg_catalog.>) pg_catalog.clock_timestamp();
+    IF NOT FOUND THEN
+        RETURN;
+    ELSIF dropping THEN
+        refused := EXISTS (
+            SELECT FROM pg_catalog.pg_event_trigger_dropped_objects() AS o
+             WHERE NOT o.is_temporary
+               AND coalesce(o.schema_name, '') OPERATOR(pg_catalog.!~) '^(pgaa|pglogical)$|^pg_temp|^pg_toast');
+    ELSE
+        refused := EXISTS (
+            SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
+             WHERE coalesce(c.schema_name, '') OPERATOR(pg_catalog.!~) '^(pgaa|pglogical)$|^pg_temp|^pg_toast'
+               AND c.command_tag OPERATOR(pg_catalog.<>) 'REFRESH MATERIALIZED VIEW');
+    END IF;
+    IF refused THEN
+        RAISE EXCEPTION USING
+            ERRCODE = 'object_in_use',
+            MESSAGE = pg_catalog.format('%s: node %s is joining the mesh, and the schema can''t '
+                                        'change meanwhile', tag, joining.joiner),
+            HINT = 'Try again when it is ready: pgaa-agent status shows how far it has come.';
+    END IF;
+END
+$function$;
+
+-- Rails, Prisma and others take an advisory lock, so that a second migration waits and then finds nothing to do. That lock
+-- holds on one node only. A second migration on another node is ended at its first statement, which the last holder of the
+-- lease has just run: else the two would take turns, and both could fail.
+CREATE OR REPLACE FUNCTION pgaa.refuse_second_migration(next text) RETURNS void LANGUAGE plpgsql AS $function$
+BEGIN
+    IF next ~* '[[:<:]](exists|replace)[[:>:]]' OR NOT EXISTS (
+           -- Some take it in a second session.
+           SELECT FROM pg_catalog.pg_locks AS l
+             JOIN pg_catalog.pg_stat_activity AS a ON a.pid = l.pid AND a.usename = session_user
+            WHERE l.locktype = 'advisory') THEN
+        RETURN;
+    ELSIF EXISTS (
+           SELECT FROM pgaa.schema_term AS t
+             JOIN pgaa.schema_lease_after AS a ON a.last_value = t.term
+             JOIN pgaa.local AS l ON l.node <> t.node
+             JOIN pgaa.schema_change AS c ON c.node = t.node AND c.term = t.term
+            WHERE c.statement = next AND t.ended_at > pg_catalog.transaction_timestamp() - interval '2 s') THEN
+        RAISE EXCEPTION 'another node has just run this statement: the same migration runs there'
+            USING ERRCODE = 'serialization_failure', DETAIL = 'Advisory locks hold on one node only.',
+                  HINT = 'Run the migration again when the other one has ended. Connect all migrations to one node to avoid this.';
+    END IF;
+END
+$function$;
+
+-- What pglogical can't apply on the other nodes is refused here.
+CREATE OR REPLACE FUNCTION pgaa.refuse_unreplicable(objects oid[]) RETURNS void
+    LANGUAGE plpgsql AS $function$
+DECLARE
+    deferred record;
+BEGIN
+    SELECT x.indexrelid::pg_catalog.regclass AS index, x.indrelid::pg_catalog.regclass AS relation
+      INTO deferred
+      FROM pg_catalog.pg_index AS x
+      JOIN pg_catalog.pg_class AS c ON c.oid = x.indrelid AND c.relpersistence = 'p'
+     WHERE x.indrelid = ANY (objects) AND NOT x.indimmediate
+       AND pg_catalog.age(x.xmin) <= 0
+     LIMIT 1;
+    IF FOUND THEN
+        RAISE EXCEPTION USING
+            ERRCODE = 'feature_not_supported',
+            MESSAGE = pg_catalog.format('the constraint %s of %s is deferrable, and rows of such a table '
+                'can''t be replicated', deferred.index, deferred.relation),
+            HINT = 'Leave out DEFERRABLE for primary keys, UNIQUE and EXCLUDE constraints. Foreign keys may '
+                'be deferrable.';
+    END IF;
+END
+$function$;

@@ -1,0 +1,97 @@
+-- Tools that load rows with their keys end with setval(max(id)). Each node stays in its range, and continues behind
+-- the highest value that the table has there.
+
+-- The last value that a sequence has given, or the one before its next.
+CREATE OR REPLACE FUNCTION pgaa.given_value(sequence oid) RETURNS int8 LANGUAGE plpgsql AS $function$
+DECLARE
+    given int8;
+BEGIN
+    EXECUTE pg_catalog.format('SELECT s.last_value - CASE WHEN s.is_called THEN 0 ELSE 1 END FROM %s AS s', sequence::regclass)
+       INTO given;
+    RETURN given;
+END
+$function$;
+
+-- The definition of a sequence, if each node has a range of it; else NULL.
+CREATE OR REPLACE FUNCTION pgaa.ranged_sequence(wanted oid) RETURNS pg_catalog.pg_sequence LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN (SELECT s FROM pg_catalog.pg_sequence AS s
+              JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
+             WHERE s.seqrelid = wanted AND greatest(s.seqmax, 0) - greatest(s.seqmin, 0) IN (254, 16777214, 70368744177662));
+END
+$function$;
+
+-- Moves a sequence behind `given` and behind the values in its columns, as far as they are in this node's range. One that
+-- is further already stays where it is.
+CREATE OR REPLACE FUNCTION pgaa.advance_sequence(sequence oid, given int8) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    own pg_catalog.pg_sequence := pgaa.ranged_sequence(sequence);
+    highest int8;
+BEGIN
+    IF own IS NULL THEN
+        RETURN;
+    END IF;
+    highest := greatest(pgaa.highest_value(sequence, own.seqmin, own.seqmax),
+                        CASE WHEN given BETWEEN own.seqmin AND own.seqmax THEN given END);
+    IF highest > pgaa.given_value(sequence) THEN
+        PERFORM pg_catalog.setval(sequence, highest);
+    END IF;
+END
+$function$;
+
+-- The same on all nodes.
+CREATE OR REPLACE FUNCTION pgaa.advance_everywhere(sequence oid, given int8) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    own pg_catalog.pg_sequence := pgaa.ranged_sequence(sequence);
+    sent uuid;
+BEGIN
+    -- Whoever has not loaded a row with this value may expect the next one.
+    IF given > 1 AND given NOT BETWEEN own.seqmin - 1 AND own.seqmax AND pgaa.highest_value(sequence, given, given) IS NULL THEN
+        RAISE WARNING 'the sequence % stays between % and % on this node', sequence::regclass, own.seqmin, own.seqmax
+            USING DETAIL = pg_catalog.format('Each node has a range of its values. The node whose range has %s, if any, continues there.', given),
+                  HINT = 'To begin with a certain value, create the sequence with START WITH.';
+    END IF;
+    PERFORM pgaa.advance_sequence(sequence, given);
+    INSERT INTO pgaa.sequence_value AS v (name, given) VALUES (sequence::regclass::text, given) RETURNING v.id INTO sent;
+    DELETE FROM pgaa.sequence_value AS v WHERE v.id = sent;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION pgaa.value_arrives() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    PERFORM pgaa.advance_sequence(pg_catalog.to_regclass(NEW.name), NEW.given);
+    RETURN NEW;
+END
+$function$;
+
+-- Passes a value of setval() on to all nodes. Returns whether that is all, because it is outside this node's range.
+CREATE OR REPLACE FUNCTION pgaa.share_value(sequence regclass, value int8, is_called boolean) RETURNS boolean
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    own pg_catalog.pg_sequence := pgaa.ranged_sequence(sequence);
+BEGIN
+    IF own IS NULL OR value < 1 OR (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u)
+       -- setval() has checked the privilege, but members of pg_read_all_data can call this function directly.
+       OR NOT pg_catalog.has_sequence_privilege(session_user, sequence, 'UPDATE') AND EXISTS (
+              SELECT FROM pg_catalog.pg_roles AS r
+               WHERE pg_catalog.pg_has_role(session_user, r.oid, 'MEMBER')
+                 AND pg_catalog.has_schema_privilege(r.oid, 'pgaa', 'USAGE')) THEN
+        RETURN false;
+    END IF;
+    PERFORM pgaa.advance_everywhere(sequence, value - CASE WHEN is_called THEN 0 ELSE 1 END);
+    RETURN value NOT BETWEEN own.seqmin AND own.seqmax;
+END
+$function$;
+
+-- PostgreSQL's own setval() takes a regclass, and stays as it is. Tools pass a text or a literal, and for those PostgreSQL
+-- prefers these two. pg_dump leaves them out, and they are dropped with our schema.
+CREATE OR REPLACE FUNCTION pg_catalog.setval(name text, value int8, is_called boolean) RETURNS int8 LANGUAGE sql STRICT
+    RETURN (SELECT CASE WHEN NOT pg_catalog.has_sequence_privilege(s.oid, 'UPDATE') THEN pg_catalog.setval(s.oid, value, is_called)
+                        WHEN pgaa.share_value(s.oid, value, is_called) THEN value
+                        ELSE pg_catalog.setval(s.oid, value, is_called) END
+              -- Unlike the cast it takes an OID, too.
+              FROM pg_catalog.regclassin(pg_catalog.textout(name)) AS s(oid));
+
+CREATE OR REPLACE FUNCTION pg_catalog.setval(name text, value int8) RETURNS int8 LANGUAGE sql STRICT
+    RETURN pg_catalog.setval(name, value, true);
+GRANT EXECUTE ON FUNCTION pg_catalog.setval(text, int8, boolean), pg_catalog.setval(text, int8) TO PUBLIC;

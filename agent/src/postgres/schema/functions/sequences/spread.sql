@@ -1,0 +1,41 @@
+-- Gives each node a range of the values of an existing sequence. The node that this is called on keeps the range
+-- in which the values are now. The agent calls it.
+CREATE OR REPLACE FUNCTION pgaa.spread_sequence(name text) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    sequence oid := name::pg_catalog.regclass;
+    base int4;
+    highest int8;
+BEGIN
+    IF pgaa.is_stepped(sequence) THEN
+        PERFORM pgaa.align_sequence(sequence);
+        RETURN;
+    END IF;
+    SELECT l.ordinal, greatest(1, pgaa.highest_value(sequence, 1, w.width * 128 - 1)) INTO base, highest
+      FROM pgaa.local AS l
+     CROSS JOIN LATERAL (SELECT pgaa.width_of(sequence)) AS w(width);
+    PERFORM pgaa.range_sequence(sequence, base, true, highest);
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_sequence AS s
+                    WHERE s.seqrelid = sequence AND s.seqmax = s.seqmin + pgaa.width_of(sequence) - 2) THEN
+        RAISE EXCEPTION 'no node can have a range of its own of the sequence %', name
+            USING ERRCODE = 'feature_not_supported',
+                  HINT = 'It has to begin at 1 and go up by 1000 at most, without CYCLE.';
+    END IF;
+    IF pgaa.need_schema_lease() <> 0 THEN
+        PERFORM pgaa.record_change(current_user, '{}', 'SELECT', pg_catalog.format(
+            'SELECT pgaa.range_sequence(%L::pg_catalog.regclass, %s, true, %s)', name, base, highest), NULL);
+    END IF;
+END
+$function$;
+
+-- The same on a node that was copied from another, which had this range or the whole: the agent calls it.
+CREATE OR REPLACE FUNCTION pgaa.take_own_ranges() RETURNS void
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+SELECT pgaa.align_sequence(t.sequence) FROM pgaa.stepped_sequence AS t WHERE pgaa.is_stepped(t.sequence);
+SELECT pgaa.range_sequence(s.seqrelid, coalesce(r.base, l.source - (s.seqmin / w.width)::int4), true, coalesce(r.start, 1))
+  FROM pg_catalog.pg_sequence AS s
+  LEFT JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
+ CROSS JOIN pgaa.local AS l
+ CROSS JOIN LATERAL (SELECT pgaa.width_of(s.seqrelid)) AS w(width)
+ WHERE s.seqmin > 0 AND s.seqmax = s.seqmin + w.width - 2
+$function$;

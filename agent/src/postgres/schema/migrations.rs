@@ -1,0 +1,89 @@
+//! The migrations of the schema `pgaa`: tables, triggers, and the removal of functions.
+//!
+//! Each runs once, followed by its check. A migration is never edited: `migrations/SHA256SUMS` freezes them. The
+//! functions that migrations 1 to 21 create are replaced by those of `functions` in the same transaction.
+
+use crate::postgres::session::Sql;
+
+/// One migration. Its number is its position in [`MIGRATIONS`], from 1.
+pub(super) struct Migration {
+    pub(super) script: Sql,
+    pub(super) check: Sql,
+}
+
+macro_rules! migrations {
+    ($($name:literal,)*) => {
+        &[$(Migration {
+            script: Sql { name: $name, text: include_str!(concat!("migrations/", $name, ".sql")) },
+            check: Sql {
+                name: concat!($name, ".check"),
+                text: include_str!(concat!("migrations/", $name, ".check.sql")),
+            },
+        }),*]
+    };
+}
+
+pub(super) const MIGRATIONS: &[Migration] = migrations![
+    "0001_heartbeat",
+    "0002_join_guard",
+    "0003_row_check",
+    "0004_conflicts",
+    "0005_drops",
+    "0006_run_as",
+    "0007_applied_code",
+    "0008_schema_lease",
+    "0009_statements",
+    "0010_sequences",
+    "0011_schema_changes",
+    "0012_schema_changes_run",
+    "0013_roles",
+    "0014_skipped",
+    "0015_undecided",
+    "0016_publications",
+    "0017_generated",
+    "0018_owners",
+    "0019_schema_order",
+    "0020_setval",
+    "0021_servers",
+    "0022_upgrades",
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ring::digest::{SHA256, digest};
+
+    #[test]
+    fn migrations_are_numbered_from_one_without_gaps() {
+        for (migration, number) in MIGRATIONS.iter().zip(1..) {
+            let name = migration.script.name;
+            assert!(name.starts_with(&format!("{number:04}_")), "{name}");
+        }
+    }
+
+    #[test]
+    fn no_migration_is_edited() {
+        let mut frozen = include_str!("migrations/SHA256SUMS").lines();
+        for file in MIGRATIONS.iter().flat_map(|m| [m.check, m.script]) {
+            let sum = digest(&SHA256, file.text.as_bytes());
+            let sum: String = sum
+                .as_ref()
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect();
+            assert_eq!(
+                frozen.next(),
+                Some(format!("{sum}  {}.sql", file.name).as_str()),
+                "undo the edit and add a migration; append the lines of a new one to SHA256SUMS"
+            );
+        }
+        assert_eq!(frozen.next(), None, "a migration was removed");
+    }
+
+    #[test]
+    fn the_core_knows_which_migrations_replicate_tables() {
+        let name = |number: u32| MIGRATIONS[number as usize - 1].script.name;
+        assert!(name(pgaa_core::roles::SINCE).ends_with("_roles"));
+        assert!(name(pgaa_core::upgrade::SHARED_FORMAT).ends_with("_servers"));
+    }
+}
