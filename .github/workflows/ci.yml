@@ -29,9 +29,15 @@ jobs:
       # The machines' disks are overlays, which can't lie on the container's own.
       volumes: ["/mnt:/tmp"]
     steps:
+      - name: Make /tmp writable for all users
+        run: chmod 1777 /tmp
       - name: Install what fetches the rest
         run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl git make
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The tests upgrade from the released commits.
+      - name: Let git read the checkout, which another user owns
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: dtolnay/rust-toolchain@master
         with:
           toolchain: 1.95.0
@@ -56,12 +62,15 @@ jobs:
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The modules are compared with those of the released commits.
+      - uses: mamba-org/setup-micromamba@v2
       - uses: hashicorp/setup-terraform@v3
         with:
           terraform_wrapper: false
       - uses: hashicorp/setup-packer@main
       - name: Install what checks user-data
-        run: sudo apt-get update && sudo apt-get install --yes cloud-init
+        run: sudo apt-get update && sudo apt-get install --yes cloud-init jq shellcheck
       - run: PGAA_TEST_CACHE=$RUNNER_TEMP .ci/check-packaging
       - name: Validate the module against its providers
         run: terraform -chdir=packaging/terraform/vultr init -backend=false && terraform -chdir=packaging/terraform/vultr validate

@@ -1,4 +1,4 @@
-# Bakes a snapshot on Vultr: Debian 13 with PostgreSQL, pglogical, chrony and pgaa-agent, sealed.
+# Bakes a snapshot on Vultr: Debian with PostgreSQL, pglogical, chrony and pgaa-agent, sealed.
 #
 #   packer init packaging/image/vultr.pkr.hcl
 #   packer build -var package=target/debian/pgaa-agent_0.1.0_amd64.deb packaging/image/vultr.pkr.hcl
@@ -29,11 +29,29 @@ variable "plan" {
   default = "vc2-1c-1gb"
 }
 
+variable "debian_version" {
+  type        = number
+  description = "12 (PostgreSQL 15) or 13 (PostgreSQL 17)."
+  default     = 13
+
+  validation {
+    condition     = contains([12, 13], var.debian_version)
+    error_message = "The Debian version must be 12 or 13."
+  }
+}
+
+locals {
+  os_ids = {
+    12 = 2136 # Debian 12 x64 (bookworm)
+    13 = 2625 # Debian 13 x64 (trixie)
+  }
+}
+
 source "vultr" "debian" {
-  os_id                = 2625 # Debian 13 x64 (trixie)
+  os_id                = local.os_ids[var.debian_version]
   region_id            = var.region
   plan_id              = var.plan
-  snapshot_description = "pgaa-agent on Debian 13, ${formatdate("YYYY-MM-DD", timestamp())}"
+  snapshot_description = "pgaa-agent on Debian ${var.debian_version}, ${formatdate("YYYY-MM-DD", timestamp())}"
   ssh_username         = "root"
   state_timeout        = "15m"
 }

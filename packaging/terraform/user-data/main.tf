@@ -24,10 +24,29 @@ variable "database" {
 variable "bootstrap_expect" {
   description = "How many machines form the cluster; later ones join it."
   type        = number
+  default     = null
 
   validation {
-    condition     = var.bootstrap_expect >= 1 && var.bootstrap_expect <= 16 && floor(var.bootstrap_expect) == var.bootstrap_expect
+    condition     = contains(range(1, 17), coalesce(var.bootstrap_expect, 1))
     error_message = "From 1 to 16 machines found a cluster."
+  }
+}
+
+variable "expect" {
+  description = "Deprecated: the former name of `bootstrap_expect`. It is written to agent.toml under this name."
+  type        = number
+  default     = null
+
+  validation {
+    condition     = contains(range(1, 17), coalesce(var.expect, 1))
+    error_message = "From 1 to 16 machines found a cluster."
+  }
+}
+
+check "deprecated_expect" {
+  assert {
+    condition     = var.expect == null
+    error_message = "`expect` is deprecated. Set `bootstrap_expect` instead, once new machines get a current snapshot or package."
   }
 }
 
@@ -67,10 +86,14 @@ variable "package" {
 }
 
 locals {
+  # The setting is named like the variable: an old image's agent knows only one of the two names.
+  expect_setting = var.bootstrap_expect == null ? "expect" : "bootstrap_expect"
+  expect_values  = distinct(compact([var.bootstrap_expect, var.expect]))
+
   configuration = <<-TOML
     [cluster]
     name = ${jsonencode(var.name)}
-    bootstrap_expect = ${var.bootstrap_expect}
+    ${local.expect_setting} = ${try(local.expect_values[0], "")}
     seeds = ${jsonencode(var.seeds)}
 
     [postgres]
@@ -109,4 +132,9 @@ output "user_data" {
   description = "One and the same for every machine. The join token in it is secret."
   value       = "#cloud-config\n${yamlencode({ for key, value in local.user_data : key => value if value != null })}"
   sensitive   = true
+
+  precondition {
+    condition     = length(local.expect_values) == 1
+    error_message = "Set `bootstrap_expect`. If its former name `expect` is set too, the two must be equal."
+  }
 }

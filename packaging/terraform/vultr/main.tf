@@ -31,16 +31,17 @@ locals {
     }
   }
   addresses = { for name, reserved in vultr_reserved_ip.node : name => reserved.subnet }
-}
 
-# The join token. Terraform keeps it in its state: whoever reads that can join the mesh while the
-# token is valid. It is for the machines that found the cluster.
-resource "random_id" "token_id" {
-  byte_length = 4
-}
+  defaults       = random_id.token_id.keepers
+  debian_version = coalesce(var.debian_version, local.defaults.debian_version)
+  debian_images = {
+    12 = "Debian 12 x64 (bookworm)"
+    13 = "Debian 13 x64 (trixie)"
+  }
 
-resource "random_id" "token_secret" {
-  byte_length = 32
+  founders = coalesce(var.bootstrap_expect, var.expect, var.instances)
+  # The agent in an old snapshot or package knows only `expect`.
+  uses_expect = var.bootstrap_expect == null && (var.expect != null || local.defaults.expect_setting == "expect")
 }
 
 module "user_data" {
@@ -48,9 +49,10 @@ module "user_data" {
 
   name             = var.name
   database         = var.database
-  bootstrap_expect = coalesce(var.bootstrap_expect, var.instances)
-  seeds            = slice(values(local.addresses), 0, coalesce(var.bootstrap_expect, var.instances))
-  token            = coalesce(var.token, "pgaa1.${random_id.token_id.hex}.${random_id.token_secret.hex}")
+  bootstrap_expect = local.uses_expect ? null : local.founders
+  expect           = local.uses_expect ? local.founders : var.expect
+  seeds            = slice(values(local.addresses), 0, min(local.founders, var.instances))
+  token            = coalesce(var.token, "pgaa1.${random_id.token_id.hex}.${random_bytes.token_secret.hex}")
   package          = var.package
 }
 
@@ -60,12 +62,17 @@ resource "vultr_reserved_ip" "node" {
   region  = each.value.region
   ip_type = "v4"
   label   = each.key
+
+  lifecycle {
+    # `regions` places new machines only.
+    ignore_changes = [region]
+  }
 }
 
 data "vultr_os" "debian" {
   filter {
     name   = "name"
-    values = ["Debian 13 x64 (trixie)"]
+    values = [local.debian_images[local.debian_version]]
   }
 }
 
@@ -74,7 +81,7 @@ resource "vultr_instance" "node" {
 
   label             = each.key
   hostname          = each.key
-  region            = each.value.region
+  region            = vultr_reserved_ip.node[each.key].region
   plan              = var.plan
   os_id             = var.snapshot_id == null ? data.vultr_os.debian.id : null
   snapshot_id       = var.snapshot_id
@@ -86,12 +93,26 @@ resource "vultr_instance" "node" {
   enable_ipv6       = false
 
   lifecycle {
-    # User-data counts at a machine's first boot only; a change of it must not replace a database.
-    ignore_changes = [user_data, snapshot_id, os_id]
+    # The provider can change these only by replacing the machine, and its database with it.
+    ignore_changes = [user_data, snapshot_id, os_id, ssh_key_ids, hostname]
 
     precondition {
       condition     = (var.snapshot_id == null) != (var.package == null)
       error_message = "Either snapshot_id names an image that has the package, or package says where it is fetched from."
     }
+  }
+}
+
+# Fails every plan that would destroy or replace a machine. Unlike prevent_destroy on the machines
+# themselves, it can be lifted for a single one, without editing the module:
+#
+#   terraform state rm 'terraform_data.protection["shop-03"]'
+resource "terraform_data" "protection" {
+  for_each = local.nodes
+
+  triggers_replace = vultr_instance.node[each.key].id
+
+  lifecycle {
+    prevent_destroy = true
   }
 }

@@ -11,7 +11,7 @@ variable "database" {
 }
 
 variable "instances" {
-  description = "How many machines. More can be added later; fewer only after `pgaa-agent node leave` there."
+  description = "How many machines. More can be added later; fewer only after `pgaa-agent node leave` there, and with their protection lifted."
   type        = number
   default     = 3
 
@@ -27,6 +27,12 @@ variable "bootstrap_expect" {
   default     = null
 }
 
+variable "expect" {
+  description = "Deprecated: the former name of `bootstrap_expect`. It is written to agent.toml under this name."
+  type        = number
+  default     = null
+}
+
 variable "token" {
   description = "The join token of machines that are added later, from `pgaa-agent token create --machines N` on a member."
   type        = string
@@ -35,7 +41,7 @@ variable "token" {
 }
 
 variable "regions" {
-  description = "One or two of Vultr's regions; the machines are spread over them in turn."
+  description = "One or two of Vultr's regions; new machines are spread over them in turn. Existing machines stay where they are."
   type        = list(string)
   default     = ["fra"]
 
@@ -66,8 +72,19 @@ variable "package" {
   default = null
 }
 
+variable "debian_version" {
+  description = "The Debian version of new machines that install `package`: 12 or 13. A mesh keeps its first version by default; a new one gets 13."
+  type        = number
+  default     = null
+
+  validation {
+    condition     = contains([12, 13], coalesce(var.debian_version, 13))
+    error_message = "The Debian version must be 12 or 13."
+  }
+}
+
 variable "ssh_key_ids" {
-  description = "Keys, as Vultr knows them, that may log in as root."
+  description = "Keys, as Vultr knows them, that may log in as root on new machines. Existing machines keep their keys."
   type        = list(string)
   default     = []
 }

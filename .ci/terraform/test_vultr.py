@@ -1,0 +1,212 @@
+"""Applies the Vultr module with the real random provider and a stand-in for Vultr's.
+
+Run by .ci/check-packaging. TERRAFORM names the program, PROVIDERS a mirror with the random provider.
+MODULES_FROM=<commit> tests that commit's modules instead of the working tree's.
+"""
+
+import base64
+import json
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+from fake_vultr import DEBIAN_12, DEBIAN_13, FakeVultr
+
+ROOT = Path(__file__).resolve().parents[2]
+RELEASES = re.findall(r"^\w+", (ROOT / "tests/releases/commits").read_text(), re.MULTILINE)
+NEED_CONVERSION = ["9a1ae08", "e6dc4b3"]
+CURRENT = os.environ.get("MODULES_FROM")
+TERRAFORM = os.environ["TERRAFORM"]
+VARIABLES = {
+    "ssh_from": ["203.0.113.0/24"],
+    "ssh_key_ids": ["alice", "bob"],
+    "package": {"url": "https://example.org/pgaa-agent.deb", "sha256": "0" * 64},
+}
+
+
+class Deployment(unittest.TestCase):
+    def start(self, commit=CURRENT, root="modules/vultr"):
+        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.root = self.directory / root
+        self.vultr = FakeVultr()
+        self.addCleanup(self.vultr.stop)
+        # OpenTofu and Terraform look for the same provider under different names.
+        [providers] = Path(os.environ["PROVIDERS"]).iterdir()
+        for name in [providers.name, "registry.opentofu.org"]:
+            shutil.copytree(providers, self.directory / "mirror" / name, copy_function=os.symlink)
+        self.install(commit)
+
+    def install(self, commit):
+        modules = self.directory / "modules"
+        for file in modules.glob("*/*.tf"):
+            file.unlink()
+        if commit:
+            modules.mkdir(exist_ok=True)
+            archive = subprocess.check_output(["git", "archive", f"{commit}:packaging/terraform"], cwd=ROOT)
+            subprocess.run(["tar", "-x"], input=archive, cwd=modules, check=True)
+        else:
+            private = shutil.ignore_patterns(".terraform*", "*.tfstate*", "*.tfvars*", "*override.tf")
+            shutil.copytree(ROOT / "packaging/terraform", modules, ignore=private, dirs_exist_ok=True)
+        self.log = ""
+        self.init()
+
+    def init(self):
+        self.command(TERRAFORM, "init", f"-plugin-dir={self.directory}/mirror")
+
+    def command(self, *args, fails=None):
+        environment = {
+            "PATH": os.environ["PATH"],
+            "HOME": self.directory,
+            "TERRAFORM": TERRAFORM,
+            "CHECKPOINT_DISABLE": "1",
+            "TF_INPUT": "0",
+            "TF_REATTACH_PROVIDERS": self.vultr.reattach(),
+        }
+        result = subprocess.run(
+            args, cwd=self.root, env=environment, capture_output=True, text=True, timeout=120, check=False
+        )
+        output = result.stdout + result.stderr
+        self.log += output
+        self.assertEqual(result.returncode, 1 if fails else 0, output)
+        self.assertIn(fails or "", " ".join(output.split()))
+        return output
+
+    def apply(self, *args, fails=None, **variables):
+        (self.root / "terraform.tfvars.json").write_text(json.dumps(VARIABLES | variables))
+        return self.command(TERRAFORM, "apply", "-auto-approve", "-no-color", *args, fails=fails)
+
+    def convert(self, fails=None):
+        return self.command(self.directory / "modules/vultr/upgrade-state", fails=fails)
+
+    def unprotect(self, name):
+        self.command(TERRAFORM, "state", "rm", f'terraform_data.protection["{name}"]')
+
+    def machines(self):
+        return {it["label"]: it for it in self.vultr.objects.values() if "hostname" in it}
+
+    def outputs(self):
+        outputs = json.loads((self.root / "terraform.tfstate").read_text())["outputs"]
+        return outputs["addresses"], outputs["status"]
+
+    def token(self, name="shop-01"):
+        return re.search(r"pgaa1\.\w{8}\.\w{64}", self.machines()[name]["user_data"])[0]
+
+    def assert_not_printed(self, token):
+        secret = bytes.fromhex(token[-64:])
+        forms = [secret.hex(), str(int.from_bytes(secret))]
+        forms += [encode(secret).decode().rstrip("=") for encode in (base64.b64encode, base64.urlsafe_b64encode)]
+        self.assertEqual([line for line in self.log.splitlines() if any(form in line for form in forms)], [])
+
+
+class NewMesh(Deployment):
+    def setUp(self):
+        self.start()
+        self.apply()
+        self.before = dict(self.vultr.objects)
+
+    def test_ssh_keys_and_image_replace_nothing(self):
+        self.apply(ssh_key_ids=["carol"], package=None, snapshot_id="new", database="other")
+        self.assertEqual(self.vultr.objects, self.before)
+
+    def test_changes_reach_new_machines_only(self):
+        self.apply(regions=["fra", "ams"])
+        self.assertEqual(self.vultr.objects, self.before)
+        token = f"pgaa1.{'1' * 8}.{'2f' * 32}"
+        self.apply(regions=["fra", "ams"], instances=4, ssh_key_ids=["carol"], debian_version=12, token=token)
+        self.assertLess(self.before.items(), self.vultr.objects.items())
+        new = self.machines()["shop-04"]
+        self.assertEqual((new["region"], new["ssh_key_ids"], new["os_id"]), ("ams", ["carol"], DEBIAN_12))
+        self.assertEqual(self.token("shop-04"), token)
+        self.assert_not_printed(token)
+
+    def test_resizing_keeps_the_machines_and_hides_the_token(self):
+        self.apply(plan="larger")
+        self.assertEqual(self.vultr.objects.keys(), self.before.keys())
+        self.assertEqual(self.machines()["shop-01"]["plan"], "larger")
+        self.assert_not_printed(self.token())
+
+    def test_destructive_plans_fail(self):
+        self.apply(instances=2, fails="prevent_destroy")
+        self.apply(name="other", fails="prevent_destroy")
+        self.apply('-replace=vultr_reserved_ip.node["shop-01"]', fails="prevent_destroy")
+        self.apply("-destroy", fails="prevent_destroy")
+        self.assertEqual(self.vultr.objects, self.before)
+        self.assert_not_printed(self.token())
+
+    def test_machines_can_be_removed_on_purpose(self):
+        token = self.token()
+        self.unprotect("shop-03")
+        self.apply(instances=2, bootstrap_expect=3)
+        self.assertEqual(self.machines().keys(), {"shop-01", "shop-02"})
+        self.unprotect("shop-02")
+        self.apply('-replace=vultr_instance.node["shop-02"]', instances=2, regions=["ams"])
+        self.assertNotIn(self.machines()["shop-02"]["id"], self.before)
+        self.assertEqual(self.machines()["shop-02"]["region"], "fra", "it stays with its address")
+        self.command(TERRAFORM, "state", "rm", "terraform_data.protection")
+        self.apply("-destroy", instances=2)
+        self.assertEqual(self.vultr.objects, {})
+        self.assert_not_printed(token)
+
+    def test_a_lost_machine_can_be_recreated(self):
+        del self.vultr.objects[self.machines()["shop-02"]["id"]]
+        self.apply(fails="prevent_destroy")
+        self.unprotect("shop-02")
+        self.apply()
+        self.assert_not_printed(self.token("shop-02"))
+
+
+class Upgrade(Deployment):
+    def test_state_of_every_release(self):
+        for release in RELEASES:
+            with self.subTest(release):
+                setting, image = ("expect", DEBIAN_12) if release == "9a1ae08" else ("bootstrap_expect", DEBIAN_13)
+                self.start(release)
+                self.apply()
+                before, outputs, token = dict(self.vultr.objects), self.outputs(), self.token()
+                self.install(CURRENT)
+                if release in NEED_CONVERSION:
+                    self.apply(fails="upgrade-state")
+                    self.apply("-refresh-only", fails="upgrade-state")
+                    self.apply("-destroy", fails="Error")
+                    self.convert()
+                self.assertIn("nothing to convert", self.convert())
+                self.apply(instances=2, fails="prevent_destroy")
+                self.apply(ssh_key_ids=[], regions=["ams"], **{setting: 3})
+                self.assertEqual((self.vultr.objects, self.outputs()), (before, outputs))
+                self.apply(instances=4)
+                self.assertEqual(self.token("shop-04"), token)
+                self.assertEqual(self.machines()["shop-04"]["os_id"], image)
+                self.assertIn(f" {setting} = 4\n", self.machines()["shop-04"]["user_data"])
+                self.assert_not_printed(token)
+
+    def test_two_meshes_as_child_modules(self):
+        self.start("e6dc4b3", root=".")
+        modules = {name: VARIABLES | {"source": "./modules/vultr", "name": name, "instances": 1} for name in "ab"}
+        unrelated = {"random_id": {"token_secret": {"byte_length": 8}}}
+        (self.root / "main.tf.json").write_text(json.dumps({"module": modules, "resource": unrelated}))
+        self.init()
+        self.apply()
+        self.install(CURRENT)
+        self.convert()
+        self.assertRegex(self.apply(), r"Resources: 0 added, \d+ changed, 0 destroyed")
+        self.assert_not_printed(self.token("a-01"))
+        self.assert_not_printed(self.token("b-01"))
+
+    def test_former_name_of_bootstrap_expect(self):
+        self.start()
+        self.assertIn("`expect` is deprecated", self.apply(expect=2))
+        self.assertIn(" expect = 2\n", self.machines()["shop-01"]["user_data"])
+        self.assertEqual(self.machines()["shop-01"]["os_id"], DEBIAN_12)
+        self.apply(expect=2, bootstrap_expect=3, fails="must be equal")
+
+    def test_conversion_without_a_state(self):
+        self.start()
+        self.convert(fails="no state")
+
+
+if __name__ == "__main__":
+    unittest.main()
