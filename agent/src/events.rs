@@ -3,6 +3,7 @@
 //! An event is a fact that was acted on or that an operator should know of; it is not the log.
 
 use crate::durable;
+use crate::renamed::NameKind;
 use log::warn;
 use pgaa_core::time::Wall;
 use serde::{Deserialize, Serialize};
@@ -100,7 +101,12 @@ impl Events {
             Severity::Warning => log::Level::Warn,
             Severity::Critical => log::Level::Error,
         };
-        log::log!(level, event = event.kind.as_str(); "{}", event.text);
+        let kind = event.kind.as_str();
+        match NameKind::Code.old(kind) {
+            // A field of the journal can have several values, and a filter matches any of them.
+            Some(old) => log::log!(level, event = kind, event = old; "{}", event.text),
+            None => log::log!(level, event = kind; "{}", event.text),
+        }
         self.append(&event);
         let mut kept = self.lock();
         kept.push_back(event.clone());

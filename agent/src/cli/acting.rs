@@ -9,6 +9,7 @@ use super::render::clean;
 use super::session::connect;
 use super::terminal::print;
 use crate::control::{Act, ActOutcome, CaText};
+use crate::renamed;
 use pgaa_core::ids::NodeId;
 use pgaa_core::status::StatusReport;
 use std::fs::File;
@@ -83,7 +84,9 @@ pub async fn token(global: &Global, command: TokenCommand) -> Result<Exit, Comma
 pub async fn sequences(global: &Global, command: SequencesCommand) -> Result<Exit, CommandFailure> {
     match command {
         SequencesCommand::List(OutputArg { output }) => {
-            act(global, Act::SequencesList, output).await
+            let mut outcome = connect(global).await?.act(Act::SequencesList).await?;
+            renamed::json::sequences(&mut outcome.json);
+            tell(&outcome, output)
         }
         SequencesCommand::Fix { sequences, dry_run } => {
             act(

@@ -11,6 +11,7 @@ mod duration;
 mod exit;
 mod help;
 mod local;
+mod old_names;
 mod reading;
 #[cfg(test)]
 mod reference;
@@ -47,7 +48,12 @@ use tokio::runtime;
 /// Runs one command. The caller exits with what this returns.
 #[must_use]
 pub fn main() -> ExitCode {
-    let parsed = help::program().try_get_matches();
+    let program = help::program();
+    let mut arguments = std::env::args_os().collect();
+    if let Some(notice) = old_names::translate(&program, &mut arguments) {
+        let _ = writeln!(std::io::stderr(), "pgaa-agent: {notice}");
+    }
+    let parsed = program.try_get_matches_from(arguments);
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {

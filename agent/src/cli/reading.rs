@@ -7,6 +7,7 @@ use super::session::connect;
 use super::terminal::{page, print, redraw};
 use crate::clock::Clocks;
 use crate::control::client::Client;
+use crate::renamed;
 use pgaa_core::status::{Health, SCHEMA_VERSION, StatusReport};
 use serde::Deserialize;
 use serde_json::json;
@@ -87,7 +88,7 @@ pub async fn show(
 fn tell(json: &str, view: ReportView, output: Output) -> Result<Exit, CommandFailure> {
     let health = match output {
         Output::Json => {
-            print(&format!("{json}\n"))?;
+            print(&format!("{}\n", renamed::json::status(json)))?;
             serde_json::from_str::<Essence>(json).map_or(Health::Ok, |essence| essence.health)
         }
         Output::Text => {
@@ -152,7 +153,7 @@ async fn follow(global: &Global, output: Output) -> Result<(), CommandFailure> {
     let mut documents = client.watch_status().await?;
     while let Some(json) = client.next(&mut documents).await? {
         match output {
-            Output::Json => print(&format!("{json}\n"))?,
+            Output::Json => print(&format!("{}\n", renamed::json::status(&json)))?,
             Output::Text => redraw(&draw(ReportView::Status, &read(&json)?))?,
         }
     }
@@ -176,7 +177,7 @@ pub async fn events(
     while let Some(json) = client.next(&mut documents).await? {
         some = true;
         match output {
-            Output::Json => print(&format!("{json}\n"))?,
+            Output::Json => print(&format!("{}\n", renamed::json::event(&json)))?,
             Output::Text => print(&event(&client, &json)?)?,
         }
     }

@@ -2,6 +2,7 @@
 
 use super::help::program;
 use crate::config::{default_words, keys::KEYS};
+use crate::renamed::RENAMED;
 use clap::{Arg, Command};
 use pgaa_core::state::TRANSITIONS;
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ Commands, settings, states and events of `pgaa-agent`. This page is generated fr
 them. [Monitoring](monitoring.md#metrics) lists the metrics, [Troubleshooting](troubleshooting.md) the problems that
 `status` reports.
 
-- [Commands](#commands), [settings](#settings), [states](#states), [events](#events)
+- [Commands](#commands), [settings](#settings), [states](#states), [events](#events), [old names](#old-names)
 
 ## Commands
 
@@ -163,6 +164,15 @@ fn events(text: &mut String) {
     }
 }
 
+fn old_names(text: &mut String) {
+    *text += "\n## Old names\n\nThey still work: see [Compatibility](compatibility.md).\n\n\
+              | kind | old | current |\n|---|---|---|\n";
+    for (kind, old, current) in RENAMED {
+        let kind = format!("{kind:?}").to_lowercase();
+        let _ = writeln!(text, "| {kind} | `{old}` | `{current}` |");
+    }
+}
+
 fn docs(page: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../docs")
@@ -176,6 +186,7 @@ fn the_reference_is_that_of_this_program() {
     settings(&mut text);
     states(&mut text);
     events(&mut text);
+    old_names(&mut text);
     let page = docs("reference.md");
     if fs::read_to_string(&page).unwrap_or_default() != text {
         fs::write(&page, text).unwrap();

@@ -5,6 +5,7 @@ use super::exit::{CommandFailure, Exit};
 use super::render::{clean, verify as render};
 use super::session::connect;
 use super::terminal::{page, print};
+use crate::renamed;
 use pgaa_core::verify::{ComparisonReport, ComparisonRequest, ComparisonResult, News};
 use std::io::{self, IsTerminal, Write};
 
@@ -71,7 +72,7 @@ fn tell(report: &ComparisonReport, output: Output) -> Result<Exit, CommandFailur
     match output {
         Output::Json => {
             let json = serde_json::to_string(report).map_err(|error| unreadable(&error))?;
-            print(&format!("{json}\n"))?;
+            print(&format!("{}\n", renamed::json::comparison(&json)))?;
         }
         Output::Text => {
             let mut page = page();

@@ -5,6 +5,7 @@
 
 mod backup;
 
+use crate::renamed::NameKind;
 use pgaa_core::clock::ClockVerdict;
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Reach;
@@ -20,15 +21,20 @@ struct Text(String);
 
 impl Text {
     fn metric(&mut self, name: &str, help: &str, samples: &[(String, f64)]) {
+        let name = format!("pgaa_{name}");
+        self.gauge(&name, help, samples);
+        if let Some(old) = NameKind::Metric.old(&name) {
+            self.gauge(old, &format!("The old name of {name}."), samples);
+        }
+    }
+
+    fn gauge(&mut self, name: &str, help: &str, samples: &[(String, f64)]) {
         if samples.is_empty() {
             return;
         }
-        let _ = writeln!(
-            self.0,
-            "# HELP pgaa_{name} {help}\n# TYPE pgaa_{name} gauge"
-        );
+        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} gauge");
         for (labels, value) in samples {
-            let _ = writeln!(self.0, "pgaa_{name}{labels} {value}");
+            let _ = writeln!(self.0, "{name}{labels} {value}");
         }
     }
 
@@ -358,9 +364,14 @@ mod tests {
     fn the_metrics_tell_of_this_node_and_its_edges() {
         let mut report = fixture::odd_clock();
         report.members[2].name = "a\"b\\c\nd".to_owned();
+        report.rows.repaired = 7;
         let text = render(&report, 1_500);
         for line in [
             "pgaa_node_ready 1",
+            "pgaa_clients_allowed 1",
+            "pgaa_gate_open 1",
+            "pgaa_rows_repaired 7",
+            "pgaa_rows_mended 7",
             "pgaa_health 2",
             "pgaa_loop_age_seconds 1.5",
             "pgaa_edge_lag_ms{provider=\"node-2\"} 22",

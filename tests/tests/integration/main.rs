@@ -25,6 +25,7 @@ mod keys;
 mod large;
 mod late_rows;
 mod leaving;
+mod old_names;
 mod ordinary;
 mod partitions;
 mod provision;
