@@ -51,7 +51,7 @@ pub fn main() -> ExitCode {
     let program = help::program();
     let mut arguments = std::env::args_os().collect();
     if let Some(notice) = old_names::translate(&program, &mut arguments) {
-        let _ = writeln!(std::io::stderr(), "pgaa-agent: {notice}");
+        old_names::report(&notice);
     }
     let parsed = program.try_get_matches_from(arguments);
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {

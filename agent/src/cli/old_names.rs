@@ -5,7 +5,19 @@
 use crate::renamed::NameKind;
 use clap::{Arg, Command};
 use std::ffi::{OsStr, OsString};
+use std::fmt::Display;
+use std::io::Write;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+
+/// Set in the environment when the program runs itself again as another user, so that no notice appears twice.
+pub const REPORTED: &str = "PGAA_OLD_NAMES_REPORTED";
+
+/// Prints the notice about an old name on standard error.
+pub fn report(notice: &impl Display) {
+    if std::env::var_os(REPORTED).is_none() {
+        let _ = writeln!(std::io::stderr(), "pgaa-agent: {notice}");
+    }
+}
 
 /// Replaces the old names in `arguments`, which start with the program's name. Returns one line for the
 /// user if there were any.

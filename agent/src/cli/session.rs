@@ -2,9 +2,9 @@
 
 use super::args::Global;
 use super::exit::CommandFailure;
+use super::old_names;
 use crate::config::{self, Loaded, MachineFacts, Merged, Sources};
 use crate::control::client::{Client, Sockets};
-use std::io::Write;
 use std::path::Path;
 
 /// Where packages and units put the sockets.
@@ -27,7 +27,7 @@ pub fn load(global: &Global) -> Result<Loaded, CommandFailure> {
     let sources = sources(global);
     let loaded = config::load(&sources, &MachineFacts::of_machine(&sources))?;
     for notice in loaded.merged.old_names() {
-        let _ = writeln!(std::io::stderr(), "pgaa-agent: {notice}");
+        old_names::report(notice);
     }
     Ok(loaded)
 }

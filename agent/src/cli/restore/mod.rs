@@ -12,7 +12,7 @@ use super::args::{Global, Output};
 use super::exit::{CommandFailure, Exit};
 use super::render::lost as render;
 use super::terminal::{page, print};
-use super::{drive, session};
+use super::{drive, old_names, session};
 use crate::config::Settings;
 use crate::postgres::Postgres;
 use crate::postgres::owner::Owner;
@@ -105,7 +105,7 @@ fn become_owner(settings: &Settings, directory: Option<&Path>) -> Result<(), Com
     command.current_dir(std::env::current_dir().unwrap_or("/".into()));
     // `Owner::command` takes away what begins with PG.
     let ours = std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("PGAA_"));
-    command.envs(ours);
+    command.envs(ours).env(old_names::REPORTED, "1");
     Err(anyhow!(command.exec())
         .context(format!("can't go on as {}", owner.name))
         .into())
