@@ -66,7 +66,7 @@ fn upgrade_from(release: &str) -> Result<()> {
         load.stop()?;
         shop::has_all_rows(cluster, &all)?;
         await_health(cluster, &all)?;
-        let verified = a.ask_within(120, &["verify"])?;
+        let verified = a.ask_within(120, &["verify", "prices", "sales"])?;
         ensure!(verified.status.success(), "{verified:?}");
         members.iter().try_for_each(|node| has_schema_of(node, d))
     })

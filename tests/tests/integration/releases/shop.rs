@@ -16,7 +16,7 @@ const SCHEMA: &str = "
     create table public.versions (number int);
     insert into public.versions values (1);
     create schema harness;
-    create table harness.committed (id int, receipt uuid)";
+    create table harness.committed (id bigint, receipt uuid)";
 
 /// One transaction of the application.
 pub const SALE: (&str, &str) = (
@@ -180,7 +180,9 @@ pub fn has_all_rows(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
             committed.extend(own);
         }
         for node in nodes {
-            let found = lines(node.application_sql("select id, receipt, paid, currency from public.sales")?);
+            let found = lines(
+                node.application_sql("select id, receipt, paid, currency from public.sales")?,
+            );
             let wrong = found.symmetric_difference(&committed).count();
             ensure!(wrong == 0, "{wrong} sales are wrong on {}", node.name());
         }
