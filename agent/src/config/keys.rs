@@ -421,6 +421,14 @@ const GENERAL: &[ConfigKey] = &[
         "Where health and metrics are served, without encryption; \"off\" for nowhere.",
     ),
     key(
+        "network.http_status",
+        KeyKind::Flag,
+        Default::False,
+        "true",
+        "Whether network.http serves the status report at /status, to everyone who can connect. The report \
+         may name keys of rows.",
+    ),
+    key(
         "network.probes",
         KeyKind::Text,
         Default::Text("off"),

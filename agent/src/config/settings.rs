@@ -114,6 +114,8 @@ pub struct NetworkSettings {
     pub gossip_port: u16,
     /// `network.http`: health and metrics; `None` when switched off.
     pub http: Option<SocketAddr>,
+    /// `network.http_status`: does `/status` serve the report?
+    pub http_status: bool,
     /// `network.probes`: yes and no for load balancers; `None` when switched off.
     pub probes: Option<SocketAddr>,
     /// `network.names`: DNS names and addresses that this node's certificate has for applications.

@@ -374,6 +374,7 @@ impl Check<'_> {
             grpc_port: self.number("network.grpc_port"),
             gossip_port: self.number("network.gossip_port"),
             http: self.http(),
+            http_status: self.flag("network.http_status"),
             probes: self.probes(),
             names: self.names(),
             drain: Duration::from_secs(self.number("network.drain_s")),

@@ -300,7 +300,7 @@ async fn spawn(
             .with_context(|| format!("the health port {address} can't be bound"))?;
         let status = node.status.subscribe();
         let (clocks, balancers) = (node.clocks, Arc::clone(&node.balancers));
-        let served = http::run(listener, status, clocks, balancers);
+        let served = http::run(listener, status, clocks, balancers, network.http_status);
         tasks.spawn(async move { ("http", served.await) });
     }
     if let Some(address) = network.probes {

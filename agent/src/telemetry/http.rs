@@ -1,13 +1,14 @@
 //! Health and metrics over HTTP: `/healthz`, `/readyz`, `/home`, `/metrics`.
 //!
 //! Reads the published report and nothing else; whoever asks can change nothing. Must not show the
-//! whole report: every local user can ask here, and the report is for a group.
+//! whole report by default: every local user can ask here, and the report is for a group.
 
 use super::balancers::Balancers;
 use super::metrics;
 use super::readiness::{LOOP_AGE_MAX, is_home, lag_max, refusal};
 use crate::clock::Clocks;
 use crate::control::READERS_GROUP;
+use crate::renamed;
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
@@ -39,6 +40,7 @@ pub async fn run(
     mut status: watch::Receiver<Arc<StatusReport>>,
     clocks: Clocks,
     balancers: Arc<Balancers>,
+    serves_status: bool,
 ) -> anyhow::Result<()> {
     let mut turned_at = clocks.mono();
     let mut connections = JoinSet::new();
@@ -53,7 +55,8 @@ pub async fn run(
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, _)) => {
                     let report = status.borrow().clone();
-                    let view = ServedView { report, turned_at, clocks, balancers: Arc::clone(&balancers) };
+                    let balancers = Arc::clone(&balancers);
+                    let view = ServedView { report, turned_at, clocks, balancers, serves_status };
                     connections.spawn(serve(stream, view));
                 }
                 Err(error) => {
@@ -74,6 +77,7 @@ struct ServedView {
     turned_at: Mono,
     clocks: Clocks,
     balancers: Arc<Balancers>,
+    serves_status: bool,
 }
 
 async fn serve(stream: TcpStream, view: ServedView) {
@@ -112,9 +116,19 @@ fn answer(method: &Method, uri: &Uri, view: &ServedView) -> Response<Full<Bytes>
             view.balancers.note(now);
             home(&view.report, age, path == "/home/site")
         }
+        "/status" if view.serves_status => match serde_json::to_string(view.report.as_ref()) {
+            Ok(json) => typed(
+                StatusCode::OK,
+                "application/json",
+                renamed::json::status(&json),
+            ),
+            Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+        },
         "/status" => text(
             StatusCode::FORBIDDEN,
-            format!("run `pgaa-agent status -o json` as a member of group {READERS_GROUP}\n"),
+            format!(
+                "run `pgaa-agent status -o json` as a member of group {READERS_GROUP}, or set network.http_status\n"
+            ),
         ),
         "/metrics" => {
             let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
@@ -199,7 +213,13 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (reports, status) = watch::channel(Arc::new(fixture::mesh()));
-        let served = tokio::spawn(run(listener, status, Clocks::start(), Arc::default()));
+        let served = tokio::spawn(run(
+            listener,
+            status,
+            Clocks::start(),
+            Arc::default(),
+            false,
+        ));
         let path = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
         assert!(
             get(address, &path("/healthz"))
@@ -238,6 +258,16 @@ mod tests {
         );
         drop(reports);
         served.await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_report_is_served_if_the_operator_allows_it() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (_reports, status) = watch::channel(Arc::new(fixture::mesh()));
+        tokio::spawn(run(listener, status, Clocks::start(), Arc::default(), true));
+        let answer = get(address, "GET /status HTTP/1.1\r\nHost: x\r\n\r\n").await;
+        assert!(answer.contains("\"schema_version\":1,"), "{answer}");
     }
 
     #[test]

@@ -16,9 +16,6 @@ use std::path::Path;
 /// Lines of the form "kind name".
 type Surface = BTreeSet<String>;
 
-/// What a release had and this program lacks. docs/compatibility.md gives the reason for each.
-const WITHDRAWN: &[&str] = &["code tables_emptied"];
-
 const AGENT: &str = env!("CARGO_MANIFEST_DIR");
 const RELEASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/releases");
 
@@ -80,8 +77,8 @@ fn the_program_has_every_name_of_every_release() {
     }
     assert!(releases >= 2, "{RELEASES} lacks the recorded surfaces");
     assert_eq!(
-        Vec::from_iter(missing),
-        WITHDRAWN,
+        missing,
+        Surface::new(),
         "released names are missing: restore them, or add them to agent/src/renamed/mod.rs"
     );
 }

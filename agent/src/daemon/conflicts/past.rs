@@ -6,6 +6,7 @@
 
 use super::transaction::{Contents, Edge};
 use crate::daemon::node::Node;
+use crate::events::Severity;
 use crate::postgres::Passed;
 use pgaa_core::conflicts::Commit;
 use pgaa_core::rows::{ChangedTable, Changes, NamedBy, Suspect};
@@ -55,6 +56,11 @@ pub(super) async fn go_past(
             done => break done?,
         }
     };
+    if !passed.emptied.is_empty() {
+        let tables = passed.emptied.join(", ");
+        let text = format!("applied a TRUNCATE of {tables} from {}", edge.provider);
+        node.event(Severity::Info, "tables_emptied", text);
+    }
     if let Some((rows, without)) = passed.inserted {
         let lost: BTreeSet<String> = without.into_iter().chain(full).collect();
         let lost: Vec<String> = lost.into_iter().filter(|one| !is_compared(one)).collect();

@@ -278,6 +278,7 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
         grpc_port: 7432,
         gossip_port: 7432,
         http: None,
+        http_status: false,
         probes: None,
         names: Default::default(),
         drain: Duration::ZERO,
