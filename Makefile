@@ -36,7 +36,7 @@ RUN_TESTS = cargo nextest run
 RUN_BOOT = cargo nextest run --workspace --ignore-default-filter --test boot
 else
 # Without nextest the same tests run, one after another.
-RUN_SHORT = cargo test --workspace --lib --bins --test sim && cargo test --workspace --test integration -- \
+RUN_SHORT = cargo test --workspace --lib --bins --test sim --test surface && cargo test --workspace --test integration -- \
     --test-threads 1 --exact $$(sed -n 's/^integration //p' tests/essential)
 RUN_TESTS = cargo test
 # One thread: the scenarios share one machine.

@@ -326,6 +326,6 @@ fn one_that_has_hashed_everything_only_looks_at_its_suspects_again() {
 #[test]
 fn a_request_that_the_first_release_stored_is_read() {
     let stored = r#"{"tables": ["t"], "eager": false, "mending": "Told", "resume": false}"#;
-    let request: ComparisonRequest = serde_json::from_str(stored).unwrap();
-    assert_eq!(request.repair_mode, RepairMode::DryRun);
+    let request: super::ComparisonRequest = serde_json::from_str(stored).unwrap();
+    assert_eq!(request.repair_mode, super::RepairMode::DryRun);
 }
