@@ -21,6 +21,7 @@ mod gate;
 mod harness;
 mod intruders;
 mod join;
+mod judge;
 mod keys;
 mod large;
 mod late_rows;
