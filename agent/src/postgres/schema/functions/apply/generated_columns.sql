@@ -66,7 +66,9 @@ BEGIN
                           '^([[:space:]]*[(]*)[[:space:]]*CASE#WHEN pgaa[.]fills_defaults[(][)] THEN .*?#ELSE#(.*)#END([)]*.*)$', '#', '[[:space:]]+'),
                           pg_catalog.concat(pg_catalog.chr(92), '1(', pg_catalog.chr(92), '2)', pg_catalog.chr(92), '3'))
                  FROM pg_catalog.pg_get_expr(d.adbin, d.adrelid) AS e(text)) AS x(text, plain)
-         WHERE c.oid = ANY (relations) AND c.relkind = 'r' AND c.relpersistence <> 't'
+         WHERE c.oid = ANY (relations) AND c.relpersistence <> 't'
+           -- A partitioned table needs no such branch, but must lose a copied one together with its partitions.
+           AND (c.relkind = 'r' OR c.relkind = 'p' AND x.plain <> x.text)
            AND g.guarded::text IS DISTINCT FROM d.adbin::text
            AND (trusted OR NOT EXISTS (
                     SELECT FROM pg_catalog.regexp_matches(d.adbin::text, ':(?:funcid|opfuncid) ([0-9]+)', 'g') AS m(found)
