@@ -42,7 +42,9 @@ BEGIN
                    AND a.attidentity <> 'a' AND a.attgenerated = ''
                  ORDER BY a.attnum = ANY (k.columns), a.attnum LIMIT 1) AS any_column
           FROM (SELECT late.relation, pg_catalog.count(*), pg_catalog.array_agg(p.part ORDER BY late.key, p.place) AS keys
-                  FROM late CROSS JOIN LATERAL pg_catalog.unnest(late.key) WITH ORDINALITY AS p(part, place)
+                  -- Each statement of a migration may have noted the same row.
+                  FROM (SELECT DISTINCT * FROM late) AS late
+                 CROSS JOIN LATERAL pg_catalog.unnest(late.key) WITH ORDINALITY AS p(part, place)
                  GROUP BY late.relation) AS l
           JOIN pg_catalog.pg_class AS c ON c.oid = l.relation
           JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
