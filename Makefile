@@ -16,7 +16,11 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 FUZZ_SECONDS ?= 60
 
 # gcc and libc6-dev link the programs; the cryptography library brings C and assembler.
-BUILD_PACKAGES := gcc libc6-dev
+# The server module's bindings are generated from PostgreSQL's headers.
+BUILD_PACKAGES := gcc libc6-dev libclang-14-dev postgresql-server-dev-15
+# The major versions of PostgreSQL that the package has a server module for: the supported ones, and others whose
+# headers are installed.
+MAJORS ?= $(sort 15 17 $(notdir $(wildcard /usr/include/postgresql/1[68])))
 SERVER_PACKAGES := postgresql-15 postgresql-15-pglogical
 # chrony is unpacked, not installed: it would take over this machine's clock. These are its
 # libraries.
@@ -43,13 +47,14 @@ RUN_TESTS = cargo test
 RUN_BOOT = cargo test --workspace --test boot -- --test-threads 1 --nocapture
 endif
 
-.PHONY: help test test-all packages build releases format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test deb demo bench sim fuzz
+.PHONY: help test test-all packages module build releases format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test deb demo bench sim fuzz
 
 help:
 	@echo "make test         what every change has to pass: build, format, lints, tests, a dozen scenarios on real servers (root)"
 	@echo "make test-all     all tests there are; PART=3/8 is the third of eight parts; it continues after an interruption"
 	@echo "make boot-test    whole machines with systemd and cloud-init, from one image to a mesh (root)"
 	@echo "make boot-soak    twenty such boots in a row"
+	@echo "make module       the server module for PostgreSQL 15, beside the agent in target/debug"
 	@echo "make deb          the Debian package, in target/debian"
 	@echo "make demo         three nodes on this machine that become a mesh"
 	@echo "make sim          the simulation with 10,000 seeds, or SEEDS=n"
@@ -64,7 +69,10 @@ packages:
 	@.ci/unpack-chrony
 	@.ci/python-packages
 
-build:
+module:
+	agent/module/build
+
+build: module
 	@echo "== build"
 	cargo build --workspace --all-targets
 
@@ -79,6 +87,7 @@ format:
 lint:
 	@echo "== lints"
 	cargo clippy --workspace --all-targets -- -D warnings
+	agent/module/build --check
 
 # The scenarios start the agent's binary, which `build` makes.
 check-tests: build releases
@@ -123,6 +132,7 @@ upgrade-test: boot-packages build
 deb:
 	@.ci/install-packages $(BUILD_PACKAGES)
 	cargo build --release -p pgaa-agent
+	agent/module/build --output $(TARGET)/release $(MAJORS)
 	packaging/deb/build
 
 sim:
@@ -134,11 +144,13 @@ demo:
 	@.ci/install-packages $(BUILD_PACKAGES) $(SERVER_PACKAGES)
 	@echo "Building the agent."
 	cargo build --workspace --bins
+	agent/module/build
 	$(TARGET)/debug/pgaa-agent demo
 
 bench:
 	@.ci/install-packages $(TEST_PACKAGES)
 	cargo build --release -p pgaa-agent
+	agent/module/build --output $(TARGET)/release
 	cargo build -p pgaa-tests --bins
 	PGAA_TEST_AGENT=$(abspath $(TARGET))/release/pgaa-agent $(TARGET)/debug/pgaa-bench
 

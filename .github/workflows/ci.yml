@@ -56,6 +56,10 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: EmbarkStudios/cargo-deny-action@v2
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          manifest-path: agent/module/Cargo.toml
+          command: check licenses sources
 
   packaging:
     runs-on: ubuntu-latest

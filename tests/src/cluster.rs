@@ -373,6 +373,7 @@ fn wait_all(children: impl Iterator<Item = Result<Child>>) -> Result<()> {
 /// The agent under test, copied to where the servers' account can reach it: a checkout below
 /// root's home can't be entered by anybody else.
 pub fn agent_binary(directory: &Path) -> Result<PathBuf> {
+    crate::module::ship(directory)?;
     copied(&built_agent()?, &directory.join("pgaa-agent"))
 }
 

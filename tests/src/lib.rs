@@ -8,6 +8,7 @@ pub mod cluster;
 pub mod command;
 pub mod disk;
 pub mod load;
+mod module;
 pub mod net;
 pub mod node;
 pub mod process;

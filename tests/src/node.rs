@@ -82,6 +82,7 @@ impl Node {
         }
         let link = directory.join("pgaa-agent");
         fs::hard_link(agent_binary, &link)?;
+        crate::module::ship(&directory)?;
         Ok(Node {
             name: name.to_owned(),
             namespace,

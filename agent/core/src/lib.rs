@@ -33,6 +33,7 @@ pub mod roles;
 pub mod roster;
 pub mod rows;
 pub mod schema;
+pub mod server_module;
 pub mod state;
 pub mod status;
 pub mod tables;

@@ -6,6 +6,7 @@
 use crate::clock::ClockView;
 use crate::ids::{DataEpoch, Lsn, NodeId};
 use crate::schema::order::Diverged;
+use crate::server_module::ModuleProblem;
 use crate::time::{Mono, Wall};
 use crate::unreplicated::Unreplicated;
 use serde::{Deserialize, Serialize};
@@ -114,6 +115,8 @@ pub struct PostgresFacts {
     pub drifts: Vec<SettingDrift>,
     /// Settings whose new value waits for a restart.
     pub restart_pending: Vec<String>,
+    /// Why the server module is not loaded, unless only a restart is missing.
+    pub module_problem: Option<ModuleProblem>,
     /// The local pglogical node: name and DSN.
     pub local_node: Option<(String, String)>,
     /// Subscriptions by name.

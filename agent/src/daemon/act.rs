@@ -332,6 +332,18 @@ pub(super) async fn write_settings(node: &Arc<Node>) -> anyhow::Result<()> {
     done(node.postgres.reload_conf().await)
 }
 
+/// Has the server load this agent's module at its next start.
+pub(super) async fn upgrade_module(node: &Node) -> anyhow::Result<()> {
+    let settings = node.settings.clone();
+    let changed =
+        tokio::task::spawn_blocking(move || postgres::provision::upgrade_module(&settings));
+    if changed.await?? {
+        // A server that is down reads the settings when it starts.
+        let _ = node.postgres.reload_conf().await;
+    }
+    Ok(())
+}
+
 /// Writes the block, reloads, and, when it was shut, ends the sessions that came in before.
 pub async fn set_gate(node: &Node, gate: Gate) -> anyhow::Result<()> {
     postgres::set_gate(&node.settings, gate)?;

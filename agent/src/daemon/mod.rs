@@ -363,6 +363,7 @@ fn spawn_speakers(tasks: &mut Tasks, node: &Arc<Node>) {
     speaker("schema lease", Box::pin(schema::lease::run(shared())));
     speaker("schema order", Box::pin(schema::order::run(shared())));
     speaker("servers", Box::pin(schema::servers::run(shared())));
+    speaker("triggers", Box::pin(schema::triggers::run(shared())));
     speaker("indexes", Box::pin(schema::indexes::run(shared())));
     speaker("schema locks", Box::pin(schema::locks::run(shared())));
     speaker("sequences", Box::pin(schema::ranges::run(shared())));

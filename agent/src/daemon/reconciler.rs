@@ -141,6 +141,9 @@ impl Reconciler {
     /// Turns until the task is dropped.
     pub async fn run(mut self) {
         let node = Arc::clone(&self.node);
+        if let Err(error) = act::upgrade_module(&node).await {
+            warn!("the server module can't be installed: {error:#}");
+        }
         let settings = node.settings.clone();
         // It runs the server's program once, which takes a moment.
         let needed = tokio::task::spawn_blocking(move || needed_now(&settings)).await;

@@ -9,6 +9,7 @@ use super::processes::Mark;
 use super::render::{SMALL_SERVER, agent_config};
 use super::state::{DemoNode, DemoState, Password};
 use crate::config::{self, MachineFacts, Settings, Sources};
+use crate::postgres::module::library;
 use crate::postgres::owner::{self, Owner};
 use crate::postgres::pinned;
 use crate::postgres::server::Server;
@@ -201,5 +202,10 @@ pub fn program_for(owner: &Owner, place: &DemoDirectory) -> Result<PathBuf> {
         )
     })?;
     fs::set_permissions(&copy, fs::Permissions::from_mode(0o755))?;
+    for module in library::shipped_with(&program) {
+        let beside = copy.with_file_name(module.file_name().unwrap_or_default());
+        fs::copy(&module, beside)
+            .with_context(|| format!("{} can't be copied", module.display()))?;
+    }
     Ok(copy)
 }

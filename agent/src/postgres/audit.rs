@@ -4,9 +4,13 @@
 //! Pure: the rows come from `pg_settings` and `pg_file_settings`.
 
 use super::conf::split_list;
+use super::module;
 use super::needed::{Item, Needed, Rule};
 use super::provision::OUR_FILE;
 use pgaa_core::observed::SettingDrift;
+use pgaa_core::server_module::ModuleProblem;
+
+const LIBRARIES: &str = "shared_preload_libraries";
 
 /// One row of `pg_settings`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -53,6 +57,8 @@ pub struct Audit {
     pub restart_pending: Vec<String>,
     /// Lines of the configuration files that the server refuses.
     pub errors: Vec<String>,
+    /// Why a restart would not load the server module.
+    pub module_problem: Option<ModuleProblem>,
 }
 
 /// Compares. `files` may be left empty: sources are less exact then.
@@ -65,7 +71,10 @@ pub fn audit(settings: &[SettingRow], files: &[FileRow], needed: &Needed) -> Aud
     };
     let pending = settings.iter().filter(|row| row.pending_restart);
     let mut restart_pending: Vec<String> = pending.map(|row| row.name.clone()).collect();
+    let module = module_awaits_restart(settings, files, needed);
+    restart_pending.extend((module == Ok(true)).then(|| LIBRARIES.to_owned()));
     restart_pending.sort();
+    restart_pending.dedup();
     let mut drifts: Vec<SettingDrift> = needed
         .items
         .iter()
@@ -81,6 +90,31 @@ pub fn audit(settings: &[SettingRow], files: &[FileRow], needed: &Needed) -> Aud
         drifts,
         restart_pending,
         errors,
+        module_problem: module.err(),
+    }
+}
+
+/// Does the server have no module or another version of it, and load this agent's at its next start?
+fn module_awaits_restart(
+    settings: &[SettingRow],
+    files: &[FileRow],
+    needed: &Needed,
+) -> Result<bool, ModuleProblem> {
+    let row = |name| settings.iter().find(|row| row.name == name);
+    let loaded = row("pgaa.module_version").is_some_and(|row| row.setting == module::VERSION);
+    let Some(path) = needed.module.clone().filter(|_| !loaded).transpose()? else {
+        return Ok(false);
+    };
+    let next = match row(LIBRARIES).filter(|row| row.source == "command line") {
+        Some(row) => Some(&row.setting),
+        None => files
+            .iter()
+            .rfind(|line| line.name.as_deref() == Some(LIBRARIES))
+            .and_then(|line| line.setting.as_ref()),
+    };
+    match next.is_some_and(|libraries| split_list(libraries).contains(&path)) {
+        true => Ok(true),
+        false => Err(ModuleProblem::NotPreloaded(path)),
     }
 }
 
@@ -233,6 +267,22 @@ mod tests {
     }
 
     #[test]
+    fn another_version_of_the_module_needs_a_restart() {
+        let needed = Needed {
+            module: Some(Ok("/s/pgaa.so".to_owned())),
+            ..Needed::default()
+        };
+        let files = [FileRow {
+            name: Some(LIBRARIES.to_owned()),
+            setting: Some("pglogical, \"/s/pgaa.so\"".to_owned()),
+            ..FileRow::default()
+        }];
+        let with = |version| audit(&[row("pgaa.module_version", version)], &files, &needed);
+        assert_eq!(with(module::VERSION), Audit::default());
+        assert_eq!(with("0").restart_pending, [LIBRARIES]);
+    }
+
+    #[test]
     fn rules_hold_or_not() {
         let one = |words: &[&str]| Rule::OneOf(words.iter().map(|w| (*w).to_owned()).collect());
         let list = Rule::Includes("pglogical".to_owned());
@@ -253,6 +303,7 @@ mod tests {
         size.value = Some("900MB".to_owned());
         let rule = Rule::OneOf(vec!["error".to_owned()]);
         let needed = Needed {
+            module: None,
             items: vec![size, item("pglogical.conflict_resolution", rule)],
             notes: Vec::new(),
         };
@@ -281,6 +332,7 @@ mod tests {
     #[test]
     fn each_difference_names_its_source() {
         let needed = Needed {
+            module: None,
             items: vec![
                 item("wal_level", Rule::OneOf(vec!["logical".to_owned()])),
                 item("max_wal_senders", Rule::AtLeast(20)),

@@ -31,6 +31,7 @@ pub mod lock_holders;
 pub mod log_files;
 mod lost;
 mod mesh;
+pub mod module;
 pub mod needed;
 mod observe;
 pub mod owner;

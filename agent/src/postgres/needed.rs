@@ -6,6 +6,7 @@
 
 use super::conf::Assigned;
 use super::layout::LayoutKind;
+use super::module::library::Preload;
 use crate::config::Settings;
 use crate::trust::credentials::TlsFiles;
 use pgaa_core::observed::DiskFacts;
@@ -61,6 +62,8 @@ pub struct Needed {
     pub items: Vec<Item>,
     /// What is off.
     pub notes: Vec<Note>,
+    /// The server module; `None` where it is not checked.
+    pub module: Option<Preload>,
 }
 
 impl Needed {
@@ -85,6 +88,8 @@ pub struct SettingInputs<'a> {
     /// The server's default of `output_plugin_libraries`; `None` where it doesn't know it: there
     /// the parameter would be fatal at start.
     pub output_plugins: Option<&'a str>,
+    /// The server module.
+    pub module: &'a Preload,
     /// What archives the WAL, where this node owns the backups.
     pub archive: Option<&'a str>,
     /// Whom commits wait for; empty: nobody.

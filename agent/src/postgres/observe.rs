@@ -232,6 +232,7 @@ impl Postgres {
             facts.backstop_bytes = slow.backstop_bytes;
             facts.access_wrong.clone_from(&slow.access_wrong);
             facts.drifts.clone_from(&slow.audit.drifts);
+            facts.module_problem.clone_from(&slow.audit.module_problem);
             facts
                 .restart_pending
                 .clone_from(&slow.audit.restart_pending);

@@ -9,6 +9,7 @@ use super::conf::{self, ConfError, Files};
 use super::gate::{self, AccessFiles, GateError, replace};
 use super::hba::Gate;
 use super::layout::LayoutKind;
+use super::module::library::{self, Library};
 use super::needed::{Needed, Note, SettingInputs, needed};
 use super::owner::{Owner, OwnerError};
 use super::server::{InitFlush, Server, ServerError, is_instance};
@@ -142,6 +143,7 @@ pub fn provision(settings: &Settings) -> Result<ProvisionReport, ProvisionError>
     ensure_certificate(server.owner(), &settings.paths.state_dir)?;
     let mut done = Vec::new();
     let created = ensure_cluster(settings, &server, &mut done)?;
+    done.extend(install_module(settings, server.owner())?);
     let (needed, written) = write_conf(settings)?;
     done.extend(written);
     let gate = write_gate(settings, &server, &mut done)?;
@@ -192,7 +194,36 @@ pub fn refresh(settings: &Settings, instance: &str) -> Result<Vec<String>, Provi
     if !is_instance(settings, instance) || !ready {
         return Ok(Vec::new());
     }
-    write_conf(settings).map(|(_, done)| done)
+    // The settings must be right even if the library can't be copied.
+    let installed = install_module(settings, server.owner());
+    let (_, mut done) = write_conf(settings)?;
+    done.extend(installed?);
+    Ok(done)
+}
+
+/// Prepares a provisioned server to load this agent's module at its next start: an upgrade restarts only the agent.
+/// Returns whether the settings have changed.
+pub fn upgrade_module(settings: &Settings) -> Result<bool, ProvisionError> {
+    let server = Server::new(&settings.postgres)?;
+    let owner = server.owner();
+    let Some(ours) =
+        owner.act(|| durable::read(&settings.postgres.config_dir.join(OUR_FILE)))??
+    else {
+        return Ok(false);
+    };
+    install_module(settings, owner)?;
+    let listed = String::from_utf8_lossy(&ours).contains(library::FILE);
+    if listed || Library::find(settings, owner)?.preload(owner)?.is_err() {
+        return Ok(false);
+    }
+    write_conf(settings).map(|(_, done)| !done.is_empty())
+}
+
+fn install_module(settings: &Settings, owner: &Owner) -> Result<Option<String>, ProvisionError> {
+    let library = Library::find(settings, owner)?;
+    Ok(library
+        .install(owner)?
+        .map(|copy| format!("wrote {}", copy.display())))
 }
 
 /// The file with the command that archives this server's WAL. There is none on a node that doesn't
@@ -233,6 +264,7 @@ pub fn needed_now(settings: &Settings) -> Result<Needed, ProvisionError> {
         kind: server.kind(),
         disk,
         output_plugins: output_plugins.as_deref(),
+        module: &Library::find(settings, server.owner())?.preload(server.owner())?,
         foreign: &files.foreign(&ours),
         backstop_bytes: written_backstop(&String::from_utf8_lossy(&written)),
     }))

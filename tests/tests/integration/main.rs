@@ -24,6 +24,7 @@ mod join;
 mod judge;
 mod keys;
 mod large;
+mod last_write;
 mod late_rows;
 mod leaving;
 mod old_names;

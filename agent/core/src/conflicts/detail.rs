@@ -38,6 +38,7 @@ pub(super) fn message(text: &[u8]) -> Option<ConflictMessage> {
         (b"INSERT", true) => Kind::InsertInsert,
         (b"UPDATE", true) => Kind::UpdateUpdate,
         (b"UPDATE", false) => Kind::UpdateMissing,
+        (b"DELETE", true) => Kind::DeleteUpdate,
         (b"DELETE", false) => Kind::DeleteMissing,
         _ => return None,
     };

@@ -138,7 +138,7 @@ impl LogDigest {
         let row = conflict.local.as_ref();
         let local = row.and_then(|row| known.node(row.origin?));
         let verdict = match conflict.kind {
-            Kind::UpdateUpdate => {
+            Kind::UpdateUpdate | Kind::DeleteUpdate => {
                 let local = ConflictingCommit {
                     node: local,
                     at: row.and_then(|row| row.at),

@@ -145,7 +145,10 @@ fn conflict(fields: Fields<'_>) -> Read<'_> {
     let Some(Detail { local, remote }) = detail::detail(fields.detail.0) else {
         return unreadable(Some(relation), "its rows can't be told apart");
     };
-    let there = matches!(kind, super::Kind::InsertInsert | super::Kind::UpdateUpdate);
+    let there = matches!(
+        kind,
+        super::Kind::InsertInsert | super::Kind::UpdateUpdate | super::Kind::DeleteUpdate
+    );
     if there != local.is_some() {
         return unreadable(Some(relation), "its message and its rows contradict");
     }

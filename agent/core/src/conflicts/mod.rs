@@ -39,6 +39,8 @@ pub enum Kind {
     UpdateMissing,
     /// A delete came for a row that isn't here.
     DeleteMissing,
+    /// A delete came for a row that another node may have written later. The server module logs it.
+    DeleteUpdate,
 }
 
 impl Kind {
@@ -50,6 +52,7 @@ impl Kind {
             Kind::UpdateUpdate => "update_update",
             Kind::UpdateMissing => "update_missing",
             Kind::DeleteMissing => "delete_missing",
+            Kind::DeleteUpdate => "delete_update",
         }
     }
 }
@@ -165,12 +168,13 @@ impl Conflict<'_> {
 
     /// Is it an update that took its place, as every update does of a row that another node has
     /// written last? Two commits of the same instant are none: each node keeps the other's.
+    /// The same can happen to a row of unknown age.
     #[must_use]
     pub fn is_plain_update(&self) -> bool {
         let at = self.local.as_ref().and_then(|local| local.at);
         self.kind == Kind::UpdateUpdate
             && self.resolution == Resolution::ApplyRemote
-            && at != Some(self.commit.at)
+            && at.is_some_and(|at| at != self.commit.at)
     }
 }
 

@@ -172,11 +172,23 @@ pub struct KeyPart {
     pub cut: bool,
 }
 
+/// The part of a cut value that is the same in all time zones. An apply worker prints in the database's zone, and
+/// the agent searches in UTC. In ranges, arrays and composite values a timestamp begins with a quote and its year.
+fn before_timestamp<'a>(text: &'a str, type_name: &str) -> &'a str {
+    if ["text", "varchar", "bpchar", "jsonb"].contains(&type_name) {
+        return text;
+    }
+    let mut pairs = text.as_bytes().windows(2);
+    let quote = pairs.position(|pair| matches!(pair, [b'"', b'0'..=b'9']));
+    quote.and_then(|quote| text.get(..=quote)).unwrap_or(text)
+}
+
 /// The key of a row that was read. `None` where a part of it isn't shown.
 #[must_use]
 pub fn key(shape: &RowShape, values: &[TupleValue]) -> Option<Vec<KeyPart>> {
     let part = |place: &usize| {
-        let column = shape.columns.get(*place)?.name.clone();
+        let Column { name, type_name } = shape.columns.get(*place)?;
+        let column = name.clone();
         match values.get(*place)? {
             TupleValue::Whole(text) => Some(KeyPart {
                 column,
@@ -185,7 +197,7 @@ pub fn key(shape: &RowShape, values: &[TupleValue]) -> Option<Vec<KeyPart>> {
             }),
             TupleValue::Cut(text) => Some(KeyPart {
                 column,
-                text: text.clone(),
+                text: before_timestamp(text, type_name).to_owned(),
                 cut: true,
             }),
             TupleValue::Null | TupleValue::Hidden => None,

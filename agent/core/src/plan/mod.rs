@@ -211,6 +211,9 @@ fn settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
             plan.actions.push(Action::RestartPostgres { settings });
         }
     }
+    if let Some(problem) = &postgres.module_problem {
+        plan.findings.push(problem.finding());
+    }
     for error in &postgres.hba_errors {
         plan.findings.push(Finding {
             severity: Health::Critical,

@@ -11,6 +11,7 @@ pub mod owners;
 pub mod ranges;
 pub mod servers;
 mod tell;
+pub mod triggers;
 mod votes;
 
 pub use tell::{allow_without, findings};

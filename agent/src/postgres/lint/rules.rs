@@ -231,7 +231,16 @@ fn relation(pieces: &[Piece], at: usize, word: &str, known: &BTreeSet<String>) -
         return None;
     }
     let follows = [
-        "only", "lateral", "rows", "set", "of", "skip", "select", "current", "stdin",
+        "only",
+        "lateral",
+        "rows",
+        "set",
+        "of",
+        "skip",
+        "select",
+        "current",
+        "stdin",
+        "exclusive",
     ];
     if is(Some(&Token::Word(word.to_owned())), &follows) || known.contains(word) {
         return None;

@@ -25,6 +25,7 @@ impl<'a> List<'a> {
     /// With everything that is needed.
     pub fn complete(mut self) -> Needed {
         self.replication();
+        self.module();
         self.sizes();
         self.pglogical();
         self.durability();
@@ -129,6 +130,19 @@ impl<'a> List<'a> {
                 "pglogical_output",
                 "servers since August 2026 refuse output plug-ins that aren't listed",
             );
+        }
+    }
+
+    /// Appends the server module to the preloaded libraries. It is no part of their rule: a node works without it.
+    fn module(&mut self) {
+        self.needed.module = Some(self.inputs.module.clone());
+        let mut items = self.needed.items.iter_mut();
+        let item = items.find(|item| item.name == "shared_preload_libraries");
+        if let Some(libraries) = item.and_then(|item| item.value.as_mut())
+            && let Ok(path) = self.inputs.module
+            && !split_list(libraries).contains(path)
+        {
+            *libraries += &format!(", \"{}\"", path.replace('"', "\"\""));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::config::{MachineFacts, Sources, load};
+use pgaa_core::server_module::ModuleProblem;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -53,6 +54,7 @@ fn with_all(foreign: &str, output_plugins: Option<&str>, backstop_bytes: Option<
             )
         });
     needed(SettingInputs {
+        module: &Err(ModuleProblem::NotShipped("15".to_owned())),
         settings: &settings(CONFIGURATION),
         tls: &TlsFiles::below(Path::new("/var/lib/pgaa")),
         kind: &LayoutKind::Debian {

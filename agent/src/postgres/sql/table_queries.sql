@@ -66,7 +66,7 @@
         ON d.classid = 'pg_catalog.pg_rewrite'::regclass AND u.oid = d.objid
      WHERE d.classid IN ('pg_catalog.pg_class'::regclass, 'pg_catalog.pg_constraint'::regclass,
                          'pg_catalog.pg_statistic_ext'::regclass)
-        OR g.tgenabled IN ('A', 'R')
+        OR (g.tgenabled IN ('A', 'R') AND NOT (g.tgisinternal AND g.tgname = 'pgaa_keep_newer'))
         OR (u.ev_class = it.oid AND u.ev_enabled IN ('A', 'R'))
     UNION ALL
     SELECT 'pg_catalog.pg_attrdef'::regclass, d.oid

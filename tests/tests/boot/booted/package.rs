@@ -58,8 +58,25 @@ fn an_upgrade_under_load_breaks_no_edge() -> Result<()> {
             before == after,
             "streams broke off: {before:?}, then {after:?}"
         );
+        for machine in &all {
+            loads_the_module(yard, machine)?;
+            yard.await_mesh(seconds(60), &all)?;
+        }
         all_hold_the_load(yard, &all)
     })
+}
+
+/// The upgrade asks for one restart, which brings the server module and its triggers.
+fn loads_the_module(yard: &Yard, machine: &Machine) -> Result<()> {
+    ensure!(machine.status()?.node.restart_pending == ["shared_preload_libraries"]);
+    machine.run("pgaa-agent", &["node", "restart"])?;
+    yard.eventually(seconds(60), "the module is loaded", || {
+        machine.sql("show pgaa.module_version")?;
+        ensure!(machine.sql("select pgaa.unprotected_tables()")?.is_empty());
+        ensure!(machine.status()?.node.restart_pending.is_empty());
+        Ok(())
+    })
+    .map(drop)
 }
 
 /// The processes that send to the other nodes: an edge that broke has another one.
@@ -180,6 +197,7 @@ fn is_removed(machine: &Machine) -> Result<()> {
         ensure!(purged.contains(&told), "{purged}");
     }
     machine.shell("test ! -e /etc/pgaa; systemctl restart postgresql@15-main")?;
+    machine.sql("show pgaa.module_version; update visit set who = who")?;
     ensure!(machine.sql("select count(*) from visit")? == "2");
     is_sound(machine)
 }

@@ -1,6 +1,6 @@
 //! An agent meets a database or a mesh of another version.
 
-use super::{FIRST_RELEASE, await_health, has_schema_of, own_schema, set_up, upgrade};
+use super::{FIRST_RELEASE, await_health, has_schema_of, load_module, own_schema, set_up, upgrade};
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_tests::command::{call, output, server_file};
@@ -107,6 +107,7 @@ fn a_failed_upgrade_continues_and_a_joiner_waits_for_it() -> Result<()> {
             Ok(())
         })?;
         upgrade(a)?;
+        load_module(cluster, a)?;
         b.start_agent()?;
         await_health(cluster, &[a, b])?;
         has_schema_of(a, b)

@@ -44,11 +44,19 @@ fn upgrade_from(release: &str) -> Result<()> {
         })?;
         shop::create(cluster, &members, release)?;
         let stored = shop::store(cluster, members)?;
-        let mut load = Load::default();
-        for node in members {
+        let mut loads: [Load; 4] = Default::default();
+        for (node, load) in members.into_iter().zip(&mut loads) {
             load.repeat(node, shop::SALE, RATE)?;
         }
         upgrade_members(cluster, members, release)?;
+        // Applications leave a node for its restart, and go on writing to the others.
+        for (node, load) in members.into_iter().zip(&mut loads) {
+            std::mem::take(load).stop()?;
+            load_module(cluster, node)?;
+            await_converged(node)?;
+            load.repeat(node, shop::SALE, RATE)?;
+        }
+        await_health(cluster, &members)?;
         b.application_sql(
             "alter table public.sales add currency text not null default 'EUR';
              alter table public.sales alter id type bigint;
@@ -61,9 +69,9 @@ fn upgrade_from(release: &str) -> Result<()> {
         keep_backups(d, a)?;
         cluster.boot(&[d])?;
         cluster.await_assembly(seconds(180))?;
-        load.repeat(d, shop::SALE, RATE)?;
+        loads[3].repeat(d, shop::SALE, RATE)?;
         stored.is_intact(members)?;
-        load.stop()?;
+        loads.into_iter().try_for_each(Load::stop)?;
         shop::has_all_rows(cluster, &all)?;
         await_health(cluster, &all)?;
         let verified = a.ask_within(120, &["verify", "prices", "sales"])?;
@@ -130,7 +138,25 @@ fn upgrade_members(
         upgrade(node)?;
         await_converged(node)?;
     }
-    await_health(cluster, &members)
+    await_health_except(cluster, &members, &["restart_pending"])
+}
+
+/// An upgraded node asks for a restart. After it, the tables of the release have the module's trigger.
+fn load_module(cluster: &Cluster, node: &Node) -> Result<()> {
+    cluster.eventually(seconds(30), "status asks for a restart", |_| {
+        node.tells("restart_pending", "shared_preload_libraries")
+    })?;
+    let loaded = "select count(*) from pg_settings where name = 'pgaa.module_version'";
+    ensure!(node.sql(loaded)? == "0", "PostgreSQL was restarted unasked");
+    node.stop_postgres()?;
+    node.start_postgres()?;
+    cluster
+        .eventually(RECOVERY_MAX, "the module protects all tables", |_| {
+            ensure!(node.sql(loaded)? == "1");
+            ensure!(node.sql("select pgaa.unprotected_tables()")?.is_empty());
+            Ok(())
+        })
+        .map(drop)
 }
 
 /// What the package does.
@@ -147,12 +173,17 @@ fn await_converged(node: &Node) -> Result<()> {
 }
 
 fn await_health(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
+    await_health_except(cluster, nodes, &[])
+}
+
+fn await_health_except(cluster: &Cluster, nodes: &[&Node], codes: &[&str]) -> Result<()> {
     cluster
         .eventually(RECOVERY_MAX, "no node reports a problem", |cluster| {
             for node in nodes {
                 let mut problems = node.status()?.findings;
                 // The machine that runs the tests may have no time source.
                 problems.retain(|f| f.severity != Health::Ok && !f.code.starts_with("clock"));
+                problems.retain(|f| !codes.contains(&f.code.as_str()));
                 ensure!(problems.is_empty(), "{}: {problems:?}", node.name());
             }
             cluster.assembled_among(nodes)

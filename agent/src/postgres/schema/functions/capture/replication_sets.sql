@@ -81,5 +81,6 @@ BEGIN
             PERFORM pgaa.note_keyless(found.oid, found.had IS NOT NULL);
         END IF;
     END LOOP;
+    PERFORM pgaa.protect_tables(tables);
 END
 $function$;

@@ -1,0 +1,103 @@
+//! Looks up when a row was written, and whether by a schema change. Needs a transaction.
+
+use crate::rule::{self, Age, Commit};
+use crate::worker;
+use pgrx::pg_sys;
+use std::cell::Cell;
+use std::ptr::null_mut;
+
+#[cfg(any(feature = "pg15", feature = "pg16"))]
+use pg_sys::ShmemVariableCache as TransamVariables;
+#[cfg(not(any(feature = "pg15", feature = "pg16")))]
+use pg_sys::TransamVariables;
+
+/// IDs below this one are reserved, and have no commit time.
+const FIRST_NORMAL_XID: u32 = 3;
+
+/// How many transactions one search for the oldest local commit reads: about a page of commit times.
+const SEARCH_MAX: u32 = 1000;
+
+thread_local! {
+    /// The oldest ID with a commit time, and where the search from there has stopped.
+    static SEARCHED: Cell<(u32, u32)> = const { Cell::new((0, 0)) };
+    /// The last argument and result of [`changed_schema`]: one migration writes many rows.
+    static LAST_ANSWER: Cell<Option<(i64, bool)>> = const { Cell::new(None) };
+}
+
+/// The age of a row with this raw xmin, which freezing preserves.
+pub fn age(xmin: u32, frozen: bool) -> Age {
+    // SAFETY: reads the state of this process.
+    if unsafe { pg_sys::TransactionIdIsCurrentTransactionId(xmin.into()) } {
+        return Age::Exact(worker::remote_commit());
+    }
+    match commit_of(xmin) {
+        Some(commit) if frozen && rule::is_reused(xmin, next_xid()) => Age::NotAfter(commit.at),
+        Some(commit) => Age::Exact(commit),
+        None => oldest_local_commit().map_or(Age::Unknown, Age::NotAfter),
+    }
+}
+
+fn commit_of(xid: u32) -> Option<Commit> {
+    let (mut at, mut origin) = (0, 0);
+    // SAFETY: the function checks that the ID is within the range that it keeps.
+    let found = unsafe {
+        xid >= FIRST_NORMAL_XID
+            && pg_sys::track_commit_timestamp
+            && pg_sys::TransactionIdGetCommitTsData(xid.into(), &mut at, &mut origin)
+    };
+    found.then_some(Commit { at, origin })
+}
+
+fn next_xid() -> u64 {
+    // SAFETY: the function takes its own lock.
+    unsafe { pg_sys::ReadNextFullTransactionId().value }
+}
+
+/// The oldest commit time of this node that PostgreSQL still has. Rows without one count as older. Otherwise each
+/// first change of a row that is older than the mesh would be logged and compared.
+fn oldest_local_commit() -> Option<i64> {
+    // SAFETY: shared memory is attached, and an aligned read of four bytes is atomic.
+    let oldest: u32 =
+        unsafe { (&raw const (*TransamVariables).oldestCommitTsXid).read_volatile() }.into();
+    let (from, stopped) = SEARCHED.get();
+    let first = if from == oldest { stopped } else { oldest };
+    let assigned = (next_xid() as u32).wrapping_sub(first);
+    (0..assigned.min(SEARCH_MAX)).find_map(|step| {
+        let xid = first.wrapping_add(step);
+        SEARCHED.set((oldest, xid));
+        commit_of(xid)
+            .filter(|commit| commit.origin == 0)
+            .map(|commit| commit.at)
+    })
+}
+
+/// Has the transaction with this commit time changed the schema? Unlike its ID, the time is also that of its
+/// subtransactions and of repairs.
+pub fn changed_schema(at: i64) -> bool {
+    let known = LAST_ANSWER.get().filter(|(asked, _)| *asked == at);
+    let answer = known.map_or_else(|| is_in_schema_log(at), |(_, answer)| answer);
+    LAST_ANSWER.set(Some((at, answer)));
+    answer
+}
+
+fn is_in_schema_log(at: i64) -> bool {
+    let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
+    // SAFETY: a scan of a locked, ordinary table. Each tuple is read before the next is fetched.
+    unsafe {
+        let oid = pg_sys::get_relname_relid(c"schema_change".as_ptr(), worker::own_schema());
+        if pg_sys::get_rel_relkind(oid).to_ne_bytes() != [pg_sys::RELKIND_RELATION] {
+            return false;
+        }
+        let log = pg_sys::table_open(oid, lock);
+        // The worker's own snapshot is too old if it has waited for the migration's locks.
+        let snapshot = &raw mut pg_sys::SnapshotSelfData;
+        let scan =
+            pg_sys::systable_beginscan(log, pg_sys::InvalidOid, false, snapshot, 0, null_mut());
+        let found = std::iter::from_fn(|| pg_sys::systable_getnext(scan).as_ref())
+            .filter_map(|tuple| commit_of((*tuple.t_data).t_choice.t_heap.t_xmin.into()))
+            .any(|commit| commit.at == at);
+        pg_sys::systable_endscan(scan);
+        pg_sys::table_close(log, lock);
+        found
+    }
+}

@@ -1,0 +1,43 @@
+//! The library that pgaa preloads into PostgreSQL: see `docs/design/server-module.md`.
+//!
+//! A fault here takes the database down. So it has no threads, no network and no shared memory, and never waits
+//! for the agent. Each hook calls its predecessor outside of `pg_guard`, which would rewrite that one's errors.
+
+mod commits;
+mod conflict_log;
+mod executor;
+mod row;
+mod rule;
+mod trigger;
+mod worker;
+
+use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, pg_guard, pg_sys};
+
+pgrx::pg_module_magic!();
+
+/// Raise it with each change of behaviour after a release: agents then ask for a restart.
+const VERSION: i32 = include!("../VERSION");
+
+static SHOWN_VERSION: GucSetting<i32> = GucSetting::<i32>::new(VERSION);
+
+/// Installs the hooks. `LOAD` in a running server does nothing.
+#[pg_guard]
+pub extern "C-unwind" fn _PG_init() {
+    // SAFETY: a process of the server has one thread.
+    if !unsafe { pg_sys::process_shared_preload_libraries_in_progress } {
+        return;
+    }
+    GucRegistry::define_int_guc(
+        c"pgaa.module_version",
+        c"Shows the version of pgaa's server module.",
+        c"",
+        &SHOWN_VERSION,
+        VERSION,
+        VERSION,
+        GucContext::Internal,
+        GucFlags::default(),
+    );
+    worker::install();
+    trigger::install();
+    executor::install();
+}

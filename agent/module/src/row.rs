@@ -1,0 +1,166 @@
+//! Safe access to a row that a trigger was called with.
+//!
+//! Texts are bytes in the database's encoding, which need not be UTF-8.
+
+use pgrx::{PgTupleDesc, pg_sys};
+use std::ffi::{CStr, c_char};
+use std::num::NonZeroUsize;
+
+/// The number of a B-tree's comparison function (`BTORDER_PROC`).
+const COMPARISON: u16 = 1;
+
+/// A row of an open table.
+#[derive(Clone, Copy)]
+pub struct Row {
+    table: pg_sys::Relation,
+    tuple: pg_sys::HeapTuple,
+}
+
+/// A column of a row.
+pub struct Field {
+    pub name: Vec<u8>,
+    pub type_name: Vec<u8>,
+    pub value: Value,
+}
+
+/// The value of a column.
+pub enum Value {
+    Null,
+    /// Stored out of line, and not fetched.
+    External,
+    Text(Vec<u8>),
+}
+
+impl Row {
+    /// # Safety
+    ///
+    /// `tuple` must be a row of `table`, and both must stay valid while the result is used.
+    pub unsafe fn new(table: pg_sys::Relation, tuple: pg_sys::HeapTuple) -> Row {
+        Row { table, tuple }
+    }
+
+    /// The transaction that wrote it, also if it is frozen.
+    pub fn raw_xmin(self) -> u32 {
+        // SAFETY: the tuple is valid, and both variants of the union are plain integers.
+        unsafe { (*(*self.tuple).t_data).t_choice.t_heap.t_xmin.into() }
+    }
+
+    pub fn is_frozen(self) -> bool {
+        // SAFETY: the tuple is valid.
+        let flags = u32::from(unsafe { (*(*self.tuple).t_data).t_infomask });
+        flags & pg_sys::HEAP_XMIN_FROZEN == pg_sys::HEAP_XMIN_FROZEN
+    }
+
+    /// The table's qualified name, quoted where necessary.
+    pub fn table_name(self) -> Vec<u8> {
+        // SAFETY: the table is open, so it and its schema exist.
+        unsafe {
+            let class = &*(*self.table).rd_rel;
+            let schema = pg_sys::get_namespace_name(class.relnamespace);
+            bytes(pg_sys::quote_qualified_identifier(
+                schema,
+                class.relname.data.as_ptr(),
+            ))
+        }
+    }
+
+    /// The name of the index by which pglogical finds rows.
+    pub fn index_name(self) -> Vec<u8> {
+        // SAFETY: the table is open.
+        unsafe {
+            bytes(pg_sys::get_rel_name(pg_sys::RelationGetReplicaIndex(
+                self.table,
+            )))
+        }
+    }
+
+    /// Does a row of the same table have another primary key? The index decides: 1.0 and 1.00 are one key.
+    pub fn differs_in_key(self, other: Row) -> bool {
+        let lock = pg_sys::RowExclusiveLock as pg_sys::LOCKMODE;
+        // SAFETY: a primary key is a B-tree on plain columns, with a collation and a comparison function for each.
+        // That function gets two values of its column, neither of them null.
+        unsafe {
+            // This also fills rd_pkindex.
+            pg_sys::RelationGetReplicaIndex(self.table);
+            if self.table != other.table || (*self.table).rd_pkindex == pg_sys::InvalidOid {
+                return false;
+            }
+            let index = pg_sys::index_open((*self.table).rd_pkindex, lock);
+            let differs = (0..(*(*index).rd_index).indnkeyatts).any(|place| {
+                let column = *(*(*index).rd_index)
+                    .indkey
+                    .values
+                    .as_ptr()
+                    .offset(place.into());
+                let (Some(one), Some(other)) = (self.datum(column), other.datum(column)) else {
+                    return true;
+                };
+                let compare = pg_sys::index_getprocinfo(index, place + 1, COMPARISON);
+                let collation = *(*index).rd_indcollation.offset(place.into());
+                pg_sys::FunctionCall2Coll(compare, collation, one, other).value() as i32 != 0
+            });
+            pg_sys::index_close(index, lock);
+            differs
+        }
+    }
+
+    /// All columns, in their order.
+    pub fn fields(self) -> Vec<Field> {
+        // SAFETY: the open table keeps its descriptor, and this wrapper doesn't release it.
+        let columns = unsafe { PgTupleDesc::from_pg_unchecked((*self.table).rd_att) };
+        let field = |column: &pg_sys::FormData_pg_attribute| Field {
+            // SAFETY: names are terminated.
+            name: unsafe { bytes(column.attname.data.as_ptr()) },
+            type_name: type_name(column.atttypid),
+            value: self.value(column),
+        };
+        columns
+            .iter()
+            .filter(|column| !column.attisdropped)
+            .map(field)
+            .collect()
+    }
+
+    fn value(self, column: &pg_sys::FormData_pg_attribute) -> Value {
+        let Some(datum) = self.datum(column.attnum) else {
+            return Value::Null;
+        };
+        let (mut output, mut varlena) = (pg_sys::InvalidOid, false);
+        // SAFETY: the datum has the column's type, and is dereferenced only if that is a varlena.
+        unsafe {
+            pg_sys::getTypeOutputInfo(column.atttypid, &mut output, &mut varlena);
+            if varlena && pgrx::varatt_is_1b_e(datum.cast_mut_ptr()) {
+                return Value::External;
+            }
+            Value::Text(bytes(pg_sys::OidOutputFunctionCall(output, datum)))
+        }
+    }
+
+    fn datum(self, column: i16) -> Option<pg_sys::Datum> {
+        let column = NonZeroUsize::new(column.try_into().ok()?)?;
+        // SAFETY: the callers take the column's number from this table's catalog entries.
+        unsafe { pgrx::heap_getattr_raw(self.tuple, column, (*self.table).rd_att) }
+    }
+}
+
+/// `pg_type.typname`
+fn type_name(oid: pg_sys::Oid) -> Vec<u8> {
+    // SAFETY: typeidType raises an error rather than return null, and the name is a copy.
+    unsafe {
+        let entry = pg_sys::typeidType(oid);
+        let name = pg_sys::typeTypeName(entry);
+        pg_sys::ReleaseSysCache(entry);
+        bytes(name)
+    }
+}
+
+/// # Safety
+///
+/// `text` must be null or terminated.
+pub unsafe fn bytes(text: *const c_char) -> Vec<u8> {
+    if text.is_null() {
+        return Vec::new();
+    }
+    // SAFETY: the caller's promise.
+    unsafe { CStr::from_ptr(text) }.to_bytes().to_vec()
+}

@@ -1,0 +1,121 @@
+//! The row trigger that keeps a replicated change from destroying a newer or a different row.
+//!
+//! In the catalog its function is PL/pgSQL that lets every change pass. Apply workers run [`keep_newer`] in its
+//! place. So no database or dump refers to this library.
+
+use crate::row::{Row, bytes};
+use crate::rule::{self, Age, Verdict};
+use crate::worker::{self, Action};
+use crate::{commits, conflict_log};
+use pgrx::{pg_guard, pg_sys};
+use std::ptr::null_mut;
+
+/// In the schema `pgaa`. An agent that needs other behaviour uses another name, which this module leaves alone.
+const FUNCTION: &[u8] = b"keep_newer_v1";
+
+static mut NEXT_NEEDS_HOOK: pg_sys::needs_fmgr_hook_type = None;
+static mut NEXT_HOOK: pg_sys::fmgr_hook_type = None;
+
+pub fn install() {
+    // SAFETY: runs once, in the postmaster's only thread.
+    unsafe {
+        NEXT_NEEDS_HOOK = pg_sys::needs_fmgr_hook;
+        pg_sys::needs_fmgr_hook = Some(needs_hook);
+        NEXT_HOOK = pg_sys::fmgr_hook;
+        pg_sys::fmgr_hook = Some(around_call);
+    }
+}
+
+unsafe extern "C-unwind" fn needs_hook(function: pg_sys::Oid) -> bool {
+    // SAFETY: this frame owns nothing, so an error may jump over it.
+    unsafe { is_replaced(function) || NEXT_NEEDS_HOOK.is_some_and(|next| next(function)) }
+}
+
+unsafe extern "C-unwind" fn around_call(
+    event: pg_sys::FmgrHookEventType::Type,
+    function: *mut pg_sys::FmgrInfo,
+    private: *mut pg_sys::Datum,
+) {
+    // SAFETY: `function` is the private copy through which fmgr_security_definer() makes the call. This frame owns
+    // nothing, so an error may jump over it.
+    unsafe {
+        if let Some(next) = NEXT_HOOK {
+            next(event, function, private);
+        }
+        if event == pg_sys::FmgrHookEventType::FHET_START && is_replaced((*function).fn_oid) {
+            (*function).fn_addr = Some(keep_newer);
+        }
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn is_replaced(function: pg_sys::Oid) -> bool {
+    // SAFETY: catalog lookups, where the function manager has just made one itself.
+    unsafe {
+        worker::applies_for_mesh()
+            && pg_sys::get_func_namespace(function) == worker::own_schema()
+            && bytes(pg_sys::get_func_name(function)) == FUNCTION
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn keep_newer(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: the kind of call is checked first. The table and its rows stay valid until this returns.
+    unsafe {
+        let trigger =
+            pgrx::called_as_trigger(call).then(|| &*(*call).context.cast::<pg_sys::TriggerData>());
+        let Some(trigger) = trigger.filter(|trigger| !trigger.tg_trigtuple.is_null()) else {
+            pgrx::error!("this function must be called by a row trigger");
+        };
+        let (old, new) = (trigger.tg_trigtuple, trigger.tg_newtuple);
+        let local = Row::new(trigger.tg_relation, old);
+        let result = if pgrx::trigger_fired_by_update(trigger.tg_event) {
+            allows_update(local, Row::new(trigger.tg_relation, new)).then_some(new)
+        } else {
+            allows_delete(local).then_some(old)
+        };
+        result.unwrap_or(null_mut()).into()
+    }
+}
+
+fn allows_update(local: Row, remote: Row) -> bool {
+    // Two rows collide on a unique value. pglogical has logged both, and the row check decides between them.
+    if local.differs_in_key(remote) && worker::action() == Some(Action::Insert) {
+        return false;
+    }
+    let age = commits::age(local.raw_xmin(), local.is_frozen());
+    // pglogical knows this age too, and decides by itself.
+    if !local.is_frozen() && matches!(age, Age::Exact(_)) {
+        return true;
+    }
+    conclude(
+        rule::decide(age, worker::remote_commit()),
+        local,
+        age,
+        Some(remote),
+    )
+}
+
+fn allows_delete(local: Row) -> bool {
+    let age = commits::age(local.raw_xmin(), local.is_frozen());
+    let verdict = match (rule::decide(age, worker::remote_commit()), age) {
+        // A migration that rewrites a table must not bring back the rows that were deleted meanwhile.
+        (Verdict::KeepLocal, Age::Exact(commit)) if commits::changed_schema(commit.at) => {
+            Verdict::ApplyAndLog
+        }
+        (verdict, _) => verdict,
+    };
+    conclude(verdict, local, age, None)
+}
+
+/// Logs the conflict, if there is one. Returns whether the change is applied.
+fn conclude(verdict: Verdict, local: Row, age: Age, remote: Option<Row>) -> bool {
+    if verdict == Verdict::Apply {
+        return true;
+    }
+    let Some(action) = worker::action() else {
+        return true;
+    };
+    conflict_log::write(action, verdict, local, age, remote);
+    verdict != Verdict::KeepLocal
+}

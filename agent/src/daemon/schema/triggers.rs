@@ -1,0 +1,22 @@
+//! Keeps the server module's trigger on all tables, also those that are older than the module or were changed on this
+//! node alone.
+
+use super::super::node::Node;
+use log::debug;
+use pgaa_core::life::Stage;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Between two checks. Each reads the list of all tables.
+const PERIOD: Duration = Duration::from_secs(5);
+
+/// For as long as the agent runs.
+pub async fn run(node: Arc<Node>) {
+    let mut stage = node.knowledge.stage.subscribe();
+    while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
+        if let Err(error) = node.postgres.protect_tables().await {
+            debug!("the server module's triggers are checked later: {error}");
+        }
+        node.clocks.pulse(PERIOD).await;
+    }
+}

@@ -1,0 +1,75 @@
+//! Applications don't notice the server module, and a node works without it.
+
+use super::await_rows;
+use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
+use anyhow::{Result, ensure};
+use pgaa_agent::postgres::module::library::shipped_with;
+use pgaa_tests::command::run;
+use pgaa_tests::scenario::{play, play_unstarted};
+
+const TABLE: &str =
+    "create table t (id int primary key, v int); insert into t values (1, 1), (2, 2)";
+
+const OWN_TRIGGER: &str = "
+    create function negate() returns trigger language plpgsql as 'begin new.v := -new.v; return new; end';
+    create trigger negate before update on t for each row execute function negate()";
+
+#[test]
+fn the_trigger_is_always_there_and_applications_do_not_notice_it() -> Result<()> {
+    play(1, |cluster| {
+        let [a] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        let state = "select tgenabled from pg_trigger where tgname = 'pgaa_keep_newer'";
+        ensure!(a.application_sql(&format!("{TABLE}; {state}"))? == "R");
+        // A row that was locked for a trigger passes the lock on to its new version.
+        ensure!(a.application_sql("update t set v = 3 where id = 1 returning xmax")? == "0");
+        a.application_sql(OWN_TRIGGER)?;
+        ensure!(a.application_sql("update t set v = 3 where id = 1 returning v")? == "-3");
+        // ExecutorStart raises this error.
+        a.refuses(
+            "do 'begin perform from pg_authid; end'",
+            "denied for table pg_authid\nCONTEXT:  SQL statement",
+        )?;
+        let dump = run(a
+            .application(a, "pg_dump")
+            .args(["--schema-only", "--table=t"]))?;
+        ensure!(dump.contains("negate") && !dump.contains("pgaa"), "{dump}");
+        ensure!(a.sql(&format!("alter table public.t enable trigger all; {state}"))? == "R");
+        a.sql_here("alter table public.t disable trigger all")?;
+        cluster.eventually(seconds(30), "the agent enables the trigger", |_| {
+            ensure!(a.sql(state)? == "R");
+            Ok(())
+        })?;
+        ensure!(
+            a.application_sql(&format!("drop table t; {state}"))?
+                .is_empty()
+        );
+        Ok(())
+    })
+}
+
+/// `a` never had a library. `b` loses the module while its table has the trigger.
+#[test]
+fn nodes_without_the_module_replicate_and_say_so() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        shipped_with(a.agent_program())
+            .iter()
+            .try_for_each(std::fs::remove_file)?;
+        for node in all {
+            node.configure_agent(&cluster.config(2))?;
+        }
+        cluster.boot(&all)?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(TABLE)?;
+        b.sql("alter system set shared_preload_libraries = pglogical")?;
+        b.stop_postgres()?;
+        b.start_postgres()?;
+        cluster.eventually(RECOVERY_MAX, "both report it", |_| {
+            all.iter()
+                .try_for_each(|node| node.tells("module_missing", "server module"))
+        })?;
+        a.application_sql("delete from t where id = 1; update t set v = 3")?;
+        await_rows(cluster, &all, &[("t", "(2,3)")])
+    })
+}
