@@ -52,6 +52,7 @@ const FILES: &[Sql] = files![
     "apply/late_rows",
     "apply/misfit_rows",
     "apply/renamed_tables",
+    "apply/reused_names",
     "apply/keep_newer",
     "apply/dropped_tables",
     "apply/adapt_statement",

@@ -1,6 +1,7 @@
 //! Changes that arrive late leave the right rows on all nodes, not merely equal ones.
 
 mod module;
+mod names;
 mod settings;
 
 use crate::{ASSEMBLY_MAX, seconds};

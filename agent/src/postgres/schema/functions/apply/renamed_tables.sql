@@ -85,6 +85,9 @@ BEGIN
     RETURN EXISTS (SELECT FROM pgaa.schema_change AS s
                     WHERE pgaa.frees_names(s.tag, s.statement) AND s.changed_at > pg_catalog.now() - interval '1 day'
                       AND (s.tag IN ('DROP SCHEMA', 'DROP OWNED', 'DROP EXTENSION')
+                           OR s.tag = 'ALTER SCHEMA' AND EXISTS (
+                              SELECT FROM pgaa.former_table AS f
+                               WHERE (pg_catalog.parse_ident(f.name))[2] = has_former_name.name)
                            OR pg_catalog.strpos(pg_catalog.lower(s.statement), pg_catalog.lower(name)) > 0));
 END
 $function$;

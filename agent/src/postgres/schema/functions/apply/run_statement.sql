@@ -93,6 +93,10 @@ BEGIN
     -- lets them through in between.
     PERFORM pg_catalog.set_config('lock_timeout', '3s', true);
     PERFORM pg_catalog.set_config('pgaa.author', change.ordinal::text, true);
+    -- A third node may have sent rows with the new names before this arrives. So all rows are compared.
+    IF change.tag IN ('ALTER TABLE', 'ALTER TYPE') AND pgaa.reuses_name(change.statement) THEN
+        seen := '-infinity';
+    END IF;
     PERFORM pg_catalog.set_config('pgaa.seen', seen, true);
     PERFORM FROM pgaa.run_as(
         change.author, path,
@@ -110,6 +114,11 @@ BEGIN
     END IF;
     IF pgaa.renames_tables(change.tag, change.statement) THEN
         PERFORM pgaa.rename_suspects();
+        IF change.tag = 'ALTER SCHEMA' THEN
+            PERFORM pg_catalog.set_config('lock_timeout', '3s', true);
+            PERFORM pgaa.follow_renamed_schemas();
+            PERFORM pg_catalog.set_config('lock_timeout', '0', true);
+        END IF;
         -- A partitioned table may have replaced one that this transaction has dropped, and gets its late rows.
         DELETE FROM pgaa.repairs AS r
          USING pg_catalog.pg_class AS c

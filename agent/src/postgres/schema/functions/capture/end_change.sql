@@ -69,6 +69,10 @@ BEGIN
     ELSIF depth = 0 AND NOT applied AND found.permanent > 0 THEN
         PERFORM pgaa.note_concurrent();
     END IF;
+    IF applied AND tag = 'ALTER TYPE' THEN
+        PERFORM pgaa.note_changed_tables(pgaa.relations_using(
+                    ARRAY(SELECT c.objid FROM pg_catalog.pg_event_trigger_ddl_commands() AS c)));
+    END IF;
     IF applied AND coalesce(found.objects, found.created) IS NOT NULL AND NOT pgaa.leaves_rows_alone(tag) THEN
         relations := pgaa.with_heirs(found.objects);
         IF tag <> 'CREATE INDEX' THEN

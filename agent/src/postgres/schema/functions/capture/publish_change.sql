@@ -161,6 +161,7 @@ BEGIN
     IF pgaa.renames_tables(tag, statement) THEN
         PERFORM pgaa.remember('renamed', (coalesce(nullif(pgaa.remembered('renamed'), ''), '{}')::oid[] || objects)::text);
         PERFORM pgaa.rename_suspects();
+        PERFORM pgaa.follow_renamed_schemas() WHERE tag = 'ALTER SCHEMA';
     END IF;
     -- An index changes nothing of what this is about, and many statements are about no relation.
     IF tag <> 'CREATE INDEX' AND coalesce(objects, created) IS NOT NULL AND NOT pgaa.leaves_rows_alone(tag) THEN
