@@ -271,7 +271,20 @@ impl Roster {
             .map(|o| o.0)
             .max()
             .unwrap_or(0);
-        Ordinal(highest.saturating_add(1))
+        // Ordinals that are equal modulo this give the same values of a sequence.
+        const RANGES: u16 = 128;
+        let used: Vec<u16> = self
+            .records
+            .values()
+            .filter_map(|r| Some(r.ordinal?.0 % RANGES))
+            .collect();
+        let first = highest.saturating_add(1);
+        let mut candidates = first..first.saturating_add(RANGES);
+        Ordinal(
+            candidates
+                .find(|next| !used.contains(&(next % RANGES)))
+                .unwrap_or(first),
+        )
     }
 
     /// Is an ordinal that of another node than `me`, living or removed?

@@ -11,14 +11,15 @@ use crate::roster::Roster;
 use crate::state::NodeState;
 use crate::status::{Finding, Health};
 
-/// The migration from which on a node has all of our replicated tables.
+/// The migration from which on a node has the replicated tables for schema changes and roles.
 pub const SHARED_FORMAT: u32 = 21;
 
-/// The other members that are not known to have those tables.
-fn outdated(roster: &Roster, me: NodeId) -> Vec<String> {
+/// The other members that are not known to have this migration.
+#[must_use]
+pub fn outdated(roster: &Roster, me: NodeId, format: u32) -> Vec<String> {
     let lacks = |member: &NodeId| {
         let record = roster.records.get(member);
-        *member != me && record.is_none_or(|record| record.versions.schema < SHARED_FORMAT)
+        *member != me && record.is_none_or(|record| record.versions.schema < format)
     };
     let members = roster.members().into_iter().filter(lacks);
     members.map(|member| roster.name_of(member)).collect()
@@ -33,13 +34,19 @@ fn is_awaited(inputs: &Inputs<'_>) -> bool {
 #[must_use]
 pub fn can_finish(inputs: &Inputs<'_>) -> bool {
     let members = inputs.roster.filter(|_| inputs.life.stage != Stage::Left);
-    is_awaited(inputs) && members.is_none_or(|roster| outdated(roster, inputs.me).is_empty())
+    is_awaited(inputs)
+        && members.is_none_or(|roster| outdated(roster, inputs.me, SHARED_FORMAT).is_empty())
 }
 
 /// Names the members that this node waits for.
 #[must_use]
 pub fn finding(inputs: &Inputs<'_>) -> Option<Finding> {
-    let names = outdated(inputs.roster.filter(|_| is_awaited(inputs))?, inputs.me).join(", ");
+    let names = outdated(
+        inputs.roster.filter(|_| is_awaited(inputs))?,
+        inputs.me,
+        SHARED_FORMAT,
+    )
+    .join(", ");
     (!names.is_empty()).then(|| Finding {
         severity: Health::Degraded,
         code: "upgrade_pending".to_owned(),
@@ -58,6 +65,15 @@ pub fn join_obstacle(roster: &Roster, joiner: NodeId) -> Option<String> {
         let outdated = record.versions.schema < SHARED_FORMAT && record.key.is_none();
         outdated && (record.node == joiner || record.state == NodeState::Ready)
     };
-    let record = roster.records.values().find(blocks)?;
+    let records = || roster.records.values();
+    // The members may already replicate tables that a joiner lacks which is older than all of them.
+    let oldest = records()
+        .filter(|record| record.joined)
+        .map(|record| record.versions.schema)
+        .min();
+    let too_old = |record: &&NodeRecord| (1..oldest.unwrap_or(0)).contains(&record.versions.schema);
+    let record = records()
+        .find(blocks)
+        .or(roster.records.get(&joiner).filter(too_old))?;
     Some(format!("upgrade pgaa-agent on {} first", record.name))
 }

@@ -249,6 +249,8 @@ pub enum NodeCommand {
 pub enum ConflictCommand {
     /// List the conflicts that this node noticed, and where there are most
     List(ConflictsArgs),
+    #[command(flatten)]
+    Incident(super::incidents::IncidentCommand),
     /// Decide a conflict, with `cluster.conflict_resolution = "error"`
     Decide {
         /// Its number, as `status` shows it

@@ -10,6 +10,7 @@ mod conflicts;
 mod duration;
 mod exit;
 mod help;
+mod incidents;
 mod local;
 mod old_names;
 mod reading;
@@ -216,6 +217,10 @@ fn node(global: &Global, command: NodeCommand) -> Result<Exit, CommandFailure> {
 fn conflict(global: &Global, command: ConflictCommand) -> Result<Exit, CommandFailure> {
     match command {
         ConflictCommand::List(arguments) => drive(conflicts::conflicts(global, arguments)),
+        ConflictCommand::Incident(command) => {
+            let (act, output) = command.into_act();
+            drive(acting::act(global, act, output))
+        }
         ConflictCommand::Decide { conflict, decision } => {
             let apply_remote = decision == Decision::ApplyRemote;
             let decide = Act::DecideConflict {

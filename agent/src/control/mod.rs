@@ -5,9 +5,11 @@
 //! [`ControlHost`].
 
 pub mod client;
+mod incident;
 mod listener;
 mod server;
 
+pub use incident::IncidentAct;
 pub use listener::SocketError;
 pub use server::serve;
 
@@ -128,6 +130,8 @@ pub enum Act {
     },
     /// Show to whom this node has promised itself.
     PromiseShow,
+    /// Show or decide incidents.
+    Incident(IncidentAct),
     /// Decide a conflict that waits for a person.
     DecideConflict {
         /// Its number, as status shows it.
@@ -250,6 +254,7 @@ impl From<Act> for wire::ActRequest {
             Act::SkipTransaction { node, transaction } => {
                 Wire::SkipTransaction(wire::SkipTransaction { node, transaction })
             }
+            Act::Incident(act) => Wire::Incident(act.into()),
             Act::DecideConflict {
                 conflict,
                 apply_remote,
@@ -323,6 +328,7 @@ fn read_act(request: wire::ActRequest) -> Result<Option<Act>, BadId> {
         Wire::SkipTransaction(wire::SkipTransaction { node, transaction }) => {
             Act::SkipTransaction { node, transaction }
         }
+        Wire::Incident(act) => return Ok(IncidentAct::from_wire(act).map(Act::Incident)),
         Wire::DecideConflict(wire::DecideConflict {
             conflict,
             apply_remote,

@@ -10,7 +10,7 @@ use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Reach;
 use pgaa_core::state::NodeState;
 use pgaa_core::verify::ComparisonFailure;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +33,7 @@ struct Member {
 pub struct Circle<'a> {
     node: &'a Arc<Node>,
     members: Vec<Member>,
+    silent: BTreeSet<NodeId>,
 }
 
 impl<'a> Circle<'a> {
@@ -41,7 +42,14 @@ impl<'a> Circle<'a> {
         let (mut members, mut left_out) = (Vec::new(), Vec::new());
         let Some(roster) = node.knowledge.roster() else {
             left_out.push("this node is in no cluster yet".to_owned());
-            return (Circle { node, members }, left_out);
+            return (
+                Circle {
+                    node,
+                    members,
+                    silent: BTreeSet::new(),
+                },
+                left_out,
+            );
         };
         let reach = node.knowledge.reach(node.clocks.mono());
         for record in roster.records.values() {
@@ -67,7 +75,27 @@ impl<'a> Circle<'a> {
             format!("{name} has never answered; see: pgaa-agent node list")
         }));
         members.sort_by_key(|member| (member.node != node.id(), member.name.clone()));
-        (Circle { node, members }, left_out)
+        let compared = roster
+            .records
+            .values()
+            .filter(|record| record.is_compared());
+        let silent = compared
+            .map(|record| record.node)
+            .filter(|other| members.iter().all(|member| member.node != *other))
+            .collect();
+        (
+            Circle {
+                node,
+                members,
+                silent,
+            },
+            left_out,
+        )
+    }
+
+    /// The members whose rows count, and that can't be asked.
+    pub fn silent(&self) -> &BTreeSet<NodeId> {
+        &self.silent
     }
 
     /// The node that asks.
@@ -80,9 +108,9 @@ impl<'a> Circle<'a> {
         self.node.id()
     }
 
-    /// Is this a member that isn't asked?
+    /// Is this a member whose rows don't count?
     pub fn is_absent(&self, other: NodeId) -> bool {
-        if self.members.iter().any(|member| member.node == other) {
+        if self.silent.contains(&other) || self.members.iter().any(|member| member.node == other) {
             return false;
         }
         let members = self.node.knowledge.with_roster(|roster| roster.members());
@@ -210,6 +238,16 @@ impl<'a> Circle<'a> {
                     FENCE_MAX.as_secs(),
                     self.name(at)
                 )));
+            }
+            if Circle::gather(self.node)
+                .0
+                .silent
+                .iter()
+                .any(|silent| beats.contains_key(silent))
+            {
+                return Err(ComparisonFailure(
+                    "a member has stopped answering; see pgaa-agent node list".to_owned(),
+                ));
             }
             sleep(FENCE_LOOK).await;
         }

@@ -78,6 +78,7 @@ fn speaks(act: &Act) -> bool {
         | Act::BackupRun { .. }
         | Act::SchemaAllowWithout { .. }
         | Act::Rejoin { .. } => true,
+        Act::Incident(act) => !matches!(act, crate::control::IncidentAct::Show(_)),
         Act::BackupOwner { move_to } => move_to.is_some(),
         Act::TokenList
         | Act::BackupList
@@ -142,6 +143,7 @@ async fn perform(node: &Arc<Node>, act: Act) -> anyhow::Result<ActOutcome> {
             conflict,
             apply_remote,
         } => super::conflicts::decide(node, conflict, apply_remote).await,
+        Act::Incident(act) => super::incidents::perform(node, act).await,
         Act::PromiseRelease { candidate } => promise_release(node, candidate),
         Act::BackupOwner { move_to: None } => super::backup::owner(node),
         Act::BackupOwner {

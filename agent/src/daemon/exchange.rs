@@ -188,7 +188,8 @@ pub(super) async fn exchange(node: Arc<Node>, peer: NodeId, address: SocketAddr)
 /// A member that answers and refuses says something about this node's place in the mesh.
 fn note_refusal(node: &Node, (peer, address): (NodeId, SocketAddr), refusal: &Refusal) {
     match refusal.code.as_str() {
-        "removed" | "parted" => {
+        // The first release says "buried".
+        "removed" | "buried" | "parted" => {
             let text = format!("{} at {address} refuses this node: {refusal}", peer.short());
             node.knowledge.note_parted(text);
         }

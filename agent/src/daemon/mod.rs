@@ -16,6 +16,7 @@ mod exchange;
 mod founding;
 mod gossip;
 mod home;
+mod incidents;
 mod join;
 mod kept;
 mod keys;
@@ -360,6 +361,8 @@ fn spawn_speakers(tasks: &mut Tasks, node: &Arc<Node>) {
     speaker("membership", Box::pin(membership::finish(shared())));
     speaker("join", Box::pin(join::run(shared())));
     speaker("rows", Box::pin(rows::run(shared())));
+    speaker("relay", Box::pin(rows::retain_changes(shared())));
+    speaker("incidents", Box::pin(incidents::run(shared())));
     speaker("schema lease", Box::pin(schema::lease::run(shared())));
     speaker("schema order", Box::pin(schema::order::run(shared())));
     speaker("servers", Box::pin(schema::servers::run(shared())));

@@ -72,7 +72,12 @@ async fn in_table(
         let keys: Vec<Key> = found.keys(place).into_iter().collect();
         for batch in keys.chunks(BATCH) {
             let ask = CompareAsk::OrphansAmong(batch.to_vec());
-            again.take(place, ask_one(circle, of, (table, ask)).await?);
+            let confirmed = ask_one(circle, of, (table, ask)).await?;
+            for orphans in confirmed.iter().filter(|_| of == circle.me()) {
+                let recorded = circle.node().postgres.record_orphans(orphans).await;
+                recorded.map_err(|error| ComparisonFailure(error.to_string()))?;
+            }
+            again.take(place, confirmed);
         }
     }
     Ok(found.still(&again))

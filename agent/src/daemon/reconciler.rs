@@ -112,7 +112,7 @@ impl Reconciler {
             generation: node.identity.generation(),
             key: node.credentials.key_print(),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
-            schema: 0,
+            schema: node.store.format().unwrap_or(0),
         };
         let since = node.clocks.wall();
         let distrust = node.store.distrust().unwrap_or_else(|error| {

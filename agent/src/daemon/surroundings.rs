@@ -136,7 +136,7 @@ fn rows_findings(node: &Node) -> Vec<Finding> {
         text,
         command: command.to_owned(),
     };
-    let mut findings = Vec::new();
+    let mut findings = view.incidents.findings();
     if let (Some(why), true) = (&view.blocked, view.waiting > 0) {
         let text = format!(
             "{} rows or tables wait to be compared with the other nodes: {why}",
@@ -144,6 +144,23 @@ fn rows_findings(node: &Node) -> Vec<Finding> {
         );
         findings.push(finding("rows_unchecked", text, "pgaa-agent topology"));
     }
+    let facts = node.last_facts();
+    let tables = facts.iter().flat_map(|facts| &facts.tables);
+    findings.extend(
+        tables
+            .filter(|table| view.differing.contains(&table.name))
+            .map(|table| {
+                let text = format!(
+                    "verify has found rows of {} that differ between nodes",
+                    table.name
+                );
+                finding(
+                    "rows_differ",
+                    text,
+                    "pgaa-agent verify --repair, on this node",
+                )
+            }),
+    );
     let problems = view.problems.iter();
     findings.extend(problems.map(|why| {
         let text = format!("a row is not the same on all nodes and can't be repaired: {why}");

@@ -6,7 +6,7 @@ use super::kept::{Course, Kept, OnItsOwn, broken_off};
 use super::node::Node;
 use crate::events::Severity;
 use crate::peer::{CompareAnswer, CompareAsk};
-use crate::postgres::Flush;
+use crate::postgres::{Flush, Named};
 use futures_util::future::join_all;
 use log::warn;
 use pgaa_core::ids::NodeId;
@@ -17,7 +17,8 @@ use pgaa_core::verify::{
     Digest, Key, News, Range, RepairMode, RowHash, TableReport, Tables, UncomparedReport, Verdict,
     rest_after, verify,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -42,7 +43,11 @@ pub async fn answer(node: &Node, table: &str, ask: CompareAsk) -> anyhow::Result
         }
         CompareAsk::Rows(range) => CompareAnswer::Rows(sql.hashed_rows(table, &range).await?),
         CompareAsk::Look(keys) => CompareAnswer::Rows(sql.hashed_keys(table, &keys).await?),
-        CompareAsk::Beat => CompareAnswer::Beat(node.beat(Flush::Now).await?),
+        CompareAsk::Beat => {
+            let number = node.beat(Flush::Now).await?;
+            sql.note_fence();
+            CompareAnswer::Beat(number)
+        }
         CompareAsk::Heartbeats => {
             let heartbeats = sql.heartbeats().await?.into_iter();
             CompareAnswer::Heartbeats(
@@ -182,18 +187,30 @@ async fn one_table(
     if let Some(report) = kept.finished(name) {
         return report;
     }
+    let repaired = AtomicUsize::new(0);
     let compared = match kept.parted(circle) {
         Some(why) => Err(ComparisonFailure(why)),
         None => {
             let note = |shape, done: &ComparisonProgress| kept.note(name, shape, done);
-            let host = MemberTables::new(circle, wish.eager, place, &note);
-            verify(&host, name, &mut kept.part(name).await).await
+            let mut host = MemberTables::new(circle, wish.eager, place, &note);
+            if wish.repair_mode == RepairMode::On && circle.silent().is_empty() {
+                host.overflow = Overflow::Repair(&repaired);
+            }
+            let first = verify(&host, name, &mut kept.part(name).await).await;
+            // Only another pass shows what the batches have left.
+            if first.is_ok() && host.drained.swap(0, Ordering::Relaxed) > 0 {
+                host.overflow = Overflow::Stop;
+                verify(&host, name, &mut ComparisonProgress::default()).await
+            } else {
+                first
+            }
         }
     };
     let mut report = match compared {
         Ok(verdict) => TableReport::compared(name, verdict),
         Err(failure) => TableReport::failed(name, failure.to_string()),
     };
+    report.repaired_unlisted = repaired.into_inner() as u64;
     super::rows::treat(
         circle.node(),
         (circle, left_out),
@@ -201,22 +218,27 @@ async fn one_table(
         wish.repair_mode,
     )
     .await;
+    circle
+        .node()
+        .rows
+        .send_if_modified(|view| match report.finding() {
+            ComparisonResult::Different => view.differing.insert(name.to_owned()),
+            ComparisonResult::Equal => left_out.is_empty() && view.differing.remove(name),
+            ComparisonResult::Open => false,
+        });
     kept.finish(&report);
     report
 }
 
-/// Compares a table as a whole, of this node's own accord, from where it was broken off; `naming`
-/// stands for why.
-pub async fn on_its_own(
-    circle: &Circle<'_>,
-    table: &str,
-    naming: i64,
-) -> Result<Verdict, ComparisonFailure> {
+/// Compares a table as a whole, of this node's own accord, from where it was broken off.
+pub async fn on_its_own(circle: &Circle<'_>, queued: &Named) -> Result<Verdict, ComparisonFailure> {
     // Nobody reads the news.
     let (news, _) = mpsc::channel(1);
-    let own = OnItsOwn::new(circle, table, naming);
+    let table = &queued.table;
+    let own = OnItsOwn::new(circle, table, queued.named_us());
     let note = |shape, done: &ComparisonProgress| own.note(shape, done, false);
-    let host = MemberTables::new(circle, false, (1, 1, &news), &note);
+    let mut host = MemberTables::new(circle, false, (1, 1, &news), &note);
+    host.overflow = Overflow::Queue(queued);
     let mut done = own.part().await;
     let compared = verify(&host, table, &mut done).await;
     match (&compared, *held(&host.shape)) {
@@ -258,11 +280,26 @@ fn choose(node: &Node, wanted: &[String]) -> Vec<Result<String, (String, String)
     wanted.iter().map(named).collect()
 }
 
+/// What becomes of differing rows when they are too many to keep.
+enum Overflow<'a> {
+    /// The comparison ends.
+    Stop,
+    /// They are repaired at once, and counted.
+    Repair(&'a AtomicUsize),
+    /// They are queued, in the place of this table.
+    Queue(&'a Named),
+}
+
 /// The members, as a comparison of one table sees them.
 struct MemberTables<'a> {
     node: &'a Arc<Node>,
     circle: &'a Circle<'a>,
     eager: bool,
+    overflow: Overflow<'a>,
+    /// How many rows have overflowed.
+    drained: AtomicUsize,
+    /// How many were compared.
+    rows: AtomicU64,
     number: usize,
     count: usize,
     news: &'a mpsc::Sender<News>,
@@ -292,6 +329,9 @@ impl<'a> MemberTables<'a> {
             node,
             circle,
             eager,
+            overflow: Overflow::Stop,
+            drained: AtomicUsize::new(0),
+            rows: AtomicU64::new(0),
             number,
             count,
             news,
@@ -300,6 +340,24 @@ impl<'a> MemberTables<'a> {
             told: Mutex::new(None),
             note,
         }
+    }
+
+    fn report_progress(&self, table: &str, suspects: usize) {
+        let now = self.node.clocks.mono();
+        let mut told = held(&self.told);
+        if told.is_some_and(|told| now.since(told) < TELL_EVERY) {
+            return;
+        }
+        *told = Some(now);
+        let drained = self.drained.load(Ordering::Relaxed);
+        // Who reads slowly sees fewer lines.
+        let _ = self.news.try_send(News::Progress {
+            table: table.to_owned(),
+            number: self.number,
+            tables: self.count,
+            rows: self.rows.load(Ordering::Relaxed).max(drained as u64),
+            suspects: suspects + drained,
+        });
     }
 
     /// Do all that are compared have the same columns and key?
@@ -387,6 +445,31 @@ impl Tables for MemberTables<'_> {
         Ok(rows)
     }
 
+    async fn drain(
+        &self,
+        table: &str,
+        suspects: &mut BTreeSet<Key>,
+    ) -> Result<(), ComparisonFailure> {
+        let keys: Vec<Key> = suspects.iter().cloned().collect();
+        match self.overflow {
+            Overflow::Stop => return Ok(()),
+            Overflow::Repair(repaired) => {
+                let count = super::rows::repair_batch(self.circle, table, keys).await?;
+                repaired.fetch_add(count, Ordering::Relaxed);
+            }
+            Overflow::Queue(whole) => {
+                let queued = super::rows::queue_differing(self.node, whole, keys).await;
+                queued.map_err(|error| ComparisonFailure(error.to_string()))?;
+            }
+        }
+        self.drained
+            .fetch_add(std::mem::take(suspects).len(), Ordering::Relaxed);
+        // Only comparing earns a rest.
+        *held(&self.rested) = self.node.clocks.mono();
+        self.report_progress(table, 0);
+        Ok(())
+    }
+
     async fn fence(&self) -> Result<(), ComparisonFailure> {
         self.circle.fence().await
     }
@@ -405,19 +488,7 @@ impl Tables for MemberTables<'_> {
         if let Some(shape) = *held(&self.shape) {
             (self.note)(shape, done);
         }
-        let now = self.node.clocks.mono();
-        let mut told = held(&self.told);
-        if told.is_some_and(|told| now.since(told) < TELL_EVERY) {
-            return;
-        }
-        *told = Some(now);
-        // Who reads slowly sees fewer lines.
-        let _ = self.news.try_send(News::Progress {
-            table: table.to_owned(),
-            number: self.number,
-            tables: self.count,
-            rows: done.rows,
-            suspects: done.suspects.len(),
-        });
+        self.rows.store(done.rows, Ordering::Relaxed);
+        self.report_progress(table, done.suspects.len());
     }
 }

@@ -12,7 +12,7 @@ use super::session::{Session, SqlError, column, sql};
 use super::suspects;
 use super::undecided::CONFLICTS_SLOT;
 use log::warn;
-use pgaa_core::rows::{DecodedChange, NamedBy, Suspect, decode};
+use pgaa_core::rows::{DecodedChange, DecodedRow, NamedBy, Suspect, decode, key_of, written};
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -35,6 +35,9 @@ const COUNTED_WITHIN: Duration = Duration::from_secs(15);
 /// What is counted already may be on disk only so much later (three times `wal_writer_delay`, where
 /// commits don't wait for the disk, and much reserve).
 const WRITTEN_WITHIN: Duration = Duration::from_secs(3);
+
+/// With more WAL than this to read, the server is busy.
+const BUSY_BYTES: u64 = 1 << 20;
 
 /// If more relations were dropped since the last look, an application drops many.
 const DROPPED: i64 = 10;
@@ -65,6 +68,8 @@ pub(super) struct Calm {
     /// When that was another one than before, until the WAL was read that can hold all of it.
     changed: Option<Mono>,
     since: Option<(Mono, PgLsn)>,
+    /// Had a reading too many deletes to queue each?
+    truncated: bool,
     /// The last reading that came to the end of the WAL, and what it has brought.
     finished: Option<(u64, Deletes)>,
 }
@@ -108,6 +113,34 @@ impl Postgres {
         }
         self.give_back(session);
         Ok(())
+    }
+
+    /// Were whole tables queued since the last call, because too many rows were deleted?
+    pub async fn take_truncated(&self) -> bool {
+        std::mem::take(&mut self.inner.calm.lock().await.truncated)
+    }
+
+    /// Notes that a fence of the row check passes this node.
+    pub fn note_fence(&self) {
+        let readings = self.inner.delete_readings.load(Ordering::SeqCst);
+        self.inner
+            .readings_at_fence
+            .store(readings, Ordering::SeqCst);
+    }
+
+    /// Has a reading begun and finished since the last fence?
+    pub(super) async fn has_read_since_fence(&self) -> bool {
+        let fenced = self.inner.readings_at_fence.load(Ordering::SeqCst);
+        let calm = self.inner.calm.lock().await;
+        calm.finished
+            .as_ref()
+            .is_some_and(|(reading, _)| *reading > fenced)
+    }
+
+    /// Is an application dropping many relations?
+    pub async fn catalog_churns(&self, now: Mono) -> bool {
+        let churned = self.inner.calm.lock().await.churned;
+        churned.is_some_and(|at| now.since(at) < CHURNS)
     }
 
     /// Names the rows that this node has deleted since it was last asked: with a time, which is
@@ -156,11 +189,20 @@ impl Postgres {
             self.give_back(session);
             return Ok(deletes);
         }
+        if u64::from(end).saturating_sub(read.into()) > BUSY_BYTES {
+            // Each reading starts at the last such note.
+            note_running(&session).await?;
+        }
         while read < end {
             let part = read_part(&session, end).await?;
             let named = gone(&session, &part).await?;
             session.begin().await?;
             suspects::name(&session, &named).await?;
+            if part.is_truncated() {
+                // A row that is gone at its author then counts as deleted.
+                session.rows(&sql!("deletes_known_set"), &[&false]).await?;
+                calm.truncated = true;
+            }
             session.commit().await?;
             deletes.named += named.len();
             read = match part.upto {
@@ -247,6 +289,15 @@ struct WalPart {
     changes: i64,
     upto: Option<PgLsn>,
     gone: Vec<(String, i64)>,
+    /// For each of those, the insert into another partition that follows it.
+    next: Vec<Option<String>>,
+}
+
+impl WalPart {
+    /// Has it more deletes than were read?
+    fn is_truncated(&self) -> bool {
+        i64::try_from(self.gone.len()).is_ok_and(|count| count > GONE_MAX)
+    }
 }
 
 async fn read_part(session: &Session, end: PgLsn) -> Result<WalPart, SqlError> {
@@ -260,14 +311,15 @@ async fn read_part(session: &Session, end: PgLsn) -> Result<WalPart, SqlError> {
         changes: column(sql.name, &row, 0)?,
         upto: column(sql.name, &row, 1)?,
         gone: lines.into_iter().zip(times).collect(),
+        next: column(sql.name, &row, 4)?,
     })
 }
 
 /// What a part of the WAL has deleted.
 async fn gone(session: &Session, part: &WalPart) -> Result<Vec<Suspect>, SqlError> {
-    let mut rows: BTreeMap<String, Vec<(DecodedChange, i64)>> = BTreeMap::new();
+    let mut rows: BTreeMap<String, Vec<(DecodedChange, i64, Option<DecodedRow>)>> = BTreeMap::new();
     let mut whole: BTreeSet<String> = BTreeSet::new();
-    for (line, at_us) in &part.gone {
+    for ((line, at_us), next) in part.gone.iter().zip(&part.next) {
         match decode(line) {
             Ok(Some(DecodedChange::Emptied { tables })) => whole.extend(tables),
             Ok(Some(change @ DecodedChange::Gone { .. })) => {
@@ -275,13 +327,13 @@ async fn gone(session: &Session, part: &WalPart) -> Result<Vec<Suspect>, SqlErro
                     continue;
                 };
                 let list = rows.entry(table.clone()).or_default();
-                list.push((change, *at_us));
+                let mut lines = std::iter::once(line).chain(next);
+                list.push((change, *at_us, lines.find_map(|line| written(line).ok()?)));
             }
             Ok(None) => {}
             Err(error) => warn!("{error}: a delete may go unnoticed"),
         }
     }
-    let too_many = i64::try_from(part.gone.len()).is_ok_and(|count| count > GONE_MAX);
     let mut found = Vec::new();
     for (table, gone) in rows {
         let Some(queries) = queries_if_any(session, &table).await? else {
@@ -289,9 +341,9 @@ async fn gone(session: &Session, part: &WalPart) -> Result<Vec<Suspect>, SqlErro
         };
         let keys: Vec<_> = gone
             .iter()
-            .filter_map(|(c, _)| c.key(&queries.key))
+            .filter_map(|(c, ..)| c.key(&queries.key))
             .collect();
-        if too_many || keys.len() != gone.len() {
+        if part.is_truncated() || keys.len() != gone.len() {
             whole.insert(table);
             continue;
         }
@@ -304,10 +356,14 @@ async fn gone(session: &Session, part: &WalPart) -> Result<Vec<Suspect>, SqlErro
             }
             Ok(keys) => keys,
         };
-        let suspect = |(key, (_, at_us)): (Vec<String>, &(DecodedChange, i64))| Suspect {
-            deleted_us: Some(*at_us),
-            ..Suspect::row(&table, &key, NamedBy::Delete)
-        };
+        let suspect =
+            |(key, (_, at_us, moved)): (Vec<String>, &(_, i64, Option<DecodedRow>))| Suspect {
+                moved_to: moved
+                    .as_ref()
+                    .and_then(|row| Some((row.table.clone(), key_of(&row.columns, &queries.key)?))),
+                deleted_us: Some(*at_us),
+                ..Suspect::row(&table, &key, NamedBy::Delete)
+            };
         found.extend(keys.into_iter().zip(&gone).map(suspect));
     }
     found.extend(whole.iter().map(|t| Suspect::whole(t, NamedBy::Delete)));

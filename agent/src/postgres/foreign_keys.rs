@@ -60,6 +60,16 @@ impl Postgres {
         Ok(found)
     }
 
+    /// Does this table refer to others, or do others refer to it?
+    pub async fn has_foreign_keys(&self, table: &str) -> Result<bool, SqlError> {
+        let session = self.take(Purpose::Compare).await?;
+        let rows = session
+            .rows(&sql!("foreign_keys" of columns), &[&table])
+            .await?;
+        self.give_back(session);
+        Ok(!rows.is_empty())
+    }
+
     /// Do rows of this table refer to others at all?
     pub async fn refers(&self, table: &str) -> Result<bool, SqlError> {
         let session = self.take(Purpose::Compare).await?;

@@ -21,6 +21,7 @@ pub mod gate;
 pub mod hba;
 mod heartbeat;
 pub mod ident;
+mod incidents;
 mod indexes;
 mod inspect;
 mod join;
@@ -42,6 +43,8 @@ pub mod provision;
 mod purpose;
 mod queries;
 mod recovery;
+mod relay;
+mod repair;
 mod roles;
 mod rows;
 mod schema;
@@ -67,6 +70,7 @@ pub use durability::{CommitWaits, WaitingCommit};
 pub use gate::{admit, refresh_access, set_gate};
 pub use hba::Gate;
 pub use heartbeat::Flush;
+pub use incidents::{Incident, Remedy};
 pub use inspect::Inspector;
 pub use join::{CopyInto, CopySession};
 pub use lost::WholeRow;
@@ -75,6 +79,7 @@ pub use pass::Passed;
 pub use prepare::DatabaseIdentity;
 pub use provision::{archive_file, provision, standbys_file, wal_disk, write_conf};
 pub use recovery::{RecoveryProgress, recovery};
+pub use relay::RelaySlot;
 pub use schema::newest_migration;
 pub use schema_changes::PastChange;
 pub use schema_lease::{Bell, LeaseLook};
@@ -135,6 +140,8 @@ struct Inner {
     calm: tokio::sync::Mutex<deletes::Calm>,
     /// How many readings of the own deletes have begun.
     delete_readings: AtomicU64,
+    /// How many had at the last fence.
+    readings_at_fence: AtomicU64,
     repairing: tokio::sync::Mutex<()>,
 }
 
@@ -171,6 +178,7 @@ impl Postgres {
                 cradle: tokio::sync::Mutex::new(births::Cradle::new(settings)),
                 calm: tokio::sync::Mutex::default(),
                 delete_readings: AtomicU64::default(),
+                readings_at_fence: AtomicU64::default(),
                 repairing: tokio::sync::Mutex::default(),
             }),
         }

@@ -125,6 +125,10 @@ async fn pass_in(
     }
     // Before any code of users has run in this session.
     suspects::name(session, &passed.changed).await?;
+    let changed = suspects::as_json(&passed.changed)?;
+    session
+        .rows(&sql!("conflict_skipped"), &[&changed, &name])
+        .await?;
     let mut inserts = BTreeMap::new();
     if let Some((rows, without)) = &passed.inserted {
         for table in rows.tables().difference(without) {

@@ -24,6 +24,8 @@ pub(super) enum Purpose {
     Decode,
     /// Repairing rows: must never wait long for somebody's lock.
     Repair,
+    /// The queue of the row check, which grows from nothing to millions of rows.
+    Queue,
     /// Standing in for an apply worker.
     Apply,
     /// The heartbeat, whose commit needn't be flushed: a lost one is followed by the next.
@@ -68,7 +70,7 @@ impl Purpose {
                 statement_ms: 0,
                 lock_ms: 10_000,
             },
-            Purpose::Compare | Purpose::WriteBack => Limits {
+            Purpose::Compare | Purpose::Queue | Purpose::WriteBack => Limits {
                 statement_ms: 60_000,
                 lock_ms: 3_000,
             },
@@ -116,6 +118,7 @@ impl Purpose {
             | Purpose::CompareWhole
             | Purpose::Decode
             | Purpose::Repair
+            | Purpose::Queue
             | Purpose::Beat
             | Purpose::WriteBack
             | Purpose::Refresh
@@ -136,6 +139,7 @@ impl Purpose {
             | Purpose::Compare
             | Purpose::Decode
             | Purpose::Repair
+            | Purpose::Queue
             | Purpose::Apply
             | Purpose::Beat
             | Purpose::WriteBack
@@ -162,6 +166,14 @@ impl Purpose {
             // It commits nothing, and compares the server's settings with those that are needed.
             own.push(WAITS_FOR_NOBODY);
         }
+        if matches!(self, Purpose::Compare | Purpose::Queue) {
+            // Or each batch of keys would scan its whole table.
+            own.push(("random_page_cost", "1"));
+        }
+        if self == Purpose::Repair {
+            // The row stays queued until a later fence has flushed the commit.
+            own.push(("synchronous_commit", "off"));
+        }
         own.extend(match self {
             Purpose::Beat | Purpose::Record | Purpose::Lease => Some(("synchronous_commit", "off")),
             // Its end is no news for the server's log.
@@ -171,6 +183,7 @@ impl Purpose {
             // A server logs four lines, each with its statement, whenever somebody begins to decode
             // WAL: the agent does so every few seconds. It reports errors itself.
             Purpose::Decode => Some(("log_min_messages", "fatal")),
+            Purpose::Queue => Some(("plan_cache_mode", "force_custom_plan")),
             Purpose::Refresh => Some(VIEWS_TOO),
             Purpose::Look
             | Purpose::Change

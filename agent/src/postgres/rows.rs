@@ -1,4 +1,4 @@
-//! Versions of rows, and repairing them under an origin that isn't replicated.
+//! Versions of rows, and their values.
 //!
 //! Must not know who is right about a row.
 
@@ -7,21 +7,17 @@ use super::purpose::Purpose;
 use super::queries::{Queries, WHAT, canonical, number, queries, unexpected};
 use super::session::{Session, SqlError, column, sql};
 use super::suspects::as_json;
-use futures_util::future::join_all;
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::{Content, Repair, RepairOutcome, RowValues, Seen, Stamp, ValuePart, Version};
+use pgaa_core::rows::{Content, Seen, Stamp, ValuePart, Version};
 use pgaa_core::verify::Key;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
-use tokio_postgres::Statement;
-use tokio_postgres::types::ToSql;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// Rows whose key begins like one that was cut, at most: with more the table is compared instead.
 const BEGINS_MAX: i64 = 1_000;
 
-/// Rows that are repaired without waiting for the answer to each.
-const PIPELINE: usize = 50;
+/// A look at so many rows is one of many batches.
+const BATCH_MIN: usize = 100;
 
 /// What the values of one answer may take, bytes: a row that has more than its share is asked for by
 /// itself.
@@ -32,14 +28,7 @@ const PART_CHARACTERS: usize = 16 * 1024 * 1024;
 
 /// Commit times of rows that a join has copied, and of rows whose time nobody knows: older than
 /// all others (see `sql/copy_stamp.sql`). Microseconds; 2000-01-02.
-const OLD_US: i64 = 946_771_200_000_000;
-
-/// The origin under which this node writes what another one wrote first. It names both: a node
-/// must never have an origin of the same name as one that it copies from.
-fn repair_origin(me: NodeId, author: Option<NodeId>) -> String {
-    let author = author.map_or_else(|| "nobody".to_owned(), |node| node.0.simple().to_string());
-    format!("pgaa_repair_{}_{author}", me.0.simple())
-}
+pub(super) const OLD_US: i64 = 946_771_200_000_000;
 
 /// Whose rows carry an origin's number, and whether a repair wrote them.
 type Origins = BTreeMap<i64, (NodeId, bool)>;
@@ -85,8 +74,12 @@ impl Postgres {
         let rows = versions(&session, &queries, (&keys, &origins)).await?;
         self.give_back(session);
         // After the rows: a delete that is not in the list yet is one after this look.
-        let named = self.name_deletes(None).await?.named;
-        let session = self.take(Purpose::Compare).await?;
+        // Batches share one reading for each fence: a later delete makes the two looks of a check differ.
+        let named = match keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
+            true => 0,
+            false => self.name_deletes(None).await?.named,
+        };
+        let session = self.take(Purpose::Queue).await?;
         let deleted = own_deletes(&session, table, &keys).await?;
         let known = sql!("deletes_known");
         let since = match session.maybe(&known, &[]).await? {
@@ -226,271 +219,10 @@ impl Postgres {
         let more = characters == PART_CHARACTERS;
         Ok(Some(ValuePart { text, more }))
     }
-
-    /// Repairs rows of this node, each in a transaction of its own; the outcomes in the same order.
-    /// `valid` says for how long each may still be done.
-    pub async fn repair(
-        &self,
-        (me, valid): (NodeId, impl Fn(&Repair) -> Option<Duration>),
-        table: &str,
-        repairs: &[Repair],
-    ) -> Result<Vec<RepairOutcome>, SqlError> {
-        // The sessions hold their origins: a second one would be refused.
-        let _one_at_a_time = self.inner.repairing.lock().await;
-        let mut outcomes = vec![RepairOutcome::Raced; repairs.len()];
-        let mut by_author: BTreeMap<Option<NodeId>, Vec<usize>> = BTreeMap::new();
-        for (place, repair) in repairs.iter().enumerate() {
-            let stamp = repair.right.as_ref().and_then(|right| right.stamp);
-            let list = by_author
-                .entry(stamp.map(|stamp| stamp.author))
-                .or_default();
-            list.push(place);
-        }
-        for (author, places) in by_author {
-            let origin = repair_origin(me, author);
-            let mut session = self.open_repairs(table, &origin).await?;
-            let mut queue = VecDeque::from(places);
-            // Those that another row keeps from being repaired are tried again when that one is repaired.
-            let mut waiting: BTreeMap<Key, Vec<usize>> = BTreeMap::new();
-            while !queue.is_empty() {
-                let part: Vec<usize> = queue.drain(..queue.len().min(session.at_once())).collect();
-                let mut failed = false;
-                for (place, repair, done) in session.mend_part(repairs, &part, &valid).await? {
-                    failed |= done.is_err();
-                    let outcome = match done {
-                        Ok(outcome) => outcome,
-                        Err(error) => self.failed(table, repair, &error).await?,
-                    };
-                    match &outcome {
-                        RepairOutcome::Done => {
-                            let next = waiting.remove(&repair.key).into_iter().flatten();
-                            next.for_each(|place| queue.push_front(place));
-                        }
-                        RepairOutcome::Blocked(rival) => {
-                            waiting.entry(rival.clone()).or_default().push(place);
-                        }
-                        RepairOutcome::Raced | RepairOutcome::Refused(_) => {}
-                    }
-                    if let Some(place) = outcomes.get_mut(place) {
-                        *place = outcome;
-                    }
-                }
-                if failed && session.queries.runs_code {
-                    session.close().await?;
-                    session = self.open_repairs(table, &origin).await?;
-                }
-            }
-            session.close().await?;
-        }
-        Ok(outcomes)
-    }
-
-    /// Locks and transactions that met are a race; a unique column has a rival; anything else won't
-    /// pass by itself.
-    async fn failed(
-        &self,
-        table: &str,
-        repair: &Repair,
-        error: &SqlError,
-    ) -> Result<RepairOutcome, SqlError> {
-        if error.retry() {
-            return Ok(RepairOutcome::Raced);
-        }
-        let refused = RepairOutcome::Refused(error.to_string());
-        let (Some(right), true) = (&repair.right, error.has_rival()) else {
-            return Ok(refused);
-        };
-        let Content::Values(right) = &right.content else {
-            return Ok(refused);
-        };
-        let session = self.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
-        let values = in_order(&queries, right);
-        let rivals = session
-            .rows_by(WHAT, &queries.rivals, &[&values, &repair.key])
-            .await?;
-        let rival = rivals.first().map(|row| column(WHAT, row, 0)).transpose()?;
-        self.give_back(session);
-        Ok(rival.map_or(refused, RepairOutcome::Blocked))
-    }
-
-    async fn open_repairs(&self, table: &str, origin: &str) -> Result<Repairs, SqlError> {
-        let inner = &self.inner;
-        let session = Session::open(&inner.place, &inner.database, Purpose::Repair).await?;
-        let queries = queries(&session, table).await?;
-        session.rows(&sql!("repair_session"), &[&origin]).await?;
-        session.rows(&sql!("copy_origin"), &[&origin]).await?;
-        let update = match &queries.update {
-            Some(text) => Some(session.prepare(WHAT, text).await?),
-            None => None,
-        };
-        Ok(Repairs {
-            table: table.to_owned(),
-            insert: session.prepare(WHAT, &queries.insert).await?,
-            update,
-            delete: session.prepare(WHAT, &queries.delete).await?,
-            queries,
-            session,
-        })
-    }
-}
-
-/// A session that repairs rows of one table that one author has written. Each row is one statement
-/// and so a transaction of its own: one that fails takes nothing with it.
-struct Repairs {
-    session: Session,
-    table: String,
-    queries: Queries,
-    insert: Statement,
-    /// `None` for a table that has only its key.
-    update: Option<Statement>,
-    delete: Statement,
-}
-
-/// A repair with its place in the list, and what has become of it.
-type Tried<'a> = (usize, &'a Repair, Result<RepairOutcome, SqlError>);
-
-impl Repairs {
-    /// How many rows are repaired without waiting for the answer to each. After an error in code of
-    /// users nothing more may run in the session (see `schema/functions/security/run_as.sql`). Where a constraint has to be
-    /// checked from here, each row has a transaction of several statements.
-    fn at_once(&self) -> usize {
-        match self.queries.runs_code || self.queries.deferrable {
-            true => 1,
-            false => PIPELINE,
-        }
-    }
-
-    /// Repairs those of `repairs` that lie at `part`, as far as it isn't too late.
-    async fn mend_part<'a>(
-        &self,
-        repairs: &'a [Repair],
-        part: &[usize],
-        valid: impl Fn(&Repair) -> Option<Duration>,
-    ) -> Result<Vec<Tried<'a>>, SqlError> {
-        let due = self.server_clock_us().await?;
-        let in_time = |place: &usize| {
-            let repair = repairs.get(*place)?;
-            let left = valid(repair)?;
-            let left_us = i64::try_from(left.as_micros()).ok()?;
-            Some((*place, repair, due.saturating_add(left_us)))
-        };
-        let part: Vec<_> = part.iter().filter_map(in_time).collect();
-        // One after the other in the server, without a pause for the answer to each.
-        let done = part
-            .iter()
-            .map(|(_, repair, until_us)| self.repair_one(repair, *until_us));
-        let done = join_all(done).await;
-        let tried = part.into_iter().zip(done);
-        Ok(tried
-            .map(|((place, repair, _), done)| (place, repair, done))
-            .collect())
-    }
-
-    /// Microseconds since 1970-01-01 UTC, by the server.
-    async fn server_clock_us(&self) -> Result<i64, SqlError> {
-        let sql = sql!("server_clock");
-        column(sql.name, &self.session.row(&sql, &[]).await?, 0)
-    }
-
-    /// Repairs one row, if it still is what was seen, and it isn't later than `until_us` by the
-    /// server's clock.
-    async fn repair_one(&self, repair: &Repair, until_us: i64) -> Result<RepairOutcome, SqlError> {
-        let seen = repair.seen.map(|seen| number(seen.into()));
-        let statement = match (&repair.right, &seen, &self.update) {
-            (None, _, _) => &self.delete,
-            (Some(_), None, _) => &self.insert,
-            (Some(_), Some(_), Some(update)) => update,
-            (Some(_), Some(_), None) => return Ok(RepairOutcome::Raced),
-        };
-        let values = match repair.right.as_ref().map(|right| &right.content) {
-            Some(Content::Values(values)) => Some(in_order(&self.queries, values)),
-            // Whoever repairs a large row fetches its values first.
-            Some(Content::At(..)) => return Ok(RepairOutcome::Raced),
-            None => None,
-        };
-        let stamp = repair.right.as_ref().and_then(|right| right.stamp);
-        let author = stamp.map(|stamp| stamp.author.0);
-        let known_us = stamp.map(|stamp| stamp.at_us);
-        let at_us = known_us.unwrap_or(OLD_US);
-        let (key, rule) = (&repair.key, &repair.rule);
-        let params: [&(dyn ToSql + Sync); 9] = [
-            key,
-            &values,
-            &seen,
-            &self.table,
-            rule,
-            &author,
-            &known_us,
-            &at_us,
-            &until_us,
-        ];
-        match &values {
-            Some(values) if self.queries.deferrable => {
-                self.mend_checked((statement, &params), (values, key)).await
-            }
-            Some(_) | None => self.repair_by(statement, &params).await,
-        }
-    }
-
-    async fn repair_by(
-        &self,
-        statement: &Statement,
-        params: &[&(dyn ToSql + Sync)],
-    ) -> Result<RepairOutcome, SqlError> {
-        let rows = self.session.rows_prepared(WHAT, statement, params).await?;
-        let repaired: i64 = match rows.first() {
-            Some(row) => column(WHAT, row, 0)?,
-            None => 0,
-        };
-        Ok(match repaired {
-            0 => RepairOutcome::Raced,
-            _ => RepairOutcome::Done,
-        })
-    }
-
-    /// The same where the server doesn't check a deferrable constraint, because its check is a trigger that
-    /// doesn't fire here. What others insert later waits for this transaction. What they have inserted and not
-    /// committed yet isn't seen here: it is compared when it arrives on the other nodes.
-    async fn mend_checked(
-        &self,
-        (statement, params): (&Statement, &[&(dyn ToSql + Sync)]),
-        (values, key): (&Vec<Option<&str>>, &Key),
-    ) -> Result<RepairOutcome, SqlError> {
-        self.session.begin().await?;
-        let repaired = self.repair_by(statement, params).await;
-        let rival = match &repaired {
-            Ok(RepairOutcome::Done) => {
-                let rivals = &self.queries.rivals;
-                let found = self.session.rows_by(WHAT, rivals, &[values, key]).await?;
-                found.first().map(|row| column(WHAT, row, 0)).transpose()?
-            }
-            Ok(_) | Err(_) => None,
-        };
-        if repaired.is_ok() && rival.is_none() {
-            self.session.commit().await?;
-            return repaired;
-        }
-        self.session.script(WHAT, "ROLLBACK").await?;
-        rival.map_or(repaired, |rival| Ok(RepairOutcome::Blocked(rival)))
-    }
-
-    /// Leaves its origin to the next one.
-    async fn close(self) -> Result<(), SqlError> {
-        // Not by a name: it would have to be prepared in a session in which code of users ran.
-        let sql = sql!("repair_over");
-        self.session.script(sql.name, sql.text).await
-    }
 }
 
 fn token(xmin: i64) -> Result<u32, SqlError> {
     u32::try_from(xmin).map_err(|_| unexpected(format!("{xmin} is no transaction number")))
-}
-
-/// The values in the order in which the queries take them.
-fn in_order<'a>(queries: &Queries, values: &'a RowValues) -> Vec<Option<&'a str>> {
-    let value = |name: &String| values.get(name)?.as_deref();
-    queries.columns.iter().map(value).collect()
 }
 
 async fn versions(

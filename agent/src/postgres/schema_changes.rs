@@ -199,6 +199,7 @@ async fn written(session: &Session, changed: &Changed) -> Result<Vec<Suspect>, S
     }
     let one = |row| {
         Ok(Suspect {
+            moved_to: None,
             table: changed.table.clone(),
             key: column::<Key>(WHAT, row, 0)?,
             cut: false,

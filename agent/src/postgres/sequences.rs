@@ -156,11 +156,19 @@ impl Postgres {
     }
 
     /// Gives this node another range of a sequence, whose own one comes to its end. False where none is free.
-    pub async fn take_next_range(&self, sequence: &str) -> Result<bool, SqlError> {
+    pub async fn take_next_range(
+        &self,
+        sequence: &str,
+        ordinals: impl FnOnce() -> Vec<i32>,
+    ) -> Result<bool, SqlError> {
         // It may wait for the schema lease.
         let session = self.take(Purpose::Long).await?;
         let sql = sql!("sequence_next_range");
-        let row = session.row(&sql, &[&sequence]).await?;
+        session.begin().await?;
+        // No node joins from here on, so the members' ordinals are final.
+        session.rows(&sql!("schema_lease_need"), &[]).await?;
+        let row = session.row(&sql, &[&sequence, &ordinals()]).await?;
+        session.commit().await?;
         self.give_back(session);
         self.inner.watch.lock().await.forget();
         column(sql.name, &row, 0)

@@ -271,7 +271,7 @@ impl Source {
     }
 
     /// Starts `psql` with a script and the values of its variables.
-    async fn start_script(
+    pub(super) async fn start_script(
         &self,
         script: &str,
         values: &[(&str, String)],
@@ -517,7 +517,7 @@ pub struct DecodedTransaction {
 }
 
 /// From a line like `0/1A2B3C8|1766080000000000|"COMMIT 744"`.
-fn told(line: &str) -> Option<DecodedTransaction> {
+pub(super) fn told(line: &str) -> Option<DecodedTransaction> {
     let (at, rest) = line.split_once('|')?;
     let (committed, json) = rest.split_once('|')?;
     Some(DecodedTransaction {
@@ -571,7 +571,7 @@ fn spawn(command: &mut Command, program: &Path) -> Result<Child, SourceError> {
     })
 }
 
-async fn end_of_script(mut child: Child) -> Result<(), SourceError> {
+pub(super) async fn end_of_script(mut child: Child) -> Result<(), SourceError> {
     let complaint = complaint(&mut child).await;
     match child.wait().await.is_ok_and(|status| status.success()) {
         true => Ok(()),

@@ -4,7 +4,7 @@
 
 use super::Postgres;
 use super::purpose::Purpose;
-use super::session::{Session, SqlError, column, sql};
+use super::session::{Session, Sql, SqlError, column, sql};
 use pgaa_core::rows::{NamedBy, ORDER_MAX, Suspect};
 use pgaa_core::verify::Key;
 use serde::Serialize;
@@ -24,10 +24,13 @@ pub struct Named {
     pub ordered: Option<Duration>,
     /// Was it named because a member was removed? See [`NamedBy::Lost`].
     pub lost: bool,
-    digest: Uuid,
+    /// See [`Suspect::moved_to`].
+    pub moved_to: Option<(String, Key)>,
+    pub(super) digest: Uuid,
     named_us: i64,
     skipped_us: Option<i64>,
-    deleted_us: Option<i64>,
+    /// See [`Suspect::deleted_us`].
+    pub deleted_us: Option<i64>,
 }
 
 impl Named {
@@ -89,7 +92,7 @@ pub(super) async fn name_all(session: &Session, by: NamedBy) -> Result<(), SqlEr
 impl Postgres {
     /// Has all replicated tables compared as a whole.
     pub async fn name_all_tables(&self, by: NamedBy) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.take(Purpose::Queue).await?;
         name_all(&session, by).await?;
         self.give_back(session);
         Ok(())
@@ -97,7 +100,7 @@ impl Postgres {
 
     /// Names rows.
     pub async fn name_suspects(&self, suspects: &[Suspect]) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.take(Purpose::Queue).await?;
         name(&session, suspects).await?;
         self.give_back(session);
         Ok(())
@@ -105,7 +108,7 @@ impl Postgres {
 
     /// The rows that were named first, whole tables behind them; they stay in the list.
     pub async fn suspects(&self, count_max: i64) -> Result<Vec<Named>, SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.take(Purpose::Queue).await?;
         let sql = sql!("suspects_take");
         let rows = session.rows(&sql, &[&count_max]).await?;
         self.give_back(session);
@@ -121,6 +124,8 @@ impl Postgres {
                 skipped_us: column(sql.name, row, 6)?,
                 deleted_us: column(sql.name, row, 7)?,
                 lost: column(sql.name, row, 8)?,
+                moved_to: column::<Option<&str>>(sql.name, row, 9)?
+                    .and_then(|json| serde_json::from_str(json).ok()),
             })
         };
         rows.iter().map(one).collect()
@@ -128,7 +133,7 @@ impl Postgres {
 
     /// Are there any that a removed member may have written last?
     pub async fn has_lost_suspects(&self) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.take(Purpose::Queue).await?;
         let sql = sql!("suspects_lost");
         let row = session.row(&sql, &[]).await?;
         self.give_back(session);
@@ -137,7 +142,7 @@ impl Postgres {
 
     /// How many rows are in the list, counted up to `count_max`.
     pub async fn suspects_count(&self, count_max: i64) -> Result<u64, SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.take(Purpose::Queue).await?;
         let sql = sql!("suspects_count");
         let row = session.row(&sql, &[&count_max]).await?;
         self.give_back(session);
@@ -146,12 +151,26 @@ impl Postgres {
 
     /// These are the same on all nodes.
     pub async fn settle_suspects(&self, settled: &[Named]) -> Result<(), SqlError> {
+        self.close_suspects(&sql!("suspects_settle"), settled).await
+    }
+
+    /// These are the same on the nodes that answer.
+    pub async fn park_suspects(&self, settled: &[Named]) -> Result<(), SqlError> {
+        self.close_suspects(&sql!("suspects_park"), settled).await
+    }
+
+    /// Queues the parked rows again.
+    pub async fn unpark_suspects(&self) -> Result<(), SqlError> {
+        // There may be millions.
+        let session = self.take(Purpose::Copy).await?;
+        session.rows(&sql!("suspects_unpark"), &[]).await.map(drop)
+    }
+
+    async fn close_suspects(&self, how: &Sql, settled: &[Named]) -> Result<(), SqlError> {
         let times: Vec<i64> = settled.iter().map(|named| named.named_us).collect();
         let (tables, digests) = columns(settled);
-        let session = self.take(Purpose::Change).await?;
-        session
-            .rows(&sql!("suspects_settle"), &[&tables, &digests, &times])
-            .await?;
+        let session = self.take(Purpose::Queue).await?;
+        session.rows(how, &[&tables, &digests, &times]).await?;
         self.give_back(session);
         Ok(())
     }
@@ -166,7 +185,7 @@ impl Postgres {
         let sql = sql!("suspects_order");
         let keys = as_json(keys)?;
         let longer = valid.saturating_sub(ORDER_MAX).as_secs_f64();
-        let session = self.take(Purpose::Change).await?;
+        let session = self.take(Purpose::Queue).await?;
         session.rows(&sql, &[&table, &keys, &longer]).await?;
         self.give_back(session);
         Ok(())
@@ -175,7 +194,7 @@ impl Postgres {
     /// Nobody waits any more for repairs of these.
     pub async fn end_orders(&self, over: &[Named]) -> Result<(), SqlError> {
         let (tables, digests) = columns(over);
-        let session = self.take(Purpose::Change).await?;
+        let session = self.take(Purpose::Queue).await?;
         session
             .rows(&sql!("suspects_orders_over"), &[&tables, &digests])
             .await?;
@@ -186,32 +205,12 @@ impl Postgres {
     /// These are looked at again, after all others.
     pub async fn put_off_suspects(&self, open: &[Named]) -> Result<(), SqlError> {
         let (tables, digests) = columns(open);
-        let session = self.take(Purpose::Change).await?;
+        let session = self.take(Purpose::Queue).await?;
         session
             .rows(&sql!("suspects_put_off"), &[&tables, &digests])
             .await?;
         self.give_back(session);
         Ok(())
-    }
-
-    /// Names whole tables instead of the rows in the list. Returns the tables.
-    pub async fn give_up_suspects(&self) -> Result<Vec<String>, SqlError> {
-        let session = self.take(Purpose::Long).await?;
-        session.begin().await?;
-        let sql = sql!("suspects_give_up");
-        let rows = session.rows(&sql, &[]).await?;
-        let one = |row| {
-            Ok(Suspect {
-                skipped_us: column(sql.name, row, 1)?,
-                deleted_us: column(sql.name, row, 2)?,
-                ..Suspect::whole(&column::<String>(sql.name, row, 0)?, NamedBy::Verify)
-            })
-        };
-        let whole: Vec<Suspect> = rows.iter().map(one).collect::<Result<_, SqlError>>()?;
-        name(&session, &whole).await?;
-        session.commit().await?;
-        self.give_back(session);
-        Ok(whole.into_iter().map(|one| one.table).collect())
     }
 }
 

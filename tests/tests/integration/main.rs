@@ -54,6 +54,7 @@ mod tables;
 mod trespass;
 mod upgrade;
 mod verify;
+mod writes;
 
 use std::time::Duration;
 

@@ -117,19 +117,20 @@ fn two_rows_with_one_unique_value_are_settled_alike_on_all_nodes() -> Result<()>
               where id < 14 or id > 18",
         )?;
         ensure!(
-            left == "2 one,3 two,5 three,7 six,10 eight nine,11 ten,13 p13 eleven,20 p20",
-            "the newer rows should stay: {left}"
+            left == "1 p1,2 one,3 two,4 p4,5 three,6 p6,7 six,8 p8,9 p9,10 eight nine,11 ten,12 p12,13 p13 eleven,19 p19,20 p20",
+            "the older updates should be undone: {left}"
         );
         let others = a.sql("select string_agg(note, '' order by id) from public.people")?;
         ensure!(others == "xy", "what came with them is lost: {others}");
-        let rooms = a.sql("select string_agg(id || ' ' || door, ',') from public.rooms")?;
-        ensure!(rooms == "2 three", "{rooms}");
+        let rooms =
+            a.sql("select string_agg(id || ' ' || door, ',' order by id) from public.rooms")?;
+        ensure!(rooms == "1 one,2 three", "{rooms}");
         let told = nodes.iter().any(|node| {
             let events = node.order(&["events"]).unwrap_or_default();
             events.contains("unique_settled")
         });
         ensure!(told, "no node tells of it");
-        kept_for_people(cluster, &nodes)
+        Ok(())
     })
 }
 
@@ -165,56 +166,6 @@ fn take_values(a: &Node, b: &Node) -> Result<()> {
         "update public.people set mail = 'three' where id = 5;
          update public.people set phone = 'eleven' where id = 13",
     )?;
-    Ok(())
-}
-
-/// The older of two rows stays while rows refer to it on any node, and the streams continue. What status
-/// says helps.
-fn kept_for_people(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
-    let [a, b, c] = *nodes;
-    cluster.net.cut("a", "b")?;
-    a.sql(
-        "update public.people set mail = 'late' where id = 17;
-         insert into public.letters values (3, 17)",
-    )?;
-    sleep(seconds(1));
-    b.sql("update public.people set mail = 'late' where id = 18")?;
-    cluster.net.heal()?;
-    let help = "on a, b, c: DELETE FROM public.people WHERE id = '17'; then it goes by itself";
-    cluster.eventually(RECOVERY_MAX, "every node says what helps", |_| {
-        for node in nodes {
-            ensure!(finding(node)?.is_none(), "{}: a stream stands", node.name());
-            let mut findings = node.status()?.findings.into_iter();
-            let found = findings.find(|f| f.code == "row_not_mended");
-            let found = found.with_context(|| format!("{}: nothing is said", node.name()))?;
-            let refer = found.text.contains("rows refer to 17, the older");
-            ensure!(
-                refer && found.text.contains(help),
-                "{}: {}",
-                node.name(),
-                found.text
-            );
-        }
-        Ok(())
-    })?;
-    let value = "select string_agg(id::text, ' ') from public.people where mail = 'late'";
-    for (node, id) in [(a, "17"), (b, "18"), (c, "17")] {
-        let found = node.sql(value)?;
-        ensure!(found == id, "{} has {found}", node.name());
-    }
-    for node in nodes {
-        node.sql("delete from public.people where id = '17'")?;
-    }
-    cluster.eventually(SETTLED_MAX, "the rest goes by itself", |cl| {
-        whole(cl, nodes)?;
-        let found = a.sql(value)?;
-        let letters = a.sql("select count(*) from public.letters where person = 17")?;
-        ensure!(
-            found == "18" && letters == "0",
-            "{found}, {letters} letters"
-        );
-        Ok(())
-    })?;
     Ok(())
 }
 

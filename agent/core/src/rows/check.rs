@@ -1,8 +1,8 @@
 //! One round of the check: what was named is compared behind a fence. `repair` does the rest.
 
 use super::repair::{Wrong, repair_all};
-use super::rule::{Ruling, judge};
-use super::{KeptRow, LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Stamp};
+use super::rule::{Reason, Ruling, judge};
+use super::{LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Stamp};
 use crate::ids::NodeId;
 use crate::verify::{Key, batches};
 use futures_util::future::try_join_all;
@@ -81,6 +81,17 @@ pub struct Repair {
     pub rule: String,
     /// When the node looked.
     pub looked: Moment,
+    /// Set if the version that was seen has lost a collision. The node then records it in full, as an incident.
+    pub collision: Option<Collision>,
+}
+
+/// Two rows that a unique index or an exclusion constraint keeps apart, as seen from the one that loses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Collision {
+    /// The row that keeps the value.
+    pub winner: Key,
+    /// When the losing version was committed, microseconds; 0 if nobody knows. It identifies the incident on all nodes.
+    pub lost_us: i64,
 }
 
 impl Repair {
@@ -135,12 +146,10 @@ pub trait Rows: Sync {
         keys: &[Key],
         valid: Duration,
     ) -> impl Future<Output = Result<(), ComparisonFailure>> + Send;
-    /// Must this row be kept, though it is the older of two with one unique value? See [`super::kept`].
-    fn kept(
-        &self,
-        table: &str,
-        key: &Key,
-    ) -> impl Future<Output = Result<Option<KeptRow>, ComparisonFailure>> + Send;
+    /// Is a member missing among [`Rows::nodes`]? Then the others are no majority that could decide about a row.
+    fn is_partial(&self) -> bool {
+        false
+    }
     /// Repairs rows on a node, each for itself; the outcomes in the same order.
     fn repair(
         &self,
@@ -157,6 +166,10 @@ pub struct CheckedTable {
     pub equal: BTreeSet<Key>,
     /// Those of them that another node has ordered repairs of.
     pub awaited: BTreeSet<Key>,
+    /// Those of them that another node has deleted.
+    pub deleted_elsewhere: BTreeSet<Key>,
+    /// Those of them that this node has deleted, and a repair has brought back.
+    pub restored: BTreeSet<Key>,
     /// Repaired on at least one node; to be looked at once more.
     pub repaired: Vec<Key>,
     /// Being written to, or not to be repaired now; to be looked at again.
@@ -167,7 +180,7 @@ pub struct CheckedTable {
     pub rulings: BTreeMap<Key, Ruling>,
     /// Why some are open that will stay so without help, for people.
     pub problems: BTreeMap<Key, String>,
-    /// Rows that were removed, and the newer row that has their unique value.
+    /// Rows that have lost a collision, and the newer row that has their unique value.
     pub outlived: BTreeMap<Key, Key>,
     /// Why the table could not be checked to the end.
     pub failed: Option<String>,
@@ -250,6 +263,17 @@ impl CheckedTable {
         if all.any(|(node, one)| *node != me && one.ordered) {
             self.awaited.insert(key.clone());
         }
+        for (node, one) in nodes
+            .iter()
+            .zip(seen)
+            .filter(|(_, one)| one.deleted_us.is_some())
+        {
+            if *node != me {
+                self.deleted_elsewhere.insert(key.clone());
+            } else if one.row.is_some_and(|row| row.repaired) {
+                self.restored.insert(key.clone());
+            }
+        }
         self.equal.insert(key);
     }
 }
@@ -324,6 +348,15 @@ async fn wrong<H: Rows>(
         if ruling == Ruling::Equal {
             round.note_equal(host, key, &seen);
         } else if before.get(&key) != Some(&seen) {
+            round.open.push(key);
+        } else if host.is_partial()
+            && matches!(
+                ruling,
+                Ruling::Stays(_, Reason::Majority) | Ruling::Goes(Reason::Majority)
+            )
+        {
+            let why = "no version has a known age, so all members have to answer";
+            round.problems.insert(key.clone(), why.to_owned());
             round.open.push(key);
         } else {
             round.rulings.insert(key.clone(), ruling);

@@ -9,7 +9,9 @@
 
 mod changes;
 mod check;
+mod collision;
 mod decoded;
+pub mod incident;
 mod referrers;
 mod repair;
 mod rivals;
@@ -19,11 +21,11 @@ mod tests;
 
 pub use changes::{ChangedTable, Changes};
 pub use check::{
-    CheckedTable, ComparisonFailure, Content, Repair, RepairOutcome, RightVersion, RowValues, Rows,
-    ValuePart, check,
+    CheckedTable, Collision, ComparisonFailure, Content, Repair, RepairOutcome, RightVersion,
+    RowValues, Rows, ValuePart, check,
 };
 pub use decoded::{DecodedChange, DecodedRow, decode, written};
-pub use referrers::{KeptRow, Referrers, kept};
+pub use referrers::Referrers;
 pub use rivals::{key_of, outlives};
 pub use rule::{Reason, Ruling, judge};
 
@@ -31,6 +33,7 @@ use crate::ids::NodeId;
 use crate::status::TablesReport;
 use crate::verify::{Key, RowHash};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Which version of a row it is: its commit time and the node that committed it, in the order of
@@ -74,6 +77,9 @@ pub struct Seen {
 
 /// Why a row goes that another one has the unique value of; for the list of repairs.
 pub const OLDER_RIVAL: &str = "an older row with the same unique value";
+
+/// Why a row returns to an earlier version.
+pub const UNDONE_UPDATE: &str = "an older update to the unique value of another row";
 
 /// Why a row makes way for another one for a moment: it has let go of the unique value since, and its
 /// newest version follows. By that the two may not be compared: the one that arrives is in nobody's
@@ -135,6 +141,12 @@ pub struct RowsView {
     pub blocked: Option<String>,
     /// Rows that can't be repaired, and why.
     pub problems: Vec<String>,
+    /// Tables in which the last `verify` on this node found rows that differ, and left them.
+    #[serde(default)]
+    pub differing: BTreeSet<String>,
+    /// Incidents that nobody has decided yet.
+    #[serde(default)]
+    pub incidents: incident::IncidentCounts,
 }
 
 /// Rows that can't be repaired are told one by one up to this many.
@@ -277,6 +289,9 @@ pub struct Suspect {
     pub deleted_us: Option<i64>,
     /// See [`Seen::skipped_us`].
     pub skipped_us: Option<i64>,
+    /// Where this node has moved the row, by changing its key or partition: table and key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_to: Option<(String, Key)>,
 }
 
 impl Suspect {
@@ -290,6 +305,7 @@ impl Suspect {
             by,
             deleted_us: None,
             skipped_us: None,
+            moved_to: None,
         }
     }
 

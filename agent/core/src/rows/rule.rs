@@ -35,7 +35,7 @@ pub enum Reason {
     DeletedEarlier,
     /// Nobody knows who deleted it at its author, because the list of deletes has a gap.
     DeletesUnknown,
-    /// Its author has left or was forgotten, and nobody has deleted it: what it wrote last may have
+    /// Its author was removed or is down, and nobody has deleted it: what it wrote last may have
     /// reached some nodes only.
     AuthorGone,
     /// No version has a known author: most nodes decide.
@@ -52,7 +52,7 @@ impl Reason {
             Reason::DeletedLater => "deleted later",
             Reason::DeletedEarlier => "deleted earlier",
             Reason::DeletesUnknown => "deletes unknown",
-            Reason::AuthorGone => "its author was removed",
+            Reason::AuthorGone => "its author was removed or is down",
             Reason::Majority => "majority",
         }
     }
@@ -69,6 +69,35 @@ impl fmt::Display for Reason {
 /// It holds only when everything that was committed before has arrived everywhere.
 #[must_use]
 pub fn judge(nodes: &[NodeId], seen: &[Seen]) -> Ruling {
+    match judge_versions(nodes, seen) {
+        Ruling::Stays(place, reason) if reason != Reason::Majority => {
+            Ruling::Stays(best_copy(nodes, seen, place), reason)
+        }
+        ruling @ (Ruling::Stays(..) | Ruling::Equal | Ruling::Goes(_)) => ruling,
+    }
+}
+
+/// Copies of one version can differ: an update doesn't carry the large values that it leaves unchanged, so a node that
+/// has missed an earlier change keeps stale ones. The author's copy is right; then one that a repair has written; then
+/// that of a node which has discarded no change.
+fn best_copy(nodes: &[NodeId], seen: &[Seen], place: usize) -> usize {
+    let stamp = seen.get(place).and_then(|one| one.row?.stamp);
+    let copies = nodes
+        .iter()
+        .zip(seen)
+        .enumerate()
+        .filter_map(|(place, (node, one))| {
+            let row = one.row.filter(|row| row.stamp == stamp)?;
+            let is_author = stamp?.author == *node;
+            Some((
+                (is_author, row.repaired, one.skipped_us.is_none(), *node),
+                place,
+            ))
+        });
+    copies.max().map_or(place, |(_, place)| place)
+}
+
+fn judge_versions(nodes: &[NodeId], seen: &[Seen]) -> Ruling {
     let hashes = seen.iter().map(|one| one.row.map(|row| row.hash));
     let hashes: Vec<_> = hashes.collect();
     let equal = hashes.windows(2).all(|pair| pair[0] == pair[1]);
@@ -117,7 +146,7 @@ fn survivors(nodes: &[NodeId], seen: &[Seen]) -> Vec<(Stamp, usize)> {
     stamps.collect()
 }
 
-/// The newest version is of a node that is no member any more, which can't be asked whether it is
+/// The newest version is of a node that is no member any more or is down, and can't be asked whether it is
 /// live there: then what survives stays, unless a member has deleted it later. `None` where this
 /// isn't so, or where a gap in the lists of deletes leaves it open.
 fn author_is_gone(nodes: &[NodeId], seen: &[Seen]) -> Option<Ruling> {
@@ -137,7 +166,7 @@ fn author_is_gone(nodes: &[NodeId], seen: &[Seen]) -> Option<Ruling> {
 }
 
 /// Has a node deleted the row after this version was written?
-fn deleted_later(nodes: &[NodeId], seen: &[Seen], version: Stamp) -> bool {
+pub(super) fn deleted_later(nodes: &[NodeId], seen: &[Seen], version: Stamp) -> bool {
     nodes.iter().zip(seen).any(|(node, one)| {
         one.deleted_us
             .is_some_and(|at_us| (at_us, *node) > (version.at_us, version.author))

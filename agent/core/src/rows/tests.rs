@@ -234,8 +234,8 @@ struct Played {
     between: Option<(Key, Seen)>,
     /// No two of these rows can be on one node.
     rivals: Option<[Key; 2]>,
-    /// Rows refer to this one.
-    referred: Option<Key>,
+    /// The collisions that nodes have recorded.
+    recorded: Mutex<Vec<(Key, Collision)>>,
 }
 
 impl Played {
@@ -245,7 +245,7 @@ impl Played {
             fences: Mutex::new(0),
             between: None,
             rivals: None,
-            referred: None,
+            recorded: Mutex::default(),
         }
     }
 
@@ -318,16 +318,6 @@ impl Rows for Played {
         Ok(versions.iter().map(one).collect())
     }
 
-    async fn kept(&self, _: &str, key: &Key) -> Result<Option<KeptRow>, ComparisonFailure> {
-        let referring = Referrers {
-            table: "child".to_owned(),
-            constraint: "fkey".to_owned(),
-            rows: u64::from(self.referred.as_ref() == Some(key)),
-            command: "DELETE".to_owned(),
-        };
-        Ok(kept(&key.join(", "), &[("b".to_owned(), vec![referring])]))
-    }
-
     async fn repair(
         &self,
         of: NodeId,
@@ -362,6 +352,11 @@ impl Rows for Played {
                     repaired: true,
                 }
             });
+            let lost = repair
+                .collision
+                .clone()
+                .map(|lost| (repair.key.clone(), lost));
+            self.recorded.lock().unwrap().extend(lost);
             outcomes.push(RepairOutcome::Done);
         }
         Ok(outcomes)
@@ -474,21 +469,33 @@ fn of_two_rows_with_one_unique_value_the_newer_is_everybodys() {
 }
 
 #[test]
-fn an_older_row_that_rows_refer_to_is_kept_and_told() {
-    let mut host = two_with_one_value();
-    host.referred = Some(key("a"));
-    let round = played(&host, true, &["a", "b"]);
-    let told = round.problems.values().next().unwrap();
-    assert!(told.starts_with("rows refer to a, the older"), "{told}");
-    assert!(
-        round.repaired.is_empty() && round.open.len() == 2,
-        "{round:?}"
-    );
-    assert!(has(&host, 0, "a") && !has(&host, 1, "a") && has(&host, 2, "b"));
-    // What refers to the newer one is in nobody's way.
-    host.referred = Some(key("b"));
+fn the_row_that_loses_a_collision_is_recorded_with_the_winner() {
+    let host = two_with_one_value();
     played(&host, true, &["a", "b"]);
-    assert!(!has(&host, 0, "a"));
+    let lost = Collision {
+        winner: key("b"),
+        lost_us: 5,
+    };
+    assert_eq!(*host.recorded.lock().unwrap(), [(key("a"), lost)]);
+}
+
+#[test]
+fn of_differing_copies_of_one_version_that_of_its_author_is_right() {
+    let version = Some(stamp(5, 2));
+    let seen = [row(1, version), row(2, version), row(1, version)];
+    assert_eq!(
+        judge(&nodes(), &seen),
+        Ruling::Stays(1, Reason::LiveAtAuthor)
+    );
+    let version = Some(stamp(5, 9));
+    let stale = Seen {
+        skipped_us: Some(4),
+        ..row(1, version)
+    };
+    assert_eq!(
+        judge(&nodes(), &[stale, row(2, version), stale]),
+        Ruling::Stays(1, Reason::AuthorGone)
+    );
 }
 
 /// Of a row that a node has written itself, and whose later change it has skipped, it is no witness.

@@ -2,7 +2,7 @@
 
 use super::ComparisonProgress;
 use crate::ids::NodeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
 
@@ -42,6 +42,14 @@ impl fmt::Display for ComparisonFailure {
 
 /// The nodes whose tables are compared.
 pub trait Tables: Sync {
+    /// Offers the keys of rows that may differ, when there are too many to keep. The comparison continues if they are taken.
+    fn drain(
+        &self,
+        _table: &str,
+        _suspects: &mut BTreeSet<Key>,
+    ) -> impl Future<Output = Result<(), ComparisonFailure>> + Send {
+        std::future::ready(Ok(()))
+    }
     /// The node that compares: it sets the ranges.
     fn me(&self) -> NodeId;
     /// All nodes, `me` among them.

@@ -220,6 +220,9 @@ async fn narrow<H: Tables>(
         };
         if most <= LEAF_ROWS {
             suspects.extend(differing(host, table, &range).await?);
+            if suspects.len() > SUSPECTS_MAX {
+                host.drain(table, suspects).await?;
+            }
             continue;
         }
         if cuts == CUTS_MAX {
@@ -229,7 +232,7 @@ async fn narrow<H: Tables>(
             );
             return Err(ComparisonFailure(text));
         }
-        let step = most.div_ceil(PARTS).max(LEAF_ROWS / 2);
+        let step = most.div_ceil(PARTS).max(LEAF_ROWS * 9 / 10);
         let parts = cut(host, (node, table), &range, step).await?;
         open.extend(parts.into_iter().map(|part| (part, cuts + 1)));
     }

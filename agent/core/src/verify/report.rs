@@ -120,6 +120,9 @@ pub struct TableReport {
     pub undecided: Vec<Vec<String>>,
     /// Was the comparison ended early, because too many rows differ?
     pub cut_short: bool,
+    /// Rows that were repaired beside those in `different`: too many to list them.
+    #[serde(default)]
+    pub repaired_unlisted: u64,
     /// Why the table could not be compared.
     pub problem: Option<String>,
 }
@@ -238,7 +241,7 @@ impl TableReport {
         if self.different.iter().any(|row| !row.repaired) {
             return ComparisonResult::Different;
         }
-        match self.undecided.is_empty() && self.problem.is_none() {
+        match self.undecided.is_empty() && self.problem.is_none() && !self.cut_short {
             true => ComparisonResult::Equal,
             false => ComparisonResult::Open,
         }
@@ -259,6 +262,7 @@ impl TableReport {
             different: different.collect(),
             undecided: verdict.undecided,
             cut_short: verdict.cut_short,
+            repaired_unlisted: 0,
             problem: None,
         }
     }
@@ -272,6 +276,7 @@ impl TableReport {
             different: Vec::new(),
             undecided: Vec::new(),
             cut_short: false,
+            repaired_unlisted: 0,
             problem: Some(why),
         }
     }

@@ -202,6 +202,8 @@ pub fn mesh() -> StatusReport {
             unreplicated: unreplicated(),
         },
         rows: RowsView {
+            differing: Default::default(),
+            incidents: Default::default(),
             lost: false,
             waiting: 12,
             checked: true,

@@ -141,6 +141,7 @@ fn a_comparison_that_found_something() {
         different,
         undecided: Vec::new(),
         cut_short: false,
+        repaired_unlisted: 0,
         problem: None,
     };
     let row = |key: &[&str], held| DifferentRow {

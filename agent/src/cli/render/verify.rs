@@ -64,7 +64,7 @@ pub fn write(page: &mut Page, report: &ComparisonReport) {
 }
 
 fn outcome(table: &TableReport) -> (String, Tint) {
-    let differ = table.different.len();
+    let differ = table.different.len() as u64 + table.repaired_unlisted;
     match (table.finding(), &table.problem) {
         (_, Some(_)) => ("could not be compared".to_owned(), Tint::Odd),
         (ComparisonResult::Equal, None) if differ > 0 => (
@@ -72,6 +72,9 @@ fn outcome(table: &TableReport) -> (String, Tint) {
             Tint::Good,
         ),
         (ComparisonResult::Equal, None) => ("equal".to_owned(), Tint::Good),
+        (ComparisonResult::Open, None) if table.cut_short => {
+            ("more rows may differ; ended there".to_owned(), Tint::Odd)
+        }
         (ComparisonResult::Open, None) => {
             let count = table.undecided.len();
             (format!("{count} rows changed at every look"), Tint::Odd)
@@ -81,7 +84,7 @@ fn outcome(table: &TableReport) -> (String, Tint) {
             Tint::Bad,
         ),
         (ComparisonResult::Different, None) => {
-            let open = table.different.iter().filter(|row| !row.repaired).count();
+            let open = table.different.iter().filter(|row| !row.repaired).count() as u64;
             let text = match open == differ {
                 true => format!("{differ} rows differ"),
                 false => format!("{differ} rows differed, {open} still do"),

@@ -5,7 +5,7 @@ use pgaa_core::conflicts::digest::{ConflictCounts, KeptConflict, LogDigest, Tall
 use pgaa_core::conflicts::judge::ConflictVerdict;
 use pgaa_core::conflicts::tuple::{self, KeyPart, RowShape, TupleValue, Unclear};
 use pgaa_core::conflicts::undecided::Undecided;
-use pgaa_core::conflicts::{Conflict, Failure, Relation};
+use pgaa_core::conflicts::{Conflict, Failure, Kind, Relation, Resolution};
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{NamedBy, Suspect};
 use serde_json::{Map, Value as Json};
@@ -160,7 +160,11 @@ pub fn suspects(kept: &KeptConflict, shapes: &Shapes) -> Vec<Suspect> {
             key: key.into_iter().map(|part| part.text).collect(),
             by,
             deleted_us: None,
-            skipped_us: None,
+            // The update that was discarded may have had large values that this node's version lacks.
+            skipped_us: (conflict.resolution == Resolution::KeepLocal
+                && conflict.kind == Kind::UpdateUpdate)
+                .then_some(conflict.commit.at.0),
+            moved_to: None,
         };
         if !suspects.contains(&suspect) {
             suspects.push(suspect);

@@ -7,13 +7,19 @@ use crate::daemon::node::Node;
 use crate::peer::{CheckAnswer, CheckAsk};
 use anyhow::{Context, bail};
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::{Content, ORDER_MAX, Repair, RepairOutcome, RowValues};
+use pgaa_core::rows::{Content, LARGE_ORDER_MAX, ORDER_MAX, Repair, RepairOutcome, RowValues};
 use pgaa_core::time::Mono;
 use pgaa_core::verify::Key;
 use std::time::Duration;
 
 /// How long the values of a large row are kept for an order.
 const KEPT_FOR: Duration = Duration::from_secs(60);
+
+/// Rows that share one answer: first many, then fewer of those that were too large for that.
+const GROUPS: [usize; 2] = [40, 5];
+
+/// A repair whose values are still to be fetched, and the place for its outcome.
+type Pending<'a> = (Repair, &'a mut RepairOutcome);
 
 /// A large row, as another node has it.
 #[derive(Debug)]
@@ -35,7 +41,16 @@ pub(super) async fn repair(
         })
     };
     let mut outcomes = node.postgres.repair(me(ORDER_MAX), table, &repairs).await?;
-    for (repair, outcome) in repairs.into_iter().zip(&mut outcomes) {
+    let mut large: Vec<_> = repairs
+        .into_iter()
+        .zip(&mut outcomes)
+        .filter(|(repair, _)| holder(repair).is_some())
+        .collect();
+    large.sort_by_key(|(repair, _)| holder(repair));
+    for size in GROUPS {
+        large = repair_in_groups(node, table, large, size).await?;
+    }
+    for (repair, outcome) in large {
         let Some(holder) = holder(&repair) else {
             continue;
         };
@@ -61,6 +76,66 @@ pub(super) async fn repair(
         }
     }
     Ok(outcomes)
+}
+
+/// Fetches and repairs `size` rows at a time. Returns those that are too large for that.
+async fn repair_in_groups<'a>(
+    node: &Node,
+    table: &str,
+    pending: Vec<Pending<'a>>,
+    size: usize,
+) -> anyhow::Result<Vec<Pending<'a>>> {
+    if pending.len() < 2 {
+        return Ok(pending);
+    }
+    let source = |(repair, _): &Pending<'_>| holder(repair).map(|(node, _)| node);
+    let (mut pending, mut left) = (pending.into_iter().peekable(), Vec::new());
+    while let Some(from) = pending.peek().and_then(source) {
+        let group: Vec<_> =
+            std::iter::from_fn(|| pending.next_if(|next| source(next) == Some(from)))
+                .take(size)
+                .collect();
+        let version = |(repair, _): &Pending<'_>| Some((repair.key.clone(), holder(repair)?.1));
+        let versions = CheckAsk::Values(group.iter().filter_map(version).collect());
+        let CheckAnswer::Values(found) = ask_holder(node, from, table, versions).await? else {
+            bail!("another answer than was asked for");
+        };
+        let (mut repairs, mut outcomes) = (Vec::new(), Vec::new());
+        for ((repair, outcome), content) in group.into_iter().zip(found) {
+            match content {
+                Some(Content::Values(values)) => {
+                    repairs.push(with(repair, values));
+                    outcomes.push(outcome);
+                }
+                Some(Content::At(..)) => left.push((repair, outcome)),
+                None => {}
+            }
+        }
+        let valid = |one: &Repair| one.looked.valid_for(moment(node), LARGE_ORDER_MAX);
+        let done = node
+            .postgres
+            .repair((node.id(), valid), table, &repairs)
+            .await?;
+        for (outcome, done) in outcomes.into_iter().zip(done) {
+            *outcome = done;
+        }
+    }
+    Ok(left)
+}
+
+async fn ask_holder(
+    node: &Node,
+    holder: NodeId,
+    table: &str,
+    ask: CheckAsk,
+) -> anyhow::Result<CheckAnswer> {
+    let address = node
+        .knowledge
+        .with_roster(|roster| Some(roster.records.get(&holder)?.endpoints.grpc));
+    let address = address
+        .flatten()
+        .context("the node that has them is no member")?;
+    Ok(node.peers.check_rows(holder, address, (table, ask)).await?)
 }
 
 /// Gives up a large row that nobody has asked for any more.
@@ -126,14 +201,7 @@ async fn fetch(
     table: &str,
     (holder, version): (NodeId, (Key, u32)),
 ) -> anyhow::Result<Option<RowValues>> {
-    let address = node.knowledge.with_roster(|roster| {
-        let record = roster.records.get(&holder);
-        record.map(|record| record.endpoints.grpc)
-    });
-    let address = address
-        .flatten()
-        .context("the node that has them is no member")?;
-    let ask = async |ask| node.peers.check_rows(holder, address, (table, ask)).await;
+    let ask = |ask| ask_holder(node, holder, table, ask);
     let CheckAnswer::Values(mut found) = ask(CheckAsk::Values(vec![version.clone()])).await? else {
         bail!("another answer than was asked for");
     };

@@ -3,7 +3,7 @@
 use crate::daemon::circle::Circle;
 use crate::peer::{CheckAnswer, CheckAsk};
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::{Content, KeptRow, Moment, Repair, RepairOutcome, Rows, Seen};
+use pgaa_core::rows::{Content, Moment, Repair, RepairOutcome, Rows, Seen};
 use pgaa_core::verify::{ComparisonFailure, Key};
 use std::time::Duration;
 
@@ -81,8 +81,8 @@ impl Rows for MemberRows<'_> {
         noted.map_err(|error| ComparisonFailure(error.to_string()))
     }
 
-    async fn kept(&self, table: &str, key: &Key) -> Result<Option<KeptRow>, ComparisonFailure> {
-        super::referrers::kept(self.0, table, key).await
+    fn is_partial(&self) -> bool {
+        !self.0.silent().is_empty()
     }
 
     async fn repair(

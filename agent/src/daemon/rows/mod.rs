@@ -3,14 +3,16 @@
 //! The choices are made in `pgaa_core::rows`. Each node sees to the rows that it has named itself;
 //! two that see to the same row do the same.
 
+mod absence;
 mod large;
 mod mesh;
-mod orphans;
-mod referrers;
+mod queue;
 mod wish;
 
+pub use absence::retain_changes;
 pub use large::LargeRow;
-pub use wish::treat;
+pub use queue::queue_differing;
+pub use wish::{repair_batch, treat};
 
 use super::circle::Circle;
 use super::node::Node;
@@ -20,19 +22,17 @@ use crate::events::Severity;
 use crate::peer::{CheckAnswer, CheckAsk};
 use crate::postgres::Named;
 use anyhow::bail;
-use log::{debug, warn};
+use log::debug;
 use mesh::MemberRows;
 use pgaa_core::life::Stage;
-use pgaa_core::observed::Reach;
 use pgaa_core::plan::follower_of_the_gone;
-use pgaa_core::record::NodeRecord;
+use pgaa_core::record::EdgeState;
 use pgaa_core::roster::Roster;
-use pgaa_core::rows::{
-    CheckedTable, Comparable, Fate, Moment, NamedBy, Suspect, check, comparable, fate,
-};
-use pgaa_core::state::NodeState;
+use pgaa_core::rows::{CheckedTable, Fate, Moment, NamedBy, ORDERED_FOR, Suspect, check, fate};
+use pgaa_core::time::Mono;
 use pgaa_core::verify::{ComparisonFailure, Key};
-use std::collections::{BTreeMap, BTreeSet};
+use queue::{by_table, canonical, comparable_now, name_beginnings, with_present_keys};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -63,8 +63,11 @@ const FAILING_MAX: Duration = Duration::from_secs(10);
 /// Rows of one round.
 const ROUND_MAX: i64 = 5_000;
 
-/// Rows in the list. With more, whole tables are compared instead.
-const NAMED_MAX: i64 = 1_000_000;
+/// `status` counts the queued rows up to this number.
+const COUNTED_MAX: i64 = 1_000_000;
+
+/// An edge with more lag is far behind, milliseconds.
+const LATE_MS: i64 = 3_000;
 
 /// This node's part of another's check.
 pub async fn answer(node: &Node, table: &str, ask: CheckAsk) -> anyhow::Result<CheckAnswer> {
@@ -111,7 +114,7 @@ pub async fn run(node: Arc<Node>) {
         look: true,
         schema_changes: 0,
         set_aside: None,
-        told: orphans::ReportedOrphans::default(),
+        absences: absence::Absences::default(),
     };
     let mut failing = None;
     loop {
@@ -148,8 +151,7 @@ struct CheckState {
     schema_changes: u64,
     /// The last row that a schema change has taken away.
     set_aside: Option<i64>,
-    /// Which rows that refer to nothing were told.
-    told: orphans::ReportedOrphans,
+    absences: absence::Absences,
 }
 
 /// One turn. Returns how long to rest.
@@ -162,7 +164,7 @@ async fn turn(node: &Arc<Node>, state: &mut CheckState) -> anyhow::Result<Durati
     if life.stage == Stage::Left || life.quarantined.is_some() {
         return Ok(REST);
     }
-    if !prepared {
+    if !prepared || !*node.migrated.borrow() {
         return Ok(BEFORE);
     }
     if !state.remembered {
@@ -176,9 +178,13 @@ async fn turn(node: &Arc<Node>, state: &mut CheckState) -> anyhow::Result<Durati
     let leaves = life.stage == Stage::Leaving;
     let deletes = node
         .postgres
-        .name_deletes((!leaves).then_some(begun))
+        .name_deletes((!leaves && !is_late(node)).then_some(begun))
         .await?;
     state.remembered = !deletes.unknown;
+    if node.postgres.take_truncated().await {
+        let text = "too many rows were deleted to queue each: their tables are compared instead";
+        node.event(Severity::Warning, "rows_not_named", text);
+    }
     let rest = if deletes.churn { CHURN } else { REST };
     // One that leaves goes when a look says that nothing is left.
     state.look |= deletes.named > 0 || leaves;
@@ -195,39 +201,69 @@ async fn turn(node: &Arc<Node>, state: &mut CheckState) -> anyhow::Result<Durati
     }
     aside::look(node).await?;
     state.look |= life.stage == Stage::Ready && by_schedule(node).await?;
-    if !(life.stage == Stage::Ready || leaves) || !state.look {
+    if !(life.stage == Stage::Ready || leaves) {
         return Ok(rest);
     }
+    let (circle, left_out) = Circle::gather(node);
+    state.look |= state.absences.follow(&circle).await?;
+    if !state.look {
+        return Ok(rest);
+    }
+    check_queue(
+        (&circle, &left_out),
+        state,
+        (begun, if leaves { SOON } else { rest }),
+    )
+    .await
+}
+
+/// Compares a part of the queue, which has all that was deleted before `begun`. Returns how long to rest; `idle` if it is empty.
+async fn check_queue(
+    (circle, left_out): (&Circle<'_>, &[String]),
+    state: &mut CheckState,
+    (begun, idle): (Mono, Duration),
+) -> anyhow::Result<Duration> {
+    let node = circle.node();
     let named = node.postgres.suspects(ROUND_MAX).await?;
     let waiting = waiting(node, named.len()).await?;
-    let lost = waiting > 0 && node.postgres.has_lost_suspects().await?;
+    let lost = node.postgres.has_lost_suspects().await?;
     node.rows
         .send_if_modified(|view| view.set_waiting(waiting, lost));
-    let settled = named.is_empty() && state.remembered;
+    let settled = named.is_empty() && state.remembered && !state.absences.has_parked();
     node.rows_settled.send_replace(settled.then_some(begun));
     if named.is_empty() {
         state.look = false;
-        if node.conflicts.borrow().gap.is_some() {
+        if node.conflicts.borrow().gap.is_some() && !state.absences.has_parked() {
             super::conflicts::close_gap(node, None).await?;
         }
-        return Ok(if leaves { SOON } else { rest });
+        return Ok(idle);
     }
-    let (circle, left_out) = Circle::gather(node);
-    if let Some(why) = missing(node, &left_out).or_else(|| trailing(node)) {
+    if !absence::can_decide(circle) {
+        bail!("{}", left_out.join("; "));
+    }
+    if let Some(why) = trailing(node) {
         bail!("{why}");
+    }
+    state.absences.note_parking(circle);
+    let backlog = waiting > ROUND_MAX.unsigned_abs();
+    // These would stay in the queue whatever a round finds.
+    let is_pending = |one: &Named| one.ordered.is_some_and(|age| age < ORDERED_FOR);
+    if backlog && named.iter().all(is_pending) {
+        return Ok(REST);
     }
     let named = comparable_now(node, named).await?;
     let (wholes, rows): (Vec<Named>, Vec<Named>) = named.into_iter().partition(Named::is_whole);
     let left = match rows.is_empty() {
         true => Left::ForPeople,
-        false => round(node, (&circle, &mut state.told), rows).await?,
+        false => round(node, circle, rows).await?,
     };
     if left != Left::Open && !wholes.is_empty() {
-        whole_table(node, &circle, wholes).await?;
+        whole_table(node, circle, wholes).await?;
         return Ok(SOON);
     }
     Ok(match left {
         Left::ForPeople => FOR_PEOPLE,
+        Left::Open | Left::Equal if backlog => Duration::ZERO,
         Left::Open | Left::Equal => SOON,
     })
 }
@@ -241,38 +277,6 @@ enum Left {
     ForPeople,
     /// Rows that are the same everywhere, until orders to repair them have ended.
     Equal,
-}
-
-/// Those whose tables can be compared now. Of tables that are gone nothing is compared any more; of others,
-/// which are being created or changed, it is later.
-async fn comparable_now(node: &Node, named: Vec<Named>) -> anyhow::Result<Vec<Named>> {
-    let report = node.status.borrow().clone();
-    if report.members.is_empty() {
-        bail!("the tables have not been checked yet");
-    }
-    let (mut now, mut later, mut never) = (Vec::new(), Vec::new(), Vec::new());
-    // Asked only where a table is in no list: the report doesn't know the newest ones yet.
-    let mut newest = None;
-    for one in named {
-        match comparable(&one.table, &report.tables) {
-            Comparable::Now => now.push(one),
-            Comparable::Later => later.push(one),
-            Comparable::Never => {
-                let tables = match newest.take() {
-                    Some(tables) => tables,
-                    None => node.postgres.replicated_keys().await?,
-                };
-                match tables.contains_key(&one.table) {
-                    true => later.push(one),
-                    false => never.push(one),
-                }
-                newest = Some(tables);
-            }
-        }
-    }
-    node.postgres.settle_suspects(&never).await?;
-    node.postgres.put_off_suspects(&later).await?;
-    Ok(now)
 }
 
 /// Makes sure that own deletes are remembered.
@@ -317,38 +321,31 @@ async fn by_schedule(node: &Node) -> anyhow::Result<bool> {
     Ok(due)
 }
 
-/// How many rows are named. Too many are given up for their tables.
+/// How many rows are queued.
 async fn waiting(node: &Node, taken: usize) -> anyhow::Result<u64> {
     if i64::try_from(taken).is_ok_and(|taken| taken < ROUND_MAX) {
         return Ok(u64::try_from(taken)?);
     }
-    let count = node.postgres.suspects_count(NAMED_MAX + 1).await?;
-    if count > NAMED_MAX.unsigned_abs() {
-        let tables = node.postgres.give_up_suspects().await?;
-        let text = format!(
-            "more than {NAMED_MAX} rows may differ: whole tables are compared instead: {}",
-            tables.join(", ")
-        );
-        node.event(Severity::Warning, "rows_not_named", text);
-    }
-    Ok(count)
+    Ok(node.postgres.suspects_count(COUNTED_MAX).await?)
 }
 
-/// Who must be asked and can't be, so that nothing can be said of any row.
-fn missing(node: &Node, left_out: &[String]) -> Option<String> {
-    let reach = node.knowledge.reach(node.clocks.mono());
-    let answers = |record: &NodeRecord| {
-        let asked = matches!(record.state, NodeState::Ready | NodeState::Leaving);
-        asked && (record.node == node.id() || reach.get(&record.node) == Some(&Reach::Up))
-    };
-    let waits = node.knowledge.with_roster(|roster| {
-        let mut records = roster.records.values();
-        records.any(|record| record.is_compared() && !answers(record))
-    });
-    match waits {
-        Some(false) => None,
-        Some(true) | None => Some(left_out.join("; ")),
-    }
+/// Is any edge down or far behind? PostgreSQL doesn't count changed keys as deletes, so no WAL may be skipped then: the
+/// conflict that leads to such a change may come much later.
+fn is_late(node: &Node) -> bool {
+    let report = node.status.borrow();
+    report
+        .edges
+        .iter()
+        .any(|edge| edge.state != EdgeState::Replicating || edge.lag_ms > Some(LATE_MS))
+}
+
+/// Takes rows out of the queue that are equal on all nodes of the circle.
+async fn settle(circle: &Circle<'_>, equal: &[Named]) -> anyhow::Result<()> {
+    let postgres = &circle.node().postgres;
+    Ok(match circle.silent().is_empty() {
+        true => postgres.settle_suspects(equal).await?,
+        false => postgres.park_suspects(equal).await?,
+    })
 }
 
 /// What a node that is gone has sent may still be applied somewhere, behind no fence: a row that is the
@@ -366,11 +363,7 @@ fn trailing(node: &Node) -> Option<String> {
 }
 
 /// Checks rows that were named.
-async fn round(
-    node: &Arc<Node>,
-    (circle, told_before): (&Circle<'_>, &mut orphans::ReportedOrphans),
-    named: Vec<Named>,
-) -> anyhow::Result<Left> {
+async fn round(node: &Arc<Node>, circle: &Circle<'_>, named: Vec<Named>) -> anyhow::Result<Left> {
     let named = with_present_keys(node, named).await?;
     let (cut, exact): (Vec<Named>, Vec<Named>) = named.into_iter().partition(|one| one.cut);
     name_beginnings(node, circle, &cut).await?;
@@ -381,96 +374,13 @@ async fn round(
         .map_err(told)?;
     let took = node.clocks.mono().since(began);
     debug!("{} queued rows were compared in {took:?}", exact.len());
-    orphans::tell(node, &rounds, told_before).await;
-    conclude(node, exact, &rounds).await?;
+    super::incidents::find(circle, &exact, &rounds).await?;
+    conclude(circle, exact, &rounds).await?;
     Ok(match rounds.values().all(CheckedTable::stands) {
         false => Left::Open,
         true if rounds.values().any(CheckedTable::has_problems) => Left::ForPeople,
         true => Left::Equal,
     })
-}
-
-fn by_table(named: &[Named]) -> BTreeMap<String, Vec<Key>> {
-    let mut tables: BTreeMap<String, Vec<Key>> = BTreeMap::new();
-    for one in named {
-        tables
-            .entry(one.table.clone())
-            .or_default()
-            .push(one.key.clone());
-    }
-    tables
-}
-
-/// Those whose keys have as many columns as the primary keys of their tables. Of others the tables have got other
-/// primary keys since.
-async fn with_present_keys(node: &Node, named: Vec<Named>) -> anyhow::Result<Vec<Named>> {
-    let keys = node.postgres.replicated_keys().await?;
-    let fits = |one: &Named| {
-        let columns = keys.get(&one.table);
-        columns.is_none_or(|columns| columns.len() == one.key.len())
-    };
-    let (fitting, old): (Vec<Named>, Vec<Named>) = named.into_iter().partition(fits);
-    compare_tables_of(node, &old).await?;
-    Ok(fitting)
-}
-
-/// Has the tables of these rows compared as a whole instead of them.
-async fn compare_tables_of(node: &Node, rows: &[Named]) -> anyhow::Result<()> {
-    let tables: Vec<Suspect> = rows.iter().map(Named::table_of_it).collect();
-    node.postgres.name_suspects(&tables).await?;
-    Ok(node.postgres.settle_suspects(rows).await?)
-}
-
-/// Those whose keys are written as the server writes them. The others are named anew, so that each
-/// row is in the list but once.
-async fn canonical(node: &Node, named: Vec<Named>) -> anyhow::Result<Vec<Named>> {
-    let mut right: BTreeMap<(String, Key), Key> = BTreeMap::new();
-    let mut unreadable = BTreeSet::new();
-    for (table, keys) in by_table(&named) {
-        match node.postgres.canonical_keys(&table, &keys).await {
-            Ok(canonical) => {
-                let pairs = keys.into_iter().zip(canonical);
-                right.extend(pairs.map(|(key, canonical)| ((table.clone(), key), canonical)));
-            }
-            Err(error) if error.retry() => return Err(error.into()),
-            // Its key has got another type.
-            Err(_) => drop(unreadable.insert(table)),
-        }
-    }
-    let is_unreadable = |one: &Named| unreadable.contains(&one.table);
-    let (old, named): (Vec<Named>, Vec<Named>) = named.into_iter().partition(is_unreadable);
-    compare_tables_of(node, &old).await?;
-    let is_right = |one: &Named| right.get(&(one.table.clone(), one.key.clone()));
-    let (kept, odd): (Vec<Named>, Vec<Named>) = named
-        .into_iter()
-        .partition(|one| is_right(one) == Some(&one.key));
-    let anew: Vec<Suspect> = odd
-        .iter()
-        .filter_map(|one| Some(one.row_of_it(is_right(one)?, NamedBy::Conflict)))
-        .collect();
-    node.postgres.name_suspects(&anew).await?;
-    node.postgres.settle_suspects(&odd).await?;
-    Ok(kept)
-}
-
-/// Names all rows, on any member, whose keys begin like these, instead of them.
-async fn name_beginnings(node: &Node, circle: &Circle<'_>, cut: &[Named]) -> anyhow::Result<()> {
-    let mut found = BTreeSet::new();
-    for (table, beginnings) in &by_table(cut) {
-        for of in circle.nodes() {
-            let ask = CheckAsk::Begins(beginnings.clone());
-            let CheckAnswer::Keys(keys) = circle.check(of, table, ask).await.map_err(told)? else {
-                return Err(told(circle.unfit(of)));
-            };
-            found.extend(
-                keys.iter()
-                    .map(|key| Suspect::row(table, key, NamedBy::Conflict)),
-            );
-        }
-    }
-    let found: Vec<Suspect> = found.into_iter().collect();
-    node.postgres.name_suspects(&found).await?;
-    Ok(node.postgres.settle_suspects(cut).await?)
 }
 
 fn told(failure: ComparisonFailure) -> anyhow::Error {
@@ -479,22 +389,25 @@ fn told(failure: ComparisonFailure) -> anyhow::Error {
 
 /// Takes what is equal from the list, and tells what was repaired.
 async fn conclude(
-    node: &Node,
+    circle: &Circle<'_>,
     checked: Vec<Named>,
     rounds: &BTreeMap<String, CheckedTable>,
 ) -> anyhow::Result<()> {
+    let node = circle.node();
     let (mut settled, mut over, mut open) = (Vec::new(), Vec::new(), Vec::new());
     for one in checked {
         let round = rounds.get(&one.table);
         let equal = round.filter(|round| round.equal.contains(&one.key));
-        let becomes = equal.map(|round| fate(one.ordered, round.awaited.contains(&one.key)));
-        match becomes {
+        let awaited = equal.is_some_and(|round| round.awaited.contains(&one.key));
+        match equal.map(|_| fate(one.ordered, awaited)) {
+            // The age of the orders was read before the rows.
+            Some(Fate::OrdersOver) if !awaited => settled.push(one),
             Some(Fate::Goes) => settled.push(one),
             Some(Fate::OrdersOver) => over.push(one),
             Some(Fate::Stays) | None => open.push(one),
         }
     }
-    node.postgres.settle_suspects(&settled).await?;
+    settle(circle, &settled).await?;
     node.postgres.end_orders(&over).await?;
     node.postgres.put_off_suspects(&open).await?;
     let mut problems = Vec::new();
@@ -513,7 +426,7 @@ async fn conclude(
         for (gone, stays) in &round.outlived {
             let text = format!(
                 "rows {} and {} of {table} can't both exist (unique index or exclusion constraint); the \
-                 newer one, {}, stays: select * from pgaa.repairs",
+                 newer one, {}, keeps the value: pgaa-agent conflict show",
                 gone.join(", "),
                 stays.join(", "),
                 stays.join(", ")
@@ -549,7 +462,7 @@ async fn whole_table(
     // What was written before it was named may still be on its way to a node that holds nothing of it:
     // until it arrives there all look the same.
     circle.fence().await.map_err(told)?;
-    let compared = super::verify::on_its_own(circle, &one.table, one.named_us()).await;
+    let compared = super::verify::on_its_own(circle, &one).await;
     let verdict = match compared {
         Ok(verdict) => verdict,
         Err(failure) => {
@@ -558,24 +471,11 @@ async fn whole_table(
             return Err(told(failure));
         }
     };
-    let by = match one.lost {
-        true => NamedBy::Lost,
-        false => NamedBy::Verify,
-    };
     let different = verdict.different.into_iter().map(|row| row.key);
-    let named: Vec<Suspect> = different
-        .chain(verdict.undecided)
-        .map(|key| one.row_of_it(&key, by))
-        .collect();
-    if !named.is_empty() {
-        warn!("{}: {} rows differ", one.table, named.len());
-    }
-    for part in named.chunks(usize::try_from(ROUND_MAX)?) {
-        node.postgres.name_suspects(part).await?;
-    }
+    queue_differing(node, &one, different.chain(verdict.undecided).collect()).await?;
     match verdict.cut_short {
         true => node.postgres.put_off_suspects(&[one]).await?,
-        false => node.postgres.settle_suspects(&[one]).await?,
+        false => settle(circle, &[one]).await?,
     }
     Ok(())
 }

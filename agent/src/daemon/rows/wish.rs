@@ -1,6 +1,6 @@
 //! Repairing rows that an operator has had compared.
 
-use super::{Circle, MemberRows, missing};
+use super::{Circle, MemberRows};
 use crate::daemon::node::Node;
 use pgaa_core::rows::{NamedBy, Ruling, Suspect, check};
 use pgaa_core::verify::{ComparisonFailure, Key, RepairMode, TableReport};
@@ -20,9 +20,9 @@ pub async fn treat(
     if repair_mode == RepairMode::Off || report.different.is_empty() {
         return;
     }
-    let treated = match can_repair(node, left_out) {
-        Ok(()) => treat_keys(node, circle, report, repair_mode).await,
-        Err(failure) => Err(failure),
+    let treated = match circle.silent().is_empty() {
+        true => treat_keys(node, circle, report, repair_mode).await,
+        false => Err(ComparisonFailure(left_out.join("; "))),
     };
     if let Err(failure) = treated {
         let text = format!("rows differ and can't be repaired now: {failure}");
@@ -30,11 +30,16 @@ pub async fn treat(
     }
 }
 
-fn can_repair(node: &Node, left_out: &[String]) -> Result<(), ComparisonFailure> {
-    match missing(node, left_out) {
-        Some(why) => Err(ComparisonFailure(why)),
-        None => Ok(()),
-    }
+/// Repairs those of these rows that differ, and returns how many they were. They stay queued until they are equal.
+pub async fn repair_batch(
+    circle: &Circle<'_>,
+    table: &str,
+    keys: Vec<Key>,
+) -> Result<usize, ComparisonFailure> {
+    let asked = BTreeMap::from([(table.to_owned(), keys)]);
+    let rounds = check(&MemberRows(circle), &asked, true).await;
+    circle.node().rows_named.notify_one();
+    Ok(rounds?.values().map(|round| round.repaired.len()).sum())
 }
 
 async fn treat_keys(

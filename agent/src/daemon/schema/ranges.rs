@@ -23,7 +23,11 @@ pub async fn run(node: Arc<Node>) {
             continue;
         }
         for name in ending(&node).difference(&spent.clone()) {
-            match node.postgres.take_next_range(name).await {
+            match node
+                .postgres
+                .take_next_range(name, || ordinals(&node))
+                .await
+            {
                 Ok(true) => {
                     let text = format!(
                         "this node has used most of its values of the sequence {name}, and goes on with others"
@@ -35,6 +39,18 @@ pub async fn run(node: Arc<Node>) {
             }
         }
     }
+}
+
+/// The ordinals of the members.
+fn ordinals(node: &Node) -> Vec<i32> {
+    let records = node
+        .knowledge
+        .roster()
+        .into_iter()
+        .flat_map(|roster| roster.records.into_values());
+    records
+        .filter_map(|record| Some(record.ordinal?.0.into()))
+        .collect()
 }
 
 /// Sequences of which few values are left.

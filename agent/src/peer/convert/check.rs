@@ -6,8 +6,8 @@ use super::{
 };
 use crate::peer::types::{CheckAnswer, CheckAsk};
 use pgaa_core::rows::{
-    Content, Moment, Referrers, Repair, RepairOutcome, RightVersion, RowValues, Seen, Stamp,
-    ValuePart, Version,
+    Collision, Content, Moment, Referrers, Repair, RepairOutcome, RightVersion, RowValues, Seen,
+    Stamp, ValuePart, Version,
 };
 use pgaa_core::verify::Key;
 use pgaa_proto::v1 as wire;
@@ -123,6 +123,10 @@ fn repair(repair: wire::Repair) -> Taken<Repair> {
         right: repair.right.map(right).transpose()?,
         rule: repair.rule,
         looked: moment(repair.looked)?,
+        collision: repair.winner.map(key).transpose()?.map(|winner| Collision {
+            winner,
+            lost_us: repair.lost_us,
+        }),
     })
 }
 
@@ -140,6 +144,8 @@ fn repair_out(repair: &Repair) -> wire::Repair {
         }),
         rule: text_out(&repair.rule, SHORT_BYTES_MAX),
         looked: Some(moment_out(repair.looked)),
+        winner: repair.collision.as_ref().map(|lost| key_out(&lost.winner)),
+        lost_us: repair.collision.as_ref().map_or(0, |lost| lost.lost_us),
     }
 }
 

@@ -247,13 +247,13 @@ fn no_statement_runs_code_of_an_ordinary_role() {
         .iter()
         .filter(|(file, what, _)| !found.contains(&((*file).to_owned(), (*what).to_owned())))
         .collect();
-    assert!(unused.is_empty(), "ALLOWED needs no more: {unused:?}");
     found.retain(|finding| !allowed(finding));
     let lines: Vec<String> = found
         .iter()
         .map(|(file, what)| format!("{file}: {what}"))
         .collect();
     assert!(found.is_empty(), "\n{}\n", lines.join("\n"));
+    assert!(unused.is_empty(), "ALLOWED needs no more: {unused:?}");
 }
 
 #[test]

@@ -62,6 +62,8 @@ const FILES: &[Sql] = files![
     "apply/generated_columns",
     "apply/guarded_names",
     "apply/order",
+    "incidents/record",
+    "incidents/statements",
     "roles/items",
     "roles/statements",
     "roles/author_rights",

@@ -46,6 +46,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0020_setval",
     "0021_servers",
     "0022_upgrades",
+    "0023_incidents",
 ];
 
 #[cfg(test)]
@@ -84,6 +85,7 @@ mod tests {
     fn the_core_knows_which_migrations_replicate_tables() {
         let name = |number: u32| MIGRATIONS[number as usize - 1].script.name;
         assert!(name(pgaa_core::roles::SINCE).ends_with("_roles"));
+        assert!(name(pgaa_core::rows::incident::SINCE).ends_with("_incidents"));
         assert!(name(pgaa_core::upgrade::SHARED_FORMAT).ends_with("_servers"));
     }
 }

@@ -13,7 +13,7 @@ SELECT h.conflict_id,
   FROM pgaa.conflict_history AS h
  CROSS JOIN pgaa.local AS l
  WHERE h.local_conflict_time >= timestamptz '1970-01-01 00:00:00+00' + $1::int8 * interval '1 ms'
-   AND h.conflict_type <> 'apply_error'
+   AND h.conflict_type NOT IN ('apply_error', 'skipped_change')
    AND ($2::text IS NULL OR h.object_name = $2 OR h.object_schema || '.' || h.object_name = $2)
    AND ($3::uuid IS NULL
         OR (h.remote_node IN ($3, $4) AND h.remote_node <> coalesce(h.local_tuple_origin, l.node)

@@ -19,7 +19,7 @@ WITH change AS MATERIALIZED (
                FILTER (WHERE pg_catalog.starts_with(c.data, 'table ')
                          AND NOT pg_catalog.starts_with(c.data, 'table pgaa.')) AS tables,
            pg_catalog.bool_or(c.data ~ '^table .*: TRUNCATE: '
-               OR c.data ~ '^table pgaa[.](role|schema_change|schema_term|sequence_value|server): ') AS alone
+               OR c.data ~ '^table pgaa[.](incident|incident_decision|role|schema_change|schema_term|sequence_value|server): ') AS alone
       FROM change AS c
      GROUP BY c.xid
 ), named AS (

@@ -8,7 +8,7 @@
 -- the table, a query ($1 text[] key behind which, $2 text[] last key) for those in a range of
 -- its keys; NULL for the foreign keys to it. Follows columns.sql. Reads only.
 , it AS (
-    SELECT c.oid, c.relispartition
+    SELECT c.oid
       FROM pg_catalog.pg_class AS c
       JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
      WHERE c.oid = pg_catalog.to_regclass($1)
@@ -17,7 +17,8 @@
       FROM it
      CROSS JOIN (VALUES (true), (false)) AS d(referred)
       JOIN pg_catalog.pg_constraint AS k
-        ON CASE WHEN d.referred THEN k.confrelid = it.oid AND NOT it.relispartition
+        ON CASE WHEN d.referred THEN k.confrelid = it.oid
+                                     OR k.confrelid IN (SELECT a.relid FROM pg_catalog.pg_partition_ancestors(it.oid) AS a)
                 ELSE k.conrelid = it.oid END
      WHERE k.contype = 'f'
        -- Those of the partitions that are referred to stand for parts of another one.

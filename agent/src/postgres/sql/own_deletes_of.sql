@@ -10,7 +10,7 @@ WITH asked AS MATERIALIZED (
 ), found AS (
     SELECT a.place, s.deleted_at, s.ordered_at, s.skipped_at, s.named_by = 'schema' AND s.skipped_at IS NULL AS dropped
       FROM asked AS a
-      JOIN pgaa.suspects AS s ON s.relation = $1 AND s.digest = a.digest
+     CROSS JOIN LATERAL (SELECT q.* FROM pgaa.suspects AS q WHERE q.relation = $1 AND q.digest = a.digest OFFSET 0) AS s
      UNION ALL
     SELECT a.place, s.deleted_at, s.ordered_at, s.skipped_at, false
       FROM pgaa.suspects AS s

@@ -5,7 +5,8 @@ SELECT pglogical.replication_set_add_table(s.set_name, c.oid)
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
   JOIN pg_catalog.pg_namespace AS n ON n.nspname = 'pgaa'
   JOIN pg_catalog.pg_class AS c ON c.relnamespace = n.oid
-                               AND c.relname IN ('heartbeat', 'role', 'schema_change', 'schema_term', 'sequence_value', 'server')
+                               AND c.relname IN ('heartbeat', 'incident', 'incident_decision', 'role',
+                                                 'schema_change', 'schema_term', 'sequence_value', 'server')
  WHERE s.set_name = $1::name
    AND (c.relname = 'heartbeat' OR NOT (SELECT l.awaits_upgrade FROM pgaa.local AS l))
    AND NOT EXISTS (SELECT FROM pglogical.replication_set_table AS t

@@ -44,5 +44,5 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
      -- The schema changes come as rows that were run already. Whoever lacks an end mark of the schema lease
      -- must not change the schema.
  WHERE s.set_name IN ('default', 'default_insert_only')
-    OR s.set_name = 'pgaa' AND c.relname IN ('role', 'schema_change', 'schema_term', 'server')
+    OR s.set_name = 'pgaa' AND c.relname IN ('incident', 'incident_decision', 'role', 'schema_change', 'schema_term', 'server')
  ORDER BY 2 DESC, 1

@@ -10,5 +10,5 @@ SELECT DISTINCT pg_catalog.format('%I.%I', n.nspname, c.relname),
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
  WHERE s.set_name = 'default' AND n.nspname <> 'pgaa'
     ON CONFLICT (relation, digest) DO UPDATE
-   SET named_at = excluded.named_at,
+   SET named_at = excluded.named_at, parked = false,
        named_by = CASE s.named_by WHEN 'lost' THEN s.named_by ELSE excluded.named_by END

@@ -25,7 +25,8 @@
 -- in pgaa.repairs: $1 text[] key, $2 text[] values as $1 of rivals, $3 text[] the row's xmin as it was
 -- seen, $4 text the table, $5 text rule, $6 uuid whose version stays, $7 int8 when that was committed
 -- (for the note), $8 int8 the commit time that it gets, $9 int8 when it is too late (all microseconds
--- since 1970). It tells how many rows it has repaired. A row that is locked, or is another one by now, is
+-- since 1970); of a row that has lost a collision $10 text[] the key of the winner, and $11 int8 when the losing
+-- version was committed. It tells how many rows it has repaired. A row that is locked, or is another one by now, is
 -- left alone, and nobody is waited for: what is behind it in the queue is not to become too late.
 -- A row is hashed by its columns in the order of their names. What is no plain value of
 -- PostgreSQL's own types is hashed as text: numeric 1.0 and 1.00 are equal by their hashes, the
@@ -343,7 +344,13 @@
                'SELECT $4::text, $1::text[], $5::text, '
                'CASE WHEN pg_catalog.octet_length(d.was_is[1]) < 100000 THEN d.was_is[1]::jsonb END, '
                'CASE WHEN pg_catalog.octet_length(d.was_is[2]) < 100000 THEN d.was_is[2]::jsonb END, '
-               '$6::uuid, ''epoch''::timestamptz + $7::int8 * interval ''1 microsecond'' FROM done AS d) '
+               '$6::uuid, ''epoch''::timestamptz + $7::int8 * interval ''1 microsecond'' FROM done AS d), '
+               'recorded AS (INSERT INTO pgaa.incident_outbox '
+               '(id, kind, relation, key, lost_row, kept_row, other_relation, other_key) '
+               'SELECT pgaa.incident_id(k.kind, $4::text, $1::text[], pg_catalog.concat($11::int8)), k.kind, $4::text, $1::text[], '
+               'd.was_is[1]::json, d.was_is[2]::json, $4::text, $10::text[] FROM done AS d CROSS JOIN LATERAL '
+               '(SELECT CASE WHEN d.was_is[2] IS NULL THEN ''removed'' ELSE ''undone'' END) AS k(kind) '
+               'WHERE $10::text[] IS NOT NULL ON CONFLICT DO NOTHING) '
                'SELECT pg_catalog.count(*) FROM done'
       FROM parts AS p, repairing AS m
 )

@@ -1,7 +1,7 @@
 //! `make bench`: what the agent costs and gains, all measured in one run on one machine.
 //!
 //! Formation and overhead are ratios of two things that were measured side by side; absolute
-//! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `conflicts`,
+//! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `repair`, `conflicts`,
 //! `copies`, `migration`, `rates`, `rest` and `overhead` measure a part alone; `admission`, `copy`, `pause` and `crossed` those
 //! of `join`. Must not decide whether anything passed: machines differ.
 
@@ -14,6 +14,7 @@ mod migration;
 mod overhead;
 mod pause;
 mod rates;
+mod repair;
 mod rest;
 mod script;
 mod verify;
@@ -31,7 +32,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone.
-const PARTS: [&str; 13] = [
+const PARTS: [&str; 14] = [
     "formation",
     "join",
     "admission",
@@ -39,6 +40,7 @@ const PARTS: [&str; 13] = [
     "pause",
     "crossed",
     "verify",
+    "repair",
     "conflicts",
     "copies",
     "migration",
@@ -81,6 +83,9 @@ fn measure() -> Result<()> {
     }
     if wanted("verify") {
         verify::compare()?;
+    }
+    if wanted("repair") {
+        repair::measure()?;
     }
     if wanted("conflicts") {
         conflicts::measure()?;

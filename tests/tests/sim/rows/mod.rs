@@ -7,8 +7,8 @@ mod world;
 use crate::seeds::{Run, Tally, try_all};
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{
-    CheckedTable, ComparisonFailure, Content, Fate, KeptRow, Moment, Repair, RepairOutcome, Rows,
-    Seen, check, fate,
+    CheckedTable, ComparisonFailure, Content, Fate, Moment, Repair, RepairOutcome, Rows, Seen,
+    check, fate,
 };
 use pgaa_core::verify::Key;
 use rand::rngs::StdRng;
@@ -127,10 +127,6 @@ impl Rows for Mesh {
         answers(&world, place(of))?;
         let values = versions.iter().map(|one| world.values(place(of), one));
         Ok(values.collect())
-    }
-
-    async fn kept(&self, _: &str, _: &Key) -> Result<Option<KeptRow>, ComparisonFailure> {
-        Ok(None)
     }
 
     async fn repair(

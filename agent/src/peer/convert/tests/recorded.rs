@@ -333,6 +333,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
     let content = Content::Values(values.into());
     let looked = Moment { run: 5, at_ms: 6 };
     let repair = Repair {
+        collision: None,
         key: key.clone(),
         seen: Some(901),
         right: Some(RightVersion {

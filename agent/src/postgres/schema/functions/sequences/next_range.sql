@@ -4,10 +4,10 @@ CREATE OR REPLACE FUNCTION pgaa.note_range(sequence oid, place int4) RETURNS voi
 UPDATE pgaa.sequence_range AS r SET taken = r.taken || $2 WHERE r.sequence = $1
 $function$;
 
--- Gives this node another range of a sequence, whose own one comes to its end. The agent calls it. Those at least 32 away
--- from the one with `start` are nobody's: each node begins with that which is as far from it as its ordinal is from that of
--- the node there. Returns whether there was one.
-CREATE OR REPLACE FUNCTION pgaa.take_next_range(name text) RETURNS boolean
+-- Gives this node another range of a sequence, whose own one comes to its end. The agent calls it. Each node begins with the
+-- range that is as far from the one with `start` as its ordinal is from that of the node there. So those at least 32 away are
+-- free, unless one of the members' `ordinals` leads there. Returns whether there was one.
+CREATE OR REPLACE FUNCTION pgaa.take_next_range(name text, ordinals int4[]) RETURNS boolean
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     wanted oid := name::pg_catalog.regclass;
@@ -25,6 +25,7 @@ BEGIN
      CROSS JOIN pg_catalog.generate_series(32, 95) AS away(places)
      CROSS JOIN LATERAL (SELECT ((away.places + (r.start - 1) / w.width) % 128)::int4) AS p(place)
      WHERE r.sequence = wanted AND p.place + w.more <> ALL (r.taken)
+       AND NOT EXISTS (SELECT FROM pg_catalog.unnest(ordinals) AS o(ordinal) WHERE (o.ordinal - r.base) & 127 = away.places)
        AND pgaa.highest_value(wanted, p.place * w.width + 1, (p.place + 1) * w.width) IS NULL
      ORDER BY w.width, pg_catalog.abs(away.places - 64), away.places
      LIMIT 1;

@@ -12,7 +12,7 @@ DECLARE
     next int8;
 BEGIN
     SELECT n.nspname, c.relname, w.width, s.seqmin,
-           (l.ordinal - range_sequence.base + (f.start - 1) / w.width + 1280) % 128 AS place,
+           (l.ordinal - range_sequence.base + (f.start - 1) / w.width) & 127 AS place, r.taken,
            s.seqincrement >= 128 AS stepped, s.seqstart, pg_catalog.age(a.xmin) <= 0 AS new, f.start,
            s.seqmax < s.seqmin + w.width - 2 AS narrow
       INTO made
@@ -61,7 +61,13 @@ BEGIN
         next := greatest(next, pgaa.highest_value(sequence, first, last)
                                    + CASE WHEN made.stepped THEN 1280000 ELSE 1 END);
     END IF;
-    IF next > last THEN
+    IF made.place = ANY (made.taken) OR next > last AND made.taken <> '{}' THEN
+        -- Another node has taken this range, or a former one has used it up. No value is given until the agent has taken another.
+        EXECUTE pg_catalog.format('ALTER SEQUENCE %I.%I MINVALUE %s MAXVALUE %s START WITH %4$s RESTART WITH %4$s',
+            made.nspname, made.relname, first, last);
+        PERFORM pg_catalog.setval(sequence, last, true);
+        RETURN;
+    ELSIF next > last THEN
         RAISE EXCEPTION 'the sequence %.% has no values left for this node', made.nspname, made.relname
             USING ERRCODE = 'sequence_generator_limit_exceeded', HINT = 'Change it and its columns to bigint.';
     END IF;

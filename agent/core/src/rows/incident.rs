@@ -1,0 +1,64 @@
+//! Incidents: outcomes of conflicts that leave all nodes equal, but may be wrong for the application. Only a person can
+//! tell, so `status` names them until somebody decides.
+
+use crate::status::{Finding, Health};
+use serde::{Deserialize, Serialize};
+
+/// The migration with which a node can receive incidents.
+pub const SINCE: u32 = 23;
+
+/// Undecided incidents by kind.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct IncidentCounts {
+    /// Rows that were removed, because a newer row has their unique value.
+    pub removed: u64,
+    /// Updates that were undone for the same reason.
+    pub undone: u64,
+    /// Rows that refer to nothing.
+    pub orphan: u64,
+    /// Rows that became two, because one node changed the key while another one wrote the row.
+    pub split: u64,
+}
+
+impl IncidentCounts {
+    /// What `status` says. An undone update is a remark: like any update that loses a conflict, it leaves its row intact.
+    #[must_use]
+    pub fn findings(&self) -> Vec<Finding> {
+        let kinds = [
+            (
+                self.removed,
+                Health::Degraded,
+                "rows_removed",
+                "rows removed because a newer row has their unique value",
+            ),
+            (
+                self.orphan,
+                Health::Degraded,
+                "rows_orphaned",
+                "rows that refer to a row that doesn't exist",
+            ),
+            (
+                self.split,
+                Health::Degraded,
+                "rows_split",
+                "rows that exist under two keys after concurrent changes",
+            ),
+            (
+                self.undone,
+                Health::Ok,
+                "updates_undone",
+                "updates undone because a newer row has their unique value",
+            ),
+        ];
+        let present = kinds.into_iter().filter(|(count, ..)| *count > 0);
+        present
+            .map(|(count, severity, name, what)| Finding {
+                severity,
+                code: name.to_owned(),
+                text: format!("{what}: {count}"),
+                command: "pgaa-agent conflict show".to_owned(),
+            })
+            .collect()
+    }
+}

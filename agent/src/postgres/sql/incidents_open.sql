@@ -1,0 +1,10 @@
+-- The oldest $3 undecided incidents, as JSON; only those of the kind $2, if that is given. With $1 only the one with this
+-- number, and with its lost row. Reads only.
+SELECT pg_catalog.json_build_object(
+           'id', i.id, 'kind', i.kind, 'recorded_at', i.recorded_at, 'table', pgaa.present_name(i.relation), 'key', i.key,
+           'other_table', pgaa.present_name(i.other_relation), 'other_key', i.other_key,
+           'lost_row', CASE WHEN i.id = $1::int8 THEN i.lost_row END)::text
+  FROM pgaa.open_incidents() AS i
+ WHERE i.id = coalesce($1::int8, i.id) AND i.kind = coalesce($2::text, i.kind)
+ ORDER BY i.recorded_at, i.id
+ LIMIT $3

@@ -1,0 +1,58 @@
+//! A repair has no limit that data reaches.
+
+use super::{await_answer, play_with};
+use anyhow::{Result, ensure};
+
+#[test]
+fn many_rows_and_many_large_ones_are_all_repaired() -> Result<()> {
+    let schema = "create table small (id int primary key, n int); create table large (id int primary key, body text);
+        insert into small select i, i from generate_series(1, 25000) as i;
+        insert into large select i, repeat(md5(i::text), 640) from generate_series(1, 400) as i";
+    play_with(schema, |cluster, all @ [a, _, c]| {
+        c.sql_unsent("delete from small; delete from large")?;
+        ensure!(a.ask(&["verify", "large"])?.status.code() == Some(2));
+        cluster.eventually(crate::seconds(30), "status knows", |_| {
+            a.tells("rows_differ", "public.large")
+        })?;
+        for (table, rows) in [("large", 400), ("small", 25_000)] {
+            let repaired = a.ask_within(300, &["verify", "--repair", table])?;
+            let said = String::from_utf8_lossy(&repaired.stdout);
+            let expected = format!("{rows} rows differed and were repaired");
+            ensure!(
+                repaired.status.success() && said.contains(&expected),
+                "{said:.600}"
+            );
+            eprintln!("{table}: {}", said.lines().next().unwrap_or_default());
+        }
+        await_answer(
+            cluster,
+            &all,
+            "select count(*) from small where n = id",
+            "25000",
+        )?;
+        await_answer(
+            cluster,
+            &all,
+            "select count(*) from large where body = repeat(md5(id::text), 640)",
+            "400",
+        )
+    })
+}
+
+#[test]
+fn a_delete_of_many_rows_that_overtakes_an_insert_is_not_undone() -> Result<()> {
+    let schema =
+        "create table t (id int primary key); insert into t select generate_series(1, 100100)";
+    play_with(schema, |cluster, all @ [a, b, c]| {
+        let count = "select count(*) from t";
+        cluster.net.cut("b", "c")?;
+        b.application_sql("insert into t values (200000)")?;
+        await_answer(cluster, &[a], count, "100101")?;
+        a.application_sql("delete from t")?;
+        await_answer(cluster, &[b, c], count, "0")?;
+        cluster.net.heal()?;
+        b.ask_within(90, &["wait", "--for=converged", "--timeout=80s"])?;
+        super::await_checked(cluster, &all)?;
+        await_answer(cluster, &all, count, "0")
+    })
+}

@@ -1,0 +1,69 @@
+//! A committed write stays, or its loss is on record and `status` says so.
+
+mod bulk;
+mod dead_node;
+mod incidents;
+mod ranges;
+
+use crate::{ASSEMBLY_MAX, seconds};
+use anyhow::{Result, ensure};
+use pgaa_tests::cluster::Cluster;
+use pgaa_tests::node::Node;
+use pgaa_tests::scenario::play;
+
+/// Plays a scenario on three nodes that have this schema and its rows.
+fn play_with(
+    schema: &str,
+    scenario: impl FnOnce(&Cluster, [&Node; 3]) -> Result<()>,
+) -> Result<()> {
+    play(3, |cluster| {
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(schema)?;
+        let nodes = cluster.each()?;
+        nodes[0].order(&["wait", "--for=converged"])?;
+        scenario(cluster, nodes)
+    })
+}
+
+/// Waits until an application gets this answer on all of these nodes.
+fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str) -> Result<()> {
+    let answers = |node: &&Node| {
+        let found = node.application_sql(query)?.replace('\n', " ");
+        ensure!(found == expected, "{} has {found}", node.name());
+        Ok(())
+    };
+    cluster
+        .eventually(seconds(90), query, |_| nodes.iter().try_for_each(answers))
+        .map(drop)
+}
+
+/// Waits until these nodes have compared all queued rows.
+fn await_checked(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
+    let checked = |node: &&Node| {
+        let rows = node.status()?.rows;
+        ensure!(rows.is_clean(), "{}: {rows:?}", node.name());
+        Ok(())
+    };
+    cluster
+        .eventually(seconds(120), "no row is queued", |_| {
+            nodes.iter().try_for_each(checked)
+        })
+        .map(drop)
+}
+
+#[test]
+fn an_update_that_overtakes_a_large_value_loses_neither() -> Result<()> {
+    let schema = "create table pages (id int primary key, title text, body text);
+        alter table pages alter body set storage external;
+        insert into pages values (1, 'old', repeat('o', 10000))";
+    play_with(schema, |cluster, all @ [a, b, c]| {
+        let page = "select title, left(body, 1) from pages";
+        cluster.net.cut("a", "c")?;
+        a.application_sql("update pages set body = repeat('n', 10000)")?;
+        await_answer(cluster, &[b], page, "old|n")?;
+        b.application_sql("update pages set title = 'new'")?;
+        await_answer(cluster, &[c], page, "new|o")?;
+        cluster.net.heal()?;
+        await_answer(cluster, &all, page, "new|n")
+    })
+}
