@@ -174,6 +174,7 @@ impl Cluster {
     ) -> Result<Duration> {
         let start = self.clocks.mono();
         loop {
+            let asked = self.clocks.mono();
             let complaint = match condition(self) {
                 Ok(()) => break,
                 Err(complaint) => complaint,
@@ -187,7 +188,9 @@ impl Cluster {
             if self.clocks.mono().since(start) > within {
                 return Err(complaint.context(format!("not within {within:?}: {what}")));
             }
-            sleep(LOOK_EVERY);
+            // On a busy machine the nodes need the processors more.
+            let took = self.clocks.mono().since(asked);
+            sleep((took * 2).clamp(LOOK_EVERY, LOOK_EVERY * 10));
         }
         let took = self.clocks.mono().since(start);
         eprintln!("{:>7.2} s  {what}", took.as_secs_f64());

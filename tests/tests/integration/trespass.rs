@@ -290,6 +290,9 @@ fn ordinary(nodes: &[&Node], when: &str) -> Result<()> {
             "select distinct who, program, trick, left(statement, 300) from harness.trespasses limit 20",
         )?;
         ensure!(found.is_empty(), "{when}, on {}:\n{found}", node.name());
+    }
+    // Roles are replicated, so this doesn't say where it happened.
+    for node in nodes {
         let role = node.sql("select rolsuper from pg_roles where rolname = 'app'")?;
         ensure!(role == "f", "{when}: a superuser on {}", node.name());
     }

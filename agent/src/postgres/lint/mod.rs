@@ -16,72 +16,92 @@ use std::path::{Path, PathBuf};
 /// What is allowed all the same: the file, the finding, and why.
 const ALLOWED: &[(&str, &str, &str)] = &[
     (
-        "0010_sequences.sql",
+        "highest_value.sql",
         "casts a value of any type",
         "only where the type is PostgreSQL's own",
     ),
     (
-        "0011_schema_changes.sql",
+        "column_values.sql",
         "casts a value of any type",
         "runs on other nodes, as the role that changes the table",
     ),
     (
-        "0011_schema_changes.sql",
+        "column_values.sql",
         "casts to any type",
         "runs on other nodes, as the role that changes the table",
     ),
     (
-        "0011_schema_changes.sql",
-        "calls (.*?) without its schema",
-        "a regular expression",
-    ),
-    (
-        "0011_schema_changes.sql",
+        "column_values.sql",
         "calls add without its schema",
         "a regular expression",
     ),
     (
-        "0017_generated.sql",
+        "unsent_rows.sql",
+        "casts a value of any type",
+        "runs on other nodes, as the role that changes the table",
+    ),
+    (
+        "current_statement.sql",
+        "calls (.*?) without its schema",
+        "a regular expression",
+    ),
+    (
+        "generated_columns.sql",
         "calls END without its schema",
         "a regular expression",
     ),
     (
-        "0012_schema_changes_run.sql",
+        "dropped_tables.sql",
         "casts a value of any type",
         "runs as the role that owns the table",
     ),
     (
-        "0012_schema_changes_run.sql",
-        "casts to any type",
-        "runs as the role that owns the table",
-    ),
-    (
-        "0012_schema_changes_run.sql",
+        "dropped_tables.sql",
         "calls row_to_json, which runs casts",
         "runs as the role that owns the table",
     ),
     (
-        "0012_schema_changes_run.sql",
-        "calls jsonb_populate_record, which runs casts",
-        "runs as the role that owns the table, or for rows of our own tables",
+        "late_rows.sql",
+        "casts a value of any type",
+        "runs as the role that owns the table",
     ),
     (
-        "0012_schema_changes_run.sql",
+        "late_rows.sql",
+        "casts to any type",
+        "runs as the role that owns the table",
+    ),
+    (
+        "misfit_rows.sql",
+        "casts to any type",
+        "runs as the role that owns the table",
+    ),
+    (
+        "misfit_rows.sql",
+        "calls row_to_json, which runs casts",
+        "runs as the role that owns the table",
+    ),
+    (
+        "misfit_rows.sql",
+        "calls jsonb_populate_record, which runs casts",
+        "runs as the role that owns the table",
+    ),
+    (
+        "misfit_rows.sql",
         "casts origin, which may be of any type",
         "an array of texts",
     ),
     (
-        "0012_schema_changes_run.sql",
+        "misfit_rows.sql",
         "casts since, which may be of any type",
         "an array of texts",
     ),
     (
-        "0012_schema_changes_run.sql",
+        "misfit_rows.sql",
         "casts tableoid, which may be of any type",
         "PostgreSQL's own column",
     ),
     (
-        "0012_schema_changes_run.sql",
+        "misfit_rows.sql",
         "casts regclass, which may be of any type",
         "the same",
     ),
@@ -90,11 +110,7 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "casts to pgaa",
         "rows of our own tables",
     ),
-    (
-        "0019_schema_order.sql",
-        "casts to pgaa",
-        "rows of our own tables",
-    ),
+    ("order.sql", "casts to pgaa", "rows of our own tables"),
     (
         "columns.sql",
         "casts a value of any type",
