@@ -214,3 +214,25 @@ fn no_row_is_lost_while_a_table_is_replaced() -> Result<()> {
         Ok(())
     })
 }
+
+/// `LIKE` copies the expression that guards a new generated column against late rows. If a partitioned table kept
+/// it, a joining node could not attach the partitions.
+#[test]
+fn a_copied_generated_column_gets_its_own_expression_back() -> Result<()> {
+    play(1, |cluster| {
+        let [a] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        a.application_sql(
+            "create table plain (id int primary key, twice int generated always as (id * 2) stored);
+             create table whole (like plain including all) partition by range (id);
+             create table part partition of whole default",
+        )?;
+        cluster.eventually(seconds(30), "the expressions are restored", |_| {
+            let found = a.application_sql(
+                "select distinct generation_expression from information_schema.columns where column_name = 'twice'",
+            )?;
+            ensure!(found == "(id * 2)", "{found}");
+            Ok(())
+        }).map(drop)
+    })
+}

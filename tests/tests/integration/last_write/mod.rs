@@ -65,12 +65,12 @@ const TABLES: [&str; 4] = ["plain", "frozen", "compacted", "part"];
 
 /// A dropped, a generated and an out-of-line column are in the logged rows.
 const SCHEMA: &str = "
-    create table plain (gone int, id int primary key, v text, twice int generated always as (id * 2) stored,
-                        large text default repeat('x', 5000));
-    alter table plain drop gone, alter large set storage external;
-    create table frozen (like plain including all);
-    create table compacted (like plain including all);
-    create table whole (like plain including all) partition by range (id);
+    create table whole (gone int, id int primary key, v text, twice int generated always as (id * 2) stored,
+                        large text default repeat('x', 5000)) partition by range (id);
+    alter table whole drop gone, alter large set storage external;
+    create table frozen (like whole including all);
+    create table compacted (like whole including all);
+    create table plain (like whole including all);
     create table part partition of whole default";
 
 const OLDER: &str = "

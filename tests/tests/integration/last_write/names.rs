@@ -31,6 +31,9 @@ fn rows_follow_schemas_and_tables_that_swap_names() -> Result<()> {
         cluster.change_schema(SCHEMA)?;
         let insert =
             |id| format!("insert into live.t values ({id}); insert into blue values ({id})");
+        // A WAL sender caches the name of each table that it has sent a row of.
+        a.application_sql("insert into next.t values (6)")?;
+        b.application_sql("insert into next.t values (7)")?;
         a.application_sql(&insert(1))?;
         b.application_sql(&insert(2))?;
         await_rows(cluster, &all, &[("live.t", "(1) (2)")])?;
@@ -54,7 +57,7 @@ fn rows_follow_schemas_and_tables_that_swap_names() -> Result<()> {
             cluster,
             &all,
             &[
-                ("live.t", "(4) (5)"),
+                ("live.t", "(4) (5) (6) (7)"),
                 ("next.t", "(1) (2) (3)"),
                 ("blue", "(4) (5)"),
                 ("green", "(1) (2)"),
