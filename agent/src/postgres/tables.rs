@@ -29,6 +29,7 @@ pub(super) async fn read(
     session: &Session,
     excluded: &Vec<String>,
     (prepared, migrated): (bool, bool),
+    in_mesh: bool,
 ) -> Result<Structure, SqlError> {
     let sql = sql!("tables");
     let rows = session.rows(&sql, &[excluded]).await?;
@@ -55,7 +56,7 @@ pub(super) async fn read(
         });
         oids.push(oid);
     }
-    let has_rows = any_rows(session, &oids).await?;
+    let has_rows = any_rows(session, &oids, in_mesh).await?;
     Ok(Structure {
         catalog: digest(&tables),
         schema_changes,
@@ -137,9 +138,9 @@ async fn replica_triggers(
     rows.iter().map(trigger).collect()
 }
 
-async fn any_rows(session: &Session, oids: &Vec<u32>) -> Result<bool, SqlError> {
+async fn any_rows(session: &Session, oids: &Vec<u32>, in_mesh: bool) -> Result<bool, SqlError> {
     for query in session
-        .written(&sql!("rows_query" of columns), &[oids])
+        .written(&sql!("rows_query" of columns), &[oids, &in_mesh])
         .await?
     {
         for row in session.rows_of("looking for rows", &query).await? {

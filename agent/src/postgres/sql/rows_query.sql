@@ -1,9 +1,10 @@
 -- Writes the queries that tell whether any of the tables $1 holds a row, 50 tables a query; the
 -- largest first, and none for tables without a single page. A table that is not to be read counts as
 -- one with rows, and so does one that a schema change has locked: that may take long. Follows columns.sql.
--- Reads only.
+-- On a node of a mesh ($2) no table is read: a join or schema change may create an index with a role's function before
+-- the query runs, and its planning would call that function. Reads only.
 SELECT 'SELECT ' || pg_catalog.string_agg(
-           CASE WHEN t.unreadable THEN 'true'
+           CASE WHEN t.unreadable OR $2::boolean THEN 'true'
                 ELSE pg_catalog.format('EXISTS (SELECT FROM ONLY %I.%I)', t.nspname, t.relname) END,
            ' OR ' ORDER BY t.place)
   FROM (SELECT s.*, pg_catalog.row_number() OVER (ORDER BY s.size DESC) AS place
