@@ -194,7 +194,8 @@ impl Postgres {
             let begun = glance.clocks.mono();
             let excluded = &self.inner.excluded_schemas;
             let ours = (prepared, self.inner.migrated.load(Ordering::Relaxed));
-            let structure = tables::read(session, excluded, ours, facts.local_node.is_some()).await?;
+            let structure =
+                tables::read(session, excluded, ours, facts.local_node.is_some()).await?;
             let (audit, backstop_bytes) = audited(session, watch.needed.as_ref()).await?;
             let hba_errors = hba_errors(session, facts.version_num).await?;
             let access_wrong = if prepared {

@@ -342,10 +342,11 @@ fn is_late(node: &Node) -> bool {
 /// Takes rows out of the queue that are equal on all nodes of the circle.
 async fn settle(circle: &Circle<'_>, equal: &[Named]) -> anyhow::Result<()> {
     let postgres = &circle.node().postgres;
-    Ok(match circle.silent().is_empty() {
+    match circle.silent().is_empty() {
         true => postgres.settle_suspects(equal).await?,
         false => postgres.park_suspects(equal).await?,
-    })
+    }
+    Ok(())
 }
 
 /// What a node that is gone has sent may still be applied somewhere, behind no fence: a row that is the
