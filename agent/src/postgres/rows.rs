@@ -16,7 +16,7 @@ use uuid::Uuid;
 /// Rows whose key begins like one that was cut, at most: with more the table is compared instead.
 const BEGINS_MAX: i64 = 1_000;
 
-/// A look at so many rows is one of many batches.
+/// A request for at least this many rows counts as a batch of a bulk repair.
 const BATCH_MIN: usize = 100;
 
 /// What the values of one answer may take, bytes: a row that has more than its share is asked for by

@@ -120,8 +120,10 @@ impl Lags {
         let runs = self.edges.get(&(second.0, first.0))?;
         let us = |ms: i64| ms.saturating_mul(1000);
         let mut looked = false;
-        for run in runs.iter().filter(|run| us(run.from) <= second.1.0) {
-            let end = us(run.until.saturating_add(SAMPLE_MS));
+        let next_starts = runs.iter().skip(1).map(|run| run.from).chain([i64::MAX]);
+        let bounded = runs.iter().zip(next_starts);
+        for (run, next_start) in bounded.filter(|(run, _)| us(run.from) <= second.1.0) {
+            let end = us(run.until.saturating_add(SAMPLE_MS).min(next_start));
             looked = looked || second.1.0 <= end;
             let Some(lag_ms) = run.lag_ms else {
                 continue;

@@ -413,6 +413,17 @@ fn a_lag_that_has_passed_counts_no_more() {
 }
 
 #[test]
+fn a_sample_just_before_an_outage_does_not_cover_it() {
+    let mut lags = Lags::default();
+    lags.note(node(2), node(1), wall(10), Some(20));
+    lags.note(node(2), node(1), wall(14), Some(2_500));
+    assert_eq!(
+        judge(at(1, 11.5), at(2, 11.6), &lags),
+        ConflictVerdict::Concurrent
+    );
+}
+
+#[test]
 fn writes_during_an_outage_conflict() {
     let mut lags = Lags::default();
     for second in 0..200 {
