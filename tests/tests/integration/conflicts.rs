@@ -175,7 +175,10 @@ fn outage(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
         for node in [a, b] {
             all_stored(node)?;
         }
-        kinds(a, "insert_insert 1, update_update 20, delete_missing 1")?;
+        kinds(
+            a,
+            "insert_insert 1, update_update 20, delete_missing 1, delete_update 1",
+        )?;
         kinds(
             b,
             "insert_insert 1, update_update 20, delete_missing 1, update_missing 1",

@@ -11,6 +11,7 @@ use pgaa_tests::command::{clean, failure, output, run};
 use pgaa_tests::node::SERVER_BIN;
 use pgaa_tests::stale::{RunLock, lock, run_directory, run_name, sweep};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
@@ -58,6 +59,11 @@ impl Caller {
             agent,
             _lock: run_lock,
         })
+    }
+
+    fn files(&self) -> Result<BTreeSet<PathBuf>> {
+        let entries = fs::read_dir(&self.home)?;
+        entries.map(|entry| Ok(entry?.path())).collect()
     }
 
     fn demo_directory(&self) -> PathBuf {
@@ -316,6 +322,7 @@ fn an_ordinary_user_brings_a_demo_up_adds_a_node_and_takes_it_down() -> Result<(
 #[test]
 fn without_a_terminal_the_demo_shows_itself_and_goes() -> Result<()> {
     let caller = Caller::new(None, 2)?;
+    let installed = caller.files()?;
     let shown = caller.call(&["demo"])?;
     eprintln!("{shown}");
     for name in ["n1", "n2", "n3"] {
@@ -323,11 +330,8 @@ fn without_a_terminal_the_demo_shows_itself_and_goes() -> Result<()> {
         ensure!(shown.contains(&psql), "no line {psql}");
     }
     ensure!(shown.contains("every node has all 3"), "rows are not shown");
-    let left: Vec<_> = fs::read_dir(&caller.home)?
-        .flatten()
-        .map(|entry| entry.path())
-        .collect();
-    ensure!(left == [caller.agent.clone()], "left behind: {left:?}");
+    let left = caller.files()?;
+    ensure!(left == installed, "left behind: {left:?}");
     let running = processes_below(&caller.home)?;
     ensure!(running.is_empty(), "still running: {running:#?}");
     Ok(())
@@ -336,6 +340,7 @@ fn without_a_terminal_the_demo_shows_itself_and_goes() -> Result<()> {
 #[test]
 fn a_reader_that_goes_early_leaves_nothing() -> Result<()> {
     let caller = Caller::new(None, 7)?;
+    let installed = caller.files()?;
     let mut command = caller.command(&["demo", "--nodes", "1"]);
     let mut child = command
         .stdout(Stdio::piped())
@@ -349,11 +354,8 @@ fn a_reader_that_goes_early_leaves_nothing() -> Result<()> {
         "the results went nowhere, and that counts as done"
     );
     ensure!(said.contains("standard output is closed"), "{said}");
-    let left: Vec<_> = fs::read_dir(&caller.home)?
-        .flatten()
-        .map(|entry| entry.path())
-        .collect();
-    ensure!(left == [caller.agent.clone()], "left behind: {left:?}");
+    let left = caller.files()?;
+    ensure!(left == installed, "left behind: {left:?}");
     Ok(())
 }
 

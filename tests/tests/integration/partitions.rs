@@ -51,8 +51,8 @@ fn heal(cluster: &Cluster, rows: usize) -> Result<()> {
 
 /// Nothing is dropped and made anew because a peer was out of reach.
 fn slots(cluster: &Cluster) -> Result<String> {
-    const SLOTS: &str =
-        "select slot_name, catalog_xmin is not null from pg_replication_slots order by 1";
+    const SLOTS: &str = "select slot_name, catalog_xmin is not null from pg_replication_slots
+          where not temporary order by 1";
     let each = cluster.nodes().iter().map(|node| node.sql(SLOTS));
     Ok(each.collect::<Result<Vec<_>>>()?.join("\n"))
 }

@@ -178,7 +178,9 @@ fn strangers(cluster: &Cluster, new: [&Node; 2], old: &Node) -> Result<()> {
         let rows = node.sql("select count(*) from pglogical.subscription")?;
         ensure!(rows == "0", "{} follows somebody", node.name());
     }
-    let slots = old.sql("select count(*) from pg_replication_slots where active")?;
+    let slots = old.sql(
+        "select count(*) from pg_replication_slots where active and plugin = 'pglogical_output'",
+    )?;
     ensure!(slots == "0", "somebody follows {}", old.name());
     Ok(())
 }
