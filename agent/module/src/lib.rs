@@ -6,6 +6,7 @@
 mod commits;
 mod conflict_log;
 mod executor;
+mod native;
 mod row;
 mod rule;
 mod trigger;
@@ -38,6 +39,6 @@ pub extern "C-unwind" fn _PG_init() {
         GucFlags::default(),
     );
     worker::install();
-    trigger::install();
+    native::install();
     executor::install();
 }

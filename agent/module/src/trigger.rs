@@ -3,63 +3,15 @@
 //! In the catalog its function is PL/pgSQL that lets every change pass. Apply workers run [`keep_newer`] in its
 //! place. So no database or dump refers to this library.
 
-use crate::row::{Row, bytes};
+use crate::row::Row;
 use crate::rule::{self, Age, Verdict};
 use crate::worker::{self, Action};
 use crate::{commits, conflict_log};
 use pgrx::{pg_guard, pg_sys};
 use std::ptr::null_mut;
 
-/// In the schema `pgaa`. An agent that needs other behaviour uses another name, which this module leaves alone.
-const FUNCTION: &[u8] = b"keep_newer_v1";
-
-static mut NEXT_NEEDS_HOOK: pg_sys::needs_fmgr_hook_type = None;
-static mut NEXT_HOOK: pg_sys::fmgr_hook_type = None;
-
-pub fn install() {
-    // SAFETY: runs once, in the postmaster's only thread.
-    unsafe {
-        NEXT_NEEDS_HOOK = pg_sys::needs_fmgr_hook;
-        pg_sys::needs_fmgr_hook = Some(needs_hook);
-        NEXT_HOOK = pg_sys::fmgr_hook;
-        pg_sys::fmgr_hook = Some(around_call);
-    }
-}
-
-unsafe extern "C-unwind" fn needs_hook(function: pg_sys::Oid) -> bool {
-    // SAFETY: this frame owns nothing, so an error may jump over it.
-    unsafe { is_replaced(function) || NEXT_NEEDS_HOOK.is_some_and(|next| next(function)) }
-}
-
-unsafe extern "C-unwind" fn around_call(
-    event: pg_sys::FmgrHookEventType::Type,
-    function: *mut pg_sys::FmgrInfo,
-    private: *mut pg_sys::Datum,
-) {
-    // SAFETY: `function` is the private copy through which fmgr_security_definer() makes the call. This frame owns
-    // nothing, so an error may jump over it.
-    unsafe {
-        if let Some(next) = NEXT_HOOK {
-            next(event, function, private);
-        }
-        if event == pg_sys::FmgrHookEventType::FHET_START && is_replaced((*function).fn_oid) {
-            (*function).fn_addr = Some(keep_newer);
-        }
-    }
-}
-
 #[pg_guard]
-extern "C-unwind" fn is_replaced(function: pg_sys::Oid) -> bool {
-    // SAFETY: catalog lookups, where the function manager has just made one itself.
-    unsafe {
-        worker::applies_for_mesh()
-            && pg_sys::get_func_namespace(function) == worker::own_schema()
-            && bytes(pg_sys::get_func_name(function)) == FUNCTION
-    }
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn keep_newer(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+pub unsafe extern "C-unwind" fn keep_newer(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
     // SAFETY: the kind of call is checked first. The table and its rows stay valid until this returns.
     unsafe {
         let trigger =

@@ -70,6 +70,8 @@ pub struct Reconciler {
     distrust: Distrust,
     /// Has the schema been brought up to this agent's version since it started?
     migrated: bool,
+    /// Did the server have this agent's module then?
+    had_module: bool,
     /// When roles were published and applied last.
     roles_carried: Option<Mono>,
     homes: Homes,
@@ -133,6 +135,7 @@ impl Reconciler {
             upgrade_failure: None,
             status_line: String::new(),
             migrated: false,
+            had_module: false,
             roles_carried: None,
             homes: Homes::default(),
         }
@@ -227,11 +230,13 @@ impl Reconciler {
     }
 
     /// Takes the step of an upgrade that is due, and returns whether it has. A new agent may bring migrations and
-    /// functions, so the database is prepared again once after each start.
+    /// functions, so the database is prepared again once after each start, and when the server has loaded the module.
     async fn upgrade(&mut self, look: &Look) -> bool {
         let node = Arc::clone(&self.node);
         let facts = look.observed.postgres.known();
-        let done = if !self.migrated && facts.is_some_and(|facts| facts.epoch.is_some()) {
+        let has_module = facts.is_some_and(upgrade::has_module);
+        let due = !self.migrated || has_module && !self.had_module;
+        let done = if due && facts.is_some_and(|facts| facts.epoch.is_some()) {
             upgrade::migrate(&node).await
         } else if can_finish(&look.inputs(&node, &self.memory)) {
             upgrade::finish(&node).await
@@ -245,7 +250,7 @@ impl Reconciler {
             warn!("{failure}");
             return false;
         }
-        self.migrated = true;
+        (self.migrated, self.had_module) = (true, has_module);
         self.publisher.schema = postgres::newest_migration();
         node.migrated.send_replace(true);
         true

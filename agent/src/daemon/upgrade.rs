@@ -7,6 +7,7 @@ use crate::config::Settings;
 use crate::events::Severity;
 use crate::postgres::{self, Postgres, SqlError};
 use pgaa_core::life::Stage;
+use pgaa_core::observed::PostgresFacts;
 
 /// Fails if a newer agent has run on this node. Writes nothing.
 pub async fn refuse_downgrade(settings: &Settings) -> anyhow::Result<()> {
@@ -18,6 +19,12 @@ pub async fn refuse_downgrade(settings: &Settings) -> anyhow::Result<()> {
         false => Postgres::new(settings).refuse_newer_format().await,
     };
     Ok(checked.map_err(|error| Misconfigured(error.into()))?)
+}
+
+/// Has the server loaded this agent's module?
+pub fn has_module(facts: &PostgresFacts) -> bool {
+    let awaited = |name: &String| name == "shared_preload_libraries";
+    facts.module_problem.is_none() && !facts.restart_pending.iter().any(awaited)
 }
 
 /// Brings the schema to this agent's version, and the lines in pg_hba.conf to its settings.

@@ -1,11 +1,12 @@
 //! The SQL functions of the schema `pgaa`: one file for each function or small family.
 //!
 //! All are installed again when a file or a definition in the database has changed. `CREATE OR REPLACE` can't remove
-//! a function or change its signature: a migration drops it for that.
+//! a function or change its signature: `upgrade/retired.sql` drops it for that.
 //!
 //! Many of them run in the sessions of ordinary roles. So they set what they depend on, qualify every name, and
 //! contain no backslash, whose meaning depends on `standard_conforming_strings`.
 
+use crate::postgres::module;
 use crate::postgres::session::{Session, Sql, SqlError, sql};
 use ring::digest::{Context, SHA256};
 
@@ -18,6 +19,7 @@ macro_rules! files {
 /// In the order of installation: a function in the language SQL follows those that it calls.
 const FILES: &[Sql] = files![
     "heartbeat/stamp_arrival",
+    "keys/key_index",
     "security/run_as",
     "security/applied_code",
     "security/refuse_untrusted",
@@ -41,6 +43,7 @@ const FILES: &[Sql] = files![
     "capture/begin_change",
     "capture/end_change",
     "capture/refusals",
+    "capture/unreplicable",
     "capture/drops",
     "capture/change_log",
     "capture/replication_sets",
@@ -72,16 +75,23 @@ const FILES: &[Sql] = files![
     "roles/owners",
 ];
 
+/// These need the server module. Until the server has loaded this version of it, a database keeps what it has.
+const MODULE_FILES: &[Sql] = files!["upgrade/retired",];
+
 /// Installs the functions unless the database has exactly these. Must run in a transaction.
 pub(super) async fn install(session: &Session) -> Result<(), SqlError> {
+    let loaded = session
+        .maybe(&sql!("module_loaded"), &[&module::VERSION])
+        .await?;
+    let files = [FILES, loaded.map_or(&[], |_| MODULE_FILES)].concat();
     let mut source = Context::new(&SHA256);
-    for file in FILES {
+    for file in &files {
         source.update(file.text.as_bytes());
     }
     let source = source.finish().as_ref().to_vec();
     let store = sql!("functions_checksum");
     if session.maybe(&store, &[&source]).await?.is_some() {
-        for file in FILES {
+        for file in &files {
             session.script(file.name, file.text).await?;
         }
         session.rows(&store, &[&source]).await?;
@@ -101,7 +111,10 @@ mod tests {
         let folders = read_dir(&root).unwrap().map(|entry| entry.unwrap().path());
         for file in folders.flat_map(|folder| read_dir(folder).unwrap()) {
             let path = file.unwrap().path().with_extension("");
-            let listed = FILES.iter().any(|file| root.join(file.name) == path);
+            let listed = FILES
+                .iter()
+                .chain(MODULE_FILES)
+                .any(|file| root.join(file.name) == path);
             assert!(listed, "add {} to FILES", path.display());
         }
     }

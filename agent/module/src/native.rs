@@ -1,0 +1,74 @@
+//! Runs the module's code in place of functions of the schema `pgaa`.
+//!
+//! In the catalog these functions are PL/pgSQL, whose body says what happens without the module. So no database or
+//! dump refers to this library. A function whose signature changes needs another name.
+
+use crate::{trigger, worker};
+use pgrx::{pg_guard, pg_sys};
+use std::ffi::CStr;
+
+type Function = unsafe extern "C-unwind" fn(pg_sys::FunctionCallInfo) -> pg_sys::Datum;
+
+fn named(name: &[u8]) -> Option<Function> {
+    Some(match name {
+        b"keep_newer_v1" if worker::applies_for_mesh() => trigger::keep_newer,
+        _ => return None,
+    })
+}
+
+static mut NEXT_NEEDS_HOOK: pg_sys::needs_fmgr_hook_type = None;
+static mut NEXT_HOOK: pg_sys::fmgr_hook_type = None;
+
+pub fn install() {
+    // SAFETY: runs once, in the postmaster's only thread.
+    unsafe {
+        NEXT_NEEDS_HOOK = pg_sys::needs_fmgr_hook;
+        pg_sys::needs_fmgr_hook = Some(needs_hook);
+        NEXT_HOOK = pg_sys::fmgr_hook;
+        pg_sys::fmgr_hook = Some(around_call);
+    }
+}
+
+unsafe extern "C-unwind" fn needs_hook(function: pg_sys::Oid) -> bool {
+    // SAFETY: this frame owns nothing, so an error may jump over it.
+    unsafe { replacement(function).is_some() || NEXT_NEEDS_HOOK.is_some_and(|next| next(function)) }
+}
+
+unsafe extern "C-unwind" fn around_call(
+    event: pg_sys::FmgrHookEventType::Type,
+    function: *mut pg_sys::FmgrInfo,
+    private: *mut pg_sys::Datum,
+) {
+    // SAFETY: `function` is the private copy through which fmgr_security_definer() makes the call. This frame owns
+    // nothing, so an error may jump over it.
+    unsafe {
+        if let Some(next) = NEXT_HOOK {
+            next(event, function, private);
+        }
+        if event == pg_sys::FmgrHookEventType::FHET_START
+            && let Some(native) = replacement((*function).fn_oid)
+        {
+            (*function).fn_addr = Some(native);
+        }
+    }
+}
+
+/// In another database any role can create a schema with our name. So the function must belong to a superuser.
+#[pg_guard]
+extern "C-unwind" fn replacement(function: pg_sys::Oid) -> Option<Function> {
+    // SAFETY: catalog lookups, where the function manager has just made one itself. The entry is read before it is
+    // released.
+    unsafe {
+        let cache = pg_sys::SysCacheIdentifier::PROCOID as i32;
+        let entry = pg_sys::SearchSysCache1(cache, function.into());
+        if entry.is_null() {
+            return None;
+        }
+        let row = &*pg_sys::GETSTRUCT(entry).cast::<pg_sys::FormData_pg_proc>();
+        let found = named(CStr::from_ptr(row.proname.data.as_ptr()).to_bytes()).filter(|_| {
+            row.pronamespace == worker::own_schema() && pg_sys::superuser_arg(row.proowner)
+        });
+        pg_sys::ReleaseSysCache(entry);
+        found
+    }
+}
