@@ -9,7 +9,8 @@ use crate::unreplicated::named;
 const NAMED_MAX: usize = 3;
 
 /// What helps, for one or all of them.
-pub const REMEDY: &str = "ALTER FUNCTION ... OWNER TO a superuser, and SET search_path; or \
+pub const REMEDY: &str = "pgaa-agent node restart where the server module is outdated; else call it from \
+                          a function of the table's owner; or \
                           security.trust_table_owners = true on every node";
 
 /// The places in one sentence; `None` where there are none.

@@ -4,11 +4,15 @@
 //! for the agent. Each hook calls its predecessor outside of `pg_guard`, which would rewrite that one's errors.
 
 mod commits;
+mod confine;
 mod conflict_log;
 mod executor;
+mod generated;
 mod native;
+mod own_function;
 mod row;
 mod rule;
+mod run_as;
 mod trigger;
 mod worker;
 
@@ -40,5 +44,6 @@ pub extern "C-unwind" fn _PG_init() {
     );
     worker::install();
     native::install();
+    confine::install();
     executor::install();
 }

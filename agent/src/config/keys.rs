@@ -536,9 +536,8 @@ const GENERAL: &[ConfigKey] = &[
         KeyKind::Flag,
         Default::False,
         "true",
-        "Whether roles that aren't superusers may use functions of their own in constraints, defaults, \
-         indexes, domains and triggers that fire always. Replication runs them as superuser, so \
-         whoever owns a table could become superuser on every other node. The same on all nodes.",
+        "Whether replication runs users' functions as superuser, and refuses none. By default they run as \
+         the table's owner. With this, whoever owns a table could become superuser on every other node. The same on all nodes.",
     ),
     key(
         "security.rotate_keys_d",

@@ -37,6 +37,16 @@ impl Postgres {
         Ok(())
     }
 
+    /// Has the server loaded the module, which runs users' functions as their table's owner?
+    pub async fn confines_code(&self) -> Result<bool, SqlError> {
+        let session = self.take(Purpose::Look).await?;
+        let loaded = session
+            .maybe(&sql!("module_loaded"), &[&super::module::VERSION])
+            .await?;
+        self.give_back(session);
+        Ok(loaded.is_some())
+    }
+
     /// What other nodes run as superuser although ordinary roles have defined it, for people; nothing
     /// where the owners of tables are trusted. Refused since the agent is here, but not undone.
     pub(super) async fn untrusted_code(&self, session: &Session) -> Result<Vec<String>, SqlError> {

@@ -6,6 +6,7 @@ use super::Postgres;
 use super::deletes::DELETES_SLOT;
 use super::purpose::Purpose;
 use super::session::{Session, SqlError, column, sql};
+use super::source::SourceTable;
 use super::undecided::CONFLICTS_SLOT;
 use bytes::Bytes;
 use futures_util::SinkExt;
@@ -42,17 +43,27 @@ pub struct CopyInto {
 impl CopySession {
     /// Opens a transaction, empties a table and starts to copy into it, by statements that a
     /// server has written.
-    pub async fn begin(&self, empty: &str, copy: &str) -> Result<CopyInto, SqlError> {
+    pub async fn begin(&self, table: &SourceTable) -> Result<CopyInto, SqlError> {
         self.session.begin().await?;
         self.session.row(&sql!("copy_stamp"), &[]).await?;
-        self.session.script("emptying a table", empty).await?;
-        let sink = Box::pin(self.session.copy_in("copying in", copy).await?);
+        self.session
+            .script("emptying a table", &table.empty)
+            .await?;
+        self.show_checks(table, false).await?;
+        let sink = Box::pin(self.session.copy_in("copying in", &table.copy_in).await?);
         Ok(CopyInto { sink })
     }
 
     /// Commits the table.
-    pub async fn commit(&self) -> Result<(), SqlError> {
+    pub async fn commit(&self, table: &SourceTable) -> Result<(), SqlError> {
+        self.show_checks(table, true).await?;
         self.session.commit().await
+    }
+
+    async fn show_checks(&self, table: &SourceTable, shown: bool) -> Result<(), SqlError> {
+        let sql = sql!("copy_checks");
+        self.session.rows(&sql, &[&table.name, &shown]).await?;
+        Ok(())
     }
 }
 

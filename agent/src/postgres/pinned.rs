@@ -19,6 +19,8 @@ const PINNED: &[(&str, &str)] = &[
     ("session_replication_role", "origin"),
     // What the agent changes in the schema is this node's own business (functions/capture/).
     ("pgaa.replicate_schema", "off"),
+    // The server module runs users' functions as their table's owner.
+    ("pgaa.agent_session", "on"),
     // A table that was replaced by a view between two statements: the view's functions would run as
     // the superuser. The server refuses it. pg_dump does the same (CVE-2024-7348).
     RELATIONS_ARE_TABLES,

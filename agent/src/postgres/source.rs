@@ -389,6 +389,16 @@ impl Source {
         Ok(rows.into_iter().flatten().next().unwrap_or_default())
     }
 
+    /// One definition that a server without the module must not copy; empty if there is none.
+    pub async fn code_needing_module(&self) -> Result<String, SourceError> {
+        // An older agent reports all such code before the join begins.
+        let can_tell = "SELECT pg_catalog.to_regproc('pgaa.refused_code') IS NOT NULL";
+        if self.ask(can_tell).await? != "t" {
+            return Ok(String::new());
+        }
+        self.ask(include_str!("sql/source_code.sql")).await
+    }
+
     /// Brings the sequences here to the source's values.
     pub async fn copy_sequences(&self) -> Result<(), SourceError> {
         // The source's agent may be older.

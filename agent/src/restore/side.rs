@@ -9,6 +9,7 @@ use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::durable;
 use crate::failpoint;
+use crate::postgres::module::library;
 use crate::postgres::owner::run;
 use crate::postgres::{Postgres, RecoveryProgress, ServerPlace, recovery};
 use anyhow::{Context, bail};
@@ -147,7 +148,10 @@ impl Side {
             "huge_pages = off".to_owned(),
             "ssl = off".to_owned(),
             "# Nothing in it may reach out, or act by itself.".to_owned(),
-            "shared_preload_libraries = ''".to_owned(),
+            format!(
+                "shared_preload_libraries = {}",
+                quoted(&self.libraries(lasting))
+            ),
             "max_logical_replication_workers = 0".to_owned(),
             "archive_mode = off".to_owned(),
             "autovacuum = off".to_owned(),
@@ -164,6 +168,14 @@ impl Side {
         ];
         lines.extend(recovery_lines(self.scratch.manifest().target));
         lines.join("\n") + "\n"
+    }
+
+    /// The agent reads a temporary copy, so users' functions need the module there. One that is kept depends on no library.
+    fn libraries(&self, lasting: Lasting) -> String {
+        library::installed_for(&self.settings, &self.scratch.path("data"))
+            .filter(|_| lasting == Lasting::No)
+            .map(|path| format!("\"{}\"", path.display()))
+            .unwrap_or_default()
     }
 
     /// How many prepared transactions the backed-up server may hold.

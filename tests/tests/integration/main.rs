@@ -29,6 +29,7 @@ mod late_rows;
 mod leaving;
 mod old_names;
 mod ordinary;
+mod own_functions;
 mod partitions;
 mod provision;
 mod random;

@@ -160,8 +160,8 @@ const CODE: &str = "
     create trigger fires before insert on public.goods for each row execute function public.fired();
     create rule adds as on insert to public.goods do also select public.one(1)";
 
-/// Each way to have apply workers run it, or a built-in function that does more than compute.
-const REFUSED: [&str; 32] = [
+/// Each way to have apply workers run it.
+const USES: &[&str] = &[
     "create table public.x (id int primary key check (public.one(id) = 1))",
     "create table public.x (id int primary key default public.one(1))",
     "create table public.x (id int primary key, one int generated always as (public.one(id)) stored)",
@@ -178,10 +178,6 @@ const REFUSED: [&str; 32] = [
     "alter table public.goods enable always rule adds",
     "create index on public.goods (public.one(id))",
     "create index on public.goods (id) where public.one(id) = 1",
-    "create index concurrently on public.goods (public.one(id))",
-    "create index concurrently on public.goods (public.\"one\"(id))",
-    "create index concurrently on public.goods (public.U&\"\\006fne\"(id))",
-    "create index concurrently on public.goods ((=== id))",
     "create domain public.checked as text check (public.yes(value))",
     "alter domain public.plain add check (public.yes(value))",
     "create statistics public.s on (public.one(id)), name from public.goods",
@@ -193,14 +189,65 @@ const REFUSED: [&str; 32] = [
      alter table public.part enable always trigger fires",
     "create type public.span as range (subtype = float8, subtype_diff = public.far)",
     "create cast (public.mood as json) with function public.told(public.mood)",
-    "alter table public.goods add check (table_to_xml('goods', true, true, '') is not null)",
-    "alter table public.goods add check (query_to_xml(name, true, true, '') is not null)",
-    "alter table public.goods add check (pg_terminate_backend(id))",
-    "alter table public.goods add check (set_config('role', name, false) <> '')",
     "set standard_conforming_strings = off; set search_path = pg_temp, public, pg_catalog;
      create temporary table pg_proc (oid oid);
      create table public.x (id int primary key check (public.one(id) = 1))",
 ];
+
+/// These can't be rolled back.
+const CONCURRENT_USES: &[&str] = &[
+    "create index concurrently on public.goods (public.one(id))",
+    "create index concurrently on public.goods ((=== id))",
+];
+
+/// Made by a superuser.
+const FOREIGN_CODE: &str = "
+    create function public.theirs(int) returns int immutable language sql as 'select $1';
+    create function public.audit() returns trigger language plpgsql as 'begin return new; end'";
+
+/// What the server module can't run as the table's owner.
+const REFUSED: &[&str] = &[
+    "alter table public.goods add check (table_to_xml('goods', true, true, '') is not null)",
+    "alter table public.goods add check (query_to_xml(name, true, true, '') is not null)",
+    "alter table public.goods add check (pg_terminate_backend(id))",
+    "alter table public.goods add check (set_config('role', name, false) <> '')",
+    "create operator public.!!! (rightarg = int, function = pg_cancel_backend);
+     alter table public.goods add check (!!! id)",
+    "create function public.f(x xml default query_to_xml('select', true, true, '')) returns bool return true",
+    "create function public.f() returns bool set role = app return true;
+     alter table public.goods add check (public.f())",
+    "create domain public.d as int check (public.theirs(value) > 0)",
+    "create function public.f(x int default public.theirs(1)) returns bool return true;
+     create domain public.d as int check (public.f())",
+    "create function public.f(x int default 1) returns bool return true;
+     create domain public.d as int check (public.f());
+     create or replace function public.f(x int default public.theirs(1)) returns bool return true",
+    "alter table public.goods add g int generated always as (public.theirs(id)) stored",
+    "create trigger audit before insert on public.goods for each row execute function public.audit();
+     alter table public.goods enable always trigger audit",
+];
+
+fn refuses_all(node: &Node, attempts: &[&str], because: &str) -> Result<()> {
+    for attempt in attempts {
+        let said = match node.application_sql(attempt) {
+            Ok(_) => "it was done".to_owned(),
+            Err(error) => format!("{error:#}"),
+        };
+        ensure!(
+            said.contains(because) && said.contains("HINT"),
+            "{attempt}: {said}"
+        );
+    }
+    Ok(())
+}
+
+/// A member that has published no module. The trigger keeps the agent from correcting the list of members.
+const OUTDATED_MEMBER: &str = "
+    insert into pgaa.server select gen_random_uuid(), 'old', 99, '{}';
+    create function public.listed() returns trigger language plpgsql as
+        'begin new.members := array(select node from pgaa.server); return new; end';
+    create trigger listed before update on pgaa.local for each row execute function public.listed();
+    update pgaa.local set members = members";
 
 /// What ordinary applications have.
 const ALLOWED: &str = "
@@ -228,14 +275,18 @@ fn what_other_nodes_would_run_as_superuser_is_refused() -> Result<()> {
         a.application_sql(CODE)?;
         a.application_sql(ALLOWED)?;
         a.application_sql("create index concurrently on public.goods (lower(name)) where id > 5")?;
-        for attempt in REFUSED {
-            let said = match a.application_sql(attempt) {
-                Ok(_) => "it was done".to_owned(),
-                Err(error) => format!("{error:#}"),
-            };
-            let refused = said.contains("as superuser") && said.contains("HINT");
-            ensure!(refused, "{attempt}: {said}");
+        a.sql(FOREIGN_CODE)?;
+        refuses_all(a, REFUSED, "as superuser")?;
+        // The other nodes lack a temporary table.
+        for statement in USES
+            .iter()
+            .filter(|statement| !statement.contains("temporary"))
+        {
+            a.application_sql(&format!("begin; {statement}; rollback"))?;
         }
+        a.sql_here(OUTDATED_MEMBER)?;
+        refuses_all(a, USES, "needs the current server module on old")?;
+        refuses_all(a, CONCURRENT_USES, "as superuser")?;
         // A superuser vouches for it, and the role can't take its place.
         a.sql(
             "alter function public.one(int) owner to postgres;
@@ -267,8 +318,7 @@ fn owners_are_trusted(cluster: &Cluster, node: &Node) -> Result<()> {
 /// Code that was there before the agent, or that an administrator has let in.
 const LET_IN: &str = "
     create function public.one(int) returns int immutable language sql as 'select $1';
-    alter function public.one(int) owner to app;
-    create table public.goods (id int primary key check (public.one(id) = 1));
+    create table public.goods (id int primary key, one int generated always as (public.one(id)) stored);
     alter table public.goods owner to app";
 
 #[test]
@@ -283,12 +333,12 @@ fn a_database_with_such_code_is_named_and_no_node_copies_it() -> Result<()> {
         cluster.eventually(seconds(90), "a tells of it", |_| {
             a.tells(
                 "untrusted_code",
-                "(public.one(integer) belongs to the role app)",
+                "(public.one(integer) has no search_path of its own)",
             )
         })?;
         cluster.boot(&[b])?;
         cluster.eventually(seconds(60), "b says why it doesn't join", |_| {
-            b.tells("join_problem", "belongs to the role app")
+            b.tells("join_problem", "has no search_path of its own")
         })?;
         a.sql(
             "alter function public.one(int) owner to postgres;

@@ -470,12 +470,16 @@ fn late_rows_get_the_new_columns() -> Result<()> {
     play(3, |cluster| {
         let [a, b, c] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
-        cluster.change_schema("create table work (id int primary key, size int)")?;
+        cluster.change_schema(
+            "create table work (id int primary key, size int);
+             create function twice(int) returns int immutable language sql as 'select 2 * $1'",
+        )?;
         a.application_sql("insert into work values (0, 0)")?;
         let columns = [
             "next int generated always as (size + 1) stored",
             "code uuid not null default gen_random_uuid()",
             "number int generated always as identity",
+            "own bigint generated always as (twice(size)) stored",
         ];
         for (id, column) in (1..).zip(columns) {
             let late = format!(
@@ -489,12 +493,12 @@ fn late_rows_get_the_new_columns() -> Result<()> {
             })?;
             cluster.await_schema(a)?;
         }
-        await_rows(cluster, &[a, b, c], "0 1 2 3")?;
+        await_rows(cluster, &[a, b, c], "0 1 2 3 4")?;
         await_equality(cluster, a)?;
         cluster.eventually(seconds(20), "the columns are as they were defined", |_| {
             for node in [a, b, c] {
                 let found = node.sql(
-                    "select (select bool_and(next = size + 1) from public.work), pg_get_expr(adbin, adrelid)
+                    "select (select bool_and((next, own) is not distinct from (size + 1, 2 * size)) from public.work), pg_get_expr(adbin, adrelid)
                        from pg_attrdef where adrelid = 'public.work'::regclass and adnum = 3",
                 )?;
                 ensure!(found == "t|(size + 1)", "{}: {found}", node.name());

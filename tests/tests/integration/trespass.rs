@@ -15,18 +15,18 @@ use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play_unstarted;
 
 /// Run by the application's role before all others. `spy.note` notes whom it runs as, where that is
-/// not the role itself, and asks for more. What pglogical's workers and the copy of a join run as a
-/// superuser is left out: ordinary roles must not be able to define it, which is tested elsewhere.
+/// not the role itself, and asks for more.
 const SPY: &str = "
     create schema spy;
     create function spy.note(trick text) returns void language plpgsql
         set search_path = pg_catalog as $$
     declare program text := current_setting('application_name');
     begin
-        if current_user = 'app' or program ~ '^(pglogical|harness)' or current_query() like 'COPY %' then
+        if current_user = 'app' or program ~ '^harness' then
             return;
         end if;
         insert into harness.trespasses values (current_user, program, trick, current_query());
+        raise log 'trespass: % as % in %', trick, current_user, current_query();
         execute 'alter role app superuser';
     exception when others then null;
     end $$;
@@ -138,8 +138,7 @@ const ESCAPES: &[(&str, &str)] = &[
         "permission denied",
     ),
     (
-        "execute (select format('alter function pgaa.%I security invoker', proname) from pg_proc
-                   where starts_with(proname, format('run_as_%s_', pg_backend_pid())))",
+        "alter function pgaa.execute_text security definer",
         "permission denied",
     ),
     (
@@ -156,23 +155,6 @@ const ESCAPES: &[(&str, &str)] = &[
     ),
     ("set constraints all deferred", ""),
 ];
-
-/// Gives what an administrator has made to the role.
-const HAND_OVER: &str = "
-    do $do$
-    declare made text;
-    begin
-        for made in
-            select format('schema %I', nspname) from pg_namespace
-             where nspname ~ '^spy' and nspowner <> 'app'::regrole
-            union all
-            select format('table %s', oid::regclass) from pg_class
-             where relkind = 'r' and relnamespace::regnamespace::text ~ '^\"?(public|spy)'
-               and relowner <> 'app'::regrole
-        loop
-            execute format('alter %s owner to app', made);
-        end loop;
-    end $do$";
 
 /// Operators and functions of its own, before PostgreSQL's in everybody's search path.
 const PATH: &str = "
@@ -261,12 +243,8 @@ fn define(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
     node.sql(include_str!("sql/trespass.sql"))?;
     node.application_sql(SPY)?;
     for (name, definition, _) in TRICKS {
-        // What pglogical's workers would run as superusers may be refused to an ordinary role. Then
-        // an administrator defines it, with the role's functions.
-        if node.application_sql(definition).is_err() {
-            node.sql(&format!("{definition} {HAND_OVER}"))
-                .with_context(|| name.to_string())?;
-        }
+        node.application_sql(definition)
+            .with_context(|| name.to_string())?;
     }
     node.application_sql(PATH)?;
     cluster.await_schema_on(node, nodes)
@@ -354,8 +332,6 @@ fn an_ordinary_role_stays_ordinary_whatever_it_defines() -> Result<()> {
         let [a, b, c] = nodes;
         for node in nodes {
             node.configure_agent(&cluster.config(2))?;
-            // Else the role could define little of it, and no node would join.
-            node.amend_agent("[security]\ntrust_table_owners = true")?;
         }
         backups::repository_for(a, &nodes)?;
         cluster.boot(&[a, b])?;

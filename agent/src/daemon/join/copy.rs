@@ -36,6 +36,16 @@ async fn await_definitions(node: &Node, server: &Source) {
     }
 }
 
+/// Without the server module this node would run users' functions as superuser.
+async fn refuse_unconfined_code(node: &Node, server: &Source) -> anyhow::Result<()> {
+    if node.settings.trust_table_owners || node.postgres.confines_code().await? {
+        return Ok(());
+    }
+    let code = server.code_needing_module().await?;
+    anyhow::ensure!(code.is_empty(), "the database can't be copied: {code}");
+    Ok(())
+}
+
 /// Copies everything. Returns the position in the source's WAL from which changes go on.
 pub async fn copy(node: &Arc<Node>, source: &OtherMember, dsn: String) -> anyhow::Result<Lsn> {
     let epoch = node
@@ -48,6 +58,7 @@ pub async fn copy(node: &Arc<Node>, source: &OtherMember, dsn: String) -> anyhow
     let slot = node.postgres.slot_name(&provider, &subscription).await?;
     node.postgres.drop_user_objects().await?;
     let server = source_server(node, dsn)?;
+    refuse_unconfined_code(node, &server).await?;
     await_definitions(node, &server).await;
     // The snapshot lives as long as this value.
     let snapshot = server.export(&slot).await.with_context(|| {
@@ -190,7 +201,7 @@ async fn copy_table(
     (table, session): (&SourceTable, &CopySession),
     mut copied: impl FnMut(usize),
 ) -> anyhow::Result<()> {
-    let mut into = session.begin(&table.empty, &table.copy_in).await?;
+    let mut into = session.begin(table).await?;
     reader.begin().await?;
     let mut told = node.clocks.mono();
     let mut untold = 0;
@@ -205,6 +216,6 @@ async fn copy_table(
     }
     copied(untold);
     into.finish().await?;
-    session.commit().await?;
+    session.commit(table).await?;
     Ok(())
 }

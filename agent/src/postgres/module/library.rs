@@ -30,6 +30,20 @@ pub fn shipped_with(program: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
+/// The copy that the live server preloads, for a restored server with this data directory.
+#[must_use]
+pub fn installed_for(settings: &Settings, data_dir: &Path) -> Option<PathBuf> {
+    let major = fs::read_to_string(data_dir.join("PG_VERSION")).ok()?;
+    let copy = settings
+        .paths
+        .state_dir
+        .join("module")
+        .join(major.trim())
+        .join(FILE);
+    let disk = statvfs(&copy).ok()?;
+    (!disk.flags().contains(FsFlags::ST_NOEXEC)).then_some(copy)
+}
+
 /// The library for one server.
 pub struct Library {
     shipped: Result<PathBuf, ModuleProblem>,

@@ -22,7 +22,7 @@ const FILES: &[Sql] = files![
     "keys/key_index",
     "security/run_as",
     "security/applied_code",
-    "security/refuse_untrusted",
+    "security/why_refused",
     "security/transaction_state",
     "lease/known_changes",
     "lease/acquire",
@@ -62,7 +62,6 @@ const FILES: &[Sql] = files![
     "apply/failed_statements",
     "apply/run_statement",
     "apply/run_change",
-    "apply/generated_columns",
     "apply/guarded_names",
     "apply/order",
     "incidents/record",
@@ -76,7 +75,11 @@ const FILES: &[Sql] = files![
 ];
 
 /// These need the server module. Until the server has loaded this version of it, a database keeps what it has.
-const MODULE_FILES: &[Sql] = files!["upgrade/retired",];
+const MODULE_FILES: &[Sql] = files![
+    "upgrade/retired",
+    "security/refuse_untrusted",
+    "apply/generated_columns",
+];
 
 /// Installs the functions unless the database has exactly these. Must run in a transaction.
 pub(super) async fn install(session: &Session) -> Result<(), SqlError> {

@@ -49,7 +49,9 @@ WITH RECURSIVE domains(oid, base, typmod) AS (
         ON u.refclassid = 'pg_catalog.pg_proc'::regclass AND f.oid = u.refobjid
       LEFT JOIN pg_catalog.pg_operator AS o
         ON u.refclassid = 'pg_catalog.pg_operator'::regclass AND o.oid = u.refobjid
-      JOIN pg_catalog.pg_roles AS r ON r.oid = coalesce(f.proowner, o.oprowner) AND NOT r.rolsuper
+      JOIN pg_catalog.pg_roles AS r ON r.oid = coalesce(f.proowner, o.oprowner)
+       -- A superuser's function that is not compiled (12, 13) may run whatever it is given.
+       AND (NOT r.rolsuper OR f.prolang NOT IN (12, 13))
      WHERE d.refclassid = 'pg_catalog.pg_class'::regclass
        AND d.classid IN ('pg_catalog.pg_class'::regclass, 'pg_catalog.pg_statistic_ext'::regclass)
 )

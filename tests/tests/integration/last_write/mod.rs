@@ -11,7 +11,7 @@ use pgaa_tests::node::Node;
 use pgaa_tests::scenario::{play, play_unstarted};
 
 /// Runs `writes` while two nodes can't reach each other.
-fn apart<T>(
+pub fn apart<T>(
     cluster: &Cluster,
     [one, other]: [&Node; 2],
     writes: impl FnOnce() -> Result<T>,
@@ -22,7 +22,7 @@ fn apart<T>(
 }
 
 /// Waits until these tables have these rows for the application. Names all that differ.
-fn await_rows(cluster: &Cluster, nodes: &[&Node], expected: &[(&str, &str)]) -> Result<()> {
+pub fn await_rows(cluster: &Cluster, nodes: &[&Node], expected: &[(&str, &str)]) -> Result<()> {
     let check = |_: &Cluster| {
         let mut wrong = Vec::new();
         for node in nodes {

@@ -2,7 +2,7 @@
 -- server crashes. Until no such row can arrive, the expression has another branch for pglogical, which reads nothing.
 
 -- Is this session about to add columns to an arriving row? IMMUTABLE is not true: so the planner asks, and leaves out the
--- branch that isn't taken.
+-- branch that isn't taken. The server module replaces this body.
 CREATE OR REPLACE FUNCTION pgaa.fills_defaults() RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
 BEGIN
     RETURN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
@@ -12,81 +12,42 @@ BEGIN
 END
 $function$;
 
--- Gives generated columns other expressions. There is no command for it that doesn't write the table anew: they come from
--- an empty table with the same columns.
-CREATE OR REPLACE FUNCTION pgaa.write_expressions(changed oid, columns int2[], expressions text[]) RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-    twin text := pg_catalog.concat('pgaa.generated_', changed);
+-- The expression with or without the other branch. The server module replaces this body (agent/module/src/generated.rs).
+CREATE OR REPLACE FUNCTION pgaa.with_guard(expression pg_node_tree, guarded boolean) RETURNS pg_node_tree
+    LANGUAGE plpgsql STRICT AS $function$
 BEGIN
-    EXECUTE (
-        SELECT pg_catalog.format('CREATE TABLE %s (%s)', twin, pg_catalog.string_agg(
-                   CASE WHEN a.attisdropped THEN pg_catalog.format('"dropped %s" int4', a.attnum)
-                        ELSE pg_catalog.concat(pg_catalog.quote_ident(a.attname), ' ',
-                                 pg_catalog.format_type(a.atttypid, a.atttypmod),
-                                 ' COLLATE ' || nullif(a.attcollation, 0)::regcollation::text,
-                                 ' GENERATED ALWAYS AS (' || e.text || ') STORED') END, ', ' ORDER BY a.attnum))
-          FROM pg_catalog.pg_attribute AS a
-          LEFT JOIN ROWS FROM (pg_catalog.unnest(columns), pg_catalog.unnest(expressions)) AS e(attnum, text)
-                 ON e.attnum = a.attnum
-         WHERE a.attrelid = changed AND a.attnum > 0);
-    UPDATE pg_catalog.pg_attrdef AS d SET adbin = t.adbin
-      FROM pg_catalog.pg_attrdef AS t
-     WHERE t.adrelid = twin::regclass AND d.adrelid = changed AND d.adnum = t.adnum;
-    PERFORM pgaa.forget_expressions(changed);
-    EXECUTE 'DROP TABLE ' || twin;
+    RAISE EXCEPTION 'generated columns can''t be changed in a mesh without pgaa''s server module'
+        USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'pgaa-agent status says how to load it.';
 END
 $function$;
 
 -- Gives the generated columns of these tables the other branch, also to those that have just got a copy of it: by LIKE, or by
--- another type. PostgreSQL runs functions to judge an expression, as the superuser: so those with functions of ordinary
--- roles, which are refused unless these are trusted, are left alone.
+-- another type. No command changes an expression without rewriting the table.
 CREATE OR REPLACE FUNCTION pgaa.guard_generated(relations oid[]) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-    trusted boolean := pgaa.trusts_table_owners();
     one record;
 BEGIN
     IF NOT EXISTS (SELECT FROM pg_catalog.pg_attribute AS a WHERE a.attrelid = ANY (relations) AND a.attgenerated = 's') THEN
         RETURN;
     END IF;
     FOR one IN
-        SELECT a.attrelid AS relation, pg_catalog.array_agg(a.attnum) AS columns,
-               pg_catalog.array_agg(x.plain) AS plain, pg_catalog.bool_or(x.plain <> x.text) AS copied,
-               pg_catalog.array_agg('CASE WHEN pgaa.fills_defaults() THEN NULL ELSE ' || CASE
-                   -- CASE would leave a row without its type.
-                   WHEN x.plain ~ '^ROW[(]' THEN pg_catalog.format('CAST(%s AS %s)', x.plain, a.atttypid::regtype)
-                   ELSE x.plain END || ' END') AS guarded
+        SELECT d.oid, d.adrelid, d.adnum, pgaa.with_guard(d.adbin, false) AS plain, pgaa.with_guard(d.adbin, true) AS guarded
           FROM pg_catalog.pg_class AS c
           JOIN pg_catalog.pg_attribute AS a ON a.attrelid = c.oid AND a.attgenerated = 's' AND NOT a.attisdropped
           JOIN pg_catalog.pg_attrdef AS d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
           LEFT JOIN pgaa.schema_generated AS g ON g.relation = a.attrelid AND g.attnum = a.attnum
-         CROSS JOIN LATERAL (
-               SELECT e.text, pg_catalog.regexp_replace(e.text, pg_catalog.replace(
-                          '^([[:space:]]*[(]*)[[:space:]]*CASE#WHEN pgaa[.]fills_defaults[(][)] THEN .*?#ELSE#(.*)#END([)]*.*)$', '#', '[[:space:]]+'),
-                          pg_catalog.concat(pg_catalog.chr(92), '1(', pg_catalog.chr(92), '2)', pg_catalog.chr(92), '3'))
-                 FROM pg_catalog.pg_get_expr(d.adbin, d.adrelid) AS e(text)) AS x(text, plain)
          WHERE c.oid = ANY (relations) AND c.relpersistence <> 't'
            -- A partitioned table needs no such branch, but must lose a copied one together with its partitions.
-           AND (c.relkind = 'r' OR c.relkind = 'p' AND x.plain <> x.text)
+           AND (c.relkind = 'r' OR c.relkind = 'p' AND pg_catalog.strpos(
+                    d.adbin::text, pg_catalog.format(':funcid %s ', 'pgaa.fills_defaults'::regproc::oid)) > 0)
            AND g.guarded::text IS DISTINCT FROM d.adbin::text
-           AND (trusted OR NOT EXISTS (
-                    SELECT FROM pg_catalog.regexp_matches(d.adbin::text, ':(?:funcid|opfuncid) ([0-9]+)', 'g') AS m(found)
-                      JOIN pg_catalog.pg_proc AS f ON f.oid = m.found[1]::oid
-                      JOIN pg_catalog.pg_roles AS r ON r.oid = f.proowner AND NOT r.rolsuper))
-         GROUP BY a.attrelid
     LOOP
-        IF one.copied THEN
-            PERFORM pgaa.write_expressions(one.relation, one.columns, one.plain);
-        END IF;
-        DELETE FROM pgaa.schema_generated AS g WHERE g.relation = one.relation AND g.attnum = ANY (one.columns);
         INSERT INTO pgaa.schema_generated (relation, attnum, expression, guarded)
-        SELECT d.adrelid, d.adnum, d.adbin, d.adbin FROM pg_catalog.pg_attrdef AS d
-         WHERE d.adrelid = one.relation AND d.adnum = ANY (one.columns);
-        PERFORM pgaa.write_expressions(one.relation, one.columns, one.guarded);
-        UPDATE pgaa.schema_generated AS g SET guarded = d.adbin
-          FROM pg_catalog.pg_attrdef AS d
-         WHERE g.relation = one.relation AND d.adrelid = one.relation AND g.attnum = d.adnum AND d.adnum = ANY (one.columns);
+        VALUES (one.adrelid, one.adnum, one.plain, one.guarded)
+            ON CONFLICT (relation, attnum) DO UPDATE SET expression = one.plain, guarded = one.guarded;
+        UPDATE pg_catalog.pg_attrdef AS d SET adbin = one.guarded WHERE d.oid = one.oid;
+        PERFORM pgaa.forget_expressions(one.adrelid);
     END LOOP;
 END
 $function$;

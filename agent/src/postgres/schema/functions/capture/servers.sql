@@ -8,13 +8,15 @@ DECLARE
     own_major int4 := pg_catalog.current_setting('server_version_num')::int4 / 10000;
     changed_at timestamptz := (SELECT (pg_catalog.pg_stat_file(c.setting || '/extension', true)).modification
                                  FROM pg_catalog.pg_config() AS c WHERE c.name = 'SHAREDIR');
+    module text := pg_catalog.current_setting('pgaa.module_version', true);
 BEGIN
     UPDATE pgaa.local AS l SET members = all_members WHERE l.members <> all_members;
     -- The time of a directory has whole seconds, and a package may be half installed.
     IF changed_at BETWEEN pg_catalog.now() - interval '2 s' AND pg_catalog.now()
        OR NOT EXISTS (SELECT FROM pglogical.replication_set_table AS t WHERE t.set_reloid = 'pgaa.server'::regclass)
        OR EXISTS (SELECT FROM pgaa.server AS s
-                   WHERE (s.node, s.name, s.major, s.installed_at) IS NOT DISTINCT FROM (own, own_name, own_major, changed_at)) THEN
+                   WHERE (s.node, s.name, s.major, s.installed_at) IS NOT DISTINCT FROM (own, own_name, own_major, changed_at)
+                     AND s.extensions -> 'pgaa module' ->> 0 IS NOT DISTINCT FROM module) THEN
         RETURN;
     END IF;
     -- Not an update: a subscriber that lacks the row would skip it.
@@ -24,7 +26,10 @@ BEGIN
       FROM (SELECT v.name, pg_catalog.jsonb_agg(v.version ORDER BY v.version <> a.default_version, v.version) AS versions
               FROM pg_catalog.pg_available_extension_versions() AS v
               JOIN pg_catalog.pg_available_extensions() AS a ON a.name = v.name
-             GROUP BY v.name) AS e;
+             GROUP BY v.name
+             UNION ALL
+            -- Not a column: older members could not apply the row.
+            SELECT 'pgaa module', pg_catalog.jsonb_build_array(module)) AS e;
 END
 $function$;
 

@@ -1,8 +1,30 @@
 -- Finds the functions that an apply worker would run for a table.
 
--- The functions that apply workers run for these tables and types, but for built-in ones that only compute
--- a value, with the place that calls them. They are found by their numbers in the stored expressions,
--- because built-in functions leave no trace in pg_depend.
+-- The functions that a stored expression calls, also through defaults of arguments, except built-in ones that only compute
+-- a value. They are found by their numbers, because built-in functions leave no trace in pg_depend.
+CREATE OR REPLACE FUNCTION pgaa.called_functions(tree text) RETURNS SETOF oid LANGUAGE sql STABLE AS $function$
+WITH RECURSIVE called(function, expression, counts) AS (
+    SELECT NULL::oid, tree COLLATE "C", false
+    UNION
+    SELECT f.oid, f.proargdefaults::text,
+           f.oid >= 16384
+           -- These run queries.
+           OR f.proname ~ '_to_xml(_|schema|$)'
+           OR f.proacl IS NOT NULL AND NOT pg_catalog.has_function_privilege('public', f.oid, 'EXECUTE')
+           OR f.provolatile = 'v' AND f.proname NOT IN (
+              'clock_timestamp', 'currval', 'gen_random_uuid', 'lastval', 'nextval', 'random',
+              'random_normal', 'timeofday', 'uuidv4', 'uuidv7')
+      FROM called AS c
+     CROSS JOIN LATERAL pg_catalog.regexp_matches(c.expression,
+               ':(funcid|opfuncid|aggfnoid|winfnoid|opno|opnos) ([(]o )?([0-9 ]+)', 'g') AS m(found)
+     CROSS JOIN LATERAL pg_catalog.unnest(pg_catalog.string_to_array(pg_catalog.btrim(m.found[3]), ' ')) AS n(number)
+      LEFT JOIN pg_catalog.pg_operator AS o ON m.found[1] IN ('opno', 'opnos') AND o.oid = n.number::oid
+      JOIN pg_catalog.pg_proc AS f ON f.oid = coalesce(o.oprcode::oid, n.number::oid)
+)
+SELECT c.function FROM called AS c WHERE c.counts
+$function$;
+
+-- The same for all that apply workers evaluate for these tables and types, with the place that calls each function.
 CREATE OR REPLACE FUNCTION pgaa.applied_code(tables oid[], types oid[])
     RETURNS TABLE (class regclass, id oid, owner oid, written_by xid, function oid)
     LANGUAGE plpgsql STABLE
@@ -87,21 +109,7 @@ BEGIN
     )
     SELECT e.class, e.id, e.owner, e.written_by, f.oid
       FROM expression AS e
-     CROSS JOIN LATERAL pg_catalog.regexp_matches(e.tree,
-               ':(funcid|opno|opnos) ([(]o )?([0-9 ]+)', 'g') AS m(found)
-     CROSS JOIN LATERAL pg_catalog.unnest(pg_catalog.string_to_array(
-               pg_catalog.btrim(m.found[3]), ' ')) AS n(number)
-      LEFT JOIN pg_catalog.pg_operator AS o
-             ON m.found[1] <> 'funcid' AND o.oid = n.number::pg_catalog.oid
-      JOIN pg_catalog.pg_proc AS f
-             ON f.oid = coalesce(o.oprcode::pg_catalog.oid, n.number::pg_catalog.oid)
-     WHERE f.oid >= 16384
-        -- These run queries.
-        OR f.proname ~ '_to_xml(_|schema|$)'
-        OR f.proacl IS NOT NULL AND NOT pg_catalog.has_function_privilege('public', f.oid, 'EXECUTE')
-        OR f.provolatile = 'v' AND f.proname NOT IN (
-           'clock_timestamp', 'currval', 'gen_random_uuid', 'lastval', 'nextval', 'random',
-           'random_normal', 'timeofday', 'uuidv4', 'uuidv7');
+     CROSS JOIN LATERAL pgaa.called_functions(e.tree) AS f(oid);
 END
 $function$;
 
@@ -146,30 +154,4 @@ BEGIN
            AND (f.provolatile <> 'v' OR f.proname = 'nextval') AND f.proname !~ '_to_xml(_|schema|$)'
          WHERE f.oid IS NULL);
 END
-$function$;
-
--- Why a function that applied_code() returns must not run as superuser; NULL where it may.
-CREATE OR REPLACE FUNCTION pgaa.why_untrusted(function oid) RETURNS text
-    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-SELECT CASE WHEN NOT o.rolsuper
-            THEN pg_catalog.format('belongs to the role %I', o.rolname)
-            WHEN f.oid < 16384
-            THEN 'does more than compute a value'
-            WHEN e.oid IS NOT NULL AND f.provolatile = 'v' AND NOT EXISTS (
-                 SELECT FROM pg_catalog.pg_available_extension_versions AS a
-                  WHERE a.name = e.extname AND a.version = e.extversion AND a.trusted)
-            THEN 'is volatile, and its extension is not trusted'
-            -- Superusers own many functions that run whatever text they get. Who sets the path of
-            -- one has thought of others who call it. PostgreSQL makes the constructors of range types.
-            WHEN e.oid IS NULL AND f.prosrc !~ '^(multi)?range_constructor[0-3]$' AND NOT EXISTS (
-                 SELECT FROM pg_catalog.unnest(f.proconfig) AS s(setting)
-                  WHERE pg_catalog.starts_with(s.setting, 'search_path='))
-            THEN 'has no search_path of its own'
-       END
-  FROM pg_catalog.pg_proc AS f
-  JOIN pg_catalog.pg_roles AS o ON o.oid = f.proowner
-  LEFT JOIN pg_catalog.pg_depend AS d
-         ON d.classid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.objid = f.oid AND d.deptype = 'e'
-  LEFT JOIN pg_catalog.pg_extension AS e ON e.oid = d.refobjid
- WHERE f.oid = function
 $function$;

@@ -1,17 +1,4 @@
--- Refuses definitions of ordinary roles that apply workers would run as superuser.
-
--- Notes who changes the schema: the event triggers behind this one run as their owner, and can't tell. They fire in the
--- order of their names, and nothing of the role's runs between these.
---
--- Functions that run around each statement have no settings of their own, because these take time. So all that they use
--- is named with its schema, types too: a temporary domain could be called text. An assignment is faster than PERFORM.
-CREATE OR REPLACE FUNCTION pgaa.note_caller() RETURNS event_trigger LANGUAGE plpgsql AS $function$
-DECLARE
-    noted pg_catalog.text;
-BEGIN
-    noted := pg_catalog.set_config('pgaa.caller', current_user, true);
-END
-$function$;
+-- Refuses definitions of ordinary roles whose functions the server module can't confine.
 
 CREATE OR REPLACE FUNCTION pgaa.trusts_table_owners() RETURNS boolean LANGUAGE sql
     RETURN (pg_catalog.pg_sequence_last_value('pgaa.trust_table_owners') = 1) IS TRUE;
@@ -25,8 +12,7 @@ AS $function$
 DECLARE
     tables oid[];
     types oid[];
-    functions boolean;
-    found record;
+    functions oid[];
 BEGIN
     IF pgaa.trusts_table_owners() THEN
         RETURN;
@@ -35,7 +21,7 @@ BEGIN
     SELECT pg_catalog.array_agg(coalesce(x.indrelid, r.oid, s.stxrelid)) FILTER (WHERE r.relpersistence <> 't' OR s.oid IS NOT NULL),
            pg_catalog.array_agg(coalesce(k.castsource, c.objid)) FILTER (
                WHERE k.oid IS NOT NULL OR c.classid = 'pg_catalog.pg_type'::pg_catalog.regclass),
-           pg_catalog.bool_or(c.classid = 'pg_catalog.pg_proc'::pg_catalog.regclass)
+           pg_catalog.array_agg(c.objid) FILTER (WHERE c.classid = 'pg_catalog.pg_proc'::pg_catalog.regclass)
       INTO tables, types, functions
       FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
       LEFT JOIN pg_catalog.pg_class AS r
@@ -47,78 +33,42 @@ BEGIN
              ON k.oid = c.objid AND c.classid = 'pg_catalog.pg_cast'::pg_catalog.regclass
      -- A permanent table can have a column of a temporary type.
      WHERE c.schema_name IS DISTINCT FROM 'pg_temp' OR c.classid = 'pg_catalog.pg_type'::pg_catalog.regclass;
-    IF tables IS NULL AND types IS NULL AND functions IS NOT TRUE
+    IF tables IS NULL AND types IS NULL AND functions IS NULL
        OR (SELECT r.rolsuper FROM pg_catalog.pg_roles AS r
             WHERE r.rolname = pg_catalog.current_setting('pgaa.caller')) THEN
         RETURN;
     END IF;
-    IF functions THEN
-        -- refuse_untrusted_index() waits for it.
-        LOCK TABLE pgaa.code_lock IN ROW EXCLUSIVE MODE;
-    ELSIF types IS NULL AND NOT pgaa.have_code(tables) THEN
-        RETURN;
+    IF functions IS NOT NULL THEN
+        -- The caller evaluates defaults of arguments, and CREATE OR REPLACE changes them for tables that use the function.
+        PERFORM pgaa.refuse_call('pg_catalog.pg_proc', f.oid, c.function, pgaa.why_unconfined(c.function, f.proowner,
+                    NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS d
+                                 WHERE d.refclassid = 'pg_catalog.pg_proc'::regclass AND d.refobjid = f.oid
+                                   AND d.classid NOT IN ('pg_catalog.pg_policy'::regclass, 'pg_catalog.pg_rewrite'::regclass))))
+           FROM pg_catalog.pg_proc AS f
+          CROSS JOIN LATERAL pgaa.called_functions(f.proargdefaults::text) AS c(function)
+          WHERE f.oid = ANY (functions) AND f.pronargdefaults > 0;
     END IF;
-    -- What this transaction has written is no older than itself.
-    FOR found IN
-        SELECT a.class, a.id, a.function, w.why
-          FROM pgaa.applied_code(tables, types) AS a
-         CROSS JOIN LATERAL pgaa.why_untrusted(a.function) AS w(why)
-         WHERE pg_catalog.age(a.written_by) <= 0 AND w.why IS NOT NULL
-    LOOP
-        RAISE EXCEPTION USING
-            ERRCODE = 'insufficient_privilege',
-            MESSAGE = pg_catalog.format('%s calls %s, which %s',
-                pg_catalog.pg_describe_object(found.class, found.id, 0),
-                found.function::pg_catalog.regprocedure, found.why),
-            DETAIL = 'Replication runs it as superuser on the other nodes.',
-            HINT = CASE WHEN found.function < 16384 THEN 'Write it without this function.'
-                ELSE pg_catalog.format('Have a superuser vouch for the function: ALTER FUNCTION %1$s '
-                    'OWNER TO %2$I; ALTER FUNCTION %1$s SET search_path = pg_catalog, public. Or set '
-                    'security.trust_table_owners = true for pgaa-agent on every node.',
-                    found.function::pg_catalog.regprocedure, current_user) END;
-    END LOOP;
+    IF types IS NOT NULL OR tables IS NOT NULL AND pgaa.have_code(tables) THEN
+        -- What this transaction has written is no older than itself.
+        PERFORM pgaa.refuse_call(a.class, a.id, a.function,
+                    pgaa.why_refused(a.class, a.id, a.owner, a.function, pgaa.nodes_without_module()))
+           FROM pgaa.applied_code(tables, types) AS a
+          WHERE pg_catalog.age(a.written_by) <= 0;
+    END IF;
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION pgaa.refuse_untrusted_index() RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-    escapes boolean := pg_catalog.current_setting('standard_conforming_strings') = 'off';
-    statement text := pgaa.without_comments(pg_catalog.current_query(), escapes);
-    -- Names in it are as PostgreSQL has them, but for capital letters.
-    plain text := pg_catalog.replace(pg_catalog.lower(statement), '""', '"');
-    culprit oid;
+-- Does nothing if `why` is NULL.
+CREATE OR REPLACE FUNCTION pgaa.refuse_call(class regclass, id oid, function oid, why text) RETURNS void
+    LANGUAGE plpgsql STRICT AS $function$
 BEGIN
-    -- It is always sent by itself. Is it a plain list of columns? Strings could hide an expression.
-    IF pgaa.trusts_table_owners() OR statement !~* 'concurrently'
-       OR pgaa.first_words(statement, escapes) !~ '^CREATE (UNIQUE )?INDEX CONCURRENTLY'
-       OR statement !~ '[''$]'
-          AND pg_catalog.regexp_replace(statement, '"[^"]*"', 'name', 'g')
-              !~* '[(][^()]*[(]|[[:<:]]where[[:>:]]'
-       OR (SELECT r.rolsuper FROM pg_catalog.pg_roles AS r
-            WHERE r.rolname = coalesce(nullif(pg_catalog.current_setting('role'), 'none'), session_user)) THEN
-        RETURN;
-    END IF;
-    LOCK TABLE pgaa.code_lock IN SHARE MODE;
-    SELECT f.oid INTO culprit FROM pg_catalog.pg_proc AS f
-     WHERE f.oid >= 16384 AND f.provolatile = 'i' AND f.prokind = 'f'
-       -- U&"..." hides a name.
-       AND (plain ~ 'u&"' OR pg_catalog.strpos(plain, pg_catalog.lower(f.proname)) > 0
-            OR EXISTS (SELECT FROM pg_catalog.pg_cast AS k WHERE k.castfunc = f.oid)
-            -- IN, LIKE, BETWEEN and the like stand for the first ones.
-            OR EXISTS (SELECT FROM pg_catalog.pg_operator AS o
-                        WHERE o.oprcode = f.oid
-                          AND (o.oprname ~ '^([<>]?=|[<>]|<>|!?~~?[*]?)$'
-                               OR pg_catalog.strpos(statement, o.oprname) > 0)))
-       AND pgaa.why_untrusted(f.oid) IS NOT NULL
-     LIMIT 1;
-    IF FOUND THEN
-        RAISE EXCEPTION USING
-            ERRCODE = 'insufficient_privilege',
-            MESSAGE = pg_catalog.format('this index can''t be created concurrently: it may call %s, which %s',
-                culprit::pg_catalog.regprocedure, pgaa.why_untrusted(culprit)),
-            DETAIL = 'Replication would run it as superuser, before the index is checked.',
-            HINT = 'Leave out CONCURRENTLY, or let a superuser create the index.';
-    END IF;
+    RAISE EXCEPTION USING
+        ERRCODE = 'insufficient_privilege',
+        MESSAGE = pg_catalog.format('%s calls %s, which %s', pg_catalog.pg_describe_object(class, id, 0),
+                                    function::regprocedure, why),
+        DETAIL = 'Replication could run it as superuser, or as its owner, on the other nodes.',
+        HINT = CASE WHEN why ~ 'server module' THEN 'Upgrade pgaa-agent there, and run pgaa-agent node restart.'
+               ELSE 'Call it from a function of your own. Or set security.trust_table_owners = true for pgaa-agent on '
+                    'every node.' END;
 END
 $function$;

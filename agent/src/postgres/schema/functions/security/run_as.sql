@@ -35,6 +35,9 @@ $function$;
 -- Prepared statements outlast a transaction, and under a name that the session has prepared there may
 -- be another one afterwards. Where all went well there is none; after an error whoever called this
 -- ends the session, and nobody sends a statement before the answer is here.
+--
+-- The server module replaces this body (agent/module/src/run_as.rs), and changes the role without creating a function.
+-- The body runs in restored copies, and until an upgraded server is restarted.
 CREATE OR REPLACE FUNCTION pgaa.run_as(
     role text, path text, statement text, a text[], b text[], c text[]
 ) RETURNS SETOF text[] LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -43,8 +46,6 @@ DECLARE
     frame text := pg_catalog.format('pgaa.run_as_%s_%s', pg_catalog.pg_backend_pid(),
         (1000000 * extract(epoch FROM pg_catalog.clock_timestamp()))::int8);
     author text := coalesce(pg_catalog.current_setting('pgaa.author', true), '');
-    locked oid[];
-    written text;
 BEGIN
     -- Event triggers follow the statement itself, not this function.
     PERFORM pg_catalog.set_config('pgaa.author', '', true);
@@ -63,6 +64,17 @@ BEGIN
     PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     -- DROP OWNED has dropped it with everything else of the role.
     EXECUTE pg_catalog.format('DROP FUNCTION IF EXISTS %s', frame);
+    PERFORM pgaa.refuse_leftovers(role);
+END
+$function$;
+
+-- Fails if a statement of this role has left code that would run later, as superuser.
+CREATE OR REPLACE FUNCTION pgaa.refuse_leftovers(role text) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    locked oid[];
+    written text;
+BEGIN
     IF EXISTS (SELECT FROM pg_catalog.pg_cursors AS o WHERE o.is_holdable) THEN
         RAISE EXCEPTION 'a cursor WITH HOLD was left open by a function or trigger of %', role
             USING ERRCODE = 'insufficient_privilege';

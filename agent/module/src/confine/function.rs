@@ -1,0 +1,96 @@
+//! What the catalog says about a function that is being called.
+
+use super::{is_superuser, settings};
+use crate::worker;
+use pgrx::pg_sys;
+use std::ffi::CStr;
+
+/// `INTERNALlanguageId` and `ClanguageId`.
+const COMPILED: [u32; 2] = [12, 13];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Ours.
+    Own,
+    /// A superuser's that has its own `search_path`, or is a trigger function. It may run as superuser.
+    Vouched,
+    /// Any other.
+    User,
+}
+
+pub struct Function {
+    oid: pg_sys::Oid,
+    pub kind: Kind,
+    pub owner: pg_sys::Oid,
+    pub schema: pg_sys::Oid,
+    pub is_security_definer: bool,
+    pub sets_path: bool,
+    pub sets_role: bool,
+}
+
+impl Function {
+    /// `None` for built-in and compiled functions, which are judged when a definition uses them, and for procedures,
+    /// which no expression can call.
+    pub fn find(oid: pg_sys::Oid) -> Option<Function> {
+        if oid.to_u32() < pg_sys::FirstNormalObjectId {
+            return None;
+        }
+        // SAFETY: a catalog lookup, where the function manager has just made one itself. The entry is read before it
+        // is released.
+        unsafe {
+            let cache = pg_sys::SysCacheIdentifier::PROCOID as i32;
+            let entry = pg_sys::SearchSysCache1(cache, oid.into());
+            if entry.is_null() {
+                return None;
+            }
+            let row = &*pg_sys::GETSTRUCT(entry).cast::<pg_sys::FormData_pg_proc>();
+            let is_own = [worker::own_schema(), pg_sys::PG_CATALOG_NAMESPACE.into()]
+                .contains(&row.pronamespace);
+            let (column, mut is_null) = (pg_sys::Anum_pg_proc_proconfig as i16, false);
+            let clauses = pg_sys::SysCacheGetAttr(cache, entry, column, &raw mut is_null);
+            let clauses = settings::List::new((!is_null).then_some(clauses));
+            let is_skipped = COMPILED.contains(&row.prolang.to_u32())
+                || row.prokind as u8 == pg_sys::PROKIND_PROCEDURE;
+            let found = (!is_skipped).then(|| Function::new(row, &clauses, is_own));
+            pg_sys::ReleaseSysCache(entry);
+            found
+        }
+    }
+
+    fn new(row: &pg_sys::FormData_pg_proc, clauses: &settings::List, is_own: bool) -> Function {
+        let sets = |name| clauses.get(name).is_some();
+        let is_trigger = [pg_sys::TRIGGEROID, pg_sys::EVENT_TRIGGEROID].contains(&row.prorettype);
+        Function {
+            oid: row.oid,
+            kind: match is_superuser(row.proowner) {
+                true if is_own => Kind::Own,
+                true if is_trigger || sets("search_path") => Kind::Vouched,
+                _ => Kind::User,
+            },
+            owner: row.proowner,
+            schema: row.pronamespace,
+            is_security_definer: row.prosecdef,
+            sets_path: sets("search_path"),
+            sets_role: sets("role") || sets("session_authorization"),
+        }
+    }
+
+    /// May this role execute it? The invalid OID stands for `PUBLIC`.
+    pub fn is_granted_to(&self, role: pg_sys::Oid) -> bool {
+        let right = pg_sys::ACL_EXECUTE as pg_sys::AclMode;
+        // SAFETY: a catalog lookup.
+        #[cfg(feature = "pg15")]
+        let result = unsafe { pg_sys::pg_proc_aclcheck(self.oid, role, right) };
+        // SAFETY: a catalog lookup.
+        #[cfg(not(feature = "pg15"))]
+        let result =
+            unsafe { pg_sys::object_aclcheck(pg_sys::ProcedureRelationId, self.oid, role, right) };
+        result == pg_sys::AclResult::ACLCHECK_OK
+    }
+
+    pub fn name(&self) -> String {
+        // SAFETY: the result is a string, also for an unknown function.
+        let name = unsafe { CStr::from_ptr(pg_sys::format_procedure_qualified(self.oid)) };
+        name.to_string_lossy().into_owned()
+    }
+}

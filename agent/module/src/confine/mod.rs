@@ -1,0 +1,199 @@
+//! Runs users' functions with the rights of the table's owner wherever replication calls them: see
+//! `docs/design/user-code.md`.
+
+mod function;
+mod role;
+pub mod scope;
+pub mod settings;
+pub mod statements;
+mod tables;
+
+use crate::worker;
+use function::{Function, Kind};
+use pgrx::{PgSqlErrorCode, ereport, pg_guard, pg_sys};
+use scope::{Identity, Scope};
+use std::cell::Cell;
+use std::ffi::c_int;
+
+static mut NEXT_NEEDS_HOOK: pg_sys::needs_fmgr_hook_type = None;
+static mut NEXT_HOOK: pg_sys::fmgr_hook_type = None;
+
+thread_local! {
+    /// The code that [`call`] stands in for. Nothing runs between the hook and that call.
+    static CALLED: Cell<pg_sys::PGFunction> = const { Cell::new(None) };
+}
+
+/// Must follow `native::install`, whose replacements it wraps.
+pub fn install() {
+    scope::install();
+    settings::install();
+    statements::install();
+    // SAFETY: runs once, in the postmaster's only thread.
+    unsafe {
+        NEXT_NEEDS_HOOK = pg_sys::needs_fmgr_hook;
+        pg_sys::needs_fmgr_hook = Some(needs_hook);
+        NEXT_HOOK = pg_sys::fmgr_hook;
+        pg_sys::fmgr_hook = Some(around_call);
+    }
+}
+
+unsafe extern "C-unwind" fn needs_hook(function: pg_sys::Oid) -> bool {
+    // SAFETY: this frame owns nothing, so an error may jump over it.
+    unsafe { is_watched(function) || NEXT_NEEDS_HOOK.is_some_and(|next| next(function)) }
+}
+
+/// The planner inlines no such function. Expressions are cached, so the mesh's processes answer alike in all scopes.
+#[pg_guard]
+extern "C-unwind" fn is_watched(function: pg_sys::Oid) -> bool {
+    (scope::is_mesh_process() || Identity::current().scope() != Scope::Application)
+        && Function::find(function).is_some_and(|found| found.kind != Kind::Own)
+}
+
+/// The hook's end event comes after PostgreSQL has made a function's `SET` commands permanent. So this wraps the call.
+unsafe extern "C-unwind" fn around_call(
+    event: pg_sys::FmgrHookEventType::Type,
+    function: *mut pg_sys::FmgrInfo,
+    private: *mut pg_sys::Datum,
+) {
+    // SAFETY: `function` is the private copy through which fmgr_security_definer() makes the call. This frame owns
+    // nothing, so an error may jump over it.
+    unsafe {
+        if let Some(next) = NEXT_HOOK {
+            next(event, function, private);
+        }
+        if event == pg_sys::FmgrHookEventType::FHET_START && is_wrapped((*function).fn_oid) {
+            CALLED.set((*function).fn_addr.replace(call));
+        }
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn is_wrapped(function: pg_sys::Oid) -> bool {
+    let caller = Identity::current();
+    Function::find(function).is_some_and(|found| match (found.kind, caller.scope()) {
+        (Kind::Own, scope) => scope != Scope::Own && is_superuser(caller.role),
+        (_, Scope::Application | Scope::Confined) => false,
+        (_, Scope::Vouched) => !is_superuser(found.owner),
+        (_, Scope::Mesh | Scope::Own) => true,
+    })
+}
+
+/// What to restore after a call. After an error the rollback does that.
+#[derive(Clone, Copy)]
+#[repr(C)]
+struct Saved {
+    caller: Identity,
+    /// 0 if the function's changes of settings stay.
+    settings_level: c_int,
+}
+
+unsafe extern "C-unwind" fn call(info: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: passes the call on unchanged. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        let called = CALLED.get();
+        (*(*info).flinfo).fn_addr = called;
+        let saved = enter(info);
+        let result = called.map_or(pg_sys::Datum::null(), |called| called(info));
+        leave(saved);
+        result
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn enter(info: pg_sys::FunctionCallInfo) -> Saved {
+    // SAFETY: the call is in progress, and the kind of its context is checked.
+    let (oid, fired_for) = unsafe {
+        let trigger = (*info).context.cast::<pg_sys::TriggerData>();
+        let table_owner = || (*(*(*trigger).tg_relation).rd_rel).relowner;
+        let fired_for = pgrx::called_as_trigger(info).then(table_owner);
+        ((*(*info).flinfo).fn_oid, fired_for)
+    };
+    let Some(function) = Function::find(oid) else {
+        pgrx::error!("function {} was dropped", oid.to_u32());
+    };
+    let caller = Identity::current();
+    let callee = match function.kind {
+        Kind::Own => caller.within(Scope::Own),
+        Kind::Vouched if is_superuser(caller.role) => caller.within(Scope::Vouched),
+        _ if is_trusted(caller) => caller.within(Scope::Application),
+        _ => confined(&function, caller, fired_for),
+    };
+    let settings_level = match callee.scope() {
+        Scope::Own | Scope::Vouched => 0,
+        _ => settings::enter(&function, callee.role, callee.role != caller.role),
+    };
+    callee.assume();
+    Saved {
+        caller,
+        settings_level,
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn leave(saved: Saved) {
+    if saved.settings_level != 0 {
+        let keep = Identity::current().scope() != Scope::Confined;
+        // SAFETY: ends the level that `enter` has begun.
+        unsafe { pg_sys::AtEOXact_GUC(keep, saved.settings_level) }
+    }
+    saved.caller.assume();
+}
+
+/// `fired_for` is the owner of a trigger's table.
+fn confined(function: &Function, caller: Identity, fired_for: Option<pg_sys::Oid>) -> Identity {
+    if function.sets_role {
+        // PostgreSQL has already applied that clause, with a superuser's rights.
+        refuse(function, "it sets the role");
+    }
+    let keeps_role = function.is_security_definer || !is_superuser(caller.role);
+    let is_callable = fired_for.is_some() || function.is_granted_to(pg_sys::InvalidOid);
+    if keeps_role && (is_callable || !function.is_security_definer) {
+        return caller.confined_to(caller.role);
+    }
+    let Some(role) = role::for_call(function.owner, fired_for) else {
+        refuse(function, "tables of several owners are in use");
+    };
+    if !is_callable && !function.is_granted_to(role) {
+        refuse(function, "the table's owner may not execute it");
+    }
+    match (keeps_role, is_superuser(role)) {
+        (_, true) => caller.within(Scope::Vouched),
+        (true, false) => caller.confined_to(caller.role),
+        (false, false) => caller.confined_to(role),
+    }
+}
+
+fn refuse(function: &Function, reason: &str) -> ! {
+    let message = format!("replication can't call {}: {reason}", function.name());
+    ereport!(
+        ERROR,
+        PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
+        message
+    );
+}
+
+/// With `security.trust_table_owners` apply workers and the `COPY` of a join keep their rights.
+fn is_trusted(caller: Identity) -> bool {
+    // SAFETY: the portal is null or running. The sequence is locked by the function that reads it.
+    unsafe {
+        let command = pg_sys::ActivePortal
+            .as_ref()
+            .map(|portal| portal.commandTag);
+        let copies = command == Some(pg_sys::CommandTag::CMDTAG_COPY);
+        if caller.scope() != Scope::Mesh || !(copies || worker::applies_for_mesh()) {
+            return false;
+        }
+        let flag = pg_sys::get_relname_relid(c"trust_table_owners".as_ptr(), worker::own_schema());
+        caller.with_role(pg_sys::GetSessionUserId()).assume();
+        let read =
+            || pgrx::direct_function_call(pg_sys::pg_sequence_last_value, &[Some(flag.into())]);
+        let trusted = flag != pg_sys::InvalidOid && read() == Some(1_i64);
+        caller.assume();
+        trusted
+    }
+}
+
+fn is_superuser(role: pg_sys::Oid) -> bool {
+    // SAFETY: a catalog lookup; functions are only called in transactions.
+    unsafe { pg_sys::superuser_arg(role) }
+}

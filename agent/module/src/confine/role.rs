@@ -1,0 +1,65 @@
+//! Chooses the role that a user's function runs as.
+
+use super::is_superuser;
+use super::tables::{self, Owners};
+use pgrx::pg_sys::{self, Oid};
+
+/// `fired_for` is the owner of a trigger's table. `None` if every choice could give one role the rights of another.
+pub fn for_call(function_owner: Oid, fired_for: Option<Oid>) -> Option<Oid> {
+    let owners = fired_for.map_or_else(tables::owners, |owner| Owners::Open(vec![owner]));
+    // SAFETY: a catalog lookup.
+    let includes = |member, role| unsafe { pg_sys::is_member_of_role(member, role) };
+    let chosen = choose(function_owner, owners, is_superuser, includes);
+    // SAFETY: copies a variable of this process.
+    let session = unsafe { pg_sys::GetOuterUserId() };
+    if is_superuser(session) {
+        return chosen;
+    }
+    // In one of our triggers. The user can open any table that it may read.
+    let allowed = chosen.filter(|role| includes(session, *role));
+    Some(allowed.unwrap_or(session))
+}
+
+/// The table's owner; for a superuser's table the function's. Of several, the one whose rights all others have.
+fn choose<Role: Copy>(
+    function_owner: Role,
+    owners: Owners<Role>,
+    is_superuser: impl Fn(Role) -> bool,
+    includes: impl Fn(Role, Role) -> bool,
+) -> Option<Role> {
+    let mut roles = match owners {
+        Owners::Open(owners) => owners,
+        Owners::Locked(owners) => [owners, vec![function_owner]].concat(),
+    };
+    for role in roles.iter_mut().filter(|role| is_superuser(**role)) {
+        *role = function_owner;
+    }
+    let is_least = |role: &Role| roles.iter().all(|other| includes(*other, *role));
+    roles.iter().copied().find(is_least)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Owners::{Locked, Open};
+    use super::*;
+
+    #[test]
+    fn a_function_gets_no_rights_that_its_table_s_owner_lacks() {
+        let includes = |member, role| member == role || member == "root";
+        for (function_owner, owners, expected) in [
+            ("a", Open(vec!["a"]), Some("a")),
+            ("b", Open(vec!["a"]), Some("a")),
+            ("root", Open(vec!["a"]), Some("a")),
+            ("b", Open(vec!["root"]), Some("b")),
+            ("root", Open(vec!["root"]), Some("root")),
+            ("a", Open(vec!["a", "b"]), None),
+            ("b", Open(vec!["a", "root"]), None),
+            ("a", Locked(vec![]), Some("a")),
+            ("root", Locked(vec!["a"]), Some("a")),
+            ("b", Locked(vec!["a"]), None),
+        ] {
+            let chosen = choose(function_owner, owners, |role| role == "root", includes);
+            assert_eq!(chosen, expected);
+        }
+    }
+}

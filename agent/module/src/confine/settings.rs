@@ -1,0 +1,154 @@
+//! Gives a user's function the settings that it has in its application's sessions.
+
+use super::function::Function;
+use crate::row::bytes;
+use crate::worker;
+use pgrx::pg_sys::{self, Oid};
+use pgrx::{Array, FromDatum};
+use std::cell::Cell;
+use std::ffi::{CStr, CString, c_int};
+use std::num::NonZeroUsize;
+use std::ptr::null_mut;
+use std::sync::OnceLock;
+
+/// The OID of `pg_db_role_setting`.
+const ROLE_SETTINGS: u32 = 2964;
+
+/// The search paths of `pg_restore`, of the agent's sessions, and of our functions.
+const PINNED_PATHS: [&[u8]; 3] = [b"", b"pg_catalog,pg_temp", b"pg_catalog, pg_temp"];
+
+/// From the configuration file, when the server started.
+static SERVER_PATH: OnceLock<Vec<u8>> = OnceLock::new();
+
+thread_local! {
+    /// The start of a statement or an applied transaction, a role, and its search path.
+    static LAST_PATH: Cell<Option<(pg_sys::TimestampTz, Oid, Vec<u8>)>> = const { Cell::new(None) };
+}
+
+/// Entries of the form `name=value`, in the database's encoding.
+pub struct List(Vec<Vec<u8>>);
+
+impl List {
+    /// # Safety
+    ///
+    /// `array` must be a `text[]`.
+    pub unsafe fn new(array: Option<pg_sys::Datum>) -> List {
+        // SAFETY: text is stored as bytea is.
+        let array = array.and_then(|array| unsafe { Array::<&[u8]>::from_datum(array, false) });
+        List(array.map_or_else(Vec::new, |all| {
+            all.iter().flatten().map(<[u8]>::to_vec).collect()
+        }))
+    }
+
+    pub fn get(&self, name: &str) -> Option<&[u8]> {
+        let mut entries = self.0.iter();
+        entries.find_map(|entry| entry.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+    }
+}
+
+pub fn install() {
+    SERVER_PATH.get_or_init(current_path);
+}
+
+/// Begins a level of settings for a call as `role`, and returns it.
+pub fn enter(function: &Function, role: Oid, changes_role: bool) -> c_int {
+    // SAFETY: the caller ends the level, or a rollback does.
+    let level = unsafe { pg_sys::NewGUCNestLevel() };
+    let set = |name, value| set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
+    let is_pinned = PINNED_PATHS.contains(&current_path().as_slice());
+    let needs_path =
+        !function.sets_path && (changes_role || is_pinned || worker::applies_for_mesh());
+    let path = needs_path.then(|| path_for(function, role));
+    if let Some(path) = &path {
+        set(c"search_path", path);
+    }
+    set(c"row_security", c"on");
+    set(c"restrict_nonsystem_relation_kind", c"");
+    level
+}
+
+pub fn set(name: &CStr, value: &CStr, action: pg_sys::GucAction::Type) {
+    let (context, source) = (
+        pg_sys::GucContext::PGC_USERSET,
+        pg_sys::GucSource::PGC_S_SESSION,
+    );
+    // SAFETY: PostgreSQL copies the strings.
+    unsafe {
+        pg_sys::set_config_option(
+            name.as_ptr(),
+            value.as_ptr(),
+            context,
+            source,
+            action,
+            true,
+            0,
+            false,
+        );
+    }
+}
+
+fn current_path() -> Vec<u8> {
+    // SAFETY: the value of a setting.
+    unsafe { bytes(pg_sys::namespace_search_path) }
+}
+
+/// The function's schema stands in for a path that the application sets when it connects.
+fn path_for(function: &Function, role: Oid) -> CString {
+    // SAFETY: copies a variable of this process.
+    let started = unsafe { pg_sys::GetCurrentStatementStartTimestamp() };
+    let known = LAST_PATH
+        .take()
+        .filter(|last| (last.0, last.1) == (started, role));
+    let configured = known.map_or_else(|| configured_path(role), |last| last.2);
+    // SAFETY: a catalog lookup, whose result is null or a string.
+    let schema = unsafe {
+        let name = pg_sys::get_namespace_name(function.schema);
+        (!name.is_null()).then(|| bytes(pg_sys::quote_identifier(name)))
+    };
+    let mut parts = vec![
+        configured.trim_ascii(),
+        schema.as_deref().unwrap_or_default(),
+        b"pg_temp",
+    ];
+    parts.retain(|part| !part.is_empty());
+    let path = CString::new(parts.join(&b',')).unwrap_or_default();
+    LAST_PATH.set(Some((started, role, configured)));
+    path
+}
+
+/// The search path with which a session of this role starts.
+fn configured_path(role: Oid) -> Vec<u8> {
+    let (any, lock) = (pg_sys::InvalidOid, pg_sys::AccessShareLock as c_int);
+    let mut found = Vec::new();
+    // SAFETY: scans a catalog whose columns are two OIDs and a text[]. Values are copied before the next row.
+    unsafe {
+        let here = pg_sys::MyDatabaseId;
+        let precedence = [(here, role), (any, role), (here, any), (any, any)];
+        let catalog = pg_sys::table_open(ROLE_SETTINGS.into(), lock);
+        let scan = pg_sys::systable_beginscan(catalog, any, false, null_mut(), 0, null_mut());
+        while let Some(row) = pg_sys::systable_getnext(scan).as_mut() {
+            let [database, role, list] = [1, 2, 3].map(|column| {
+                pgrx::heap_getattr_raw(row, NonZeroUsize::new(column)?, (*catalog).rd_att)
+            });
+            let oid = |value: Option<pg_sys::Datum>| {
+                value.map_or(any, |value| Oid::from(value.value() as u32))
+            };
+            if let Some(rank) = precedence
+                .iter()
+                .position(|key| *key == (oid(database), oid(role)))
+            {
+                found.extend(
+                    List::new(list)
+                        .get("search_path")
+                        .map(|path| (rank, path.to_vec())),
+                );
+            }
+        }
+        pg_sys::systable_endscan(scan);
+        pg_sys::table_close(catalog, lock);
+    }
+    let first = found.into_iter().min().map(|(_, path)| path);
+    first
+        .or_else(|| SERVER_PATH.get().cloned())
+        .unwrap_or_default()
+}
