@@ -6,6 +6,7 @@
 mod commits;
 mod confine;
 mod conflict_log;
+mod deferred;
 mod executor;
 mod generated;
 mod native;
@@ -45,5 +46,6 @@ pub extern "C-unwind" fn _PG_init() {
     worker::install();
     native::install();
     confine::install();
+    deferred::install();
     executor::install();
 }

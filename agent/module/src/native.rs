@@ -12,6 +12,9 @@ type Function = unsafe extern "C-unwind" fn(pg_sys::FunctionCallInfo) -> pg_sys:
 fn named(name: &[u8]) -> Option<Function> {
     Some(match name {
         b"keep_newer_v1" if worker::applies_for_mesh() => trigger::keep_newer,
+        b"check_deferred" => crate::deferred::check_deferred,
+        b"defer_checks" => crate::deferred::trigger::defer_checks,
+        b"replace_defer_trigger" => crate::deferred::trigger::replace,
         b"run_as" => crate::run_as::run_as,
         b"fills_defaults" => crate::generated::fills_defaults,
         b"with_guard" => crate::generated::with_guard,

@@ -10,6 +10,7 @@ mod backup;
 mod clocks;
 mod conflicts;
 mod crashes;
+mod deferrable;
 mod demo;
 mod django;
 mod durability;

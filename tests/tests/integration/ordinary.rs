@@ -286,6 +286,10 @@ fn what_other_nodes_would_run_as_superuser_is_refused() -> Result<()> {
         }
         a.sql_here(OUTDATED_MEMBER)?;
         refuses_all(a, USES, "needs the current server module on old")?;
+        a.refuses(
+            "alter table public.goods add unique (name) deferrable",
+            "server module on old",
+        )?;
         refuses_all(a, CONCURRENT_USES, "as superuser")?;
         // A superuser vouches for it, and the role can't take its place.
         a.sql(

@@ -200,10 +200,15 @@ pub(super) fn context(text: &[u8]) -> Option<Context> {
         Some((action, relation)) => (action, Some(relation.to_owned())),
         None => (what.as_ref(), None),
     };
+    let mut commit = commit(behind.get(COMMIT.len()..)?);
+    // While it commits, pglogical names the end of the commit record. All readers need a position before that.
+    if let (Some(commit), "COMMIT") = (&mut commit, action) {
+        commit.lsn.0 = commit.lsn.0.saturating_sub(1);
+    }
     Some(Context {
         action: Some(action.to_owned()),
         relation,
-        commit: commit(behind.get(COMMIT.len()..)?),
+        commit,
     })
 }
 

@@ -23,6 +23,7 @@ const FILES: &[Sql] = files![
     "security/run_as",
     "security/applied_code",
     "security/why_refused",
+    "apply/deferrable",
     "security/transaction_state",
     "lease/known_changes",
     "lease/acquire",

@@ -6,7 +6,8 @@
 -- Follows columns.sql. Reads only.
 , it AS (
     SELECT c.oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name,
-           pg_catalog.pg_get_userbyid(c.relowner)::text AS owner
+           pg_catalog.pg_get_userbyid(c.relowner)::text AS owner,
+           EXISTS (SELECT FROM pg_catalog.pg_index AS x WHERE x.indrelid = c.oid AND NOT x.indimmediate) AS defers
       FROM pg_catalog.pg_class AS c
       JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
      WHERE c.relkind = 'r' AND pg_catalog.format('%I.%I', n.nspname, c.relname) = $1
@@ -25,14 +26,12 @@
                ORDER BY s.place) AS given
       FROM settable AS s
 )
-SELECT pg_catalog.format('SELECT FROM pgaa.run_as(%L, NULL, %L, $1::text[], NULL, NULL)', it.owner,
+SELECT pg_catalog.format(CASE WHEN it.defers THEN 'SELECT FROM pgaa.insert_fitting(%L, %L, $1::text[], %s)'
+                              ELSE 'SELECT FROM pgaa.run_as(%L, NULL, %L, $1::text[], NULL, NULL)' END, it.owner,
            pg_catalog.format('INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE SELECT %s FROM '
                'pg_catalog.generate_series(0, pg_catalog.array_length($1::text[], 1) / %s - 1) AS w(i) '
                '%s RETURNING ARRAY[NULL::text]', it.name, cols.names, cols.given, cols.width,
-               -- PostgreSQL refuses it for tables with a deferrable constraint.
-               CASE WHEN NOT EXISTS (SELECT FROM pg_catalog.pg_index AS x
-                                      WHERE x.indrelid = it.oid AND NOT x.indimmediate)
-                    THEN 'ON CONFLICT DO NOTHING' END)),
+               CASE WHEN NOT it.defers THEN 'ON CONFLICT DO NOTHING' END), cols.width),
        cols.list
   FROM it, cols
  WHERE cols.width > 0

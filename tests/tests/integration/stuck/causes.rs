@@ -23,7 +23,7 @@ const TABLES: &str = "
     create table public.lost (id int primary key, note text);
     create table public.journal (note text)";
 
-/// Refused by now, but older databases have it.
+/// Created on each node by itself, as in a database that is older than the mesh.
 const DEFERRABLE: &str = "set role app;
     create table public.places (id int primary key, place int unique deferrable initially deferred)";
 

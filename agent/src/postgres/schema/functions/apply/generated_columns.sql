@@ -28,6 +28,8 @@ CREATE OR REPLACE FUNCTION pgaa.guard_generated(relations oid[]) RETURNS void
 DECLARE
     one record;
 BEGIN
+    -- pglogical can't apply rows of these tables by itself either.
+    PERFORM pgaa.guard_deferrable(relations);
     IF NOT EXISTS (SELECT FROM pg_catalog.pg_attribute AS a WHERE a.attrelid = ANY (relations) AND a.attgenerated = 's') THEN
         RETURN;
     END IF;

@@ -68,7 +68,7 @@ BEGIN
                                     function::regprocedure, why),
         DETAIL = 'Replication could run it as superuser, or as its owner, on the other nodes.',
         HINT = CASE WHEN why ~ 'server module' THEN 'Upgrade pgaa-agent there, and run pgaa-agent node restart.'
-               ELSE 'Call it from a function of your own. Or set security.trust_table_owners = true for pgaa-agent on '
+               ELSE 'Call it in a function of your own. Or set security.trust_table_owners = true for pgaa-agent on '
                     'every node.' END;
 END
 $function$;
