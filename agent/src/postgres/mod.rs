@@ -14,6 +14,7 @@ mod conf;
 pub mod conflicts;
 pub mod conninfo;
 mod deletes;
+pub mod deparsed;
 mod digests;
 mod durability;
 mod foreign_keys;

@@ -14,7 +14,7 @@ const PAGE_MAX: usize = 20_000;
 const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Of a definition no more characters are told, each of up to four bytes.
-const CHARACTERS_MAX: u32 = 10_000;
+const CHARACTERS_MAX: u32 = 500_000;
 
 /// Definitions together are cut to this, in bytes.
 const TEXTS_BYTES_MAX: usize = 3 * 1024 * 1024;

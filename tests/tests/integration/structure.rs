@@ -188,7 +188,7 @@ fn alike(nodes: &[&Node]) -> Result<()> {
     Ok(())
 }
 
-fn named(report: &ComparisonReport) -> Result<BTreeSet<String>> {
+pub fn named(report: &ComparisonReport) -> Result<BTreeSet<String>> {
     let one = |piece: &DifferentPiece| {
         let letters: String = piece.held.iter().map(|held| held.unwrap_or('-')).collect();
         format!("{} {} {letters}", piece.kind, piece.name)

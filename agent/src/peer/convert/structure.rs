@@ -13,7 +13,7 @@ const KIND_BYTES_MAX: usize = 64;
 /// Longest name of a piece, in bytes: of a function with its arguments.
 const NAME_BYTES_MAX: usize = 2_048;
 /// Longest definition, in bytes.
-const TEXT_BYTES_MAX: usize = 64 * 1024;
+const TEXT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Most pieces of one page.
 const PIECES_MAX: usize = 50_000;
 

@@ -438,7 +438,11 @@ WITH spaces AS (
 )
 SELECT s.kind, s.name,
        pg_catalog.hashtextextended(s.definition, 0), pg_catalog.hashtextextended(s.definition, 1),
-       CASE WHEN $3::text[] IS NOT NULL THEN pg_catalog.left(s.definition, $8::int4) END,
+       -- A domain's typdefault depends on the search path of its creator. The hashes keep it, as those of older agents do.
+       CASE WHEN $3::text[] IS NOT NULL THEN pg_catalog.left(coalesce((
+                SELECT pg_catalog.replace(s.definition, 'DEFAULT ' || y.typdefault,
+                                          'DEFAULT ' || pg_catalog.pg_get_expr(y.typdefaultbin, 0))
+                  FROM types AS y WHERE s.kind = 'type' AND y.name = s.name), s.definition), $8::int4) END,
        CASE WHEN $3::text[] IS NOT NULL
             THEN coalesce(pg_catalog.array_remove(s.within, NULL), '{}') END
   FROM short AS s

@@ -3,6 +3,7 @@
 
 pub(crate) mod crashes;
 mod refusals;
+mod reparsed;
 
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
