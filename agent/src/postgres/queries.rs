@@ -2,8 +2,10 @@
 
 use super::session::{Session, SqlError, column, sql};
 use pgaa_core::verify::Key;
+use tokio::sync::Mutex;
 
 /// What all of them do is in `sql/table_queries.sql`.
+#[derive(Clone)]
 pub(super) struct Queries {
     pub(super) shape: i64,
     /// Do they run code of users? Then no statement may be sent before the answer to the last one.
@@ -20,6 +22,8 @@ pub(super) struct Queries {
     pub(super) part: String,
     pub(super) written: String,
     pub(super) insert: String,
+    /// `None` where each row needs a statement of its own.
+    pub(super) insert_many: Option<String>,
     /// `None` for a table that has only its key.
     pub(super) update: Option<String>,
     pub(super) delete: String,
@@ -28,6 +32,10 @@ pub(super) struct Queries {
     /// Has it a constraint that the server doesn't check in a session that repairs rows?
     pub(super) deferrable: bool,
 }
+
+/// The queries that a session has used last, with their table and its version (`sql/table_version.sql`). Writing
+/// them takes longer than comparing a batch of rows.
+pub(super) type LastQueries = Mutex<Option<((String, String), Queries)>>;
 
 /// Step and table, for messages.
 pub(super) const WHAT: &str = "comparing a table";
@@ -52,15 +60,31 @@ pub(super) async fn queries_if_any(
     session: &Session,
     table: &str,
 ) -> Result<Option<Queries>, SqlError> {
+    // The version is read first: after a change in between, the next call writes the queries again.
+    let version = session
+        .written(&sql!("table_version"), &[&table])
+        .await?
+        .pop();
+    let version = version.map(|version| (table.to_owned(), version));
+    let mut last = session.last_queries.lock().await;
+    if let Some((_, queries)) = last.as_ref().filter(|(of, _)| Some(of) == version.as_ref()) {
+        return Ok(Some(queries.clone()));
+    }
+    let queries = write_queries(session, table).await?;
+    *last = version.zip(queries.clone());
+    Ok(queries)
+}
+
+async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>, SqlError> {
     let sql = sql!("table_queries" of columns);
     let Some(row) = session.maybe(&sql, &[&table]).await? else {
         return Ok(None);
     };
     let reading: Vec<String> = column(sql.name, &row, 2)?;
     let repairing: Vec<Option<String>> = column(sql.name, &row, 3)?;
-    let (Ok(reading), Ok([insert, update, delete])) = (
+    let (Ok(reading), Ok([insert, update, delete, insert_many])) = (
         <[String; 11]>::try_from(reading),
-        <[_; 3]>::try_from(repairing),
+        <[_; 4]>::try_from(repairing),
     ) else {
         return Err(unexpected("another number of queries".to_owned()));
     };
@@ -93,6 +117,7 @@ pub(super) async fn queries_if_any(
         part,
         written,
         insert: insert.ok_or_else(missing)?,
+        insert_many,
         update,
         delete: delete.ok_or_else(missing)?,
         key: column(sql.name, &row, 4)?,

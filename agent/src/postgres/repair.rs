@@ -6,18 +6,22 @@ use super::Postgres;
 use super::purpose::Purpose;
 use super::queries::{Queries, WHAT, number, queries};
 use super::rows::OLD_US;
-use super::session::{Session, SqlError, column, sql};
+use super::session::{Params, Session, SqlError, column, sql};
+use super::suspects::as_json;
 use futures_util::future::join_all;
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::{Content, Repair, RepairOutcome, RowValues};
+use pgaa_core::rows::{Content, Repair, RepairOutcome, RowValues, Stamp};
 use pgaa_core::verify::Key;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio_postgres::Statement;
 use tokio_postgres::types::ToSql;
 
 /// Rows that are repaired without waiting for the answer to each.
 const PIPELINE: usize = 250;
+
+/// So many missing rows of one commit are inserted by one statement. For fewer, planning it takes longer than it saves.
+const TOGETHER_MIN: usize = 10;
 
 /// The origin under which this node writes what another one wrote first. It names both: a node
 /// must never have an origin of the same name as one that it copies from.
@@ -27,7 +31,7 @@ fn repair_origin(me: NodeId, author: Option<NodeId>) -> String {
 }
 
 impl Postgres {
-    /// Repairs rows of this node, each in a transaction of its own; the outcomes in the same order.
+    /// Repairs rows of this node, each with the commit time of its version; the outcomes in the same order.
     /// `valid` says for how long each may still be done.
     pub async fn repair(
         &self,
@@ -49,7 +53,14 @@ impl Postgres {
         for (author, places) in by_author {
             let origin = repair_origin(me, author);
             let mut session = self.open_repairs(table, &origin).await?;
-            let mut queue = VecDeque::from(places);
+            let inserted = session.insert_missing(repairs, &places, &valid).await?;
+            let mut queue = VecDeque::new();
+            for place in places {
+                match outcomes.get_mut(place) {
+                    Some(outcome) if inserted.contains(&place) => *outcome = RepairOutcome::Done,
+                    Some(_) | None => queue.push_back(place),
+                }
+            }
             // Those that another row keeps from being repaired are tried again when that one is repaired.
             let mut waiting: BTreeMap<Key, Vec<usize>> = BTreeMap::new();
             while !queue.is_empty() {
@@ -134,8 +145,8 @@ impl Postgres {
     }
 }
 
-/// A session that repairs rows of one table that one author has written. Each row is one statement
-/// and so a transaction of its own: one that fails takes nothing with it.
+/// A session that repairs rows of one table that one author has written. Each statement is
+/// a transaction of its own: one that fails takes nothing with it.
 struct Repairs {
     session: Session,
     table: String,
@@ -157,6 +168,79 @@ impl Repairs {
         match self.queries.runs_code || self.queries.deferrable {
             true => 1,
             false => PIPELINE,
+        }
+    }
+
+    /// Inserts missing rows that share a commit time together, and returns their places. The others are left to
+    /// [`Repairs::mend_part`], which also finds out why a row wasn't inserted.
+    async fn insert_missing(
+        &self,
+        repairs: &[Repair],
+        places: &[usize],
+        valid: impl Fn(&Repair) -> Option<Duration>,
+    ) -> Result<BTreeSet<usize>, SqlError> {
+        let mut commits: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for place in places {
+            if let Some(repair) = repairs.get(*place)
+                && let (None, None, Some(right)) = (repair.seen, &repair.collision, &repair.right)
+                && let Some(values) = right.content.values()
+            {
+                let rows = commits.entry((right.stamp, &repair.rule)).or_default();
+                rows.push((*place, repair, values));
+            }
+        }
+        commits.retain(|_, rows| rows.len() >= TOGETHER_MIN);
+        let mut inserted = BTreeSet::new();
+        for ((stamp, rule), rows) in commits {
+            let now_us = self.server_clock_us().await?;
+            let left = rows
+                .iter()
+                .map(|(_, repair, _)| valid(repair))
+                .min()
+                .flatten();
+            let Some(left_us) = left.and_then(|left| i64::try_from(left.as_micros()).ok()) else {
+                continue;
+            };
+            let values: Vec<_> = rows
+                .iter()
+                .map(|(_, _, values)| in_order(&self.queries, values))
+                .collect();
+            let keys = self
+                .insert_many(&values, (stamp, rule), now_us.saturating_add(left_us))
+                .await?;
+            let done = rows
+                .iter()
+                .filter(|(_, repair, _)| keys.contains(&repair.key));
+            inserted.extend(done.map(|(place, ..)| *place));
+        }
+        Ok(inserted)
+    }
+
+    /// Returns the keys of the inserted rows: none if the server refuses one.
+    async fn insert_many(
+        &self,
+        rows: &[Vec<Option<&str>>],
+        (stamp, rule): (Option<Stamp>, &str),
+        until_us: i64,
+    ) -> Result<BTreeSet<Key>, SqlError> {
+        let Some(statement) = &self.queries.insert_many else {
+            return Ok(BTreeSet::new());
+        };
+        let (author, known_us) = stamp.map(|stamp| (stamp.author.0, stamp.at_us)).unzip();
+        let (rows, at_us) = (as_json(rows)?, known_us.unwrap_or(OLD_US));
+        let params: Params<'_> = &[
+            &rows,
+            &self.table,
+            &rule,
+            &author,
+            &known_us,
+            &at_us,
+            &until_us,
+        ];
+        match self.session.rows_by(WHAT, statement, params).await {
+            Ok(keys) => keys.iter().map(|row| column(WHAT, row, 0)).collect(),
+            Err(SqlError::Refused { .. } | SqlError::TimedOut { .. }) => Ok(BTreeSet::new()),
+            Err(error) => Err(error),
         }
     }
 

@@ -10,6 +10,7 @@ use super::suspects::as_json;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{Content, Seen, Stamp, ValuePart, Version};
 use pgaa_core::verify::Key;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
@@ -69,9 +70,17 @@ impl Postgres {
     ) -> Result<(Vec<Seen>, usize), SqlError> {
         let session = self.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
-        let keys = canonical(&session, &queries, keys).await?;
         let origins = origins(&session, me, senders).await?;
-        let rows = versions(&session, &queries, (&keys, &origins)).await?;
+        let mut rows = versions(&session, &queries, (keys, &origins)).await?;
+        let mut keys = Cow::from(keys);
+        // A key that was found is written as the server writes it.
+        if !keys.iter().all(|key| rows.contains_key(key)) {
+            let written = canonical(&session, &queries, &keys).await?;
+            if keys != written {
+                rows = versions(&session, &queries, (&written, &origins)).await?;
+                keys = written.into();
+            }
+        }
         self.give_back(session);
         // After the rows: a delete that is not in the list yet is one after this look.
         // Batches share one reading for each fence: a later delete makes the two looks of a check differ.

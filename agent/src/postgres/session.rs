@@ -4,6 +4,7 @@
 //! its connection. Must not know what the statements mean.
 
 use super::purpose::Purpose;
+use super::queries::LastQueries;
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -229,6 +230,7 @@ pub(super) struct Session {
     client: Client,
     purpose: Purpose,
     statements: Mutex<HashMap<&'static str, Statement>>,
+    pub(super) last_queries: LastQueries,
     driver: AbortHandle,
     /// Ends with the connection.
     alive: watch::Receiver<()>,
@@ -290,6 +292,7 @@ impl Session {
             client,
             purpose,
             statements,
+            last_queries: LastQueries::default(),
             driver: driver.abort_handle(),
             alive,
         })

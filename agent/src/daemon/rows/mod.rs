@@ -224,7 +224,7 @@ async fn check_queue(
     (begun, idle): (Mono, Duration),
 ) -> anyhow::Result<Duration> {
     let node = circle.node();
-    let named = node.postgres.suspects(ROUND_MAX).await?;
+    let mut named = node.postgres.suspects(ROUND_MAX).await?;
     let waiting = waiting(node, named.len()).await?;
     let lost = node.postgres.has_lost_suspects().await?;
     node.rows
@@ -248,7 +248,10 @@ async fn check_queue(
     let backlog = waiting > ROUND_MAX.unsigned_abs();
     // These would stay in the queue whatever a round finds.
     let is_pending = |one: &Named| one.ordered.is_some_and(|age| age < ORDERED_FOR);
-    if backlog && named.iter().all(is_pending) {
+    let pending = named
+        .extract_if(.., |one| backlog && is_pending(one))
+        .count();
+    if named.is_empty() {
         return Ok(REST);
     }
     let named = comparable_now(node, named).await?;
@@ -263,6 +266,7 @@ async fn check_queue(
     }
     Ok(match left {
         Left::ForPeople => FOR_PEOPLE,
+        Left::Open | Left::Equal if pending > 0 => REST,
         Left::Open | Left::Equal if backlog => Duration::ZERO,
         Left::Open | Left::Equal => SOON,
     })

@@ -19,6 +19,8 @@
 --   written ($1 microseconds since 1970, how many): the keys of rows that this node has written itself
 --     since then;
 --   insert, update (NULL for a table that has only its key) and delete, which repair one row: see below;
+--   insert_many (NULL where rules, deferrable constraints or code of users need single rows): like insert, for
+--     rows of one commit. $1 is a JSON array of their values, $2 to $7 are $4 to $9 of insert. Returns their keys;
 -- then the names of the columns of its key, and of all columns but generated ones; and whether it has a
 -- deferrable unique or exclusion constraint, which sessions that repair rows don't check.
 -- What repairs is one statement and so one transaction, which compares, sets, and notes both versions
@@ -35,6 +37,7 @@
 -- them for constants. To write it runs CHECK constraints, domains, triggers and rules that fire for
 -- replication, and generated columns as well. Where an ordinary role has defined one of them, all
 -- queries run as the table's owner (pgaa.run_as). Follows columns.sql. Reads only.
+-- The result is reused while table_version.sql returns the same: that must cover all that is read here.
 , it AS (
     SELECT c.oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, c.relname,
            pg_catalog.pg_get_userbyid(c.relowner)::text AS owner
@@ -89,7 +92,7 @@
                  LEFT JOIN pg_catalog.pg_operator AS o
                    ON u.refclassid = 'pg_catalog.pg_operator'::regclass AND o.oid = u.refobjid
                  JOIN pg_catalog.pg_roles AS r ON r.oid IN (f.proowner, o.oprowner)
-                WHERE NOT r.rolsuper
+                WHERE NOT r.rolsuper OR f.prolang NOT IN (12, 13)
            ) OR EXISTS (
                -- These of PostgreSQL's own functions run SQL that they are given.
                SELECT FROM defined AS d
@@ -118,7 +121,8 @@
     SELECT a.attname, a.attnum, a.attidentity,
            pg_catalog.format(a.written, pg_catalog.quote_ident(a.attname)) AS text,
            pg_catalog.format(a.read, pg_catalog.format('($1::text[])[%s]', a.place)) AS given,
-           pg_catalog.format(a.read, pg_catalog.format('($2::text[])[%s]', a.place)) AS repaired
+           pg_catalog.format(a.read, pg_catalog.format('($2::text[])[%s]', a.place)) AS repaired,
+           pg_catalog.format(a.read, pg_catalog.format('(pgaa_given.v ->> %s)', a.place - 1)) AS listed
       FROM (SELECT c.*, pg_catalog.row_number() OVER (ORDER BY c.attname) AS place
               FROM columns AS c
               JOIN it ON it.oid = c.attrelid
@@ -132,6 +136,7 @@
            pg_catalog.string_agg(pg_catalog.quote_ident(s.attname), ', '
                ORDER BY s.attname) AS names,
            pg_catalog.string_agg(s.repaired, ', ' ORDER BY s.attname) AS repaired,
+           pg_catalog.string_agg(s.listed, ', ' ORDER BY s.attname) AS listed,
            pg_catalog.string_agg(pg_catalog.format('%I = %s', s.attname, s.repaired), ', '
                ORDER BY s.attname) FILTER (WHERE s.attidentity <> 'a' AND NOT EXISTS (
                    SELECT FROM pg_catalog.pg_index AS x
@@ -230,7 +235,7 @@
     SELECT it.name, it.owner, code.of_users, ruled.so AS ruled, cols.list, cols.shape, cols.shown, uniques.same,
            coalesce(uniques.deferrable, false) AS deferrable,
            pk.list AS key, pk.compared, pk.texts, pk.names AS key_names, pk.named, pk.begins, pk.canonical,
-           r.texts AS values, r.bytes, r.named_texts, r.names, r.repaired, r.sets, r.list AS columns,
+           r.texts AS values, r.bytes, r.named_texts, r.names, r.repaired, r.listed, r.sets, r.list AS columns,
            pg_catalog.format('pg_catalog.generate_series(0, '
                'coalesce(pg_catalog.array_length($1::text[], 1), 0) / %s - 1) AS w(i)', pk.width) AS asked,
            pg_catalog.format('($1::text[] IS NULL OR (%s) > (%s)) '
@@ -353,6 +358,20 @@
                'WHERE $10::text[] IS NOT NULL ON CONFLICT DO NOTHING) '
                'SELECT pg_catalog.count(*) FROM done'
       FROM parts AS p, repairing AS m
+    UNION ALL
+    SELECT 'repairing', 4, CASE WHEN NOT (p.of_users OR p.ruled OR p.deferrable) THEN pg_catalog.format(
+           'WITH stamp AS MATERIALIZED (SELECT pg_catalog.pg_replication_origin_xact_setup('
+               '''0/1'', ''epoch''::timestamptz + $6::int8 * interval ''1 microsecond'')), '
+           'done(key, shown) AS (INSERT INTO %s AS pgaa_row (%s) OVERRIDING SYSTEM VALUE '
+               'SELECT %s FROM pg_catalog.jsonb_array_elements($1::text::jsonb) AS pgaa_given(v) '
+               'WHERE EXISTS (SELECT FROM stamp) '
+               'AND pg_catalog.clock_timestamp() < ''epoch''::timestamptz + $7::int8 * interval ''1 microsecond'' '
+               'ON CONFLICT DO NOTHING RETURNING ARRAY[%s], %s) '
+           'INSERT INTO pgaa.repairs (relation, key, rule, after, author, committed_at) '
+           'SELECT $2::text, d.key, $3::text, CASE WHEN pg_catalog.octet_length(d.shown) < 100000 THEN d.shown::jsonb END, '
+               '$4::uuid, ''epoch''::timestamptz + $5::int8 * interval ''1 microsecond'' FROM done AS d RETURNING key',
+           p.name, p.names, p.listed, p.texts, p.shown) END
+      FROM parts AS p
 )
 SELECT pg_catalog.hashtextextended(p.shape || ' | ' || p.key, 0), p.of_users,
        ARRAY(SELECT f.query FROM finished AS f WHERE f.kind = 'reading' ORDER BY f.place),

@@ -35,7 +35,23 @@ fn many_rows_and_many_large_ones_are_all_repaired() -> Result<()> {
             &all,
             "select count(*) from large where body = repeat(md5(id::text), 640)",
             "400",
-        )
+        )?;
+        let times = "select distinct pg_xact_commit_timestamp(xmin) from small";
+        ensure!(c.sql(times)? == a.sql(times)?, "the commit time is lost");
+        let noted = "select count(*) from pgaa.repairs where after ->> 'n' = key[1]";
+        ensure!(c.sql(noted)? == "25000");
+        // The sessions have the table's queries from before this change.
+        cluster.change_schema("alter table small add note text default 'a'")?;
+        a.application_sql("update small set note = 'b' where id <= 50")?;
+        let changed = "select count(*) from small where note = 'b'";
+        await_answer(cluster, &all, changed, "50")?;
+        c.sql_unsent("delete from small where id <= 50")?;
+        cluster.eventually(crate::seconds(60), "the new column is repaired", |_| {
+            a.ask_within(60, &["verify", "--repair", "small"])?;
+            ensure!(c.sql(changed)? == "50");
+            Ok(())
+        })?;
+        Ok(())
     })
 }
 
