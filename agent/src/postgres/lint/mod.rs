@@ -46,11 +46,6 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "a regular expression",
     ),
     (
-        "generated_columns.sql",
-        "calls END without its schema",
-        "a regular expression",
-    ),
-    (
         "dropped_tables.sql",
         "casts a value of any type",
         "runs as the role that owns the table",
