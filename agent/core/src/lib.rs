@@ -19,6 +19,7 @@ pub mod history;
 pub mod home;
 pub mod ids;
 pub mod join;
+pub mod keyless;
 pub mod life;
 pub mod membership;
 pub mod memory;

@@ -247,9 +247,9 @@ pub struct TableFacts {
     /// Digest over columns (name, type, not null, generated) and primary key, comparable between
     /// nodes.
     pub structure: u64,
-    /// Has it a primary key?
+    /// Has it a primary key that pglogical can use, or the trigger that stands in for one?
     pub primary_key: bool,
-    /// Is it in a replication set? Without a primary key only INSERT and TRUNCATE are replicated.
+    /// Is it in a replication set?
     pub replicated: bool,
     /// Sequences that feed key columns and would give the same values on two nodes, or have few left.
     pub plain_sequences: Vec<SequenceFacts>,

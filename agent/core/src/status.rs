@@ -340,7 +340,7 @@ pub struct TablesReport {
     /// Those of them that are different on some nodes: their rows can't be compared.
     #[serde(default)]
     pub differing: Vec<String>,
-    /// Tables without a primary key: only INSERT and TRUNCATE are replicated, and rows aren't compared.
+    /// Tables without a primary key while a member lacks the module: only INSERT and TRUNCATE are replicated, and rows aren't compared.
     #[serde(default)]
     pub insert_only: Vec<String>,
     /// Members that have not run the same schema changes as this node yet.

@@ -71,8 +71,25 @@ pub fn judge(
             verdict.report.waiting.push(waiting);
         }
     }
+    verdict
+        .findings
+        .extend(inserts_only(&verdict.report.insert_only));
     note_missing_here(local, others, roster, &mut verdict.report);
     verdict
+}
+
+/// Tables that still lack the trigger which sends their updates and deletes.
+fn inserts_only(tables: &[String]) -> Option<Finding> {
+    let first = tables.first()?;
+    Some(Finding {
+        severity: Health::Degraded,
+        code: "inserts_only".to_owned(),
+        text: format!(
+            "updates and deletes of {} tables, such as {first}, stay on their node until all members have loaded the server module",
+            tables.len()
+        ),
+        command: "upgrade pgaa-agent, then pgaa-agent node restart, on each node".to_owned(),
+    })
 }
 
 /// The catalogues of the other members, but for those that have other schema changes than this node:

@@ -38,20 +38,41 @@ pub fn write(action: Action, verdict: Verdict, local: Row, age: Age, remote: Opt
     log(message, detail(local, age, remote.unwrap_or(local)));
 }
 
+/// Logs that a change has found no row with its key.
+pub fn write_missing(action: Action, remote: Row) {
+    let message = [
+        format!("CONFLICT: remote {} on relation ", action.word()).as_bytes(),
+        &remote.table_name(),
+        b" replica identity index ",
+        &remote.index_name(),
+        b" (tuple not found). Resolution: skip.",
+    ]
+    .concat();
+    log(message, remote_detail(remote));
+}
+
 fn detail(local: Row, age: Age, remote: Row) -> Vec<u8> {
     let (origin, at) = match age {
         Age::Exact(commit) => (i32::from(commit.origin), timestamp(commit.at)),
         Age::NotAfter(_) | Age::Unknown => (-1, Vec::new()),
     };
-    let commit = worker::remote_commit();
-    // SAFETY: a copy of a variable of this process.
-    let lsn = unsafe { pg_sys::replorigin_session_origin_lsn };
     [
         b"existing local tuple {".as_slice(),
         &tuple(&local.fields()),
         format!("}} xid={},origin={origin},timestamp=", local.raw_xmin()).as_bytes(),
         &at,
-        b"; remote tuple {",
+        b"; ",
+        &remote_detail(remote),
+    ]
+    .concat()
+}
+
+fn remote_detail(remote: Row) -> Vec<u8> {
+    let commit = worker::remote_commit();
+    // SAFETY: a copy of a variable of this process.
+    let lsn = unsafe { pg_sys::replorigin_session_origin_lsn };
+    [
+        b"remote tuple {".as_slice(),
         &tuple(&remote.fields()),
         format!("}} in xact origin={},timestamp=", commit.origin).as_bytes(),
         &timestamp(commit.at),

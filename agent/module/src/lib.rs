@@ -3,12 +3,14 @@
 //! A fault here takes the database down. So it has no threads, no network and no shared memory, and never waits
 //! for the agent. Each hook calls its predecessor outside of `pg_guard`, which would rewrite that one's errors.
 
+mod changes;
 mod commits;
 mod confine;
 mod conflict_log;
 mod deferred;
 mod executor;
 mod generated;
+mod internal_trigger;
 mod native;
 mod own_function;
 mod row;
@@ -44,6 +46,7 @@ pub extern "C-unwind" fn _PG_init() {
         GucFlags::default(),
     );
     worker::install();
+    changes::install();
     native::install();
     confine::install();
     deferred::install();

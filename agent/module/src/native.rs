@@ -3,7 +3,7 @@
 //! In the catalog these functions are PL/pgSQL, whose body says what happens without the module. So no database or
 //! dump refers to this library. A function whose signature changes needs another name.
 
-use crate::{trigger, worker};
+use crate::{changes, internal_trigger, trigger, worker};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::CStr;
 
@@ -11,6 +11,10 @@ type Function = unsafe extern "C-unwind" fn(pg_sys::FunctionCallInfo) -> pg_sys:
 
 fn named(name: &[u8]) -> Option<Function> {
     Some(match name {
+        b"apply_row_change" => changes::apply_row_change,
+        b"receive_row_change" if worker::applies_for_mesh() => changes::receive_row_change,
+        b"send_row_change" => changes::send_row_change,
+        b"replace_trigger" => internal_trigger::replace_trigger,
         b"keep_newer_v1" if worker::applies_for_mesh() => trigger::keep_newer,
         b"check_deferred" => crate::deferred::check_deferred,
         b"defer_checks" => crate::deferred::trigger::defer_checks,

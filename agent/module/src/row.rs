@@ -64,28 +64,43 @@ impl Row {
         }
     }
 
-    /// The name of the index by which pglogical finds rows.
+    /// The name of the index that identifies rows.
     pub fn index_name(self) -> Vec<u8> {
-        // SAFETY: the table is open.
+        // SAFETY: a catalog lookup.
+        unsafe { bytes(pg_sys::get_rel_name(self.key_index().unwrap_or_default())) }
+    }
+
+    fn key_index(self) -> Option<pg_sys::Oid> {
+        // SAFETY: the table is open. The first call also fills rd_pkindex.
         unsafe {
-            bytes(pg_sys::get_rel_name(pg_sys::RelationGetReplicaIndex(
-                self.table,
-            )))
+            let identity = pg_sys::RelationGetReplicaIndex(self.table);
+            let is_primary = identity != pg_sys::InvalidOid && identity == (*self.table).rd_pkindex;
+            is_primary
+                .then_some(identity)
+                .or_else(|| crate::changes::key_index((*self.table).rd_id))
         }
     }
 
-    /// Does a row of the same table have another primary key? The index decides: 1.0 and 1.00 are one key.
+    pub fn tuple(self) -> pg_sys::HeapTuple {
+        self.tuple
+    }
+
+    /// Block and offset of a stored row.
+    pub fn place(self) -> (u32, u16) {
+        // SAFETY: the tuple is valid.
+        pgrx::itemptr::item_pointer_get_both(unsafe { (*self.tuple).t_self })
+    }
+
+    /// Does a row of the same table have another key? The index decides: 1.0 and 1.00 are one key.
     pub fn differs_in_key(self, other: Row) -> bool {
         let lock = pg_sys::RowExclusiveLock as pg_sys::LOCKMODE;
-        // SAFETY: a primary key is a B-tree on plain columns, with a collation and a comparison function for each.
+        // SAFETY: a key is a B-tree on plain columns, with a collation and a comparison function for each.
         // That function gets two values of its column, neither of them null.
         unsafe {
-            // This also fills rd_pkindex.
-            pg_sys::RelationGetReplicaIndex(self.table);
-            if self.table != other.table || (*self.table).rd_pkindex == pg_sys::InvalidOid {
+            let Some(key) = self.key_index().filter(|_| self.table == other.table) else {
                 return false;
-            }
-            let index = pg_sys::index_open((*self.table).rd_pkindex, lock);
+            };
+            let index = pg_sys::index_open(key, lock);
             let differs = (0..(*(*index).rd_index).indnkeyatts).any(|place| {
                 let column = *(*(*index).rd_index)
                     .indkey
@@ -136,7 +151,7 @@ impl Row {
         }
     }
 
-    fn datum(self, column: i16) -> Option<pg_sys::Datum> {
+    pub fn datum(self, column: i16) -> Option<pg_sys::Datum> {
         let column = NonZeroUsize::new(column.try_into().ok()?)?;
         // SAFETY: the callers take the column's number from this table's catalog entries.
         unsafe { pgrx::heap_getattr_raw(self.tuple, column, (*self.table).rd_att) }

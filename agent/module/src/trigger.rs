@@ -4,9 +4,9 @@
 //! place. So no database or dump refers to this library.
 
 use crate::row::Row;
-use crate::rule::{self, Age, Verdict};
+use crate::rule::{self, Age, Commit, Verdict};
 use crate::worker::{self, Action};
-use crate::{commits, conflict_log};
+use crate::{commits, conflict_log, internal_trigger};
 use pgrx::{pg_guard, pg_sys};
 use std::ptr::null_mut;
 
@@ -14,11 +14,7 @@ use std::ptr::null_mut;
 pub unsafe extern "C-unwind" fn keep_newer(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
     // SAFETY: the kind of call is checked first. The table and its rows stay valid until this returns.
     unsafe {
-        let trigger =
-            pgrx::called_as_trigger(call).then(|| &*(*call).context.cast::<pg_sys::TriggerData>());
-        let Some(trigger) = trigger.filter(|trigger| !trigger.tg_trigtuple.is_null()) else {
-            pgrx::error!("this function must be called by a row trigger");
-        };
+        let trigger = internal_trigger::row_trigger(call);
         let (old, new) = (trigger.tg_trigtuple, trigger.tg_newtuple);
         let local = Row::new(trigger.tg_relation, old);
         let result = if pgrx::trigger_fired_by_update(trigger.tg_event) {
@@ -50,14 +46,23 @@ fn allows_update(local: Row, remote: Row) -> bool {
 
 fn allows_delete(local: Row) -> bool {
     let age = commits::age(local.raw_xmin(), local.is_frozen());
-    let verdict = match (rule::decide(age, worker::remote_commit()), age) {
+    conclude(
+        decide_delete(age, worker::remote_commit()),
+        local,
+        age,
+        None,
+    )
+}
+
+/// May this commit remove a row version of this age?
+pub fn decide_delete(age: Age, remote: Commit) -> Verdict {
+    match (rule::decide(age, remote), age) {
         // A migration that rewrites a table must not bring back the rows that were deleted meanwhile.
         (Verdict::KeepLocal, Age::Exact(commit)) if commits::changed_schema(commit.at) => {
             Verdict::ApplyAndLog
         }
         (verdict, _) => verdict,
-    };
-    conclude(verdict, local, age, None)
+    }
 }
 
 /// Logs the conflict, if there is one. Returns whether the change is applied.

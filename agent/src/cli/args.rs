@@ -119,7 +119,7 @@ pub enum Command {
     /// Compare the rows and the schema of all nodes; repair rows
     ///
     /// Applications can write meanwhile. Exit codes: 2 if rows differ. 1 if data was not compared (a node
-    /// doesn't answer, a table has no primary key, large objects), if the schema differs (indexes, columns,
+    /// doesn't answer, unlogged tables, large objects), if the schema differs (indexes, columns,
     /// privileges and so on), or if rows refer to rows that don't exist. Otherwise 0.
     Verify {
         /// SCHEMA.TABLE, or only TABLE if the name is unique; all tables if none is given
@@ -133,6 +133,9 @@ pub enum Command {
         /// With --repair: only show which version would be kept, and why
         #[arg(long, requires = "repair")]
         dry_run: bool,
+        /// With --repair: give all nodes the rows that this node has in the named tables
+        #[arg(long, value_name = "NODE", requires_all = ["repair", "tables"])]
+        from: Option<String>,
         /// Resume the last interrupted comparison of this node, with its original options
         #[arg(long, conflicts_with_all = ["tables", "no_throttle", "repair"])]
         resume: bool,

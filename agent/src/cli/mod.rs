@@ -115,6 +115,7 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
             no_throttle,
             repair,
             dry_run,
+            from,
             resume,
             output,
         } => {
@@ -127,6 +128,7 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
                 tables,
                 eager: no_throttle,
                 repair_mode,
+                from,
                 resume,
             };
             drive(verify::verify(g, wish, output.output))

@@ -286,6 +286,7 @@ impl Client {
                 RepairMode::On => 2,
             },
             resume: wish.resume,
+            from: wish.from,
         });
         match timeout(self.patience, asked).await {
             Ok(Ok(answer)) => Ok(Documents {

@@ -205,6 +205,7 @@ impl Control for Service {
             eager,
             repair_mode,
             resume,
+            from,
         } = request.into_inner();
         let repair_mode = match repair_mode {
             0 => RepairMode::Off,
@@ -220,6 +221,7 @@ impl Control for Service {
             eager,
             repair_mode,
             resume,
+            from,
         });
         let news = news.map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
         Ok(Response::new(Feed::new(

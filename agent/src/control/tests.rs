@@ -44,6 +44,7 @@ impl ControlHost for Host {
             eager,
             repair_mode,
             resume,
+            ..
         } = wish;
         anyhow::ensure!(!resume, "no comparison was interrupted");
         let (news, reader) = mpsc::channel(2);
@@ -340,6 +341,7 @@ async fn a_comparison_is_told_as_it_goes_and_only_to_those_who_may_act() {
         eager: true,
         repair_mode: RepairMode::On,
         resume: false,
+        from: None,
     };
     let mut news = client.verify(wish.clone()).await.unwrap();
     let told = client.next(&mut news).await.unwrap().unwrap();

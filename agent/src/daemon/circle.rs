@@ -34,6 +34,7 @@ pub struct Circle<'a> {
     node: &'a Arc<Node>,
     members: Vec<Member>,
     silent: BTreeSet<NodeId>,
+    chosen: Option<usize>,
 }
 
 impl<'a> Circle<'a> {
@@ -47,6 +48,7 @@ impl<'a> Circle<'a> {
                     node,
                     members,
                     silent: BTreeSet::new(),
+                    chosen: None,
                 },
                 left_out,
             );
@@ -88,9 +90,20 @@ impl<'a> Circle<'a> {
                 node,
                 members,
                 silent,
+                chosen: None,
             },
             left_out,
         )
+    }
+
+    /// Declares the member with this name right in all repairs.
+    pub fn choose(&mut self, name: &str) {
+        self.chosen = self.members.iter().position(|member| member.name == name);
+    }
+
+    /// Its place among [`Circle::nodes`].
+    pub fn chosen(&self) -> Option<usize> {
+        self.chosen
     }
 
     /// The members whose rows count, and that can't be asked.

@@ -19,6 +19,7 @@ mod home;
 mod incidents;
 mod join;
 mod kept;
+mod keyless;
 mod keys;
 mod knowledge;
 mod lease;
@@ -361,6 +362,7 @@ fn spawn_speakers(tasks: &mut Tasks, node: &Arc<Node>) {
     speaker("membership", Box::pin(membership::finish(shared())));
     speaker("join", Box::pin(join::run(shared())));
     speaker("rows", Box::pin(rows::run(shared())));
+    speaker("keyless", Box::pin(keyless::run(shared())));
     speaker("relay", Box::pin(rows::retain_changes(shared())));
     speaker("incidents", Box::pin(incidents::run(shared())));
     speaker("schema lease", Box::pin(schema::lease::run(shared())));

@@ -124,6 +124,7 @@ fn findings(node: &Node) -> Vec<Finding> {
         command: problem.command.clone(),
     }));
     findings.extend(rows_findings(node));
+    findings.extend(super::keyless::findings(node));
     findings
 }
 

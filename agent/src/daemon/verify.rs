@@ -72,6 +72,18 @@ pub async fn answer(node: &Node, table: &str, ask: CompareAsk) -> anyhow::Result
 /// and can be gone on with then.
 pub fn start(node: &Arc<Node>, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<News>> {
     let before = wish.resume.then(|| broken_off(node)).transpose()?;
+    if let Some(name) = &wish.from {
+        let named = Circle::gather(node)
+            .0
+            .names()
+            .iter()
+            .filter(|one| *one == name)
+            .count();
+        anyhow::ensure!(
+            named == 1,
+            "{name} is not the name of one member that answers: pgaa-agent node list"
+        );
+    }
     let (news, reader) = mpsc::channel(NEWS_MAX);
     let node = Arc::clone(node);
     tokio::spawn(async move {
@@ -89,9 +101,12 @@ async fn compare_all(
     (wish, before): (ComparisonRequest, Option<Course>),
     news: &mpsc::Sender<News>,
 ) {
-    let (circle, left_out) = Circle::gather(node);
+    let (mut circle, left_out) = Circle::gather(node);
     let at_once = before.is_none();
     let wish = before.as_ref().map_or(wish, |before| before.wish.clone());
+    if let Some(name) = &wish.from {
+        circle.choose(name);
+    }
     let kept = match before {
         Some(course) => Kept::go_on(node, course),
         None => Kept::begin(node, wish.clone(), circle.nodes()),
@@ -187,13 +202,63 @@ async fn one_table(
     if let Some(report) = kept.finished(name) {
         return report;
     }
+    let node = circle.node();
+    let kind = tokio::try_join!(
+        node.postgres.is_keyless(name),
+        node.postgres.needs_choice(name)
+    );
+    let (keyless, needs_choice) = match kind {
+        Ok(kind) => kind,
+        Err(error) => return TableReport::failed(name, error.to_string()),
+    };
+    let refusal = match (&wish.from, circle.chosen()) {
+        (Some(from), None) => Some(format!("{from} is no member that answers")),
+        (None, _) if needs_choice => Some("choose the node that is right with --from".to_owned()),
+        _ => (keyless && !left_out.is_empty()).then(|| left_out.join("; ")),
+    };
+    let mode = refusal
+        .as_ref()
+        .map_or(wish.repair_mode, |_| RepairMode::Off);
+    let mut report = match keyless {
+        true => super::keyless::verify(circle, name, wish.eager, mode)
+            .await
+            .unwrap_or_else(|failure| TableReport::failed(name, failure.to_string())),
+        false => keyed_table((circle, left_out), (kept, wish), (name, mode), place).await,
+    };
+    if mode != wish.repair_mode {
+        report
+            .different
+            .iter_mut()
+            .for_each(|row| row.ruling.clone_from(&refusal));
+    }
+    node.rows.send_if_modified(|view| match report.finding() {
+        ComparisonResult::Different => !needs_choice && view.differing.insert(name.to_owned()),
+        ComparisonResult::Equal => left_out.is_empty() && view.differing.remove(name),
+        ComparisonResult::Open => false,
+    });
+    if needs_choice
+        && report.finding() == ComparisonResult::Equal
+        && let Err(failure) = super::keyless::announce(circle, name, false).await
+    {
+        warn!("some members notice later that {name} is equal: {failure}");
+    }
+    kept.finish(&report);
+    report
+}
+
+async fn keyed_table(
+    (circle, left_out): (&Circle<'_>, &[String]),
+    (kept, wish): (&Kept<'_>, &ComparisonRequest),
+    (name, mode): (&str, RepairMode),
+    place: (usize, usize, &mpsc::Sender<News>),
+) -> TableReport {
     let repaired = AtomicUsize::new(0);
     let compared = match kept.parted(circle) {
         Some(why) => Err(ComparisonFailure(why)),
         None => {
             let note = |shape, done: &ComparisonProgress| kept.note(name, shape, done);
             let mut host = MemberTables::new(circle, wish.eager, place, &note);
-            if wish.repair_mode == RepairMode::On && circle.silent().is_empty() {
+            if mode == RepairMode::On && circle.silent().is_empty() {
                 host.overflow = Overflow::Repair(&repaired);
             }
             let first = verify(&host, name, &mut kept.part(name).await).await;
@@ -211,23 +276,16 @@ async fn one_table(
         Err(failure) => TableReport::failed(name, failure.to_string()),
     };
     report.repaired_unlisted = repaired.into_inner() as u64;
-    super::rows::treat(
-        circle.node(),
-        (circle, left_out),
-        &mut report,
-        wish.repair_mode,
-    )
-    .await;
-    circle
-        .node()
-        .rows
-        .send_if_modified(|view| match report.finding() {
-            ComparisonResult::Different => view.differing.insert(name.to_owned()),
-            ComparisonResult::Equal => left_out.is_empty() && view.differing.remove(name),
-            ComparisonResult::Open => false,
-        });
-    kept.finish(&report);
+    super::rows::treat(circle.node(), (circle, left_out), &mut report, mode).await;
     report
+}
+
+/// Compares a table that has a key, and queues no row.
+pub async fn only_compare(circle: &Circle<'_>, table: &str) -> Result<Verdict, ComparisonFailure> {
+    let (news, _) = mpsc::channel(1);
+    let host = MemberTables::new(circle, false, (1, 1, &news), &|_, _| ());
+    circle.fence().await?;
+    verify(&host, table, &mut ComparisonProgress::default()).await
 }
 
 /// Compares a table as a whole, of this node's own accord, from where it was broken off.

@@ -23,8 +23,9 @@ pub use peers::{PeerError, Peers};
 pub use server::{ServeError, serve};
 pub use types::{
     AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CheckAsk, CompareAnswer, CompareAsk,
-    Enrolled, KeysAnswer, MembershipAnswer, MembershipAsk, MembershipQuestion, MeshHost,
-    PairingAnswer, PairingHost, PairingQuestion, ProcessClaim, Refusal, SentKeys,
+    Enrolled, KeylessAnswer, KeylessAsk, KeysAnswer, MembershipAnswer, MembershipAsk,
+    MembershipQuestion, MeshHost, PairingAnswer, PairingHost, PairingQuestion, ProcessClaim,
+    Refusal, SentKeys,
 };
 
 /// Version of the pairing protocol; both sides must speak the same.

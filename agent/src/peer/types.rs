@@ -8,9 +8,12 @@ use pgaa_core::clock::pair::Instants;
 use pgaa_core::founding::{Hello, Request, Response};
 use pgaa_core::ids::{KeyPrint, LineageId, Name, NodeId};
 use pgaa_core::join::{LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
+use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair};
 use pgaa_core::membership::{MemberAsk, MemberChange, MemberVerdict};
 use pgaa_core::roster::Roster;
-use pgaa_core::rows::{Content, Moment, Referrers, Repair, RepairOutcome, Seen, ValuePart};
+use pgaa_core::rows::{
+    Content, Moment, Referrers, Repair, RepairOutcome, RowValues, Seen, ValuePart,
+};
 use pgaa_core::schema::lease;
 use pgaa_core::unreplicated::Unreplicated;
 use pgaa_core::verify::{Definition, Digest, Key, Orphans, PieceName, Pieces, Range, RowHash};
@@ -235,11 +238,41 @@ pub enum CheckAsk {
     Repair(Vec<Repair>),
     /// Which rows refer to the one with this key.
     Referrers(Key),
+    /// About a table whose differences the row check can't decide.
+    Keyless(KeylessAsk),
 }
 
-/// The answer to it, in the order of what was asked.
+/// A question about such a table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeylessAsk {
+    /// Count its rows, from this page on.
+    Buckets(BucketQuery, u32),
+    /// The values of the rows with these hashes, from this page on.
+    Contents(Vec<u64>, u32),
+    /// Add and remove rows, by this rule.
+    Repair(Vec<CountRepair>, String),
+    /// Whether a comparison has found differences.
+    Differs(bool),
+}
+
+/// The answer to it. What was not asked for is empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeylessAnswer {
+    /// Equal where the table's columns are.
+    pub shape: i64,
+    /// The first page that was not read; `None` at the table's end.
+    pub next_page: Option<u32>,
+    /// By their numbers.
+    pub buckets: BTreeMap<u64, Bucket>,
+    /// By their hashes.
+    pub contents: BTreeMap<u64, RowValues>,
+}
+
+/// The answer to a [`CheckAsk`], in the order of what was asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckAnswer {
+    /// See [`KeylessAsk`].
+    Keyless(KeylessAnswer),
     /// What it knows, and when it looked.
     Seen(Moment, Vec<Seen>),
     /// The keys.

@@ -12,7 +12,9 @@ use super::session::{Session, SqlError, column, sql};
 use super::suspects;
 use super::undecided::CONFLICTS_SLOT;
 use log::warn;
-use pgaa_core::rows::{DecodedChange, DecodedRow, NamedBy, Suspect, decode, key_of, written};
+use pgaa_core::rows::{
+    DecodedChange, DecodedRow, NamedBy, Suspect, decode, key_of, row_change, written,
+};
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -320,25 +322,39 @@ async fn gone(session: &Session, part: &WalPart) -> Result<Vec<Suspect>, SqlErro
     let mut rows: BTreeMap<String, Vec<(DecodedChange, i64, Option<DecodedRow>)>> = BTreeMap::new();
     let mut whole: BTreeSet<String> = BTreeSet::new();
     for ((line, at_us), next) in part.gone.iter().zip(&part.next) {
-        match decode(line) {
+        let message = written(line).ok().flatten();
+        let (decoded, new) = match message.as_ref().and_then(row_change) {
+            Some((old, new)) => (Ok(Some(old)), new),
+            None => (decode(line), message),
+        };
+        match decoded {
             Ok(Some(DecodedChange::Emptied { tables })) => whole.extend(tables),
             Ok(Some(change @ DecodedChange::Gone { .. })) => {
                 let DecodedChange::Gone { table, .. } = &change else {
                     continue;
                 };
                 let list = rows.entry(table.clone()).or_default();
-                let mut lines = std::iter::once(line).chain(next);
-                list.push((change, *at_us, lines.find_map(|line| written(line).ok()?)));
+                list.push((
+                    change,
+                    *at_us,
+                    new.or_else(|| written(next.as_ref()?).ok()?),
+                ));
             }
             Ok(None) => {}
             Err(error) => warn!("{error}: a delete may go unnoticed"),
         }
     }
     let mut found = Vec::new();
-    for (table, gone) in rows {
+    for (table, mut gone) in rows {
         let Some(queries) = queries_if_any(session, &table).await? else {
             continue;
         };
+        // With REPLICA IDENTITY FULL every update has an old key.
+        gone.retain(|(old, _, new)| {
+            new.as_ref().is_none_or(|new| {
+                new.inserted || key_of(&new.columns, &queries.key) != old.key(&queries.key)
+            })
+        });
         let keys: Vec<_> = gone
             .iter()
             .filter_map(|(c, ..)| c.key(&queries.key))

@@ -26,6 +26,7 @@ mod incidents;
 mod indexes;
 mod inspect;
 mod join;
+mod keyless;
 pub mod layout;
 #[cfg(test)]
 mod lint;
@@ -62,6 +63,7 @@ mod suspects;
 mod tables;
 pub mod trial;
 mod undecided;
+mod unverified;
 mod views;
 mod wire;
 
@@ -74,6 +76,7 @@ pub use heartbeat::Flush;
 pub use incidents::{Incident, Remedy};
 pub use inspect::Inspector;
 pub use join::{CopyInto, CopySession};
+pub use keyless::TablePart;
 pub use lost::WholeRow;
 pub use mesh::{RetiredOrigin, Slot, Subscription};
 pub use pass::Passed;
@@ -91,6 +94,7 @@ pub use source::{DecodedTransaction, Snapshot, SnapshotReader, Source, SourceErr
 pub use spool::Spool;
 pub use suspects::Named;
 pub use undecided::CONFLICTS_SLOT;
+pub use unverified::UnverifiedTable;
 pub use wire::{ServerRefusal, WireError};
 
 use crate::config::Settings;
@@ -109,7 +113,7 @@ pub const OWN_SET: &str = "pgaa";
 /// scripts know.
 pub const USER_SET: &str = "default";
 
-/// The replication set of tables without a primary key: only INSERT and TRUNCATE are replicated.
+/// The replication set of tables whose updates and deletes the server module sends, and of `pgaa.row_change`.
 pub const INSERT_ONLY_SET: &str = "default_insert_only";
 
 /// What every subscription of the mesh subscribes to. `ddl_sql` is left out: the statement that

@@ -185,9 +185,9 @@ async fn changed(session: &Session) -> Result<Vec<Changed>, SqlError> {
 
 /// The rows that this node has written since the author of the change last knew its rows.
 async fn written(session: &Session, changed: &Changed) -> Result<Vec<Suspect>, SqlError> {
-    // Dropped since, or without a primary key.
+    // Dropped since, or without a key.
     let Some(queries) = queries_if_any(session, &changed.table).await? else {
-        return Ok(Vec::new());
+        return Ok(vec![Suspect::whole(&changed.table, NamedBy::Schema)]);
     };
     if changed.since_us == 0 {
         return Ok(vec![Suspect::whole(&changed.table, NamedBy::Schema)]);

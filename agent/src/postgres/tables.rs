@@ -32,7 +32,8 @@ pub(super) async fn read(
     in_mesh: bool,
 ) -> Result<Structure, SqlError> {
     let sql = sql!("tables");
-    let rows = session.rows(&sql, &[excluded]).await?;
+    let in_full = migrated && sends_row_changes(session).await?;
+    let rows = session.rows(&sql, &[excluded, &in_full]).await?;
     let replicated = match prepared {
         true => members(session).await?,
         false => BTreeSet::new(),
@@ -62,11 +63,18 @@ pub(super) async fn read(
         schema_changes,
         new_owners,
         awaits_upgrade: migrated && schema::awaits_upgrade(session).await?,
-        unreplicated: unreplicated(session, excluded).await?,
+        unreplicated: unreplicated(session, excluded, in_full).await?,
         replica_triggers: replica_triggers(session, excluded).await?,
         tables,
         has_rows,
     })
+}
+
+async fn sends_row_changes(session: &Session) -> Result<bool, SqlError> {
+    Ok(session
+        .maybe(&sql!("row_changes_sent"), &[])
+        .await?
+        .is_some())
 }
 
 async fn members(session: &Session) -> Result<BTreeSet<u32>, SqlError> {
@@ -104,10 +112,11 @@ async fn plain_sequences(
 async fn unreplicated(
     session: &Session,
     excluded: &Vec<String>,
+    in_full: bool,
 ) -> Result<Vec<Unreplicated>, SqlError> {
     let sql = sql!("unreplicated");
     let mut found = Vec::new();
-    for row in session.rows(&sql, &[excluded]).await? {
+    for row in session.rows(&sql, &[excluded, &in_full]).await? {
         let word: String = column(sql.name, &row, 0)?;
         let kind = UnreplicatedKind::from_word(&word);
         found.push(Unreplicated {
@@ -173,7 +182,8 @@ impl Postgres {
     /// What the database holds and pglogical doesn't replicate, by kind.
     pub async fn unreplicated(&self) -> Result<Vec<Unreplicated>, SqlError> {
         let session = self.take(Purpose::Look).await?;
-        let found = unreplicated(&session, &self.inner.excluded_schemas).await?;
+        let in_full = sends_row_changes(&session).await?;
+        let found = unreplicated(&session, &self.inner.excluded_schemas, in_full).await?;
         self.give_back(session);
         Ok(found)
     }

@@ -23,6 +23,7 @@ mod harness;
 mod intruders;
 mod join;
 mod judge;
+mod keyless;
 mod keys;
 mod large;
 mod last_write;

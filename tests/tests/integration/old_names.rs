@@ -27,11 +27,11 @@ fn old_commands_print_old_fields_and_codes() -> Result<()> {
             "{nodes:?}"
         );
         a.application_sql(
-            "create table public.t (id bigserial primary key); create table public.keyless (n int)",
+            "create table public.t (id bigserial primary key); create unlogged table public.cache (n int)",
         )?;
         cluster.eventually(seconds(30), "all nodes have the tables", |_| {
             a.order(&["verify", "--eager", "t"])?;
-            a.tells("no_primary_key", "public.keyless")
+            a.tells("not_replicable", "public.cache")
         })?;
         prints(a, "sequences list -o json", r#""in_step":true"#)?;
         b.sql_unsent("insert into public.t values (1)")?;

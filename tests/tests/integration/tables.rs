@@ -62,14 +62,15 @@ fn differing_then_alike(cluster: &Cluster, [a, b, c]: [&Node; 3]) -> Result<()> 
 
 fn no_primary_key(cluster: &Cluster, node: &Node) -> Result<()> {
     cluster.change_schema("create table public.log (line text)")?;
-    cluster.eventually(seconds(20), "a table without primary key is named", |_| {
-        let tables = node.status()?.tables;
-        let mut found = tables.unreplicated.iter();
-        let keyless = found.find(|one| one.kind == UnreplicatedKind::NoPrimaryKey);
-        let names = &keyless.context("none is")?.names;
-        ensure!(*names == ["public.log"], "{names:?}");
-        Ok(())
+    cluster.eventually(seconds(20), "a table without a key is replicated", |c| {
+        c.replicates(&["public.log"])
     })?;
+    let unreplicated = node.status()?.tables.unreplicated;
+    ensure!(
+        unreplicated
+            .iter()
+            .all(|one| one.kind != UnreplicatedKind::NoPrimaryKey)
+    );
     cluster.change_schema(
         "alter table public.log add id uuid primary key default gen_random_uuid()",
     )?;

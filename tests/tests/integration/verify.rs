@@ -213,6 +213,9 @@ fn what_is_not_replicated_is_not_called_equal(cluster: &Cluster, a: &Node, b: &N
          create unlogged table public.cache (id int primary key);
          create materialized view public.totals as select count(*) from public.shared",
     )?;
+    cluster.eventually(seconds(20), "the log is replicated", |c| {
+        c.replicates(&["public.log"])
+    })?;
     b.sql("insert into public.log values ('only here'); select lo_create(0)")?;
     let report = verify(a, &["--no-throttle"])?;
     ensure!(report.finding() == ComparisonResult::Open, "{report:?}");
@@ -221,11 +224,12 @@ fn what_is_not_replicated_is_not_called_equal(cluster: &Cluster, a: &Node, b: &N
         let mut of_kind = found.iter().filter(|one| one.kind == kind);
         of_kind.any(|one| one.counts == counts.map(Some) && one.names == names)
     };
-    ensure!(found(
-        UnreplicatedKind::NoPrimaryKey,
-        [1, 1, 1],
-        &["public.log"]
-    ));
+    ensure!(
+        report
+            .tables
+            .iter()
+            .any(|one| one.table == "public.log" && one.finding() == ComparisonResult::Equal)
+    );
     ensure!(found(
         UnreplicatedKind::Unlogged,
         [1, 1, 1],
@@ -239,11 +243,7 @@ fn what_is_not_replicated_is_not_called_equal(cluster: &Cluster, a: &Node, b: &N
     ensure!(found(UnreplicatedKind::LargeObject, [0, 1, 0], &[]));
     let shown = a.ask(&["verify", "--no-throttle"])?;
     let text = String::from_utf8_lossy(&shown.stdout).into_owned();
-    for expected in [
-        "NOT COMPARED",
-        "1 table without a primary key: public.log",
-        "1 large object (a 0, b 1, c 0)",
-    ] {
+    for expected in ["NOT COMPARED", "1 large object (a 0, b 1, c 0)"] {
         ensure!(text.contains(expected), "no {expected:?} in\n{text}");
     }
     // What was named is compared, and nothing else was asked for.

@@ -3,7 +3,7 @@
 
 use super::decoded::{BadLine, DecodedChange, DecodedRow, decode, written};
 use super::rivals::key_of;
-use super::{Key, NamedBy, RowValues, Suspect};
+use super::{Key, NamedBy, ROW_CHANGES, RowValues, Suspect, row_change};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Rows of one table that are named one by one. With more the table is compared as a whole.
@@ -36,6 +36,8 @@ pub enum ChangedTable {
 pub struct Changes {
     /// By table: schema.table, quoted where needed.
     pub tables: BTreeMap<String, ChangedTable>,
+    /// The tables without a key that it has changed. They are compared, but not repaired.
+    pub keyless: BTreeSet<String>,
     /// The tables that it has emptied. What it had done to them before is over.
     pub emptied: BTreeSet<String>,
     /// Those of them in which it has done more afterwards than to insert rows.
@@ -47,8 +49,8 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Takes one line. `keys` are the columns of the primary key of each table that is replicated here, none
-    /// where only inserts are. Returns a row that must be inserted where the transaction is not applied: by
+    /// Takes one line. `keys` are the columns of the key of each table that is replicated here, if it
+    /// has one. Returns a row that must be inserted where the transaction is not applied: by
     /// comparing, such a table would get its rows late, or never.
     pub fn take(
         &mut self,
@@ -63,6 +65,9 @@ impl Changes {
         {
             self.note_schema_change(row.columns);
             return Ok(None);
+        }
+        if table.is_some_and(|(name, _)| name == ROW_CHANGES) {
+            return Ok(written(line)?.filter(|message| self.take_row_change(message, keys)));
         }
         if table.is_some_and(|(name, _)| self.is_ours(name)) {
             return Ok(None);
@@ -80,6 +85,7 @@ impl Changes {
         };
         let names = keys.get(&row.table);
         if names.is_some_and(Vec::is_empty) {
+            self.keyless.insert(row.table.clone());
             return Ok(Some(row).filter(|row| row.inserted));
         }
         let key = names.and_then(|names| key_of(&row.columns, names));
@@ -91,6 +97,27 @@ impl Changes {
             self.rewritten.insert(row.table.clone());
         }
         Ok(Some(row).filter(|row| row.inserted))
+    }
+
+    /// Returns whether the change must be repeated, because no key lets the row check stand in for it.
+    fn take_row_change(
+        &mut self,
+        message: &DecodedRow,
+        keys: &BTreeMap<String, Vec<String>>,
+    ) -> bool {
+        let Some((ref old @ DecodedChange::Gone { ref table, .. }, new)) = row_change(message)
+        else {
+            return false;
+        };
+        let Some(names) = keys.get(table).filter(|names| !names.is_empty()) else {
+            self.keyless.insert(table.clone());
+            return true;
+        };
+        // The table's own line follows with the new row.
+        if new.is_none_or(|new| key_of(&new.columns, names) != old.key(names)) {
+            self.remove(old, keys);
+        }
+        false
     }
 
     /// Is it a table of the mesh or of pglogical? Their rows are not compared.
@@ -117,8 +144,8 @@ impl Changes {
             return;
         };
         let names = keys.get(table);
-        // Of tables without a key only inserts are replicated.
         if names.is_some_and(Vec::is_empty) {
+            self.keyless.insert(table.clone());
             return;
         }
         if self.emptied.contains(table) {
@@ -129,7 +156,11 @@ impl Changes {
 
     fn empty(&mut self, tables: Vec<String>, keys: &BTreeMap<String, Vec<String>>) {
         for table in tables {
-            if self.is_ours(&table) || keys.get(&table).is_some_and(Vec::is_empty) {
+            if self.is_ours(&table) {
+                continue;
+            }
+            if keys.get(&table).is_some_and(Vec::is_empty) {
+                self.keyless.insert(table);
                 continue;
             }
             if self.tables.remove(&table).is_some() && self.emptied.contains(&table) {
@@ -189,7 +220,8 @@ impl Changes {
             deleted_us: gone.then_some(at_us),
             ..suspect
         };
-        let mut suspects = Vec::new();
+        let whole = |table: &String| skipped(Suspect::whole(table, NamedBy::Skipped), false);
+        let mut suspects: Vec<_> = self.keyless.iter().map(whole).collect();
         for (table, changed) in &self.tables {
             match changed {
                 ChangedTable::Rows(rows) => {

@@ -1,7 +1,7 @@
 //! One round of the check: what was named is compared behind a fence. `repair` does the rest.
 
 use super::repair::{Wrong, repair_all};
-use super::rule::{Reason, Ruling, judge};
+use super::rule::{Reason, Ruling, follow, judge};
 use super::{LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Stamp};
 use crate::ids::NodeId;
 use crate::verify::{Key, batches};
@@ -149,6 +149,10 @@ pub trait Rows: Sync {
     /// Is a member missing among [`Rows::nodes`]? Then the others are no majority that could decide about a row.
     fn is_partial(&self) -> bool {
         false
+    }
+    /// The place of the node that an operator has declared right.
+    fn chosen(&self) -> Option<usize> {
+        None
     }
     /// Repairs rows on a node, each for itself; the outcomes in the same order.
     fn repair(
@@ -344,7 +348,9 @@ async fn wrong<H: Rows>(
     let nodes = host.nodes();
     let mut wrong = Vec::new();
     for (key, (looked, seen)) in look(host, table, keys).await? {
-        let ruling = judge(&nodes, &seen);
+        let ruling = host
+            .chosen()
+            .map_or_else(|| judge(&nodes, &seen), |place| follow(place, &seen));
         if ruling == Ruling::Equal {
             round.note_equal(host, key, &seen);
         } else if before.get(&key) != Some(&seen) {

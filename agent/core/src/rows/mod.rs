@@ -15,6 +15,7 @@ pub mod incident;
 mod referrers;
 mod repair;
 mod rivals;
+mod row_change;
 mod rule;
 #[cfg(test)]
 mod tests;
@@ -27,13 +28,14 @@ pub use check::{
 pub use decoded::{DecodedChange, DecodedRow, decode, written};
 pub use referrers::Referrers;
 pub use rivals::{key_of, outlives};
+pub use row_change::{ROW_CHANGES, row_change};
 pub use rule::{Reason, Ruling, judge};
 
 use crate::ids::NodeId;
 use crate::status::TablesReport;
 use crate::verify::{Key, RowHash};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Which version of a row it is: its commit time and the node that committed it, in the order of
@@ -144,6 +146,15 @@ pub struct RowsView {
     /// Tables in which the last `verify` on this node found rows that differ, and left them.
     #[serde(default)]
     pub differing: BTreeSet<String>,
+    /// Tables that differ until an operator chooses the node that is right.
+    #[serde(default)]
+    pub diverged: BTreeSet<String>,
+    /// Tables that may be such, and wait to be compared.
+    #[serde(default)]
+    pub unverified: BTreeSet<String>,
+    /// The checks of such tables that have been failing for a while, and why.
+    #[serde(default)]
+    pub delayed: BTreeMap<String, String>,
     /// Incidents that nobody has decided yet.
     #[serde(default)]
     pub incidents: incident::IncidentCounts,
@@ -169,7 +180,7 @@ impl RowsView {
     /// Is everything that was named known to be the same on all nodes?
     #[must_use]
     pub fn is_clean(&self) -> bool {
-        self.checked && self.waiting == 0
+        self.checked && self.waiting == 0 && self.unverified.is_empty()
     }
 
     /// Takes why nothing can be checked. Has anything changed?

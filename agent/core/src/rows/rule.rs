@@ -40,6 +40,8 @@ pub enum Reason {
     AuthorGone,
     /// No version has a known author: most nodes decide.
     Majority,
+    /// An operator has said which node is right.
+    Chosen,
 }
 
 impl Reason {
@@ -54,6 +56,7 @@ impl Reason {
             Reason::DeletesUnknown => "deletes unknown",
             Reason::AuthorGone => "its author was removed or is down",
             Reason::Majority => "majority",
+            Reason::Chosen => "chosen by an operator",
         }
     }
 }
@@ -74,6 +77,16 @@ pub fn judge(nodes: &[NodeId], seen: &[Seen]) -> Ruling {
             Ruling::Stays(best_copy(nodes, seen, place), reason)
         }
         ruling @ (Ruling::Stays(..) | Ruling::Equal | Ruling::Goes(_)) => ruling,
+    }
+}
+
+/// Judges a row by what the node at this place holds.
+pub(super) fn follow(chosen: usize, seen: &[Seen]) -> Ruling {
+    let hash = |one: &Seen| one.row.map(|row| row.hash);
+    match seen.get(chosen).and_then(hash) {
+        right if seen.iter().all(|one| hash(one) == right) => Ruling::Equal,
+        Some(_) => Ruling::Stays(chosen, Reason::Chosen),
+        None => Ruling::Goes(Reason::Chosen),
     }
 }
 

@@ -28,6 +28,9 @@ pub struct ComparisonRequest {
     /// What is done about rows that differ.
     #[serde(alias = "mending")]
     pub repair_mode: RepairMode,
+    /// The name of the node whose rows are right, whatever the rule says.
+    #[serde(default)]
+    pub from: Option<String>,
     /// Go on with the comparison that was broken off last, whatever else is wished.
     pub resume: bool,
 }

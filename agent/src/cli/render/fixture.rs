@@ -203,6 +203,9 @@ pub fn mesh() -> StatusReport {
         },
         rows: RowsView {
             differing: Default::default(),
+            diverged: Default::default(),
+            unverified: Default::default(),
+            delayed: Default::default(),
             incidents: Default::default(),
             lost: false,
             waiting: 12,

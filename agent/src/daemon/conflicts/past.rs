@@ -9,7 +9,7 @@ use crate::daemon::node::Node;
 use crate::events::Severity;
 use crate::postgres::Passed;
 use pgaa_core::conflicts::Commit;
-use pgaa_core::rows::{ChangedTable, Changes, NamedBy, Suspect};
+use pgaa_core::rows::{ChangedTable, Changes, NamedBy, ROW_CHANGES, Suspect};
 use pgaa_core::verify::Key;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,10 +63,13 @@ pub(super) async fn go_past(
     }
     if let Some((rows, without)) = passed.inserted {
         let lost: BTreeSet<String> = without.into_iter().chain(full).collect();
-        let lost: Vec<String> = lost.into_iter().filter(|one| !is_compared(one)).collect();
+        let lost: Vec<String> = lost
+            .into_iter()
+            .filter(|one| !is_compared(one) && one != ROW_CHANGES)
+            .collect();
         if !lost.is_empty() {
             told += &format!(
-                "; rows of {} can't be inserted here, nor compared without a primary key: they are in {}",
+                "; rows of {} can't be inserted here, nor repaired without a key: they are in {}",
                 lost.join(", "),
                 rows.keep().display()
             );
@@ -109,7 +112,11 @@ fn told(changes: &Changes) -> String {
         let tables: Vec<&str> = changes.emptied.iter().map(String::as_str).collect();
         parts.push(format!("{} were emptied here as well", tables.join(", ")));
     }
-    let compared: Vec<String> = changes.tables.iter().map(one).collect();
+    let keyless = changes
+        .keyless
+        .iter()
+        .map(|table| format!("all of {table}"));
+    let compared: Vec<String> = changes.tables.iter().map(one).chain(keyless).collect();
     if !compared.is_empty() {
         parts.push(format!(
             "{} are compared on all nodes instead",

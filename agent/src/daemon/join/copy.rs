@@ -94,7 +94,7 @@ pub async fn copy(node: &Arc<Node>, source: &OtherMember, dsn: String) -> anyhow
     crate::failpoint::reached("rows_copied").await;
     let finished = async {
         server.restore_structure("post-data", &dump).await?;
-        node.postgres.protect_tables().await?;
+        crate::daemon::schema::triggers::protect_tables(node).await?;
         node.postgres.analyze().await?;
         refresh_views(node, &views).await
     };

@@ -1,14 +1,39 @@
 //! The members, as the row check sees them.
 
 use crate::daemon::circle::Circle;
-use crate::peer::{CheckAnswer, CheckAsk};
+use crate::peer::{CheckAnswer, CheckAsk, CompareAsk};
+use futures_util::future::try_join_all;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{Content, Moment, Repair, RepairOutcome, Rows, Seen};
-use pgaa_core::verify::{ComparisonFailure, Key};
+use pgaa_core::verify::{ComparisonFailure, Key, Range};
 use std::time::Duration;
 
 /// All members, by their agents.
 pub struct MemberRows<'a>(pub &'a Circle<'a>);
+
+impl MemberRows<'_> {
+    /// Nodes create an index `CONCURRENTLY` at different times, and a key would then mean another row on each.
+    async fn agree_on_key(&self, table: &str, any: Option<&Key>) -> Result<(), ComparisonFailure> {
+        let empty = Range {
+            after: any.cloned(),
+            upto: any.cloned(),
+        };
+        let asked = self
+            .nodes()
+            .into_iter()
+            .map(|of| self.0.compare(of, table, CompareAsk::Digest(empty.clone())));
+        match try_join_all(asked)
+            .await?
+            .windows(2)
+            .all(|pair| pair[0] == pair[1])
+        {
+            true => Ok(()),
+            false => Err(ComparisonFailure(
+                "it has other columns, or another key, on some nodes".to_owned(),
+            )),
+        }
+    }
+}
 
 impl Rows for MemberRows<'_> {
     fn me(&self) -> NodeId {
@@ -72,6 +97,7 @@ impl Rows for MemberRows<'_> {
         keys: &[Key],
         valid: Duration,
     ) -> Result<(), ComparisonFailure> {
+        self.agree_on_key(table, keys.first()).await?;
         let noted = self
             .0
             .node()
@@ -79,6 +105,10 @@ impl Rows for MemberRows<'_> {
             .order_repairs(table, keys, valid)
             .await;
         noted.map_err(|error| ComparisonFailure(error.to_string()))
+    }
+
+    fn chosen(&self) -> Option<usize> {
+        self.0.chosen()
     }
 
     fn is_partial(&self) -> bool {

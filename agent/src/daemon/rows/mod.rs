@@ -96,6 +96,9 @@ pub async fn answer(node: &Node, table: &str, ask: CheckAsk) -> anyhow::Result<C
             sql.send_late_rows().await?;
             CheckAnswer::Repaired(large::repair(node, table, repairs).await?)
         }
+        CheckAsk::Keyless(ask) => {
+            CheckAnswer::Keyless(super::keyless::answer(node, table, ask).await?)
+        }
         CheckAsk::Referrers(key) => CheckAnswer::Referrers(sql.referrers(table, &key).await?),
     })
 }
@@ -462,6 +465,11 @@ async fn whole_table(
         return Ok(());
     };
     if circle.nodes().len() < 2 {
+        return Ok(node.postgres.settle_suspects(&[one]).await?);
+    }
+    if node.postgres.is_keyless(&one.table).await? || node.postgres.needs_choice(&one.table).await?
+    {
+        super::keyless::queue(node, &one.table).await?;
         return Ok(node.postgres.settle_suspects(&[one]).await?);
     }
     // What was written before it was named may still be on its way to a node that holds nothing of it:

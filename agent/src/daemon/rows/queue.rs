@@ -30,7 +30,9 @@ pub(super) async fn comparable_now(node: &Node, named: Vec<Named>) -> anyhow::Re
                     Some(tables) => tables,
                     None => node.postgres.replicated_keys().await?,
                 };
-                match tables.contains_key(&one.table) {
+                match tables.contains_key(&one.table)
+                    && !report.tables.insert_only.contains(&one.table)
+                {
                     true => later.push(one),
                     false => never.push(one),
                 }

@@ -49,8 +49,8 @@ async fn treat_keys(
     repair_mode: RepairMode,
 ) -> Result<(), ComparisonFailure> {
     let keys: BTreeSet<Key> = report.different.iter().map(|row| row.key.clone()).collect();
-    if repair_mode == RepairMode::On {
-        // Whatever becomes of this command, the node goes on with them.
+    if repair_mode == RepairMode::On && circle.chosen().is_none() {
+        // Whatever becomes of this command, the node goes on with them, by the usual rule.
         let named: Vec<Suspect> = keys
             .iter()
             .map(|key| Suspect::row(&report.table, key, NamedBy::Verify))

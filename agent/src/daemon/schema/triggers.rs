@@ -1,7 +1,8 @@
-//! Keeps the server module's trigger on all tables, also those that are older than the module or were changed on this
+//! Keeps the server module's triggers on all tables, also those that are older than the module or were changed on this
 //! node alone.
 
 use super::super::node::Node;
+use crate::postgres::SqlError;
 use log::debug;
 use pgaa_core::life::Stage;
 use std::sync::Arc;
@@ -10,11 +11,19 @@ use std::time::Duration;
 /// Between two checks. Each reads the list of all tables.
 const PERIOD: Duration = Duration::from_secs(5);
 
+/// Gives the tables the triggers that all members can work with.
+pub async fn protect_tables(node: &Node) -> Result<(), SqlError> {
+    if let Some(members) = node.knowledge.with_roster(|roster| roster.members()) {
+        node.postgres.follow_modules(&members).await?;
+    }
+    node.postgres.protect_tables().await
+}
+
 /// For as long as the agent runs.
 pub async fn run(node: Arc<Node>) {
     let mut stage = node.knowledge.stage.subscribe();
     while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
-        if let Err(error) = node.postgres.protect_tables().await {
+        if let Err(error) = protect_tables(&node).await {
             debug!("the server module's triggers are checked later: {error}");
         }
         node.clocks.pulse(PERIOD).await;

@@ -2,7 +2,8 @@
 
 use super::compare::{TABLE_BYTES_MAX, key, key_out};
 use super::{
-    SHORT_BYTES_MAX, TEXT_BYTES_MAX, Taken, bad, counted, node, node_out, required, text_out,
+    SHORT_BYTES_MAX, TEXT_BYTES_MAX, Taken, bad, counted, keyless, node, node_out, required,
+    text_out,
 };
 use crate::peer::types::{CheckAnswer, CheckAsk};
 use pgaa_core::rows::{
@@ -58,7 +59,7 @@ fn moment_out(moment: Moment) -> wire::Moment {
     }
 }
 
-fn values(row: wire::Values) -> Taken<RowValues> {
+pub(super) fn values(row: wire::Values) -> Taken<RowValues> {
     if row.values.len() > COLUMNS_MAX {
         return bad("check.values", "has too many columns");
     }
@@ -66,7 +67,7 @@ fn values(row: wire::Values) -> Taken<RowValues> {
     Ok(row.values.into_iter().map(one).collect())
 }
 
-fn values_out(row: &RowValues) -> wire::Values {
+pub(super) fn values_out(row: &RowValues) -> wire::Values {
     let one = |(column, text): (&String, &Option<String>)| wire::ColumnValue {
         column: column.clone(),
         text: text.clone(),
@@ -172,6 +173,7 @@ pub(in crate::peer) fn check_ask(request: wire::CheckRequest) -> Taken<(String, 
             let repairs = counted("check.repairs", repairs)?;
             CheckAsk::Repair(repairs.into_iter().map(repair).collect::<Taken<_>>()?)
         }
+        Ask::Keyless(ask) => CheckAsk::Keyless(keyless::ask(ask)?),
         Ask::Referrers(of) => CheckAsk::Referrers(key(of)?),
     };
     Ok((request.table, ask))
@@ -195,6 +197,7 @@ pub(in crate::peer) fn check_ask_out(table: &str, ask: &CheckAsk) -> wire::Check
             let repairs = repairs.iter().map(repair_out).collect();
             Ask::Repair(wire::Repairs { repairs })
         }
+        CheckAsk::Keyless(ask) => Ask::Keyless(keyless::ask_out(ask)),
         CheckAsk::Referrers(of) => Ask::Referrers(key_out(of)),
     };
     wire::CheckRequest {
@@ -301,6 +304,7 @@ pub(in crate::peer) fn check_answer(reply: wire::CheckReply) -> Taken<CheckAnswe
             let rows = rows.into_iter().map(seen).collect::<Taken<_>>()?;
             CheckAnswer::Seen(moment(looked)?, rows)
         }
+        Reply::Keyless(reply) => CheckAnswer::Keyless(keyless::answer(reply)?),
         Reply::Keys(asked) => CheckAnswer::Keys(keys(asked)?.into_iter().collect()),
         Reply::Values(wire::AllValues { rows }) => {
             let rows = counted("check.rows", rows)?;
@@ -329,6 +333,7 @@ pub(in crate::peer) fn check_answer_out(answer: &CheckAnswer) -> wire::CheckRepl
             looked: Some(moment_out(*looked)),
             rows: rows.iter().map(seen_out).collect(),
         }),
+        CheckAnswer::Keyless(answer) => Reply::Keyless(keyless::answer_out(answer)),
         CheckAnswer::Keys(keys) => Reply::Keys(keys_out(keys.iter())),
         CheckAnswer::Values(rows) => {
             let one = |row: &Option<Content>| {

@@ -7,6 +7,7 @@ mod check;
 mod clock;
 mod compare;
 mod join;
+mod keyless;
 mod keys;
 mod membership;
 mod mesh;

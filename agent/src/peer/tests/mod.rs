@@ -353,6 +353,7 @@ impl MeshHost for Host {
                 more: true,
             })),
             CheckAsk::Part(..) => CheckAnswer::Part(None),
+            CheckAsk::Keyless(_) => CheckAnswer::Keyless(Default::default()),
             CheckAsk::Referrers(key) => CheckAnswer::Referrers(vec![referrers(&key)]),
         })
     }

@@ -1,10 +1,34 @@
 //! Gives existing tables the module's trigger. New tables get it from `pgaa.replicate_tables()`.
 
-use crate::postgres::Postgres;
 use crate::postgres::purpose::Purpose;
 use crate::postgres::session::{SqlError, column, sql};
+use crate::postgres::{OWN_SET, Postgres};
+use pgaa_core::ids::NodeId;
+use std::collections::BTreeSet;
 
 impl Postgres {
+    /// Notes whether all members can apply the updates and deletes that the module sends.
+    pub async fn follow_modules(&self, members: &BTreeSet<NodeId>) -> Result<(), SqlError> {
+        let members: Vec<_> = members.iter().map(|member| member.0).collect();
+        let session = self.take(Purpose::Change).await?;
+        session.begin().await?;
+        let changed = session
+            .maybe(&sql!("modules_follow"), &[&members])
+            .await?
+            .is_some();
+        if changed {
+            session
+                .rows(&sql!("own_tables_into_set"), &[&OWN_SET])
+                .await?;
+        }
+        session.commit().await?;
+        self.give_back(session);
+        if changed {
+            self.inner.watch.lock().await.forget();
+        }
+        Ok(())
+    }
+
     /// Creates or enables the trigger where that is needed, one transaction for each table. A table that stays locked
     /// is left for the next call.
     pub async fn protect_tables(&self) -> Result<(), SqlError> {
@@ -17,6 +41,9 @@ impl Postgres {
             let session = self.take(Purpose::Long).await?;
             session.rows(&sql!("table_protect"), &[&table]).await?;
             self.give_back(session);
+        }
+        if !rows.is_empty() {
+            self.inner.watch.lock().await.forget();
         }
         Ok(())
     }

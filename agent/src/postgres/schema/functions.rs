@@ -20,6 +20,9 @@ macro_rules! files {
 const FILES: &[Sql] = files![
     "heartbeat/stamp_arrival",
     "keys/key_index",
+    "keyless/row_changes",
+    "keyless/unapplied",
+    "keys/triggers",
     "security/run_as",
     "security/applied_code",
     "security/why_refused",
@@ -57,7 +60,6 @@ const FILES: &[Sql] = files![
     "apply/misfit_rows",
     "apply/renamed_tables",
     "apply/reused_names",
-    "apply/keep_newer",
     "apply/dropped_tables",
     "apply/adapt_statement",
     "apply/failed_statements",

@@ -47,6 +47,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0021_servers",
     "0022_upgrades",
     "0023_incidents",
+    "0024_row_changes",
 ];
 
 #[cfg(test)]

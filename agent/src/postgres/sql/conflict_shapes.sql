@@ -11,7 +11,7 @@ SELECT w.schema, w.name,
                FROM pg_catalog.pg_index AS x
               CROSS JOIN LATERAL pg_catalog.unnest(x.indkey::int2[]) WITH ORDINALITY AS k(attnum, place)
                JOIN pg_catalog.pg_attribute AS a ON a.attrelid = c.oid AND a.attnum = k.attnum
-              WHERE x.indrelid = c.oid AND x.indisprimary AND k.place <= x.indnkeyatts
+              WHERE x.indexrelid = pgaa.key_index(c.oid) AND k.place <= x.indnkeyatts
               ORDER BY k.place)
   FROM ROWS FROM (pg_catalog.unnest($1::text[]), pg_catalog.unnest($2::text[])) AS w(schema, name)
   JOIN pg_catalog.pg_namespace AS n ON n.nspname = w.schema

@@ -12,7 +12,7 @@ SELECT pg_catalog.now(), n.nspname, c.relname,
           FROM pg_catalog.pg_index AS x
          CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS k(attnum, place)
           JOIN pg_catalog.pg_attribute AS a ON a.attrelid = x.indrelid AND a.attnum = k.attnum
-         WHERE x.indrelid = c.oid AND x.indisprimary),
+         WHERE x.indexrelid = pgaa.key_index(c.oid)),
        (SELECT k.node FROM pglogical.subscription AS b
           JOIN pg_catalog.pg_replication_origin AS o ON o.roname = b.sub_slot_name::text
           JOIN pgaa.origin_node AS k ON k.number = o.roident::int8

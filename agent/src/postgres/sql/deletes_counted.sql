@@ -5,4 +5,4 @@ SELECT coalesce(pg_catalog.sum(pg_catalog.pg_stat_get_tuples_deleted(t.set_reloi
   FROM pglogical.replication_set_table AS t
   JOIN pglogical.replication_set AS s ON s.set_id = t.set_id
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
- WHERE s.set_name = 'default'
+ WHERE s.set_name IN ('default', 'default_insert_only')

@@ -11,6 +11,12 @@ WITH changes AS MATERIALIZED (
       FROM pg_catalog.pg_inherits AS i
       JOIN pg_catalog.pg_class AS c ON c.oid = i.inhrelid AND c.relkind = 'r' AND c.relispartition
       JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+), logged_in_full AS MATERIALIZED (
+    -- Every update of these has an old key. pgaa.row_change tells which of their changes have freed one.
+    SELECT pg_catalog.format('table %I.%I', n.nspname, c.relname) AS name, pgaa.key_index(c.oid) IS NULL AS keyless
+      FROM pg_catalog.pg_class AS c
+      JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+     WHERE c.relreplident = 'f'
 ), commits AS (
     SELECT c.lsn, c.xid,
            (extract(epoch FROM pg_catalog.substring(c.data, '\(at (.*)\)$')::timestamptz)
@@ -26,10 +32,14 @@ WITH changes AS MATERIALIZED (
       FROM (SELECT a.xid, a.data, pg_catalog.lead(a.data) OVER () AS next FROM changes AS a) AS c
      CROSS JOIN partitions AS p
       JOIN commits AS t ON t.xid = c.xid
-     WHERE c.data LIKE 'table %' AND c.data NOT LIKE 'table pgaa.%'
-       AND c.data ~ ': (DELETE:|TRUNCATE:|UPDATE: old-key:)'
+      LEFT JOIN logged_in_full AS f ON f.name = pg_catalog.split_part(c.data, ': ', 1)
+     WHERE pg_catalog.starts_with(c.data, 'table pgaa.row_change: INSERT: frees_key[boolean]:true ')
+        OR c.data LIKE 'table %' AND c.data NOT LIKE 'table pgaa.%' AND c.data NOT LIKE '%: DELETE: (no-tuple-data)'
+       AND c.data ~ CASE f.keyless WHEN true THEN ': TRUNCATE:' WHEN false THEN ': (DELETE|TRUNCATE):'
+                                   ELSE ': (DELETE:|TRUNCATE:|UPDATE: old-key:)' END
      -- So that the limit leaves no table out.
-     ORDER BY pg_catalog.row_number() OVER (PARTITION BY pg_catalog.split_part(c.data, ': ', 1))
+     ORDER BY pg_catalog.row_number() OVER (PARTITION BY pg_catalog.split_part(
+                  c.data, CASE WHEN c.data LIKE 'table pgaa.%' THEN ' old_row[' ELSE ': ' END, 1))
      LIMIT $4
 )
 SELECT (SELECT pg_catalog.count(*) FROM changes),

@@ -20,6 +20,6 @@ SELECT CASE WHEN NOT pg_catalog.bool_or(w.coded) THEN w.statement
           JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
           JOIN pg_catalog.pg_class AS c ON c.oid = t.set_reloid
           JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-         WHERE s.set_name = 'default' AND c.relkind = 'r'
+         WHERE s.set_name IN ('default', 'default_insert_only') AND c.relkind = 'r'
            AND pg_catalog.format('%I.%I', n.nspname, c.relname) = ANY ($1::text[])) AS w
  GROUP BY w.statement

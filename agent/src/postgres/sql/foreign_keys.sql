@@ -56,8 +56,9 @@
       FROM pg_catalog.pg_index AS x
      CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS p(attnum, place)
       JOIN columns AS a ON a.attrelid = x.indrelid AND a.attnum = p.attnum
-     WHERE x.indisprimary AND p.place <= x.indnkeyatts
-       AND x.indrelid IN (SELECT k.conrelid FROM keys AS k UNION SELECT k.confrelid FROM keys AS k)
+     WHERE p.place <= x.indnkeyatts
+       AND x.indexrelid IN (SELECT pgaa.key_index(k.conrelid) FROM keys AS k
+                             UNION SELECT pgaa.key_index(k.confrelid) FROM keys AS k)
      GROUP BY x.indexrelid, x.indrelid
 ), refers AS (
     -- The columns that refer, in the order of the primary key that they refer to, and its values.

@@ -21,7 +21,7 @@ SELECT pg_catalog.current_setting('server_version_num')::int4,
                JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
                JOIN pg_catalog.pg_class AS c ON c.oid = t.set_reloid
                JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-              WHERE s.set_name IN ('default', 'default_insert_only')),
+              WHERE s.set_name IN ('default', 'default_insert_only') AND n.nspname <> 'pgaa'),
        ARRAY(SELECT pg_catalog.format('pid %s (%s, %s), %s s', a.pid, a.usename, a.application_name,
                         pg_catalog.floor(extract(epoch FROM
                             pg_catalog.clock_timestamp() - a.xact_start)))

@@ -1,13 +1,14 @@
 -- Puts our own replicated tables into the replication set $1, where that is there and they are not in it.
--- Idempotent.
+-- Of row_change only inserts are replicated. Idempotent.
 SELECT pglogical.replication_set_add_table(s.set_name, c.oid)
   FROM pglogical.replication_set AS s
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
   JOIN pg_catalog.pg_namespace AS n ON n.nspname = 'pgaa'
   JOIN pg_catalog.pg_class AS c ON c.relnamespace = n.oid
-                               AND c.relname IN ('heartbeat', 'incident', 'incident_decision', 'role',
+                               AND c.relname IN ('heartbeat', 'incident', 'incident_decision', 'role', 'row_change',
                                                  'schema_change', 'schema_term', 'sequence_value', 'server')
- WHERE s.set_name = $1::name
+ WHERE s.set_name = CASE WHEN c.relname <> 'row_change' THEN $1::name
+                         WHEN (SELECT l.sends_row_changes FROM pgaa.local AS l) THEN 'default_insert_only' END
    AND (c.relname = 'heartbeat' OR NOT (SELECT l.awaits_upgrade FROM pgaa.local AS l))
    AND NOT EXISTS (SELECT FROM pglogical.replication_set_table AS t
                     WHERE t.set_id = s.set_id AND t.set_reloid = c.oid)

@@ -18,7 +18,7 @@
            pg_catalog.string_agg(pg_catalog.format('%I = %L', a.attname, ($2::text[])[k.place]),
                ' AND ' ORDER BY k.place) AS told
       FROM it
-      JOIN pg_catalog.pg_index AS x ON x.indrelid = it.oid AND x.indisprimary
+      JOIN pg_catalog.pg_index AS x ON x.indexrelid = pgaa.key_index(it.oid)
      CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS k(attnum, place)
       JOIN columns AS a ON a.attrelid = x.indrelid AND a.attnum = k.attnum
      CROSS JOIN LATERAL (SELECT pg_catalog.format(a.read,

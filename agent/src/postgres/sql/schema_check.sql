@@ -9,13 +9,13 @@ SELECT pg_catalog.format('%I.%I: the primary key %I is DEFERRABLE, so it can''t 
  WHERE x.indisprimary AND NOT x.indimmediate AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pgaa', 'pglogical')
    AND n.nspname <> ALL ($1::text[])
  UNION ALL
-SELECT pg_catalog.format('%I.%I: without a primary key, rows that are changed or deleted stay as they were elsewhere', n.nspname, c.relname),
+SELECT pg_catalog.format('%I.%I: without a key, you have to decide when two nodes change one row at once', n.nspname, c.relname),
        pg_catalog.format('ALTER TABLE %I.%I ADD PRIMARY KEY (...)', n.nspname, c.relname)
   FROM pg_catalog.pg_class AS c
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
  WHERE c.relkind = 'r' AND c.relpersistence = 'p'
    AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pgaa', 'pglogical') AND n.nspname <> ALL ($1::text[])
-   AND NOT EXISTS (SELECT FROM pg_catalog.pg_index AS x WHERE x.indrelid = c.oid AND x.indisprimary)
+   AND pgaa.key_index(c.oid) IS NULL
  UNION ALL
 SELECT pg_catalog.format('%s: it holds the configuration of the extension %I, and is not replicated', t.oid::regclass, e.extname),
        'write the same rows on each node, or use the extension on one node only'

@@ -26,7 +26,10 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
   FROM pglogical.replication_set_table AS t
   JOIN pglogical.replication_set AS s ON s.set_id = t.set_id
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
-  JOIN pg_catalog.pg_class AS c ON c.oid = t.set_reloid
+  JOIN pg_catalog.pg_class AS c ON c.oid = CASE t.set_reloid
+       -- The first is always empty. The rows that the changes of the second wait for will come to the new node too.
+       WHEN pg_catalog.to_regclass('pgaa.row_change') THEN pg_catalog.to_regclass('pgaa.unapplied_change')
+       ELSE t.set_reloid END
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
  CROSS JOIN LATERAL (
       -- A table may have none.

@@ -8,7 +8,7 @@ SELECT DISTINCT pg_catalog.format('%I.%I', n.nspname, c.relname),
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
   JOIN pg_catalog.pg_class AS c ON c.oid = t.set_reloid
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
- WHERE s.set_name = 'default' AND n.nspname <> 'pgaa'
+ WHERE s.set_name IN ('default', 'default_insert_only') AND n.nspname <> 'pgaa'
     ON CONFLICT (relation, digest) DO UPDATE
    SET named_at = excluded.named_at, parked = false,
        named_by = CASE s.named_by WHEN 'lost' THEN s.named_by ELSE excluded.named_by END

@@ -1,5 +1,5 @@
 -- Writes the queries that compare and repair the replicated table $1 ('schema.table', quoted where
--- needed). No row when it is not replicated here or has no primary key. Columns:
+-- needed). No row when it is not replicated here or has no key. Columns:
 -- a number for its columns and key, equal where those are; whether they run code of users (see below);
 -- then the queries, whose values are all text[]:
 --   digest ($1 key after which, $2 last key): rows, two hashes;
@@ -39,14 +39,16 @@
 -- queries run as the table's owner (pgaa.run_as). Follows columns.sql. Reads only.
 -- The result is reused while table_version.sql returns the same: that must cover all that is read here.
 , it AS (
-    SELECT c.oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, c.relname,
+    SELECT c.oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, c.relname, pgaa.key_index(c.oid) AS key,
            pg_catalog.pg_get_userbyid(c.relowner)::text AS owner
       FROM pglogical.replication_set_table AS t
       JOIN pglogical.replication_set AS s ON s.set_id = t.set_id
       JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
       JOIN pg_catalog.pg_class AS c ON c.oid = t.set_reloid
       JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-     WHERE s.set_name = 'default' AND pg_catalog.format('%I.%I', n.nspname, c.relname) = $1
+     WHERE pg_catalog.format('%I.%I', n.nspname, c.relname) = $1
+       AND (s.set_name = 'default' OR s.set_name = 'default_insert_only'
+                                      AND (SELECT pgaa.replicates_in_full(pg_catalog.to_regclass($1))))
 ), made_of(type) AS (
     -- The types of its columns that users made, and what those are made of.
     SELECT a.atttypid FROM it JOIN columns AS a ON a.attrelid = it.oid WHERE a.atttypid >= 16384
@@ -70,7 +72,7 @@
         ON d.classid = 'pg_catalog.pg_rewrite'::regclass AND u.oid = d.objid
      WHERE d.classid IN ('pg_catalog.pg_class'::regclass, 'pg_catalog.pg_constraint'::regclass,
                          'pg_catalog.pg_statistic_ext'::regclass)
-        OR (g.tgenabled IN ('A', 'R') AND NOT (g.tgisinternal AND g.tgname = 'pgaa_keep_newer'))
+        OR (g.tgenabled IN ('A', 'R') AND NOT (g.tgisinternal AND g.tgname ~ '^~?pgaa_'))
         OR (u.ev_class = it.oid AND u.ev_enabled IN ('A', 'R'))
     UNION ALL
     SELECT 'pg_catalog.pg_attrdef'::regclass, d.oid
@@ -140,7 +142,7 @@
            pg_catalog.string_agg(pg_catalog.format('%I = %s', s.attname, s.repaired), ', '
                ORDER BY s.attname) FILTER (WHERE s.attidentity <> 'a' AND NOT EXISTS (
                    SELECT FROM pg_catalog.pg_index AS x
-                    WHERE x.indrelid = it.oid AND x.indisprimary
+                    WHERE x.indexrelid = it.key
                       AND s.attnum = ANY (x.indkey[0:x.indnkeyatts - 1]))) AS sets,
            pg_catalog.array_agg(s.attname::text ORDER BY s.attname) AS list
       FROM settable AS s, it
@@ -191,7 +193,7 @@
                      JOIN pg_catalog.pg_operator AS q ON q.oid = m.amopopr
                      JOIN pg_catalog.pg_namespace AS h ON h.oid = q.oprnamespace AND h.nspname <> 'pg_catalog'
                     WHERE x.indisunique AND y.oid = x.indclass[p.place - 1]) AS f ON true
-             WHERE (x.indisexclusion OR x.indisunique) AND NOT x.indisprimary
+             WHERE (x.indisexclusion OR x.indisunique) AND x.indexrelid <> it.key
                -- What is generated is not among the values.
                AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS d
                                  JOIN pg_catalog.pg_attribute AS a
@@ -224,8 +226,7 @@
            pg_catalog.array_agg(a.attname::text ORDER BY k.place) AS names,
            pg_catalog.max(x.indnkeyatts) AS width
       FROM it
-      JOIN pg_catalog.pg_index AS x ON x.indrelid = it.oid
-                                   AND x.indisprimary AND x.indimmediate AND x.indisvalid
+      JOIN pg_catalog.pg_index AS x ON x.indexrelid = it.key
      CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS k(attnum, place)
       JOIN columns AS a ON a.attrelid = x.indrelid AND a.attnum = k.attnum
      CROSS JOIN LATERAL (SELECT pg_catalog.format('($1::text[])[%s + w.i * %s]', k.place,

@@ -1,17 +1,22 @@
 -- The user's tables with a digest of their structure that can be compared between nodes: columns
 -- by name (pglogical matches them by name), the primary key in its order, the replica identity.
 -- Left out: our and pglogical's own schemas, those of $1, tables of extensions, and partitioned
--- parents, which hold no rows (their partitions are listed). Reads only.
+-- parents, which hold no rows (their partitions are listed). Then: can its updates and deletes be sent, and can it
+-- be replicated at all? $2: do all members have the server module? Reads only.
 SELECT c.oid,
        pg_catalog.format('%I.%I', n.nspname, c.relname),
        ('x' || pg_catalog.encode(pg_catalog.substring(pg_catalog.sha256(pg_catalog.convert_to(
            coalesce(cols.described, '') || E'\x1d' || coalesce(pk.columns, '')
                || E'\x1d' || c.relreplident::text,
            'UTF8')), 1, 8), 'hex'))::bit(64)::int8,
-       pk.columns IS NOT NULL,
-       c.relpersistence = 'p' AND c.relreplident IN ('d', 'i')
+       pk.columns IS NOT NULL AND c.relreplident IN ('d', 'i') OR sent.by_trigger,
+       c.relpersistence = 'p' AND (c.relreplident IN ('d', 'i') OR $2::boolean)
   FROM pg_catalog.pg_class AS c
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+ CROSS JOIN LATERAL (
+      SELECT EXISTS (SELECT FROM pg_catalog.pg_trigger AS g
+                      WHERE g.tgrelid = c.oid AND g.tgisinternal AND pg_catalog.starts_with(g.tgname, '~pgaa_send'))
+  ) AS sent(by_trigger)
   LEFT JOIN LATERAL (
       SELECT pg_catalog.string_agg(pg_catalog.concat_ws(E'\x1f', a.attname,
                  pg_catalog.format_type(a.atttypid, a.atttypmod), a.attnotnull::text,

@@ -2,7 +2,7 @@
 -- names of the first 20. $1 has the schemas that the operator has excluded. Left out: temporary
 -- objects, our and pglogical's own schemas, objects of extensions, and sequences that have a range of
 -- values for each node: nobody misses anything there. Large objects have no names, and are counted up
--- to 1,001: there may be millions. Reads only.
+-- to 1,001: there may be millions. $2: do all members have the server module? Reads only.
 SELECT found.kind, pg_catalog.count(*),
        (pg_catalog.array_agg(found.name ORDER BY found.name))[1:20]
   FROM (SELECT CASE
@@ -12,6 +12,7 @@ SELECT found.kind, pg_catalog.count(*),
                  WHEN c.relkind = 'm' AND c.relispopulated THEN 'materialized_view'
                  WHEN c.relkind = 'm' THEN 'empty_view'
                  WHEN c.relpersistence = 'u' THEN 'unlogged'
+                 WHEN $2::boolean THEN NULL
                  WHEN NOT EXISTS (SELECT FROM pg_catalog.pg_index AS x
                                    WHERE x.indrelid = c.oid AND x.indisprimary AND x.indimmediate
                                      AND x.indisvalid) THEN 'no_primary_key'

@@ -1,8 +1,9 @@
 //! Compares the nodes' rows, records and status with the model, and reports the violations.
 //!
-//! Must not ask the agents to compare or repair anything.
+//! Must not ask the agents to compare or repair anything before the verdict.
 
 use super::NODES;
+use super::journal::{self, Counts};
 use super::model::{Key, Row};
 use super::records::{self, Record};
 use super::tables::{ROW_JSON, Table};
@@ -21,6 +22,8 @@ type Violations = BTreeMap<&'static str, BTreeSet<Key>>;
 struct NodeSnapshot {
     name: String,
     rows: BTreeMap<Key, Row>,
+    journal: Counts,
+    reports_journal: bool,
     healthy: bool,
     quiet: bool,
 }
@@ -45,6 +48,37 @@ pub fn await_verdict(trial: &Trial) -> Result<()> {
         Ok(())
     });
     settled.or_else(|_| MeshSnapshot::read(trial)?.report(trial))
+}
+
+/// If the table without a key differs, an operator's choice must give all nodes the chosen rows.
+pub fn decide_journal(trial: &Trial) -> Result<()> {
+    let (chosen, table) = (read_journal(trial, 1)?, trial.tables.journal());
+    poll(RECOVERY_MAX, || {
+        if [read_journal(trial, 0)?, read_journal(trial, 2)?]
+            .iter()
+            .any(|rows| *rows != chosen)
+        {
+            let output = trial.node(0).ask(&[
+                "verify",
+                "--repair",
+                "--from",
+                trial.node(1).name(),
+                &table,
+            ])?;
+            anyhow::bail!("{table} is not repaired: {output:?}");
+        }
+        Ok(())
+    })
+}
+
+fn read_journal(trial: &Trial, node: usize) -> Result<Counts> {
+    let query = format!(
+        "select json_build_array(id, null, version) from {}",
+        trial.tables.journal()
+    );
+    let mut counts = Counts::new();
+    journal::count(&mut counts, trial.query(node, &query)?)?;
+    Ok(counts)
 }
 
 /// Status has to return to "ok". Otherwise a permanent warning would satisfy the other checks.
@@ -86,6 +120,8 @@ impl NodeSnapshot {
         Ok(NodeSnapshot {
             name: trial.node(node).name().to_owned(),
             rows,
+            journal: read_journal(trial, node)?,
+            reports_journal: status.rows.diverged.contains(&trial.tables.journal()),
             healthy: is_healthy(&status),
             quiet: status.rows.waiting == 0,
         })
@@ -111,6 +147,7 @@ impl MeshSnapshot {
         if self.nodes.len() == NODES {
             self.check_records(trial, &mut found);
             self.check_status(&mut found);
+            self.check_journal(trial, &mut found);
         }
         if self.nodes.iter().any(|node| !node.quiet) {
             found.entry("rows are still queued").or_default();
@@ -153,6 +190,22 @@ impl MeshSnapshot {
                     .entry("orphan without incident")
                     .or_default()
                     .extend([key, account]);
+            }
+        }
+    }
+
+    fn check_journal(&self, trial: &Trial, found: &mut Violations) {
+        let differs = self
+            .nodes
+            .iter()
+            .any(|node| node.journal != self.nodes[0].journal);
+        for node in &self.nodes {
+            if differs && (node.healthy || !node.reports_journal) {
+                found.entry("the journal differs unreported").or_default();
+            }
+            // A destroyed node's last commits stay on the nodes that have got them.
+            if trial.destroyed.is_none() && !trial.journal.wrong_entries(&node.journal).is_empty() {
+                found.entry("the journal has wrong rows").or_default();
             }
         }
     }

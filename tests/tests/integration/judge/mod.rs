@@ -4,6 +4,7 @@
 
 mod checks;
 mod faults;
+mod journal;
 mod model;
 mod records;
 mod session;

@@ -18,15 +18,21 @@ pub enum Table {
     Purchase,
     /// Has a date as its key, whose text depends on the settings.
     Calendar,
+    /// Has a unique index instead of a primary key.
+    Member,
+    /// Has `REPLICA IDENTITY FULL`, and large values.
+    Captured,
 }
 
 impl Table {
-    pub const ALL: [Table; 5] = [
+    pub const ALL: [Table; 7] = [
         Table::Document,
         Table::Draft,
         Table::Account,
         Table::Purchase,
         Table::Calendar,
+        Table::Member,
+        Table::Captured,
     ];
 
     pub fn of(key: Key) -> Table {
@@ -78,7 +84,14 @@ impl Tables {
             Table::Account => format!("{first}.account"),
             Table::Purchase => format!("{first}.{}", self.purchase),
             Table::Calendar => format!("{first}.calendar"),
+            Table::Member => format!("{first}.member"),
+            Table::Captured => format!("{first}.captured"),
         }
+    }
+
+    /// The table without a key.
+    pub fn journal(&self) -> String {
+        format!("{}.journal", self.schemas[0])
     }
 
     /// The table whose rows delay streams and show their progress. It is not judged.
@@ -93,17 +106,24 @@ impl Tables {
         for table in Table::ALL {
             let name = self.name(table);
             let (key, unique, reference) = match table {
-                Table::Document | Table::Draft => ("int", "", ""),
-                Table::Account => ("int", "unique", ""),
-                Table::Purchase => ("int", "", reference.as_str()),
-                Table::Calendar => ("date", "", ""),
+                Table::Document | Table::Draft | Table::Captured => ("int primary key", "", ""),
+                Table::Member => ("int not null unique", "", ""),
+                Table::Account => ("int primary key", "unique", ""),
+                Table::Purchase => ("int primary key", "", reference.as_str()),
+                Table::Calendar => ("date primary key", "", ""),
             };
             sql += &format!(
-                "create table {name} (id {key} primary key, version int not null, previous int,
+                "create table {name} (id {key}, version int not null, previous int,
                                       mail text {unique}, account int {reference}, body text);
                  alter table {name} alter body set storage external;"
             );
         }
+        sql += &format!(
+            "alter table {} replica identity full; create table {} ({});",
+            self.name(Table::Captured),
+            self.journal(),
+            super::journal::COLUMNS
+        );
         format!("{sql} create table {} (id int primary key)", self.marker())
     }
 

@@ -1,6 +1,7 @@
 //! One seed on a running mesh: its tables, connections and history. Must not decide what is right.
 
 use super::faults::{self, Fault};
+use super::journal::Journal;
 use super::model::History;
 use super::session::Session;
 use super::tables::Tables;
@@ -31,6 +32,7 @@ pub struct Trial<'a> {
     pub random: StdRng,
     pub tables: Tables,
     pub history: History,
+    pub journal: Journal,
     /// The faults so far, in words.
     pub events: Vec<String>,
     /// One connection to each running node.
@@ -52,6 +54,7 @@ impl<'a> Trial<'a> {
             random,
             tables: Tables::new(seed),
             history: History::default(),
+            journal: Journal::default(),
             events: Vec::new(),
             sessions: BTreeMap::new(),
             destroyed: None,
@@ -67,6 +70,7 @@ impl<'a> Trial<'a> {
             self.await_streams()?;
         }
         checks::await_verdict(self)?;
+        checks::decide_journal(self)?;
         checks::accept_incidents(self)?;
         if self.odd_settings {
             for (name, _) in ODD_SETTINGS {
@@ -95,7 +99,8 @@ impl<'a> Trial<'a> {
             &format!("insert into {marker} select generate_series(0, {last})"),
         )?;
         let rows = self.workload.initial_rows(&self.tables, faults);
-        self.history.writes = workload::commit(&self.sessions[&0], 0, &rows)?;
+        self.history.writes =
+            workload::commit(&self.sessions[&0], 0, &rows, (&mut self.journal, ""))?;
         ensure!(
             self.history.writes.len() == rows.len(),
             "the initial rows were rejected"
@@ -143,7 +148,15 @@ impl<'a> Trial<'a> {
         for _ in 0..transactions {
             let node = nodes[self.random.random_range(0..nodes.len())];
             let statements = self.workload.transaction(&self.tables);
-            let writes = workload::commit(&self.sessions[&node], node, &statements)?;
+            let entry = self
+                .journal
+                .statement(&self.tables.journal(), &mut self.random);
+            let writes = workload::commit(
+                &self.sessions[&node],
+                node,
+                &statements,
+                (&mut self.journal, &entry),
+            )?;
             self.history.writes.extend(writes);
             // About the lag of a healthy stream: the next author may or may not see this commit.
             sleep(Duration::from_millis(self.random.random_range(0..15)));

@@ -2,6 +2,7 @@
 //!
 //! Random choices must not depend on a server's answers: a seed always sends the same statements.
 
+use super::journal::Journal;
 use super::model::{Key, Row, Version, Write};
 use super::session::Session;
 use super::tables::{ROW_JSON, Table, Tables, spellings};
@@ -116,10 +117,12 @@ impl Workload {
     fn values(&mut self, table: Table, contested: bool) -> String {
         let (version, first) = (self.version, self.first_index);
         match table {
-            Table::Document | Table::Draft if self.large_values => {
+            Table::Document | Table::Draft | Table::Captured if self.large_values => {
                 format!("null, null, repeat('{version:>10}', 1000)")
             }
-            Table::Document | Table::Draft | Table::Calendar => format!("null, null, '{version}'"),
+            Table::Document | Table::Draft | Table::Calendar | Table::Member | Table::Captured => {
+                format!("null, null, '{version}'")
+            }
             Table::Account if contested => {
                 format!(
                     "'shared{}', null, null",
@@ -165,13 +168,19 @@ impl Workload {
 }
 
 /// Runs one transaction and returns its writes: none if the server has rejected it.
-pub fn commit(session: &Session, node: usize, statements: &[Statement]) -> Result<Vec<Write>> {
+pub fn commit(
+    session: &Session,
+    node: usize,
+    statements: &[Statement],
+    (journal, entry): (&mut Journal, &str),
+) -> Result<Vec<Write>> {
     let sql: String = statements.iter().map(|one| one.sql.as_str()).collect();
-    let mut rows = match session.query(&format!("{sql} select pg_current_xact_id()::xid")) {
+    let mut rows = match session.query(&format!("{sql} {entry} select pg_current_xact_id()::xid")) {
         Err(error) if is_rejection(&error) => return Ok(Vec::new()),
         answer => answer?,
     };
     let xid = rows.pop().context("no transaction ID")?;
+    journal.record(rows.extract_if(.., |row| row.starts_with('[')))?;
     let time =
         format!("select (extract(epoch from pg_xact_commit_timestamp('{xid}')) * 1e6)::int8");
     let committed_us: i64 = session.query(&time)?.concat().parse()?;

@@ -19,7 +19,7 @@ fn the_trigger_is_always_there_and_applications_do_not_notice_it() -> Result<()>
     play(1, |cluster| {
         let [a] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
-        let state = "select tgenabled from pg_trigger where tgname = 'pgaa_keep_newer'";
+        let state = "select tgenabled from pg_trigger where tgname ~ '^pgaa_keep_newer'";
         ensure!(a.application_sql(&format!("{TABLE}; {state}"))? == "R");
         // A row that was locked for a trigger passes the lock on to its new version.
         ensure!(a.application_sql("update t set v = 3 where id = 1 returning xmax")? == "0");

@@ -138,7 +138,7 @@ fn upgrade_members(
         upgrade(node)?;
         await_converged(node)?;
     }
-    await_health_except(cluster, &members, &["restart_pending"])
+    await_health_except(cluster, &members, &["restart_pending", "inserts_only"])
 }
 
 /// An upgraded node asks for a restart. After it, the tables of the release have the module's trigger.

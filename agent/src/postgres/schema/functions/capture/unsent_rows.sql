@@ -84,7 +84,7 @@ BEGIN
          WHERE r.oid = ANY (unsent) AND r.relpersistence = 'p'
            AND (NOT needs_key
                 OR EXISTS (SELECT FROM pg_catalog.pg_index AS x WHERE x.indrelid = r.oid AND x.indisprimary)
-                   AND NOT pgaa.is_sent(r.oid))
+                   AND NOT (pgaa.is_sent(r.oid) AND pgaa.remembered('statement') ~* 'add[[:space:]]+(constraint|primary)'))
          GROUP BY r.oid, 1
     LOOP
         EXECUTE pg_catalog.format(

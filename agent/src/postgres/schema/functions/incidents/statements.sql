@@ -1,12 +1,12 @@
 -- The statements that show and decide an incident. Each runs as the owner of its table, and has all values as literals.
 
--- The condition for the row with this primary key, in a table with the alias t.
+-- The condition for the row with this key, in a table with the alias t.
 CREATE OR REPLACE FUNCTION pgaa.key_condition(relation regclass, key text[]) RETURNS text LANGUAGE sql STABLE AS $function$
 SELECT pg_catalog.string_agg(pg_catalog.format('t.%I = %L', a.attname, key[k.place]), ' AND ')
   FROM pg_catalog.pg_index AS x
  CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS k(attnum, place)
   JOIN pg_catalog.pg_attribute AS a ON a.attrelid = x.indrelid AND a.attnum = k.attnum
- WHERE x.indrelid = relation AND x.indisprimary AND k.place <= x.indnkeyatts
+ WHERE x.indexrelid = pgaa.key_index(relation) AND k.place <= x.indnkeyatts
    AND x.indnkeyatts = pg_catalog.cardinality(key)
 $function$;
 

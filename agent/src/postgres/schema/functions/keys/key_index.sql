@@ -1,6 +1,34 @@
--- The index that identifies the rows of a table; NULL if it has none.
+-- The index that identifies the rows of a table; NULL if it has none. It is the primary key, or else a unique index of
+-- all rows on NOT NULL columns, which compares them as "=" does. All nodes choose the same columns.
 CREATE OR REPLACE FUNCTION pgaa.key_index(relation oid) RETURNS oid LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+    found oid := (SELECT x.indexrelid FROM pg_catalog.pg_index AS x
+                   WHERE x.indrelid = relation AND x.indisprimary AND x.indimmediate);
 BEGIN
-    RETURN (SELECT x.indexrelid FROM pg_catalog.pg_index AS x WHERE x.indrelid = relation AND x.indisprimary);
+    IF found IS NOT NULL THEN
+        RETURN found;
+    END IF;
+    RETURN (SELECT x.indexrelid
+              FROM pg_catalog.pg_index AS x
+             CROSS JOIN LATERAL (
+                   SELECT pg_catalog.array_agg(a.attname ORDER BY k.place) AS names,
+                          pg_catalog.count(DISTINCT a.attnum) AS usable
+                     FROM pg_catalog.generate_series(0, x.indnkeyatts - 1) AS k(place)
+                     JOIN pg_catalog.pg_attribute AS a ON a.attrelid = relation AND a.attnum = x.indkey[k.place]
+                     JOIN pg_catalog.pg_opclass AS o ON o.oid = x.indclass[k.place]
+                    WHERE a.attnotnull AND a.attgenerated = '' AND o.opcdefault
+                      AND a.attcollation = x.indcollation[k.place]) AS c
+             WHERE x.indrelid = relation AND x.indisunique AND x.indimmediate AND x.indisvalid AND x.indpred IS NULL
+               AND c.usable = x.indnkeyatts
+             ORDER BY x.indisreplident DESC, x.indnkeyatts, c.names, x.indexrelid
+             LIMIT 1);
+END
+$function$;
+
+-- The module calls this in the sessions of all roles.
+CREATE OR REPLACE FUNCTION pgaa.key_index_or_zero(relation oid) RETURNS oid
+    LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    RETURN coalesce(pgaa.key_index(relation), 0);
 END
 $function$;

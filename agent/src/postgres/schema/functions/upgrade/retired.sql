@@ -1,7 +1,7 @@
 -- Drops the functions of earlier releases that the server module has replaced, with the triggers that call them.
 DO $retired$
 DECLARE
-    names CONSTANT name[] := '{write_expressions
+    names CONSTANT name[] := '{changed_rows, note_keyless, write_expressions
         }';
     retired oid[] := ARRAY(SELECT f.oid FROM pg_catalog.pg_proc AS f
                             WHERE f.pronamespace = 'pgaa'::regnamespace AND f.proname = ANY (names));

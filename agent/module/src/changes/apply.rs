@@ -1,0 +1,140 @@
+//! Applies an update or delete of another node: by the table's key if it has one here, else by all values.
+
+use super::cache::{key_index, with_history};
+use super::message::{self, RowText, decode};
+use super::scan::{Access, find_and_lock};
+use super::table::{Table, Values};
+use super::write::{as_owner, write};
+use crate::row::Row;
+use crate::rule::{self, Age, Commit, Verdict};
+use crate::worker::{self, Action};
+use crate::{commits, conflict_log, internal_trigger, trigger};
+use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
+use std::ptr::null_mut;
+
+/// The first trigger of `pgaa.row_change`. It passes a change on to the second if that has found no row.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn receive_row_change(
+    call: pg_sys::FunctionCallInfo,
+) -> pg_sys::Datum {
+    // SAFETY: the table is checked to be ours, so its columns have the types of a message.
+    unsafe {
+        let trigger = internal_trigger::row_trigger(call);
+        if (*(*trigger.tg_relation).rd_rel).relnamespace != worker::own_schema() {
+            pgrx::error!("this function is a trigger of pgaa.row_change");
+        }
+        let row = Row::new(trigger.tg_relation, trigger.tg_trigtuple);
+        let message @ [_, Some(name), Some(old), new] =
+            [1, 2, 3, 4].map(|column| row.datum(column))
+        else {
+            pgrx::error!("a replicated change has no table or no old row");
+        };
+        // For a joining node, which receives the changes of all members from this one.
+        message::emit(message);
+        let name =
+            pg_sys::makeRangeVarFromNameList(pg_sys::textToQualifiedNameList(name.cast_mut_ptr()));
+        let oid = pg_sys::RangeVarGetRelidExtended(
+            name,
+            pg_sys::RowExclusiveLock as i32,
+            0,
+            None,
+            null_mut(),
+        );
+        let (old, new) = (decode(old), new.map(|new| decode(new)));
+        match as_owner(oid, |table| receive(table, &old, new.as_ref())) {
+            true => 0.into(),
+            false => row.tuple().into(),
+        }
+    }
+}
+
+/// `pgaa.apply_row_change(relation, old_row, new_row, committed_at)`
+#[pg_guard]
+pub unsafe extern "C-unwind" fn apply_row_change(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: the arguments have the types of the function's declaration.
+    unsafe {
+        let [oid, old, new, at] = [0, 1, 2, 3].map(|place| pgrx::pg_getarg_datum(call, place));
+        let (Some(oid), true) = (oid, pg_sys::superuser()) else {
+            pgrx::error!("this function needs a table and a superuser");
+        };
+        // No row has this origin.
+        let commit = Commit {
+            at: at.map_or(i64::MAX, |at| at.value() as i64),
+            origin: u16::MAX,
+        };
+        let rows = [old, new].map(|row| row.map(|row| decode(row)));
+        let applied = as_owner((oid.value() as u32).into(), |table| {
+            match rows.map(|row| Some(table.parse(&row?))) {
+                [Some(old), new] => by_values(table, &old, new.as_ref(), commit),
+                [None, new] => write(table, None, new.map(|new| table.form(&new, None))).is_some(),
+            }
+        });
+        applied.into()
+    }
+}
+
+/// Returns whether the change is settled.
+fn receive(table: &Table, old: &RowText, new: Option<&RowText>) -> bool {
+    let (sent, old, new) = (old.len(), table.parse(old), new.map(|new| table.parse(new)));
+    if old.len() < sent {
+        pgrx::ereport!(
+            ERROR,
+            PgSqlErrorCode::ERRCODE_UNDEFINED_COLUMN,
+            "a replicated change has a column that its table lacks here"
+        );
+    }
+    match key_index(table.oid()).and_then(|index| Access::by_index(index, &old)) {
+        Some(key) => {
+            by_key(table, &key, &old, new.as_ref());
+            true
+        }
+        None => by_values(table, &old, new.as_ref(), worker::remote_commit()),
+    }
+}
+
+/// Decides and logs as for a table with a primary key, so the agents treat both alike.
+fn by_key(table: &Table, key: &Access, old: &Values<'_>, new: Option<&Values<'_>>) {
+    let action = new.map_or(Action::Delete, |_| Action::Update);
+    let Some(local) = find_and_lock(table, || key.clone().find(table, |_| true)) else {
+        return conflict_log::write_missing(action, table.form(new.unwrap_or(old), None));
+    };
+    let remote = new.map(|new| table.form(new, Some(local)));
+    let (age, commit) = (
+        commits::age(local.raw_xmin(), local.is_frozen()),
+        worker::remote_commit(),
+    );
+    let verdict = match remote {
+        Some(_) => rule::decide(age, commit),
+        None => trigger::decide_delete(age, commit),
+    };
+    // Only the agent can tell whether such an update is a conflict.
+    let other_author =
+        !local.is_frozen() && matches!(age, Age::Exact(local) if local.origin != commit.origin);
+    if verdict != Verdict::Apply || remote.is_some() && other_author {
+        conflict_log::write(action, verdict, local, age, remote);
+    }
+    if verdict != Verdict::KeepLocal {
+        write(table, Some(local), remote);
+    }
+}
+
+/// Changes one of the equal rows, but none that was written after the change.
+fn by_values(table: &Table, old: &Values<'_>, new: Option<&Values<'_>>, commit: Commit) -> bool {
+    let is_older = |row: Row| {
+        trigger::decide_delete(commits::age(row.raw_xmin(), row.is_frozen()), commit)
+            != Verdict::KeepLocal
+    };
+    with_history(table.oid(), |history| {
+        let Some(local) = history.find(table, old, is_older) else {
+            return false;
+        };
+        if let Some(stored) = write(
+            table,
+            Some(local),
+            new.map(|new| table.form(new, Some(local))),
+        ) {
+            history.add(old, stored);
+        }
+        true
+    })
+}

@@ -1,0 +1,108 @@
+//! What a process remembers about tables, until their definition changes.
+
+use super::search::History;
+use crate::worker;
+use pgrx::{pg_guard, pg_sys};
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::ffi::c_void;
+use std::ptr::null_mut;
+
+// Any call into PostgreSQL may run the callbacks, so none is made while one of these is borrowed.
+thread_local! {
+    static KEYS: RefCell<HashMap<pg_sys::Oid, Option<pg_sys::Oid>>> = RefCell::default();
+    /// Only of the current transaction.
+    static HISTORIES: RefCell<HashMap<pg_sys::Oid, History>> = RefCell::default();
+}
+
+pub fn install() {
+    // SAFETY: the callbacks take no argument, and the library is never unloaded.
+    unsafe {
+        pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into());
+        pg_sys::RegisterXactCallback(Some(on_transaction), null_mut());
+    }
+}
+
+/// The result of `pgaa.key_index()`.
+pub fn key_index(table: pg_sys::Oid) -> Option<pg_sys::Oid> {
+    loop {
+        if let Some(known) = KEYS.with_borrow(|keys| keys.get(&table).copied()) {
+            return known;
+        }
+        // The lookup itself may receive an invalidation, which removes this entry.
+        let entry = Placeholder::new(table);
+        entry.fill(look_up_key(table));
+    }
+}
+
+/// An entry of [`KEYS`] that an error must not leave behind.
+struct Placeholder(pg_sys::Oid);
+
+impl Placeholder {
+    fn new(table: pg_sys::Oid) -> Placeholder {
+        KEYS.with_borrow_mut(|keys| keys.insert(table, None));
+        Placeholder(table)
+    }
+
+    fn fill(self, index: Option<pg_sys::Oid>) {
+        KEYS.with_borrow_mut(|keys| keys.get_mut(&self.0).map(|entry| *entry = index));
+        std::mem::forget(self);
+    }
+}
+
+impl Drop for Placeholder {
+    fn drop(&mut self) {
+        KEYS.with_borrow_mut(|keys| keys.remove(&self.0));
+    }
+}
+
+fn look_up_key(table: pg_sys::Oid) -> Option<pg_sys::Oid> {
+    // SAFETY: the function is found by its signature, and never returns null.
+    let found = unsafe {
+        let function = pg_sys::GetSysCacheOid(
+            pg_sys::SysCacheIdentifier::PROCNAMEARGSNSP as i32,
+            pg_sys::Anum_pg_proc_oid as i16,
+            c"key_index_or_zero".as_ptr().into(),
+            pg_sys::buildoidvector(&pg_sys::OIDOID, 1).into(),
+            worker::own_schema().into(),
+            0.into(),
+        );
+        // The agent has not migrated the database yet.
+        if function == pg_sys::InvalidOid {
+            return None;
+        }
+        pg_sys::PushActiveSnapshot(pg_sys::GetLatestSnapshot());
+        let found = pg_sys::OidFunctionCall1Coll(function, pg_sys::InvalidOid, table.into());
+        pg_sys::PopActiveSnapshot();
+        found.value() as u32
+    };
+    (found != 0).then(|| found.into())
+}
+
+/// The table must be locked, so that its rows stay where they are.
+pub fn with_history<T>(table: pg_sys::Oid, work: impl FnOnce(&mut History) -> T) -> T {
+    let mut history = HISTORIES
+        .with_borrow_mut(|all| all.remove(&table))
+        .unwrap_or_default();
+    let result = work(&mut history);
+    HISTORIES.with_borrow_mut(|all| all.insert(table, history));
+    result
+}
+
+#[pg_guard]
+extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, table: pg_sys::Oid) {
+    fn forget<T>(all: &RefCell<HashMap<pg_sys::Oid, T>>, table: pg_sys::Oid) {
+        match table {
+            pg_sys::InvalidOid => all.borrow_mut().clear(),
+            table => drop(all.borrow_mut().remove(&table)),
+        }
+    }
+    // These fail only while the process exits.
+    let _ = KEYS.try_with(|all| forget(all, table));
+    let _ = HISTORIES.try_with(|all| forget(all, table));
+}
+
+#[pg_guard]
+extern "C-unwind" fn on_transaction(_event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+    let _ = HISTORIES.try_with(|all| all.borrow_mut().clear());
+}

@@ -1,0 +1,14 @@
+//! Replicates the updates and deletes that pglogical can't: see `docs/design/row-changes.md`.
+
+mod apply;
+mod cache;
+mod message;
+mod scan;
+mod search;
+mod send;
+mod table;
+mod write;
+
+pub use apply::{apply_row_change, receive_row_change};
+pub use cache::{install, key_index};
+pub use send::send_row_change;

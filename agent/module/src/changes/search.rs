@@ -1,0 +1,144 @@
+//! Finds a row of a table without a key by the text of its values, which every type has.
+//!
+//! One search reads an index or the whole table. When the searches of a transaction have taken about as long as hashing
+//! all rows would, it does that, so a bulk change takes linear time.
+
+use super::scan::{self, Access, Place};
+use super::table::{Table, Values};
+use crate::row::Row;
+use pgrx::pg_sys;
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::{Duration, Instant};
+
+/// About how long it takes to hash the rows of a page.
+const HASHING_A_PAGE: Duration = Duration::from_micros(200);
+
+/// Hashes would not speed up a search that is faster than this.
+const FAST_SEARCH: Duration = Duration::from_micros(100);
+
+/// Rows that are hashed at once: some 100 MB.
+const HASHED_MAX: usize = 4_000_000;
+
+/// A transaction's searches in one table.
+#[derive(Default)]
+pub struct History {
+    /// By slow searches since the rows were hashed.
+    spent: Duration,
+    /// The columns that were hashed.
+    columns: Vec<i16>,
+    hashes: BTreeSet<(u32, Place)>,
+    /// How many rows the transaction had inserted when all rows were hashed.
+    complete_at: Option<i64>,
+}
+
+impl History {
+    /// Locks a row with these values that `eligible` takes.
+    pub fn find(
+        &mut self,
+        table: &Table,
+        values: &Values<'_>,
+        eligible: impl Fn(Row) -> bool,
+    ) -> Option<Row> {
+        let columns: Vec<i16> = values.iter().map(|(column, _)| column.number).collect();
+        if self.columns != columns {
+            *self = History {
+                columns,
+                ..History::default()
+            };
+        }
+        let wanted = table.form(values, None);
+        let texts: Vec<_> = values
+            .iter()
+            .map(|(column, _)| (column, column.text_in(wanted)))
+            .collect();
+        let matches = |row| {
+            texts
+                .iter()
+                .all(|(column, text)| column.text_in(row) == *text)
+                && eligible(row)
+        };
+        let hash = hash(values, wanted);
+        let hashed = std::iter::from_fn(|| self.take(hash))
+            .filter_map(|place| scan::lock(table, place))
+            .find(|row| matches(*row));
+        if hashed.is_some()
+            || self
+                .complete_at
+                .is_some_and(|count| count == inserted(table))
+        {
+            return hashed;
+        }
+        let (access, began) = (Access::best(table, values), Instant::now());
+        let found = scan::find_and_lock(table, || access.clone().find(table, matches));
+        // One search alone, such as a wait for a lock, is no bulk change.
+        if !self.spent.is_zero() && self.spent > HASHING_A_PAGE * pages(table) {
+            self.hash_rows(table, values, found.map(Row::place).unwrap_or_default());
+        } else {
+            self.spent += began.elapsed().saturating_sub(FAST_SEARCH);
+        }
+        found
+    }
+
+    /// Notes the new version of a row that was found by these values.
+    pub fn add(&mut self, values: &Values<'_>, row: Row) {
+        if self.complete_at.is_some() {
+            self.hashes.insert((hash(values, row), row.place()));
+        }
+    }
+
+    fn take(&mut self, hash: u32) -> Option<Place> {
+        let entry = *self
+            .hashes
+            .range((hash, (0, 0))..)
+            .next()
+            .filter(|entry| entry.0 == hash)?;
+        self.hashes.remove(&entry);
+        Some(entry.1)
+    }
+
+    /// Of a table with too many rows it takes those from `next` on: statements mostly change rows in their order.
+    fn hash_rows(&mut self, table: &Table, values: &Values<'_>, next: Place) {
+        self.hashes.clear();
+        let read = |from: Place| {
+            let mut hashes = Vec::new();
+            let full = Access::default().find(table, |row| {
+                if row.place() >= from {
+                    hashes.push((hash(values, row), row.place()));
+                }
+                hashes.len() >= HASHED_MAX
+            });
+            (hashes, full.is_none())
+        };
+        let all = Some(read((0, 0))).filter(|(_, complete)| *complete);
+        self.complete_at = all.as_ref().map(|_| inserted(table));
+        self.hashes = all.unwrap_or_else(|| read(next)).0.into_iter().collect();
+        self.spent = Duration::ZERO;
+    }
+}
+
+fn hash(values: &Values<'_>, row: Row) -> u32 {
+    let mut hasher = DefaultHasher::new();
+    for (column, _) in values {
+        column.text_in(row).hash(&mut hasher);
+    }
+    hasher.finish() as u32
+}
+
+fn pages(table: &Table) -> u32 {
+    // SAFETY: the table is open.
+    unsafe {
+        pg_sys::RelationGetNumberOfBlocksInFork(table.relation, pg_sys::ForkNumber::MAIN_FORKNUM)
+    }
+}
+
+fn inserted(table: &Table) -> i64 {
+    // SAFETY: the function takes an OID and returns a bigint.
+    unsafe {
+        pgrx::direct_function_call(
+            pg_sys::pg_stat_get_xact_tuples_inserted,
+            &[Some(table.oid().into())],
+        )
+    }
+    .unwrap_or(0)
+}

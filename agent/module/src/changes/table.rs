@@ -1,0 +1,125 @@
+//! An open table, and the conversion of its rows from and to text.
+
+use super::message::{RowText, split};
+use crate::row::Row;
+use pgrx::{PgTupleDesc, pg_sys};
+use std::ffi::{CStr, CString};
+
+/// A table that stays open and locked while this value is used.
+pub struct Table {
+    pub relation: pg_sys::Relation,
+    /// Without dropped and generated columns.
+    columns: Vec<Column>,
+}
+
+pub struct Column {
+    pub number: i16,
+    name: CString,
+    type_oid: pg_sys::Oid,
+    modifier: i32,
+    output: pg_sys::Oid,
+}
+
+/// Values of some columns.
+pub type Values<'a> = Vec<(&'a Column, Option<pg_sys::Datum>)>;
+
+impl Table {
+    /// # Safety
+    ///
+    /// The relation must stay open while the result is used, and all rows given to it must be its own.
+    pub unsafe fn new(relation: pg_sys::Relation) -> Table {
+        // SAFETY: the open table keeps its descriptor, and this wrapper doesn't release it.
+        let all = unsafe { PgTupleDesc::from_pg_unchecked((*relation).rd_att) };
+        let stored = all
+            .iter()
+            .filter(|one| !one.attisdropped && one.attgenerated == 0);
+        Table {
+            relation,
+            columns: stored.map(Column::new).collect(),
+        }
+    }
+
+    pub fn oid(&self) -> pg_sys::Oid {
+        // SAFETY: the table is open.
+        unsafe { (*self.relation).rd_id }
+    }
+
+    pub fn print(&self, row: Row) -> RowText {
+        self.columns
+            .iter()
+            .map(|column| (column.name.clone(), column.text_in(row)))
+            .collect()
+    }
+
+    /// Leaves out the columns that the table doesn't have.
+    pub fn parse(&self, row: &RowText) -> Values<'_> {
+        let one = |(name, text): &(CString, Option<CString>)| {
+            let column = self.columns.iter().find(|column| column.name == *name)?;
+            Some((column, text.as_deref().map(|text| column.parse(text))))
+        };
+        row.iter().filter_map(one).collect()
+    }
+
+    /// A row with these values. Its other columns are those of `base`, or null.
+    pub fn form(&self, values: &Values<'_>, base: Option<Row>) -> Row {
+        // SAFETY: there is one value for each column of the descriptor, of that column's type.
+        unsafe {
+            let descriptor = (*self.relation).rd_att;
+            let mut all = vec![None; (*descriptor).natts as usize];
+            let kept = self
+                .columns
+                .iter()
+                .map(|column| (column, base.and_then(|row| row.datum(column.number))));
+            for (column, value) in kept.chain(values.iter().copied()) {
+                all[column.number as usize - 1] = value;
+            }
+            let (mut values, mut nulls) = split(all.into_iter());
+            Row::new(
+                self.relation,
+                pg_sys::heap_form_tuple(descriptor, values.as_mut_ptr(), nulls.as_mut_ptr()),
+            )
+        }
+    }
+}
+
+impl Column {
+    fn new(attribute: &pg_sys::FormData_pg_attribute) -> Column {
+        let (mut output, mut modifier) = (pg_sys::InvalidOid, attribute.atttypmod);
+        // SAFETY: catalog lookups, and a copy of a terminated name.
+        unsafe {
+            // An old row need not satisfy a domain's constraint that is NOT VALID.
+            let type_oid = pg_sys::getBaseTypeAndTypmod(attribute.atttypid, &mut modifier);
+            pg_sys::getTypeOutputInfo(type_oid, &mut output, &mut false);
+            let name = CStr::from_ptr(attribute.attname.data.as_ptr()).to_owned();
+            Column {
+                number: attribute.attnum,
+                name,
+                type_oid,
+                modifier,
+                output,
+            }
+        }
+    }
+
+    pub fn text_in(&self, row: Row) -> Option<CString> {
+        let value = row.datum(self.number)?;
+        // SAFETY: the value has this column's type.
+        Some(
+            unsafe { CStr::from_ptr(pg_sys::OidOutputFunctionCall(self.output, value)) }.to_owned(),
+        )
+    }
+
+    fn parse(&self, text: &CStr) -> pg_sys::Datum {
+        let (mut input, mut parameter) = (pg_sys::InvalidOid, pg_sys::InvalidOid);
+        // SAFETY: an input function takes any string. It gets a copy, which it may change or keep.
+        unsafe {
+            pg_sys::getTypeInputInfo(self.type_oid, &mut input, &mut parameter);
+            pg_sys::OidInputFunctionCall(
+                input,
+                pg_sys::pstrdup(text.as_ptr()),
+                parameter,
+                self.modifier,
+            )
+        }
+    }
+}

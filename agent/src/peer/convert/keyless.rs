@@ -1,0 +1,106 @@
+//! What members ask one another about tables without a key. The size of a message bounds its lists.
+
+use super::check::{values, values_out};
+use super::{SHORT_BYTES_MAX, Taken, bad, required, text};
+use crate::peer::types::{KeylessAnswer, KeylessAsk};
+use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair, HASH_BITS};
+use pgaa_proto::v1 as wire;
+use wire::keyless_request::Ask;
+
+pub(super) fn ask(request: wire::KeylessRequest) -> Taken<KeylessAsk> {
+    let order = |order: wire::CountRepair| {
+        Ok(CountRepair {
+            hash: order.hash,
+            values: values(required("keyless.values", order.values)?)?,
+            seen: order.seen,
+            right: order.right,
+        })
+    };
+    Ok(match required("keyless.ask", request.ask)? {
+        Ask::Buckets(wire::BucketQuery {
+            parents,
+            parent_shift,
+            shift,
+            page,
+        }) => {
+            if parent_shift > HASH_BITS || shift > parent_shift {
+                return bad("keyless.shift", "is too large");
+            }
+            KeylessAsk::Buckets(
+                BucketQuery {
+                    parents,
+                    parent_shift,
+                    shift,
+                },
+                page,
+            )
+        }
+        Ask::Contents(query) => KeylessAsk::Contents(query.hashes, query.page),
+        Ask::Repair(repairs) => KeylessAsk::Repair(
+            repairs
+                .orders
+                .into_iter()
+                .map(order)
+                .collect::<Taken<_>>()?,
+            text("keyless.rule", repairs.rule, SHORT_BYTES_MAX)?,
+        ),
+        Ask::Differs(differs) => KeylessAsk::Differs(differs),
+    })
+}
+
+pub(super) fn ask_out(ask: &KeylessAsk) -> wire::KeylessRequest {
+    let order = |order: &CountRepair| wire::CountRepair {
+        hash: order.hash,
+        values: Some(values_out(&order.values)),
+        seen: order.seen,
+        right: order.right,
+    };
+    let ask = match ask {
+        KeylessAsk::Buckets(query, page) => Ask::Buckets(wire::BucketQuery {
+            parents: query.parents.clone(),
+            parent_shift: query.parent_shift,
+            shift: query.shift,
+            page: *page,
+        }),
+        KeylessAsk::Contents(hashes, page) => Ask::Contents(wire::ContentQuery {
+            hashes: hashes.clone(),
+            page: *page,
+        }),
+        KeylessAsk::Repair(orders, rule) => Ask::Repair(wire::CountRepairs {
+            orders: orders.iter().map(order).collect(),
+            rule: rule.clone(),
+        }),
+        KeylessAsk::Differs(differs) => Ask::Differs(*differs),
+    };
+    wire::KeylessRequest { ask: Some(ask) }
+}
+
+pub(super) fn answer(reply: wire::KeylessReply) -> Taken<KeylessAnswer> {
+    let bucket = |wire::Bucket { id, rows, sum }| (id, Bucket { rows, sum });
+    let content =
+        |row: wire::RowContent| Ok((row.hash, values(required("keyless.values", row.values)?)?));
+    Ok(KeylessAnswer {
+        shape: reply.shape,
+        next_page: reply.next_page,
+        buckets: reply.buckets.into_iter().map(bucket).collect(),
+        contents: reply
+            .contents
+            .into_iter()
+            .map(content)
+            .collect::<Taken<_>>()?,
+    })
+}
+
+pub(super) fn answer_out(answer: &KeylessAnswer) -> wire::KeylessReply {
+    let bucket = |(&id, &Bucket { rows, sum })| wire::Bucket { id, rows, sum };
+    let content = |(&hash, row)| wire::RowContent {
+        hash,
+        values: Some(values_out(row)),
+    };
+    wire::KeylessReply {
+        shape: answer.shape,
+        next_page: answer.next_page,
+        buckets: answer.buckets.iter().map(bucket).collect(),
+        contents: answer.contents.iter().map(content).collect(),
+    }
+}
