@@ -1,9 +1,10 @@
 //! Deferrable constraints hold on all nodes, and allow there what they allow on the writer's node.
 
 use crate::ASSEMBLY_MAX;
+use crate::RECOVERY_MAX;
 use crate::last_write::{apart, await_rows};
 use crate::verify::verify;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play_unstarted;
@@ -13,10 +14,10 @@ const SCHEMA: &str = "
     create function span(int) returns int4range immutable language sql as 'select int4range($1, $1 + 1)';
     create table stay (id int primary key, place int,
                        exclude using gist (span(place) with &&) deferrable initially deferred);
-    create table keyless (id int, place int unique deferrable);
+    create table step (id int, place int primary key deferrable);
     create table later (id int primary key, place int)";
 
-const TABLES: [&str; 3] = ["seat", "stay", "later"];
+const TABLES: [&str; 4] = ["seat", "stay", "step", "later"];
 
 /// Runs the statements for each table `$t`, in one transaction.
 fn write(node: &Node, statements: &str) -> Result<String> {
@@ -34,10 +35,6 @@ fn rows_exchange_their_values_and_collisions_leave_no_duplicates() -> Result<()>
         cluster.boot(&[a])?;
         cluster.eventually(ASSEMBLY_MAX, "a is ready", |c| c.assembled_among(&[a]))?;
         a.application_sql(SCHEMA)?;
-        a.refuses(
-            "create table step (id int primary key deferrable)",
-            "is deferrable",
-        )?;
         write(a, "insert into $t values (1, 1), (2, 2)")?;
         cluster.boot(&[b])?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
@@ -86,14 +83,24 @@ fn collide(cluster: &Cluster, all @ [a, b]: [&Node; 2]) -> Result<()> {
         a.application_sql(
             "update seat set place = 9 where id = 1; update stay set place = 9 where id = 1",
         )?;
-        a.application_sql("insert into keyless values (1, 1), (2, 2), (3, 3)")?;
-        b.application_sql("insert into keyless values (4, 2)")?;
         write(b, "insert into $t values (6, 5)")?;
         b.application_sql(
             "update seat set place = 9 where id = 2; update stay set place = 9 where id = 2",
         )
     })?;
     let rows = "(1,3) (2,9) (4,1) (6,5) (7,7)";
-    let places = ("(select place from keyless)", "(1) (2) (3)");
-    await_rows(cluster, &all, &[("seat", rows), ("stay", rows), places])
+    let places = ("(select place from step)", "(1) (2) (3) (5) (7)");
+    await_rows(cluster, &all, &[("seat", rows), ("stay", rows), places])?;
+    // No key decides between the rows of this table.
+    cluster.eventually(RECOVERY_MAX, "status names the table", |_| {
+        let findings = a.status()?.findings;
+        ensure!(
+            findings
+                .iter()
+                .any(|found| found.text.contains("public.step")),
+            "{findings:?}"
+        );
+        Ok(())
+    })?;
+    Ok(())
 }

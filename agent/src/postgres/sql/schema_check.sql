@@ -1,14 +1,5 @@
 -- What this database has that can't be replicated as well as the rest, with what helps; $1: schemas that are
 -- left out. Reads only.
-SELECT pg_catalog.format('%I.%I: the primary key %I is DEFERRABLE, so it can''t identify rows on other nodes', n.nspname, c.relname, i.relname),
-       pg_catalog.format('ALTER TABLE %I.%I DROP CONSTRAINT %I, and ADD it without DEFERRABLE', n.nspname, c.relname, i.relname)
-  FROM pg_catalog.pg_index AS x
-  JOIN pg_catalog.pg_class AS c ON c.oid = x.indrelid AND c.relpersistence = 'p'
-  JOIN pg_catalog.pg_class AS i ON i.oid = x.indexrelid
-  JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
- WHERE x.indisprimary AND NOT x.indimmediate AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pgaa', 'pglogical')
-   AND n.nspname <> ALL ($1::text[])
- UNION ALL
 SELECT pg_catalog.format('%I.%I: without a key, you have to decide when two nodes change one row at once', n.nspname, c.relname),
        pg_catalog.format('ALTER TABLE %I.%I ADD PRIMARY KEY (...)', n.nspname, c.relname)
   FROM pg_catalog.pg_class AS c

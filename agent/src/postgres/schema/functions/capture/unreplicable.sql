@@ -4,21 +4,14 @@ CREATE OR REPLACE FUNCTION pgaa.refuse_unreplicable(objects oid[]) RETURNS void
 DECLARE
     deferred record;
 BEGIN
-    SELECT x.indexrelid::pg_catalog.regclass AS index, x.indrelid::pg_catalog.regclass AS relation, x.indisprimary
+    SELECT x.indexrelid::pg_catalog.regclass AS index, x.indrelid::pg_catalog.regclass AS relation
       INTO deferred
       FROM pg_catalog.pg_index AS x
       JOIN pg_catalog.pg_class AS c ON c.oid = x.indrelid AND c.relpersistence = 'p'
      WHERE x.indrelid = ANY (objects) AND NOT x.indimmediate
        AND pg_catalog.age(x.xmin) <= 0
-     ORDER BY x.indisprimary DESC
      LIMIT 1;
-    IF NOT FOUND THEN
-        RETURN;
-    ELSIF deferred.indisprimary THEN
-        RAISE EXCEPTION 'the primary key % of % is deferrable, and can''t identify rows on other nodes',
-                        deferred.index, deferred.relation
-            USING ERRCODE = 'feature_not_supported', HINT = 'Leave out DEFERRABLE. Other constraints may be deferrable.';
-    ELSIF pgaa.nodes_without_module() IS NOT NULL THEN
+    IF FOUND AND pgaa.nodes_without_module() IS NOT NULL THEN
         RAISE EXCEPTION 'the constraint % of % is deferrable, and needs the current server module on %',
                         deferred.index, deferred.relation, pgaa.nodes_without_module()
             USING ERRCODE = 'feature_not_supported', HINT = 'Upgrade pgaa-agent there, and run pgaa-agent node restart.';
