@@ -69,6 +69,7 @@ impl History {
         {
             return hashed;
         }
+        #[expect(clippy::disallowed_methods, reason = "the server has no clock handle")]
         let (access, began) = (Access::best(table, values), Instant::now());
         let found = scan::find_and_lock(table, || access.clone().find(table, matches));
         // One search alone, such as a wait for a lock, is no bulk change.
