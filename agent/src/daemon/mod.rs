@@ -370,6 +370,7 @@ fn spawn_speakers(tasks: &mut Tasks, node: &Arc<Node>) {
     speaker("servers", Box::pin(schema::servers::run(shared())));
     speaker("triggers", Box::pin(schema::triggers::run(shared())));
     speaker("indexes", Box::pin(schema::indexes::run(shared())));
+    speaker("views", Box::pin(schema::views::run(shared())));
     speaker("schema locks", Box::pin(schema::locks::run(shared())));
     speaker("sequences", Box::pin(schema::ranges::run(shared())));
     speaker("owners", Box::pin(schema::owners::run(shared())));

@@ -149,6 +149,8 @@ pub struct Node {
     pub join_linked: Notify,
     /// Indexes of other nodes that are created here.
     pub index_work: watch::Sender<IndexWork>,
+    /// Materialized views that can't be refreshed here, each with the reason.
+    pub stale_views: watch::Sender<BTreeMap<String, String>>,
     /// Rows that don't fit schema changes of other nodes, and wait for people: how many of which table.
     pub rows_aside: watch::Sender<Vec<(String, i64)>>,
     /// The member that has another schema, because it has run the same changes in another order.
@@ -280,6 +282,7 @@ impl Node {
             rejoin_wanted: AtomicBool::new(false),
             join_linked: Notify::new(),
             index_work: watch::channel(IndexWork::default()).0,
+            stale_views: watch::channel(BTreeMap::new()).0,
             rows_aside: watch::channel(Vec::new()).0,
             schema_unlike: watch::channel(None).0,
             join_problems: watch::channel(Vec::new()).0,

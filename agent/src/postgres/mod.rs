@@ -64,6 +64,7 @@ mod tables;
 pub mod trial;
 mod undecided;
 mod unverified;
+mod view_queue;
 mod views;
 mod wire;
 

@@ -57,6 +57,7 @@ mod tables;
 mod trespass;
 mod upgrade;
 mod verify;
+mod views;
 mod writes;
 
 use std::time::Duration;

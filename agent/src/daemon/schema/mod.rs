@@ -12,6 +12,7 @@ pub mod ranges;
 pub mod servers;
 mod tell;
 pub mod triggers;
+pub mod views;
 mod votes;
 
 pub use tell::{allow_without, findings};

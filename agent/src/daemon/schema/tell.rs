@@ -89,6 +89,7 @@ pub fn findings(node: &Node) -> Vec<Finding> {
     });
     let mut findings: Vec<Finding> = failed.chain(progress).collect();
     findings.extend(super::aside::findings(node));
+    findings.extend(super::views::findings(node));
     if let Some(obstacle) = missing(node) {
         let text = format!("the schema can't change: {}", in_words(&obstacle, &roster));
         findings.push(finding(

@@ -75,6 +75,8 @@ const FILES: &[Sql] = files![
     "roles/apply",
     "roles/publish",
     "roles/owners",
+    "views/requests",
+    "views/queue",
 ];
 
 /// These need the server module. Until the server has loaded this version of it, a database keeps what it has.

@@ -48,6 +48,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0022_upgrades",
     "0023_incidents",
     "0024_row_changes",
+    "0025_view_refresh",
 ];
 
 #[cfg(test)]

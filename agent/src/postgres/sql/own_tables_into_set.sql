@@ -1,13 +1,13 @@
 -- Puts our own replicated tables into the replication set $1, where that is there and they are not in it.
--- Of row_change only inserts are replicated. Idempotent.
+-- Of row_change and view_refresh only inserts are replicated, when all members have these tables. Idempotent.
 SELECT pglogical.replication_set_add_table(s.set_name, c.oid)
   FROM pglogical.replication_set AS s
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
   JOIN pg_catalog.pg_namespace AS n ON n.nspname = 'pgaa'
   JOIN pg_catalog.pg_class AS c ON c.relnamespace = n.oid
                                AND c.relname IN ('heartbeat', 'incident', 'incident_decision', 'role', 'row_change',
-                                                 'schema_change', 'schema_term', 'sequence_value', 'server')
- WHERE s.set_name = CASE WHEN c.relname <> 'row_change' THEN $1::name
+                                                 'schema_change', 'schema_term', 'sequence_value', 'server', 'view_refresh')
+ WHERE s.set_name = CASE WHEN c.relname NOT IN ('row_change', 'view_refresh') THEN $1::name
                          WHEN (SELECT l.sends_row_changes FROM pgaa.local AS l) THEN 'default_insert_only' END
    AND (c.relname = 'heartbeat' OR NOT (SELECT l.awaits_upgrade FROM pgaa.local AS l))
    AND NOT EXISTS (SELECT FROM pglogical.replication_set_table AS t

@@ -31,7 +31,7 @@ fn await_rows(cluster: &Cluster, nodes: &[&Node], table: &str, expected: &str) -
 }
 
 /// Waits until nothing is left to apply or compare, and nothing but the missing time source is reported.
-fn await_ok(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
+pub fn await_ok(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
     let is_ok = |node: &&Node| {
         ensure!(node.sql("select count(*) from pgaa.unapplied_change")? == "0");
         let mut status = node.status()?;

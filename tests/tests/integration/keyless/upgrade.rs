@@ -18,6 +18,7 @@ const SCHEMA: &str = "
     alter table captured replica identity full;
     create table same (id int);
     insert into same values (1), (2), (3);
+    create materialized view counted as select count(*) from same;
     insert into link table same; insert into log table same; insert into captured table same";
 
 #[test]
@@ -37,11 +38,11 @@ fn tables_that_differ_from_before_an_upgrade_wait_for_the_operator() -> Result<(
         })?;
         b.tells("no_primary_key", "public.log")?;
         b.application_sql("delete from link where id = 1; delete from log where id = 1; delete from captured where id = 1;
-            insert into same values (4)")?;
+            insert into same values (4); refresh materialized view counted")?;
         await_rows(cluster, &[a], "same", "(1) (2) (3) (4)")?;
         ensure!(
             a.sql(
-                "select error_message from pgaa.conflict_history where error_message ~ 'row_change'"
+                "select error_message from pgaa.conflict_history where error_message ~ 'row_change|view_refresh'"
             )?
             .is_empty()
         );
@@ -59,6 +60,8 @@ fn tables_that_differ_from_before_an_upgrade_wait_for_the_operator() -> Result<(
             })?;
             await_rows(cluster, &all, table, "(3)")?;
         }
+        b.application_sql("refresh materialized view counted")?;
+        await_rows(cluster, &all, "counted", "(4)")?;
         await_ok(cluster, &all)
     })
 }

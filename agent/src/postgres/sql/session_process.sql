@@ -1,0 +1,2 @@
+-- The process of this session. Reads only.
+SELECT pg_catalog.pg_backend_pid()
