@@ -14,6 +14,7 @@ mod internal_trigger;
 mod native;
 mod own_function;
 mod row;
+mod row_time;
 mod rule;
 mod run_as;
 mod trigger;

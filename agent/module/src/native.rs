@@ -19,6 +19,7 @@ fn named(name: &[u8]) -> Option<Function> {
         b"check_deferred" => crate::deferred::check_deferred,
         b"defer_checks" => crate::deferred::trigger::defer_checks,
         b"replace_defer_trigger" => crate::deferred::trigger::replace,
+        b"freeze_copy" => crate::row_time::freeze_copy,
         b"run_as" => crate::run_as::run_as,
         b"fills_defaults" => crate::generated::fills_defaults,
         b"with_guard" => crate::generated::with_guard,

@@ -311,6 +311,14 @@ impl Postgres {
         Ok(())
     }
 
+    /// Drops what a run of pg_repack on the source has brought into the copy.
+    pub async fn drop_repack_objects(&self) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Long).await?;
+        session.rows(&sql!("repack_drop"), &[]).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
     /// Empties the database of the user's schemas, before a copy begins anew.
     pub async fn drop_user_objects(&self) -> Result<(), SqlError> {
         let session = self.take(Purpose::Long).await?;

@@ -36,6 +36,7 @@ mod partitions;
 mod provision;
 mod random;
 mod releases;
+mod repack;
 mod restore;
 mod resume;
 mod resync;

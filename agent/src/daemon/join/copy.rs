@@ -100,6 +100,7 @@ pub async fn copy(node: &Arc<Node>, source: &OtherMember, dsn: String) -> anyhow
     };
     let sequences = async { anyhow::Ok(server.copy_sequences().await?) };
     tokio::try_join!(finished, sequences)?;
+    node.postgres.drop_repack_objects().await?;
     crate::durable::remove(&dump)?;
     Ok(position)
 }

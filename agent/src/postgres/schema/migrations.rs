@@ -49,6 +49,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0023_incidents",
     "0024_row_changes",
     "0025_view_refresh",
+    "0026_repack",
 ];
 
 #[cfg(test)]

@@ -59,7 +59,8 @@ UNION ALL
 SELECT pg_catalog.format('ALTER EVENT TRIGGER %I %s', t.evtname, w.wanted)
   FROM pg_catalog.pg_event_trigger AS t
   JOIN pg_catalog.pg_proc AS f ON f.oid = t.evtfoid
- CROSS JOIN LATERAL (SELECT CASE WHEN f.proname = 'end_change' THEN 'ENABLE ALWAYS' ELSE 'ENABLE' END) AS w(wanted)
+ CROSS JOIN LATERAL (SELECT CASE WHEN f.proname IN ('end_change', 'end_repack_step') THEN 'ENABLE ALWAYS'
+                                ELSE 'ENABLE' END) AS w(wanted)
  WHERE t.evtname LIKE 'pgaa_%'
    AND t.evtenabled <> CASE w.wanted WHEN 'ENABLE' THEN 'O' ELSE 'A' END
 UNION ALL

@@ -10,5 +10,7 @@ SELECT pg_catalog.format('%I ON %I.%I', g.tgname, n.nspname, c.relname),
    AND c.relkind = 'r' AND c.relpersistence = 'p'
    AND n.nspname !~ '^pg_'
    AND n.nspname NOT IN ('information_schema', 'pglogical', 'pgaa')
+   AND (g.tgname NOT IN ('repack_trigger', 'pgaa_row_time')
+        OR NOT EXISTS (SELECT FROM pg_catalog.pg_extension AS x WHERE x.extname = 'pg_repack'))
    AND n.nspname <> ALL ($1::text[])
  ORDER BY 1

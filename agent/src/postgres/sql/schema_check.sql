@@ -6,7 +6,7 @@ SELECT pg_catalog.format('%I.%I: without a key, you have to decide when two node
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
  WHERE c.relkind = 'r' AND c.relpersistence = 'p'
    AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pgaa', 'pglogical') AND n.nspname <> ALL ($1::text[])
-   AND pgaa.key_index(c.oid) IS NULL
+   AND n.oid <> pgaa.repack_schema() AND pgaa.key_index(c.oid) IS NULL
  UNION ALL
 SELECT pg_catalog.format('%s: it holds the configuration of the extension %I, and is not replicated', t.oid::regclass, e.extname),
        'write the same rows on each node, or use the extension on one node only'

@@ -31,5 +31,6 @@ SELECT DISTINCT
    AND c.relpersistence = 'p'
    AND n.nspname !~ '^pg_'
    AND n.nspname NOT IN ('information_schema', 'pglogical', 'pgaa')
+   AND (n.nspname <> 'repack' OR NOT EXISTS (SELECT FROM pg_catalog.pg_extension AS r WHERE r.extname = 'pg_repack'))
    AND n.nspname <> ALL ($1::text[])
  ORDER BY 3, 5, 4

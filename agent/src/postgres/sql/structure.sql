@@ -18,6 +18,7 @@ WITH spaces AS (
       FROM pg_catalog.pg_namespace AS n
      WHERE n.nspname !~ '^pg_'
        AND n.nspname NOT IN ('information_schema', 'pglogical', 'pgaa')
+       AND (n.nspname <> 'repack' OR NOT EXISTS (SELECT FROM pg_catalog.pg_extension AS r WHERE r.extname = 'pg_repack'))
        AND n.nspname <> ALL ($1::text[])
 ), members AS (
     SELECT e.classid, e.objid FROM pg_catalog.pg_depend AS e WHERE e.deptype = 'e'
@@ -223,6 +224,7 @@ WITH spaces AS (
       JOIN pg_catalog.pg_proc AS f ON f.oid = g.tgfoid
       JOIN pg_catalog.pg_namespace AS n ON n.oid = f.pronamespace
      WHERE NOT g.tgisinternal AND g.tgparentid = 0 AND n.nspname NOT IN ('pglogical', 'pgaa')
+       AND (n.nspname <> 'repack' OR NOT EXISTS (SELECT FROM pg_catalog.pg_extension AS x WHERE x.extname = 'pg_repack'))
      UNION ALL
     SELECT 'rule', pg_catalog.format('%s.%I', r.name, u.rulename),
            pg_catalog.pg_get_ruledef(u.oid)

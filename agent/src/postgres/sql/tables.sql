@@ -1,6 +1,6 @@
 -- The user's tables with a digest of their structure that can be compared between nodes: columns
 -- by name (pglogical matches them by name), the primary key in its order, the replica identity.
--- Left out: our and pglogical's own schemas, those of $1, tables of extensions, and partitioned
+-- Left out: our and pglogical's own schemas, those of $1, work tables of pg_repack, tables of extensions, and partitioned
 -- parents, which hold no rows (their partitions are listed). Then: can its updates and deletes be sent, and can it
 -- be replicated at all? $2: do all members have the server module? Reads only.
 SELECT c.oid,
@@ -40,6 +40,7 @@ SELECT c.oid,
    AND c.relpersistence <> 't'
    AND n.nspname !~ '^pg_'
    AND n.nspname NOT IN ('information_schema', 'pglogical', 'pgaa')
+   AND (n.nspname <> 'repack' OR NOT EXISTS (SELECT FROM pg_catalog.pg_extension AS r WHERE r.extname = 'pg_repack'))
    AND n.nspname <> ALL ($1::text[])
    AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e
                     WHERE e.classid = 'pg_catalog.pg_class'::regclass AND e.objid = c.oid

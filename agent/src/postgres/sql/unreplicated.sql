@@ -25,6 +25,7 @@ SELECT found.kind, pg_catalog.count(*),
            AND c.relpersistence <> 't'
            AND n.nspname !~ '^pg_'
            AND n.nspname NOT IN ('information_schema', 'pglogical', 'pgaa')
+           AND (n.nspname <> 'repack' OR NOT EXISTS (SELECT FROM pg_catalog.pg_extension AS r WHERE r.extname = 'pg_repack'))
            AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e
                             WHERE e.classid = 'pg_catalog.pg_class'::regclass AND e.objid = c.oid
                               AND e.deptype = 'e')

@@ -27,7 +27,7 @@ BEGIN
     IF pg_catalog.current_setting('pgaa.replicate_schema', true) = 'off' THEN
         RETURN (SELECT r.rolsuper FROM pg_catalog.pg_roles AS r WHERE r.rolname = session_user);
     END IF;
-    RETURN false;
+    RETURN pgaa.is_repacking();
 END
 $function$;
 

@@ -10,7 +10,7 @@ DECLARE
 BEGIN
     SELECT j.* INTO joining FROM pgaa.joining AS j
      WHERE j.until OPERATOR(pg_catalog.>) pg_catalog.clock_timestamp();
-    IF NOT FOUND THEN
+    IF NOT FOUND OR pgaa.is_repacking() THEN
         RETURN;
     ELSIF dropping THEN
         refused := EXISTS (

@@ -49,7 +49,7 @@ SELECT c.oid
   FROM pg_catalog.pg_class AS c
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
  WHERE c.relkind = 'r' AND c.relpersistence = 'p'
-   AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pgaa', 'pglogical')
+   AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pgaa', 'pglogical') AND n.oid <> pgaa.repack_schema()
    AND NOT EXISTS (SELECT FROM pgaa.local AS l WHERE n.nspname = ANY (l.excluded_schemas))
    AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e
                     WHERE e.classid = 'pg_catalog.pg_class'::regclass AND e.objid = c.oid AND e.deptype = 'e')

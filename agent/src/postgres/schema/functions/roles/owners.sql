@@ -11,6 +11,7 @@ SELECT a.attrelid, o.classid, o.xmin
     ON o.classid = 'pg_catalog.pg_class'::regclass AND o.objid = a.attrelid AND o.objsubid = 0 AND o.deptype = 'o'
    AND o.dbid = (SELECT d.oid FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database())
  WHERE a.attnum = -6 AND a.attrelid >= 16384 AND a.xmin <> o.xmin
+   AND (SELECT c.relnamespace FROM pg_catalog.pg_class AS c WHERE c.oid = a.attrelid) <> pgaa.repack_schema()
  UNION ALL
 SELECT o.objid, o.classid, o.xmin
   FROM pg_catalog.pg_shdepend AS o
@@ -107,6 +108,7 @@ BEGIN
       LEFT JOIN pg_catalog.pg_namespace AS n ON n.oid = o.space
      CROSS JOIN LATERAL pg_catalog.pg_identify_object(o.class, o.id, 0) AS i
      WHERE o.id >= 16384 AND coalesce(n.nspname, '') NOT IN ('pgaa', 'pglogical') AND coalesce(n.nspname, '') !~ '^pg_'
+       AND (n.oid = pgaa.repack_schema()) IS NOT TRUE
        AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e
                         WHERE e.classid = o.class AND e.objid = o.id AND e.deptype = 'e');
 END

@@ -100,12 +100,12 @@ SELECT DISTINCT pg_catalog.format('%s (%s %s)', pg_catalog.pg_describe_object(a.
            ARRAY(SELECT c.oid FROM pg_catalog.pg_class AS c
                    JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
                   WHERE c.oid >= 16384 AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't'
-                    AND n.nspname <> ALL (excluded)),
+                    AND n.nspname <> ALL (excluded) AND n.oid <> pgaa.repack_schema()),
            ARRAY(SELECT t.oid FROM pg_catalog.pg_type AS t
                   WHERE t.oid >= 16384 AND t.typtype IN ('d', 'e', 'r', 'c'))) AS a
  CROSS JOIN LATERAL pgaa.why_refused(a.class, a.id, a.owner, a.function, lacking) AS w(why)
   JOIN pg_catalog.pg_proc AS f ON f.oid = a.function
- WHERE w.why IS NOT NULL
+ WHERE w.why IS NOT NULL AND NOT pgaa.is_repack_trigger(a.class, a.id)
    AND NOT (SELECT pg_catalog.bool_and(r.rolsuper) FROM pg_catalog.pg_roles AS r
              WHERE r.oid IN (a.owner, f.proowner))
  ORDER BY 1

@@ -1,0 +1,63 @@
+//! Gives a copied row the commit time of its original, as `VACUUM FULL` does: see `docs/design/maintenance.md`.
+
+use pgrx::{pg_guard, pg_sys};
+use std::ptr::null_mut;
+
+/// `pgaa.freeze_copy(relation, place, original)`: freezes a row that this transaction has inserted, with the raw xmin
+/// `original`. The row then survives a rollback, so the table must be dropped after one.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn freeze_copy(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    let lock = pg_sys::RowExclusiveLock as pg_sys::LOCKMODE;
+    // SAFETY: the arguments have the types of the function's declaration. Reading a block checks its number.
+    unsafe {
+        let arguments = [0, 1, 2].map(|place| pgrx::pg_getarg_datum(call, place));
+        let ([Some(relation), Some(place), Some(original)], true) =
+            (arguments, pg_sys::superuser())
+        else {
+            pgrx::error!("pgaa.freeze_copy must be called by a superuser, without nulls");
+        };
+        let table = pg_sys::table_open((relation.value() as u32).into(), lock);
+        if (*table).rd_tableam != pg_sys::GetHeapamTableAmRoutine() {
+            pgrx::error!("pgaa.freeze_copy needs a table with the access method heap");
+        }
+        let (block, offset) = pgrx::itemptr::item_pointer_get_both(*place.cast_mut_ptr());
+        let buffer = pg_sys::ReadBuffer(table, block);
+        pg_sys::LockBuffer(buffer, pg_sys::BUFFER_LOCK_EXCLUSIVE as i32);
+        let record = pg_sys::GenericXLogStart(table);
+        let page = pg_sys::GenericXLogRegisterBuffer(record, buffer, 0);
+        let Some(row) = header(page, offset).as_mut().filter(|row| is_new(row)) else {
+            pgrx::error!(
+                "the row ({block},{offset}) is not one that this transaction has inserted"
+            );
+        };
+        row.t_choice.t_heap.t_xmin = (original.value() as u32).into();
+        row.t_infomask |= pg_sys::HEAP_XMIN_FROZEN as u16;
+        pg_sys::GenericXLogFinish(record);
+        pg_sys::UnlockReleaseBuffer(buffer);
+        pg_sys::table_close(table, pg_sys::NoLock as pg_sys::LOCKMODE);
+    }
+    0.into()
+}
+
+/// Null if the page has no such row.
+unsafe fn header(page: pg_sys::Page, offset: u16) -> pg_sys::HeapTupleHeader {
+    // SAFETY: the caller passes a heap page, and the offset is checked against it.
+    unsafe {
+        if offset == 0 || offset > pg_sys::PageGetMaxOffsetNumber(page) {
+            return null_mut();
+        }
+        let item = pg_sys::PageGetItemId(page, offset);
+        match (*item).lp_flags() == pg_sys::LP_NORMAL {
+            true => pg_sys::PageGetItem(page, item).cast(),
+            false => null_mut(),
+        }
+    }
+}
+
+/// The result of an update doesn't count: indexes find it only if its xmin is the xmax of its predecessor.
+fn is_new(row: &pg_sys::HeapTupleHeaderData) -> bool {
+    let checked = pg_sys::HEAP_XMIN_FROZEN | pg_sys::HEAP_UPDATED | pg_sys::HEAP_XMAX_INVALID;
+    // SAFETY: both variants of the union are plain integers, and the function reads the state of this process.
+    u32::from(row.t_infomask) & checked == pg_sys::HEAP_XMAX_INVALID
+        && unsafe { pg_sys::TransactionIdIsCurrentTransactionId(row.t_choice.t_heap.t_xmin) }
+}
