@@ -33,6 +33,9 @@ pub struct Life {
     /// resynchronised.
     #[serde(default)]
     pub joined: bool,
+    /// The member that the operator wants this node to be copied from, until it is ready again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_from: Option<NodeId>,
 }
 
 /// The stages. A node only moves forward through them, or to `Left`; but one that lacks changes

@@ -222,13 +222,15 @@ pub enum NodeCommand {
         #[arg(long)]
         compromised: bool,
     },
-    /// Empty a quarantined node, and let it join again
+    /// Empty this node, and let it join again
     ///
     /// For a node that `status` calls quarantined because its database is older than it was (a snapshot, a
     /// restored disk). The agent first exports all its data to a file that `status` names. Then it drops the
     /// node's slots and subscriptions on all nodes, and the node joins like a new machine, with the rows of the
-    /// mesh. Rows that only this node had are only in that file (pg_restore). A node that is not quarantined
-    /// refuses.
+    /// mesh. Rows that only this node had are only in that file (pg_restore).
+    ///
+    /// Also for a node on which a schema change of another node fails. It first sends its own changes to all
+    /// others, and is then copied from the author of that change. Any other node refuses.
     Reinit {
         /// The name of this node, to confirm that its database is replaced
         node: String,

@@ -151,7 +151,7 @@ async fn perform(node: &Arc<Node>, act: Act) -> anyhow::Result<ActOutcome> {
         } => super::backup::move_to(node, &wanted).await,
         Act::BackupList => super::backup::list(node).await,
         Act::BackupRun { kind } => super::backup::run_now(node, kind),
-        Act::Rejoin { node: named } => rejoin(node, &named),
+        Act::Rejoin { node: named } => rejoin(node, &named).await,
     }
 }
 
@@ -430,8 +430,17 @@ fn promise_release(node: &Node, candidate: NodeId) -> anyhow::Result<ActOutcome>
     Ok(ActOutcome::done(text))
 }
 
-fn rejoin(node: &Node, named: &str) -> anyhow::Result<ActOutcome> {
+async fn rejoin(node: &Node, named: &str) -> anyhow::Result<ActOutcome> {
     let name = node.settings.node.name.as_str();
+    if named == name
+        && node.knowledge.life().quarantined.is_none()
+        && let Some(author) = super::schema::way_out::start(node).await?
+    {
+        return Ok(ActOutcome::done(format!(
+            "when the others have its changes, {name} blocks clients, is exported and emptied, and is copied from \
+             {author}: pgaa-agent status shows the progress and the file"
+        )));
+    }
     let in_cluster = node.knowledge.roster().is_some();
     if let Some(refusal) = keeps(&node.knowledge.life(), in_cluster, (name, named)) {
         bail!(refusal);

@@ -102,6 +102,9 @@ impl Knowledge {
         let mut life = known.life.clone();
         change(&mut life);
         life.joined |= life.stage.took_writes();
+        if life.stage == Stage::Ready && !known.life.stage.took_writes() {
+            life.copy_from = None;
+        }
         if life != known.life {
             self.store.set_life(&life)?;
             known.life = life.clone();

@@ -371,6 +371,7 @@ fn spawn_speakers(tasks: &mut Tasks, node: &Arc<Node>) {
     speaker("triggers", Box::pin(schema::triggers::run(shared())));
     speaker("indexes", Box::pin(schema::indexes::run(shared())));
     speaker("views", Box::pin(schema::views::run(shared())));
+    speaker("discarded", Box::pin(schema::way_out::run(shared())));
     speaker("schema locks", Box::pin(schema::locks::run(shared())));
     speaker("sequences", Box::pin(schema::ranges::run(shared())));
     speaker("owners", Box::pin(schema::owners::run(shared())));

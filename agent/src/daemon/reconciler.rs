@@ -475,7 +475,10 @@ fn next_version(node: &Node, known: Option<u64>) -> Result<u64, DurableError> {
 /// Why the changes of members can't be applied here.
 fn apply_failures(node: &Node, roster: Option<&Roster>) -> BTreeMap<NodeId, ApplyFailure> {
     let names = |other: NodeId| roster.map_or_else(|| other.short(), |r| r.name_of(other));
-    let mut failures = node.stuck.borrow().failures(&names);
+    let mut failures = node
+        .stuck
+        .borrow()
+        .failures(node.settings.node.name.as_str(), &names);
     for one in node.undecided.borrow().iter() {
         failures.insert(one.provider, one.failure(&names(one.provider)));
     }

@@ -200,7 +200,12 @@ fn stuck_edges(node: &Node) -> Vec<Finding> {
         Some(in_words(held))
     };
     let names = |other| roster.name_of(other);
-    stuck.findings(node.clocks.mono(), &names, &held)
+    stuck.findings(
+        node.clocks.mono(),
+        node.settings.node.name.as_str(),
+        &names,
+        &held,
+    )
 }
 
 /// Conflicts that a person decides.

@@ -87,7 +87,7 @@ impl Postgres {
         let role = sql!("index_role");
         session.rows(&role, &[&index.author, &index.path]).await?;
         session
-            .rows_of("creating an index", &index.statement)
+            .rows_of("the statement", &index.statement)
             .await
             .map(drop)
     }

@@ -66,6 +66,7 @@ mod undecided;
 mod unverified;
 mod view_queue;
 mod views;
+mod way_out;
 mod wire;
 
 pub use compare::ComparedTable;

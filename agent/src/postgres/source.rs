@@ -340,6 +340,9 @@ impl Source {
         ];
         let local = conninfo::with_settings(&self.local, &own);
         command.args(["--exit-on-error", "--use-list"]).arg(&wanted);
+        if self.lacks_tablespaces().await? {
+            command.arg("--no-tablespaces");
+        }
         // What comes before the rows is made one after the other anyhow.
         if section == "post-data" {
             command.arg(format!("--jobs={jobs}"));
@@ -348,6 +351,19 @@ impl Source {
         self.finish("pg_restore", command).await?;
         let _ = std::fs::remove_file(&wanted);
         Ok(())
+    }
+
+    /// Has the source a tablespace that is missing here? Then everything goes to the default one.
+    async fn lacks_tablespaces(&self) -> Result<bool, SourceError> {
+        let query = sql!("tablespaces").text;
+        let mut command = self.psql(&self.local);
+        command.args(["-c", query]).stdout(Stdio::piped());
+        let here = self.finish("psql", command).await?;
+        let here = String::from_utf8_lossy(&here);
+        let there = self.ask(query).await?;
+        Ok(there
+            .lines()
+            .any(|name| !here.lines().any(|own| own == name)))
     }
 
     /// Foreign keys that `pg_restore` is not to add, by their OIDs, and what adds them.

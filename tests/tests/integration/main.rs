@@ -16,6 +16,7 @@ mod django;
 mod durability;
 mod every_row;
 mod expelling;
+mod failed_statements;
 mod failover;
 mod forgetting;
 mod gate;

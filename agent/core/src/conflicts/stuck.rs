@@ -1,6 +1,7 @@
 //! Apply workers that give up at one transaction again and again, and what helps.
 
 use super::Failure;
+use super::way::passes;
 use crate::ids::{Lsn, NodeId};
 use crate::observed::ApplyFailure;
 use crate::schema::order::Diverged;
@@ -45,7 +46,21 @@ pub struct Stuck {
 /// Only schema changes have a limit to how long they wait for a lock.
 const LOCK_TIMEOUT: &str = "55P03";
 
+/// In the detail of an error it precedes the statement of a schema change (`pgaa.fail_change()`).
+const STATEMENT: &str = "Statement: ";
+
 impl Stuck {
+    /// Is it a transaction that changes the schema, and that no waiting helps?
+    fn is_failed_statement(&self) -> bool {
+        let failure = &self.failure;
+        let lasts = match failure.relation.as_deref() {
+            Some("pgaa.schema_change") => failure.detail.contains(STATEMENT),
+            // One of its rows fails.
+            _ => self.unsettled.as_ref().is_some_and(|one| !one.by_hand),
+        };
+        lasts && !passes(&failure.sqlstate, 0) && self.diverged().is_none()
+    }
+
     /// Is it a schema change that waits for a lock?
     #[must_use]
     pub fn waits_for_lock(&self) -> bool {
@@ -143,18 +158,26 @@ impl StuckEdges {
         }
     }
 
+    /// The node whose statement can't run here.
+    #[must_use]
+    pub fn author_of_failed(&self) -> Option<NodeId> {
+        let mut failed = self.edges.values().filter(|one| one.is_failed_statement());
+        failed.find_map(|stuck| stuck.provider)
+    }
+
     /// Is there none?
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.edges.is_empty()
     }
 
-    /// What status says. `names` tells what a node is called, `held` how much WAL it holds back
+    /// What status says on the node `own`. `names` tells what a node is called, `held` how much WAL it holds back
     /// for this one, in words.
     #[must_use]
     pub fn findings(
         &self,
         now: Mono,
+        own: &str,
         names: &dyn Fn(NodeId) -> String,
         held: &dyn Fn(NodeId) -> Option<String>,
     ) -> Vec<Finding> {
@@ -169,7 +192,7 @@ impl StuckEdges {
                 severity,
                 code: code.to_owned(),
                 text: text(stuck, name.as_deref(), held.as_deref(), now),
-                command: command(stuck, name.as_deref()),
+                command: command(stuck, own, name.as_deref()),
             }
         };
         self.edges.values().map(one).collect()
@@ -178,7 +201,11 @@ impl StuckEdges {
     /// The same for this node's record, by provider. The texts stay as they are from one attempt to
     /// the next: else each would be news to all members.
     #[must_use]
-    pub fn failures(&self, names: &dyn Fn(NodeId) -> String) -> BTreeMap<NodeId, ApplyFailure> {
+    pub fn failures(
+        &self,
+        own: &str,
+        names: &dyn Fn(NodeId) -> String,
+    ) -> BTreeMap<NodeId, ApplyFailure> {
         let one = |stuck: &Stuck| {
             let provider = stuck.provider?;
             let reason = match stuck.waits_for_lock() {
@@ -187,7 +214,7 @@ impl StuckEdges {
             };
             let failure = ApplyFailure {
                 reason,
-                command: command(stuck, Some(&names(provider))),
+                command: command(stuck, own, Some(&names(provider))),
                 halts: false,
                 diverged: stuck.diverged(),
             };
@@ -262,12 +289,18 @@ fn text(stuck: &Stuck, name: Option<&str>, held: Option<&str>, now: Mono) -> Str
 }
 
 /// By SQLSTATE: what to set right here, and the way past it.
-fn command(stuck: &Stuck, name: Option<&str>) -> String {
+fn command(stuck: &Stuck, own: &str, name: Option<&str>) -> String {
     if stuck.waits_for_lock() {
         return "end that transaction; else the agent does after postgres.schema_wait_s".to_owned();
     }
     if stuck.diverged().is_some() {
         return "nothing: the agents see to it; pgaa-agent schema log shows the changes".to_owned();
+    }
+    if let Some(author) = name.filter(|_| stuck.is_failed_statement()) {
+        return format!(
+            "on {own}, correct the cause as a superuser after SET pgaa.replicate_schema = off; or copy {own} from \
+             {author}, which keeps its writes: pgaa-agent node reinit {own}"
+        );
     }
     let failure = &stuck.failure;
     let first = match failure.sqlstate.as_str() {
@@ -332,7 +365,7 @@ mod tests {
         edges.note(failure(100), Some(provider), Mono(1_000));
         edges.note(failure(100), Some(provider), Mono(6_000));
         edges.settle(Mono(6_000), |_| Some(Lsn(90)));
-        let found = edges.findings(Mono(8_000), &|_| "db2".to_owned(), &|_| {
+        let found = edges.findings(Mono(8_000), "db1", &|_| "db2".to_owned(), &|_| {
             Some("2.0 MB".to_owned())
         });
         assert_eq!(
@@ -341,9 +374,9 @@ mod tests {
              has failed 2 times in 7 s: duplicate key value violates unique constraint \
              \"u_mail_key\": Key (mail)=(x) already exists.; db2 retains 2.0 MB for it"
         );
-        let told = edges.failures(&|_| "db2".to_owned());
+        let told = edges.failures("db1", &|_| "db2".to_owned());
         edges.note(failure(100), Some(provider), Mono(9_000));
-        assert_eq!(told, edges.failures(&|_| "db2".to_owned()));
+        assert_eq!(told, edges.failures("db1", &|_| "db2".to_owned()));
         assert_eq!(
             told[&provider].reason,
             "INSERT in public.u of transaction 744 (commit 0/64) fails: duplicate key value violates \
@@ -369,7 +402,9 @@ mod tests {
             diverged: None,
         };
         edges.note_unsettled(7, never);
-        let found = edges.failures(&|_| "db2".to_owned()).remove(&provider);
+        let found = edges
+            .failures("db1", &|_| "db2".to_owned())
+            .remove(&provider);
         let found = found.unwrap();
         assert!(found.reason.ends_with("it changes the schema"), "{found:?}");
         assert!(!found.command.contains("skip-transaction"), "{found:?}");
@@ -388,13 +423,37 @@ mod tests {
         edges.note(waits.clone(), Some(provider), Mono(1_000));
         edges.note_lock_holders(7, vec!["shop (process 4711, active: SELECT 1)".to_owned()]);
         edges.note(waits, Some(provider), Mono(6_000));
-        let found = edges.findings(Mono(8_000), &|_| "db2".to_owned(), &|_| None);
+        let found = edges.findings(Mono(8_000), "db1", &|_| "db2".to_owned(), &|_| None);
         assert_eq!(found[0].severity, Health::Degraded);
         assert_eq!(
             found[0].text,
             "a schema change of db2 has been waiting for 7 s, and all later changes of db2 with it: for a \
              lock of shop (process 4711, active: SELECT 1)"
         );
+    }
+
+    #[test]
+    fn only_a_statement_that_fails_for_good_gets_the_way_out() {
+        let provider = NodeId(Uuid::from_u128(2));
+        for (sqlstate, detail, offered) in [
+            ("42883", "Statement: ALTER TABLE t", true),
+            ("55000", "Statement: ALTER TABLE t", true),
+            ("55000", "", false),
+            ("40P01", "Statement: ALTER TABLE t", false),
+            ("53100", "Statement: ALTER TABLE t", false),
+        ] {
+            let change = Failure {
+                sqlstate: sqlstate.to_owned(),
+                detail: detail.to_owned(),
+                relation: Some("pgaa.schema_change".to_owned()),
+                ..failure(100)
+            };
+            let mut edges = StuckEdges::default();
+            edges.note(change, Some(provider), Mono(0));
+            let command = &edges.failures("db1", &|_| "db2".to_owned())[&provider].command;
+            assert_eq!(command.ends_with("node reinit db1"), offered, "{command}");
+            assert_eq!(edges.author_of_failed().is_some(), offered, "{sqlstate}");
+        }
     }
 
     #[test]

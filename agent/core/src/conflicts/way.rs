@@ -123,7 +123,7 @@ fn meets_another(sqlstate: &str) -> bool {
 /// May the same transaction succeed later? Resources (class 53), a server that stops (57P) and the disk (58)
 /// have nothing to do with it. Transactions that met one another (40), locks and cancelled statements pass soon. Whoever
 /// waited for a table that was dropped (XX000) finds the one that has its name now, or it is missing then, too.
-fn passes(sqlstate: &str, times: u32) -> bool {
+pub(super) fn passes(sqlstate: &str, times: u32) -> bool {
     const SOON: [&str; 4] = ["40", "55006", "55P03", "57014"];
     const LATER: [&str; 3] = ["53", "57P", "58"];
     let is_in = |states: &[&str]| states.iter().any(|state| sqlstate.starts_with(state));

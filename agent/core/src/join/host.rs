@@ -286,6 +286,11 @@ pub trait Host: Sync {
     /// Puts the tables, named as the source names them, into the own replication set, and gives
     /// sequences the ranges of this node.
     fn adopt_tables(&self, tables: BTreeSet<String>) -> impl Future<Output = Done<()>> + Send;
+    /// The member that this node must be copied from, because only that one is known to have the right schema.
+    fn wanted_source(&self) -> Option<NodeId> {
+        None
+    }
+
     /// Has this node found that its schema has diverged from that of a member?
     fn has_diverged(&self) -> bool;
     /// Becomes, durably, a member that is synchronised anew: its gate stays shut.

@@ -338,7 +338,7 @@ pub fn relied_on(record: &NodeRecord) -> bool {
     matches!(record.state, NodeState::Ready | NodeState::Resyncing)
 }
 
-/// The member to copy from: the first that lacks nothing and answers, by UUID.
+/// The member to copy from: the wanted one, or the first that lacks nothing and answers, by UUID.
 fn source<H: Host>(host: &H, members: &[OtherMember]) -> Result<OtherMember, JoinFailure> {
     let (reach, roster) = (host.reach(), host.roster()?);
     let sound = |member: &&OtherMember| {
@@ -346,7 +346,9 @@ fn source<H: Host>(host: &H, members: &[OtherMember]) -> Result<OtherMember, Joi
         record.is_some_and(|record| sound(record, host.me()))
     };
     let up = |member: &&OtherMember| reach.get(&member.node) == Some(&Reach::Up);
-    let mut candidates = members.iter().filter(sound);
+    let wanted =
+        |member: &&OtherMember| host.wanted_source().is_none_or(|node| node == member.node);
+    let mut candidates = members.iter().filter(wanted).filter(sound);
     let chosen = candidates.clone().find(up).or_else(|| candidates.next());
     chosen.cloned().ok_or_else(|| {
         JoinFailure::new("every member lacks changes of another, so there is none to copy from")

@@ -539,9 +539,7 @@ fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
         severity: Health::Critical,
         code: "needs_resync".to_owned(),
         text: match diverged {
-            true => format!(
-                "a schema change here conflicts with one that {name} has run meanwhile; {what}"
-            ),
+            true => format!("the schema here conflicts with a schema change of {name}; {what}"),
             false => format!(
                 "{name} no longer holds what this node needs next: changes are missing here; {what}"
             ),

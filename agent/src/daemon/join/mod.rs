@@ -7,7 +7,7 @@ mod copy;
 pub use anew::exports;
 
 use super::node::Node;
-use super::schema::order;
+use super::schema::{order, way_out};
 use crate::events::Severity;
 use crate::peer::PeerError;
 use crate::postgres::Flush;
@@ -340,6 +340,10 @@ impl Host for Joiner<'_> {
         self.0.postgres.take_own_ranges().await.map_err(failed)
     }
 
+    fn wanted_source(&self) -> Option<NodeId> {
+        way_out::source(self.0)
+    }
+
     fn has_diverged(&self) -> bool {
         order::has_diverged(self.0)
     }
@@ -373,7 +377,8 @@ impl Host for Joiner<'_> {
     }
 
     async fn export(&self) -> Done<()> {
-        anew::export(self.0).await.map_err(failed)
+        anew::export(self.0).await.map_err(failed)?;
+        way_out::keep_discarded(self.0).await.map_err(failed)
     }
 
     async fn export_unsent(&self, member: &OtherMember) -> Done<()> {

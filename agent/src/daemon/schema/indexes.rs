@@ -102,5 +102,5 @@ fn tell(node: &Node, problems: Vec<String>) {
 
 /// For events and `status`.
 pub(super) fn in_words(problem: &str) -> String {
-    format!("an index or constraint of another node can't be created here: {problem}")
+    format!("a statement of another node can't run here: {problem}")
 }

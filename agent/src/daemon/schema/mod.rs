@@ -14,6 +14,7 @@ mod tell;
 pub mod triggers;
 pub mod views;
 mod votes;
+pub mod way_out;
 
 pub use tell::{allow_without, findings};
 pub use votes::{Votes, answer};

@@ -137,14 +137,25 @@ fn reference(roster: &Roster, me: NodeId, author: NodeId) -> Option<(NodeId, (u6
 
 /// What the comparison has found, for the plan.
 pub fn failure(node: &Node) -> Option<(NodeId, ApplyFailure)> {
-    let other = (*node.schema_unlike.borrow())?;
+    let (other, reason) = match (replaced_by(node), *node.schema_unlike.borrow()) {
+        (Some(author), _) => (author, "a schema change can't run here"),
+        (None, other) => (
+            other?,
+            "the same schema changes in another order have left another schema",
+        ),
+    };
     let failure = ApplyFailure {
-        reason: "the same schema changes in another order have left another schema".to_owned(),
+        reason: reason.to_owned(),
         command: "pgaa-agent verify".to_owned(),
         halts: false,
         diverged: Some(Diverged::Subscriber),
     };
     Some((other, failure))
+}
+
+/// The member whose data the operator wants this node to get, until it is emptied.
+fn replaced_by(node: &Node) -> Option<NodeId> {
+    super::way_out::source(node).filter(|_| node.knowledge.life().stage.took_writes())
 }
 
 /// Has this node found that its own schema has diverged?
@@ -153,12 +164,13 @@ pub fn has_diverged(node: &Node) -> bool {
     let fails = stuck
         .iter()
         .any(|(_, edge)| edge.diverged() == Some(Diverged::Subscriber));
-    fails || node.schema_unlike.borrow().is_some()
+    fails || failure(node).is_some()
 }
 
 /// This node gets the schema of another one: what was found about its own doesn't count any more.
 pub async fn start_over(node: &Node) -> Result<(), SqlError> {
     node.stuck.send_replace(StuckEdges::default());
     node.schema_unlike.send_replace(None);
+    node.postgres.clear_awaited_indexes().await?;
     node.postgres.clear_reordered(None).await
 }

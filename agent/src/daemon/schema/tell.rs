@@ -80,8 +80,12 @@ pub fn findings(node: &Node) -> Vec<Finding> {
     let indexes = node.index_work.borrow();
     let failed = indexes.problems.iter().map(|problem| {
         let text = super::indexes::in_words(problem);
-        let help = "correct the rows that it names; the agent tries again by itself";
-        finding(Health::Degraded, "index_failed", text, help)
+        let help = format!(
+            "correct the rows that it names; the agent tries again by itself. Or copy this node from the author: \
+             pgaa-agent node reinit {}",
+            node.settings.node.name.as_str()
+        );
+        finding(Health::Degraded, "index_failed", text, &help)
     });
     let progress = indexes.progress.iter().map(|progress| {
         let text = format!("creating an index that another node has created: {progress}");

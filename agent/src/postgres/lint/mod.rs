@@ -66,6 +66,26 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "runs as the role that owns the table",
     ),
     (
+        "row_times.sql",
+        "names an operator without its schema",
+        "it is that of an index, with its schema",
+    ),
+    (
+        "row_times.sql",
+        "names ON without its schema",
+        "a trigger's events",
+    ),
+    (
+        "way_out.sql",
+        "casts a value of any type",
+        "runs as the role that owns the table",
+    ),
+    (
+        "way_out.sql",
+        "casts to any type",
+        "runs as the role that owns the table",
+    ),
+    (
         "misfit_rows.sql",
         "casts to any type",
         "runs as the role that owns the table",

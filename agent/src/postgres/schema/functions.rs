@@ -69,6 +69,7 @@ const FILES: &[Sql] = files![
     "apply/run_change",
     "apply/guarded_names",
     "apply/order",
+    "apply/way_out",
     "incidents/record",
     "incidents/statements",
     "roles/items",

@@ -50,6 +50,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0024_row_changes",
     "0025_view_refresh",
     "0026_repack",
+    "0027_discarded_rows",
 ];
 
 #[cfg(test)]

@@ -40,6 +40,7 @@ DECLARE
     cleared text[] := '{}';
     lent text[];
     item text;
+    detail text;
 BEGIN
     -- A node that joins copies this table with all others.
     IF coalesce(pg_catalog.current_setting('pgaa.missed', true), '') <> 'on'
@@ -98,7 +99,8 @@ BEGIN
             -- It needs what could not be done here, or an index that a failed CREATE INDEX CONCURRENTLY has left on its
             -- node.
             IF NOT (NEW.tag = 'ALTER INDEX' AND SQLSTATE = '42P01' OR pgaa.concerns_failed_one(NEW.statement)) THEN
-                RAISE;
+                GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL;
+                PERFORM pgaa.fail_change(NEW, SQLSTATE, SQLERRM, detail);
             END IF;
             INSERT INTO pgaa.schema_index (node, number, problem) VALUES (NEW.node, NEW.number, SQLERRM);
             EXIT;
@@ -106,6 +108,9 @@ BEGIN
         WHEN raise_exception OR assert_failure THEN
             INSERT INTO pgaa.schema_index (node, number, problem) VALUES (NEW.node, NEW.number, SQLERRM);
             EXIT;
+        WHEN OTHERS THEN
+            GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL;
+            PERFORM pgaa.fail_change(NEW, SQLSTATE, SQLERRM, detail);
         END;
     END LOOP;
     FOREACH item IN ARRAY coalesce(lent, '{}') LOOP
