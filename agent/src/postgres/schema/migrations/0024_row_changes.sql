@@ -2,7 +2,7 @@
 
 -- Can all members apply them? A new node assumes so until it knows the members.
 ALTER TABLE pgaa.local ADD COLUMN sends_row_changes boolean NOT NULL DEFAULT false;
-ALTER TABLE pgaa.local ALTER COLUMN sends_row_changes SET DEFAULT true;
+UPDATE pgaa.local SET sends_row_changes = NOT EXISTS (SELECT FROM pglogical.local_node);
 
 -- Always empty: the module deletes each row at once, and only inserts are replicated. The arrays have the name of each
 -- column, then its value. `frees_key`: the table has a key, and the change deletes or changes it.
@@ -18,7 +18,9 @@ CREATE TABLE pgaa.unapplied_change (
     arrived_at timestamptz NOT NULL DEFAULT pg_catalog.clock_timestamp(),
     relation text NOT NULL,
     old_row text[] NOT NULL,
-    new_row text[]
+    new_row text[],
+    -- Has an apply worker looked for the row at the change's place in its transaction?
+    was_tried boolean NOT NULL
 );
 -- A publication FOR ALL TABLES needs it for deletes.
 ALTER TABLE pgaa.unapplied_change REPLICA IDENTITY FULL;

@@ -29,7 +29,9 @@ $function$;
 
 CREATE OR REPLACE FUNCTION pgaa.store_row_change() RETURNS trigger LANGUAGE plpgsql AS $function$
 BEGIN
-    INSERT INTO pgaa.unapplied_change (relation, old_row, new_row) VALUES (NEW.relation, NEW.old_row, NEW.new_row);
+    INSERT INTO pgaa.unapplied_change (relation, old_row, new_row, was_tried)
+    VALUES (NEW.relation, NEW.old_row, NEW.new_row,
+            (pg_catalog.current_setting('pgaa.agent_session', true) OPERATOR(pg_catalog.=) 'on') IS NOT TRUE);
     RETURN NULL;
 END
 $function$;

@@ -8,11 +8,15 @@ DECLARE
     applied tid[] := '{}';
 BEGIN
     FOR change IN
-        SELECT u.ctid, u.old_row, u.new_row, pg_catalog.pg_xact_commit_timestamp(u.xmin) AS committed_at
+        SELECT u.ctid, u.old_row, u.new_row, u.was_tried, pg_catalog.pg_xact_commit_timestamp(u.xmin) AS committed_at
           FROM pgaa.unapplied_change AS u
          WHERE u.relation = sent_name
          ORDER BY committed_at, u.arrived_at, u.ctid
     LOOP
+        -- A row of the change's own transaction was written after the change, if that has looked for it in vain.
+        IF change.was_tried THEN
+            change.committed_at := change.committed_at - interval '1 microsecond';
+        END IF;
         -- Those that a join has copied have lost their time.
         IF pgaa.apply_row_change(target, change.old_row, change.new_row,
                                  CASE WHEN change.committed_at > '2001-01-01' THEN change.committed_at END) THEN
