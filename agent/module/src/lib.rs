@@ -17,7 +17,10 @@ mod row;
 mod row_time;
 mod rule;
 mod run_as;
+mod setval;
+mod statement;
 mod trigger;
+mod utility;
 mod worker;
 
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, pg_guard, pg_sys};
@@ -52,4 +55,7 @@ pub extern "C-unwind" fn _PG_init() {
     confine::install();
     deferred::install();
     executor::install();
+    statement::stack::install();
+    utility::install();
+    setval::install();
 }

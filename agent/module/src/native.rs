@@ -3,7 +3,7 @@
 //! In the catalog these functions are PL/pgSQL, whose body says what happens without the module. So no database or
 //! dump refers to this library. A function whose signature changes needs another name.
 
-use crate::{changes, internal_trigger, trigger, worker};
+use crate::{changes, internal_trigger, setval, statement, trigger, worker};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::CStr;
 
@@ -23,6 +23,15 @@ fn named(name: &[u8]) -> Option<Function> {
         b"run_as" => crate::run_as::run_as,
         b"fills_defaults" => crate::generated::fills_defaults,
         b"with_guard" => crate::generated::with_guard,
+        b"invalidate_relation" => invalidate_relation,
+        b"set_value" => setval::set_value,
+        b"adopt_settings" => statement::calls::adopt_settings,
+        b"close_statement" => statement::calls::close_statement,
+        b"describe" => statement::calls::describe,
+        b"statement_depth" => statement::calls::statement_depth,
+        b"statement_facts" => statement::calls::statement_facts,
+        b"statement_settings" => statement::calls::statement_settings,
+        b"statement_text" => statement::calls::statement_text,
         _ => return None,
     })
 }
@@ -42,7 +51,11 @@ pub fn install() {
 
 unsafe extern "C-unwind" fn needs_hook(function: pg_sys::Oid) -> bool {
     // SAFETY: this frame owns nothing, so an error may jump over it.
-    unsafe { replacement(function).is_some() || NEXT_NEEDS_HOOK.is_some_and(|next| next(function)) }
+    unsafe {
+        replacement(function).is_some()
+            || setval::is_wrapper(function)
+            || NEXT_NEEDS_HOOK.is_some_and(|next| next(function))
+    }
 }
 
 unsafe extern "C-unwind" fn around_call(
@@ -82,4 +95,15 @@ extern "C-unwind" fn replacement(function: pg_sys::Oid) -> Option<Function> {
         pg_sys::ReleaseSysCache(entry);
         found
     }
+}
+
+/// `pgaa.invalidate_relation(relation)`
+#[pg_guard]
+unsafe extern "C-unwind" fn invalidate_relation(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: the function is strict, and takes an OID. PostgreSQL raises an error for an unknown one.
+    unsafe {
+        let relation = pgrx::pg_getarg_datum_raw(call, 0).value() as u32;
+        pg_sys::CacheInvalidateRelcacheByRelid(relation.into());
+    }
+    pg_sys::Datum::null()
 }

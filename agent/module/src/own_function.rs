@@ -1,21 +1,44 @@
 //! Finds functions of the schema `pgaa`.
 
+use crate::worker;
 use pgrx::pg_sys::{self, Oid};
 use std::ffi::{CStr, c_int};
-use std::ptr::null_mut;
 
 /// Raises an error if there is none with these argument types.
-pub fn own_function(name: &'static CStr, arguments: &[Oid]) -> Oid {
-    // SAFETY: a catalog lookup, which only reads the names.
+pub fn own_function(name: &CStr, arguments: &[Oid]) -> Oid {
+    find_own_function(name, arguments)
+        .unwrap_or_else(|| pgrx::error!("pgaa.{} does not exist", name.to_string_lossy()))
+}
+
+/// Needs no right on the schema. In another database any role can create a schema with our name, so the function must
+/// belong to a superuser.
+pub fn find_own_function(name: &CStr, arguments: &[Oid]) -> Option<Oid> {
+    // SAFETY: a catalog lookup, which only reads its keys. The entry is read before it is released.
     unsafe {
-        let qualified = [c"pgaa", name].iter().fold(null_mut(), |list, part| {
-            pg_sys::lappend(list, pg_sys::makeString(part.as_ptr().cast_mut()).cast())
-        });
-        pg_sys::LookupFuncName(
-            qualified,
-            arguments.len() as c_int,
-            arguments.as_ptr(),
-            false,
-        )
+        let entry = pg_sys::SearchSysCache3(
+            pg_sys::SysCacheIdentifier::PROCNAMEARGSNSP as c_int,
+            name.as_ptr().into(),
+            pg_sys::buildoidvector(arguments.as_ptr(), arguments.len() as c_int).into(),
+            worker::own_schema().into(),
+        );
+        if entry.is_null() {
+            return None;
+        }
+        let row = &*pg_sys::GETSTRUCT(entry).cast::<pg_sys::FormData_pg_proc>();
+        let (function, owner) = (row.oid, row.proowner);
+        pg_sys::ReleaseSysCache(entry);
+        pg_sys::superuser_arg(owner).then_some(function)
+    }
+}
+
+/// Calls a function without arguments, if the database has it. Needs a transaction.
+pub fn call_own_function(name: &CStr) {
+    if let Some(function) = find_own_function(name, &[]) {
+        // SAFETY: the function takes no argument. After an error the rollback removes the snapshot.
+        unsafe {
+            pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
+            pg_sys::OidFunctionCall0Coll(function, pg_sys::InvalidOid);
+            pg_sys::PopActiveSnapshot();
+        }
     }
 }

@@ -11,7 +11,8 @@ struct AwaitedIndex {
     node: Uuid,
     number: i64,
     author: String,
-    path: String,
+    /// Those of its author, as `name=value`.
+    settings: Vec<String>,
     statement: String,
 }
 
@@ -27,7 +28,7 @@ impl Postgres {
                 node: column(sql.name, row, 0)?,
                 number: column(sql.name, row, 1)?,
                 author: column(sql.name, row, 2)?,
-                path: column(sql.name, row, 3)?,
+                settings: column(sql.name, row, 3)?,
                 statement: column(sql.name, row, 4)?,
             })
         };
@@ -84,8 +85,14 @@ impl Postgres {
     /// table's owner, who can't become another role in it.
     async fn create_index(&self, index: &AwaitedIndex) -> Result<(), SqlError> {
         let session = self.open(Purpose::Copy).await?;
-        let role = sql!("index_role");
-        session.rows(&role, &[&index.author, &index.path]).await?;
+        session.rows(&sql!("index_role"), &[&index.author]).await?;
+        for (name, value) in index.settings.iter().filter_map(|one| one.split_once('=')) {
+            match session.rows(&sql!("index_setting"), &[&name, &value]).await {
+                // Such as a locale that this server lacks: few statements depend on it.
+                Ok(_) | Err(SqlError::Refused { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
         session
             .rows_of("the statement", &index.statement)
             .await

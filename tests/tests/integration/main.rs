@@ -33,6 +33,7 @@ mod leaving;
 mod old_names;
 mod ordinary;
 mod own_functions;
+mod parser;
 mod partitions;
 mod provision;
 mod random;

@@ -373,18 +373,18 @@ fn a_role_can_not_have_its_text_run_as_superuser_elsewhere() -> Result<()> {
         let tried = psql.args(["-Xq", "-f"]).arg(&attempts).output()?;
         let said = String::from_utf8_lossy(&tried.stderr);
         ensure!(tried.status.success(), "{said}");
-        // Two functions have this name, and PostgreSQL tells no more than the name.
-        let upgrade = a.sql("select upkeep.upgrade('x')");
-        ensure!(upgrade.is_err(), "it can't be told which function it was");
+        // The role has a function with this name too.
+        a.sql("select upkeep.upgrade('x')")?;
         cluster.await_schema(a)?;
         for node in [a, b] {
             let found = node.sql(
                 "select (select rolsuper from pg_roles where rolname = 'app'),
                         (select count(*) from pg_class where relname in ('january', 'february')),
-                        (select count(*) from pg_attribute where attrelid = 'public.shared'::regclass and attname = 'note'),
+                        (select count(*) from pg_attribute where attname = 'note'
+                            and attrelid in ('public.shared'::regclass, 'upkeep.log'::regclass)),
                         (select count(*) from upkeep.precious)",
             )?;
-            ensure!(found == "f|2|1|2", "{}: {found}\n{said}", node.name());
+            ensure!(found == "f|2|2|2", "{}: {found}\n{said}", node.name());
         }
         Ok(())
     })

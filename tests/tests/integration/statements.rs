@@ -16,7 +16,7 @@ fn statements_have_succeeded(there: &Node) -> Result<()> {
                 (select atttypid::regtype from pg_attribute
                   where attrelid = 'public.narrowed'::regclass and attname = 'id'),
                 (select pg_get_constraintdef(oid) from pg_constraint where conname = 'p2_a_check'),
-                to_regclass('public.misread') is null, to_regclass('public.commented') is not null,
+                to_regclass('public.commented') is not null,
                 (select count(distinct made) from public.joined),
                 has_column_privilege('public', 'public.sent', 'b', 'select'),
                 to_regclass('public.not_concurrent') is not null, to_regclass('public.nothing') is not null,
@@ -24,7 +24,7 @@ fn statements_have_succeeded(there: &Node) -> Result<()> {
                 (select relpersistence from pg_class where oid = 'public.quick'::regclass),
                 (select relnatts from pg_class where oid = 'public.\"Sent\"'::regclass)",
     )?;
-    let wanted = "t|t|integer|CHECK (((a IS NOT NULL) AND (a >= 100) AND (a < 200)))|t|t|1|t|t|t|{app=arwdDxt/app,=ar/app}|u|2";
+    let wanted = "t|t|integer|CHECK (((a IS NOT NULL) AND (a >= 100) AND (a < 200)))|t|1|t|t|t|{app=arwdDxt/app,=ar/app}|u|2";
     ensure!(found == wanted, "{found}");
     // A wider range would be that of all nodes.
     let found = there.sql(
@@ -71,7 +71,13 @@ fn ordinary_statements_stop_no_stream() -> Result<()> {
         })?;
         statements_have_succeeded(b)?;
         await_index(cluster, &[a, b], "fast")?;
+        let kept = b.sql("select string_agg(t, '' order by t) from public.never_keyed")?;
+        ensure!(kept == "acd", "{kept} are left");
+        await_index(cluster, &[a, b], "never_keyed_i_idx")?;
         // Rows that don't fit are left to people where nothing tells which of them are right.
+        b.sql_unsent("insert into public.never_keyed values (4, 'a')")?;
+        a.application_sql("create unique index on never_keyed (t)")?;
+        cluster.await_schema(a)?;
         let kept = b.sql("select count(*) from public.never_keyed")?;
         ensure!(kept == "4", "{kept} of 4 rows are left");
         cluster.eventually(seconds(40), "status names them", |_| {

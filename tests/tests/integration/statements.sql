@@ -91,8 +91,6 @@ alter table p1 drop constraint p1_a_check;
 create table p2 partition of p for values from (100) to (200);
 alter table p detach partition p2 concurrently;
 
-set standard_conforming_strings = off\; create table misread (a text default 'x\ny');
-
 create materialized view m as select 1 as a with no data;
 refresh materialized view m;
 create materialized view m2 as select * from m;

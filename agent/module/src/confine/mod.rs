@@ -27,7 +27,6 @@ thread_local! {
 pub fn install() {
     scope::install();
     settings::install();
-    statements::install();
     // SAFETY: runs once, in the postmaster's only thread.
     unsafe {
         NEXT_NEEDS_HOOK = pg_sys::needs_fmgr_hook;

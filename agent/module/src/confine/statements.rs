@@ -4,7 +4,6 @@ use super::scope::{Identity, Scope};
 use pgrx::pg_sys::{self, NodeTag};
 use pgrx::{PgSqlErrorCode, ereport, pg_guard};
 use std::cell::Cell;
-use std::ffi::c_char;
 
 /// What a confined function may run besides queries. A definition would stay on this node, and nothing would check it.
 const ALLOWED: &[NodeTag] = &[
@@ -18,32 +17,8 @@ const ALLOWED: &[NodeTag] = &[
     NodeTag::T_VariableShowStmt,
 ];
 
-static mut NEXT: pg_sys::ProcessUtility_hook_type = None;
-
 thread_local! {
     static LASTING: Cell<u64> = const { Cell::new(0) };
-}
-
-// Not pgrx's wrapper, which would raise errors again without their position, context and object names.
-unsafe extern "C-unwind" {
-    fn standard_ProcessUtility(
-        statement: *mut pg_sys::PlannedStmt,
-        text: *const c_char,
-        read_only: bool,
-        context: pg_sys::ProcessUtilityContext::Type,
-        parameters: pg_sys::ParamListInfo,
-        environment: *mut pg_sys::QueryEnvironment,
-        destination: *mut pg_sys::DestReceiver,
-        completion: *mut pg_sys::QueryCompletion,
-    );
-}
-
-pub fn install() {
-    // SAFETY: runs once, in the postmaster's only thread.
-    unsafe {
-        NEXT = pg_sys::ProcessUtility_hook;
-        pg_sys::ProcessUtility_hook = Some(run);
-    }
 }
 
 /// How many statements of this process may have left code to run later: in a cursor, a prepared statement or a
@@ -52,35 +27,8 @@ pub fn lasting() -> u64 {
     LASTING.get()
 }
 
-unsafe extern "C-unwind" fn run(
-    statement: *mut pg_sys::PlannedStmt,
-    text: *const c_char,
-    read_only: bool,
-    context: pg_sys::ProcessUtilityContext::Type,
-    parameters: pg_sys::ParamListInfo,
-    environment: *mut pg_sys::QueryEnvironment,
-    destination: *mut pg_sys::DestReceiver,
-    completion: *mut pg_sys::QueryCompletion,
-) {
-    // SAFETY: passes the call on unchanged. This frame owns nothing, so an error may jump over it.
-    unsafe {
-        check((*statement).utilityStmt);
-        let next = NEXT.unwrap_or(standard_ProcessUtility);
-        next(
-            statement,
-            text,
-            read_only,
-            context,
-            parameters,
-            environment,
-            destination,
-            completion,
-        );
-    }
-}
-
 #[pg_guard]
-unsafe extern "C-unwind" fn check(statement: *mut pg_sys::Node) {
+pub unsafe extern "C-unwind" fn check(statement: *mut pg_sys::Node) {
     // SAFETY: every utility statement is a node.
     let tag = unsafe { (*statement).type_ };
     let lasts = match tag {

@@ -31,19 +31,14 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "runs on other nodes, as the role that changes the table",
     ),
     (
-        "column_values.sql",
-        "calls add without its schema",
-        "a regular expression",
-    ),
-    (
         "unsent_rows.sql",
         "casts a value of any type",
         "runs on other nodes, as the role that changes the table",
     ),
     (
-        "current_statement.sql",
-        "calls (.*?) without its schema",
-        "a regular expression",
+        "facts.sql",
+        "calls jsonb_build_object, which runs casts",
+        "its values are arrays of texts",
     ),
     (
         "dropped_tables.sql",

@@ -33,42 +33,25 @@ const FILES: &[Sql] = files![
     "lease/known_changes",
     "lease/acquire",
     "lease/confirm",
-    "lexer/statements",
-    "lexer/current_statement",
     "sequences/width",
     "sequences/highest_value",
     "sequences/range_sequence",
     "sequences/next_range",
     "sequences/stepped",
     "sequences/spread",
-    "sequences/widen",
     "sequences/setval",
-    "sequences/restart",
     "capture/classify",
-    "capture/temporary",
-    "capture/begin_change",
-    "capture/end_change",
     "capture/refusals",
     "capture/unreplicable",
     "capture/drops",
     "capture/change_log",
     "capture/replication_sets",
     "capture/follow_change",
-    "capture/unsent_rows",
-    "capture/column_values",
-    "capture/publish_change",
     "capture/servers",
     "apply/late_rows",
     "apply/misfit_rows",
     "apply/renamed_tables",
-    "apply/reused_names",
-    "apply/dropped_tables",
-    "apply/adapt_statement",
-    "apply/failed_statements",
-    "apply/run_statement",
-    "apply/run_change",
     "apply/guarded_names",
-    "apply/order",
     "apply/way_out",
     "incidents/record",
     "incidents/statements",
@@ -83,10 +66,29 @@ const FILES: &[Sql] = files![
 ];
 
 /// These need the server module. Until the server has loaded this version of it, a database keeps what it has.
+/// `end_change()` fires during the installation, so it is replaced before its old helpers are dropped.
 const MODULE_FILES: &[Sql] = files![
+    "statement/module",
+    "capture/end_change",
     "upgrade/retired",
+    "statement/facts",
     "security/refuse_untrusted",
     "apply/generated_columns",
+    "apply/freed_names",
+    "capture/portable",
+    "sequences/widen",
+    "sequences/restart",
+    "capture/begin_change",
+    "capture/unsent_rows",
+    "capture/column_values",
+    "capture/publish_change",
+    "apply/reused_names",
+    "apply/dropped_tables",
+    "apply/adapt_statement",
+    "apply/failed_statements",
+    "apply/run_statement",
+    "apply/run_change",
+    "apply/order",
 ];
 
 /// Installs the functions unless the database has exactly these. Must run in a transaction.
@@ -127,6 +129,26 @@ mod tests {
                 .chain(MODULE_FILES)
                 .any(|file| root.join(file.name) == path);
             assert!(listed, "add {} to FILES", path.display());
+        }
+    }
+
+    /// Otherwise a fix to it would reach no existing database.
+    #[test]
+    fn every_function_of_a_migration_has_a_file_or_is_retired() {
+        let files: String = FILES
+            .iter()
+            .chain(MODULE_FILES)
+            .map(|file| file.text)
+            .collect();
+        let retired: Vec<_> = include_str!("functions/upgrade/retired.sql")
+            .split([' ', ',', '{', '}', '\n'])
+            .collect();
+        for migration in super::super::MIGRATIONS {
+            for rest in migration.script.text.split(" FUNCTION pgaa.").skip(1) {
+                let name = rest.split('(').next().unwrap();
+                let has_file = files.contains(&format!("CREATE OR REPLACE FUNCTION pgaa.{name}("));
+                assert!(has_file || retired.contains(&name), "pgaa.{name}");
+            }
         }
     }
 }

@@ -51,6 +51,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0025_view_refresh",
     "0026_repack",
     "0027_discarded_rows",
+    "0028_freed_names",
 ];
 
 #[cfg(test)]

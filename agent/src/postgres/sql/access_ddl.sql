@@ -15,7 +15,7 @@ WITH ours AS MATERIALIZED (
       JOIN pg_catalog.pg_proc AS f ON f.pronamespace = o.oid
      CROSS JOIN LATERAL pg_catalog.aclexplode(
                coalesce(f.proacl, pg_catalog.acldefault('f', f.proowner))) AS a
-     WHERE f.proname NOT IN ('execute_text', 'fills_defaults', 'share_value')
+     WHERE f.proname NOT IN ('execute_text', 'fills_defaults', 'set_value', 'share_value')
     UNION ALL
     SELECT o.nspname,
            CASE c.relkind WHEN 'S' THEN 'ALL SEQUENCES IN SCHEMA' ELSE 'ALL TABLES IN SCHEMA' END,
@@ -39,12 +39,12 @@ SELECT pg_catalog.format('REVOKE %s ON %s %I FROM %s CASCADE',
  WHERE r.rolsuper IS NOT TRUE
  GROUP BY g.nspname, g.objects
 UNION ALL
--- run_as() calls the first one with the rights of any role, generated columns the second, setval() the third. Nobody else
+-- run_as() calls the first one with the rights of any role, generated columns the second, setval() the others. Nobody else
 -- can, without USAGE on their schema.
 SELECT pg_catalog.format('GRANT EXECUTE ON FUNCTION pgaa.%I TO PUBLIC', f.proname)
   FROM pg_catalog.pg_proc AS f
   JOIN ours AS o ON o.oid = f.pronamespace AND o.nspname = 'pgaa'
- WHERE f.proname IN ('execute_text', 'fills_defaults', 'share_value')
+ WHERE f.proname IN ('execute_text', 'fills_defaults', 'set_value', 'share_value')
    AND (NOT pg_catalog.has_function_privilege('public', f.oid, 'EXECUTE')
         -- What is revoked from all routines takes this one along.
         OR EXISTS (SELECT FROM granted AS g

@@ -17,18 +17,14 @@ $function$;
 
 -- On receivers, before tables are dropped: keeps in mind which rows this node has written to them lately. Large tables
 -- would take too long. Those that the author may not have known are kept as they are: he may have copied the others.
-CREATE OR REPLACE FUNCTION pgaa.keep_dropped_rows(change pgaa.schema_change, seen text) RETURNS void
+CREATE OR REPLACE FUNCTION pgaa.keep_dropped_rows(facts jsonb, seen text) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-    between text := '[^[:alnum:]_$]+';
-    named name[] := pg_catalog.regexp_split_to_array(
-        pg_catalog.concat_ws(' ', change.statement, pg_catalog.lower(change.statement)), between);
-    schemas name[] := named || change.author || pg_catalog.regexp_split_to_array(
-        pg_catalog.array_to_string(change.settings, ' '), between)::name[];
+    named oid[] := ARRAY(SELECT pgaa.resolve(facts, r.name)
+                           FROM pg_catalog.jsonb_array_elements_text(facts -> 'relations') AS r(name));
     tables oid[] := ARRAY(
         SELECT c.oid FROM pg_catalog.pg_class AS c
-          JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace AND n.nspname = ANY (schemas)
-         WHERE c.relkind = 'r' AND c.relname = ANY (named)
+         WHERE c.relkind = 'r' AND c.oid = ANY (named)
            AND pg_catalog.pg_relation_size(c.oid) BETWEEN 1 AND 1000000000
          ORDER BY c.oid);
     locked regclass;

@@ -51,7 +51,7 @@ END
 $function$;
 
 -- Before a change of another node is run. Returns false if it was run already.
-CREATE OR REPLACE FUNCTION pgaa.take_turn(change pgaa.schema_change) RETURNS boolean LANGUAGE plpgsql AS $function$
+CREATE OR REPLACE FUNCTION pgaa.take_turn(change pgaa.schema_change, facts jsonb) RETURNS boolean LANGUAGE plpgsql AS $function$
 BEGIN
     PERFORM pgaa.await_earlier(change);
     CASE pgaa.order_of(change)
@@ -60,7 +60,7 @@ BEGIN
     WHEN 'late' THEN
         -- Somebody has run the migration again on another node. A second run may succeed and still do harm: it can drop
         -- the new table, or give two nodes the same range of a sequence.
-        IF NOT pgaa.leaves_rows_alone(change.tag) AND change.statement !~* '^[[:space:]]*create[[:space:]]+or[[:>:]]'
+        IF NOT pgaa.leaves_rows_alone(change.tag) AND NOT facts ? 'or_replace'
            -- The first setting is the search path.
            AND EXISTS (SELECT FROM pgaa.unknown_to(change) AS u
                         WHERE u.statement = change.statement AND u.settings[:1] = change.settings[:1]) THEN

@@ -1,19 +1,5 @@
 -- Rows may arrive under the former name of a table.
 
-CREATE OR REPLACE FUNCTION pgaa.keep_table_names(renaming text) RETURNS void
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
-DELETE FROM pgaa.former_table AS f WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class AS c WHERE c.oid = f.relation);
-INSERT INTO pgaa.former_table AS f (name, relation)
-SELECT pg_catalog.format('%I.%I', n.nspname, c.relname), c.oid
-  FROM pg_catalog.pg_class AS c
-  JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
- WHERE c.relkind = 'r' AND c.relpersistence = 'p'
-   AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pgaa', 'pglogical')
-    ON CONFLICT (name) DO UPDATE SET relation = excluded.relation, noted_at = excluded.noted_at
- WHERE f.relation <> excluded.relation
-    OR pg_catalog.strpos(renaming, pg_catalog.regexp_replace(excluded.name, '^.*[.]', '')) > 0;
-$function$;
-
 -- What a table is called now that had this name once. Another table may have got the name.
 CREATE OR REPLACE FUNCTION pgaa.present_name(former text) RETURNS text
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -75,20 +61,6 @@ SELECT o.relation, pg_catalog.md5('[]true')::uuid, '{}', true, 'schema', pg_cata
  WHERE NOT o.dropped
  GROUP BY o.relation
     ON CONFLICT DO NOTHING;
-END
-$function$;
-
--- Had a table this name lately?
-CREATE OR REPLACE FUNCTION pgaa.has_former_name(name name) RETURNS boolean
-    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-BEGIN
-    RETURN EXISTS (SELECT FROM pgaa.schema_change AS s
-                    WHERE pgaa.frees_names(s.tag, s.statement) AND s.changed_at > pg_catalog.now() - interval '1 day'
-                      AND (s.tag IN ('DROP SCHEMA', 'DROP OWNED', 'DROP EXTENSION')
-                           OR s.tag = 'ALTER SCHEMA' AND EXISTS (
-                              SELECT FROM pgaa.former_table AS f
-                               WHERE (pg_catalog.parse_ident(f.name))[2] = has_former_name.name)
-                           OR pg_catalog.strpos(pg_catalog.lower(s.statement), pg_catalog.lower(name)) > 0));
 END
 $function$;
 

@@ -20,9 +20,8 @@ BEGIN
         ELSIF EXISTS (SELECT FROM pglogical.replication_set_table AS t WHERE t.set_reloid = one.oid) THEN
             -- A writer that committed after the rename would send its rows under the old name.
             EXECUTE pg_catalog.format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', one.name);
-            -- WAL senders and apply workers cache a table's schema name until its row in pg_class changes.
-            UPDATE pg_catalog.pg_class AS c SET relname = c.relname WHERE c.oid = one.oid;
-            PERFORM pgaa.compare_whole(one.name);
+            -- WAL senders and apply workers cache a table's schema name with its definition.
+            PERFORM pgaa.invalidate_relation(one.oid), pgaa.compare_whole(one.name);
         END IF;
     END LOOP;
 END
@@ -44,18 +43,4 @@ WITH RECURSIVE users AS (
      WHERE d.classid IN ('pg_catalog.pg_type'::regclass, 'pg_catalog.pg_class'::regclass)
 )
 SELECT pg_catalog.array_agg(u.relation) FROM users AS u WHERE u.relation IS NOT NULL
-$function$;
-
--- May this statement give a column or an enum label a name that another one lost by a rename within the last day?
-CREATE OR REPLACE FUNCTION pgaa.reuses_name(statement text) RETURNS boolean
-    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-    renaming CONSTANT text := '[[:<:]]rename[[:>:]](.*)[[:<:]]to[[:>:]][^[:alnum:]_]*([[:alnum:]_]*)';
-    name text := (pg_catalog.regexp_match(pg_catalog.lower(statement), renaming))[2];
-BEGIN
-    RETURN name IS NOT NULL AND EXISTS (
-        SELECT FROM pgaa.schema_change AS s
-         WHERE s.tag IN ('ALTER TABLE', 'ALTER TYPE') AND s.changed_at > pg_catalog.now() - interval '1 day'
-           AND pg_catalog.strpos(pg_catalog.substring(pg_catalog.lower(s.statement), renaming), name) > 0);
-END
 $function$;

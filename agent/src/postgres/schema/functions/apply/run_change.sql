@@ -1,30 +1,13 @@
 -- The trigger that runs a schema change when its row arrives.
 
--- The table that a statement changes or indexes.
-CREATE OR REPLACE FUNCTION pgaa.table_of(change pgaa.schema_change) RETURNS text LANGUAGE plpgsql AS $function$
-DECLARE
-    name text := (pg_catalog.regexp_match(change.statement, pg_catalog.replace(
-        '[[:<:]](?:table|on)#(?:if#exists#)?(?:only#)?((?:[[:alnum:]_$.]|"[^"]*")+)', '#', '[[:space:]]+'), 'i'))[1];
-    found oid := (SELECT pgaa.relation_in(pg_catalog.substr(s.setting, 13), change.author, name)
-                    FROM pg_catalog.unnest(change.settings) AS s(setting)
-                   WHERE pg_catalog.starts_with(s.setting, 'search_path='));
-BEGIN
-    RETURN (SELECT pg_catalog.format('%I.%I', n.nspname, c.relname)
-              FROM pg_catalog.pg_class AS c
-              JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-             WHERE c.oid = found);
-END
-$function$;
-
 -- The table whose policies would hide rows from its owner, or refuse them, where all rows are written that the author of a
 -- change has.
-CREATE OR REPLACE FUNCTION pgaa.policies_forced(change pgaa.schema_change) RETURNS regclass LANGUAGE plpgsql STABLE AS $function$
+CREATE OR REPLACE FUNCTION pgaa.policies_forced(change pgaa.schema_change, facts jsonb) RETURNS regclass LANGUAGE plpgsql STABLE AS $function$
 BEGIN
     RETURN (SELECT c.oid FROM pg_catalog.pg_class AS c
              WHERE c.relforcerowsecurity AND c.oid = pg_catalog.to_regclass(CASE
                    WHEN change.tag IN ('UPDATE', 'DELETE') THEN change.rewritten[1]
-                   WHEN change.tag = 'INSERT' THEN
-                       pg_catalog.substring(change.statement, '^INSERT INTO ((?:[^" ]|"[^"]*")+) ') END));
+                   WHEN change.tag = 'INSERT' THEN pgaa.fact(facts, 'relations') END));
 END
 $function$;
 
@@ -34,6 +17,7 @@ CREATE OR REPLACE FUNCTION pgaa.run_change() RETURNS trigger
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     seen text := coalesce((SELECT NEW.seen ->> l.node::text FROM pgaa.local AS l), '-infinity');
+    facts jsonb;
     schema text;
     relation text;
     forced regclass;
@@ -48,16 +32,17 @@ BEGIN
                         WHERE a.backend_type ~ '^pglogical apply') THEN
         RETURN NEW;
     END IF;
-    IF NOT pgaa.take_turn(NEW) THEN
+    facts := pgaa.facts_of(NEW);
+    IF NOT pgaa.take_turn(NEW, facts) THEN
         RETURN NULL;
     END IF;
     LOOP
         BEGIN
-            forced := CASE WHEN NEW.tag IN ('INSERT', 'UPDATE', 'DELETE') THEN pgaa.policies_forced(NEW) END;
+            forced := CASE WHEN NEW.tag IN ('INSERT', 'UPDATE', 'DELETE') THEN pgaa.policies_forced(NEW, facts) END;
             IF forced IS NOT NULL THEN
                 EXECUTE pg_catalog.format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', forced);
             END IF;
-            PERFORM pgaa.run_statement(NEW, seen);
+            PERFORM pgaa.run_statement(NEW, facts, seen);
             IF forced IS NOT NULL THEN
                 EXECUTE pg_catalog.format('ALTER TABLE %s FORCE ROW LEVEL SECURITY', forced);
             END IF;
@@ -66,7 +51,7 @@ BEGIN
         -- The second: a value that its author didn't know, and that a cast or an expression can't take.
         WHEN integrity_constraint_violation OR data_exception THEN
             GET STACKED DIAGNOSTICS schema = SCHEMA_NAME, relation = TABLE_NAME;
-            relation := CASE WHEN relation = '' THEN pgaa.table_of(NEW)
+            relation := CASE WHEN relation = '' THEN pgaa.target_name(facts)
                              ELSE pg_catalog.format('%I.%I', schema, relation) END;
             IF NEW.tag = 'INSERT' THEN
                 -- All rows of a table that has got a primary key. Some have come by themselves meanwhile.
@@ -78,8 +63,8 @@ BEGIN
                OR NOT EXISTS (SELECT FROM pg_catalog.pg_class AS c
                                WHERE c.oid = pg_catalog.to_regclass(relation)
                                  AND pg_catalog.pg_has_role(NEW.author, c.relowner, 'USAGE'))
-               OR NOT pgaa.make_way(relation, NEW, NEW.tag = 'ALTER TABLE' AND relation = pgaa.table_of(NEW)
-                                                   AND NEW.statement ~* 'primary[[:space:]]+key') THEN
+               OR NOT pgaa.make_way(relation, NEW, NEW.tag = 'ALTER TABLE' AND relation = pgaa.target_name(facts)
+                                                   AND facts ? 'primary_key') THEN
                 -- The agent tries it beside the streams, and says which rows have to be corrected.
                 INSERT INTO pgaa.schema_index (node, number, problem) VALUES (NEW.node, NEW.number, SQLERRM);
                 EXIT;
@@ -95,10 +80,10 @@ BEGIN
                 lent := pgaa.lend_rights(NEW);
                 CONTINUE WHEN lent <> '{}';
             END IF;
-            CONTINUE WHEN SQLSTATE = '42704' AND pgaa.revive_roles(NEW, SQLERRM);
+            CONTINUE WHEN SQLSTATE = '42704' AND pgaa.revive_roles(facts, SQLERRM);
             -- It needs what could not be done here, or an index that a failed CREATE INDEX CONCURRENTLY has left on its
             -- node.
-            IF NOT (NEW.tag = 'ALTER INDEX' AND SQLSTATE = '42P01' OR pgaa.concerns_failed_one(NEW.statement)) THEN
+            IF NOT (NEW.tag = 'ALTER INDEX' AND SQLSTATE = '42P01' OR pgaa.needs_failed_change(facts)) THEN
                 GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL;
                 PERFORM pgaa.fail_change(NEW, SQLSTATE, SQLERRM, detail);
             END IF;
@@ -119,7 +104,7 @@ BEGIN
     IF cleared <> '{}' THEN
         PERFORM pgaa.put_back();
     END IF;
-    PERFORM pgaa.note_order(NEW);
+    PERFORM pgaa.note_freed_names(NEW.tag, facts), pgaa.note_order(NEW);
     RETURN NEW;
 END
 $function$;

@@ -1,54 +1,38 @@
 -- On receivers: runs a statement of another node.
-CREATE OR REPLACE FUNCTION pgaa.run_statement(change pgaa.schema_change, seen text) RETURNS void
+CREATE OR REPLACE FUNCTION pgaa.run_statement(change pgaa.schema_change, facts jsonb, seen text) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-    path text;
-    setting text;
-    widening text;
     renamed text;
     one text;
-    plain boolean := false;
+    keeps_range boolean;
 BEGIN
     IF change.tag = 'DELETE' THEN
         PERFORM pgaa.make_way(change.rewritten[1], change, true);
         RETURN;
-    ELSIF change.tag = 'DROP OWNED' THEN
-        change.statement := pgaa.drop_owned_here(change.statement);
-        IF change.statement IS NULL THEN
-            RETURN;
-        END IF;
-    ELSIF change.tag = 'DROP INDEX' THEN
-        -- One that could not be created is not wanted any more.
-        DELETE FROM pgaa.schema_index AS i
-         USING pgaa.schema_change AS c, pg_catalog.regexp_split_to_table(change.statement, '[^[:alnum:]_]+') AS w(word)
-         WHERE i.problem IS NOT NULL AND c.node = i.node AND c.number = i.number
-           AND w.word !~* '^(drop|index|if|exists|cascade|restrict|public|)$'
-           AND c.statement ~* ('^[^(]*index[^(]*[[:<:]]' || w.word || '[[:>:]][^(]*[[:<:]]on[[:>:]]');
-    END IF;
-    IF change.tag IN ('ALTER TABLE', 'DROP DOMAIN', 'DROP TYPE') AND pgaa.forget_failed_ones(change.statement)
-       AND change.statement ~* '[[:<:]]detach[[:>:]]' THEN
+    ELSIF facts ? 'removes' AND change.tag IN ('ALTER TABLE', 'DROP DOMAIN', 'DROP INDEX', 'DROP TYPE')
+          AND pgaa.abandon_failed_changes(facts) AND facts ? 'detaches' THEN
         RETURN;
     END IF;
-    IF (change.tag IN ('DROP INDEX', 'ALTER INDEX') OR change.statement ~* '[[:<:]]using[[:space:]]+index[[:>:]]'
+    IF (change.tag IN ('DROP INDEX', 'ALTER INDEX') OR facts ? 'using_index'
         -- They are created by the names of their table and columns.
-        OR change.tag IN ('ALTER TABLE', 'ALTER SCHEMA') AND change.statement ~* '[[:<:]](rename|set[[:space:]]+schema)[[:>:]]')
+        OR change.tag IN ('ALTER TABLE', 'ALTER SCHEMA') AND facts ? 'renames')
        AND EXISTS (SELECT FROM pgaa.schema_index AS i WHERE i.problem IS NULL) THEN
         RAISE EXCEPTION 'indexes that were created before are not ready yet'
             USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
-    IF change.tag = 'CREATE INDEX' AND change.statement ~* '^[^(''"]*[[:<:]]concurrently[[:>:]]' THEN
+    IF change.tag = 'CREATE INDEX' AND facts ? 'concurrently' THEN
         INSERT INTO pgaa.schema_index (node, number) VALUES (change.node, change.number);
         RETURN;
     END IF;
-    IF change.tag = 'ALTER TABLE' AND pgaa.renames_tables(change.tag, change.statement) THEN
-        renamed := pgaa.table_of(change);
+    IF change.tag = 'ALTER TABLE' AND facts ? 'renames_tables' THEN
+        renamed := pgaa.target_name(facts);
     END IF;
     PERFORM pg_catalog.set_config('lock_timeout', '3s', true);
     IF change.tag = 'DROP TABLE' THEN
-        PERFORM pgaa.keep_dropped_rows(change, seen);
+        PERFORM pgaa.keep_dropped_rows(facts, seen);
     END IF;
     IF change.tag = 'CREATE MATERIALIZED VIEW' THEN
-        PERFORM pgaa.fill_views(change.statement);
+        PERFORM pgaa.fill_named_views(facts);
     END IF;
     -- Whoever writes to them now has late rows.
     FOREACH one IN ARRAY pg_catalog.array_remove(change.rewritten || renamed, NULL) LOOP
@@ -59,8 +43,8 @@ BEGIN
         -- This resets all settings at its end.
         PERFORM pgaa.keep_late_rows(one, seen);
     END LOOP;
-    IF pgaa.renames_tables(change.tag, change.statement) THEN
-        PERFORM pgaa.keep_table_names(change.statement);
+    IF facts ? 'renames_tables' THEN
+        PERFORM pgaa.keep_former_names(facts);
     END IF;
     IF renamed IS NOT NULL THEN
         -- They arrive elsewhere under the old name.
@@ -69,39 +53,28 @@ BEGIN
           FROM pgaa.keys_of(ARRAY[pg_catalog.to_regclass(renamed)::oid]) AS k
           JOIN pgaa.schema_late_row AS l ON l.relation = k.relation;
     END IF;
-    FOREACH setting IN ARRAY change.settings LOOP
-        IF pg_catalog.starts_with(setting, 'search_path=') THEN
-            path := pg_catalog.substr(setting, 13);
-        ELSIF pg_catalog.current_setting(pg_catalog.split_part(setting, '=', 1))
-              <> pg_catalog.substr(setting, pg_catalog.strpos(setting, '=') + 1) THEN
-            PERFORM pg_catalog.set_config(pg_catalog.split_part(setting, '=', 1),
-                pg_catalog.substr(setting, pg_catalog.strpos(setting, '=') + 1), true);
-        END IF;
-    END LOOP;
-    IF change.tag IN ('ALTER TABLE', 'ALTER SEQUENCE') THEN
-        plain := change.tag = 'ALTER SEQUENCE' AND pgaa.alters_plain_sequence(change.statement, path, change.author);
-        FOR widening IN
-            SELECT w.* FROM pgaa.widening_of(change.statement, path, change.author) AS w
-             WHERE change.statement ~* '[[:<:]](type|as)[[:>:]]'
-        LOOP
-            EXECUTE widening;
-        END LOOP;
+    -- A sequence without a range of this node is the same on all nodes.
+    IF change.tag = 'ALTER SEQUENCE' THEN
+        keeps_range := EXISTS (SELECT FROM pg_catalog.pg_sequence AS q
+                                WHERE q.seqrelid = (SELECT pgaa.target_of(facts))
+                                  AND greatest(q.seqmax, 0) - greatest(q.seqmin, 0) IN (254, 16777214, 70368744177662));
     END IF;
+    IF facts ?| '{to_integer, to_bigint}' THEN
+        PERFORM pgaa.widen_retyped(facts);
+    END IF;
+    -- A third node may have sent rows with the new names before this arrives. So all rows are compared.
+    IF change.tag IN ('ALTER TABLE', 'ALTER TYPE') AND facts ? 'new_name' AND pgaa.was_renamed(pgaa.fact(facts, 'new_name')) THEN
+        seen := '-infinity';
+    END IF;
+    PERFORM pgaa.adopt_settings(change.author, change.settings);
     -- Its author had them checked, perhaps against his temporary tables.
     PERFORM pg_catalog.set_config('check_function_bodies', 'off', true);
     -- Behind a session that holds the table for long all others would queue. The apply worker tries again, and
     -- lets them through in between.
     PERFORM pg_catalog.set_config('lock_timeout', '3s', true);
-    PERFORM pg_catalog.set_config('pgaa.author', change.ordinal::text, true);
-    -- A third node may have sent rows with the new names before this arrives. So all rows are compared.
-    IF change.tag IN ('ALTER TABLE', 'ALTER TYPE') AND pgaa.reuses_name(change.statement) THEN
-        seen := '-infinity';
-    END IF;
-    PERFORM pg_catalog.set_config('pgaa.seen', seen, true);
-    PERFORM FROM pgaa.run_as(
-        change.author, path,
-        CASE WHEN plain THEN change.statement ELSE pgaa.for_this_node(
-            change.tag, change.statement, 'standard_conforming_strings=off' = ANY (change.settings)) END, NULL, NULL, NULL);
+    PERFORM pg_catalog.set_config('pgaa.author', change.ordinal::text, true), pg_catalog.set_config('pgaa.seen', seen, true),
+            pg_catalog.set_config('pgaa.keeps_range', CASE WHEN keeps_range THEN 'on' ELSE '' END, true);
+    PERFORM FROM pgaa.run_as(change.author, pgaa.fact(facts, 'path'), change.statement, NULL, NULL, NULL);
     PERFORM pg_catalog.set_config('pgaa.author', '', true);
     IF change.tag = 'DROP TABLE' THEN
         -- Partitions that could not be attached here.
@@ -112,7 +85,7 @@ BEGIN
         DELETE FROM pgaa.repairs AS r
          WHERE pg_catalog.age(r.xmin) <= 0 AND r.rule ~ 'has dropped the table' AND pg_catalog.to_regclass(r.relation) IS NOT NULL;
     END IF;
-    IF pgaa.renames_tables(change.tag, change.statement) THEN
+    IF facts ? 'renames_tables' THEN
         PERFORM pgaa.rename_suspects();
         IF change.tag = 'ALTER SCHEMA' THEN
             PERFORM pg_catalog.set_config('lock_timeout', '3s', true);
@@ -126,7 +99,7 @@ BEGIN
            AND c.oid = pg_catalog.to_regclass(r.relation) AND c.relkind = 'p'
            AND pgaa.put_into_partition(r.relation, r.before::text);
     END IF;
-    IF change.tag = 'CREATE SCHEMA' OR change.statement ~* '[[:<:]]owner[[:space:]]+to[[:>:]]' THEN
+    IF change.tag = 'CREATE SCHEMA' OR facts ? 'sets_owner' THEN
         PERFORM pgaa.note_owners(ARRAY(SELECT c.object FROM pgaa.changed_owners() AS c
                                         WHERE pg_catalog.age(c.changed_by) <= 0));
     END IF;

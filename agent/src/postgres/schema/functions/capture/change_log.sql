@@ -30,25 +30,6 @@ BEGIN
 END
 $function$;
 
--- Who runs the statement, and the settings that change its meaning. To be called before anything else:
--- what an event trigger changes itself fires note_caller() again.
-CREATE OR REPLACE FUNCTION pgaa.caller(OUT author name, OUT settings text[]) LANGUAGE plpgsql STABLE AS $function$
-BEGIN
-    author := pg_catalog.current_setting('pgaa.caller');
-    settings := ARRAY['search_path=' || pg_catalog.current_setting('pgaa.caller_path'),
-        'standard_conforming_strings=' || pg_catalog.current_setting('pgaa.caller_strings'),
-        'array_nulls=' || pg_catalog.current_setting('array_nulls'),
-        'check_function_bodies=' || pg_catalog.current_setting('check_function_bodies'),
-        'datestyle=' || pg_catalog.current_setting('datestyle'),
-        'intervalstyle=' || pg_catalog.current_setting('intervalstyle'),
-        'default_toast_compression=' || pg_catalog.current_setting('default_toast_compression'),
-        'timezone=' || pg_catalog.current_setting('timezone'),
-        'timezone_abbreviations=' || pg_catalog.current_setting('timezone_abbreviations'),
-        'transform_null_equals=' || pg_catalog.current_setting('transform_null_equals'),
-        'xmloption=' || pg_catalog.current_setting('xmloption')];
-END
-$function$;
-
 -- Writes a statement for the other nodes. To be called after need_schema_lease().
 CREATE OR REPLACE FUNCTION pgaa.record_change(
     author name, settings text[], tag text, statement text, rewritten text[]) RETURNS void

@@ -1,16 +1,9 @@
--- What kind of statement fires an event trigger, and which objects it names.
-
--- Statements that no other node has to run.
-CREATE OR REPLACE FUNCTION pgaa.stays_here(tag text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
-BEGIN
-    RETURN tag IN ('REFRESH MATERIALIZED VIEW', 'REINDEX', 'ALTER SUBSCRIPTION', 'DROP SUBSCRIPTION');
-END
-$function$;
+-- What kind of statement fires an event trigger.
 
 -- Statements that change nothing about the rows of the tables they name.
 CREATE OR REPLACE FUNCTION pgaa.leaves_rows_alone(tag text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
 BEGIN
-    RETURN tag IN ('COMMENT', 'GRANT', 'REVOKE', 'SECURITY LABEL');
+    RETURN tag OPERATOR(pg_catalog.=) ANY ('{COMMENT,GRANT,REVOKE,SECURITY LABEL}');
 END
 $function$;
 
@@ -31,45 +24,17 @@ BEGIN
 END
 $function$;
 
--- The relation that a name means for the role that runs the statement, or did so on another node.
-CREATE OR REPLACE FUNCTION pgaa.relation_in(path text, role text, name text) RETURNS oid
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+-- Does an object belong to a temporary one, or use its type? It goes with that.
+CREATE OR REPLACE FUNCTION pgaa.is_of_temporary(class oid, object oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 DECLARE
-    found oid;
+    temporary oid := pg_catalog.pg_my_temp_schema();
 BEGIN
-    -- Nothing else may be looked up in this path: this runs as a superuser.
-    PERFORM pg_catalog.set_config('search_path', CASE WHEN role = '' THEN path
-        ELSE pg_catalog.replace(path, '"$user"', pg_catalog.quote_ident(role)) END, true);
-    found := pg_catalog.to_regclass(name);
-    RETURN found;
-END
-$function$;
-
--- Does a statement give tables other names?
-CREATE OR REPLACE FUNCTION pgaa.renames_tables(tag text, statement text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
-BEGIN
-    RETURN tag IN ('ALTER TABLE', 'ALTER SCHEMA')
-       AND statement ~* '[[:<:]](rename[[:space:]]+to|set[[:space:]]+schema)[[:>:]]';
-END
-$function$;
-
--- May another table get a name that a statement has taken from one? note_reused_names() looks for these among all
--- changes of a day.
-CREATE OR REPLACE FUNCTION pgaa.frees_names(tag text, statement text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
-BEGIN
-    RETURN tag IN ('DROP TABLE', 'DROP SCHEMA', 'DROP OWNED', 'DROP EXTENSION')
-        OR tag IN ('ALTER TABLE', 'ALTER SCHEMA') AND pgaa.renames_tables(tag, statement);
-END
-$function$;
-
--- The relations, functions and types whose names occur in a statement, and perhaps others that are called like them.
-CREATE OR REPLACE FUNCTION pgaa.objects_in(statement text) RETURNS oid[] LANGUAGE plpgsql STABLE AS $function$
-DECLARE
-    words name[] := pg_catalog.regexp_split_to_array(
-        pg_catalog.concat(statement, ' ', pg_catalog.lower(statement)), '[^[:alnum:]_$]+');
-BEGIN
-    RETURN ARRAY(SELECT c.oid FROM pg_catalog.pg_class AS c WHERE c.relname = ANY (words)
-                  UNION ALL SELECT f.oid FROM pg_catalog.pg_proc AS f WHERE f.proname = ANY (words)
-                  UNION ALL SELECT t.oid FROM pg_catalog.pg_type AS t WHERE t.typname = ANY (words));
+    RETURN EXISTS (
+        SELECT FROM pg_catalog.pg_depend AS d
+          LEFT JOIN pg_catalog.pg_class AS r
+                 ON d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND r.oid = d.refobjid
+          LEFT JOIN pg_catalog.pg_type AS t
+                 ON d.refclassid = 'pg_catalog.pg_type'::pg_catalog.regclass AND t.oid = d.refobjid
+         WHERE d.classid = class AND d.objid = object AND temporary IN (r.relnamespace, t.typnamespace));
 END
 $function$;

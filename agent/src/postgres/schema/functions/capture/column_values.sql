@@ -3,30 +3,26 @@
 -- Values of new columns that would be others on each node, because their default is now(),
 -- gen_random_uuid() or the next value of a sequence: they follow the statement. Where
 -- they are too many, the agents compare them.
-CREATE OR REPLACE FUNCTION pgaa.note_values() RETURNS void
+CREATE OR REPLACE FUNCTION pgaa.note_values(facts jsonb) RETURNS void
     LANGUAGE plpgsql
     SET datestyle = 'ISO' SET intervalstyle = 'postgres' SET timezone = 'UTC' SET extra_float_digits = 1
     SET bytea_output = 'hex'
 AS $function$
 DECLARE
     one record;
-    altered text := pgaa.remembered('statement');
     statement text;
     statements text[] := '{}';
-    -- The newest columns that earlier statements of this transaction have left, by table: see publish_change().
-    known jsonb := coalesce(nullif(pgaa.remembered('columns'), ''), '{}');
     -- A value as text. A cast could be somebody's function.
     text_of text := 'CASE WHEN t.%1$I IS DISTINCT FROM NULL THEN pg_catalog.format(%2$L, t.%1$I) END';
-    -- What computes the values of another type. Is it something else on each node?
-    expression text := pg_catalog.substring(altered, '(?i)[[:<:]]type[[:>:]].*[[:<:]]using[[:>:]](.*)$');
-    differs boolean := expression ~* '[[:<:]](now|current_time|current_timestamp|current_date|localtime|localtimestamp)[[:>:]]'
-        OR EXISTS (SELECT FROM pg_catalog.regexp_matches(expression, '([[:alnum:]_$]+)"?[[:space:]]*[(]', 'g') AS m(name)
-                     JOIN pg_catalog.pg_proc AS f ON f.proname IN (m.name[1], pg_catalog.lower(m.name[1])) AND f.provolatile = 'v');
+    -- Does USING compute something else on each node?
+    differs boolean := facts ? 'reads_state' OR facts -> 'calls' ?| '{now, statement_timestamp, transaction_timestamp}';
 BEGIN
     PERFORM pgaa.remember('values', '');
-    -- Does it add columns, and not constraints alone?
-    IF differs IS NOT TRUE
-       AND altered !~* '[[:<:]]add("|[[:space:]]+(?!(constraint|foreign|primary|unique|check|exclude)[[:>:]])[^[:space:]])' THEN
+    IF facts ? 'calls' THEN
+        differs := differs OR EXISTS (SELECT FROM pg_catalog.pg_proc AS f
+                                       WHERE f.proname = ANY (pgaa.fact_values(facts, 'calls')::name[]) AND f.provolatile = 'v');
+    END IF;
+    IF differs IS NOT TRUE AND NOT facts ? 'added' THEN
         RETURN;
     END IF;
     -- Most new columns have a constant, or nothing. The query below takes much longer than this.
@@ -34,7 +30,7 @@ BEGIN
         SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
           JOIN pg_catalog.pg_attribute AS a
             ON a.attrelid = c.objid AND c.classid = 'pg_catalog.pg_class'::pg_catalog.regclass
-           AND a.attnum > coalesce((known ->> c.objid::text)::int4, 0) AND pg_catalog.age(a.xmin) <= 0
+           AND facts -> 'added' ? a.attname::text AND pg_catalog.age(a.xmin) <= 0
           JOIN pg_catalog.pg_type AS t ON t.oid = a.atttypid
           LEFT JOIN pg_catalog.pg_attrdef AS d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
          WHERE a.attidentity <> ''
@@ -50,10 +46,7 @@ BEGIN
         ), columns AS (
             SELECT a.attrelid, a.attname, pg_catalog.format_type(a.atttypid, a.atttypmod) AS type,
                    a.attnum = ANY (x.indkey[0:x.indnkeyatts - 1]) AS key, a.attnum,
-                   r.retyped OR pg_catalog.age(a.xmin) <= 0 AND a.attnum > coalesce((known ->> a.attrelid::text)::int4, 0)
-                   -- Others are changed, with the values that they have.
-                   AND altered ~* ('[[:<:]]add[[:space:]]*(column[[:space:]]*)?(if[[:space:]]+not[[:space:]]+exists[[:space:]]*)?"?'
-                                   || pg_catalog.regexp_replace(a.attname, '[^[:alnum:]_]', '..?', 'g') || '"?[[:space:]]')
+                   r.retyped OR pg_catalog.age(a.xmin) <= 0 AND (facts -> 'added' ? a.attname::text) IS TRUE
                    AND a.attgenerated = '' AND (a.attidentity <> ''
                        OR e.tree ~ 'SQLVALUEFUNCTION|NEXTVALUEEXPR'
                        OR EXISTS (SELECT FROM pg_catalog.regexp_matches(
@@ -77,10 +70,7 @@ BEGIN
               JOIN pg_catalog.pg_type AS t ON t.oid = a.atttypid
               LEFT JOIN pg_catalog.pg_attrdef AS d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
              CROSS JOIN LATERAL (SELECT coalesce(d.adbin, t.typdefaultbin)::pg_catalog.text) AS e(tree)
-             CROSS JOIN LATERAL (
-                   SELECT differs IS TRUE AND altered ~* pg_catalog.concat('[[:<:]]alter[[:space:]]*(column[[:space:]]*)?"?',
-                              pg_catalog.regexp_replace(a.attname, '[^[:alnum:]_]', '..?', 'g'),
-                              '"?[[:space:]]+(set[[:space:]]+data[[:space:]]+)?type[[:>:]]')) AS r(retyped)
+             CROSS JOIN LATERAL (SELECT (differs AND facts -> 'retyped' ? a.attname::text) IS TRUE) AS r(retyped)
         )
         SELECT pg_catalog.format('%I.%I', n.nspname, r.relname) AS name,
                pg_catalog.array_agg(c.attname ORDER BY c.attnum) FILTER (WHERE c.key) AS keys,

@@ -36,9 +36,9 @@ $function$;
 -- Rails, Prisma and others take an advisory lock, so that a second migration waits and then finds nothing to do. That lock
 -- holds on one node only. A second migration on another node is ended at its first statement, which the last holder of the
 -- lease has just run: else the two would take turns, and both could fail.
-CREATE OR REPLACE FUNCTION pgaa.refuse_second_migration(next text) RETURNS void LANGUAGE plpgsql AS $function$
+CREATE OR REPLACE FUNCTION pgaa.refuse_repeated_migration(next text) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
-    IF next ~* '[[:<:]](exists|replace)[[:>:]]' OR NOT EXISTS (
+    IF NOT EXISTS (
            -- Some take it in a second session.
            SELECT FROM pg_catalog.pg_locks AS l
              JOIN pg_catalog.pg_stat_activity AS a ON a.pid = l.pid AND a.usename = session_user

@@ -52,14 +52,14 @@ $function$;
 --
 -- This and the next function read rows as superuser, because policies may hide them from their owner. So they run nothing but
 -- PostgreSQL's own functions.
-CREATE OR REPLACE FUNCTION pgaa.note_unsent() RETURNS void
+CREATE OR REPLACE FUNCTION pgaa.note_unsent(facts jsonb) RETURNS void
     LANGUAGE plpgsql SET enable_seqscan = on
     SET datestyle = 'ISO' SET intervalstyle = 'postgres' SET timezone = 'UTC' SET extra_float_digits = 1
     SET bytea_output = 'hex'
 AS $function$
 DECLARE
     unsent oid[] := nullif(pgaa.remembered('unsent'), '');
-    needs_key boolean := pgaa.remembered('statement') ~* 'primary[[:space:]]+key';
+    has_new_key boolean := (facts -> 'added' ?| pgaa.fact_values(facts, 'primary_key')) IS TRUE;
     one record;
     statement text;
     statements text[] := '{}';
@@ -82,9 +82,9 @@ BEGIN
           JOIN pg_catalog.pg_attribute AS a
             ON a.attrelid = r.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
          WHERE r.oid = ANY (unsent) AND r.relpersistence = 'p'
-           AND (NOT needs_key
+           AND (NOT facts ? 'primary_key'
                 OR EXISTS (SELECT FROM pg_catalog.pg_index AS x WHERE x.indrelid = r.oid AND x.indisprimary)
-                   AND NOT (pgaa.is_sent(r.oid) AND pgaa.remembered('statement') ~* 'add[[:space:]]+(constraint|primary)'))
+                   AND (has_new_key OR NOT pgaa.is_sent(r.oid)))
          GROUP BY r.oid, 1
     LOOP
         EXECUTE pg_catalog.format(

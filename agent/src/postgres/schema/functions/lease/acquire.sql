@@ -1,8 +1,11 @@
 -- How a transaction gets the schema lease. docs/design/schema-lease.md
 
 -- Unlike nextval() it leaves lastval() alone, and two sessions may get the same value.
-CREATE OR REPLACE FUNCTION pgaa.count_up(counter regclass) RETURNS int8 LANGUAGE sql
-    RETURN pg_catalog.setval(counter, coalesce(pg_catalog.pg_sequence_last_value(counter), 0) + 1);
+CREATE OR REPLACE FUNCTION pgaa.count_up(counter regclass) RETURNS int8 LANGUAGE plpgsql AS $function$
+BEGIN
+    RETURN pg_catalog.setval(counter, coalesce(pg_catalog.pg_sequence_last_value(counter), 0) OPERATOR(pg_catalog.+) 1);
+END
+$function$;
 
 -- The lease that this node has now, or NULL. An end that is too far away was written before the clock
 -- was set back. Every schema change asks this several times: so it is in PL/pgSQL, which keeps the plan, and has no

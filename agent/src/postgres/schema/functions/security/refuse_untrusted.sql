@@ -33,9 +33,7 @@ BEGIN
              ON k.oid = c.objid AND c.classid = 'pg_catalog.pg_cast'::pg_catalog.regclass
      -- A permanent table can have a column of a temporary type.
      WHERE c.schema_name IS DISTINCT FROM 'pg_temp' OR c.classid = 'pg_catalog.pg_type'::pg_catalog.regclass;
-    IF tables IS NULL AND types IS NULL AND functions IS NULL
-       OR (SELECT r.rolsuper FROM pg_catalog.pg_roles AS r
-            WHERE r.rolname = pg_catalog.current_setting('pgaa.caller')) THEN
+    IF tables IS NULL AND types IS NULL AND functions IS NULL OR pgaa.author_is_superuser() THEN
         RETURN;
     END IF;
     IF functions IS NOT NULL THEN
@@ -48,6 +46,32 @@ BEGIN
           CROSS JOIN LATERAL pgaa.called_functions(f.proargdefaults::text) AS c(function)
           WHERE f.oid = ANY (functions) AND f.pronargdefaults > 0;
     END IF;
+    PERFORM pgaa.refuse_new_code(tables, types);
+END
+$function$;
+
+-- The server module calls it before the first commit of CREATE INDEX CONCURRENTLY. From then on replication would evaluate
+-- the index, even if the statement failed.
+CREATE OR REPLACE FUNCTION pgaa.refuse_untrusted_index() RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    IF NOT pgaa.trusts_table_owners() AND NOT pgaa.author_is_superuser() THEN
+        PERFORM pgaa.refuse_new_code(pg_catalog.array_agg(x.indrelid), NULL)
+           FROM pg_catalog.pg_index AS x WHERE NOT x.indisready AND pg_catalog.age(x.xmin) <= 0;
+    END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION pgaa.author_is_superuser() RETURNS boolean LANGUAGE plpgsql AS $function$
+DECLARE
+    author name := coalesce(pgaa.fact(pgaa.statement_facts(), 'author'), session_user);
+BEGIN
+    RETURN (SELECT r.rolsuper FROM pg_catalog.pg_roles AS r WHERE r.rolname = author);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION pgaa.refuse_new_code(tables oid[], types oid[]) RETURNS void LANGUAGE plpgsql AS $function$
+BEGIN
     IF types IS NOT NULL OR tables IS NOT NULL AND pgaa.have_code(tables) THEN
         -- What this transaction has written is no older than itself.
         PERFORM pgaa.refuse_call(a.class, a.id, a.function,

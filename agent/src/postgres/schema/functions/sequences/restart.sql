@@ -1,25 +1,21 @@
 -- Before RESTART or START with a value outside this node's range, which PostgreSQL would refuse: the sequence has no limits
 -- until finish_restart().
-CREATE OR REPLACE FUNCTION pgaa.prepare_restart(statement text, path text, role text) RETURNS void
+CREATE OR REPLACE FUNCTION pgaa.lift_limits(facts jsonb) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-    found text[] := pg_catalog.regexp_match(statement, pg_catalog.replace(pg_catalog.replace(
-        '^[[:space:]]*alter#(?:table|sequence)#(?:if#exists#)?(?:only#)?(@)#(?:alter#(?:column#)?(@)#)?'
-        '[^,'']*[[:<:]](?:re)?start#(?:with#)?([0-9]{1,18})[[:>:]]', '#', '[[:space:]]+'), '@', '(?:[[:alnum:]_$.]|"[^"]*")+'), 'i');
-    altered oid := pgaa.relation_in(path, role, found[1]);
+    altered oid := pgaa.target_of(facts);
     own pg_catalog.pg_sequence;
 BEGIN
-    IF NOT EXISTS (SELECT FROM pg_catalog.pg_class AS c WHERE c.oid = altered AND pg_catalog.pg_has_role(role, c.relowner, 'USAGE'))
-       -- These give the sequence another range anyway. A second subcommand could take values while there are no limits.
-       OR statement ~* '[[:<:]](as|minvalue|maxvalue)[[:>:]]|,' THEN
+    IF NOT pgaa.is_owned_by_author(facts, altered) THEN
         RETURN;
-    ELSIF found[2] IS NOT NULL THEN
+    ELSIF facts ? 'identity' THEN
         -- In the order of ALTER TABLE and INSERT: first the table, then its sequence.
         EXECUTE pg_catalog.format('LOCK TABLE ONLY %s', altered::regclass);
-        altered := pg_catalog.pg_get_serial_sequence(altered::regclass::text, (pg_catalog.parse_ident(found[2]))[1])::regclass;
+        altered := pg_catalog.pg_get_serial_sequence(altered::regclass::text, pgaa.fact(facts, 'identity'))::regclass;
     END IF;
     own := pgaa.ranged_sequence(altered);
-    IF own IS NULL OR found[3]::int8 BETWEEN own.seqmin AND own.seqmax THEN
+    IF own IS NULL OR NOT EXISTS (SELECT FROM pg_catalog.jsonb_array_elements_text(facts -> 'starts') AS s(value)
+                                   WHERE s.value::numeric > 0 AND s.value::numeric NOT BETWEEN own.seqmin AND own.seqmax) THEN
         RETURN;
     END IF;
     EXECUTE pg_catalog.format('ALTER SEQUENCE %s NO MINVALUE NO MAXVALUE', altered::regclass);

@@ -83,15 +83,10 @@ BEGIN
 END
 $function$;
 
--- PostgreSQL's own setval() takes a regclass, and stays as it is. Tools pass a text or a literal, and for those PostgreSQL
--- prefers these two. pg_dump leaves them out, and they are dropped with our schema.
-CREATE OR REPLACE FUNCTION pg_catalog.setval(name text, value int8, is_called boolean) RETURNS int8 LANGUAGE sql STRICT
-    RETURN (SELECT CASE WHEN NOT pg_catalog.has_sequence_privilege(s.oid, 'UPDATE') THEN pg_catalog.setval(s.oid, value, is_called)
-                        WHEN pgaa.share_value(s.oid, value, is_called) THEN value
-                        ELSE pg_catalog.setval(s.oid, value, is_called) END
-              -- Unlike the cast it takes an OID, too.
-              FROM pg_catalog.regclassin(pg_catalog.textout(name)) AS s(oid));
-
-CREATE OR REPLACE FUNCTION pg_catalog.setval(name text, value int8) RETURNS int8 LANGUAGE sql STRICT
-    RETURN pg_catalog.setval(name, value, true);
-GRANT EXECUTE ON FUNCTION pg_catalog.setval(text, int8, boolean), pg_catalog.setval(text, int8) TO PUBLIC;
+-- The server module calls this instead of setval() in applications' queries, and replaces this body (agent/module/src/setval.rs).
+CREATE OR REPLACE FUNCTION pgaa.set_value(sequence regclass, value int8, is_called boolean) RETURNS int8
+    LANGUAGE plpgsql STRICT AS $function$
+BEGIN
+    RETURN pg_catalog.setval(sequence, value, is_called);
+END
+$function$;

@@ -1,18 +1,34 @@
--- Drops the functions of earlier releases that the server module has replaced, with the triggers that call them.
+-- Drops the functions of earlier releases that the server module has replaced, with the triggers that call them. The last
+-- line of names has those with another signature now: the files that follow create them again.
 DO $retired$
 DECLARE
-    names CONSTANT name[] := '{changed_rows, note_keyless, write_expressions
-        }';
+    names CONSTANT name[] := '{alters_plain_sequence, caller, change_for_this_node, changed_rows, check_of_detached,
+        columns_for_like, concerns_failed_one, drop_owned_here, drops_nothing_permanent, ends_with_table, fill_views,
+        first_words, for_this_node, forget_failed_ones, frees_names, grants_temporary, has_tag, ignores_statement, in_word,
+        is_temporary, keep_table_names, last_place, mask, names_nothing, names_temporary, note_caller, note_concurrent,
+        note_keyless, note_settings, objects_in, place_of, prepare_restart, refuse_second_migration, relation_in,
+        renames_tables, reuses_name, statement_ends, statement_in, statement_of, statements, stays_here, table_of, token_end,
+        unmask, widen_sequences, widening_of, with_version, without_comments, write_expressions,
+        announce_change, keep_dropped_rows, note_unsent, note_values, policies_forced, publish_change, revive_roles,
+        run_statement, take_turn}';
     retired oid[] := ARRAY(SELECT f.oid FROM pg_catalog.pg_proc AS f
                             WHERE f.pronamespace = 'pgaa'::regnamespace AND f.proname = ANY (names));
     member record;
 BEGIN
+    -- Earlier releases looked for freed names in the log of changes.
+    IF pg_catalog.to_regproc('pgaa.frees_names') IS NOT NULL THEN
+        INSERT INTO pgaa.freed_name (name, of_table, by_rename, freed_at)
+        SELECT '', true, false, pg_catalog.max(c.changed_at) FROM pgaa.schema_change AS c
+         WHERE pgaa.frees_names(c.tag, c.statement) HAVING pg_catalog.count(*) > 0;
+    END IF;
     FOR member IN
         SELECT o.type, o.identity
           FROM pg_catalog.pg_depend AS d
          CROSS JOIN LATERAL pg_catalog.pg_identify_object(d.classid, d.objid, 0) AS o
          WHERE d.deptype = 'e'
            AND (d.classid = 'pg_catalog.pg_proc'::regclass AND d.objid = ANY (retired)
+                OR d.classid = 'pg_catalog.pg_class'::regclass
+                   AND d.objid IN (pg_catalog.to_regclass('pgaa.code_lock'), pg_catalog.to_regclass('pgaa.statement_place'))
                 OR d.classid = 'pg_catalog.pg_event_trigger'::regclass
                    AND d.objid IN (SELECT t.oid FROM pg_catalog.pg_event_trigger AS t WHERE t.evtfoid = ANY (retired)))
     LOOP
@@ -21,5 +37,13 @@ BEGIN
     IF retired <> '{}' THEN
         EXECUTE pg_catalog.format('DROP FUNCTION %s CASCADE', pg_catalog.array_to_string(retired::regprocedure[], ', '));
     END IF;
+    DROP TABLE IF EXISTS pgaa.code_lock;
+    DROP SEQUENCE IF EXISTS pgaa.statement_place;
+    BEGIN
+        DROP FUNCTION IF EXISTS pg_catalog.setval(text, int8), pg_catalog.setval(text, int8, boolean);
+    -- A view or function of the application is bound to one. They go on working.
+    EXCEPTION WHEN dependent_objects_still_exist THEN
+        NULL;
+    END;
 END
 $retired$;

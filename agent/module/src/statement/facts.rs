@@ -1,0 +1,327 @@
+//! What the SQL functions need to know of a statement. `functions/statement/module.sql` lists the facts.
+
+use super::parser::Token;
+use super::tree::{self, Node, RelationName};
+use crate::row::bytes;
+use pgrx::pg_sys::{self, AlterTableType, ConstrType, NodeTag, ObjectType};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{c_char, c_void};
+
+/// Lists of strings in the database's encoding. A flag is an empty list.
+#[derive(Default)]
+pub struct Facts(BTreeMap<&'static str, Vec<Vec<u8>>>);
+
+impl Facts {
+    pub unsafe fn of(statements: &[*mut pg_sys::Node], tokens: &[Token]) -> Facts {
+        let mut facts = Facts::default();
+        facts.add_words(tokens);
+        for statement in statements {
+            // SAFETY: reads the tree.
+            unsafe {
+                for target in tree::targets(*statement) {
+                    facts.add("relations", target.quoted());
+                }
+                facts.add_statement(*statement);
+            }
+        }
+        facts
+    }
+
+    pub fn add(&mut self, fact: &'static str, value: Vec<u8>) {
+        self.0.entry(fact).or_default().push(value);
+    }
+
+    pub fn flag(&mut self, fact: &'static str, holds: bool) {
+        if holds {
+            self.0.entry(fact).or_default();
+        }
+    }
+
+    /// A JSON object of arrays.
+    pub fn to_json(&self) -> Vec<u8> {
+        let member = |(fact, values): (&&str, &Vec<Vec<u8>>)| {
+            let values: Vec<_> = values.iter().map(|value| json_string(value)).collect();
+            let name = json_string(fact.as_bytes());
+            [&name, &b":["[..], &values.join(&b','), b"]"].concat()
+        };
+        let members: Vec<_> = self.0.iter().map(member).collect();
+        [b"{", &members.join(&b',')[..], b"}"].concat()
+    }
+
+    /// Does nothing for a null pointer.
+    unsafe fn add_name(&mut self, fact: &'static str, name: *const c_char) {
+        if !name.is_null() {
+            // SAFETY: a string of the tree.
+            self.add(fact, unsafe { bytes(name) });
+        }
+    }
+
+    fn add_words(&mut self, tokens: &[Token]) {
+        let names: BTreeSet<&[u8]> = tokens.iter().filter_map(Token::name).collect();
+        for name in names {
+            self.add("names", name.to_vec());
+        }
+        let has = |first, second| {
+            let mut pairs = tokens.windows(2);
+            pairs.any(|pair| pair[0].is(first) && pair[1].is(second))
+        };
+        self.flag("or_replace", has("or", "replace"));
+        self.flag("conditional", has("if", "exists") || has("if", "not"));
+    }
+
+    unsafe fn add_statement(&mut self, statement: *mut pg_sys::Node) {
+        let is_large = |kind| kind == ObjectType::OBJECT_LARGEOBJECT;
+        // SAFETY: reads the tree.
+        unsafe {
+            match tree::node(statement) {
+                Node::AlterTable(alter) => self.add_commands(alter),
+                Node::AlterSequence(alter) => self.add_sequence_options(alter.options, true),
+                Node::AlterDomain(alter) => {
+                    self.add_name("defines", tree::last_name(alter.typeName));
+                }
+                Node::AlterEnum(alter) if !alter.oldVal.is_null() => {
+                    self.add_name("old_name", alter.oldVal);
+                    self.add_name("new_name", alter.newVal);
+                }
+                Node::AlterExtension(alter) => {
+                    self.flag("installs", true);
+                    self.add_extension_options(alter.options);
+                }
+                Node::CreateExtension(create) => {
+                    self.flag("installs", true);
+                    self.add_extension_options(create.options);
+                }
+                Node::AlterOwner(alter) => {
+                    self.flag("sets_owner", true);
+                    self.flag("large_object", is_large(alter.objectType));
+                }
+                Node::Comment(comment) => self.flag("large_object", is_large(comment.objtype)),
+                Node::Grant(grant) => self.flag("large_object", is_large(grant.objtype)),
+                Node::SecurityLabel(label) => self.flag("large_object", is_large(label.objtype)),
+                Node::CreateIndex(index) => {
+                    self.flag("concurrently", index.concurrent);
+                    self.add_name("defines", index.idxname);
+                }
+                Node::CreateTable(create) => self.add_models(create),
+                Node::Drop(drop) => self.add_drop(drop),
+                Node::Rename(rename) => {
+                    self.add_move(rename.renameType, rename.relation, rename.subname);
+                    self.add_name("new_name", rename.newname);
+                    self.add_name("defines", rename.newname);
+                }
+                Node::SetSchema(alter) => {
+                    self.add_move(alter.objectType, alter.relation, std::ptr::null());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    unsafe fn add_move(
+        &mut self,
+        kind: ObjectType::Type,
+        relation: *mut pg_sys::RangeVar,
+        part: *const c_char,
+    ) {
+        let moves_tables = matches!(kind, ObjectType::OBJECT_TABLE | ObjectType::OBJECT_SCHEMA);
+        self.flag("renames", true);
+        self.flag("renames_tables", moves_tables);
+        // SAFETY: reads the tree.
+        unsafe {
+            match relation.as_ref() {
+                Some(relation) if part.is_null() => self.add_name("old_name", relation.relname),
+                _ => self.add_name("old_name", part),
+            }
+        }
+    }
+
+    unsafe fn add_drop(&mut self, drop: &pg_sys::DropStmt) {
+        self.flag("concurrently", drop.concurrent);
+        let cascades = drop.behavior == pg_sys::DropBehavior::DROP_CASCADE;
+        self.flag("cascade", cascades);
+        // SAFETY: reads the tree.
+        unsafe {
+            for object in tree::nodes(drop.objects) {
+                match object {
+                    Node::List(parts) => self.add_name("removes", tree::last_name(parts)),
+                    Node::Type(name) => self.add_name("removes", tree::last_name(name.names)),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    unsafe fn add_models(&mut self, create: &pg_sys::CreateStmt) {
+        // SAFETY: reads the tree. Each LIKE has a relation.
+        unsafe {
+            for element in tree::nodes(create.tableElts) {
+                if let Node::Like(like) = element {
+                    let model = RelationName::of(&*like.relation).quoted();
+                    if like.options != 0 {
+                        self.add("like_including", model.clone());
+                    }
+                    self.add("like", model);
+                }
+            }
+        }
+    }
+
+    unsafe fn add_extension_options(&mut self, options: *mut pg_sys::List) {
+        // SAFETY: reads the tree.
+        for (name, _) in unsafe { tree::options(options) } {
+            self.flag("version", name == b"new_version");
+            self.flag("cascade", name == b"cascade");
+        }
+    }
+
+    unsafe fn add_commands(&mut self, alter: &pg_sys::AlterTableStmt) {
+        use AlterTableType as Kind;
+        let commands = tree::commands(alter);
+        for command in &commands {
+            // SAFETY: reads the tree.
+            unsafe {
+                match (command.subtype, tree::node(command.def)) {
+                    (Kind::AT_AddColumn, Node::Column(column)) => self.add_column(column),
+                    (Kind::AT_AddConstraint, Node::Constraint(added)) => self.add_constraint(added),
+                    (Kind::AT_AlterColumnType, Node::Column(column)) => {
+                        self.add_name("retyped", command.name);
+                        self.add_new_type(column.typeName, command.name);
+                        add_calls(column.raw_default, (&raw mut *self).cast());
+                    }
+                    (Kind::AT_SetIdentity, Node::List(options)) => {
+                        self.add_name("identity", command.name);
+                        self.add_sequence_options(options, commands.len() == 1);
+                    }
+                    (Kind::AT_AttachPartition, Node::Partition(attached)) => {
+                        self.add_name("defines", (*attached.name).relname);
+                    }
+                    (Kind::AT_DetachPartition, Node::Partition(detached)) => {
+                        self.flag("concurrently", detached.concurrent);
+                        self.add("detaches", RelationName::of(&*detached.name).quoted());
+                        self.add_name("removes", (*detached.name).relname);
+                    }
+                    (Kind::AT_DropConstraint, _) => self.add_name("removes", command.name),
+                    (Kind::AT_ChangeOwner, _) => self.flag("sets_owner", true),
+                    (Kind::AT_SetLogged, _) => self.flag("sets_logged", true),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    unsafe fn add_column(&mut self, column: &pg_sys::ColumnDef) {
+        // SAFETY: reads the tree.
+        unsafe {
+            self.add_name("added", column.colname);
+            for constraint in tree::nodes(column.constraints) {
+                if let Node::Constraint(constraint) = constraint {
+                    self.add_constraint(constraint);
+                    if constraint.contype == ConstrType::CONSTR_PRIMARY {
+                        self.add_name("primary_key", column.colname);
+                    }
+                }
+            }
+        }
+    }
+
+    unsafe fn add_constraint(&mut self, constraint: &pg_sys::Constraint) {
+        self.flag("using_index", !constraint.indexname.is_null());
+        // SAFETY: reads the tree.
+        unsafe {
+            self.add_name("defines", constraint.conname);
+            if constraint.contype == ConstrType::CONSTR_PRIMARY {
+                self.flag("primary_key", true);
+                for column in tree::strings(constraint.keys) {
+                    self.add_name("primary_key", column);
+                }
+            }
+        }
+    }
+
+    unsafe fn add_new_type(&mut self, new: *mut pg_sys::TypeName, column: *const c_char) {
+        // SAFETY: reads the tree.
+        unsafe {
+            let name = new.as_ref().map(|new| bytes(tree::last_name(new.names)));
+            match name.as_deref() {
+                Some(b"int2" | b"int4") => self.add("to_integer", bytes(column)),
+                Some(b"int8") => self.add("to_bigint", bytes(column)),
+                _ => {}
+            }
+        }
+    }
+
+    /// `is_alone`: the statement does nothing else.
+    unsafe fn add_sequence_options(&mut self, options: *mut pg_sys::List, is_alone: bool) {
+        // SAFETY: reads the tree. The argument of AS is a type, and those of START and RESTART are numbers.
+        unsafe {
+            let options = tree::options(options);
+            let mut names = options.iter().map(|(name, _)| *name);
+            let sets_limits = names.any(|name| matches!(name, b"as" | b"minvalue" | b"maxvalue"));
+            for (name, option) in options {
+                match name {
+                    b"as" => self.add_new_type(option.arg.cast(), std::ptr::null()),
+                    b"start" | b"restart" if is_alone && !sets_limits && !option.arg.is_null() => {
+                        self.add_name("starts", pg_sys::defGetString(option));
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+}
+
+type Walker = unsafe extern "C-unwind" fn(*mut pg_sys::Node, *mut c_void) -> bool;
+
+// pgrx declares it differently for each version.
+unsafe extern "C-unwind" {
+    #[cfg_attr(not(feature = "pg15"), link_name = "raw_expression_tree_walker_impl")]
+    fn raw_expression_tree_walker(
+        node: *mut pg_sys::Node,
+        walk: Walker,
+        facts: *mut c_void,
+    ) -> bool;
+}
+
+/// Adds the functions that an expression calls to `facts`.
+#[pgrx::pg_guard]
+unsafe extern "C-unwind" fn add_calls(node: *mut pg_sys::Node, facts: *mut c_void) -> bool {
+    // SAFETY: reads the tree. Nothing else uses the facts meanwhile.
+    unsafe {
+        let found = &mut *facts.cast::<Facts>();
+        match tree::node(node) {
+            _ if node.is_null() => return false,
+            Node::Call(call) => found.add_name("calls", tree::last_name(call.funcname)),
+            _ => found.flag("reads_state", (*node).type_ == NodeTag::T_SQLValueFunction),
+        }
+        pg_sys::ffi::pg_guard_ffi_boundary(|| raw_expression_tree_walker(node, add_calls, facts))
+    }
+}
+
+/// In all server encodings the bytes of ASCII stand for themselves.
+fn json_string(value: &[u8]) -> Vec<u8> {
+    let mut quoted = vec![b'"'];
+    for byte in value {
+        match byte {
+            b'"' | b'\\' | 0..0x20 => quoted.extend(format!("\\u{byte:04x}").bytes()),
+            _ => quoted.push(*byte),
+        }
+    }
+    quoted.push(b'"');
+    quoted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_strings_in_json() {
+        let mut facts = Facts::default();
+        facts.add("added", b"a\"],\"cascade\":[\\\n\xe4".to_vec());
+        facts.add("added", b"b".to_vec());
+        facts.flag("renames", true);
+        facts.flag("cascade", false);
+        let wanted = b"{\"added\":[\"a\\u0022],\\u0022cascade\\u0022:[\\u005c\\u000a\xe4\",\"b\"],\"renames\":[]}";
+        assert_eq!(facts.to_json(), wanted);
+    }
+}

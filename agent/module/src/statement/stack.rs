@@ -1,0 +1,288 @@
+//! The schema changes that this process is running: a function in one of them may run another.
+
+use super::facts::Facts;
+use super::portable::PortableText;
+use super::session::{self, Settings};
+use super::temporary::{self, Subject};
+use super::tree::{self, Node};
+use super::{adapt, parser};
+use crate::confine::scope::{Identity, Scope};
+use crate::own_function::call_own_function;
+use crate::row::bytes;
+use pgrx::pg_guard;
+use pgrx::pg_sys::{self, NodeTag, Oid};
+use std::cell::RefCell;
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::ptr::null_mut;
+use std::rc::Rc;
+
+/// These fire event triggers, and change nothing that is replicated as a schema change.
+const LOCAL: &[NodeTag] = &[
+    NodeTag::T_AlterSubscriptionStmt,
+    NodeTag::T_DropSubscriptionStmt,
+    NodeTag::T_RefreshMatViewStmt,
+    NodeTag::T_ReindexStmt,
+];
+
+struct Frame {
+    /// These two are valid while the statement runs.
+    planned: *mut pg_sys::PlannedStmt,
+    source: *const c_char,
+    subtransaction: pg_sys::SubTransactionId,
+    role: Oid,
+    subject: Subject,
+    /// The event triggers have nothing, or nothing more, to do for it.
+    is_closed: bool,
+    reads_settings: bool,
+    /// A concurrent statement has several transactions.
+    has_committed: bool,
+    captured: Option<Rc<Captured>>,
+}
+
+/// What the event triggers know of a statement.
+pub struct Captured {
+    pub facts: Vec<u8>,
+    /// `None` if an extension has run the statement without its text.
+    pub text: Option<PortableText>,
+    pub settings: Settings,
+}
+
+thread_local! {
+    static FRAMES: RefCell<Vec<Frame>> = const { RefCell::new(Vec::new()) };
+}
+
+static mut NEXT_ACCESS_HOOK: pg_sys::object_access_hook_type = None;
+
+pub fn install() {
+    // SAFETY: runs once, in the postmaster's only thread. The library is never unloaded.
+    unsafe {
+        pg_sys::RegisterXactCallback(Some(on_transaction), null_mut());
+        pg_sys::RegisterSubXactCallback(Some(on_subtransaction), null_mut());
+        NEXT_ACCESS_HOOK = pg_sys::object_access_hook;
+        pg_sys::object_access_hook = Some(on_access);
+    }
+}
+
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub struct Entered {
+    /// The statement to run.
+    pub planned: *mut pg_sys::PlannedStmt,
+    frames_before: usize,
+}
+
+#[pg_guard]
+pub unsafe extern "C-unwind" fn enter(
+    planned: *mut pg_sys::PlannedStmt,
+    source: *const c_char,
+    context: pg_sys::ProcessUtilityContext::Type,
+) -> Entered {
+    let (mut planned, frames_before) = (planned, FRAMES.with_borrow(Vec::len));
+    // SAFETY: reads the statement. A schema change runs in a transaction.
+    unsafe {
+        let statement = (*planned).utilityStmt;
+        if creates_table_unseen(statement) {
+            call_own_function(c"refuse_explained_table");
+        } else if context != pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND
+            && pg_sys::command_tag_event_trigger_ok(pg_sys::CreateCommandTag(statement))
+        {
+            if frames_before == 0 && adapt::is_replicated() {
+                planned = adapt::adapted(planned);
+            }
+            let subject = temporary::subject(statement);
+            let frame = Frame {
+                planned,
+                source,
+                subtransaction: pg_sys::GetCurrentSubTransactionId(),
+                role: pg_sys::GetUserId(),
+                subject,
+                is_closed: subject == Subject::SurelyTemporary
+                    || LOCAL.contains(&(*statement).type_),
+                reads_settings: session::copies_settings(statement),
+                has_committed: false,
+                captured: None,
+            };
+            FRAMES.with_borrow_mut(|frames| frames.push(frame));
+        }
+    }
+    Entered {
+        planned,
+        frames_before,
+    }
+}
+
+#[pg_guard]
+pub extern "C-unwind" fn leave(entered: Entered) {
+    FRAMES.with_borrow_mut(|frames| frames.truncate(entered.frames_before));
+}
+
+/// `EXPLAIN ANALYZE CREATE TABLE AS` fires no event trigger.
+unsafe fn creates_table_unseen(statement: *mut pg_sys::Node) -> bool {
+    // SAFETY: reads the tree. The values of options are checked as EXPLAIN does.
+    unsafe {
+        let Node::Explain(explain) = tree::node(statement) else {
+            return false;
+        };
+        let Node::Query(query) = tree::node(explain.query) else {
+            return false;
+        };
+        tree::created(query.utilityStmt).is_some_and(|new| !temporary::is_declared_temporary(new))
+            && tree::options(explain.options)
+                .into_iter()
+                .any(|(name, option)| name == b"analyze" && pg_sys::defGetBoolean(option))
+    }
+}
+
+/// 0 if the innermost statement is closed, 1 if it is part of no other open one, and more if it is.
+pub fn depth() -> usize {
+    FRAMES.with_borrow(|frames| match frames.last() {
+        Some(frame) if frame.is_closed => 0,
+        _ => frames
+            .iter()
+            .filter(|frame| !frame.is_closed)
+            .count()
+            .max(1),
+    })
+}
+
+/// Statements that later event triggers run are no part of the innermost one.
+pub fn close() {
+    with_innermost(|frame| frame.is_closed = true);
+}
+
+/// May the innermost statement have read a custom setting?
+pub fn has_read_settings() -> bool {
+    with_innermost(|frame| frame.reads_settings) == Some(true)
+}
+
+/// The innermost statement. The first call must come before it runs, because that changes its tree and may change
+/// settings.
+pub fn captured() -> Option<Rc<Captured>> {
+    let (known, planned, source, role, subject) = with_innermost(|frame| {
+        let known = frame.captured.clone();
+        (
+            known,
+            frame.planned,
+            frame.source,
+            frame.role,
+            frame.subject,
+        )
+    })?;
+    // SAFETY: the statement is running.
+    let captured = known.unwrap_or_else(|| unsafe { capture(&*planned, source, role, subject) });
+    with_innermost(|frame| frame.captured = Some(Rc::clone(&captured)));
+    Some(captured)
+}
+
+fn with_innermost<T>(use_frame: impl FnOnce(&mut Frame) -> T) -> Option<T> {
+    FRAMES.with_borrow_mut(|frames| frames.last_mut().map(use_frame))
+}
+
+unsafe fn capture(
+    planned: &pg_sys::PlannedStmt,
+    source: *const c_char,
+    role: Oid,
+    subject: Subject,
+) -> Rc<Captured> {
+    let statement = planned.utilityStmt;
+    // SAFETY: reads the tree and its source, and looks up a role.
+    unsafe {
+        let (offset, text) = own_text(planned, source);
+        let standard_strings = parser::standard_strings_of(&text, statement);
+        let tokens = standard_strings.map_or_else(Vec::new, |value| parser::scan(&text, value));
+        let mut facts = Facts::of(&[statement], &tokens);
+        facts.add("author", bytes(pg_sys::GetUserNameFromId(role, false)));
+        facts.add("path", bytes(pg_sys::namespace_search_path));
+        facts.flag("mixed", subject == Subject::Mixed);
+        facts.flag("temporary", subject == Subject::Temporary);
+        if subject == Subject::Unknown {
+            facts.flag("mentions_temporary", temporary::is_mentioned(&tokens));
+        }
+        Rc::new(Captured {
+            facts: facts.to_json(),
+            text: standard_strings
+                .map(|_| PortableText::new(statement, text.as_bytes(), &tokens, offset)),
+            settings: Settings::of_session(standard_strings.unwrap_or(true)),
+        })
+    }
+}
+
+/// A statement's part of its query string, and where that begins.
+unsafe fn own_text(planned: &pg_sys::PlannedStmt, source: *const c_char) -> (usize, CString) {
+    let offset = usize::try_from(planned.stmt_location).unwrap_or(0);
+    // SAFETY: the location and length of a statement lie within its source. A length of 0 means all the rest, and
+    // only then is the rest read: a script can have thousands of statements.
+    let text = unsafe {
+        match usize::try_from(planned.stmt_len) {
+            _ if source.is_null() => &[],
+            Ok(length @ 1..) => std::slice::from_raw_parts(source.add(offset).cast(), length),
+            _ => CStr::from_ptr(source.add(offset)).to_bytes(),
+        }
+    };
+    (offset, CString::new(text).unwrap_or_default())
+}
+
+#[pg_guard]
+extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+    match event {
+        pg_sys::XactEvent::XACT_EVENT_ABORT => FRAMES.with_borrow_mut(Vec::clear),
+        // CREATE INDEX CONCURRENTLY commits its definition long before the event trigger that would refuse it.
+        pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT if first_commit_of_index() => {
+            call_own_function(c"refuse_untrusted_index");
+        }
+        _ => {}
+    }
+}
+
+fn first_commit_of_index() -> bool {
+    let is_first = |frame: &mut Frame| {
+        // SAFETY: the statement is running.
+        let tag = unsafe { (*(*frame.planned).utilityStmt).type_ };
+        let is_first = !std::mem::replace(&mut frame.has_committed, true);
+        is_first && tag == NodeTag::T_IndexStmt && frame.captured.is_some()
+    };
+    with_innermost(is_first) == Some(true)
+}
+
+#[pg_guard]
+extern "C-unwind" fn on_subtransaction(
+    event: pg_sys::SubXactEvent::Type,
+    ended: pg_sys::SubTransactionId,
+    _parent: pg_sys::SubTransactionId,
+    _argument: *mut c_void,
+) {
+    if event == pg_sys::SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
+        FRAMES.with_borrow_mut(|frames| frames.retain(|frame| frame.subtransaction < ended));
+    }
+}
+
+unsafe extern "C-unwind" fn on_access(
+    access: pg_sys::ObjectAccessType::Type,
+    class: Oid,
+    object: Oid,
+    part: c_int,
+    argument: *mut c_void,
+) {
+    // SAFETY: passes the call on unchanged. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        if let Some(next) = NEXT_ACCESS_HOOK {
+            next(access, class, object, part, argument);
+        }
+    }
+    if access == pg_sys::ObjectAccessType::OAT_FUNCTION_EXECUTE
+        && session::may_read_settings(object)
+    {
+        note_reader();
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn note_reader() {
+    FRAMES.with_borrow_mut(|frames| {
+        if !frames.is_empty() && Identity::current().scope() != Scope::Own {
+            for frame in frames {
+                frame.reads_settings = true;
+            }
+        }
+    });
+}

@@ -1,0 +1,111 @@
+//! Recognises statements about temporary objects, which need no lease and are not replicated.
+
+use super::parser::Token;
+use super::tree::{self, Node, RelationName};
+use pgrx::pg_sys::{self, InvalidOid, Oid};
+use std::ffi::{CStr, CString};
+
+/// What a statement is about, as far as its names tell before it runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject {
+    /// Nothing that another session does can make it touch a permanent object.
+    SurelyTemporary,
+    /// Temporary or missing relations. The event triggers check that afterwards.
+    Temporary,
+    /// Temporary and permanent relations.
+    Mixed,
+    Permanent,
+    /// It names no existing relation as its target.
+    Unknown,
+}
+
+/// Must be called with the role and search path that the statement has.
+pub unsafe fn subject(statement: *mut pg_sys::Node) -> Subject {
+    // SAFETY: reads the tree.
+    let (node, created, targets) = unsafe {
+        let created = tree::created(statement);
+        (tree::node(statement), created, tree::targets(statement))
+    };
+    match (created, &node) {
+        (Some(relation), _) if is_declared_temporary(relation) => return Subject::SurelyTemporary,
+        // A view of a temporary table is temporary.
+        (None, _) | (_, Node::CreateView(_)) => {}
+        (Some(_), _) => return Subject::Permanent,
+    }
+    let found: Vec<Oid> = targets.iter().filter_map(|name| find(*name)).collect();
+    let temporary = found.iter().filter(|oid| is_temporary(**oid)).count();
+    let is_all = |count| count == targets.len() && count > 0;
+    match node {
+        Node::Drop(_) | Node::CreateIndex(_)
+            if is_all(temporary) && targets.iter().all(is_unambiguous) =>
+        {
+            Subject::SurelyTemporary
+        }
+        // Applications run DROP TABLE IF EXISTS before they create a temporary table. Without IF EXISTS the statement
+        // waits for the lease: another node may have just created the table.
+        Node::Drop(drop) if drop.missing_ok && is_all(temporary + targets.len() - found.len()) => {
+            Subject::Temporary
+        }
+        _ if targets.is_empty() => Subject::Unknown,
+        _ if is_all(temporary) => Subject::Temporary,
+        _ if temporary > 0 => Subject::Mixed,
+        _ => Subject::Permanent,
+    }
+}
+
+/// Does a statement name the temporary schema, or a relation in it?
+pub fn is_mentioned(tokens: &[Token]) -> bool {
+    let schema = temporary_schema();
+    tokens.iter().filter_map(Token::name).any(|name| {
+        name == b"pg_temp"
+            || schema != InvalidOid
+                && CString::new(name).is_ok_and(|name| {
+                    // SAFETY: a catalog lookup.
+                    unsafe { pg_sys::get_relname_relid(name.as_ptr(), schema) != InvalidOid }
+                })
+    })
+}
+
+pub fn is_declared_temporary(relation: &pg_sys::RangeVar) -> bool {
+    let schema = relation.schemaname;
+    relation.relpersistence as u8 == pg_sys::RELPERSISTENCE_TEMP
+        // SAFETY: a string of the tree.
+        || !schema.is_null() && unsafe { CStr::from_ptr(schema) } == c"pg_temp"
+}
+
+/// Raises no error, so that the statement raises its own.
+fn find(relation: RelationName) -> Option<Oid> {
+    // SAFETY: catalog lookups by strings of the tree.
+    let found = unsafe {
+        match relation.schema.is_null() {
+            true => pg_sys::RelnameGetRelid(relation.name),
+            false => pg_sys::get_relname_relid(
+                relation.name,
+                pg_sys::LookupNamespaceNoError(relation.schema),
+            ),
+        }
+    };
+    (found != InvalidOid).then_some(found)
+}
+
+fn is_temporary(relation: Oid) -> bool {
+    // SAFETY: a catalog lookup, which tolerates a dropped relation.
+    unsafe { pg_sys::isTempNamespace(pg_sys::get_rel_namespace(relation)) }
+}
+
+/// Can no other session create a relation that hides this temporary one?
+fn is_unambiguous(relation: &RelationName) -> bool {
+    // SAFETY: the path is null or a list of OIDs that is not empty.
+    let first = || unsafe {
+        let path = pg_sys::fetch_search_path(true).as_ref();
+        path.map(|path| (*path.elements).oid_value)
+    };
+    !relation.schema.is_null() || first() == Some(temporary_schema())
+}
+
+fn temporary_schema() -> Oid {
+    let (mut schema, mut toast) = (InvalidOid, InvalidOid);
+    // SAFETY: copies two variables of this process.
+    unsafe { pg_sys::GetTempNamespaceState(&raw mut schema, &raw mut toast) };
+    schema
+}
