@@ -39,10 +39,7 @@ pub fn write(page: &mut Page, found: &[Unreplicated]) {
 /// Writes what a comparison has left out; `nodes` are those that were compared.
 pub fn write_uncompared(page: &mut Page, report: &UncomparedReport, nodes: &[String]) {
     if !report.found.is_empty() || !report.waiting.is_empty() {
-        page.heading(
-            "NOT COMPARED",
-            "because it is not replicated, or has no key",
-        );
+        page.heading("NOT COMPARED", "because it is not replicated");
     }
     for table in &report.waiting {
         let text = format!("{}: {}", table.table, table.because);
