@@ -43,12 +43,16 @@ pub unsafe extern "C-unwind" fn freeze_copy(call: pg_sys::FunctionCallInfo) -> p
 unsafe fn header(page: pg_sys::Page, offset: u16) -> pg_sys::HeapTupleHeader {
     // SAFETY: the caller passes a heap page, and the offset is checked against it.
     unsafe {
-        if offset == 0 || offset > pg_sys::PageGetMaxOffsetNumber(page) {
+        // pgrx has the accessors of pages for PostgreSQL 15 only.
+        let header = page.cast::<pg_sys::PageHeaderData>();
+        let first = (&raw const (*header).pd_linp).cast::<pg_sys::ItemIdData>();
+        let end = page.add((*header).pd_lower.into()).cast_const().cast();
+        let item = first.wrapping_add(usize::from(offset)).wrapping_sub(1);
+        if !(first..end).contains(&item) {
             return null_mut();
         }
-        let item = pg_sys::PageGetItemId(page, offset);
         match (*item).lp_flags() == pg_sys::LP_NORMAL {
-            true => pg_sys::PageGetItem(page, item).cast(),
+            true => page.add((*item).lp_off() as usize).cast(),
             false => null_mut(),
         }
     }
