@@ -158,6 +158,11 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ),
     (
         "table_queries.sql",
+        "casts shown, which may be of any type",
+        "a text",
+    ),
+    (
+        "table_queries.sql",
         "casts to any type",
         "the types that stand beside the queries",
     ),

@@ -40,6 +40,7 @@ const TYPES: &[&str] = &[
     "regprocedure",
     "regtype",
     "text",
+    "tid",
     "time",
     "timestamp",
     "timestamptz",
