@@ -60,7 +60,7 @@ fn ordinary_statements_stop_no_stream() -> Result<()> {
             cluster.await_schema(a).context(part)?;
         }
         cluster.eventually(seconds(40), "tables that got a key are equal", |_| {
-            for table in ["late_key", "given_key", "revoked", "cubes", "noted", "no_key"] {
+            for table in ["late_key", "given_key", "revoked", "cubes", "noted", "no_key", "tokens"] {
                 let rows = format!(
                     "select count(*), md5(string_agg(t::text, ' ' order by t::text)) from public.{table} as t"
                 );

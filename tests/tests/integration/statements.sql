@@ -138,6 +138,12 @@ create sequence small_first;
 create table fed (id int primary key default nextval('small_first'), a int);
 insert into fed (a) values (1);
 
+create table linked (a int not null, b int not null, unique (a, b));
+insert into linked values (1, 1), (1, 2);
+alter table linked add token uuid default gen_random_uuid();
+alter table linked alter token set not null;
+create view tokens as select token from linked;
+
 create table joined (a int, b int);
 insert into joined values (1, 1), (2, 2);
 alter table joined add made timestamptz not null default now();

@@ -65,7 +65,9 @@ BEGIN
               FROM heirs
               JOIN pg_catalog.pg_attribute AS a
                 ON a.attrelid = heirs.oid AND a.attnum > 0 AND NOT a.attisdropped
-              LEFT JOIN pg_catalog.pg_index AS x ON x.indrelid = a.attrelid AND x.indisprimary
+              LEFT JOIN pg_catalog.pg_index AS x ON x.indrelid = a.attrelid
+               AND (x.indisprimary OR x.indexrelid = pgaa.key_index(a.attrelid) AND NOT EXISTS (
+                    SELECT FROM pg_catalog.pg_index AS p WHERE p.indrelid = a.attrelid AND p.indisprimary))
               -- A domain can have a default of its own.
               JOIN pg_catalog.pg_type AS t ON t.oid = a.atttypid
               LEFT JOIN pg_catalog.pg_attrdef AS d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
@@ -113,7 +115,7 @@ BEGIN
             IF statement IS NOT NULL THEN
                 RAISE EXCEPTION 'the new values in % would be others on each node', one.name
                     USING ERRCODE = 'feature_not_supported',
-                          DETAIL = 'No primary key tells which row is which.',
+                          DETAIL = 'No key tells which row is which.',
                           HINT = 'Create another table with a primary key, fill it by INSERT ... SELECT, and '
                                  'rename it.';
             END IF;
