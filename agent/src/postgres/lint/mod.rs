@@ -36,11 +36,6 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "runs on other nodes, as the role that changes the table",
     ),
     (
-        "facts.sql",
-        "calls jsonb_build_object, which runs casts",
-        "its values are arrays of texts",
-    ),
-    (
         "dropped_tables.sql",
         "casts a value of any type",
         "runs as the role that owns the table",

@@ -144,7 +144,7 @@ mod tests {
             .split([' ', ',', '{', '}', '\n'])
             .collect();
         for migration in super::super::MIGRATIONS {
-            for rest in migration.script.text.split(" FUNCTION pgaa.").skip(1) {
+            for rest in migration.script.text.split("CREATE FUNCTION pgaa.").skip(1) {
                 let name = rest.split('(').next().unwrap();
                 let has_file = files.contains(&format!("CREATE OR REPLACE FUNCTION pgaa.{name}("));
                 assert!(has_file || retired.contains(&name), "pgaa.{name}");
