@@ -35,15 +35,20 @@ pub async fn recovery(place: &ServerPlace) -> RecoveryProgress {
 }
 
 impl Postgres {
-    /// Makes `pgaa.run_as` in a restored database whose backup is older: rows of some tables can't be
-    /// read without it. Takes back what the mesh's apply workers needed.
+    /// Creates the functions that a restored database lacks because its backup is older: its rows can't be
+    /// read without them. Takes back what the mesh's apply workers needed.
     pub async fn complete_schema(&self) -> Result<(), SqlError> {
         let session = self.open(Purpose::Change).await?;
         session.run_written(&sql!("workers_undo_ddl"), &[]).await?;
-        let missing = sql!("run_as_missing");
-        if column(missing.name, &session.row(&missing, &[]).await?, 0)? {
-            let sql = super::schema::RUN_AS;
-            session.script(sql.name, sql.text).await?;
+        let missing = sql!("function_missing");
+        for file in super::schema::ROW_FUNCTIONS {
+            if column(
+                missing.name,
+                &session.row(&missing, &[&file.name]).await?,
+                0,
+            )? {
+                session.script(file.name, file.text).await?;
+            }
         }
         Ok(())
     }

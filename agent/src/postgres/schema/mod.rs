@@ -10,11 +10,17 @@ use super::session::{Params, Session, Sql, SqlError, column, sql};
 use super::{OWN_SET, Postgres};
 use migrations::MIGRATIONS;
 
-/// Defines `pgaa.run_as`, which a restored copy of an old backup lacks.
-pub(super) const RUN_AS: Sql = Sql {
-    name: "run_as",
-    text: include_str!("functions/security/run_as.sql"),
-};
+/// The files that the queries for rows need, each by the name of a function. A restored copy of an old backup lacks them.
+pub(super) const ROW_FUNCTIONS: [Sql; 2] = [
+    Sql {
+        name: "run_as",
+        text: include_str!("functions/security/run_as.sql"),
+    },
+    Sql {
+        name: "key_index",
+        text: include_str!("functions/keys/key_index.sql"),
+    },
+];
 
 /// The newest migration that this agent knows.
 #[must_use]

@@ -11,16 +11,7 @@ BEGIN
 END
 $function$;
 
--- Do the updates and deletes of a table reach the other nodes?
-CREATE OR REPLACE FUNCTION pgaa.replicates_in_full(relation oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
-BEGIN
-    RETURN pgaa.set_of(relation) IS NOT DISTINCT FROM 'default'
-        OR EXISTS (SELECT FROM pg_catalog.pg_trigger AS t
-                    WHERE t.tgrelid = relation AND t.tgisinternal AND pg_catalog.starts_with(t.tgname, '~pgaa_send'));
-END
-$function$;
-
--- Do they, and is the table not suspected to differ from before?
+-- Does a table replicate in full, and is it not suspected to differ from before?
 CREATE OR REPLACE FUNCTION pgaa.is_sent(relation oid) RETURNS boolean LANGUAGE plpgsql AS $function$
 BEGIN
     RETURN pgaa.replicates_in_full(relation) AND NOT EXISTS (

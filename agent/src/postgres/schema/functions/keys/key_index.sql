@@ -32,3 +32,15 @@ BEGIN
     RETURN coalesce(pgaa.key_index(relation), 0);
 END
 $function$;
+
+-- Do the updates and deletes of a table reach the other nodes? Restored copies of old backups get this file, so it calls
+-- no function of another one.
+CREATE OR REPLACE FUNCTION pgaa.replicates_in_full(relation oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN EXISTS (SELECT FROM pglogical.replication_set AS s
+                     JOIN pglogical.replication_set_table AS t ON t.set_id = s.set_id AND t.set_reloid = relation
+                    WHERE s.set_name = 'default')
+        OR EXISTS (SELECT FROM pg_catalog.pg_trigger AS t
+                    WHERE t.tgrelid = relation AND t.tgisinternal AND pg_catalog.starts_with(t.tgname, '~pgaa_send'));
+END
+$function$;
