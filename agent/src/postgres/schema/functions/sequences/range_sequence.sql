@@ -10,8 +10,9 @@ DECLARE
     last int8;
     given int8;
     next int8;
+    highest int8;
 BEGIN
-    SELECT n.nspname, c.relname, w.width, s.seqmin,
+    SELECT n.nspname, c.relname, w.width, s.seqmin, s.seqmax,
            (l.ordinal - range_sequence.base + (f.start - 1) / w.width) & 127 AS place, r.taken,
            s.seqincrement >= 128 AS stepped, s.seqstart, pg_catalog.age(a.xmin) <= 0 AS new, f.start,
            s.seqmax < s.seqmin + w.width - 2 AS narrow
@@ -58,8 +59,8 @@ BEGIN
     next := CASE WHEN given BETWEEN first AND last THEN given ELSE first END;
     IF used OR made.narrow THEN
         -- Where other nodes have given values of this range until now, they may do so for a moment.
-        next := greatest(next, pgaa.highest_value(sequence, first, last)
-                                   + CASE WHEN made.stepped THEN 1280000 ELSE 1 END);
+        highest := pgaa.highest_value(sequence, first, last);
+        next := greatest(next, highest + CASE WHEN made.stepped OR made.narrow AND highest > made.seqmax THEN 1280000 ELSE 1 END);
     END IF;
     IF made.place = ANY (made.taken) OR next > last AND made.taken <> '{}' THEN
         -- Another node has taken this range, or a former one has used it up. No value is given until the agent has taken another.
