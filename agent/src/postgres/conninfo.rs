@@ -2,7 +2,7 @@
 //!
 //! Knows libpq's quoting and nothing of the mesh's state. Never writes a password.
 
-use super::pinned::{self, VIEWS_TOO};
+use super::pinned;
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -98,7 +98,7 @@ impl Remote<'_> {
             ("keepalives_interval", "3"),
             ("keepalives_count", "3"),
             ("tcp_user_timeout", "15000"),
-            ("options", &pinned::options(&[VIEWS_TOO])),
+            ("options", &pinned::stream_options()),
         ])
     }
 }
@@ -119,7 +119,7 @@ pub fn local(
         ("dbname", database),
         ("user", role),
         ("connect_timeout", "5"),
-        ("options", &pinned::options(&[VIEWS_TOO])),
+        ("options", &pinned::stream_options()),
     ])
 }
 

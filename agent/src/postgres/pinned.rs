@@ -19,8 +19,7 @@ const PINNED: &[(&str, &str)] = &[
     ("session_replication_role", "origin"),
     // What the agent changes in the schema is this node's own business (functions/capture/).
     ("pgaa.replicate_schema", "off"),
-    // The server module runs users' functions as their table's owner.
-    ("pgaa.agent_session", "on"),
+    AGENT_SESSION,
     // A table that was replaced by a view between two statements: the view's functions would run as
     // the superuser. The server refuses it. pg_dump does the same (CVE-2024-7348).
     RELATIONS_ARE_TABLES,
@@ -63,6 +62,9 @@ const PINNED: &[(&str, &str)] = &[
     ("jit", "off"),
 ];
 
+/// The server module runs users' functions as their table's owner.
+const AGENT_SESSION: (&str, &str) = ("pgaa.agent_session", "on");
+
 /// For everything that commits in the agent's name: applications may have to wait until other nodes have a commit
 /// (`durability.copies`), and those may be waiting for the agent.
 pub const WAITS_FOR_NOBODY: (&str, &str) = ("synchronous_commit", "local");
@@ -80,8 +82,20 @@ pub const VIEWS_TOO: (&str, &str) = ("restrict_nonsystem_relation_kind", "");
 /// PGOPTIONS: a space within a value has a backslash.
 #[must_use]
 pub fn options(own: &[(&str, &str)]) -> String {
+    as_options(PINNED.iter().chain(own))
+}
+
+/// The same for pglogical's connections, which call no function of users. It stores these strings, and an
+/// upgrade that changes them restarts every stream.
+#[must_use]
+pub fn stream_options() -> String {
+    let pinned = PINNED.iter().filter(|setting| **setting != AGENT_SESSION);
+    as_options(pinned.chain(&[VIEWS_TOO]))
+}
+
+fn as_options<'a>(settings: impl Iterator<Item = &'a (&'a str, &'a str)>) -> String {
     let mut text = String::new();
-    for (name, value) in PINNED.iter().chain(own) {
+    for (name, value) in settings {
         if !text.is_empty() {
             text.push(' ');
         }
