@@ -110,6 +110,9 @@ fn a_failed_upgrade_continues_and_a_joiner_waits_for_it() -> Result<()> {
         load_module(cluster, a)?;
         b.start_agent()?;
         await_health(cluster, &[a, b])?;
-        has_schema_of(a, b)
+        // The last of our tables are replicated when each node has heard of the other's module.
+        cluster
+            .eventually(seconds(30), "both have one schema", |_| has_schema_of(a, b))
+            .map(drop)
     })
 }
