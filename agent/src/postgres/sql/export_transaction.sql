@@ -4,6 +4,8 @@
 -- :'slot' that ends with the session. The slot itself stays where it is.
 -- Of the :later bytes of WAL behind it, the transactions follow that have changed the same tables, and all
 -- between them; but none from the first on that has changed the schema, roles or the like, or emptied a table.
+-- All are recorded with the first one's commit time. So none follows that has a row change, which needs its own time
+-- to find its row.
 SELECT pg_catalog.format('pgaa_read_%s', pg_catalog.pg_backend_pid()) AS copy
 \gset
 SELECT pg_catalog.pg_copy_logical_replication_slot(:'slot', :'copy', true, 'test_decoding')
@@ -19,7 +21,8 @@ WITH change AS MATERIALIZED (
                FILTER (WHERE pg_catalog.starts_with(c.data, 'table ')
                          AND NOT pg_catalog.starts_with(c.data, 'table pgaa.')) AS tables,
            pg_catalog.bool_or(c.data ~ '^table .*: TRUNCATE: '
-               OR c.data ~ '^table pgaa[.](incident|incident_decision|role|schema_change|schema_term|sequence_value|server): ') AS alone
+               OR c.data ~ '^table pgaa[.](incident|incident_decision|role|schema_change|schema_term|sequence_value|server): ') AS alone,
+           pg_catalog.bool_or(pg_catalog.starts_with(c.data, 'table pgaa.row_change: ')) AS timed
       FROM change AS c
      GROUP BY c.xid
 ), named AS (
@@ -30,7 +33,7 @@ WITH change AS MATERIALIZED (
       LEFT JOIN transaction AS t
              ON t.first > n.last AND t.tables && n.tables AND NOT n.alone
             AND NOT EXISTS (SELECT FROM transaction AS a
-                             WHERE a.alone AND a.first > n.last AND a.first <= t.first)
+                             WHERE (a.alone OR a.timed) AND a.first > n.last AND a.first <= t.first)
      GROUP BY n.first, n.last
 )
 SELECT c.lsn, CASE WHEN pg_catalog.starts_with(c.data, 'COMMIT')

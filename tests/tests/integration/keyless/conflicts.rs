@@ -122,3 +122,28 @@ fn damaged(cluster: &Cluster, all @ [a, b, c]: [&Node; 3]) -> Result<()> {
     ensure!(repaired.status.success(), "{repaired:?}");
     await_all(cluster, &all, "(1,newer) (2,newer)")
 }
+
+/// The transactions behind a series of collisions are skipped together. The last one changes a row that is newer than
+/// the first.
+#[test]
+fn a_change_behind_skipped_transactions_finds_its_row() -> Result<()> {
+    play(3, |cluster| {
+        let all @ [a, b, c] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(
+            "create table log (id int, v text); create table account (id int primary key, mail int unique)",
+        )?;
+        a.application_sql("insert into account select i, i from generate_series(1, 9) i")?;
+        crate::last_write::await_rows(cluster, &all, &[("(select count(*) from account)", "(9)")])?;
+        crate::last_write::apart(cluster, [b, c], || {
+            b.sql_unsent("insert into account select -i, -i from generate_series(1, 4) i")?;
+            for id in 1..=4 {
+                c.application_sql(&format!("update account set mail = -id where id = {id}"))?;
+            }
+            a.application_sql("insert into log values (1, 'old')")?;
+            await_rows(cluster, &all, "log", "(1,old)")?;
+            c.application_sql("update account set mail = 99 where id = 9; update log set v = 'new'")
+        })?;
+        await_rows(cluster, &all, "log", "(1,new)")
+    })
+}
