@@ -11,14 +11,18 @@ mod deferred;
 mod executor;
 mod generated;
 mod internal_trigger;
+mod mesh_settings;
 mod native;
 mod own_function;
+mod parameters;
 mod row;
 mod row_time;
 mod rule;
 mod run_as;
 mod setval;
 mod statement;
+#[cfg(feature = "pg15")]
+mod supervisor;
 mod trigger;
 mod utility;
 mod worker;
@@ -49,6 +53,9 @@ pub extern "C-unwind" fn _PG_init() {
         GucContext::Internal,
         GucFlags::default(),
     );
+    mesh_settings::install();
+    #[cfg(feature = "pg15")]
+    supervisor::install();
     worker::install();
     changes::install();
     native::install();

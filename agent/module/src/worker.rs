@@ -1,25 +1,10 @@
-//! Recognises the mesh's apply workers, pins their settings, and tells what they are applying.
+//! Recognises the mesh's apply workers, and tells what they are applying.
 
 use crate::rule::Commit;
 use pgrx::{pg_guard, pg_sys};
 use std::cell::Cell;
 use std::ffi::{CStr, c_void};
 use std::ptr::null_mut;
-
-/// The agent reads keys from the workers' conflict messages, so these must print values as its own sessions do.
-/// The time zone stays: constraints and defaults may depend on it.
-const PINNED: &[(&CStr, &CStr)] = &[
-    (c"datestyle", c"ISO"),
-    (c"intervalstyle", c"postgres"),
-    (c"extra_float_digits", c"1"),
-    (c"bytea_output", c"hex"),
-    (c"lc_monetary", c"C"),
-    (c"quote_all_identifiers", c"off"),
-    // The database's owner can set these too, and they would end the worker.
-    (c"exit_on_error", c"off"),
-    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
-    (c"transaction_timeout", c"0"),
-];
 
 thread_local! {
     /// Does this apply worker belong to the mesh? `None` in other processes, and before it streams.
@@ -92,35 +77,20 @@ pub fn action() -> Option<Action> {
 #[pg_guard]
 extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
     let commits = event == pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT;
-    if !commits || remote_commit().origin == 0 || IN_MESH.get().is_some() || !is_apply_worker() {
-        return;
-    }
-    IN_MESH.set(Some(own_schema() != pg_sys::InvalidOid));
-    if applies_for_mesh() {
-        pin_settings();
+    if commits
+        && remote_commit().origin != 0
+        && IN_MESH.get().is_none()
+        && entry_point() == Some(b"pglogical_apply_main")
+    {
+        IN_MESH.set(Some(own_schema() != pg_sys::InvalidOid));
     }
 }
 
-fn is_apply_worker() -> bool {
+/// The name of this background worker's main function; `None` in other processes.
+pub fn entry_point() -> Option<&'static [u8]> {
     // SAFETY: the entry is null or lives as long as the process, and its names are terminated.
     unsafe {
-        pg_sys::MyBgworkerEntry.as_ref().is_some_and(|entry| {
-            CStr::from_ptr(entry.bgw_function_name.as_ptr()) == c"pglogical_apply_main"
-        })
-    }
-}
-
-/// As overrides they survive a reload and `RESET ALL`. A replicated statement can still set its author's values.
-fn pin_settings() {
-    for (name, value) in PINNED {
-        // SAFETY: PostgreSQL copies the strings.
-        unsafe {
-            pg_sys::SetConfigOption(
-                name.as_ptr(),
-                value.as_ptr(),
-                pg_sys::GucContext::PGC_SUSET,
-                pg_sys::GucSource::PGC_S_OVERRIDE,
-            );
-        }
+        let entry = pg_sys::MyBgworkerEntry.as_ref()?;
+        Some(CStr::from_ptr(entry.bgw_function_name.as_ptr()).to_bytes())
     }
 }

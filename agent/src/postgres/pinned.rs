@@ -9,8 +9,8 @@
 
 use std::process::Command;
 
-/// Settings that any role can change, and that change what a statement does, finds or prints.
-/// `transaction_timeout` is missing: PostgreSQL 15 and 16 don't know it.
+/// Settings that change what a statement does, finds or prints. The server module keeps databases and roles from
+/// changing any other (`mesh_settings.rs`).
 const PINNED: &[(&str, &str)] = &[
     // Nobody but PostgreSQL itself defines what lies in pg_catalog. Temporary objects come last.
     ("search_path", "pg_catalog,pg_temp"),

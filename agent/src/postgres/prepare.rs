@@ -65,7 +65,6 @@ impl Postgres {
 
     /// What a new version of the agent brings to a node that is in a mesh already.
     async fn take_in_own_tables(&self, session: &Session) -> Result<(), SqlError> {
-        session.run_written(&sql!("workers_ddl"), &[]).await?;
         let own = [&self.inner.place.role, &self.inner.mesh_role];
         session
             .rows(&sql!("roles_keep"), &[&own.as_slice()])

@@ -1,6 +1,7 @@
 //! The settings that travel with a statement.
 
 use super::tree::{self, Node};
+use crate::parameters;
 use crate::row::bytes;
 use pgrx::pg_sys::{self, GucContext, GucSource, Oid};
 use std::ffi::{CStr, CString, c_int};
@@ -116,17 +117,10 @@ fn entry(name: &CStr) -> Vec<u8> {
 }
 
 fn custom_names() -> Vec<CString> {
-    // SAFETY: the array has `count` settings, each with a name.
+    // SAFETY: each parameter has a name, and no library is loaded meanwhile.
     unsafe {
-        #[cfg(feature = "pg15")]
-        let (all, count) = (pg_sys::get_guc_variables(), pg_sys::GetNumConfigOptions());
-        #[cfg(not(feature = "pg15"))]
-        let (all, count) = {
-            let mut count = 0;
-            (pg_sys::get_guc_variables(&raw mut count), count)
-        };
-        let all = std::slice::from_raw_parts(all, count as usize).iter();
-        all.map(|setting| &**setting)
+        let all = parameters::all().into_iter();
+        all.map(|setting| &*setting)
             .filter(|setting| setting.group == pg_sys::config_group::CUSTOM_OPTIONS)
             .filter(|setting| setting.context == GucContext::PGC_USERSET)
             .filter(|setting| {
