@@ -7,6 +7,12 @@ BEGIN
 END
 $function$;
 
+-- NULL for the bootstrap superuser, and before PostgreSQL 16, where it doesn't matter who has granted a membership.
+CREATE OR REPLACE FUNCTION pgaa.grantor_name(grantor oid) RETURNS text LANGUAGE sql STABLE AS $function$
+SELECT CASE WHEN grantor <> 10 AND pg_catalog.current_setting('server_version_num')::int4 >= 160000
+            THEN pg_catalog.pg_get_userbyid(grantor)::text END
+$function$;
+
 -- The roles that travel, each with a fingerprint: a new version of a row has another place (ctid). The
 -- groups of a role belong to it, because they may be renamed.
 CREATE OR REPLACE FUNCTION pgaa.role_prints() RETURNS TABLE (name text, role oid, print text)
@@ -21,7 +27,8 @@ SELECT r.name, r.oid, pg_catalog.concat_ws(' ', r.print, m.print, s.print, d.pri
         SELECT '' COLLATE "C", 0::oid, 0::int8) AS r
   LEFT JOIN (SELECT m.member,
                     pg_catalog.sum(pg_catalog.hashtidextended(m.ctid, m.xmin::text::int8)
-                        + pg_catalog.hashtidextended(g.ctid, g.xmin::text::int8)::numeric) AS print
+                        + pg_catalog.hashtidextended(g.ctid, g.xmin::text::int8)::numeric
+                        + coalesce(pg_catalog.hashtextextended(pgaa.grantor_name(m.grantor), 0), 0)) AS print
                FROM pg_catalog.pg_auth_members AS m
                JOIN pg_catalog.pg_authid AS g ON g.oid = m.roleid
               GROUP BY m.member) AS m ON m.member = r.oid
@@ -86,6 +93,15 @@ RETURN (SELECT coalesce(pg_catalog.jsonb_object_agg(i.item, i.value), '{}')
            ) AS o(inherits, sets)
      WHERE m.member = wanted
      GROUP BY g.rolname, r.rolinherit
+     UNION ALL
+    -- Only a grantor can revoke its grant. '' is the bootstrap superuser. An agent that doesn't know this item runs
+    -- ALTER ROLE ... WITH for it, which changes nothing.
+    SELECT 'with: grantors of ' || pg_catalog.pg_get_userbyid(m.roleid),
+           pg_catalog.jsonb_agg(coalesce(g.name, '') ORDER BY g.name COLLATE "C")
+      FROM pg_catalog.pg_auth_members AS m
+     CROSS JOIN LATERAL pgaa.grantor_name(m.grantor) AS g(name)
+     WHERE m.member = wanted
+     GROUP BY m.roleid HAVING pg_catalog.count(g.name) > 0
      UNION ALL
     -- A library that another server lacks would keep everybody out of it.
     SELECT CASE WHEN s.setdatabase = 0 THEN 'set: ' ELSE 'set in database: ' END || n.name,

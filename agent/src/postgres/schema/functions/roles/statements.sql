@@ -17,6 +17,38 @@ BEGIN
 END
 $function$;
 
+-- The grants of one membership.
+CREATE OR REPLACE FUNCTION pgaa.grants_of(granted text, holder text) RETURNS SETOF pg_catalog.pg_auth_members
+    LANGUAGE sql STABLE AS $function$
+SELECT m.* FROM pg_catalog.pg_auth_members AS m
+  JOIN pg_catalog.pg_authid AS g ON g.oid = m.roleid AND g.rolname = granted
+  JOIN pg_catalog.pg_authid AS r ON r.oid = m.member AND r.rolname = holder
+$function$;
+
+-- The statements that give an existing membership these grantors (see role_items), and keep its options.
+CREATE OR REPLACE FUNCTION pgaa.change_grantors(granted text, holder text, grantors jsonb) RETURNS text
+    LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+    wanted text[] := ARRAY(SELECT coalesce(nullif(g.name, ''), pg_catalog.pg_get_userbyid(10)::text)
+                             FROM pg_catalog.jsonb_array_elements_text(coalesce(grantors, '[""]')) AS g(name));
+BEGIN
+    IF pg_catalog.current_setting('server_version_num')::int4 < 160000 THEN
+        RETURN '';
+    END IF;
+    RETURN pg_catalog.concat_ws('; ',
+        (SELECT pg_catalog.string_agg(pg_catalog.format('GRANT %I TO %I WITH %s GRANTED BY %I',
+                    granted, holder, o.options, w.name), '; ')
+           FROM pg_catalog.unnest(wanted) AS w(name),
+                (SELECT pg_catalog.format('ADMIN %s, INHERIT %s, SET %s', pg_catalog.bool_or(m.admin_option)::text,
+                            pg_catalog.bool_or(m.inherit_option)::text, pg_catalog.bool_or(m.set_option)::text)
+                   FROM pgaa.grants_of(granted, holder) AS m HAVING pg_catalog.count(*) > 0) AS o(options)),
+        (SELECT pg_catalog.string_agg(pg_catalog.format('REVOKE %I FROM %I GRANTED BY %I', granted, holder, g.name), '; ')
+           FROM pgaa.grants_of(granted, holder) AS m
+          CROSS JOIN LATERAL pg_catalog.pg_get_userbyid(m.grantor) AS g(name)
+          WHERE g.name::text <> ALL (wanted)));
+END
+$function$;
+
 -- The statements that give a membership its options (see role_items), or take it away. PostgreSQL 16 and later have one of
 -- each grantor.
 CREATE OR REPLACE FUNCTION pgaa.change_membership(granted text, holder text, options jsonb) RETURNS text
@@ -35,13 +67,12 @@ BEGIN
     END IF;
     RETURN pg_catalog.concat_ws('; ',
         CASE WHEN options IS NOT NULL THEN
-            pg_catalog.format('GRANT %I TO %I WITH ADMIN %s, INHERIT %s, SET %s', granted, holder, admin::text,
-                inherits::text, sets::text) END,
+            pg_catalog.format('GRANT %I TO %I WITH ADMIN %s, INHERIT %s, SET %s GRANTED BY %I', granted, holder, admin::text,
+                inherits::text, sets::text, pg_catalog.pg_get_userbyid(coalesce(
+                    (SELECT pg_catalog.min(m.grantor) FROM pgaa.grants_of(granted, holder) AS m), 10))) END,
         (SELECT pg_catalog.string_agg(pg_catalog.format('REVOKE %s %I FROM %I GRANTED BY %I',
                     o.option, granted, holder, pg_catalog.pg_get_userbyid(m.grantor)), '; ')
-           FROM pg_catalog.pg_auth_members AS m
-           JOIN pg_catalog.pg_authid AS g ON g.oid = m.roleid AND g.rolname = granted
-           JOIN pg_catalog.pg_authid AS r ON r.oid = m.member AND r.rolname = holder
+           FROM pgaa.grants_of(granted, holder) AS m
           CROSS JOIN (VALUES ('', options IS NULL), ('ADMIN OPTION FOR', NOT admin),
                              ('INHERIT OPTION FOR', NOT inherits), ('SET OPTION FOR', NOT sets)) AS o(option, revoked)
           WHERE o.revoked));
@@ -63,6 +94,8 @@ BEGIN
                                       ELSE 'ALTER ROLE %I RENAME TO %I' END, role, word);
     ELSIF kind = 'member of' THEN
         RETURN pgaa.change_membership(object, role, value);
+    ELSIF kind = 'with' THEN
+        RETURN pgaa.change_grantors(pg_catalog.substr(object, pg_catalog.length('grantors of ') + 1), role, value);
     ELSIF kind = 'owner' THEN
         RETURN pg_catalog.format('ALTER DATABASE %I OWNER TO %I', pg_catalog.current_database(), word);
     ELSIF kind = 'on database' THEN
