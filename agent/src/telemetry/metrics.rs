@@ -17,22 +17,39 @@ use std::fmt::Write;
 /// The media type of the text.
 pub const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
+/// Gauges that only rise while the agent runs. Each is also a counter, with the suffix `_total`.
+const COUNTERS: [&str; 2] = ["pgaa_commits_released", "pgaa_rows_repaired"];
+
+/// Suffixes of names, with their units in a second. Such a gauge is also given in seconds.
+const FRACTIONS: [(&str, f64); 2] = [("_ms", 1e3), ("_us", 1e6)];
+
 struct Text(String);
 
 impl Text {
     fn metric(&mut self, name: &str, help: &str, samples: &[(String, f64)]) {
         let name = format!("pgaa_{name}");
-        self.gauge(&name, help, samples);
+        self.family(&name, "gauge", help, samples);
+        if COUNTERS.contains(&name.as_str()) {
+            self.family(&format!("{name}_total"), "counter", help, samples);
+        }
+        for (suffix, per_second) in FRACTIONS {
+            if let Some(stem) = name.strip_suffix(suffix) {
+                let in_seconds =
+                    |(labels, value): &(String, f64)| (labels.clone(), value / per_second);
+                let samples: Vec<_> = samples.iter().map(in_seconds).collect();
+                self.family(&format!("{stem}_seconds"), "gauge", help, &samples);
+            }
+        }
         if let Some(old) = NameKind::Metric.old(&name) {
-            self.gauge(old, &format!("The old name of {name}."), samples);
+            self.family(old, "gauge", &format!("The old name of {name}."), samples);
         }
     }
 
-    fn gauge(&mut self, name: &str, help: &str, samples: &[(String, f64)]) {
+    fn family(&mut self, name: &str, kind: &str, help: &str, samples: &[(String, f64)]) {
         if samples.is_empty() {
             return;
         }
-        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} gauge");
+        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
         for (labels, value) in samples {
             let _ = writeln!(self.0, "{name}{labels} {value}");
         }
@@ -372,6 +389,10 @@ mod tests {
             "pgaa_gate_open 1",
             "pgaa_rows_repaired 7",
             "pgaa_rows_mended 7",
+            "# TYPE pgaa_rows_repaired_total counter",
+            "pgaa_rows_repaired_total 7",
+            "pgaa_edge_lag_seconds{provider=\"node-2\"} 0.022",
+            "pgaa_clock_error_seconds 0.0062",
             "pgaa_health 2",
             "pgaa_loop_age_seconds 1.5",
             "pgaa_edge_lag_ms{provider=\"node-2\"} 22",
