@@ -72,7 +72,8 @@ async fn end(
     Ok(())
 }
 
-fn signs(state: &DemoState, nodes: &[DemoNode], place: &DemoDirectory) -> Signs {
+/// What makes a process one of these nodes'.
+pub fn signs(state: &DemoState, nodes: &[DemoNode], place: &DemoDirectory) -> Signs {
     Signs {
         bin_dir: fs::canonicalize(&state.bin_dir).unwrap_or_else(|_| state.bin_dir.clone()),
         agent_program: state.program.clone(),

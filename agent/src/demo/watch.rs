@@ -4,7 +4,9 @@
 
 use super::interrupt::Interrupt;
 use super::place::DemoDirectory;
+use super::processes::{Mark, find};
 use super::state::DemoState;
+use super::teardown::signs;
 use crate::control::Act;
 use crate::control::client::{Client, Sockets};
 use anyhow::{Context, Result, bail, ensure};
@@ -110,7 +112,7 @@ pub async fn until(
     let mut waited = Duration::ZERO;
     loop {
         interrupt.check()?;
-        still_running(state)?;
+        still_running(state, place)?;
         let answers = ask(state, place).await;
         let reached = |answer: &Result<StatusReport, String>| {
             answer
@@ -138,10 +140,21 @@ pub async fn until(
 }
 
 /// A process that ended by itself will not get any further.
-fn still_running(state: &DemoState) -> Result<()> {
+fn still_running(state: &DemoState, place: &DemoDirectory) -> Result<()> {
     for node in &state.nodes {
-        for (what, mark) in [("the agent", node.agent), ("PostgreSQL", node.server)] {
-            if mark.is_some_and(|mark| !mark.is_alive()) {
+        let has_ended = |mark: Option<Mark>| mark.is_some_and(|mark| !mark.is_alive());
+        // After `node restart` it is another process, and in between only pg_ctl runs.
+        let is_restarted = || {
+            let found = find(&signs(state, std::slice::from_ref(node), place));
+            let mut starters = found.starters.into_iter();
+            !found.servers.is_empty() || starters.any(|mark| Some(mark) != node.agent)
+        };
+        let server_has_ended = has_ended(node.server) && !is_restarted();
+        for (what, ended) in [
+            ("the agent", has_ended(node.agent)),
+            ("PostgreSQL", server_has_ended),
+        ] {
+            if ended {
                 let what = format!("{what} has ended by itself");
                 bail!(NodeFailed {
                     node: node.name.clone(),
