@@ -24,8 +24,15 @@ struct WireStanza {
     #[serde(default)]
     backup: Vec<WireBackup>,
     #[serde(default)]
+    db: Vec<WireDatabase>,
+    #[serde(default)]
     repo: Vec<WireRepo>,
     status: WireStatus,
+}
+
+#[derive(Deserialize)]
+struct WireDatabase {
+    version: String,
 }
 
 #[derive(Deserialize)]
@@ -158,6 +165,7 @@ fn contents(name: Stanza, wire: WireStanza) -> Result<StanzaContents, BackupErro
         backups,
         wal_last: wire.archive.into_iter().filter_map(|a| a.max).max(),
         archived_at: None,
+        major: wire.db.last().and_then(|db| db.version.parse().ok()),
         problem: problem.then_some(wire.status.message),
         running: wire.status.lock.is_some_and(|lock| lock.backup.held),
     })
@@ -229,6 +237,7 @@ mod tests {
         };
         assert_eq!(contents.stanza.as_str(), STANZA);
         assert_eq!(contents.problem, None);
+        assert_eq!(contents.major, Some(15));
         assert_eq!(
             contents.wal_last.as_deref(),
             Some("000000010000000000000002")

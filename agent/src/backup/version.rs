@@ -21,6 +21,9 @@ const OLDEST: PgBackRestVersion = PgBackRestVersion::new(2, 41, 0);
 /// The first with SFTP.
 const SFTP: PgBackRestVersion = PgBackRestVersion::new(2, 46, 0);
 
+/// The first that checks the key of an SFTP server against known hosts.
+const KNOWN_HOSTS: PgBackRestVersion = PgBackRestVersion::new(2, 48, 0);
+
 /// Why a version won't do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Unfit {
@@ -30,6 +33,9 @@ pub enum Unfit {
     /// It can't speak to the repository.
     #[error("pgBackRest {0} can't use SFTP: install {SFTP} or later, or use another repository")]
     NoSftp(PgBackRestVersion),
+    /// It would refuse our configuration.
+    #[error("pgBackRest {0} can't use backup.known_hosts_file: install {KNOWN_HOSTS} or later")]
+    NoKnownHosts(PgBackRestVersion),
 }
 
 impl PgBackRestVersion {
@@ -63,6 +69,11 @@ impl PgBackRestVersion {
         }
         match repository {
             Some(Repository::Sftp { .. }) if self < SFTP => Err(Unfit::NoSftp(self)),
+            Some(Repository::Sftp { known_hosts, .. })
+                if known_hosts.is_some() && self < KNOWN_HOSTS =>
+            {
+                Err(Unfit::NoKnownHosts(self))
+            }
             Some(
                 Repository::Posix
                 | Repository::S3 { .. }
@@ -113,6 +124,13 @@ mod tests {
         assert_eq!(debian.fits(Some(&Repository::Posix)), Ok(()));
         assert_eq!(debian.fits(Some(&sftp)), Err(Unfit::NoSftp(debian)));
         assert_eq!(read("pgBackRest 2.46").fits(Some(&sftp)), Ok(()));
+        let checked = Repository::Sftp {
+            host: "h".to_owned(),
+            user: "u".to_owned(),
+            known_hosts: Some("/k".into()),
+        };
+        assert!(read("pgBackRest 2.47").fits(Some(&checked)).is_err());
+        assert_eq!(read("pgBackRest 2.48").fits(Some(&checked)), Ok(()));
         let old = read("pgBackRest 2.40");
         assert_eq!(old.fits(None), Err(Unfit::TooOld(old)));
     }

@@ -85,9 +85,8 @@ pub struct SettingInputs<'a> {
     pub kind: &'a LayoutKind,
     /// The disk that holds the WAL.
     pub disk: DiskFacts,
-    /// The server's default of `output_plugin_libraries`; `None` where it doesn't know it: there
-    /// the parameter would be fatal at start.
-    pub output_plugins: Option<&'a str>,
+    /// The parameters that the server knows, with their defaults.
+    pub defaults: &'a BTreeMap<String, String>,
     /// The server module.
     pub module: &'a Preload,
     /// What archives the WAL, where this node owns the backups.

@@ -243,7 +243,7 @@ pub fn standbys_file(settings: &Settings) -> PathBuf {
 /// What is needed on this server now; for the comparison with what it runs with.
 pub fn needed_now(settings: &Settings) -> Result<Needed, ProvisionError> {
     let server = Server::new(&settings.postgres)?;
-    let output_plugins = server.output_plugins()?;
+    let defaults = server.defaults()?;
     let config_dir = &settings.postgres.config_dir;
     let data_dir = &settings.postgres.data_dir;
     let ours = config_dir.join(OUR_FILE);
@@ -263,7 +263,7 @@ pub fn needed_now(settings: &Settings) -> Result<Needed, ProvisionError> {
         tls: &TlsFiles::below(&settings.paths.state_dir),
         kind: server.kind(),
         disk,
-        output_plugins: output_plugins.as_deref(),
+        defaults: &defaults,
         module: &Library::find(settings, server.owner())?.preload(server.owner())?,
         foreign: &files.foreign(&ours),
         backstop_bytes: written_backstop(&String::from_utf8_lossy(&written)),

@@ -7,6 +7,7 @@ use super::owner::{ChildError, Owner, OwnerError, run, tail};
 use crate::config::{PostgresSettings, Settings};
 use crate::durable::{self, DurableError};
 use nix::unistd::geteuid;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
@@ -361,15 +362,15 @@ impl Server {
         read.unwrap_or_default()
     }
 
-    /// The server's default of `output_plugin_libraries`; `None` where this minor version
-    /// doesn't know the parameter, which is fatal in a configuration file there.
-    pub fn output_plugins(&self) -> Result<Option<String>, ServerError> {
+    /// The parameters that this version knows, with their defaults. Any other is fatal in a configuration file.
+    pub fn defaults(&self) -> Result<BTreeMap<String, String>, ServerError> {
         // Needs no cluster, unlike `postgres -C`, and so works before there is one.
         let printed = run(self.program("postgres").arg("--describe-config"), ASK_MAX)?;
-        let line = printed
-            .lines()
-            .find(|line| line.starts_with("output_plugin_libraries\t"));
-        Ok(line.map(|line| line.split('\t').nth(4).unwrap_or_default().to_owned()))
+        let parameter = |line: &str| {
+            let mut fields = line.split('\t').map(str::to_owned);
+            Some((fields.next()?, fields.nth(3)?))
+        };
+        Ok(printed.lines().filter_map(parameter).collect())
     }
 
     /// Is pglogical installed for this server?

@@ -1,6 +1,7 @@
 //! From a wish to a database that runs: the backup is chosen, the disk is looked at, the backup is
 //! copied, WAL is replayed. Each step is noted, so that a second attempt goes on from there.
 
+use super::programs;
 use super::scratch::{RestorePurpose, RestoreStage, Scratch, ScratchError};
 use super::side::{Lasting, Side};
 use crate::backup::PgBackRest;
@@ -139,6 +140,10 @@ async fn begin(
     }
     let chosen = choose(&contents, wish.stanza.as_deref(), wish.target);
     let (stanza, backup) = chosen.map_err(explained)?;
+    let chosen = contents.iter().find(|of| of.stanza == *stanza);
+    if let Some(major) = chosen.and_then(|of| of.major) {
+        can_start(settings, major, wish.purpose)?;
+    }
     room(settings, &wish.directory, backup.size_bytes)?;
     if own.as_ref() == Some(stanza)
         && let Err(error) = archive_now(&live).await
@@ -154,6 +159,18 @@ async fn begin(
         wish.target,
         from,
     )?)
+}
+
+/// A database that replaces this node's own must have its major version. A copy needs only the programs.
+fn can_start(settings: &Settings, major: u32, purpose: RestorePurpose) -> anyhow::Result<()> {
+    let own = programs::own_major(settings)?;
+    if purpose == RestorePurpose::Anew && own != major {
+        bail!(
+            "the backup is of PostgreSQL {major}, and this node has {own}: restore the mesh on machines \
+             with postgresql-{major} and postgresql-{major}-pglogical, and upgrade it again"
+        );
+    }
+    programs::bin_dir(settings, major).map(drop)
 }
 
 fn explained(error: Unreachable) -> anyhow::Error {

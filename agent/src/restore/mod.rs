@@ -8,6 +8,7 @@
 mod bring;
 pub mod diff;
 pub mod found;
+mod programs;
 pub mod proof;
 pub mod scratch;
 mod side;

@@ -202,6 +202,8 @@ async fn mark(settings: &Settings, live: &Postgres, clocks: Clocks) -> anyhow::R
 /// the copy, whose triggers stay asleep.
 async fn damage(settings: &Settings, side: &Side) -> anyhow::Result<Option<String>> {
     let place = side.place();
+    // The option takes a pattern, in which double quotes keep capitals and wildcards as they are.
+    let literal = settings.policy.database.replace('"', "\"\"");
     let mut command = Command::new(settings.postgres.bin_dir.join("pg_amcheck"));
     command
         .kill_on_drop(true)
@@ -210,7 +212,7 @@ async fn damage(settings: &Settings, side: &Side) -> anyhow::Result<Option<Strin
         .arg(&place.socket_dir)
         .arg(format!("--port={}", place.port))
         .arg(format!("--username={}", place.role))
-        .arg(format!("--database={}", settings.policy.database));
+        .arg(format!("--database=\"{literal}\""));
     let asleep = ("session_replication_role", "replica");
     pinned::environment(command.as_std_mut(), &[asleep]);
     command.current_dir("/").stdin(Stdio::null());

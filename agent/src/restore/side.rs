@@ -4,13 +4,14 @@
 //! pglogical isn't preloaded, so that none of its workers exists; its tables can be read all the
 //! same. Must not know what the database is restored for.
 
+use super::programs;
 use super::scratch::{RestorePurpose, RestoreStage, Scratch};
 use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::durable;
 use crate::failpoint;
-use crate::postgres::module::library;
-use crate::postgres::owner::run;
+use crate::postgres::module::library::Library;
+use crate::postgres::owner::{Owner, run};
 use crate::postgres::{Postgres, RecoveryProgress, ServerPlace, recovery};
 use anyhow::{Context, bail};
 use jiff::Timestamp;
@@ -111,7 +112,10 @@ impl Side {
         let data = self.scratch.path("data");
         durable::write(&data.join("postgresql.auto.conf"), b"", 0o600)?;
         let prepared = self.prepared_transactions()?;
-        let text = self.conf(restore_command, lasting, prepared);
+        let mut text = self.conf(restore_command, lasting, prepared);
+        if self.major()? >= 18 {
+            text += "max_active_replication_origins = 1000\n";
+        }
         durable::write(
             &self.scratch.path("postgresql.conf"),
             text.as_bytes(),
@@ -172,28 +176,41 @@ impl Side {
 
     /// The agent reads a temporary copy, so users' functions need the module there. One that is kept depends on no library.
     fn libraries(&self, lasting: Lasting) -> String {
-        library::installed_for(&self.settings, &self.scratch.path("data"))
-            .filter(|_| lasting == Lasting::No)
-            .map(|path| format!("\"{}\"", path.display()))
-            .unwrap_or_default()
+        let module = (lasting == Lasting::No).then(|| self.module()).flatten();
+        module.map(|path| format!("\"{path}\"")).unwrap_or_default()
+    }
+
+    /// Installs the module for the backup's major version, if the agent has one.
+    fn module(&self) -> Option<String> {
+        let mut settings = self.settings.clone();
+        settings.postgres.data_dir = self.scratch.path("data");
+        let owner = Owner::of(&settings.postgres.data_dir).ok()?;
+        let library = Library::find(&settings, &owner).ok()?;
+        library.install(&owner).ok()?;
+        library.preload(&owner).ok()?.ok()
+    }
+
+    fn major(&self) -> anyhow::Result<u32> {
+        let file = self.scratch.path("data").join("PG_VERSION");
+        let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+        Ok(text.trim().parse()?)
     }
 
     /// How many prepared transactions the backed-up server may hold.
     fn prepared_transactions(&self) -> anyhow::Result<u32> {
-        let mut command = self.program("pg_controldata");
+        let mut command = self.program("pg_controldata")?;
         command.env("LC_ALL", "C").arg(self.scratch.path("data"));
         let printed = run(&mut command, CONTROL_MAX)?;
         let line = printed
             .lines()
             .find_map(|line| line.strip_prefix("max_prepared_xacts setting:"));
         let value = line.and_then(|value| value.trim().parse().ok());
-        value.context(
-            "pg_controldata doesn't print max_prepared_xacts; is it that of PostgreSQL 15?",
-        )
+        value.context("pg_controldata doesn't print max_prepared_xacts")
     }
 
-    fn program(&self, name: &str) -> Command {
-        let mut command = Command::new(self.settings.postgres.bin_dir.join(name));
+    fn program(&self, name: &str) -> anyhow::Result<Command> {
+        let bin_dir = programs::bin_dir(&self.settings, self.major()?)?;
+        let mut command = Command::new(bin_dir.join(name));
         for (name, _) in std::env::vars_os() {
             let name = name.to_string_lossy().into_owned();
             if name.starts_with("PG") {
@@ -201,11 +218,11 @@ impl Side {
             }
         }
         command.current_dir("/");
-        command
+        Ok(command)
     }
 
     fn control(&self, arguments: &[&str]) -> anyhow::Result<()> {
-        let mut command = self.program("pg_ctl");
+        let mut command = self.program("pg_ctl")?;
         command.args(arguments).arg("--pgdata");
         command.arg(self.scratch.directory());
         run(&mut command, CONTROL_MAX).map(drop)?;

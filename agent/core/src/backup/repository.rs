@@ -21,6 +21,9 @@ pub struct StanzaContents {
     /// Up to when it can be restored, as its node has said; else when the newest segment came there,
     /// beyond which nothing can. `None` where nobody has looked.
     pub archived_at: Option<Wall>,
+    /// The major version of PostgreSQL that has written it.
+    #[serde(default)]
+    pub major: Option<u32>,
     /// Why it can't be used, where it can't.
     pub problem: Option<String>,
     /// Does a backup of it run on the machine that was asked?
@@ -196,6 +199,7 @@ mod tests {
             backups,
             wal_last: None,
             archived_at: archived.map(Wall),
+            major: None,
             problem: None,
             running: false,
         }

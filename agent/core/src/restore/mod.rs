@@ -194,6 +194,7 @@ mod tests {
             backups,
             wal_last: None,
             archived_at: None,
+            major: None,
             problem: None,
             running: false,
         }

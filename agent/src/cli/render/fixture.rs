@@ -380,6 +380,7 @@ pub fn stanza(n: u8, backups: &[(BackupKind, i64)]) -> StanzaContents {
         backups: backups.iter().map(taken).collect(),
         wal_last: None,
         archived_at: None,
+        major: None,
         problem: None,
         running: false,
     }

@@ -105,6 +105,7 @@ mod tests {
             backups: backups.collect(),
             wal_last: None,
             archived_at: None,
+            major: None,
             problem: None,
             running: false,
         }

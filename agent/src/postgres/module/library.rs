@@ -30,23 +30,37 @@ pub fn shipped_with(program: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The copy that the live server preloads, for a restored server with this data directory.
-#[must_use]
-pub fn installed_for(settings: &Settings, data_dir: &Path) -> Option<PathBuf> {
-    let major = fs::read_to_string(data_dir.join("PG_VERSION")).ok()?;
-    let copy = settings
-        .paths
-        .state_dir
-        .join("module")
-        .join(major.trim())
-        .join(FILE);
-    let disk = statvfs(&copy).ok()?;
-    (!disk.flags().contains(FsFlags::ST_NOEXEC)).then_some(copy)
+/// The libraries that `build.rs` has built into this program, by major version.
+const EMBEDDED: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/modules.rs"));
+
+/// Where a library comes from.
+enum Shipped {
+    File(PathBuf),
+    Embedded(&'static [u8]),
+}
+
+impl Shipped {
+    fn find(major: &str) -> Option<Shipped> {
+        let suffix = format!("-pg{major}.so");
+        let embedded = EMBEDDED.iter().find(|(of, _)| *of == major);
+        shipped_with(&std::env::current_exe().unwrap_or_default())
+            .into_iter()
+            .find(|path| path.to_string_lossy().ends_with(&suffix))
+            .map(Shipped::File)
+            .or(embedded.map(|(_, bytes)| Shipped::Embedded(bytes)))
+    }
+
+    fn read(&self) -> Result<Option<Vec<u8>>, DurableError> {
+        match self {
+            Shipped::File(path) => durable::read(path),
+            Shipped::Embedded(bytes) => Ok(Some(bytes.to_vec())),
+        }
+    }
 }
 
 /// The library for one server.
 pub struct Library {
-    shipped: Result<PathBuf, ModuleProblem>,
+    shipped: Result<Shipped, ModuleProblem>,
     copy: PathBuf,
 }
 
@@ -63,17 +77,13 @@ impl Library {
             .map(char::from)
             .collect();
         let copy = state_dir.join("module").join(&major).join(FILE);
-        let suffix = format!("-pg{major}.so");
         let shipped =
             if statvfs(state_dir).is_ok_and(|disk| disk.flags().contains(FsFlags::ST_NOEXEC)) {
                 Err(ModuleProblem::NotExecutable(
                     state_dir.display().to_string(),
                 ))
             } else {
-                shipped_with(&std::env::current_exe().unwrap_or_default())
-                    .into_iter()
-                    .find(|path| path.to_string_lossy().ends_with(&suffix))
-                    .ok_or(ModuleProblem::NotShipped(major))
+                Shipped::find(&major).ok_or(ModuleProblem::NotShipped(major))
             };
         Ok(Library { shipped, copy })
     }
@@ -84,7 +94,7 @@ impl Library {
         let Ok(shipped) = &self.shipped else {
             return Ok(None);
         };
-        let Some(bytes) = durable::read(shipped)? else {
+        let Some(bytes) = shipped.read()? else {
             return Ok(None);
         };
         let written = owner.act(|| {

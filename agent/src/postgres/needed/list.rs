@@ -123,7 +123,7 @@ impl<'a> List<'a> {
             "pglogical",
             "pglogical starts with the server; your libraries stay before it",
         );
-        if let Some(default) = self.inputs.output_plugins {
+        if let Some(default) = self.inputs.defaults.get("output_plugin_libraries") {
             self.with_element(
                 "output_plugin_libraries",
                 default,
@@ -151,10 +151,15 @@ impl<'a> List<'a> {
         let policy = &self.inputs.settings.policy;
         let nodes = u32::from(policy.max_nodes.max(policy.expect).max(2));
         let others = nodes - 1;
+        let origins = 2 * others + ORIGINS_BESIDE_PEERS + 2 * nodes;
+        if self.inputs.defaults.contains_key(ACTIVE_ORIGINS) {
+            let reason = "limits origins since PostgreSQL 18: per peer, copy and repair";
+            self.at_least(ACTIVE_ORIGINS, 10, origins, reason);
+        }
         self.at_least(
             "max_replication_slots",
             10,
-            2 * others + ORIGINS_BESIDE_PEERS + 2 * nodes,
+            origins,
             "limits slots (two per peer) and origins (per peer, copy and repair; those of removed nodes \
              are kept)",
         );
@@ -543,8 +548,11 @@ const LOGGING: [&str; 6] = [
     "log_truncate_on_rotation",
 ];
 
+const ACTIVE_ORIGINS: &str = "max_active_replication_origins";
+
 /// Those of our settings that only a restart changes (`pg_settings.context = 'postmaster'`).
-const RESTART: [&str; 11] = [
+const RESTART: [&str; 12] = [
+    ACTIVE_ORIGINS,
     "wal_level",
     "track_commit_timestamp",
     "shared_preload_libraries",

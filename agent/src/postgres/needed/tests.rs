@@ -66,7 +66,10 @@ fn with_all(foreign: &str, output_plugins: Option<&str>, backstop_bytes: Option<
             free_bytes: 60 << 30,
             wal_bytes: 1 << 30,
         },
-        output_plugins,
+        defaults: &output_plugins
+            .map(|default| ("output_plugin_libraries".to_owned(), default.to_owned()))
+            .into_iter()
+            .collect(),
         archive: None,
         standbys: "",
         foreign: &lines.collect(),
