@@ -539,6 +539,9 @@ pub struct RenderArgs {
     /// The role of the application, which owns the database
     #[arg(long, value_name = "ROLE")]
     pub owner: Option<String>,
+    /// A file with that role's password; the user-data gets only its SCRAM verifier
+    #[arg(long, value_name = "FILE", requires = "owner")]
+    pub owner_password_file: Option<PathBuf>,
     /// Networks from which the application connects, for example 10.0.1.0/24
     #[arg(long, value_delimiter = ',', value_name = "NETWORK,...")]
     pub clients: Vec<String>,

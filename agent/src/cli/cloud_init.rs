@@ -7,6 +7,7 @@ use super::exit::{CommandFailure, Exit};
 use super::terminal::print;
 use crate::config;
 use crate::durable;
+use crate::postgres::owner_password::Verifier;
 use crate::trust::JoinToken;
 use anyhow::Context;
 use std::io::Write;
@@ -41,7 +42,7 @@ pub fn render(arguments: &RenderArgs) -> Result<Exit, CommandFailure> {
                 .with_context(|| format!("{} can't be written", file.display()))?;
             let file = file.display();
             format!(
-                "nothing in it is secret; hand {file} to each machine as the credential pgaa.token: \
+                "the join token is not in it; hand {file} to each machine as the credential pgaa.token: \
                  whoever reads that"
             )
         }
@@ -86,11 +87,31 @@ fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailu
             line => format!("{INDENT}{line}\n"),
         })
         .collect();
-    let text = format!("{before}{indented}{after}").replace(NO_TOKEN, token);
+    let password = password_entry(arguments)?;
+    let text = format!("{before}{indented}{password}{after}").replace(NO_TOKEN, token);
     match (&arguments.package_url, &arguments.package_sha256) {
         (Some(url), Some(sha256)) => with_package(&text, url, sha256),
         (Some(_) | None, Some(_) | None) => Ok(text),
     }
+}
+
+/// The entry of `write_files` with the owner's verifier, or nothing.
+fn password_entry(arguments: &RenderArgs) -> Result<String, CommandFailure> {
+    let Some(file) = &arguments.owner_password_file else {
+        return Ok(String::new());
+    };
+    let verifier = Verifier::read(file)
+        .map_err(|error| CommandFailure::new(Exit::Configuration, error.to_string()))?;
+    // Before the package is installed there is no such group. The package then gives the file to it.
+    let group = match arguments.package_url {
+        Some(_) => "root",
+        None => "postgres",
+    };
+    Ok(format!(
+        "  - path: /etc/pgaa/owner-password\n    owner: root:{group}\n    permissions: \"0640\"\n    \
+         content: |\n{INDENT}{}\n\n",
+        verifier.reveal()
+    ))
 }
 
 /// Fills in where the package is. Both stand in quotes in YAML, and neither has any.
@@ -142,6 +163,7 @@ mod tests {
             seeds: vec!["10.1.2.3".to_owned(), "db.example.org".to_owned()],
             database: None,
             owner: Some("reader".to_owned()),
+            owner_password_file: None,
             clients: vec!["10.0.1.0/24".to_owned()],
             package_url: None,
             package_sha256: None,

@@ -8,6 +8,7 @@ use crate::clock;
 use crate::config::{self, Loaded};
 use crate::image::Image;
 use crate::postgres;
+use crate::postgres::owner_password::Verifier;
 use anyhow::Context;
 use clap::CommandFactory;
 use clap_complete::Shell;
@@ -36,6 +37,9 @@ fn check(global: &Global) -> Result<Exit, CommandFailure> {
     warnings.extend(config::token_warning(&settings));
     for warning in &warnings {
         print(&format!("warning: {warning}\n"))?;
+    }
+    if let Err(error) = Verifier::configured(&settings.postgres) {
+        print(&format!("warning: postgres.owner_password_file: {error}\n"))?;
     }
     let cluster = &settings.policy.cluster_name;
     print(&format!(

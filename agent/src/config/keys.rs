@@ -256,6 +256,14 @@ const GENERAL: &[ConfigKey] = &[
         "The role that owns the database when the agent makes it.",
     ),
     key(
+        "postgres.owner_password_file",
+        KeyKind::Path,
+        Default::Unset("the systemd credential pgaa.owner-password, else /etc/pgaa/owner-password"),
+        "\"/etc/pgaa/owner-password\"",
+        "The file with the password that postgres.owner gets when the cluster forms, or with its \
+         SCRAM-SHA-256 verifier. ALTER ROLE changes it later.",
+    ),
+    key(
         "postgres.clients",
         KeyKind::List,
         Default::EmptyList,

@@ -93,6 +93,8 @@ pub struct PostgresSettings {
     pub mesh_role: String,
     /// `postgres.owner`: owner of the database when the agent creates it; the superuser when unset.
     pub owner: Option<String>,
+    /// `postgres.owner_password_file`, or its defaults; the first that exists counts.
+    pub owner_password_files: Vec<PathBuf>,
     /// `postgres.clients`: networks from which roles may log in to the database, "10.0.1.0/24".
     pub clients: Vec<String>,
     /// `postgres.restart_command`: how this cluster is restarted, for `pgaa-agent node restart` and

@@ -159,7 +159,7 @@ impl Check<'_> {
             policy,
             node: self.node(),
             seeds,
-            token_files: self.token_files(),
+            token_files: self.secret_files("cluster.token_file", "token", true),
             postgres,
             network,
             clock: ClockSettings {
@@ -341,20 +341,6 @@ impl Check<'_> {
             site: self.text("node.site").unwrap_or_default(),
             replaces: self.text("node.replaces").filter(|name| !name.is_empty()),
         }
-    }
-
-    fn token_files(&self) -> Vec<PathBuf> {
-        if let Some(file) = self.path("cluster.token_file") {
-            return vec![file];
-        }
-        let credential = self
-            .surroundings
-            .credentials_dir
-            .iter()
-            .map(|dir| dir.join("pgaa.token"));
-        credential
-            .chain([PathBuf::from("/etc/pgaa/token")])
-            .collect()
     }
 
     fn network(&mut self) -> NetworkSettings {

@@ -7,6 +7,7 @@ use super::{rhythm, upgrade};
 use crate::durable::DurableError;
 use crate::events::Severity;
 use crate::postgres::conninfo::{BadConninfo, Remote};
+use crate::postgres::owner_password::Verifier;
 use crate::postgres::provision::needed_now;
 use crate::postgres::{self, Inspector};
 use crate::telemetry::Systemd;
@@ -264,7 +265,15 @@ impl Reconciler {
             return;
         }
         self.roles_carried = Some(look.now.mono);
-        if let Err(error) = node.postgres.carry_roles().await {
+        let postgres = look.observed.postgres.known();
+        let password = match postgres.is_some_and(|postgres| postgres.roles.travel) {
+            true => None,
+            false => Verifier::configured(&node.settings.postgres).unwrap_or_else(|error| {
+                error!("the owner gets no password; set it with ALTER ROLE: {error}");
+                None
+            }),
+        };
+        if let Err(error) = node.postgres.carry_roles(password.as_ref()).await {
             warn!("roles could not be published or applied; the next attempt follows: {error}");
         }
     }

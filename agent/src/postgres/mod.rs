@@ -38,6 +38,7 @@ pub mod module;
 pub mod needed;
 mod observe;
 pub mod owner;
+pub mod owner_password;
 mod pass;
 pub mod pinned;
 mod prepare;

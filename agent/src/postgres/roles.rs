@@ -3,6 +3,7 @@
 //! travel the owners that `REASSIGN OWNED` has changed.
 
 use super::Postgres;
+use super::owner_password::Verifier;
 use super::purpose::Purpose;
 use super::session::{Session, SqlError, column, sql};
 use super::source::Source;
@@ -27,11 +28,20 @@ impl Postgres {
     }
 
     /// Publishes what has changed here, and tries again what could not be applied. The first time
-    /// this node begins to take part.
-    pub async fn carry_roles(&self) -> Result<(), SqlError> {
+    /// this node begins to take part. With `password` the owner gets that, unless it has ever had one.
+    pub async fn carry_roles(&self, password: Option<&Verifier>) -> Result<(), SqlError> {
         // Thousands of roles take seconds the first time.
         let session = self.take(Purpose::Long).await?;
-        session.rows(&sql!("roles_carry"), &[]).await?;
+        let carry = sql!("roles_carry");
+        if let Some(password) = password {
+            session.begin().await?;
+            session.rows(&carry, &[]).await?;
+            let set = sql!("owner_password_ddl");
+            let (owner, verifier) = (&self.inner.owner, password.reveal());
+            session.run_written(&set, &[owner, &verifier]).await?;
+            session.commit().await?;
+        }
+        session.rows(&carry, &[]).await?;
         self.give_back(session);
         Ok(())
     }

@@ -92,7 +92,7 @@ impl Check<'_> {
 
     /// Where a secret is looked for: the file that was named, else the service's credential, else,
     /// where there has to be one, the usual place.
-    fn secret_files(&self, key: &str, name: &str, needed: bool) -> Vec<PathBuf> {
+    pub(super) fn secret_files(&self, key: &str, name: &str, needed: bool) -> Vec<PathBuf> {
         if let Some(file) = self.path(key) {
             return vec![file];
         }

@@ -39,6 +39,11 @@ impl Check<'_> {
             superuser,
             mesh_role,
             owner: self.text("postgres.owner"),
+            owner_password_files: self.secret_files(
+                "postgres.owner_password_file",
+                "owner-password",
+                true,
+            ),
             clients: self.clients(),
             restart_command,
         }

@@ -11,8 +11,8 @@ use pgaa_agent::postgres::conninfo::Remote;
 use pgaa_core::ids::{Name, NodeId};
 use pgaa_core::policy::{ConflictResolution, FoundingSet, Policy, SlotPolicy};
 use pgaa_tests::command::{as_server, call, run, server_directory, server_file, tail};
-use pgaa_tests::node::SERVER_BIN;
 use pgaa_tests::process::Daemon;
+use pgaa_tests::server::SERVER_BIN;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -263,12 +263,13 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
     let postgres = PostgresSettings {
         data_dir: directory.join("data"),
         config_dir: directory.join("data"),
-        bin_dir: PathBuf::from(SERVER_BIN),
+        bin_dir: PathBuf::from(&*SERVER_BIN),
         socket_dir: directory.to_owned(),
         port,
         superuser: "postgres".to_owned(),
         mesh_role: MESH_ROLE.to_owned(),
         owner: Some("app".to_owned()),
+        owner_password_files: Vec::new(),
         clients: Vec::new(),
         restart_command: Vec::new(),
     };
