@@ -72,9 +72,10 @@ def block(attributes: dict[str, Attribute]) -> pb.Schema.Block:
 
 
 class FakeVultr(rpc.ProviderServicer):
-    """One account. `objects` holds everything that exists in it, by ID."""
+    """One account. `objects` holds everything that exists in it, by ID. Reserved IPs come from `addresses`, by label."""
 
-    def __init__(self) -> None:
+    def __init__(self, addresses: dict[str, str] | None = None) -> None:
+        self._addresses = addresses or {}
         self.objects: dict[str, dict[str, Any]] = {}
         self._numbers = itertools.count(1)
         self._server = grpc.server(ThreadPoolExecutor(1))
@@ -141,7 +142,8 @@ class FakeVultr(rpc.ProviderServicer):
             del self.objects[read_dynamic_value(request.prior_state)["id"]]
         else:
             number = next(self._numbers)
-            computed = {"id": f"{request.type_name}-{number}", "subnet": f"192.0.2.{number}"}
+            address = self._addresses.get(state.get("label"), f"192.0.2.{number}")
+            computed = {"id": f"{request.type_name}-{number}", "subnet": address}
             state = {name: computed.get(name) if value is Unknown else value for name, value in state.items()}
             self.objects[state["id"]] = state
         return pb.ApplyResourceChange.Response(new_state=to_dynamic_value(state))

@@ -29,10 +29,10 @@ VARIABLES = {
 
 
 class Deployment(unittest.TestCase):
-    def start(self, commit=CURRENT, root="modules/vultr"):
+    def start(self, commit=CURRENT, root="modules/vultr", addresses=None):
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.root = self.directory / root
-        self.vultr = FakeVultr()
+        self.vultr = FakeVultr(addresses)
         self.addCleanup(self.vultr.stop)
         # OpenTofu and Terraform look for the same provider under different names.
         [providers] = Path(os.environ["PROVIDERS"]).iterdir()
@@ -92,6 +92,9 @@ class Deployment(unittest.TestCase):
         outputs = json.loads((self.root / "terraform.tfstate").read_text())["outputs"]
         return outputs["addresses"], outputs["status"]
 
+    def connection_string(self):
+        return json.loads((self.root / "terraform.tfstate").read_text())["outputs"]["connection_string"]["value"]
+
     def token(self, name="shop-01"):
         return re.search(r"pgaa1\.\w{8}\.\w{64}", self.machines()[name]["user_data"])[0]
 
@@ -107,6 +110,25 @@ class NewMesh(Deployment):
         self.start()
         self.apply()
         self.before = dict(self.vultr.objects)
+
+    def test_the_firewall_opens_only_what_is_needed(self):
+        self.apply(clients_from=["198.51.100.0/24"])
+        rules = [it for it in self.vultr.objects.values() if "protocol" in it]
+        opened = {(f"{it['subnet']}/{it['subnet_size']}", f"{it['port']}/{it['protocol']}") for it in rules}
+        nodes = self.outputs()[0]["value"].values()
+        between = {(f"{node}/32", port) for node in nodes for port in ["5432/tcp", "7432/tcp", "7432/udp"]}
+        self.assertEqual(opened, between | {("203.0.113.0/24", "22/tcp"), ("198.51.100.0/24", "5432/tcp")})
+        self.assertIn("ufw allow 7432", self.machines()["shop-01"]["user_data"])
+
+    def test_the_password_is_in_the_connection_string_and_in_no_plan(self):
+        password = re.fullmatch(r"postgresql://shop:(\w{32})@[\d.,]+/shop\?.*", self.connection_string())[1]
+        self.assertIn(password, self.machines()["shop-03"]["user_data"])
+        self.apply(plan="larger", instances=4)
+        self.assertNotIn(password, self.log)
+        self.apply(instances=4, owner_password="a b@c+")
+        self.assertIn("//shop:a%20b%40c%2B@", self.connection_string())
+        self.apply(instances=4, owner_password="SCRAM-SHA-256$4096:AAAA$B:C")
+        self.assertIn("//shop@", self.connection_string())
 
     def test_ssh_keys_and_image_replace_nothing(self):
         self.apply(ssh_key_ids=["carol"], package=None, snapshot_id="new", database="other")
@@ -181,6 +203,7 @@ class Upgrade(Deployment):
                 self.assertEqual(self.token("shop-04"), token)
                 self.assertEqual(self.machines()["shop-04"]["os_id"], image)
                 self.assertIn(f" {setting} = 4\n", self.machines()["shop-04"]["user_data"])
+                self.assertNotIn("owner", self.machines()["shop-04"]["user_data"].replace('"owner":', ""))
                 self.assert_not_printed(token)
 
     def test_two_meshes_as_child_modules(self):
@@ -190,9 +213,11 @@ class Upgrade(Deployment):
         (self.root / "main.tf.json").write_text(json.dumps({"module": modules, "resource": unrelated}))
         self.init()
         self.apply()
+        before = dict(self.vultr.objects)
         self.install(CURRENT)
         self.convert()
-        self.assertRegex(self.apply(), r"Resources: 0 added, \d+ changed, 0 destroyed")
+        self.assertRegex(self.apply(), r"Resources: 2 added, \d+ changed, 0 destroyed")
+        self.assertEqual(self.vultr.objects, before, "only the two passwords are new")
         self.assert_not_printed(self.token("a-01"))
         self.assert_not_printed(self.token("b-01"))
 

@@ -1,4 +1,4 @@
-# The user-data of the machines, one and the same for each. It needs no provider, so that what it
+# The user-data of the machines, one and the same for all of a site. It needs no provider, so that what it
 # makes can be checked without an account: `terraform apply` in this directory.
 
 terraform {
@@ -19,6 +19,36 @@ variable "database" {
   description = "The database that is replicated; the cluster's name when not given."
   type        = string
   default     = null
+}
+
+variable "owner" {
+  description = "The application's role, which owns the database; none when not given."
+  type        = string
+  default     = null
+}
+
+variable "owner_password" {
+  description = "The password that `owner` gets when the cluster forms, or its SCRAM-SHA-256 verifier."
+  type        = string
+  default     = null
+  sensitive   = true
+
+  validation {
+    condition     = var.owner_password == null ? true : can(regex("^[^\r\n]+$", var.owner_password))
+    error_message = "The password is one line that is not empty."
+  }
+}
+
+variable "clients" {
+  description = "Networks from which applications may log in, such as 10.0.1.0/24."
+  type        = list(string)
+  default     = []
+}
+
+variable "sites" {
+  description = "The sites that have machines. Several get the timeouts of a WAN."
+  type        = list(string)
+  default     = []
 }
 
 variable "bootstrap_expect" {
@@ -90,24 +120,28 @@ locals {
   expect_setting = var.bootstrap_expect == null ? "expect" : "bootstrap_expect"
   expect_values  = distinct(compact([var.bootstrap_expect, var.expect]))
 
-  configuration = <<-TOML
-    [cluster]
-    name = ${jsonencode(var.name)}
-    ${local.expect_setting} = ${try(local.expect_values[0], "")}
-    seeds = ${jsonencode(var.seeds)}
-
-    [postgres]
-    database = ${jsonencode(coalesce(var.database, var.name))}
-  TOML
+  # Only what was asked for is written: an old image's agent refuses settings that it doesn't know.
+  configuration = { for site in distinct(concat([""], var.sites)) : site => join("", [
+    "[cluster]\n",
+    "name = ${jsonencode(var.name)}\n",
+    "${local.expect_setting} = ${try(local.expect_values[0], "")}\n",
+    "seeds = ${jsonencode(var.seeds)}\n",
+    "\n[postgres]\n",
+    "database = ${jsonencode(coalesce(var.database, var.name))}\n",
+    var.owner == null ? "" : "owner = ${jsonencode(var.owner)}\n",
+    length(var.clients) == 0 ? "" : "clients = ${jsonencode(var.clients)}\n",
+    site == "" ? "" : "\n[node]\nsite = ${jsonencode(site)}\n",
+    length(distinct(var.sites)) < 2 ? "" : "\n[network]\nprofile = \"wan\"\n",
+  ]) }
 
   baked = var.package == null
 
   # Before PostgreSQL is installed there is no group of that name; the package then gives it the
-  # token that is there.
-  token_file = local.baked ? { owner = "root:postgres", permissions = "0640" } : { owner = "root:root", permissions = "0600" }
-  files = [
-    { path = "/etc/pgaa/agent.toml", permissions = "0644", owner = "root:root", content = local.configuration },
-    merge({ path = "/etc/pgaa/token", content = "${var.token}\n" }, local.token_file),
+  # secrets that are there.
+  secret_file = local.baked ? { owner = "root:postgres", permissions = "0640" } : { owner = "root:root", permissions = "0600" }
+  secrets = [
+    for name, text in { token = var.token, owner-password = var.owner_password } :
+    merge({ path = "/etc/pgaa/${name}", content = "${text}\n" }, local.secret_file) if text != null
   ]
 
   # As cloud-init/user-data-install says it, with every reason.
@@ -120,21 +154,46 @@ locals {
   download = local.baked ? null : [
     "/usr/lib/apt/apt-helper", "download-file", var.package.url, "/var/cache/pgaa-agent.deb", "SHA256:${var.package.sha256}",
   ]
-  user_data = {
-    write_files    = local.baked ? local.files : concat(local.files, [local.no_cluster])
+  install = [
+    # Some clouds' images come with a firewall that admits only ssh.
+    ["sh", "-c", "! command -v ufw || { ufw allow 7432 && ufw allow 5432/tcp; }"],
+    local.download,
+    ["apt-get", "install", "--yes", "--install-recommends", "/var/cache/pgaa-agent.deb"],
+  ]
+  cloud_config = { for site, configuration in local.configuration : site => {
+    write_files = concat(
+      [{ path = "/etc/pgaa/agent.toml", permissions = "0644", owner = "root:root", content = configuration }],
+      local.secrets,
+      local.baked ? [] : [local.no_cluster],
+    )
     package_update = local.baked ? null : true
     packages       = local.baked ? null : ["chrony"]
-    runcmd         = local.baked ? null : [local.download, ["apt-get", "install", "--yes", "--install-recommends", "/var/cache/pgaa-agent.deb"]]
+    runcmd         = local.baked ? null : local.install
+  } }
+  user_data = {
+    for site, config in local.cloud_config :
+    site => "#cloud-config\n${yamlencode({ for key, value in config : key => value if value != null })}"
   }
 }
 
 output "user_data" {
-  description = "One and the same for every machine. The join token in it is secret."
-  value       = "#cloud-config\n${yamlencode({ for key, value in local.user_data : key => value if value != null })}"
+  description = "For machines without a site. The join token and the password in it are secret."
+  value       = local.user_data[""]
   sensitive   = true
 
   precondition {
     condition     = length(local.expect_values) == 1
     error_message = "Set `bootstrap_expect`. If its former name `expect` is set too, the two must be equal."
   }
+
+  precondition {
+    condition     = var.owner_password == null || var.owner != null
+    error_message = "`owner_password` needs `owner`."
+  }
+}
+
+output "user_data_by_site" {
+  description = "The same for the machines of each of `sites`."
+  value       = { for site in distinct(var.sites) : site => local.user_data[site] }
+  sensitive   = true
 }

@@ -6,8 +6,8 @@
 #
 # The snapshot is made by packaging/image/vultr.pkr.hcl. Without one: -var 'package={url=..., sha256=...}'
 #
-# The machines' addresses are reserved before the machines are made: the user-data, which is one
-# and the same for all, names them as seeds, and the firewall lets nobody else speak to agents.
+# The machines' addresses are reserved before the machines are made: the user-data
+# names them as seeds, and the firewall lets nobody else speak to agents.
 
 terraform {
   required_version = ">= 1.5"
@@ -42,6 +42,8 @@ locals {
   founders = coalesce(var.bootstrap_expect, var.expect, var.instances)
   # The agent in an old snapshot or package knows only `expect`.
   uses_expect = var.bootstrap_expect == null && (var.expect != null || local.defaults.expect_setting == "expect")
+
+  sites = [for reserved in vultr_reserved_ip.node : reserved.region]
 }
 
 module "user_data" {
@@ -54,6 +56,10 @@ module "user_data" {
   seeds            = slice(values(local.addresses), 0, min(local.founders, var.instances))
   token            = coalesce(var.token, "pgaa1.${random_id.token_id.hex}.${random_bytes.token_secret.hex}")
   package          = var.package
+  owner            = local.owner
+  owner_password   = local.owner_password
+  clients          = local.uses_expect ? [] : var.clients_from
+  sites            = local.uses_expect ? [] : local.sites
 }
 
 resource "vultr_reserved_ip" "node" {
@@ -88,7 +94,7 @@ resource "vultr_instance" "node" {
   reserved_ip_id    = vultr_reserved_ip.node[each.key].id
   firewall_group_id = vultr_firewall_group.mesh.id
   ssh_key_ids       = var.ssh_key_ids
-  user_data         = module.user_data.user_data
+  user_data         = try(module.user_data.user_data_by_site[vultr_reserved_ip.node[each.key].region], module.user_data.user_data)
   backups           = "disabled"
   enable_ipv6       = false
 

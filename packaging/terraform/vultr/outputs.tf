@@ -8,8 +8,19 @@ output "addresses" {
   value       = local.addresses
 }
 
+output "connection_string" {
+  description = "For the application: terraform output -raw connection_string. It has the first password, unless that was given as a verifier."
+  value = format(
+    "postgresql://%s%s/%s?sslmode=require&connect_timeout=3",
+    local.owner == null ? "" : "${local.user_info}@",
+    join(",", values(local.addresses)),
+    replace(urlencode(coalesce(var.database, var.name)), "+", "%20"),
+  )
+  sensitive = true
+}
+
 output "user_data" {
-  description = "What every machine booted with. The join token in it is secret."
+  description = "What every machine booted with, except for its site. The join token in it is secret."
   value       = module.user_data.user_data
   sensitive   = true
 }

@@ -9,6 +9,8 @@ resource "random_id" "token_id" {
     # A configuration with `expect` was written when the module installed Debian 12.
     debian_version = coalesce(var.debian_version, var.expect == null ? 13 : 12)
     expect_setting = "bootstrap_expect"
+    # The agent that knows only `expect` can't create it.
+    owner = var.expect == null ? coalesce(var.owner, var.name) : null
   }
 
   lifecycle {

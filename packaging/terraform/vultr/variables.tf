@@ -10,6 +10,19 @@ variable "database" {
   default     = null
 }
 
+variable "owner" {
+  description = "The application's role, which owns the database; the cluster's name when not given. It counts only for a new mesh."
+  type        = string
+  default     = null
+}
+
+variable "owner_password" {
+  description = "Its first password, or the SCRAM-SHA-256 verifier of that; a random one when not given."
+  type        = string
+  default     = null
+  sensitive   = true
+}
+
 variable "instances" {
   description = "How many machines. More can be added later; fewer only after `pgaa-agent node leave` there, and with their protection lifted."
   type        = number
@@ -100,7 +113,7 @@ variable "ssh_from" {
 }
 
 variable "clients_from" {
-  description = "IPv4 networks of the applications that use the database; none by default."
+  description = "IPv4 networks of the applications that use the database; none by default. A change reaches the firewall, and `postgres.clients` of new machines."
   type        = list(string)
   default     = []
 
