@@ -1,4 +1,4 @@
-# `make test` and `make demo` work on a fresh Debian 12 with Rust: each says what it installs.
+# `make test` and `make demo` work on a fresh Debian 12 or 13 with Rust: each says what it installs.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -15,18 +15,19 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 # How long each fuzz target runs, seconds.
 FUZZ_SECONDS ?= 60
 
+# The major version of PostgreSQL on this machine.
+MAJOR := $(shell agent/module/major)
+
 # gcc and libc6-dev link the programs; the cryptography library brings C and assembler.
 # The server module's bindings are generated from PostgreSQL's headers.
-BUILD_PACKAGES := gcc libc6-dev libclang-14-dev postgresql-server-dev-15
+BUILD_PACKAGES := gcc libc6-dev libclang-dev postgresql-server-dev-$(MAJOR)
 # The major versions of PostgreSQL that the package has a server module for: the supported ones, and others whose
 # headers are installed.
 MAJORS ?= $(sort 15 17 $(notdir $(wildcard /usr/include/postgresql/1[68])))
-SERVER_PACKAGES := postgresql-15 postgresql-15-pglogical
-# chrony is unpacked, not installed: it would take over this machine's clock. These are its
-# libraries.
-CHRONY_LIBRARIES := libcap2 libedit2 libgnutls30 libnettle8 libseccomp2
+SERVER_PACKAGES := postgresql-$(MAJOR) postgresql-$(MAJOR)-pglogical
 # iproute2 and nftables make the tests' networks, libfaketime shifts clocks, curl and openssl attack.
-TEST_PACKAGES := $(BUILD_PACKAGES) $(SERVER_PACKAGES) postgresql-15-repack pgbackrest haproxy pgbouncer iproute2 nftables libfaketime curl openssl $(CHRONY_LIBRARIES)
+SCENARIO_PACKAGES := $(SERVER_PACKAGES) postgresql-$(MAJOR)-repack pgbackrest haproxy pgbouncer ssl-cert iproute2 nftables libfaketime curl openssl procps
+TEST_PACKAGES := $(BUILD_PACKAGES) $(SCENARIO_PACKAGES) git python3
 # mmdebstrap bakes the machines' image, systemd-nspawn boots it.
 # libfaketime shifts the clock of one program.
 BOOT_PACKAGES := $(TEST_PACKAGES) mmdebstrap systemd-container libfaketime
@@ -47,18 +48,19 @@ RUN_TESTS = cargo test
 RUN_BOOT = cargo test --workspace --test boot -- --test-threads 1 --nocapture
 endif
 
-.PHONY: help test test-all packages module build releases format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test deb demo bench sim fuzz
+.PHONY: help test test-all packages scenario-packages module build releases format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test deb demo bench sim fuzz
 
 help:
 	@echo "make test         what every change has to pass: build, format, lints, tests, a dozen scenarios on real servers (root)"
 	@echo "make test-all     all tests there are; PART=3/8 is the third of eight parts; it continues after an interruption"
 	@echo "make boot-test    whole machines with systemd and cloud-init, from one image to a mesh (root)"
 	@echo "make boot-soak    twenty such boots in a row"
-	@echo "make module       the server module for PostgreSQL 15, beside the agent in target/debug"
+	@echo "make module       the server module for this machine's PostgreSQL, beside the agent in target/debug"
 	@echo "make deb          the Debian package, in target/debian"
 	@echo "make demo         three nodes on this machine that become a mesh"
 	@echo "make sim          the simulation with 10,000 seeds, or SEEDS=n"
 	@echo "make upgrade-test a mesh on PostgreSQL 15 becomes one on 17 while applications write (root)"
+	@echo "make install-test the package and the container image on a clean Debian 12 and 13, and cargo install (root)"
 	@echo "make bench        formation, joins, verify, conflicts, rest and overhead, as ratios in one run (root)"
 	@echo "make fuzz         each fuzz target for FUZZ_SECONDS (nightly Rust)"
 
@@ -66,6 +68,10 @@ test: packages format build lint check-tests
 
 packages:
 	@.ci/install-packages $(TEST_PACKAGES)
+	@$(MAKE) --no-print-directory scenario-packages
+
+scenario-packages:
+	@.ci/install-packages $(SCENARIO_PACKAGES)
 	@.ci/unpack-chrony
 	@.ci/python-packages
 
@@ -111,6 +117,7 @@ boot-image: boot-packages build releases
 	@.ci/boot-image >/dev/null
 	@.ci/postgres-minors >/dev/null
 	@.ci/timesyncd >/dev/null
+	@.ci/image-packages haproxy pgbouncer ssl-cert >/dev/null
 
 boot-test: boot-image
 	@echo "== whole machines"
@@ -131,9 +138,15 @@ upgrade-test: boot-packages build
 
 deb:
 	@.ci/install-packages $(BUILD_PACKAGES)
-	cargo build --release -p pgaa-agent
+	PGAA_EMBED_MODULES= cargo build --release -p pgaa-agent
 	agent/module/build --output $(TARGET)/release $(MAJORS)
 	packaging/deb/build
+
+install-test: deb
+	for release in bookworm trixie; do for way in package image; do \
+	    .ci/install-test $$way $$release $(TARGET)/debian/pgaa-agent_*.deb; \
+	done; done
+	.ci/install-test cargo
 
 sim:
 	SEEDS=$(SIM_SEEDS) $(RUN_TESTS) -p pgaa-tests --test sim
@@ -149,7 +162,7 @@ demo:
 
 bench:
 	@.ci/install-packages $(TEST_PACKAGES)
-	cargo build --release -p pgaa-agent
+	PGAA_EMBED_MODULES= cargo build --release -p pgaa-agent
 	agent/module/build --output $(TARGET)/release
 	cargo build -p pgaa-tests --bins
 	PGAA_TEST_AGENT=$(abspath $(TARGET))/release/pgaa-agent $(TARGET)/debug/pgaa-bench

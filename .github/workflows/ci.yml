@@ -32,7 +32,7 @@ jobs:
       - name: Make /tmp writable for all users
         run: chmod 1777 /tmp
       - name: Install what fetches the rest
-        run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl git make
+        run: apt-get update && apt-get install --yes --no-install-recommends bzip2 ca-certificates curl git make
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # The tests upgrade from the released commits.
@@ -45,6 +45,8 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-nextest
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.target == 'boot-test'
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.target }}

@@ -31,7 +31,7 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           make deb
           cd target/debian
-          [ "pgaa-agent_${GITHUB_REF_NAME#v}_${{ matrix.architecture }}.deb" = "$(ls ./*.deb | sed 's|^./||')" ]
+          test -e "pgaa-agent_${GITHUB_REF_NAME#v}_${{ matrix.architecture }}.deb"
       - uses: actions/upload-artifact@v4
         with:
           name: package-${{ matrix.architecture }}

@@ -26,7 +26,7 @@ data:
     # PostgreSQL ends, and the kubelet starts its container again: at once the first time, later after a pause that
     # becomes longer until the container has run for ten minutes.
     restart_command = ["sh", "-c", """
-      /usr/lib/postgresql/15/bin/pg_ctl stop --wait --timeout=120 --pgdata=/var/lib/postgresql/data &&
+      pg_ctl stop --wait --timeout=120 --pgdata=/var/lib/postgresql/data &&
       until pg_isready --quiet; do sleep 0.2; done"""]
 
     [network]
@@ -168,7 +168,7 @@ spec:
         # It has no probes: the agent's answer covers it, and a server that recovers must not be killed.
         - name: postgresql
           image: *image
-          command: [/usr/lib/postgresql/15/bin/postgres, -D, /var/lib/postgresql/data]
+          command: [postgres, -D, /var/lib/postgresql/data]
           ports:
             - {name: postgresql, containerPort: 5432}
           lifecycle:

@@ -108,7 +108,7 @@ pub fn server_file(path: &Path, text: &str, mode: u32) -> Result<()> {
 
 fn give_to_server(path: &Path) -> Result<()> {
     let user = nix::unistd::User::from_name(SERVER_USER)?
-        .with_context(|| format!("there is no account {SERVER_USER}: install postgresql-15"))?;
+        .with_context(|| format!("there is no account {SERVER_USER}: make packages"))?;
     chown(path, Some(user.uid.as_raw()), Some(user.gid.as_raw()))
         .with_context(|| format!("{} can't be given to {SERVER_USER}", path.display()))
 }

@@ -14,6 +14,7 @@ pub mod node;
 pub mod process;
 pub mod release;
 pub mod scenario;
+pub mod server;
 pub mod stale;
 mod template;
 pub mod time;

@@ -7,6 +7,7 @@ use crate::command::{
     as_server, as_server_in, clean, failure, output, run, server_directory, server_file, tail,
 };
 use crate::process::Daemon;
+use crate::server::SERVER_BIN;
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use pgaa_core::status::StatusReport;
@@ -25,9 +26,6 @@ pub const APPLICATION: &str = "app";
 
 /// What the sessions of the tests themselves are called in `pg_stat_activity`.
 pub const HARNESS: &str = "harness";
-
-/// Where the server's programs lie.
-pub const SERVER_BIN: &str = "/usr/lib/postgresql/15/bin";
 
 /// What the configuration file of a node says.
 #[derive(Debug, Clone)]

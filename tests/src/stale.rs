@@ -89,7 +89,10 @@ pub fn sweep_after(first: impl FnOnce() -> Result<()>) -> Result<()> {
         let entry = entry?;
         if is_abandoned(&entry.file_name().to_string_lossy()) {
             unmount_below(&entry.path())?;
-            fs::remove_dir_all(entry.path())?;
+            // Its run may have removed it and ended since it was listed.
+            if entry.path().exists() {
+                fs::remove_dir_all(entry.path())?;
+            }
         }
     }
     Ok(())

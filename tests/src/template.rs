@@ -3,7 +3,7 @@
 //! A copy gets a system identifier of its own: the mesh refuses two nodes with the same one.
 
 use crate::command::{as_server, log_file, run, server_directory};
-use crate::node::SERVER_BIN;
+use crate::server::{SERVER_BIN, SERVER_MAJOR};
 use crate::stale::{PREFIX, ROOT, locked, run_name};
 use anyhow::{Context, Result};
 use nix::fcntl::FlockArg;
@@ -25,7 +25,7 @@ pub(crate) fn begin_copy(data: &Path, log: &Path) -> Result<Child> {
     let log = log_file(log)?;
     let mut command = as_server("sh");
     command.args(["-e", "-c", COPY, "copy"]);
-    command.arg(template()?).arg(data).arg(SERVER_BIN);
+    command.arg(template()?).arg(data).arg(&*SERVER_BIN);
     command
         .stdout(log.try_clone()?)
         .stderr(log)
@@ -35,7 +35,7 @@ pub(crate) fn begin_copy(data: &Path, log: &Path) -> Result<Child> {
 
 /// Where the template is. Makes it where it is missing.
 fn template() -> Result<PathBuf> {
-    let place = Path::new(ROOT).join(format!("{PREFIX}.template-15"));
+    let place = Path::new(ROOT).join(format!("{PREFIX}.template-{SERVER_MAJOR}"));
     // Two scenarios that begin at once would make it twice.
     let _lock = locked("-template", FlockArg::LockExclusive)?;
     if !place.exists() {

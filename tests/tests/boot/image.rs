@@ -7,8 +7,10 @@ use crate::seconds;
 use anyhow::{Context, Result, ensure};
 use pgaa_tests::cluster::built_agent;
 use pgaa_tests::command::{clean, run};
+use pgaa_tests::server::{LazyText, SERVER_MAJOR};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Layers for overlayfs, the upper ones first.
 #[derive(Debug, Clone)]
@@ -19,6 +21,22 @@ pub struct Image {
 /// Something of the checkout.
 pub fn in_checkout(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
+}
+
+/// The major version of PostgreSQL in the machines.
+pub static MAJOR: LazyText = LazyText::new(|| match std::env::var(RELEASE).as_deref() {
+    Ok("bookworm") => "15".to_owned(),
+    Ok("trixie") => "17".to_owned(),
+    _ => SERVER_MAJOR.to_string(),
+});
+
+/// Chooses the machines' release of Debian. The default is this machine's.
+const RELEASE: &str = "PGAA_TEST_RELEASE";
+
+/// Runs a script of the checkout that may have to download something. Returns its last line.
+pub fn script(path: &str, arguments: &[&str]) -> Result<String> {
+    let printed = run(Command::new(in_checkout(path)).args(arguments))?;
+    Ok(printed.lines().last().unwrap_or_default().to_owned())
 }
 
 /// Packs the agent that was built last.
@@ -35,9 +53,8 @@ pub fn package(directory: &Path, version: &str) -> Result<PathBuf> {
 /// A directory with packages for each minor version of PostgreSQL that can be had, the oldest
 /// first.
 pub fn postgres_minors() -> Result<Vec<PathBuf>> {
-    let path = run(&mut clean(in_checkout(".ci/postgres-minors")))?;
-    let path = path.lines().last().unwrap_or_default();
-    let entries = fs::read_dir(path).with_context(|| path.to_owned())?;
+    let path = script(".ci/postgres-minors", &[])?;
+    let entries = fs::read_dir(&path).with_context(|| path.to_owned())?;
     let mut minors: Vec<PathBuf> = entries
         .map(|entry| Ok(entry?.path()))
         .collect::<Result<_>>()?;
@@ -48,8 +65,7 @@ pub fn postgres_minors() -> Result<Vec<PathBuf>> {
 impl Image {
     /// The baked image, without anything of ours.
     pub fn bare() -> Result<Image> {
-        let path = run(&mut clean(in_checkout(".ci/boot-image")))?;
-        let path = PathBuf::from(path.lines().last().unwrap_or_default());
+        let path = PathBuf::from(script(".ci/boot-image", &[])?);
         ensure!(path.is_dir(), "{} is no image", path.display());
         Ok(Image { layers: vec![path] })
     }

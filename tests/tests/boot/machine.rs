@@ -35,7 +35,7 @@ pub struct Machine {
     directory: PathBuf,
     image: Image,
     group: Group,
-    credential: Mutex<Option<String>>,
+    credentials: Mutex<Vec<String>>,
     nspawn: Mutex<Option<Child>>,
 }
 
@@ -75,7 +75,7 @@ impl Machine {
             directory,
             image,
             group,
-            credential: Mutex::new(None),
+            credentials: Mutex::default(),
             nspawn: Mutex::new(None),
         };
         let seed = "var/lib/cloud/seed/nocloud";
@@ -150,11 +150,9 @@ impl Machine {
 
     /// Hands a credential to the machine's systemd at each boot, as a hypervisor does by SMBIOS.
     pub fn hand_over(&self, name: &str, secret: &str) {
-        let credential = Some(format!("--set-credential={name}:{secret}"));
-        *self
-            .credential
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = credential;
+        let credentials = self.credentials.lock();
+        let mut credentials = credentials.unwrap_or_else(PoisonError::into_inner);
+        credentials.push(format!("--set-credential={name}:{secret}"));
     }
 
     /// Its name.
@@ -199,8 +197,8 @@ impl Machine {
                 "--network-namespace-path=/run/netns/{}",
                 self.namespace
             ));
-        let credential = self.credential.lock();
-        command.args(credential.unwrap_or_else(PoisonError::into_inner).iter());
+        let credentials = self.credentials.lock();
+        command.args(credentials.unwrap_or_else(PoisonError::into_inner).iter());
         let console = at("console");
         command
             .stdout(log_file(&console)?)

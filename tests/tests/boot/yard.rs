@@ -59,7 +59,9 @@ impl Drop for Directory {
 /// The user-data that we ship, with this network's addresses and a token: one and the same for
 /// every machine.
 pub fn user_data() -> Result<String> {
-    filled("user-data")
+    // Machines that are started over join with the same user-data.
+    let expect = "bootstrap_expect = 3\n";
+    Ok(filled("user-data")?.replace(expect, &format!("{expect}      late_joins_h = 24\n")))
 }
 
 /// User-data for a mesh of one.
@@ -75,11 +77,6 @@ pub fn filled(template: &str) -> Result<String> {
     let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     let filled = text
         .replace("10.0.0.", "10.77.0.")
-        // Machines that are started over join with the same user-data.
-        .replace(
-            "bootstrap_expect = 3\n",
-            "bootstrap_expect = 3\n      late_joins_h = 24\n",
-        )
         .replace("pgaa1.REPLACE-ID.REPLACE-SECRET", &token(1));
     ensure!(
         !filled.replace("REPLACE-SHA256", "").contains("REPLACE"),
@@ -128,8 +125,12 @@ impl Yard {
 
     /// Makes one more machine.
     pub fn add(&mut self) -> Result<()> {
-        let user_data = self.user_data.clone();
-        self.make((self.image.clone(), None), &user_data).map(drop)
+        self.add_with(&self.user_data.clone())
+    }
+
+    /// The same with another user-data.
+    pub fn add_with(&mut self, user_data: &str) -> Result<()> {
+        self.make((self.image.clone(), None), user_data).map(drop)
     }
 
     /// Makes one more machine, from the image that has no package of ours.

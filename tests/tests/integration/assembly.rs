@@ -70,3 +70,21 @@ fn no_leftovers(cluster: &Cluster) -> Result<()> {
     }
     Ok(())
 }
+
+/// A repair uses one origin for each author. With those of the peers that is more than PostgreSQL 18 allows by default.
+#[test]
+fn a_mesh_of_six_repairs_the_rows_of_all_authors() -> Result<()> {
+    play(6, |cluster| {
+        let all @ [a, ..] = cluster.each::<6>()?;
+        cluster.await_assembly(2 * ASSEMBLY_MAX)?;
+        cluster.change_schema("create table visit (node text primary key)")?;
+        for node in all {
+            node.application_sql(&format!("insert into visit values ('{}')", node.name()))?;
+        }
+        let rows = [("visit", "(a) (b) (c) (d) (e) (f)")];
+        crate::last_write::await_rows(cluster, &all, &rows)?;
+        a.sql_unsent("delete from visit")?;
+        a.order(&["verify", "--repair"])?;
+        crate::last_write::await_rows(cluster, &all, &rows)
+    })
+}

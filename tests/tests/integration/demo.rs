@@ -8,7 +8,7 @@ use pgaa_agent::clock::Clocks;
 use pgaa_core::status::StatusReport;
 use pgaa_tests::cluster::agent_binary;
 use pgaa_tests::command::{clean, failure, output, run};
-use pgaa_tests::node::SERVER_BIN;
+use pgaa_tests::server::SERVER_BIN;
 use pgaa_tests::stale::{RunLock, lock, run_directory, run_name, sweep};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -267,7 +267,7 @@ fn all_is_well(caller: &Caller, nodes: &[Value]) -> Result<()> {
     Ok(())
 }
 
-/// Up, rows, one more node, rows, down.
+/// Up, rows, a restart, one more node, rows, down.
 fn lives_and_goes(caller: &Caller) -> Result<()> {
     let nodes = caller.nodes(&["up", "--nodes", "2"])?;
     ensure!(nodes.len() == 2 && nodes[1]["name"] == "n2", "{nodes:?}");
@@ -296,6 +296,9 @@ fn lives_and_goes(caller: &Caller) -> Result<()> {
     sql(&nodes[0], table)?;
     replicates(caller, &nodes, 0)?;
     sql(&nodes[1], VIEWS)?;
+    let socket = nodes[0]["socket"].as_str().context("no socket")?;
+    caller.call(&["--socket", socket, "node", "restart"])?;
+    caller.call(&["--socket", socket, "wait", "--for=converged"])?;
     let nodes = caller.nodes(&["add"])?;
     ensure!(nodes.len() == 3 && nodes[2]["name"] == "n3", "{nodes:?}");
     let counted = sql(&nodes[2], "select orders from public.doubled")?;

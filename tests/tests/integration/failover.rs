@@ -7,7 +7,7 @@ use pgaa_agent::clock::Clocks;
 use pgaa_core::home::HomePace;
 use pgaa_core::time::Mono;
 use pgaa_tests::cluster::Cluster;
-use pgaa_tests::command::{as_server_in, run, server_directory, server_file};
+use pgaa_tests::command::{as_server_in, clean, run, server_directory, server_file};
 use pgaa_tests::node::{APPLICATION, DATABASE, Node};
 use pgaa_tests::process::Daemon;
 use pgaa_tests::scenario::play_unstarted;
@@ -146,12 +146,10 @@ fn configure(node: &Node) -> Result<()> {
         "touch {0}; while [ -e {0} ]; do sleep 0.02; done",
         wanted.display()
     );
-    node.amend(
-        "pg_hba.conf",
-        &format!("host all {POOLED} 10.77.0.0/24 scram-sha-256\n"),
-    )?;
     let text = fs::read_to_string(node.config_file())?;
-    let postgres = format!("[postgres]\nrestart_command = [\"sh\", \"-c\", {command:?}]\n");
+    let postgres = format!(
+        "[postgres]\nclients = [\"10.77.0.0/24\"]\nrestart_command = [\"sh\", \"-c\", {command:?}]\n"
+    );
     let text = text.replace("[postgres]\n", &postgres);
     server_file(&node.config_file(), &text, 0o644)?;
     node.amend_agent("[network]\nprobes = \"0.0.0.0:7434\"\n\n[durability]\ncopies = 2\n")
@@ -211,7 +209,14 @@ fn haproxy(cluster: &Cluster, host: &Node, members: &[&Node]) -> Result<Daemon> 
     let text = text.replacen("bind *:5432\n", &door, 1);
     let file = host.file("haproxy.cfg");
     server_file(&file, &text, 0o644)?;
-    let mut command = as_server_in(&cluster.net.namespace(host.name()), "haproxy");
+    // It drops its privileges by itself.
+    let mut command = clean("ip");
+    command.args([
+        "netns",
+        "exec",
+        &cluster.net.namespace(host.name()),
+        "haproxy",
+    ]);
     command.arg("-db").arg("-f").arg(&file);
     Daemon::spawn("haproxy", &mut command, &host.file("haproxy.log"))
 }

@@ -8,7 +8,8 @@ use anyhow::{Context, Result, bail, ensure};
 use pgaa_agent::postgres::provision::provision;
 use pgaa_agent::postgres::{Gate, admit, set_gate};
 use pgaa_tests::command::{as_server, clean, failure, output, run, server_directory, server_file};
-use place::{BIN, Place};
+use pgaa_tests::server::SERVER_BIN;
+use place::Place;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
@@ -128,7 +129,7 @@ fn gate_holds(place: &Place) -> Result<()> {
 fn used() -> Result<Place> {
     let place = Place::bare()?;
     let data = &place.settings.postgres.data_dir;
-    let mut initdb = as_server(format!("{BIN}/initdb"));
+    let mut initdb = as_server(format!("{SERVER_BIN}/initdb"));
     initdb.args([
         "--auth-local=trust",
         "--auth-host=scram-sha-256",

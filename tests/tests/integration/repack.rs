@@ -8,8 +8,9 @@ use anyhow::{Result, ensure};
 use pgaa_core::verify::ComparisonResult;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{as_server, run};
-use pgaa_tests::node::{DATABASE, Node, SERVER_BIN};
+use pgaa_tests::node::{DATABASE, Node};
 use pgaa_tests::scenario::{play, play_unstarted};
+use pgaa_tests::server::SERVER_BIN;
 use std::process::Command;
 use std::thread;
 

@@ -5,6 +5,7 @@ mod anew;
 pub(crate) mod backups;
 mod killed;
 mod proof;
+mod versions;
 
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};

@@ -89,8 +89,10 @@ fn exported(node: &Node, table: &str) -> Result<()> {
     let text = &found.context("no finding names the export")?.text;
     let file = text.rsplit(' ').next().unwrap_or_default();
     ensure!(Path::new(file).is_file(), "{text}");
-    let listed =
-        pgaa_tests::command::call("/usr/lib/postgresql/15/bin/pg_restore", &["--list", file])?;
+    let listed = pgaa_tests::command::call(
+        &format!("{}/pg_restore", pgaa_tests::server::SERVER_BIN),
+        &["--list", file],
+    )?;
     ensure!(listed.contains(table), "{table} is not in {file}: {listed}");
     Ok(())
 }

@@ -155,7 +155,7 @@ fn its_row_is_in_the_export(node: &Node) -> Result<()> {
     let text = &export.context("no finding names the export")?.text;
     let file = text.rsplit(' ').next().unwrap_or_default();
     let restored = call(
-        "/usr/lib/postgresql/15/bin/pg_restore",
+        &format!("{}/pg_restore", pgaa_tests::server::SERVER_BIN),
         &["--data-only", "--table=orders", "--file=-", file],
     )?;
     ensure!(restored.contains(ONLY_HERE), "{file} lacks the row");

@@ -9,7 +9,8 @@ use pgaa_core::state::NodeState;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{as_server, run};
 use pgaa_tests::load::{Load, Rate, Workload, create_tables, difference};
-use pgaa_tests::node::{DATABASE, Node, SERVER_BIN};
+use pgaa_tests::node::{DATABASE, Node};
+use pgaa_tests::server::SERVER_BIN;
 use std::thread::sleep;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! `make bench`: what the agent costs and gains, all measured in one run on one machine.
 //!
 //! Formation and overhead are ratios of two things that were measured side by side; absolute
-//! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `repair`, `conflicts`,
+//! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `repair`, `keyless`, `conflicts`,
 //! `copies`, `migration`, `rates`, `rest` and `overhead` measure a part alone; `admission`, `copy`, `pause` and `crossed` those
 //! of `join`. Must not decide whether anything passed: machines differ.
 
@@ -10,6 +10,7 @@ mod copies;
 mod cpu;
 mod formation;
 mod join;
+mod keyless;
 mod migration;
 mod overhead;
 mod pause;
@@ -32,7 +33,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone.
-const PARTS: [&str; 14] = [
+const PARTS: [&str; 15] = [
     "formation",
     "join",
     "admission",
@@ -41,6 +42,7 @@ const PARTS: [&str; 14] = [
     "crossed",
     "verify",
     "repair",
+    "keyless",
     "conflicts",
     "copies",
     "migration",
@@ -86,6 +88,9 @@ fn measure() -> Result<()> {
     }
     if wanted("repair") {
         repair::measure()?;
+    }
+    if wanted("keyless") {
+        keyless::measure()?;
     }
     if wanted("conflicts") {
         conflicts::measure()?;

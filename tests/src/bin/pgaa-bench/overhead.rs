@@ -9,7 +9,8 @@ use crate::{NEVER, cpu, report};
 use anyhow::{Context, Result, bail, ensure};
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{as_server, run};
-use pgaa_tests::node::{DATABASE, Node, SERVER_BIN};
+use pgaa_tests::node::{DATABASE, Node};
+use pgaa_tests::server::SERVER_BIN;
 use std::collections::BTreeMap;
 use std::fs;
 

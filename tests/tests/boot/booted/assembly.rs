@@ -2,16 +2,17 @@
 //! anything; and the service is what systemd expects of one.
 
 use super::{READY_TO_ACCEPT, is_sound, log_of_postgres, make_table, starts_of_postgres, visit};
+use crate::image::MAJOR;
 use crate::machine::{Machine, words};
 use crate::seconds;
-use crate::yard::{Yard, alone, filled, play, play_with};
+use crate::yard::{Yard, alone, filled, play_with};
 use anyhow::{Context, Result, anyhow, ensure};
 use pgaa_tests::workload::token;
 use std::thread::sleep;
 
 #[test]
 fn three_machines_become_one_mesh() -> Result<()> {
-    play(3, |yard| {
+    play_with(3, filled("user-data")?, |yard| {
         yard.switch_on()?;
         let all: Vec<&Machine> = yard.machines().iter().collect();
         yard.await_mesh(seconds(120), &all)?;
@@ -41,14 +42,17 @@ fn three_machines_become_one_mesh() -> Result<()> {
 /// which keeps it out of the user-data.
 #[test]
 fn the_service_is_what_systemd_expects_of_one() -> Result<()> {
-    let without_token = alone(&filled("user-data-credential")?);
+    let without_token = alone(&filled("user-data-credential")?)
+        .replace("[postgres]\n", "[postgres]\n      owner = \"shop\"\n");
     play_with(1, without_token, |yard| {
         let [machine] = yard.each()?;
         machine.hand_over("pgaa.token", &token(1));
+        machine.hand_over("pgaa.owner-password", "a secret");
         yard.switch_on()?;
         yard.await_mesh(seconds(120), &[machine])?;
         // The mesh is there before systemd has seen that PostgreSQL is.
         yard.eventually(seconds(60), "the boot is done", || is_sound(machine))?;
+        machine.shell("PGPASSWORD='a secret' psql -h localhost -U shop -c 'select'")?;
         hardened(machine)?;
         read_socket_is_for_its_group(machine)?;
         a_killed_server_comes_back(yard, machine)?;
@@ -181,7 +185,7 @@ fn read_socket_is_for_its_group(machine: &Machine) -> Result<()> {
 /// Debian's unit alone would leave a postmaster that was killed where it is. One that its owner
 /// has stopped stays down: he may be restoring a backup.
 fn a_killed_server_comes_back(yard: &Yard, machine: &Machine) -> Result<()> {
-    let unit = "postgresql@15-main";
+    let unit = &format!("postgresql@{MAJOR}-main");
     let arguments = ["kill", "--kill-who=main", "--signal=KILL", unit];
     machine.run("systemctl", &arguments)?;
     yard.eventually(seconds(30), "the killed server is back", || {
@@ -190,10 +194,13 @@ fn a_killed_server_comes_back(yard: &Yard, machine: &Machine) -> Result<()> {
         is_sound(machine)
     })?;
     yard.await_mesh(seconds(30), &[machine])?;
-    let stop = ["--skip-systemctl-redirect", "15", "main", "stop"];
+    let stop = ["--skip-systemctl-redirect", &MAJOR, "main", "stop"];
     machine.try_run_as("postgres", "pg_ctlcluster", &stop)?;
     yard.eventually(seconds(30), "the stopped server was looked at", || {
-        let looked = machine.journal(&["--unit=pgaa-crashed@15-main", "JOB_RESULT=done"])?;
+        let looked = machine.journal(&[
+            &format!("--unit=pgaa-crashed@{MAJOR}-main"),
+            "JOB_RESULT=done",
+        ])?;
         ensure!(looked.len() == 2, "{} times", looked.len());
         Ok(())
     })?;
@@ -246,7 +253,10 @@ fn a_restart_lets_transactions_end(yard: &Yard, machine: &Machine) -> Result<()>
     let restart = std::thread::scope(|scope| {
         let application = scope.spawn(|| machine.application_sql(transaction));
         sleep(seconds(1));
-        machine.run("systemctl", &["restart", "postgresql@15-main"])?;
+        machine.run(
+            "systemctl",
+            &["restart", &format!("postgresql@{MAJOR}-main")],
+        )?;
         let ended = application.join();
         ended.map_err(|_| anyhow!("the application panicked"))?
     });
@@ -271,8 +281,13 @@ fn only_what_is_no_node_is_sealed(machine: &Machine) -> Result<()> {
     let checked = machine.try_run("pgaa-agent", &["image", "check"])?;
     let said = words(&checked.stderr);
     ensure!(checked.status.code() == Some(1), "{said}");
-    ensure!(said.contains("pg_dropcluster --stop 15 main"), "{said}");
+    ensure!(
+        said.contains(&format!("pg_dropcluster --stop {MAJOR} main")),
+        "{said}"
+    );
     machine
-        .shell("pg_dropcluster --stop 15 main; pgaa-agent image check")
+        .shell(&format!(
+            "pg_dropcluster --stop {MAJOR} main; pgaa-agent image check"
+        ))
         .map(drop)
 }

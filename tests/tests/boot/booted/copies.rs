@@ -11,7 +11,7 @@ use pgaa_core::status::StatusReport;
 
 /// What a copy tells its operator to do, as far as it can be typed here.
 const BECOME_ANOTHER: &str = "systemctl stop pgaa-agent && pgaa-agent image prepare || \
-                              pg_dropcluster --stop 15 main && pgaa-agent image check";
+                              pg_dropcluster --stop $(ls /etc/postgresql) main && pgaa-agent image check";
 
 #[test]
 fn a_clone_of_a_running_member_is_refused() -> Result<()> {

@@ -3,19 +3,13 @@
 //! replicate without.
 
 use super::{is_sound, make_table, visit};
-use crate::image::postgres_minors;
+use crate::image::{MAJOR, postgres_minors};
 use crate::machine::Machine;
 use crate::seconds;
 use crate::yard::{Yard, play_with, user_data};
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::Path;
-
-/// The first server of version 15 that knows the setting, as `server_version_num` has it.
-const KNOWS_THE_SETTING: u32 = 150_019;
-
-/// Where our settings lie.
-const CONF: &str = "/etc/postgresql/15/main/conf.d/90-pgaa.conf";
 
 #[test]
 fn another_minor_of_postgresql_replicates_on() -> Result<()> {
@@ -60,9 +54,10 @@ fn goes_to(yard: &Yard, machine: &Machine, minor: &Path) -> Result<()> {
         ensure!(state == "inactive", "its installation is {state}");
         is_sound(machine)
     })?;
-    let number: u32 = machine.sql("show server_version_num")?.parse()?;
-    let set = machine.run("grep", &["--count", "^output_plugin_libraries", CONF]);
-    let wanted = number >= KNOWS_THE_SETTING;
+    let number = machine.sql("show server_version_num")?;
+    let file = format!("/etc/postgresql/{MAJOR}/main/conf.d/90-pgaa.conf");
+    let set = machine.run("grep", &["--count", "^output_plugin_libraries", &file]);
+    let wanted = machine.sql("show output_plugin_libraries").is_ok();
     eprintln!("           {number}, the setting is there: {}", set.is_ok());
     ensure!(set.is_ok() == wanted, "server {number}, setting {set:?}");
     Ok(())

@@ -2,6 +2,7 @@
 
 mod assembly;
 mod copies;
+mod examples;
 mod growth;
 mod minors;
 mod package;

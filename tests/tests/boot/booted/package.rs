@@ -2,7 +2,7 @@
 //! founder with its data afterwards, upgraded, removed; PostgreSQL serves throughout.
 
 use super::{all_hold_the_load, begin_load, end_load, is_sound, make_table, starts_of_postgres};
-use crate::image::package;
+use crate::image::{MAJOR, package};
 use crate::machine::Machine;
 use crate::seconds;
 use crate::yard::{Yard, play, play_with};
@@ -21,10 +21,10 @@ fn an_existing_server_keeps_what_it_has() -> Result<()> {
         let [a] = yard.each()?;
         yard.switch_on()?;
         is_inert(yard, a)?;
-        a.shell(
-            "pg_createcluster 15 main >/dev/null; systemctl start postgresql@15-main\n\
+        a.shell(&format!(
+            "pg_createcluster {MAJOR} main >/dev/null; systemctl start postgresql@{MAJOR}-main\n\
              cd /; runuser -u postgres -- createdb shop",
-        )?;
+        ))?;
         a.sql("create table visit (who text primary key); insert into visit values ('old')")?;
         becomes_founder(yard, a)?;
         settings_are_kept_right(a)?;
@@ -101,7 +101,7 @@ fn is_inert(yard: &Yard, machine: &Machine) -> Result<()> {
     ensure!(asked.status.code() == Some(3), "{asked:?}");
     machine
         .shell(
-            "test ! -e /var/lib/pgaa/node.json; test ! -e /etc/postgresql/15\n\
+            "test ! -e /var/lib/pgaa/node.json; test ! -e /etc/postgresql/*/main\n\
              for file in /usr/share/pgaa/*-data*; do cloud-init schema --config-file $file; done\n\
              render() { pgaa-agent cloud-init render --name books --bootstrap-expect 3 --seeds db.example.org \
                  \"$@\" >rendered; cloud-init schema --config-file rendered; \
@@ -158,10 +158,10 @@ fn becomes_founder(yard: &Yard, machine: &Machine) -> Result<()> {
 /// A minor version that knows `output_plugin_libraries` needs it; the probe before each start
 /// sees to it. Taken out by hand, as if written under a version that does not know it.
 fn settings_are_kept_right(machine: &Machine) -> Result<()> {
-    machine.shell(
-        "sed -i '/^output_plugin_libraries/d' /etc/postgresql/15/main/conf.d/90-pgaa.conf\n\
-         systemctl restart postgresql@15-main",
-    )?;
+    machine.shell(&format!(
+        "sed -i '/^output_plugin_libraries/d' /etc/postgresql/{MAJOR}/main/conf.d/90-pgaa.conf\n\
+         systemctl restart postgresql@{MAJOR}-main",
+    ))?;
     let set = machine.sql("show output_plugin_libraries")?;
     ensure!(set.contains("pglogical_output"), "it is {set:?}");
     Ok(())
@@ -191,12 +191,14 @@ fn is_removed(machine: &Machine) -> Result<()> {
     let purged = machine.run("dpkg", &["--purge", "pgaa-agent"])?;
     for left in [
         "/var/lib/pgaa",
-        "/etc/postgresql/15/main/conf.d/90-pgaa.conf",
+        &format!("/etc/postgresql/{MAJOR}/main/conf.d/90-pgaa.conf"),
     ] {
         let told = format!("left in place, because PostgreSQL uses it: {left}");
         ensure!(purged.contains(&told), "{purged}");
     }
-    machine.shell("test ! -e /etc/pgaa; systemctl restart postgresql@15-main")?;
+    machine.shell(&format!(
+        "test ! -e /etc/pgaa; systemctl restart postgresql@{MAJOR}-main"
+    ))?;
     machine.sql("show pgaa.module_version; update visit set who = who")?;
     ensure!(machine.sql("select count(*) from visit")? == "2");
     is_sound(machine)

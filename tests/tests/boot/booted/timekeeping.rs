@@ -2,13 +2,12 @@
 //! No machine here can set a clock.
 
 use super::trouble::has_said;
-use crate::image::in_checkout;
+use crate::image::script;
 use crate::machine::Machine;
 use crate::seconds;
 use crate::yard::{Yard, alone, play_with, user_data};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict};
-use pgaa_tests::command::{clean, run};
 use std::path::Path;
 
 /// Before cloud-init's other stages: the image turns out to have no NTP client.
@@ -27,7 +26,7 @@ fn an_image_without_a_time_daemon_gets_one_and_timesyncd_is_one() -> Result<()> 
     play_with(1, user_data, |yard| {
         let [machine] = yard.each()?;
         machine.write("usr/local/bin/apt-get", APT)?;
-        let timesyncd = run(&mut clean(in_checkout(".ci/timesyncd")))?;
+        let timesyncd = script(".ci/timesyncd", &[])?;
         machine.place(Path::new(timesyncd.trim()), "srv/timesyncd.deb")?;
         machine.place(
             Path::new(env!("CARGO_BIN_EXE_pgaa-timeserver")),

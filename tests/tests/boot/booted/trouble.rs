@@ -2,6 +2,7 @@
 //! docs/troubleshooting.md promises these.
 
 use super::is_sound;
+use crate::image::MAJOR;
 use crate::machine::Machine;
 use crate::seconds;
 use crate::yard::{Yard, play_with, user_data};
@@ -120,7 +121,9 @@ fn postgres_is_missing(yard: &Yard, machine: &Machine) -> Result<()> {
     machine.shell(
         "sed -i 's/_expct/_expect/' /etc/pgaa/agent.toml; systemctl start --no-block pgaa-agent",
     )?;
-    let says = ["apt install postgresql-15 postgresql-15-pglogical"];
+    let says = [&*format!(
+        "apt install postgresql-{MAJOR} postgresql-{MAJOR}-pglogical"
+    )];
     yard.eventually(seconds(60), "the missing PostgreSQL is named", || {
         has_failed(machine, "pgaa-provision", "1", &says)?;
         let state = machine.property("pgaa-agent", "ActiveState")?;

@@ -10,6 +10,7 @@ use pgaa_agent::postgres::server::{Server, Status, StopMode};
 use pgaa_agent::trust::credentials::TlsFiles;
 use pgaa_core::ids::NodeId;
 use pgaa_tests::command::{as_server, clean, run, server_directory, server_file};
+use pgaa_tests::server::{SERVER_BIN, SERVER_MAJOR};
 use std::fs;
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -17,8 +18,6 @@ use std::process::Command;
 use tempfile::TempDir;
 use uuid::Uuid;
 
-/// Where the server's programs lie.
-pub const BIN: &str = "/usr/lib/postgresql/15/bin";
 /// A database whose name needs quoting wherever it goes.
 const DATABASE: &str = "shop, \"all\"";
 
@@ -44,7 +43,9 @@ impl Place {
         let directory = Place::directory()?;
         let name = format!("pgaatest{}", std::process::id());
         let data = directory.path().join("data");
-        let layout = format!("data_dir = {data:?}\nconfig_dir = \"/etc/postgresql/15/{name}\"\n");
+        let layout = format!(
+            "data_dir = {data:?}\nconfig_dir = \"/etc/postgresql/{SERVER_MAJOR}/{name}\"\n"
+        );
         Place::with(directory, &layout, Some(name))
     }
 
@@ -67,7 +68,7 @@ impl Place {
             "[cluster]\nname = \"shop\"\nbootstrap_expect = 1\nseeds = [\"127.0.0.1\"]\n\
              [network]\nlisten = \"127.0.0.1\"\n\
              [paths]\nstate_dir = {:?}\nrun_dir = {:?}\n\
-             [postgres]\ndatabase = {DATABASE:?}\nbin_dir = {BIN:?}\nsocket_dir = {:?}\n\
+             [postgres]\ndatabase = {DATABASE:?}\nbin_dir = {SERVER_BIN:?}\nsocket_dir = {:?}\n\
              port = {port}\n{layout}",
             at("state"),
             at("run"),
@@ -300,7 +301,7 @@ impl Drop for Place {
             Err(error) => eprintln!("the server can't be stopped: {error}"),
         }
         if let Some(name) = &self.debian {
-            let dropped = run(clean("pg_dropcluster").args(["15", name]));
+            let dropped = run(clean("pg_dropcluster").args([&*SERVER_MAJOR, name]));
             if let Err(error) = dropped {
                 eprintln!("the cluster is still there: {error}");
             }

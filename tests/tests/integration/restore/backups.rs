@@ -6,7 +6,8 @@ use crate::seconds;
 use anyhow::{Result, ensure};
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{as_server, run, server_directory};
-use pgaa_tests::node::{DATABASE, Node, SERVER_BIN};
+use pgaa_tests::node::{DATABASE, Node};
+use pgaa_tests::server::SERVER_BIN;
 use std::path::Path;
 
 /// Configures one posix repository, in the first node's directory, for these nodes; they must not
