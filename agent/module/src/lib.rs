@@ -13,6 +13,7 @@ mod generated;
 mod internal_trigger;
 mod mesh_settings;
 mod native;
+mod origin;
 mod own_function;
 mod parameters;
 mod row;
@@ -56,6 +57,7 @@ pub extern "C-unwind" fn _PG_init() {
     mesh_settings::install();
     #[cfg(feature = "pg15")]
     supervisor::install();
+    origin::install();
     worker::install();
     changes::install();
     native::install();

@@ -4,7 +4,7 @@
 
 use crate::confine::scope;
 use crate::row::bytes;
-use crate::{parameters, worker};
+use crate::{origin, parameters, worker};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, GucContext, GucSource};
 use std::cell::Cell;
@@ -66,6 +66,7 @@ extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *
     }
     let is_worker = is_mesh_worker();
     if is_worker || scope::is_mesh_process() || is_mesh_sender() {
+        origin::guard();
         restore_server_values();
         let in_workers = PINNED_IN_WORKERS.iter().filter(|_| is_worker);
         PINNED_EVERYWHERE.iter().chain(in_workers).for_each(pin);

@@ -109,11 +109,7 @@ async fn pass_in(
     passed: &Passed,
 ) -> Result<BTreeSet<String>, SqlError> {
     session.begin().await?;
-    let applying = sql!("applying_session");
-    let end = PgLsn::from(passed.end.0);
-    session
-        .row(&applying, &[&name, &end, &passed.at_us])
-        .await?;
+    session.row(&sql!("applying_session"), &[&name]).await?;
     let sql = sql!("subscription_position");
     let row = session.row(&sql, &[&name]).await?;
     let position: PgLsn = column(sql.name, &row, 0)?;
@@ -146,6 +142,10 @@ async fn pass_in(
         Some((rows, _)) => insert_all(session, rows, &inserts).await?,
         None => BTreeSet::new(),
     };
+    let (sql, end) = (sql!("applying_position"), PgLsn::from(passed.end.0));
+    session
+        .rows_by(WHAT, sql.text, &[&end, &passed.at_us])
+        .await?;
     session.commit().await?;
     Ok(full)
 }
