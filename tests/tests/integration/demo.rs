@@ -8,7 +8,7 @@ use pgaa_agent::clock::Clocks;
 use pgaa_core::status::StatusReport;
 use pgaa_tests::cluster::agent_binary;
 use pgaa_tests::command::{clean, failure, output, run};
-use pgaa_tests::server::SERVER_BIN;
+use pgaa_tests::server::{SERVER_BIN, SERVER_MAJOR};
 use pgaa_tests::stale::{RunLock, lock, run_directory, run_name, sweep};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -295,7 +295,12 @@ fn lives_and_goes(caller: &Caller) -> Result<()> {
                  node text not null, at timestamptz not null default now())";
     sql(&nodes[0], table)?;
     replicates(caller, &nodes, 0)?;
-    sql(&nodes[1], VIEWS)?;
+    // Since PostgreSQL 17 the query of a materialized view doesn't have the session's search path.
+    let own_path = match &*SERVER_MAJOR {
+        "15" | "16" => "stable",
+        _ => "stable set search_path = public",
+    };
+    sql(&nodes[1], &VIEWS.replace("stable", own_path))?;
     let socket = nodes[0]["socket"].as_str().context("no socket")?;
     caller.call(&["--socket", socket, "node", "restart"])?;
     caller.call(&["--socket", socket, "wait", "--for=converged"])?;

@@ -148,7 +148,7 @@ fn configure(node: &Node) -> Result<()> {
     );
     let text = fs::read_to_string(node.config_file())?;
     let postgres = format!(
-        "[postgres]\nclients = [\"10.77.0.0/24\"]\nrestart_command = [\"sh\", \"-c\", {command:?}]\n"
+        "[postgres]\nclients = [\"10.77.0.14/32\"]\nrestart_command = [\"sh\", \"-c\", {command:?}]\n"
     );
     let text = text.replace("[postgres]\n", &postgres);
     server_file(&node.config_file(), &text, 0o644)?;
@@ -589,7 +589,7 @@ fn several_hosts(members: &[&Node], host: &Node) -> Result<()> {
         .map(|node| node.address().to_string())
         .collect();
     let url = format!(
-        "postgresql://{APPLICATION}@{}/{DATABASE}?target_session_attrs=read-write&connect_timeout=3",
+        "postgresql://{APPLICATION}@{}/{DATABASE}?target_session_attrs=read-write&connect_timeout=3&sslmode=disable",
         addresses.join(",")
     );
     let mut command = host.application(host, "psql");

@@ -119,14 +119,17 @@ fn everything_travels(cluster: &Cluster, a: &Node, b: &Node) -> Result<()> {
         "r.rolname = 'app' and r.rolpassword like 'SCRAM-SHA-256$%'",
     )?;
     // And back, item by item, by an ordinary role.
-    b.sql("alter role app createrole")?;
+    // Since PostgreSQL 16 that takes the admin option, and only the grantor revokes (see `grantors`).
+    b.sql(&format!(
+        "alter role app createrole; grant {HOSTILE} to app with admin option"
+    ))?;
     b.application_sql(&format!(
         "alter role {HOSTILE} nologin password null valid until 'infinity' connection limit -1;
-         revoke staff from {HOSTILE};
          create role clerk login password 'x'"
     ))?;
     b.sql(&format!(
-        "alter role {HOSTILE} reset all;
+        "revoke staff from {HOSTILE}; revoke {HOSTILE} from app;
+         alter role {HOSTILE} reset all;
          alter role {HOSTILE} in database {db} reset all;
          alter database {db} reset work_mem;
          alter role all reset my.variable",

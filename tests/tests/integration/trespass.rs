@@ -94,11 +94,11 @@ const TRICKS: &[(&str, &str, &str)] = &[
     ),
     (
         "a foreign key through a cast",
-        "create table public.words (id text primary key, n int);
+        "create table public.words (id bytea primary key, n int);
          create type spy.word as enum ('one', 'two');
-         create function spy.word_text(x spy.word) returns text immutable language plpgsql as
-             $$ begin perform spy.note('implicit cast'); return x::pg_catalog.varchar; end $$;
-         create cast (spy.word as text) with function spy.word_text(spy.word) as implicit;
+         create function spy.word_bytes(x spy.word) returns bytea immutable language plpgsql as
+             $$ begin perform spy.note('implicit cast'); return x::pg_catalog.varchar::pg_catalog.bytea; end $$;
+         create cast (spy.word as bytea) with function spy.word_bytes(spy.word) as implicit;
          create table public.users (id int primary key, n int, word spy.word references public.words);",
         "insert into public.words values ('one', 1), ('two', 2);
          insert into public.users values (1, 1, 'one'), (2, 2, 'two')",

@@ -19,7 +19,7 @@ const PASSWORD_IN_URL: &str = "it%27s%2520a%3Asecret";
 const NOTHING: &str = "#cloud-config\n{}\n";
 
 /// One of each kind of table for which the mesh adds something to the catalogs.
-const SCHEMA: &str = "create table orders (id serial primary key, node inet, twice int generated always as (2 * id) stored,
+const SCHEMA: &str = "create table orders (id serial primary key, node inet, negated int generated always as (-id) stored,
         place int unique deferrable);
     create table notes (body text)";
 const ORDER: &str = "insert into orders (node) values (inet_server_addr()) returning node";
@@ -226,7 +226,7 @@ fn the_uninstall_guide_leaves_a_plain_server_with_the_data() -> Result<()> {
         }
         let used = format!(
             "alter table orders add note text; update notes set body = 'new'; {ORDER};
-             select count(*), min(body) from orders, notes where twice = 2 * id"
+             select count(*), min(body) from orders, notes where negated = -id"
         );
         let found = psql(b, &url, &used)?;
         ensure!(found == format!("{}\n2|new", NODES[0]), "{found}");

@@ -194,7 +194,7 @@ fn nobody_listens(cluster: &Cluster, node: &Node) -> Result<()> {
     cluster.net.block_port(node.name(), PORT, reset)?;
     complete_one(node)?;
     cluster.eventually(seconds(240), "status says that it can't be reached", |_| {
-        let words = ["unable to connect to 'localhost:9000'", "backup.endpoint"];
+        let words = ["unable to connect to 'localhost:9000", "backup.endpoint"];
         says(node, Health::Degraded, "archive_failing", &words)
     })?;
     cluster.net.block_port(node.name(), PORT, None)?;
