@@ -91,13 +91,16 @@ fn tables_without_a_primary_key_replicate_in_full_and_are_copied() -> Result<()>
                 "the stream alone was not enough: {helped}"
             );
         }
-        let dump = run(b
-            .application(b, "pg_dump")
-            .args(["--schema-only", "--schema=public"]))?;
-        ensure!(
-            !dump.contains("pgaa") && dump.matches("REPLICA IDENTITY").count() == 1,
-            "{dump}"
-        );
+        // A generated column keeps its guard until no late row can arrive.
+        cluster.eventually(crate::RECOVERY_MAX, "the dump has nothing of ours", |_| {
+            let mut pg_dump = b.application(b, "pg_dump");
+            let dump = run(pg_dump.args(["--schema-only", "--schema=public"]))?;
+            ensure!(
+                !dump.contains("pgaa") && dump.matches("REPLICA IDENTITY").count() == 1,
+                "{dump}"
+            );
+            Ok(())
+        })?;
         join_under_load(cluster, all)?;
         c.application_sql("delete from member where team = 3; update captured set v = 'c'")?;
         await_rows(cluster, &all, "member", "(,7)")?;
