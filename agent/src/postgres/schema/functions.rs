@@ -132,6 +132,18 @@ mod tests {
         }
     }
 
+    /// PostgreSQL would choose between two of one name by the types of the arguments, without an error.
+    #[test]
+    fn no_function_is_overloaded() {
+        let mut names = std::collections::BTreeSet::new();
+        for file in FILES.iter().chain(MODULE_FILES) {
+            for rest in file.text.split("CREATE OR REPLACE FUNCTION pgaa.").skip(1) {
+                let name = rest.split('(').next().unwrap();
+                assert!(names.insert(name), "{}: pgaa.{name}", file.name);
+            }
+        }
+    }
+
     /// Otherwise a fix to it would reach no existing database.
     #[test]
     fn every_function_of_a_migration_has_a_file_or_is_retired() {

@@ -1,7 +1,7 @@
 -- The statements that show and decide an incident. Each runs as the owner of its table, and has all values as literals.
 
 -- The condition for the row with this key, in a table with the alias t.
-CREATE OR REPLACE FUNCTION pgaa.key_condition(relation regclass, key text[]) RETURNS text LANGUAGE sql STABLE AS $function$
+CREATE OR REPLACE FUNCTION pgaa.row_condition(relation regclass, key text[]) RETURNS text LANGUAGE sql STABLE AS $function$
 SELECT pg_catalog.string_agg(pg_catalog.format('t.%I = %L', a.attname, key[k.place]), ' AND ')
   FROM pg_catalog.pg_index AS x
  CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS k(attnum, place)
@@ -21,7 +21,7 @@ BEGIN
                CASE incident.kind WHEN 'removed' THEN 'INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES (%s)'
                                   ELSE 'UPDATE ONLY %s AS t SET (%s) = ROW(%s) WHERE %s' END,
                target, pg_catalog.string_agg(pg_catalog.quote_ident(v.key), ', '),
-               pg_catalog.string_agg(pg_catalog.quote_nullable(v.value), ', '), pgaa.key_condition(target, incident.key))
+               pg_catalog.string_agg(pg_catalog.quote_nullable(v.value), ', '), pgaa.row_condition(target, incident.key))
       FROM (SELECT n.key, n.value FROM pg_catalog.json_each_text(changes) AS n
              UNION ALL
             SELECT l.key, l.value
@@ -42,7 +42,7 @@ BEGIN
     SELECT pg_catalog.pg_get_userbyid(c.relowner)::text,
            pg_catalog.format('UPDATE %s AS c SET %s FROM %s AS t WHERE %s AND %s AND NOT EXISTS (SELECT FROM %3$s AS p WHERE %6$s)',
                c.oid::regclass, pg_catalog.string_agg(pg_catalog.format('%I = t.%I', f.attname, r.attname), ', '),
-               target, pgaa.key_condition(target, incident.other_key),
+               target, pgaa.row_condition(target, incident.other_key),
                pg_catalog.string_agg(pg_catalog.format('c.%I = %L', f.attname, incident.lost_row ->> r.attname::text), ' AND '),
                pg_catalog.string_agg(pg_catalog.format('c.%I = p.%I', f.attname, r.attname), ' AND '))
       FROM pg_catalog.pg_constraint AS k
