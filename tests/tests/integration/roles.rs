@@ -333,8 +333,15 @@ fn a_node_is_down(cluster: &Cluster, [a, b]: [&Node; 2], c: &Node) -> Result<()>
     equal(cluster, "a setting is on three nodes", &[b, a, c])?;
     c.stop_agent()?;
     c.stop_postgres()?;
-    a.sql("alter role visitor rename to guest; alter role guest password 'two'; drop role late")?;
-    b.sql("create role night in role staff; alter role night set work_mem to '3MB'")?;
+    let write = |node: &Node, sql: &str| node.sql(&format!("set transaction read write; {sql}"));
+    write(
+        a,
+        "alter role visitor rename to guest; alter role guest password 'two'; drop role late",
+    )?;
+    write(
+        b,
+        "create role night in role staff; alter role night set work_mem to '3MB'",
+    )?;
     equal(cluster, "the others go on", &[a, b])?;
     c.start_postgres()?;
     c.start_agent()?;
@@ -342,9 +349,10 @@ fn a_node_is_down(cluster: &Cluster, [a, b]: [&Node; 2], c: &Node) -> Result<()>
         ensure!(a.sql(ROLES)? == c.sql(ROLES)?);
         Ok(())
     })?;
-    a.sql(&format!(
-        "alter database {database} reset default_transaction_read_only"
-    ))?;
+    write(
+        a,
+        &format!("alter database {database} reset default_transaction_read_only"),
+    )?;
     equal(cluster, "the setting is gone", &[a, b, c])?;
     logs_in(a, c, "guest", "two")
 }

@@ -17,12 +17,15 @@ fn what_a_new_server_refuses_is_named_before_it_joins() -> Result<()> {
         )?;
         let (said, worked) = check(node)?;
         ensure!(worked && said.contains("works on PostgreSQL"), "{said}");
-        // A dump is restored with an empty search path, where this function finds no other one.
         node.application_sql(
             "create function public.tax(int) returns int immutable language sql as 'select $1 / 5';
-             create function public.gross(int) returns int immutable language sql as 'select $1 + tax($1)'",
+             create function public.gross(int) returns int immutable language sql as 'select $1 + public.tax($1)'",
         )?;
         node.sql("create index bills_by_gross on public.bills (public.gross(cents))")?;
+        // A dump is restored with an empty search path, where this function finds no other one.
+        node.application_sql(
+            "create or replace function public.gross(int) returns int immutable language sql as 'select $1 + tax($1)'",
+        )?;
         let (said, worked) = check(node)?;
         ensure!(!worked, "{said}");
         for words in ["bills_by_gross", "function tax(integer) does not exist"] {

@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::{play, play_unstarted};
+use pgaa_tests::server::SERVER_MAJOR;
 use std::thread;
 
 /// `doubled` is older than the view that it reads. `checked()` needs the search path of whoever refreshes.
@@ -57,6 +58,10 @@ fn a_refresh_reaches_all_nodes_also_from_one_that_is_cut_off() -> Result<()> {
             c.assembled_among(&[a, b])
         })?;
         a.application_sql(SCHEMA)?;
+        // Since PostgreSQL 17 a refresh doesn't have the session's search path.
+        if !matches!(&*SERVER_MAJOR, "15" | "16") {
+            a.application_sql("alter function shop.checked() set search_path = shop")?;
+        }
         a.application_sql("insert into shop.sale values (1, 1); select refresh_all()")?;
         await_total(cluster, &[a, b], 1)?;
         cluster.boot(&[c])?;
