@@ -22,7 +22,7 @@ const KEPT: [&[u8]; 4] = [
 /// Custom settings that configure our own code.
 const OWN_PREFIXES: [&[u8]; 3] = [b"pgaa.", b"pglogical.", b"plpgsql."];
 
-/// The configuration files can't set these either. Sessions and senders get them from `postgres/pinned.rs`.
+/// The configuration files can't set these either. Sessions and senders get them from `postgres/client/pinned.rs`.
 const PINNED_IN_WORKERS: &[(&CStr, &CStr)] = &[
     (c"default_transaction_deferrable", c"off"),
     (c"default_transaction_isolation", c"read committed"),

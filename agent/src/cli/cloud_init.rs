@@ -7,7 +7,7 @@ use super::exit::{CommandFailure, Exit};
 use super::terminal::print;
 use crate::config;
 use crate::durable;
-use crate::postgres::owner_password::Verifier;
+use crate::postgres::instance::owner_password::Verifier;
 use crate::trust::JoinToken;
 use anyhow::Context;
 use std::io::Write;

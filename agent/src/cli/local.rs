@@ -8,7 +8,7 @@ use crate::clock;
 use crate::config::{self, Loaded};
 use crate::image::Image;
 use crate::postgres;
-use crate::postgres::owner_password::Verifier;
+use crate::postgres::instance::owner_password::Verifier;
 use anyhow::Context;
 use clap::CommandFactory;
 use clap_complete::Shell;
@@ -152,7 +152,7 @@ pub fn before_start(global: &Global, instance: &str) -> Result<Exit, CommandFail
         return Ok(Exit::Ok);
     }
     let Loaded { settings, .. } = session::load(global)?;
-    let done = postgres::provision::refresh(&settings, instance);
+    let done = postgres::instance::provision::refresh(&settings, instance);
     for line in done.context("the settings can't be kept right")? {
         print(&format!("{line}\n"))?;
     }

@@ -4,7 +4,7 @@ use super::args::Output;
 use super::exit::{CommandFailure, Exit};
 use super::render::clean;
 use super::terminal::print;
-use crate::postgres::trial::{Trial, try_structure};
+use crate::postgres::instance::upgrade_check::{Trial, try_structure};
 use std::fmt::Write;
 
 /// `upgrade check`

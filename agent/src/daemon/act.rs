@@ -335,8 +335,9 @@ pub(super) async fn write_settings(node: &Arc<Node>) -> anyhow::Result<()> {
 /// Has the server load this agent's module at its next start.
 pub(super) async fn upgrade_module(node: &Node) -> anyhow::Result<()> {
     let settings = node.settings.clone();
-    let changed =
-        tokio::task::spawn_blocking(move || postgres::provision::upgrade_module(&settings));
+    let changed = tokio::task::spawn_blocking(move || {
+        postgres::instance::provision::upgrade_module(&settings)
+    });
     if changed.await?? {
         // A server that is down reads the settings when it starts.
         let _ = node.postgres.reload_conf().await;

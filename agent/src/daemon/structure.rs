@@ -4,7 +4,7 @@
 use super::circle::Circle;
 use crate::events::Severity;
 use crate::peer::{CompareAnswer, CompareAsk};
-use crate::postgres::deparsed::{has_expressions, normal_hash};
+use crate::postgres::rows::deparsed::{has_expressions, normal_hash};
 use pgaa_core::ids::NodeId;
 use pgaa_core::verify::{
     ComparisonFailure, Definition, PieceName, Pieces, RowHash, StructureReport, Structures,

@@ -5,7 +5,7 @@
 use super::place::{DemoDirectory, NodePlace};
 use super::state::DemoState;
 use super::watch::NodeFailed;
-use crate::postgres::owner::Owner;
+use crate::postgres::instance::owner::Owner;
 use anyhow::Error;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -10,7 +10,7 @@ use super::processes::Mark;
 use super::progress::DemoProgress;
 use super::state::DemoState;
 use super::watch::{DemoGoal, LastReport, NodeFailed, stands, until};
-use crate::postgres::owner::Owner;
+use crate::postgres::instance::owner::Owner;
 use anyhow::{Error, Result};
 use std::time::Duration;
 use tokio::task::JoinSet;

@@ -21,7 +21,7 @@ mod watch;
 
 pub use interrupt::Interrupted;
 
-use crate::postgres::owner::Owner;
+use crate::postgres::instance::owner::Owner;
 use crate::trust::token::JoinToken;
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use interrupt::Interrupt;

@@ -2,7 +2,7 @@
 //!
 //! Must not start or stop anything.
 
-use crate::postgres::owner::Owner;
+use crate::postgres::instance::owner::Owner;
 use anyhow::{Context, Result, bail, ensure};
 use nix::fcntl::{Flock, FlockArg};
 use std::fs::{self, File, OpenOptions};

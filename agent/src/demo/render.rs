@@ -88,7 +88,7 @@ fn network(ports: DemoPorts) -> Table {
 mod tests {
     use super::*;
     use crate::config::{MachineFacts, Seed, Sources, load};
-    use crate::postgres::owner::Owner;
+    use crate::postgres::instance::owner::Owner;
     use pgaa_core::policy::FoundingSet;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;

@@ -167,7 +167,7 @@ impl DemoState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::postgres::owner::Owner;
+    use crate::postgres::instance::owner::Owner;
     use std::os::unix::fs::PermissionsExt;
 
     fn ports(first: u16) -> DemoPorts {

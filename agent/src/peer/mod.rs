@@ -39,7 +39,7 @@ const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 const QUESTION_BYTES_MAX: usize = 128 * 1024;
 
 /// Largest answer of a member that is taken, in bytes: a part of a large value has so many characters at
-/// most (see `postgres/rows.rs`), of four bytes each.
+/// most (see `postgres/rows/versions.rs`), of four bytes each.
 const ANSWER_BYTES_MAX: usize = 68 * 1024 * 1024;
 
 #[cfg(test)]

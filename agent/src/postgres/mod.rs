@@ -1,109 +1,64 @@
 //! The local PostgreSQL: the only place that contains SQL.
 //!
-//! Statements lie in `sql/`, one a file; names that SQL can't bind are quoted by the server's own
+//! Each folder has its statements in `sql/`, one a file; those that several share lie in the `sql/` beside this file.
+//! Names that SQL can't bind are quoted by the server's own
 //! `format('%I')`. Speaks over the Unix socket, and to another node's server only to copy from it
 //! (`source`): every node makes its own slots and subscriptions. Decides nothing.
 
-mod access;
-mod archiver;
-pub mod audit;
-mod births;
-pub mod block;
-pub mod compare;
-mod conf;
+mod backup;
+pub mod client;
 pub mod conflicts;
-pub mod conninfo;
-mod deletes;
-pub mod deparsed;
-mod digests;
-mod durability;
-mod foreign_keys;
-pub mod gate;
-pub mod hba;
-mod heartbeat;
-pub mod ident;
-mod incidents;
-mod indexes;
-mod inspect;
-mod join;
-mod keyless;
-pub mod layout;
+mod copy;
+pub mod ddl;
+pub mod instance;
 #[cfg(test)]
 mod lint;
-pub mod lock_holders;
-pub mod log_files;
-mod lost;
-mod mesh;
 pub mod module;
-pub mod needed;
 mod observe;
-pub mod owner;
-pub mod owner_password;
-mod pass;
-pub mod pinned;
 mod prepare;
-pub mod provision;
-mod purpose;
-mod queries;
-mod recovery;
-mod relay;
-mod repair;
-mod roles;
-mod rows;
+mod replication;
+pub mod rows;
 mod schema;
-mod schema_changes;
-mod schema_lease;
-mod schema_order;
-mod sequences;
-pub mod server;
-mod session;
-mod source;
-mod spool;
-mod structure;
-mod suspects;
-mod tables;
-pub mod trial;
-mod undecided;
-mod unverified;
-mod view_queue;
-mod views;
-mod way_out;
-mod wire;
 
-pub use compare::ComparedTable;
-pub use deletes::Deletes;
-pub use durability::{CommitWaits, WaitingCommit};
-pub use gate::{admit, refresh_access, set_gate};
-pub use hba::Gate;
-pub use heartbeat::Flush;
-pub use incidents::{Incident, Remedy};
-pub use inspect::Inspector;
-pub use join::{CopyInto, CopySession};
-pub use keyless::TablePart;
-pub use lost::WholeRow;
-pub use mesh::{RetiredOrigin, Slot, Subscription};
-pub use pass::Passed;
+pub use backup::recovery::{RecoveryProgress, recovery};
+pub use client::session::{ServerPlace, SqlError};
+pub use client::spool::Spool;
+pub use client::wire::{ServerRefusal, WireError};
+pub use conflicts::skip::Passed;
+pub use conflicts::undecided::CONFLICTS_SLOT;
+pub use copy::join::{CopyInto, CopySession};
+pub use copy::source::{
+    DecodedTransaction, Snapshot, SnapshotReader, Source, SourceError, SourceTable,
+};
+pub use ddl::changes::PastChange;
+pub use ddl::lease::{Bell, LeaseLook};
+pub use ddl::sequences::SequenceFix;
+pub use instance::gate::{admit, refresh_access, set_gate};
+pub use instance::hba::Gate;
+pub use instance::inspect::Inspector;
+pub use instance::provision::{archive_file, provision, standbys_file, wal_disk, write_conf};
+pub use instance::server::{Restart, is_instance, restart, start_by_systemd};
 pub use prepare::DatabaseIdentity;
-pub use provision::{archive_file, provision, standbys_file, wal_disk, write_conf};
-pub use recovery::{RecoveryProgress, recovery};
-pub use relay::RelaySlot;
+pub use replication::durability::{CommitWaits, WaitingCommit};
+pub use replication::edges::{RetiredOrigin, Slot, Subscription};
+pub use replication::heartbeat::Flush;
+pub use replication::relay::RelaySlot;
+pub use rows::compare::ComparedTable;
+pub use rows::deletes::Deletes;
+pub use rows::incidents::{Incident, Remedy};
+pub use rows::keyless::TablePart;
+pub use rows::queue::Named;
+pub use rows::unverified::UnverifiedTable;
+pub use rows::write_back::WholeRow;
 pub use schema::newest_migration;
-pub use schema_changes::PastChange;
-pub use schema_lease::{Bell, LeaseLook};
-pub use sequences::SequenceFix;
-pub use server::{Restart, is_instance, restart, start_by_systemd};
-pub use session::{ServerPlace, SqlError};
-pub use source::{DecodedTransaction, Snapshot, SnapshotReader, Source, SourceError, SourceTable};
-pub use spool::Spool;
-pub use suspects::Named;
-pub use undecided::CONFLICTS_SLOT;
-pub use unverified::UnverifiedTable;
-pub use wire::{ServerRefusal, WireError};
 
 use crate::config::Settings;
+use client::conninfo;
+use client::purpose::Purpose;
+use client::session::{self, Session, sql};
 use pgaa_core::time::Mono;
-use purpose::Purpose;
-use session::{Session, sql};
+use replication::slot_times;
+use rows::deletes;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -144,7 +99,7 @@ struct Inner {
     idle: Mutex<Idle>,
     watch: tokio::sync::Mutex<observe::Watch>,
     beat: tokio::sync::Mutex<Option<Session>>,
-    cradle: tokio::sync::Mutex<births::Cradle>,
+    cradle: tokio::sync::Mutex<slot_times::Cradle>,
     calm: tokio::sync::Mutex<deletes::Calm>,
     /// How many readings of the own deletes have begun.
     delete_readings: AtomicU64,
@@ -183,7 +138,7 @@ impl Postgres {
                 idle: Mutex::default(),
                 watch: tokio::sync::Mutex::default(),
                 beat: tokio::sync::Mutex::default(),
-                cradle: tokio::sync::Mutex::new(births::Cradle::new(settings)),
+                cradle: tokio::sync::Mutex::new(slot_times::Cradle::new(settings)),
                 calm: tokio::sync::Mutex::default(),
                 delete_readings: AtomicU64::default(),
                 readings_at_fence: AtomicU64::default(),

@@ -4,11 +4,11 @@
 //! else changes seldom are read again when a fingerprint of the system catalogues has changed,
 //! and every [`REREAD`]. Only looks.
 
-use super::audit::{self, Audit, FileRow, SettingRow};
-use super::needed::Needed;
-use super::purpose::Purpose;
-use super::session::{Session, SqlError, chain, column, sql};
-use super::tables::{self, Structure};
+use super::client::purpose::Purpose;
+use super::client::session::{Session, SqlError, chain, column, sql};
+use super::instance::audit::{self, Audit, FileRow, SettingRow};
+use super::instance::required::Needed;
+use super::replication::tables::{self, Structure};
 use super::{Postgres, ServerPlace, schema};
 use crate::clock::Clocks;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId};

@@ -3,8 +3,8 @@
 //!
 //! Must not touch anything of the user's.
 
-use super::purpose::Purpose;
-use super::session::{Session, SqlError, column, sql};
+use super::client::purpose::Purpose;
+use super::client::session::{Session, SqlError, column, sql};
 use super::{OWN_SET, Postgres, schema};
 use pgaa_core::ids::{DataEpoch, NodeId};
 use std::sync::atomic::Ordering;

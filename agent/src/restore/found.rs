@@ -9,7 +9,7 @@ use super::side::Side;
 use crate::config::Settings;
 use crate::durable;
 use crate::failpoint;
-use crate::postgres::server::{Server, Status};
+use crate::postgres::instance::server::{Server, Status};
 use crate::trust::{JoinToken, Tokens};
 use anyhow::{Context, bail};
 use pgaa_core::restore::Target;

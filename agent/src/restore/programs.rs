@@ -1,7 +1,7 @@
 //! Finds the programs of the major version of PostgreSQL that wrote a backup. No other version can start it.
 
 use crate::config::Settings;
-use crate::postgres::owner::run;
+use crate::postgres::instance::owner::run;
 use anyhow::{Context, bail};
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -2,9 +2,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pgaa_agent::postgres::block::{lines, remove, splice};
-use pgaa_agent::postgres::hba::{Gate, Who, admits_locally, gate_lines, gate_of};
-use pgaa_agent::postgres::ident::members_of;
+use pgaa_agent::postgres::instance::block::{lines, remove, splice};
+use pgaa_agent::postgres::instance::hba::{Gate, Who, admits_locally, gate_lines, gate_of};
+use pgaa_agent::postgres::instance::ident::members_of;
 
 const WHO: Who<'_> = Who {
     database: "shop",

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pgaa_agent::postgres::conf::{parse, quote, split_list};
+use pgaa_agent::postgres::instance::conf::{parse, quote, split_list};
 
 fuzz_target!(|text: &str| {
     let lines = text.lines().count();

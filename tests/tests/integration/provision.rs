@@ -5,7 +5,7 @@
 mod place;
 
 use anyhow::{Context, Result, bail, ensure};
-use pgaa_agent::postgres::provision::provision;
+use pgaa_agent::postgres::instance::provision::provision;
 use pgaa_agent::postgres::{Gate, admit, set_gate};
 use pgaa_tests::command::{as_server, clean, failure, output, run, server_directory, server_file};
 use pgaa_tests::server::SERVER_BIN;

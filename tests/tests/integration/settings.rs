@@ -3,7 +3,7 @@
 use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_agent::postgres::pinned;
+use pgaa_agent::postgres::client::pinned;
 use pgaa_tests::command::{as_server, run};
 use pgaa_tests::node::{DATABASE, Node};
 use pgaa_tests::scenario::play_unstarted;

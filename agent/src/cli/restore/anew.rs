@@ -1,8 +1,8 @@
 //! `cluster restore` and `cluster restore --join`: the whole mesh's way back, node by node.
 
-use super::super::exit::{CommandFailure, Exit};
-use super::super::terminal::print;
 use super::tell;
+use crate::cli::exit::{CommandFailure, Exit};
+use crate::cli::terminal::print;
 use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::restore::found::MeshRestore;

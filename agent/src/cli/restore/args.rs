@@ -1,6 +1,6 @@
 //! The arguments of the commands that go back in time.
 
-use super::super::args::OutputArg;
+use crate::cli::args::OutputArg;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 

@@ -15,7 +15,7 @@ use super::terminal::{page, print};
 use super::{drive, old_names, session};
 use crate::config::Settings;
 use crate::postgres::Postgres;
-use crate::postgres::owner::Owner;
+use crate::postgres::instance::owner::Owner;
 use crate::restore::diff::{Sides, TableDifferences};
 use crate::restore::{
     RestorePurpose, RestoreRequest, Scratch, Side, bring, discard_left, scratch_root,

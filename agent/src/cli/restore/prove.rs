@@ -1,10 +1,10 @@
 //! `backup verify`
 
-use super::super::args::Output;
-use super::super::exit::{CommandFailure, Exit};
-use super::super::render::proof as render;
-use super::super::terminal::{page, print};
 use super::tell;
+use crate::cli::args::Output;
+use crate::cli::exit::{CommandFailure, Exit};
+use crate::cli::render::proof as render;
+use crate::cli::terminal::{page, print};
 use crate::config::Settings;
 use crate::restore::{proof, scratch_root};
 use anyhow::Context;

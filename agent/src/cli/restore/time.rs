@@ -1,6 +1,6 @@
 //! Times as people write them.
 
-use super::super::duration::read_duration;
+use crate::cli::duration::read_duration;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};

@@ -1,9 +1,9 @@
 //! What operators ask for: who owns the backups, what there is, one now.
 
-use super::super::membership;
-use super::super::node::Node;
 use crate::backup::PgBackRest;
 use crate::control::ActOutcome;
+use crate::daemon::membership;
+use crate::daemon::node::Node;
 use crate::events::Severity;
 use anyhow::{Context, bail};
 use pgaa_core::backup::BackupKind;

@@ -1,9 +1,9 @@
 //! What the server does with its WAL: archives it, lets it go, and what is said when it can't.
 
-use super::super::act::write_settings;
-use super::super::node::Node;
 use super::{BackupKeeper, BackupMemory};
 use crate::backup::PgBackRest;
+use crate::daemon::act::write_settings;
+use crate::daemon::node::Node;
 use crate::durable;
 use crate::events::Severity;
 use crate::postgres;

@@ -2,8 +2,8 @@
 //!
 //! Works on files only; the one place here that blocks.
 
-use crate::postgres::conflicts::{Move, Position};
-use crate::postgres::log_files::{self, FileId, LogFile};
+use crate::postgres::conflicts::history::{Move, Position};
+use crate::postgres::instance::log_files::{self, FileId, LogFile};
 use pgaa_core::conflicts::digest::{LogContext, LogDigest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

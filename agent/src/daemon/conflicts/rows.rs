@@ -1,6 +1,6 @@
 //! Conflicts as rows of `pgaa.conflict_history`.
 
-use crate::postgres::conflicts::{ConflictRow, TallyRow};
+use crate::postgres::conflicts::history::{ConflictRow, TallyRow};
 use pgaa_core::conflicts::digest::{ConflictCounts, KeptConflict, LogDigest, TallyKey};
 use pgaa_core::conflicts::judge::ConflictVerdict;
 use pgaa_core::conflicts::tuple::{self, KeyPart, RowShape, TupleValue, Unclear};

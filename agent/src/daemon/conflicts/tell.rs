@@ -2,7 +2,7 @@
 
 use crate::daemon::membership;
 use crate::daemon::node::Node;
-use crate::postgres::conflicts::Wanted;
+use crate::postgres::conflicts::history::Wanted;
 use anyhow::{Context, bail};
 use pgaa_core::conflicts::report::{ConflictReport, Hot, Query, SCHEMA_VERSION, advice};
 use pgaa_core::ids::NodeId;

@@ -1,8 +1,8 @@
 //! What only a member needs that is synchronised anew: to stop its applications, to know that
 //! others have its changes, and to keep what it held.
 
-use super::super::act::set_gate;
-use super::super::node::Node;
+use crate::daemon::act::set_gate;
+use crate::daemon::node::Node;
 use crate::events::Severity;
 use crate::postgres::{Flush, Gate, Source};
 use anyhow::{Context, bail};

@@ -1,6 +1,6 @@
 //! Structure and rows, from the source's snapshot. Step 1 of the protocol.
 
-use super::super::node::Node;
+use crate::daemon::node::Node;
 use crate::events::Severity;
 use crate::postgres::{CopySession, SnapshotReader, Source, SourceTable};
 use anyhow::Context;

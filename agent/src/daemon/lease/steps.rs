@@ -1,7 +1,7 @@
 //! What a member does for the joiner that holds its lease. Each step may come twice.
 
-use super::super::membership;
-use super::super::node::Node;
+use crate::daemon::membership;
+use crate::daemon::node::Node;
 use crate::postgres::Flush;
 use pgaa_core::ids::{DataEpoch, NodeId, pglogical_node_name, subscription_name};
 use pgaa_core::join::{Lease, MemberStep, StepAnswer, relied_on};

@@ -2,10 +2,10 @@
 //!
 //! Must not decide: `pgaa_core::membership::proposer` does.
 
-use super::super::exchange;
-use super::super::node::Node;
 use super::carry_out;
 use super::votes::members;
+use crate::daemon::exchange;
+use crate::daemon::node::Node;
 use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion, PeerError, SentKeys};
 use crate::trust::keys::KeySet;
 use anyhow::{Context, bail};

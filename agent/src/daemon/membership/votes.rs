@@ -1,6 +1,6 @@
 //! This node's vote on who belongs to the cluster (see `pgaa_core::membership`), kept durably.
 
-use super::super::node::Node;
+use crate::daemon::node::Node;
 use crate::durable::{self, DurableError};
 use crate::peer::{Refusal, SentKeys};
 use crate::trust::keys::{KeySet, KeySetError};

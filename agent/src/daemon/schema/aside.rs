@@ -1,6 +1,6 @@
 //! Tells which rows a schema change of another node has taken away here, because its author didn't know them.
 
-use super::super::node::Node;
+use crate::daemon::node::Node;
 use crate::events::Severity;
 use crate::postgres::SqlError;
 use pgaa_core::status::{Finding, Health};

@@ -1,6 +1,6 @@
 //! Creates the indexes that other nodes have created with CONCURRENTLY.
 
-use super::super::node::Node;
+use crate::daemon::node::Node;
 use crate::events::Severity;
 use crate::postgres::SqlError;
 use log::warn;

@@ -4,10 +4,10 @@
 //! At rest it waits for its session to end and costs nothing. After an error it starts over by what
 //! the database shows.
 
-use super::super::node::Node;
 use super::order::{catch_up, is_absent};
 use super::tell::in_words;
 use super::votes::{answer, members, without};
+use crate::daemon::node::Node;
 use crate::events::Severity;
 use crate::postgres::Bell;
 use log::{debug, warn};

@@ -1,10 +1,10 @@
 //! Keeps the schema changes in one order when an author is cut off: gets its last ones from other members, and compares
 //! the schema where changes were run in another order. `pgaa_core::schema::order` decides.
 
-use super::super::circle::Circle;
-use super::super::conflicts::provider;
-use super::super::node::Node;
-use super::super::structure;
+use crate::daemon::circle::Circle;
+use crate::daemon::conflicts::provider;
+use crate::daemon::node::Node;
+use crate::daemon::structure;
 use crate::postgres::SqlError;
 use anyhow::{Context, Result};
 use log::{debug, warn};

@@ -1,6 +1,6 @@
 //! Gives this node another range of a sequence's values before its own one comes to an end.
 
-use super::super::node::Node;
+use crate::daemon::node::Node;
 use crate::events::Severity;
 use log::warn;
 use pgaa_core::life::Stage;

@@ -1,10 +1,10 @@
 //! What people are told of the schema lease, and what they may decide about it.
 
-use super::super::membership;
-use super::super::node::Node;
 use super::lease::replicates;
 use super::votes::{members, without};
 use crate::control::ActOutcome;
+use crate::daemon::membership;
+use crate::daemon::node::Node;
 use crate::events::Severity;
 use anyhow::{Context, bail};
 use pgaa_core::ids::NodeId;

@@ -3,7 +3,7 @@
 //! A member either helps a node to join or lets the schema change. Whoever needs both locks takes that of
 //! the joiners' lease first.
 
-use super::super::node::Node;
+use crate::daemon::node::Node;
 use crate::durable;
 use crate::peer::Refusal;
 use pgaa_core::ids::{ClusterId, NodeId};

@@ -1,9 +1,9 @@
 //! The way out when a statement of another node can't run here: this node is copied from its author.
 //! See `docs/design/failed-statements.md`.
 
-use super::super::conflicts::provider;
-use super::super::node::Node;
 use super::aside;
+use crate::daemon::conflicts::provider;
+use crate::daemon::node::Node;
 use crate::events::Severity;
 use crate::postgres::SqlError;
 use anyhow::{Context, Result};

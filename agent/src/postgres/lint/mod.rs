@@ -176,7 +176,7 @@ const CONNECTING: &[&str] = &[
 /// Who opens connections without the pinned settings, and why.
 const UNPINNED: &[(&str, &str)] = &[
     ("demo/rows.rs", "an application, as an ordinary role"),
-    ("postgres/pinned.rs", "the settings themselves"),
+    ("postgres/client/pinned.rs", "the settings themselves"),
 ];
 
 /// The files below `directory` that end so.

@@ -4,8 +4,8 @@
 use super::VERSION;
 use crate::config::Settings;
 use crate::durable::{self, DurableError};
-use crate::postgres::owner::Owner;
-use crate::postgres::provision::ProvisionError;
+use crate::postgres::instance::owner::Owner;
+use crate::postgres::instance::provision::ProvisionError;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use pgaa_core::server_module::ModuleProblem;
 use std::fs;

@@ -1,7 +1,7 @@
 //! Gives existing tables the module's trigger. New tables get it from `pgaa.replicate_tables()`.
 
-use crate::postgres::purpose::Purpose;
-use crate::postgres::session::{SqlError, column, sql};
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{SqlError, column, sql};
 use crate::postgres::{OWN_SET, Postgres};
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ impl Postgres {
             .is_some();
         if changed {
             session
-                .rows(&sql!("own_tables_into_set"), &[&OWN_SET])
+                .rows(&sql!(shared "own_tables_into_set"), &[&OWN_SET])
                 .await?;
         }
         session.commit().await?;

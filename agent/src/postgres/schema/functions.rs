@@ -6,8 +6,8 @@
 //! Many of them run in the sessions of ordinary roles. So they set what they depend on, qualify every name, and
 //! contain no backslash, whose meaning depends on `standard_conforming_strings`.
 
+use crate::postgres::client::session::{Session, Sql, SqlError, sql};
 use crate::postgres::module;
-use crate::postgres::session::{Session, Sql, SqlError, sql};
 use ring::digest::{Context, SHA256};
 
 macro_rules! files {
@@ -94,7 +94,7 @@ const MODULE_FILES: &[Sql] = files![
 /// Installs the functions unless the database has exactly these. Must run in a transaction.
 pub(super) async fn install(session: &Session) -> Result<(), SqlError> {
     let loaded = session
-        .maybe(&sql!("module_loaded"), &[&module::VERSION])
+        .maybe(&sql!(shared "module_loaded"), &[&module::VERSION])
         .await?;
     let files = [FILES, loaded.map_or(&[], |_| MODULE_FILES)].concat();
     let mut source = Context::new(&SHA256);

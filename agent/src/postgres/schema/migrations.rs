@@ -3,7 +3,7 @@
 //! Each runs once, followed by its check. A migration is never edited: `migrations/SHA256SUMS` freezes them. The
 //! functions that migrations 1 to 21 create are replaced by those of `functions` in the same transaction.
 
-use crate::postgres::session::Sql;
+use crate::postgres::client::session::Sql;
 
 /// One migration. Its number is its position in [`MIGRATIONS`], from 1.
 pub(super) struct Migration {

@@ -5,8 +5,8 @@
 mod functions;
 mod migrations;
 
-use super::purpose::Purpose;
-use super::session::{Params, Session, Sql, SqlError, column, sql};
+use super::client::purpose::Purpose;
+use super::client::session::{Params, Session, Sql, SqlError, column, sql};
 use super::{OWN_SET, Postgres};
 use migrations::MIGRATIONS;
 
@@ -47,7 +47,7 @@ pub(super) async fn supported_format(session: &Session) -> Result<u32, SqlError>
 /// triggers at any time, and an interruption has to leave the previous version whole.
 pub(super) async fn upgrade(session: &Session) -> Result<(), SqlError> {
     let found = supported_format(session).await?;
-    let (table, unfired) = (sql!("migration_table"), sql!("event_triggers_off"));
+    let (table, unfired) = (sql!("migration_table"), sql!(shared "event_triggers_off"));
     session.script(unfired.name, unfired.text).await?;
     if found == 0 {
         session.script(table.name, table.text).await?;
@@ -87,7 +87,7 @@ impl Postgres {
         let sql = sql!("upgrade_finish");
         let row = session.row(&sql, &[&self.inner.excluded_schemas]).await?;
         session
-            .rows(&sql!("own_tables_into_set"), &[&OWN_SET])
+            .rows(&sql!(shared "own_tables_into_set"), &[&OWN_SET])
             .await?;
         session.commit().await?;
         self.give_back(session);

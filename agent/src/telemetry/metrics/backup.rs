@@ -91,8 +91,8 @@ fn seconds(at: Wall) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::render;
     use crate::cli::render::fixture;
+    use crate::telemetry::metrics::render;
 
     #[track_caller]
     fn tells(text: &str, lines: &[&str]) {

@@ -36,7 +36,7 @@ fn a_machine_installs_the_package_at_its_first_boot() -> Result<()> {
         let token = machine.run("stat", &["--format=%U:%G %a", "/etc/pgaa/token"])?;
         ensure!(token == "root:postgres 640", "the token is {token}");
         machine
-            .shell("cloud-init status --wait; grep -q '^pool' /etc/chrony/chrony.conf")
+            .shell("cloud-init status --wait --long; grep -q '^pool' /etc/chrony/chrony.conf")
             .map(drop)
     })
 }

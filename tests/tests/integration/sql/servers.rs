@@ -7,7 +7,7 @@ use pgaa_agent::config::{
     PostgresSettings, Settings,
 };
 use pgaa_agent::postgres::Postgres;
-use pgaa_agent::postgres::conninfo::Remote;
+use pgaa_agent::postgres::client::conninfo::Remote;
 use pgaa_core::ids::{Name, NodeId};
 use pgaa_core::policy::{ConflictResolution, FoundingSet, Policy, SlotPolicy};
 use pgaa_tests::command::{as_server, call, run, server_directory, server_file, tail};

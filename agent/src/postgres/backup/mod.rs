@@ -1,0 +1,4 @@
+//! WAL archiving and recovery.
+
+pub(super) mod archiver;
+pub(super) mod recovery;

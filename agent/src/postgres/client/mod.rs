@@ -1,0 +1,8 @@
+//! Connections to PostgreSQL: sessions, their settings, connection strings and the wire protocol.
+
+pub mod conninfo;
+pub mod pinned;
+pub(super) mod purpose;
+pub(super) mod session;
+pub(super) mod spool;
+pub(super) mod wire;

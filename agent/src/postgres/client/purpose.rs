@@ -1,0 +1,198 @@
+//! What a session is for: how patient it is, and how the server is to behave in it. Must not know
+//! who asks.
+
+use super::pinned::{self, VIEWS_TOO, WAITS_FOR_NOBODY};
+use super::session::APPLICATION_NAME;
+use std::time::Duration;
+
+/// What a session is for, which decides how patient it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::postgres) enum Purpose {
+    /// Looking: must never wait for somebody's lock.
+    Look,
+    /// Short changes.
+    Change,
+    /// Steps that wait for other servers or for running transactions.
+    Long,
+    /// Copying whole tables: as long as it takes.
+    Copy,
+    /// Hashing a range of rows: values look the same on all nodes.
+    Compare,
+    /// Hashing whole tables: the same, for as long as it takes.
+    CompareWhole,
+    /// Reading the WAL for what it says of rows: values look the same on all nodes.
+    Decode,
+    /// Repairing rows: must never wait long for somebody's lock.
+    Repair,
+    /// The queue of the row check, which grows from nothing to millions of rows.
+    Queue,
+    /// Standing in for an apply worker.
+    Apply,
+    /// The heartbeat, whose commit needn't be flushed: a lost one is followed by the next.
+    Beat,
+    /// Writing the user's rows as an application does.
+    WriteBack,
+    /// Refreshing a materialized view, as its owner.
+    Refresh,
+    /// What was read in the log: what a crash takes back is read again.
+    Record,
+    /// The schema lease. What is published of it needn't be flushed: it reaches the disk before any
+    /// transaction that uses it.
+    Lease,
+    /// Does nothing. A transaction that needs the schema lease ends it (see `schema_lease`).
+    Bell,
+}
+
+/// How long one statement of a copy may take: building an index over a large table is one.
+const COPY_PATIENCE: Duration = Duration::from_secs(24 * 3600);
+
+struct Limits {
+    statement_ms: u64,
+    lock_ms: u64,
+}
+
+impl Purpose {
+    fn limits(self) -> Limits {
+        match self {
+            Purpose::Look => Limits {
+                statement_ms: 3_000,
+                lock_ms: 200,
+            },
+            Purpose::Change => Limits {
+                statement_ms: 10_000,
+                lock_ms: 3_000,
+            },
+            Purpose::Long => Limits {
+                statement_ms: 60_000,
+                lock_ms: 10_000,
+            },
+            Purpose::Copy | Purpose::CompareWhole => Limits {
+                statement_ms: 0,
+                lock_ms: 10_000,
+            },
+            Purpose::Compare | Purpose::Queue | Purpose::WriteBack => Limits {
+                statement_ms: 60_000,
+                lock_ms: 3_000,
+            },
+            Purpose::Decode | Purpose::Refresh => Limits {
+                statement_ms: 300_000,
+                lock_ms: 3_000,
+            },
+            Purpose::Repair => Limits {
+                statement_ms: 10_000,
+                lock_ms: 2_000,
+            },
+            Purpose::Apply => Limits {
+                statement_ms: 60_000,
+                lock_ms: 5_000,
+            },
+            Purpose::Beat => Limits {
+                statement_ms: 3_000,
+                lock_ms: 1_000,
+            },
+            Purpose::Record => Limits {
+                statement_ms: 20_000,
+                lock_ms: 3_000,
+            },
+            Purpose::Lease => Limits {
+                statement_ms: 3_000,
+                lock_ms: 2_000,
+            },
+            Purpose::Bell => Limits {
+                statement_ms: 0,
+                lock_ms: 0,
+            },
+        }
+    }
+
+    /// What `pg_stat_activity` shows.
+    pub(in crate::postgres) fn application_name(self) -> &'static str {
+        match self {
+            // The function pgaa.wake_schema_lease() finds it by this.
+            Purpose::Bell => "pgaa-agent: waits for schema changes",
+            Purpose::Look
+            | Purpose::Change
+            | Purpose::Long
+            | Purpose::Copy
+            | Purpose::Compare
+            | Purpose::CompareWhole
+            | Purpose::Decode
+            | Purpose::Repair
+            | Purpose::Queue
+            | Purpose::Beat
+            | Purpose::WriteBack
+            | Purpose::Refresh
+            | Purpose::Record
+            | Purpose::Apply
+            | Purpose::Lease => APPLICATION_NAME,
+        }
+    }
+
+    /// How long an answer is awaited: a little longer than the server's own time-out, so that
+    /// only a server that hangs altogether is given up from here.
+    pub(in crate::postgres) fn patience(self) -> Duration {
+        match self {
+            Purpose::Copy | Purpose::CompareWhole => COPY_PATIENCE,
+            Purpose::Look
+            | Purpose::Change
+            | Purpose::Long
+            | Purpose::Compare
+            | Purpose::Decode
+            | Purpose::Repair
+            | Purpose::Queue
+            | Purpose::Apply
+            | Purpose::Beat
+            | Purpose::WriteBack
+            | Purpose::Refresh
+            | Purpose::Record
+            | Purpose::Lease
+            | Purpose::Bell => Duration::from_millis(self.limits().statement_ms + 1_500),
+        }
+    }
+
+    /// The word `options` of its connection.
+    pub(in crate::postgres) fn options(self) -> String {
+        let Limits {
+            statement_ms,
+            lock_ms,
+        } = self.limits();
+        let (statement_ms, lock_ms) = (statement_ms.to_string(), lock_ms.to_string());
+        let mut own = vec![
+            ("statement_timeout", statement_ms.as_str()),
+            ("lock_timeout", lock_ms.as_str()),
+            ("idle_in_transaction_session_timeout", "20000"),
+        ];
+        if self != Purpose::Look {
+            // It commits nothing, and compares the server's settings with those that are needed.
+            own.push(WAITS_FOR_NOBODY);
+        }
+        if matches!(self, Purpose::Compare | Purpose::Queue) {
+            // Or each batch of keys would scan its whole table.
+            own.push(("random_page_cost", "1"));
+        }
+        if self == Purpose::Repair {
+            // The row stays queued until a later fence has flushed the commit.
+            own.push(("synchronous_commit", "off"));
+        }
+        own.extend(match self {
+            Purpose::Beat | Purpose::Record | Purpose::Lease => Some(("synchronous_commit", "off")),
+            // Its end is no news for the server's log.
+            Purpose::Bell => Some(("log_min_messages", "panic")),
+            // Triggers that fire for an application don't for a repair.
+            Purpose::Repair | Purpose::Apply => Some(("session_replication_role", "replica")),
+            // A server logs four lines, each with its statement, whenever somebody begins to decode
+            // WAL: the agent does so every few seconds. It reports errors itself.
+            Purpose::Decode => Some(("log_min_messages", "fatal")),
+            Purpose::Queue => Some(("plan_cache_mode", "force_custom_plan")),
+            Purpose::Refresh => Some(VIEWS_TOO),
+            Purpose::Look
+            | Purpose::Change
+            | Purpose::Long
+            | Purpose::Copy
+            | Purpose::Compare
+            | Purpose::CompareWhole
+            | Purpose::WriteBack => None,
+        });
+        pinned::options(&own)
+    }
+}

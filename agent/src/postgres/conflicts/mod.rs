@@ -1,0 +1,5 @@
+//! The history of conflicts, and transactions that can't be applied.
+
+pub mod history;
+pub(super) mod skip;
+pub(super) mod undecided;

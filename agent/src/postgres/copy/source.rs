@@ -1,0 +1,619 @@
+//! The server that a joiner copies from. Rows come by PostgreSQL's own protocol, through the agent;
+//! structure through PostgreSQL's client programs: pg_dump knows every kind of object. Both are
+//! reached by the same connection string, with the files that the server itself uses for TLS.
+//!
+//! Must not know the join protocol: `daemon::join` does.
+
+use crate::config::Settings;
+use crate::postgres::client::conninfo;
+use crate::postgres::client::pinned::{self, VIEWS_TOO};
+use crate::postgres::client::session::{APPLICATION_NAME, sql};
+use crate::postgres::client::wire::{Wire, WireError};
+use bytes::Bytes;
+use pgaa_core::ids::Lsn;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use thiserror::Error;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, Command};
+
+/// Indexes and constraints that are made side by side at most.
+const RESTORE_JOBS_MAX: usize = 4;
+
+/// How much of a program's complaints is kept, bytes.
+const COMPLAINT_MAX: u64 = 8 * 1024;
+
+/// A copy takes as long as it takes.
+const LOCK_TIMEOUT: (&str, &str) = ("lock_timeout", "30s");
+
+/// How many foreign keys are added by one run of `psql`.
+const AT_ONCE: usize = 100;
+
+/// How many objects are restored side by side, and the memory of each index build: a sixteenth of
+/// the machine's for all of them, since the server has its own already.
+fn index_builds() -> (usize, String) {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let jobs = cores.min(RESTORE_JOBS_MAX);
+    let total_mb = nix::sys::sysinfo::sysinfo().map_or(0, |info| info.ram_total() >> 20);
+    let share_mb = (total_mb / 16 / jobs as u64).clamp(64, 1024);
+    (jobs, format!("{share_mb}MB"))
+}
+
+/// The server did not do what it was asked, or a client program failed.
+#[derive(Debug, Error)]
+pub enum SourceError {
+    /// The server.
+    #[error(transparent)]
+    Wire(#[from] WireError),
+    /// It could not be run.
+    #[error("{} can't be run; is the PostgreSQL client installed there?", program.display())]
+    Run {
+        /// Which.
+        program: PathBuf,
+        /// Why not.
+        source: std::io::Error,
+    },
+    /// It ended with an error.
+    #[error("{program} failed: {complaint}")]
+    Failed {
+        /// Which.
+        program: &'static str,
+        /// What it printed.
+        complaint: String,
+    },
+    /// One of them answered something that doesn't fit.
+    #[error("{who} answered {found:?}, which is not what was asked for")]
+    Unexpected {
+        /// Which.
+        who: &'static str,
+        /// What.
+        found: String,
+    },
+}
+
+/// One replicated table of the source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SourceTable {
+    /// "schema.table"
+    pub name: String,
+    /// Its size on the source, bytes.
+    pub bytes: u64,
+    /// The statement that copies it out.
+    pub copy_out: String,
+    /// The statement that empties it here, where it is empty: what is copied in by a transaction
+    /// that has emptied the table needn't be looked at by a vacuum.
+    pub empty: String,
+    /// The statement that copies it in.
+    pub copy_in: String,
+}
+
+/// A server to copy from.
+#[derive(Debug, Clone)]
+pub struct Source {
+    bin_dir: PathBuf,
+    database: String,
+    conninfo: String,
+    local: String,
+}
+
+/// A snapshot of the source that lasts as long as this value.
+pub struct Snapshot {
+    /// Its name.
+    pub name: String,
+    /// The position of the slot that was made with it.
+    pub position: Lsn,
+    _session: Wire,
+}
+
+/// A session that reads the source as it was in a snapshot.
+pub struct SnapshotReader {
+    wire: Wire,
+}
+
+impl Source {
+    /// The server at `conninfo`, and the local one at `local`.
+    #[must_use]
+    pub fn new(settings: &Settings, conninfo: String, local: String) -> Source {
+        let bin_dir = settings.postgres.bin_dir.clone();
+        let database = settings.policy.database.clone();
+        Source {
+            bin_dir,
+            database,
+            conninfo,
+            local,
+        }
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(self.bin_dir.join(program));
+        command
+            .kill_on_drop(true)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped());
+        pinned::environment(command.as_std_mut(), &[LOCK_TIMEOUT]);
+        command
+    }
+
+    /// The connection string for a program that reads the source.
+    fn remote(&self) -> String {
+        conninfo::with_settings(&self.conninfo, &[LOCK_TIMEOUT])
+    }
+
+    fn psql(&self, conninfo: &str) -> Command {
+        let mut command = self.command("psql");
+        command.args([
+            "-X",
+            "-q",
+            "-A",
+            "-t",
+            "-v",
+            "ON_ERROR_STOP=1",
+            "-d",
+            conninfo,
+        ]);
+        command
+    }
+
+    /// Makes the logical slot `slot` on the source, with a snapshot of exactly its position.
+    /// `slot` is a name that pglogical made: letters, digits and underscores.
+    pub async fn export(&self, slot: &str) -> Result<Snapshot, SourceError> {
+        self.exported(&format!("\"{slot}\"")).await
+    }
+
+    /// The same with a slot that goes with the snapshot.
+    pub async fn export_passing(&self, slot: &str) -> Result<Snapshot, SourceError> {
+        self.exported(&format!("\"{slot}\" TEMPORARY")).await
+    }
+
+    async fn exported(&self, slot: &str) -> Result<Snapshot, SourceError> {
+        let mut session = self.connect(&[("replication", "database")]).await?;
+        let statement =
+            format!("CREATE_REPLICATION_SLOT {slot} LOGICAL pglogical_output EXPORT_SNAPSHOT");
+        let rows = session.query(&statement).await?;
+        let fields: Vec<&str> = rows.iter().flatten().map(String::as_str).collect();
+        let made = match fields.as_slice() {
+            [_, position, name, _] => position.parse().ok().map(|position| (position, *name)),
+            _ => None,
+        };
+        let (position, name) = made.ok_or_else(|| unexpected(&fields))?;
+        Ok(Snapshot {
+            name: name.to_owned(),
+            position,
+            _session: session,
+        })
+    }
+
+    async fn connect(&self, more: &[(&str, &str)]) -> Result<Wire, SourceError> {
+        let options = pinned::options(&[LOCK_TIMEOUT]);
+        let who = [
+            ("options", options.as_str()),
+            ("application_name", APPLICATION_NAME),
+            ("client_encoding", "UTF8"),
+        ];
+        let words = conninfo::words(&self.conninfo);
+        Ok(Wire::connect(&words, &[&who, more].concat()).await?)
+    }
+
+    /// Begins to read under a snapshot.
+    pub async fn reader(&self, snapshot: &str) -> Result<SnapshotReader, SourceError> {
+        let mut wire = self.connect(&[]).await?;
+        wire.query(&begin(snapshot)).await?;
+        Ok(SnapshotReader { wire })
+    }
+
+    /// Dumps the structure of the user's schemas under a snapshot.
+    pub async fn dump_structure(&self, snapshot: &str, to: &Path) -> Result<(), SourceError> {
+        let mut command = self.command("pg_dump");
+        command
+            .arg("--format=custom")
+            .arg("--schema-only")
+            .arg("--no-publications");
+        command
+            .arg("--no-subscriptions")
+            .arg("--exclude-schema=pgaa");
+        command
+            .arg("--exclude-schema=pglogical")
+            .arg(format!("--snapshot={snapshot}"));
+        command
+            .arg("--file")
+            .arg(to)
+            .arg(format!("--dbname={}", self.remote()));
+        self.finish("pg_dump", command).await.map(|_| ())
+    }
+
+    /// Dumps structure and rows of the user's schemas, as they are now.
+    pub async fn dump_everything(&self, to: &Path) -> Result<(), SourceError> {
+        let mut command = self.command("pg_dump");
+        command
+            .args(["--format=custom", "--compress=1"])
+            .args(["--exclude-schema=pgaa", "--exclude-schema=pglogical"])
+            .arg("--file")
+            .arg(to)
+            .arg(format!("--dbname={}", self.remote()));
+        self.finish("pg_dump", command).await.map(|_| ())
+    }
+
+    /// Reads what one transaction of this server has changed, through a copy of `slot`, whose reader hasn't
+    /// confirmed it yet, and those that have changed the same tables in the `later` bytes of WAL behind it.
+    /// `take` gets each change, as `test_decoding` writes it, and each transaction's beginning and end.
+    pub async fn read_transaction(
+        &self,
+        slot: &str,
+        (commit, xid): (Lsn, u32),
+        later: u64,
+        mut take: impl FnMut(DecodedTransaction) + Send,
+    ) -> Result<(), SourceError> {
+        let values = [
+            ("slot", slot.to_owned()),
+            ("commit", commit.to_string()),
+            ("xid", xid.to_string()),
+            ("later", later.to_string()),
+        ];
+        let script = include_str!("sql/export_transaction.sql");
+        let mut child = self.start_script(script, &values, Stdio::piped()).await?;
+        if let Some(output) = child.stdout.take() {
+            let mut lines = BufReader::new(output).lines();
+            while let Ok(Some(line)) = lines.next_line().await {
+                take(told(&line).ok_or_else(|| unexpected(&[&line]))?);
+            }
+        }
+        end_of_script(child).await
+    }
+
+    /// Writes what applications have changed on this server, and the reader of `slot` has not `applied`.
+    pub async fn dump_unsent(&self, slot: &str, applied: Lsn, to: File) -> Result<(), SourceError> {
+        let values = [("slot", slot.to_owned()), ("applied", applied.to_string())];
+        let script = include_str!("sql/export_unsent.sql");
+        end_of_script(self.start_script(script, &values, to.into()).await?).await
+    }
+
+    /// Starts `psql` with a script and the values of its variables.
+    pub(in crate::postgres) async fn start_script(
+        &self,
+        script: &str,
+        values: &[(&str, String)],
+        output: Stdio,
+    ) -> Result<Child, SourceError> {
+        let mut command = self.psql(&self.remote());
+        for (name, value) in values {
+            command.arg("-v").arg(format!("{name}={value}"));
+        }
+        command
+            .args(["-f", "-"])
+            .stdin(Stdio::piped())
+            .stdout(output);
+        let mut child = spawn(&mut command, &self.bin_dir.join("psql"))?;
+        if let Some(mut input) = child.stdin.take() {
+            // A program that has ended complains at the end.
+            let _ = input.write_all(script.as_bytes()).await;
+        }
+        Ok(child)
+    }
+
+    /// Restores one section of a dumped structure here: "pre-data" or "post-data".
+    pub async fn restore_structure(&self, section: &str, from: &Path) -> Result<(), SourceError> {
+        let apart = match section {
+            "post-data" => self.foreign_keys().await?,
+            _ => BTreeMap::new(),
+        };
+        let mut list = self.command("pg_restore");
+        list.arg(format!("--section={section}"))
+            .arg("--list")
+            .arg(from);
+        list.stdout(Stdio::piped());
+        let listed = without(&self.finish("pg_restore", list).await?, &apart);
+        if !lists_nothing(&listed) {
+            self.restore_listed(section, from, &listed).await?;
+        }
+        let statements: Vec<&str> = apart.values().map(String::as_str).collect();
+        for some in statements.chunks(AT_ONCE) {
+            let mut command = self.psql(&self.local);
+            command.arg("-c").arg(some.join(" "));
+            self.finish("psql", command).await?;
+        }
+        Ok(())
+    }
+
+    async fn restore_listed(
+        &self,
+        section: &str,
+        from: &Path,
+        listed: &str,
+    ) -> Result<(), SourceError> {
+        let wanted = from.with_extension(format!("{section}.list"));
+        let written = std::fs::write(&wanted, listed);
+        written.map_err(|source| SourceError::Run {
+            program: wanted.clone(),
+            source,
+        })?;
+        let mut command = self.command("pg_restore");
+        let (jobs, memory) = index_builds();
+        let own = [
+            LOCK_TIMEOUT,
+            VIEWS_TOO,
+            ("maintenance_work_mem", memory.as_str()),
+            // A crash of this server starts the join over, so nothing waits for the disk.
+            ("synchronous_commit", "off"),
+        ];
+        let local = conninfo::with_settings(&self.local, &own);
+        command.args(["--exit-on-error", "--use-list"]).arg(&wanted);
+        if self.lacks_tablespaces().await? {
+            command.arg("--no-tablespaces");
+        }
+        // What comes before the rows is made one after the other anyhow.
+        if section == "post-data" {
+            command.arg(format!("--jobs={jobs}"));
+        }
+        command.arg(format!("--dbname={local}")).arg(from);
+        self.finish("pg_restore", command).await?;
+        let _ = std::fs::remove_file(&wanted);
+        Ok(())
+    }
+
+    /// Has the source a tablespace that is missing here? Then everything goes to the default one.
+    async fn lacks_tablespaces(&self) -> Result<bool, SourceError> {
+        let query = sql!("tablespaces").text;
+        let mut command = self.psql(&self.local);
+        command.args(["-c", query]).stdout(Stdio::piped());
+        let here = self.finish("psql", command).await?;
+        let here = String::from_utf8_lossy(&here);
+        let there = self.ask(query).await?;
+        Ok(there
+            .lines()
+            .any(|name| !here.lines().any(|own| own == name)))
+    }
+
+    /// Foreign keys that `pg_restore` is not to add, by their OIDs, and what adds them.
+    async fn foreign_keys(&self) -> Result<BTreeMap<String, String>, SourceError> {
+        let sql = sql!("source_foreign_keys" of columns);
+        let rows = self.connect(&[]).await?.query(sql.text).await?;
+        let pair = |row: &Vec<String>| match row.as_slice() {
+            [oid, statement] => Ok((oid.clone(), statement.clone())),
+            _ => Err(unexpected(row)),
+        };
+        rows.iter().map(pair).collect()
+    }
+
+    /// Makes the source's roles here, with their passwords. Roles that exist stay as they are
+    /// but for what the source says of them.
+    pub async fn copy_roles(&self) -> Result<(), SourceError> {
+        let mut dump = self.command("pg_dumpall");
+        // The mesh's role is let into the mesh's database alone.
+        dump.arg("--roles-only")
+            .arg(format!("--database={}", self.database));
+        dump.arg(format!("--dbname={}", self.remote()));
+        dump.stdout(Stdio::piped());
+        let text = self.finish("pg_dumpall", dump).await?;
+        let mut load = self.command("psql");
+        load.args(["-X", "-q", "-d", &self.local])
+            .stdin(Stdio::piped());
+        let mut child = spawn(&mut load, &self.bin_dir.join("psql"))?;
+        if let Some(mut input) = child.stdin.take() {
+            // Roles that exist make CREATE ROLE fail; the ALTER ROLE that follows counts.
+            let _ = input.write_all(&text).await;
+        }
+        let _ = complaint(&mut child).await;
+        Ok(())
+    }
+
+    /// Asks a query that this node's own server has written, and returns the one text that it gives.
+    pub async fn ask(&self, query: &str) -> Result<String, SourceError> {
+        let rows = self.connect(&[]).await?.query(query).await?;
+        Ok(rows.into_iter().flatten().next().unwrap_or_default())
+    }
+
+    /// One definition that a server without the module must not copy; empty if there is none.
+    pub async fn code_needing_module(&self) -> Result<String, SourceError> {
+        // An older agent reports all such code before the join begins.
+        let can_tell = "SELECT pg_catalog.to_regproc('pgaa.refused_code') IS NOT NULL";
+        if self.ask(can_tell).await? != "t" {
+            return Ok(String::new());
+        }
+        self.ask(include_str!("sql/source_code.sql")).await
+    }
+
+    /// Brings the sequences here to the source's values.
+    pub async fn copy_sequences(&self) -> Result<(), SourceError> {
+        // The source's agent may be older.
+        let has_table = "SELECT pg_catalog.to_regclass('pgaa.stepped_sequence') IS NOT NULL";
+        if self.ask(has_table).await? == "t" {
+            self.run_here(include_str!("sql/source_stepped_sequences.sql"))
+                .await?;
+        }
+        self.run_here(include_str!("sql/source_sequences.sql"))
+            .await
+    }
+
+    /// Gives the database here the owner and the privileges that it has on the source.
+    pub async fn copy_database_owner(&self) -> Result<(), SourceError> {
+        self.run_here(include_str!("sql/source_database.sql")).await
+    }
+
+    /// Runs the statements here that a query on the source writes.
+    async fn run_here(&self, query: &str) -> Result<(), SourceError> {
+        let rows = self.connect(&[]).await?.query(query).await?;
+        let text: Vec<String> = rows.into_iter().flatten().collect();
+        if text.is_empty() {
+            return Ok(());
+        }
+        let mut command = self.psql(&self.local);
+        command.arg("-c").arg(text.join(" "));
+        self.finish("psql", command).await.map(|_| ())
+    }
+
+    async fn finish(
+        &self,
+        program: &'static str,
+        mut command: Command,
+    ) -> Result<Vec<u8>, SourceError> {
+        let mut child = spawn(&mut command, &self.bin_dir.join(program))?;
+        let mut output = Vec::new();
+        let stdout = child.stdout.take();
+        let read = async {
+            if let Some(mut stdout) = stdout {
+                let _ = stdout.read_to_end(&mut output).await;
+            }
+        };
+        let stderr = child.stderr.take();
+        let complain = async {
+            let mut text = Vec::new();
+            if let Some(stderr) = stderr {
+                let _ = stderr.take(COMPLAINT_MAX).read_to_end(&mut text).await;
+            }
+            String::from_utf8_lossy(&text).trim().to_owned()
+        };
+        let ((), complaint) = tokio::join!(read, complain);
+        let ended = child.wait().await.map_err(|source| SourceError::Run {
+            program: self.bin_dir.join(program),
+            source,
+        })?;
+        if ended.success() {
+            Ok(output)
+        } else {
+            Err(SourceError::Failed { program, complaint })
+        }
+    }
+}
+
+impl SnapshotReader {
+    /// The replicated tables, largest first.
+    pub async fn tables(&mut self) -> Result<Vec<SourceTable>, SourceError> {
+        let query = include_str!("sql/source_tables.sql");
+        self.wire.query(query).await?.iter().map(table).collect()
+    }
+
+    /// The materialized views that hold rows.
+    pub async fn views(&mut self) -> Result<Vec<String>, SourceError> {
+        let rows = self
+            .wire
+            .query(include_str!("sql/source_views.sql"))
+            .await?;
+        Ok(rows.into_iter().flatten().collect())
+    }
+
+    /// Asks for a table's rows. Several may be asked for: their rows come one after the other.
+    pub async fn ask(&mut self, table: &SourceTable) -> Result<(), SourceError> {
+        Ok(self.wire.ask(&table.copy_out).await?)
+    }
+
+    /// Waits for the first rows of the next table that was asked for.
+    pub async fn begin(&mut self) -> Result<(), SourceError> {
+        Ok(self.wire.copy_begins().await?)
+    }
+
+    /// The next rows, in COPY's binary format or its text; `None` when all of them were here.
+    pub async fn rows(&mut self) -> Result<Option<Bytes>, SourceError> {
+        Ok(self.wire.copied().await?)
+    }
+}
+
+fn table(row: &Vec<String>) -> Result<SourceTable, SourceError> {
+    let [name, bytes, copy_out, empty, copy_in] = row.as_slice() else {
+        return Err(unexpected(row));
+    };
+    Ok(SourceTable {
+        name: name.clone(),
+        bytes: bytes.parse().unwrap_or(0),
+        copy_out: copy_out.clone(),
+        empty: empty.clone(),
+        copy_in: copy_in.clone(),
+    })
+}
+
+fn unexpected<T: AsRef<str>>(found: &[T]) -> SourceError {
+    let found: Vec<&str> = found.iter().map(AsRef::as_ref).collect();
+    SourceError::Unexpected {
+        who: "the source",
+        found: found.join(" | "),
+    }
+}
+
+/// What `test_decoding` tells of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DecodedTransaction {
+    /// A change, or the transaction's beginning or end.
+    pub text: String,
+    /// Where that ends in the WAL.
+    pub at: Lsn,
+    /// At the end of the transaction: when it was committed, microseconds.
+    pub committed_us: Option<i64>,
+}
+
+/// From a line like `0/1A2B3C8|1766080000000000|"COMMIT 744"`.
+pub(in crate::postgres) fn told(line: &str) -> Option<DecodedTransaction> {
+    let (at, rest) = line.split_once('|')?;
+    let (committed, json) = rest.split_once('|')?;
+    Some(DecodedTransaction {
+        text: serde_json::from_str(json).ok()?,
+        at: at.parse().ok()?,
+        committed_us: committed.parse().ok(),
+    })
+}
+
+/// The table of contents of a dump without our own event triggers, which belong to no schema and
+/// are here already, and without these constraints. A line begins "3347; 2606 16401 FK CONSTRAINT":
+/// the OIDs of pg_constraint and of the constraint follow its number.
+fn without(listed: &[u8], constraints: &BTreeMap<String, String>) -> String {
+    let text = String::from_utf8_lossy(listed);
+    let left_out = |line: &str| {
+        let mut words = line.split(' ').skip(1);
+        let is_constraint = words.next() == Some("2606");
+        let named = words
+            .next()
+            .is_some_and(|oid| constraints.contains_key(oid));
+        (is_constraint && named) || line.contains(" EVENT TRIGGER - pgaa_")
+    };
+    let mut kept = String::with_capacity(text.len());
+    for line in text.lines().filter(|line| !left_out(line)) {
+        kept.push_str(line);
+        kept.push('\n');
+    }
+    kept
+}
+
+/// Is a table of contents empty, but for its comments?
+fn lists_nothing(listed: &str) -> bool {
+    listed
+        .lines()
+        .all(|line| line.trim().is_empty() || line.starts_with(';'))
+}
+
+/// The name of a snapshot comes from the source; nothing but its own alphabet is let through.
+pub(in crate::postgres) fn begin(snapshot: &str) -> String {
+    let name: String = snapshot
+        .chars()
+        .filter(|c| c.is_ascii_hexdigit() || *c == '-')
+        .collect();
+    format!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT '{name}'")
+}
+
+fn spawn(command: &mut Command, program: &Path) -> Result<Child, SourceError> {
+    command.spawn().map_err(|source| SourceError::Run {
+        program: program.to_owned(),
+        source,
+    })
+}
+
+pub(in crate::postgres) async fn end_of_script(mut child: Child) -> Result<(), SourceError> {
+    let complaint = complaint(&mut child).await;
+    match child.wait().await.is_ok_and(|status| status.success()) {
+        true => Ok(()),
+        false => Err(SourceError::Failed {
+            program: "psql",
+            complaint,
+        }),
+    }
+}
+
+/// What a child had to say before it ended.
+async fn complaint(child: &mut Child) -> String {
+    let mut text = Vec::new();
+    if let Some(stderr) = child.stderr.take() {
+        let _ = stderr.take(COMPLAINT_MAX).read_to_end(&mut text).await;
+    }
+    let _ = child.wait().await;
+    String::from_utf8_lossy(&text).trim().to_owned()
+}

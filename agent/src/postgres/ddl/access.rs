@@ -1,0 +1,73 @@
+//! What ordinary roles may do: in pglogical's schema and in ours nothing but what a DROP needs; in their
+//! own tables nothing that other nodes would run as superuser.
+//!
+//! Must not touch the privileges of anything else.
+
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Session, SqlError, sql};
+use std::sync::atomic::Ordering;
+
+impl Postgres {
+    /// The statements that would correct what ordinary roles may do; none when it is right.
+    pub(in crate::postgres) async fn wrong_access(
+        &self,
+        session: &Session,
+    ) -> Result<Vec<String>, SqlError> {
+        session
+            .written(&sql!("access_ddl"), &[&self.inner.trust_table_owners])
+            .await
+    }
+
+    /// Corrects it. Must run in a transaction: USAGE on pglogical's schema must never be there while everybody
+    /// may execute its functions.
+    pub(in crate::postgres) async fn correct_access(
+        &self,
+        session: &Session,
+    ) -> Result<(), SqlError> {
+        let unfired = sql!(shared "event_triggers_off");
+        session.script(unfired.name, unfired.text).await?;
+        session
+            .run_written(&sql!("access_ddl"), &[&self.inner.trust_table_owners])
+            .await?;
+        Ok(())
+    }
+
+    /// Ends the judgement of what ordinary roles define: this node has left the mesh.
+    pub async fn drop_code_guard(&self) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        session
+            .run_written(&sql!("code_guard_drop_ddl"), &[])
+            .await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Has the server loaded the module, which runs users' functions as their table's owner?
+    pub async fn confines_code(&self) -> Result<bool, SqlError> {
+        let session = self.take(Purpose::Look).await?;
+        let loaded = session
+            .maybe(
+                &sql!(shared "module_loaded"),
+                &[&crate::postgres::module::VERSION],
+            )
+            .await?;
+        self.give_back(session);
+        Ok(loaded.is_some())
+    }
+
+    /// What other nodes run as superuser although ordinary roles have defined it, for people; nothing
+    /// where the owners of tables are trusted. Refused since the agent is here, but not undone.
+    pub(in crate::postgres) async fn untrusted_code(
+        &self,
+        session: &Session,
+    ) -> Result<Vec<String>, SqlError> {
+        // An agent that has just been updated finds the functions missing that tell.
+        let can_tell = self.inner.migrated.load(Ordering::Relaxed);
+        if self.inner.trust_table_owners || !can_tell {
+            return Ok(Vec::new());
+        }
+        let excluded = &self.inner.excluded_schemas;
+        session.written(&sql!("untrusted_code"), &[excluded]).await
+    }
+}

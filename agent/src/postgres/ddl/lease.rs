@@ -1,0 +1,158 @@
+//! How the agent tells transactions whether this node has the schema lease, and learns who needs it.
+//!
+//! Must not know how the lease is got: `daemon::schema` does.
+
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::{OWN_SET, Postgres};
+use pgaa_core::ids::{NodeId, Ordinal};
+use pgaa_core::schema::lease::Term;
+use std::collections::BTreeMap;
+
+/// What the database shows of the lease.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LeaseLook {
+    /// Does a transaction wait for it?
+    pub waiting: bool,
+    /// Does a transaction use it?
+    pub used: bool,
+    /// How often it was used since the server started.
+    pub uses: i64,
+    /// The newest end mark of each node that was asked for.
+    pub marks: BTreeMap<Ordinal, Term>,
+    /// The last lease of this node.
+    pub last: Term,
+    /// Where that one has no end mark: for how many microseconds it can still be used.
+    pub open_us: Option<i64>,
+}
+
+/// An idle session that ends when a transaction needs the lease.
+pub struct Bell(Session);
+
+impl Bell {
+    /// Returns when a transaction needs the lease, or the server has stopped.
+    pub async fn rung(&self) {
+        self.0.ended().await;
+    }
+}
+
+fn number(term: Term) -> i64 {
+    i64::try_from(term.0).unwrap_or(i64::MAX)
+}
+
+fn term(number: i64) -> Term {
+    Term(u64::try_from(number).unwrap_or(0))
+}
+
+impl Postgres {
+    /// Opens the session that [`Bell::rung`] waits for. Transactions that needed the lease before are
+    /// seen by [`Postgres::look_at_schema_lease`] after this.
+    pub async fn schema_bell(&self) -> Result<Bell, SqlError> {
+        Ok(Bell(self.open(Purpose::Bell).await?))
+    }
+
+    /// Who uses the lease, or needs it, and which end marks of `holders` are here.
+    pub async fn look_at_schema_lease(&self, holders: &[Ordinal]) -> Result<LeaseLook, SqlError> {
+        let session = self.take(Purpose::Lease).await?;
+        let sql = sql!("schema_lease_look");
+        let holders: Vec<i32> = holders.iter().map(|ordinal| i32::from(ordinal.0)).collect();
+        let row = session.row(&sql, &[&holders]).await?;
+        let marks: Vec<i64> = column(sql.name, &row, 3)?;
+        let marks = marks.into_iter().map(term);
+        let look = LeaseLook {
+            waiting: column(sql.name, &row, 0)?,
+            used: column(sql.name, &row, 1)?,
+            uses: column(sql.name, &row, 2)?,
+            marks: marks.map(|mark| (mark.holder(), mark)).collect(),
+            last: term(column(sql.name, &row, 4)?),
+            open_us: column(sql.name, &row, 5)?,
+        };
+        self.give_back(session);
+        Ok(look)
+    }
+
+    /// Notes which changes of other nodes are here, before a new lease is opened.
+    pub async fn begin_schema_lease(&self) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Lease).await?;
+        session.rows(&sql!("schema_lease_begin"), &[]).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Lets transactions use a lease until a time, microseconds since 1970.
+    pub async fn open_schema_lease(&self, lease: Term, until_us: i64) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Lease).await?;
+        let sql = sql!("schema_lease_open");
+        let values: crate::postgres::client::session::Params<'_> = &[&number(lease), &until_us];
+        session.rows(&sql, values).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Ends a lease when no transaction uses it. Returns `false` where one still does after two
+    /// seconds.
+    pub async fn end_schema_lease(&self, node: NodeId, lease: Term) -> Result<bool, SqlError> {
+        let session = self.take(Purpose::Lease).await?;
+        session.begin().await?;
+        let fence = sql!("schema_lease_fence");
+        match session.script(fence.name, fence.text).await {
+            Ok(()) => {}
+            Err(SqlError::TimedOut { .. }) => return Ok(false),
+            Err(error) => return Err(error),
+        }
+        let values: crate::postgres::client::session::Params<'_> = &[&number(lease), &node.0];
+        session.rows(&sql!("schema_lease_end"), values).await?;
+        session.commit().await?;
+        self.give_back(session);
+        Ok(true)
+    }
+
+    /// Ends the sessions that use the lease, because another node may get it.
+    pub async fn cut_schema_lease(&self) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Lease).await?;
+        session.rows(&sql!("schema_lease_cut"), &[]).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Says whether schema changes of this node are replicated, so that they need the lease.
+    pub async fn replicate_schema(
+        &self,
+        replicated: bool,
+        ordinal: Option<Ordinal>,
+    ) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        let ordinal = ordinal.map(|ordinal| i32::from(ordinal.0));
+        let values: crate::postgres::client::session::Params<'_> =
+            &[&ordinal, &self.inner.excluded_schemas];
+        session.rows(&sql!("local_set"), values).await?;
+        session
+            .rows(&sql!("schema_lease_replicated"), &[&replicated])
+            .await?;
+        if replicated {
+            session
+                .rows(&sql!(shared "own_tables_into_set"), &[&OWN_SET])
+                .await?;
+        }
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Who uses the lease here, for people.
+    pub async fn schema_lease_users(&self) -> Result<Vec<String>, SqlError> {
+        let session = self.take(Purpose::Lease).await?;
+        let users = session.written(&sql!("schema_lease_users"), &[]).await?;
+        self.give_back(session);
+        Ok(users)
+    }
+
+    /// Tells those who wait for the lease why it does not come.
+    pub async fn note_schema_obstacle(&self, text: &str) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Lease).await?;
+        session
+            .rows(&sql!("schema_lease_obstacle"), &[&text])
+            .await?;
+        self.give_back(session);
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! Sessions whose locks keep schema changes of other nodes waiting.
+
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{SqlError, column, sql};
+
+/// Such a session, or a prepared transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LockHolder {
+    /// pglogical's number of the subscription whose change waits.
+    pub subscription: u32,
+    /// 0: a prepared transaction.
+    pid: i32,
+    role: String,
+    /// As in `pg_stat_activity`.
+    state: String,
+    query: String,
+    /// Is it the session of an application?
+    pub can_end: bool,
+}
+
+impl LockHolder {
+    /// "shop (process 4711, idle in transaction: SELECT 1)"
+    #[must_use]
+    pub fn in_words(&self) -> String {
+        match self.pid {
+            0 => "a prepared transaction (SELECT * FROM pg_prepared_xacts)".to_owned(),
+            pid => {
+                let query = self.query.split_whitespace().collect::<Vec<_>>().join(" ");
+                format!("{} (process {pid}, {}: {query})", self.role, self.state)
+            }
+        }
+    }
+}
+
+impl Postgres {
+    /// Those that there are now. A change waits for a lock for three seconds at a time, and shows none in between.
+    pub async fn lock_holders(&self) -> Result<Vec<LockHolder>, SqlError> {
+        let session = self.take(Purpose::Look).await?;
+        let sql = sql!("lock_holders");
+        let rows = session.rows(&sql, &[]).await?;
+        let one = |row| {
+            Ok(LockHolder {
+                subscription: column(sql.name, row, 0)?,
+                pid: column(sql.name, row, 1)?,
+                role: column(sql.name, row, 2)?,
+                state: column(sql.name, row, 3)?,
+                query: column(sql.name, row, 4)?,
+                can_end: column(sql.name, row, 5)?,
+            })
+        };
+        let holders = rows.iter().map(one).collect();
+        self.give_back(session);
+        holders
+    }
+
+    /// Has it give its locks back.
+    pub async fn end_lock_holder(&self, holder: &LockHolder) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        session
+            .rows(&sql!("lock_holder_end"), &[&holder.pid])
+            .await?;
+        self.give_back(session);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lock_holder_is_described_on_one_line() {
+        let holder = LockHolder {
+            subscription: 1,
+            pid: 4711,
+            role: "shop".to_owned(),
+            state: "active".to_owned(),
+            query: "SELECT *\n  FROM work".to_owned(),
+            can_end: true,
+        };
+        let expected = "shop (process 4711, active: SELECT * FROM work)";
+        assert_eq!(holder.in_words(), expected);
+        let prepared = LockHolder { pid: 0, ..holder };
+        assert!(prepared.in_words().starts_with("a prepared transaction"));
+    }
+}

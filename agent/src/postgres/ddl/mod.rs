@@ -1,0 +1,12 @@
+//! Schema changes, and what else changes the catalogues: roles, sequences, indexes, views.
+
+pub(super) mod access;
+pub(super) mod changes;
+pub(super) mod failed_statement;
+pub(super) mod indexes;
+pub(super) mod lease;
+pub mod lock_holders;
+pub(super) mod order;
+pub(super) mod roles;
+pub(super) mod sequences;
+pub(super) mod view_queue;

@@ -1,0 +1,110 @@
+//! Which schema changes this node and others have run, and in which order (`schema/functions/apply/order.sql`).
+//!
+//! Must not know what follows from it.
+
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::{Postgres, Source};
+use anyhow::bail;
+use pgaa_core::ids::{Lsn, NodeId};
+use pgaa_core::rows::RowValues;
+use pgaa_core::schema::order::{ChangeOrder, SchemaProgress};
+
+fn progress(json: &str) -> anyhow::Result<SchemaProgress> {
+    let (newest, changed_at, wal) = serde_json::from_str(json)?;
+    Ok(SchemaProgress {
+        newest,
+        changed_at: Lsn(changed_at),
+        wal: Lsn(wal),
+    })
+}
+
+impl Source {
+    /// Which schema changes this server has run.
+    pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
+        progress(&self.ask(sql!("schema_progress").text).await?)
+    }
+}
+
+impl Postgres {
+    /// Which schema changes this server has run.
+    pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
+        let session = self.take(Purpose::Look).await?;
+        let sql = sql!("schema_progress");
+        let row = session.row(&sql, &[]).await?;
+        self.give_back(session);
+        progress(&column::<String>(sql.name, &row, 0)?)
+    }
+
+    /// Runs schema changes that are missing here and that another node has, but for its own: their authors are
+    /// down.
+    pub async fn run_missed_changes(&self, from: &Source) -> anyhow::Result<()> {
+        let session = self.take(Purpose::Long).await?;
+        for query in session.written(&sql!("schema_missed_query"), &[]).await? {
+            let missed = from.ask(&query).await?;
+            let run = sql!("schema_missed_run");
+            session.rows(&run, &[&missed]).await?;
+        }
+        // The statements may have left settings behind.
+        drop(session);
+        Ok(())
+    }
+
+    /// How the schema changes of another node's transaction relate to those that were run here.
+    pub async fn order_of(&self, changes: &[RowValues]) -> anyhow::Result<Option<ChangeOrder>> {
+        let session = self.take(Purpose::Look).await?;
+        let sql = sql!("schema_change_order");
+        let mut greatest = None;
+        for change in changes {
+            let row = session
+                .row(&sql, &[&serde_json::to_string(change)?])
+                .await?;
+            let order = match column::<String>(sql.name, &row, 0)?.as_str() {
+                "repeated" => ChangeOrder::Repeated,
+                "next" => ChangeOrder::Next,
+                "late" => ChangeOrder::Late,
+                "overtaking" => ChangeOrder::Overtaking,
+                other => bail!("pgaa.order_of() returned {other:?}, which this agent doesn't know"),
+            };
+            greatest = greatest.max(Some(order));
+        }
+        self.give_back(session);
+        Ok(greatest)
+    }
+
+    /// A node whose schema change was run here behind one that it didn't know, and how many such changes there are.
+    pub async fn reordered(&self) -> Result<Option<(NodeId, i64)>, SqlError> {
+        let session = self.take(Purpose::Look).await?;
+        let sql = sql!("schema_reordered");
+        let row = session.maybe(&sql, &[]).await?;
+        self.give_back(session);
+        row.map(|row| {
+            Ok((
+                NodeId(column(sql.name, &row, 0)?),
+                column(sql.name, &row, 1)?,
+            ))
+        })
+        .transpose()
+    }
+
+    /// Clears that list if it still has so many changes; with `None` in any case.
+    pub async fn clear_reordered(&self, count: Option<i64>) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        session
+            .rows(&sql!("schema_reordered_clear"), &[&count])
+            .await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Do all tables have their columns in the same order as on another node? `None` while either of them still
+    /// creates indexes of other nodes.
+    pub async fn has_columns_like(&self, other: &Source) -> anyhow::Result<Option<bool>> {
+        let session = self.take(Purpose::Long).await?;
+        let sql = sql!("column_order");
+        let here: String = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
+        self.give_back(session);
+        let there = other.ask(sql.text).await?;
+        Ok((!here.is_empty() && !there.is_empty()).then(|| here == there))
+    }
+}

@@ -1,0 +1,185 @@
+//! Sequences that feed primary keys: two nodes must never give out the same value.
+//!
+//! Each node has a range of the values; `functions/sequences/` divides them. Changes nothing unasked.
+
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Session, SqlError, column, sql};
+use pgaa_core::observed::SequenceFacts;
+use std::collections::BTreeMap;
+
+/// There are few values left when it is less than this part of the range.
+const FEW: i64 = 8;
+
+/// A sequence and the key column it feeds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::postgres) struct Feeding {
+    pub(in crate::postgres) table_oid: u32,
+    sequence_oid: u32,
+    table: String,
+    sequence: String,
+    column: String,
+    /// Has each node a range of its values, or its own steps?
+    ranged: bool,
+    first: i64,
+    last: i64,
+    narrow: bool,
+    given: i64,
+}
+
+impl Feeding {
+    /// What is wrong with it: two nodes would give the same value, or few are left.
+    pub(in crate::postgres) fn trouble(&self) -> Option<SequenceFacts> {
+        let left = self.last.saturating_sub(self.given);
+        let few = left < self.last.saturating_sub(self.first) / FEW;
+        (!self.ranged || few).then(|| SequenceFacts {
+            name: self.sequence.clone(),
+            column: self.column.clone(),
+            left: self.ranged.then_some(left),
+            narrow: self.narrow,
+        })
+    }
+}
+
+/// Every sequence that feeds a key column.
+pub(in crate::postgres) async fn list(
+    session: &Session,
+    excluded: &Vec<String>,
+    migrated: bool,
+) -> Result<Vec<Feeding>, SqlError> {
+    let sql = sql!("sequences");
+    let rows = session.rows(&sql, &[excluded]).await?;
+    let mut found = Vec::with_capacity(rows.len());
+    for row in &rows {
+        found.push(Feeding {
+            table_oid: column(sql.name, row, 0)?,
+            sequence_oid: column(sql.name, row, 1)?,
+            table: column(sql.name, row, 2)?,
+            sequence: column(sql.name, row, 3)?,
+            column: column(sql.name, row, 4)?,
+            ranged: column(sql.name, row, 5)?,
+            first: column(sql.name, row, 6)?,
+            last: column(sql.name, row, 7)?,
+            narrow: column(sql.name, row, 8)?,
+            given: 0,
+        });
+    }
+    let oids: Vec<u32> = found.iter().map(|feeding| feeding.sequence_oid).collect();
+    let states = states(session, &oids).await?;
+    for feeding in &mut found {
+        feeding.given = states.get(&feeding.sequence_oid).copied().unwrap_or(0);
+    }
+    if migrated {
+        mark_stepped(session, &mut found).await?;
+    }
+    Ok(found)
+}
+
+/// A stepped sequence is as safe as a range while it gives this node's values.
+async fn mark_stepped(session: &Session, found: &mut [Feeding]) -> Result<(), SqlError> {
+    let sql = sql!("sequences_stepped");
+    let mut stepped: BTreeMap<u32, (i64, Option<i64>)> = BTreeMap::new();
+    for row in &session.rows(&sql, &[]).await? {
+        let step = (column(sql.name, row, 1)?, column(sql.name, row, 2)?);
+        stepped.insert(column(sql.name, row, 0)?, step);
+    }
+    for feeding in found {
+        if let Some((step, own)) = stepped.get(&feeding.sequence_oid) {
+            // The ordinal is unknown for a moment after the migration.
+            feeding.ranged =
+                own.is_none_or(|own| feeding.given.checked_rem_euclid(*step) == Some(own));
+        }
+    }
+    Ok(())
+}
+
+async fn states(session: &Session, oids: &Vec<u32>) -> Result<BTreeMap<u32, i64>, SqlError> {
+    let what = "reading sequences";
+    let mut states = BTreeMap::new();
+    for query in session
+        .written(&sql!("sequence_states_query"), &[oids])
+        .await?
+    {
+        for row in session.rows_of(what, &query).await? {
+            states.insert(column(what, &row, 0)?, column(what, &row, 1)?);
+        }
+    }
+    Ok(states)
+}
+
+/// What was done, or would be done, about one sequence.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SequenceFix {
+    /// "schema.sequence", quoted where needed.
+    pub sequence: String,
+    /// The table it feeds.
+    pub table: String,
+    /// The column it feeds.
+    pub column: String,
+    /// Is the column or the sequence narrower than bigint?
+    pub narrow: bool,
+    /// Had each node a range of its values before?
+    pub ranged: bool,
+}
+
+impl Postgres {
+    /// Gives each node a range of the values of every sequence that feeds a key, on all nodes. This node
+    /// goes on with the values that it gives now. With `dry_run` nothing is changed. Only those in
+    /// `names`, where any are given.
+    pub async fn fix_sequences(
+        &self,
+        names: &[String],
+        dry_run: bool,
+    ) -> Result<Vec<SequenceFix>, SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        let mut fixes: Vec<SequenceFix> = Vec::new();
+        for feeding in list(&session, &self.inner.excluded_schemas, true).await? {
+            let named = names.is_empty() || names.contains(&feeding.sequence);
+            if !named || fixes.iter().any(|fix| fix.sequence == feeding.sequence) {
+                continue;
+            }
+            if !feeding.ranged && !dry_run {
+                let spread = sql!("sequence_spread");
+                session.rows(&spread, &[&feeding.sequence]).await?;
+            }
+            fixes.push(SequenceFix {
+                sequence: feeding.sequence,
+                table: feeding.table,
+                column: feeding.column,
+                narrow: feeding.narrow,
+                ranged: feeding.ranged,
+            });
+        }
+        self.give_back(session);
+        self.inner.watch.lock().await.forget();
+        Ok(fixes)
+    }
+
+    /// Gives this node another range of a sequence, whose own one comes to its end. False where none is free.
+    pub async fn take_next_range(
+        &self,
+        sequence: &str,
+        ordinals: impl FnOnce() -> Vec<i32>,
+    ) -> Result<bool, SqlError> {
+        // It may wait for the schema lease.
+        let session = self.take(Purpose::Long).await?;
+        let sql = sql!("sequence_next_range");
+        session.begin().await?;
+        // No node joins from here on, so the members' ordinals are final.
+        session.rows(&sql!("schema_lease_need"), &[]).await?;
+        let row = session.row(&sql, &[&sequence, &ordinals()]).await?;
+        session.commit().await?;
+        self.give_back(session);
+        self.inner.watch.lock().await.forget();
+        column(sql.name, &row, 0)
+    }
+
+    /// Gives this node ranges of its own: it was copied from another one, with the ranges of that.
+    pub async fn take_own_ranges(&self) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        session.rows(&sql!("sequence_own_ranges"), &[]).await?;
+        self.give_back(session);
+        self.inner.watch.lock().await.forget();
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! Materialized views that other nodes have refreshed (`schema/functions/views/`).
+
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Params, SqlError, chain, column, sql};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// For so long an apply worker may wait for the locks of a refresh.
+const YIELD_AFTER: Duration = Duration::from_secs(1);
+
+/// The requests for one view, which one refresh serves.
+#[derive(Debug)]
+pub struct DueRefresh {
+    requests: Vec<Uuid>,
+    arrived_until: String,
+}
+
+impl Postgres {
+    /// The refreshes to run now, in their order.
+    pub async fn due_refreshes(&self) -> Result<Vec<DueRefresh>, SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        let sql = sql!("views_due");
+        let rows = session.rows(&sql, &[]).await?;
+        self.give_back(session);
+        let due = |row| {
+            Ok(DueRefresh {
+                requests: column(sql.name, row, 0)?,
+                arrived_until: column(sql.name, row, 1)?,
+            })
+        };
+        rows.iter().map(due).collect()
+    }
+
+    /// Refreshes a view as its owner, and gives way to apply workers. The session is not used again: the view's
+    /// functions may have left something in it.
+    pub async fn refresh_view(&self, due: &DueRefresh) -> Result<(), SqlError> {
+        let session = self.open(Purpose::Copy).await?;
+        let (own, refresh) = (sql!("session_process"), sql!("view_refresh"));
+        let process: i32 = column(own.name, &session.row(&own, &[]).await?, 0)?;
+        let values: Params<'_> = &[&due.requests, &due.arrived_until];
+        let mut work = pin!(session.rows(&refresh, values));
+        loop {
+            if let Ok(done) = tokio::time::timeout(YIELD_AFTER, &mut work).await {
+                return done.map(drop);
+            }
+            if let Err(error) = self.yield_refresh(process).await {
+                log::debug!("a refresh may hold up an apply worker: {error}");
+            }
+        }
+    }
+
+    async fn yield_refresh(&self, process: i32) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Look).await?;
+        session.rows(&sql!("view_yield"), &[&process]).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Notes why a refresh has failed, and when it is tried again.
+    pub async fn postpone_refresh(
+        &self,
+        due: &DueRefresh,
+        error: &SqlError,
+        took: Duration,
+    ) -> Result<(), SqlError> {
+        let waited = matches!(error, SqlError::TimedOut { .. });
+        let problem = (!waited).then(|| chain(error));
+        let session = self.take(Purpose::Change).await?;
+        let values: Params<'_> = &[&due.requests, &problem, &took.as_secs_f64()];
+        session.rows(&sql!("view_failed"), values).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// The views whose refresh has failed, each with the reason.
+    pub async fn refresh_problems(&self) -> Result<BTreeMap<String, String>, SqlError> {
+        let session = self.take(Purpose::Look).await?;
+        let sql = sql!("view_problems");
+        let rows = session.rows(&sql, &[]).await?;
+        self.give_back(session);
+        let problem = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
+        rows.iter().map(problem).collect()
+    }
+}

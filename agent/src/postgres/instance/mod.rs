@@ -1,0 +1,17 @@
+//! The server as a process and as files: settings, access rules, logs, start and stop.
+
+pub mod audit;
+pub mod block;
+pub(super) mod conf;
+pub mod gate;
+pub mod hba;
+pub mod ident;
+pub(super) mod inspect;
+pub mod layout;
+pub mod log_files;
+pub mod owner;
+pub mod owner_password;
+pub mod provision;
+pub mod required;
+pub mod server;
+pub mod upgrade_check;

@@ -1,0 +1,93 @@
+//! Commits that wait for other nodes: whom they wait for, how far those are, and the end of such a wait.
+//!
+//! Decides nothing (`pgaa_core::durability` does).
+
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Session, SqlError, column, sql};
+use pgaa_core::ids::Lsn;
+use std::collections::BTreeMap;
+use tokio_postgres::types::PgLsn;
+
+/// What the server shows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommitWaits {
+    /// The end of its WAL.
+    pub wal: Lsn,
+    /// `synchronous_standby_names`, as it is in force.
+    pub standbys: String,
+    /// Up to where each connected subscriber has applied the WAL, by the name of its subscription.
+    pub applied: BTreeMap<String, Lsn>,
+    /// Commits that wait while replication or the agent waits for their locks.
+    pub in_the_way: Vec<WaitingCommit>,
+}
+
+/// A session whose commit waits for other nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WaitingCommit {
+    pid: i32,
+    began_us: i64,
+}
+
+impl Postgres {
+    /// When the oldest transaction began whose commit waits for other nodes, Unix microseconds.
+    pub async fn oldest_commit_wait(&self) -> Result<Option<i64>, SqlError> {
+        let session = self.take(Purpose::Look).await?;
+        let sql = sql!("commit_oldest_wait");
+        let began_us = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
+        self.give_back(session);
+        Ok(began_us)
+    }
+
+    /// Observes them.
+    pub async fn commit_waits(&self) -> Result<CommitWaits, SqlError> {
+        let session = self.take(Purpose::Look).await?;
+        let sql = sql!("durability");
+        let row = session.row(&sql, &[]).await?;
+        let waits = CommitWaits {
+            wal: Lsn(column::<PgLsn>(sql.name, &row, 0)?.into()),
+            standbys: column(sql.name, &row, 1)?,
+            applied: applied(&session).await?,
+            in_the_way: in_the_way(&session).await?,
+        };
+        self.give_back(session);
+        Ok(waits)
+    }
+
+    /// Lets a commit wait no longer. With `end_session` the application gets an error, and no answer that
+    /// would promise the copies. Returns whether it still waited.
+    pub async fn release_commit(
+        &self,
+        commit: &WaitingCommit,
+        end_session: bool,
+    ) -> Result<bool, SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        let found = session
+            .maybe(&sql!("commit_release"), &[&commit.pid, &end_session])
+            .await?;
+        self.give_back(session);
+        Ok(found.is_some())
+    }
+}
+
+async fn applied(session: &Session) -> Result<BTreeMap<String, Lsn>, SqlError> {
+    let sql = sql!("subscribers_applied");
+    let rows = session.rows(&sql, &[]).await?;
+    let one = |row| {
+        let position: PgLsn = column(sql.name, row, 1)?;
+        Ok((column(sql.name, row, 0)?, Lsn(position.into())))
+    };
+    rows.iter().map(one).collect()
+}
+
+async fn in_the_way(session: &Session) -> Result<Vec<WaitingCommit>, SqlError> {
+    let sql = sql!("commits_in_the_way");
+    let rows = session.rows(&sql, &[]).await?;
+    let one = |row| {
+        Ok(WaitingCommit {
+            pid: column(sql.name, row, 0)?,
+            began_us: column(sql.name, row, 1)?,
+        })
+    };
+    rows.iter().map(one).collect()
+}

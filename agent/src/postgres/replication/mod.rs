@@ -1,0 +1,8 @@
+//! Slots, subscriptions, replication sets and heartbeats.
+
+pub(super) mod durability;
+pub(super) mod edges;
+pub(super) mod heartbeat;
+pub(super) mod relay;
+pub(super) mod slot_times;
+pub(super) mod tables;

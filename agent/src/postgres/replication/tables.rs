@@ -1,0 +1,286 @@
+//! The user's tables: what they look like, and their way into the replication set.
+//!
+//! Must not decide which tables replicate; never touches rows except to send them.
+
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::ddl::sequences;
+use crate::postgres::{Postgres, USER_SET, schema};
+use pgaa_core::observed::{ReplicaTrigger, SequenceFacts, TableFacts};
+use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind};
+use ring::digest::{Context, SHA256};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Everything the slow part of a look finds out about tables.
+#[derive(Default)]
+pub(in crate::postgres) struct Structure {
+    pub(in crate::postgres) tables: Vec<TableFacts>,
+    pub(in crate::postgres) unreplicated: Vec<Unreplicated>,
+    pub(in crate::postgres) replica_triggers: Vec<ReplicaTrigger>,
+    pub(in crate::postgres) catalog: u64,
+    pub(in crate::postgres) schema_changes: u64,
+    pub(in crate::postgres) new_owners: bool,
+    pub(in crate::postgres) awaits_upgrade: bool,
+    pub(in crate::postgres) has_rows: bool,
+}
+
+/// Reads the user's tables. `prepared` says whether pglogical is there, and whether our schema is the one of
+/// this agent.
+pub(in crate::postgres) async fn read(
+    session: &Session,
+    excluded: &Vec<String>,
+    (prepared, migrated): (bool, bool),
+    in_mesh: bool,
+) -> Result<Structure, SqlError> {
+    let sql = sql!("tables");
+    let in_full = migrated && sends_row_changes(session).await?;
+    let rows = session.rows(&sql, &[excluded, &in_full]).await?;
+    let replicated = match prepared {
+        true => members(session).await?,
+        false => BTreeSet::new(),
+    };
+    let (schema_changes, new_owners) = match migrated {
+        true => (changes(session).await?, new_owners(session).await?),
+        false => (0, false),
+    };
+    let mut feeding = plain_sequences(session, excluded, migrated).await?;
+    let mut tables = Vec::with_capacity(rows.len());
+    let mut oids = Vec::with_capacity(rows.len());
+    for row in &rows {
+        let oid: u32 = column(sql.name, row, 0)?;
+        tables.push(TableFacts {
+            name: column(sql.name, row, 1)?,
+            structure: column::<i64>(sql.name, row, 2)?.cast_unsigned(),
+            primary_key: column(sql.name, row, 3)?,
+            replicable: column(sql.name, row, 4)?,
+            replicated: replicated.contains(&oid),
+            plain_sequences: feeding.remove(&oid).unwrap_or_default(),
+        });
+        oids.push(oid);
+    }
+    let has_rows = any_rows(session, &oids, in_mesh).await?;
+    Ok(Structure {
+        catalog: digest(&tables),
+        schema_changes,
+        new_owners,
+        awaits_upgrade: migrated && schema::awaits_upgrade(session).await?,
+        unreplicated: unreplicated(session, excluded, in_full).await?,
+        replica_triggers: replica_triggers(session, excluded).await?,
+        tables,
+        has_rows,
+    })
+}
+
+async fn sends_row_changes(session: &Session) -> Result<bool, SqlError> {
+    Ok(session
+        .maybe(&sql!("row_changes_sent"), &[])
+        .await?
+        .is_some())
+}
+
+async fn members(session: &Session) -> Result<BTreeSet<u32>, SqlError> {
+    let sql = sql!("replicated_tables");
+    let rows = session.rows(&sql, &[]).await?;
+    rows.iter().map(|row| column(sql.name, row, 0)).collect()
+}
+
+/// Which schema changes are here, as one number.
+async fn changes(session: &Session) -> Result<u64, SqlError> {
+    let sql = sql!("schema_changes");
+    let row = session.row(&sql, &[]).await?;
+    Ok(column::<i64>(sql.name, &row, 0)?.cast_unsigned())
+}
+
+async fn new_owners(session: &Session) -> Result<bool, SqlError> {
+    let sql = sql!("owners_new");
+    column(sql.name, &session.row(&sql, &[]).await?, 0)
+}
+
+async fn plain_sequences(
+    session: &Session,
+    excluded: &Vec<String>,
+    migrated: bool,
+) -> Result<BTreeMap<u32, Vec<SequenceFacts>>, SqlError> {
+    let mut feeding: BTreeMap<u32, Vec<SequenceFacts>> = BTreeMap::new();
+    for found in sequences::list(session, excluded, migrated).await? {
+        if let Some(trouble) = found.trouble() {
+            feeding.entry(found.table_oid).or_default().push(trouble);
+        }
+    }
+    Ok(feeding)
+}
+
+async fn unreplicated(
+    session: &Session,
+    excluded: &Vec<String>,
+    in_full: bool,
+) -> Result<Vec<Unreplicated>, SqlError> {
+    let sql = sql!("unreplicated");
+    let mut found = Vec::new();
+    for row in session.rows(&sql, &[excluded, &in_full]).await? {
+        let word: String = column(sql.name, &row, 0)?;
+        let kind = UnreplicatedKind::from_word(&word);
+        found.push(Unreplicated {
+            kind: kind.ok_or_else(|| SqlError::Unexpected {
+                what: sql.name,
+                found: format!("{word:?} is no kind of object"),
+            })?,
+            count: column::<i64>(sql.name, &row, 1)?.unsigned_abs(),
+            names: column(sql.name, &row, 2)?,
+        });
+    }
+    found.sort_by_key(|one| one.kind);
+    Ok(found)
+}
+
+async fn replica_triggers(
+    session: &Session,
+    excluded: &Vec<String>,
+) -> Result<Vec<ReplicaTrigger>, SqlError> {
+    let sql = sql!("replica_triggers");
+    let rows = session.rows(&sql, &[excluded]).await?;
+    let trigger = |row| {
+        Ok(ReplicaTrigger {
+            name: column(sql.name, row, 0)?,
+            command: column(sql.name, row, 1)?,
+        })
+    };
+    rows.iter().map(trigger).collect()
+}
+
+async fn any_rows(session: &Session, oids: &Vec<u32>, in_mesh: bool) -> Result<bool, SqlError> {
+    for query in session
+        .written(&sql!("rows_query" of columns), &[oids, &in_mesh])
+        .await?
+    {
+        for row in session.rows_of("looking for rows", &query).await? {
+            if column::<bool>("looking for rows", &row, 0)? {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// A number that is equal on two nodes exactly when their tables are: names, structures, keys.
+/// Whether they are replicated yet doesn't count. Sorted by name, as `tables` come.
+fn digest(tables: &[TableFacts]) -> u64 {
+    let mut context = Context::new(&SHA256);
+    for table in tables {
+        context.update(table.name.as_bytes());
+        context.update(&[0, u8::from(table.primary_key), u8::from(table.replicable)]);
+        context.update(&table.structure.to_be_bytes());
+    }
+    let bytes = context.finish();
+    bytes
+        .as_ref()
+        .iter()
+        .take(8)
+        .fold(0, |number, byte| (number << 8) | u64::from(*byte))
+}
+
+impl Postgres {
+    /// What the database holds and pglogical doesn't replicate, by kind.
+    pub async fn unreplicated(&self) -> Result<Vec<Unreplicated>, SqlError> {
+        let session = self.take(Purpose::Look).await?;
+        let in_full = sends_row_changes(&session).await?;
+        let found = unreplicated(&session, &self.inner.excluded_schemas, in_full).await?;
+        self.give_back(session);
+        Ok(found)
+    }
+
+    /// Puts a table into the replication set of the user's tables; returns false when it was in
+    /// it before. `name` is "schema.table", quoted where needed.
+    ///
+    /// With `send_existing` the rows that were written here before are sent as well: in one
+    /// transaction, with writers locked out, they are taken out of the table before it enters the
+    /// set and put back after. Subscribers see inserts alone, never a delete, so that a row which several
+    /// nodes hold meets the ordinary insert/insert rule, under which all nodes converge.
+    pub async fn add_table(&self, name: &str, send_existing: bool) -> Result<bool, SqlError> {
+        let session = self.take(Purpose::Long).await?;
+        session.begin().await?;
+        let Some((oid, replicated)) = find(&session, name).await? else {
+            return Err(no_such_table(name));
+        };
+        if !replicated {
+            let enter = sql!("table_into_set");
+            let values: crate::postgres::client::session::Params<'_> = &[&oid];
+            let separate = session.maybe(&sql!("upgrade_keyless"), values).await?;
+            if send_existing && separate.is_none() {
+                session.run_written(&sql!("table_lock"), &[&oid]).await?;
+                session
+                    .run_written(&sql!("rows_set_aside"), &[&oid])
+                    .await?;
+                session.rows(&enter, values).await?;
+                session.run_written(&sql!("rows_put_back"), &[&oid]).await?;
+            } else {
+                session.rows(&enter, values).await?;
+            }
+        }
+        session.commit().await?;
+        self.give_back(session);
+        self.inner.watch.lock().await.forget();
+        Ok(!replicated)
+    }
+
+    /// Takes a table out of the replication set; returns false when it was not in it. Its rows
+    /// stay, here and elsewhere.
+    pub async fn remove_table(&self, name: &str) -> Result<bool, SqlError> {
+        let session = self.take(Purpose::Long).await?;
+        session.begin().await?;
+        let Some((oid, replicated)) = find(&session, name).await? else {
+            return Err(no_such_table(name));
+        };
+        if replicated {
+            session
+                .rows(&sql!("table_out_of_set"), &[&USER_SET, &oid])
+                .await?;
+        }
+        session.commit().await?;
+        self.give_back(session);
+        self.inner.watch.lock().await.forget();
+        Ok(replicated)
+    }
+}
+
+async fn find(session: &Session, name: &str) -> Result<Option<(u32, bool)>, SqlError> {
+    let sql = sql!("table_find");
+    let Some(row) = session.maybe(&sql, &[&name, &USER_SET]).await? else {
+        return Ok(None);
+    };
+    Ok(Some((
+        column(sql.name, &row, 0)?,
+        column(sql.name, &row, 1)?,
+    )))
+}
+
+fn no_such_table(name: &str) -> SqlError {
+    SqlError::Unexpected {
+        what: "finding the table",
+        found: format!("there is no ordinary table {name}; it may have been dropped or renamed"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equal_tables_have_equal_digests() {
+        let table = |name: &str, structure| TableFacts {
+            name: name.to_owned(),
+            structure,
+            primary_key: true,
+            replicated: false,
+            plain_sequences: Vec::new(),
+            replicable: true,
+        };
+        let here = [table("public.a", 1), table("public.b", 2)];
+        let mut there = here.clone();
+        there[0].replicated = true;
+        assert_eq!(digest(&here), digest(&there));
+        there[1].structure = 3;
+        assert_ne!(digest(&here), digest(&there));
+        assert_ne!(digest(&here), digest(&here[..1]));
+    }
+}

@@ -1,0 +1,408 @@
+//! What this node itself has deleted, from its own WAL: a slot that is read by `test_decoding`,
+//! for this node's own transactions alone, and kept a little behind.
+//!
+//! A delete leaves nothing behind in the table, and pglogical logs none that it applies: without
+//! this list nobody could tell a row that was deleted from one that never arrived. Must not know
+//! what the list is for.
+
+use super::queries::{canonical, queries_if_any};
+use super::queue;
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::conflicts::undecided::CONFLICTS_SLOT;
+use log::warn;
+use pgaa_core::rows::{
+    DecodedChange, DecodedRow, NamedBy, Suspect, decode, key_of, row_change, written,
+};
+use pgaa_core::time::Mono;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio_postgres::types::PgLsn;
+
+/// The slot's name.
+pub const DELETES_SLOT: &str = "pgaa_deletes";
+
+/// Changes that are read at once. A transaction is never cut.
+const CHANGES: i32 = 100_000;
+
+/// Deletes of one reading that are named. With more the tables are compared as a whole.
+const GONE_MAX: i64 = 100_000;
+
+/// PostgreSQL's counters may be so much late (`PGSTAT_IDLE_INTERVAL` and some reserve): what was
+/// written before, with nothing counted since, holds no delete.
+const COUNTED_WITHIN: Duration = Duration::from_secs(15);
+
+/// What is counted already may be on disk only so much later (three times `wal_writer_delay`, where
+/// commits don't wait for the disk, and much reserve).
+const WRITTEN_WITHIN: Duration = Duration::from_secs(3);
+
+/// With more WAL than this to read, the server is busy.
+const BUSY_BYTES: u64 = 1 << 20;
+
+/// If more relations were dropped since the last look, an application drops many.
+const DROPPED: i64 = 10;
+
+/// How long an application is then taken to go on: the server updates its count only once a second.
+const CHURNS: Duration = Duration::from_secs(3);
+
+/// What reading the own deletes has brought.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Deletes {
+    /// Can they not be read, because the slot isn't there, or was lost?
+    pub unknown: bool,
+    /// Rows that were named, and whole tables: those that were emptied, or of which too much was
+    /// deleted to name it row by row, or whose deletes don't tell their primary keys.
+    pub named: usize,
+    /// Is an application dropping many relations? If so, the WAL has to be read again soon.
+    pub churn: bool,
+}
+
+/// What the counters said when, to leave alone WAL in which nothing is deleted.
+#[derive(Debug, Default)]
+pub(in crate::postgres) struct Calm {
+    /// Rows that were deleted, and where the tables' files are.
+    counted: Option<(i64, i64)>,
+    /// Relations that were dropped, and when they were many.
+    dropped: Option<i64>,
+    churned: Option<Mono>,
+    /// When that was another one than before, until the WAL was read that can hold all of it.
+    changed: Option<Mono>,
+    since: Option<(Mono, PgLsn)>,
+    /// Had a reading too many deletes to queue each?
+    truncated: bool,
+    /// The last reading that came to the end of the WAL, and what it has brought.
+    finished: Option<(u64, Deletes)>,
+}
+
+impl Postgres {
+    /// Makes sure that own deletes are remembered from now on. `from_birth` says that nobody has
+    /// written here before. Returns whether there is a gap: the slot was lost, or made only now.
+    pub async fn remember_deletes(&self, from_birth: bool) -> Result<bool, SqlError> {
+        let session = self.take(Purpose::Long).await?;
+        let known = session.maybe(&sql!("deletes_known"), &[]).await?;
+        let slot = sql!(shared "deletes_slot");
+        let found = session.maybe(&slot, &[&DELETES_SLOT]).await?;
+        let readable = match &found {
+            Some(row) => column::<bool>(slot.name, row, 0)?,
+            None => false,
+        };
+        if readable && known.is_some() {
+            self.give_back(session);
+            return Ok(false);
+        }
+        if found.is_some() {
+            session
+                .rows(&sql!(shared "slot_drop"), &[&DELETES_SLOT])
+                .await?;
+        }
+        session
+            .rows(&sql!(shared "deletes_slot_create"), &[&DELETES_SLOT])
+            .await?;
+        let from_birth = from_birth && known.is_none();
+        session
+            .rows(&sql!("deletes_known_set"), &[&from_birth])
+            .await?;
+        self.give_back(session);
+        Ok(!from_birth)
+    }
+
+    /// Drops what own deletes and older rows of conflicts are read from, with the WAL that it holds back.
+    pub async fn forget_deletes(&self) -> Result<(), SqlError> {
+        let _nobody_reads = self.inner.calm.lock().await;
+        let session = self.take(Purpose::Change).await?;
+        for slot in [DELETES_SLOT, CONFLICTS_SLOT] {
+            session.rows(&sql!(shared "slot_drop"), &[&slot]).await?;
+        }
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Were whole tables queued since the last call, because too many rows were deleted?
+    pub async fn take_truncated(&self) -> bool {
+        std::mem::take(&mut self.inner.calm.lock().await.truncated)
+    }
+
+    /// Notes that a fence of the row check passes this node.
+    pub fn note_fence(&self) {
+        let readings = self.inner.delete_readings.load(Ordering::SeqCst);
+        self.inner
+            .readings_at_fence
+            .store(readings, Ordering::SeqCst);
+    }
+
+    /// Has a reading begun and finished since the last fence?
+    pub(in crate::postgres) async fn has_read_since_fence(&self) -> bool {
+        let fenced = self.inner.readings_at_fence.load(Ordering::SeqCst);
+        let calm = self.inner.calm.lock().await;
+        calm.finished
+            .as_ref()
+            .is_some_and(|(reading, _)| *reading > fenced)
+    }
+
+    /// Is an application dropping many relations?
+    pub async fn catalog_churns(&self, now: Mono) -> bool {
+        let churned = self.inner.calm.lock().await.churned;
+        churned.is_some_and(|at| now.since(at) < CHURNS)
+    }
+
+    /// Names the rows that this node has deleted since it was last asked: with a time, which is
+    /// the agent's, only when the server has counted deletes; without one everything that is on
+    /// disk is read.
+    pub async fn name_deletes(&self, at_rest: Option<Mono>) -> Result<Deletes, SqlError> {
+        let readings = &self.inner.delete_readings;
+        let before = readings.load(Ordering::SeqCst);
+        // One at a time: two would name everything twice.
+        let mut calm = self.inner.calm.lock().await;
+        // All members ask at the same moment, and a reading may take half a second.
+        if at_rest.is_none()
+            && let Some((_, deletes)) = calm.finished.as_ref().filter(|(n, _)| *n > before)
+        {
+            return Ok(deletes.clone());
+        }
+        let reading = readings.fetch_add(1, Ordering::SeqCst) + 1;
+        let session = self.take(Purpose::Decode).await?;
+        let slot = sql!(shared "deletes_slot");
+        let mut deletes = Deletes::default();
+        // Before the position: what is counted here must not lie behind it.
+        let calms = match at_rest {
+            Some(now) => {
+                deletes.churn = calm.churns(&session, now).await?;
+                calm.counts(&session, now).await? && !deletes.churn
+            }
+            None => false,
+        };
+        let found = session.maybe(&slot, &[&DELETES_SLOT]).await?;
+        let readable = match &found {
+            Some(row) => column::<bool>(slot.name, row, 0)?,
+            None => false,
+        };
+        let (Some(row), true) = (found, readable) else {
+            self.give_back(session);
+            deletes.unknown = true;
+            return Ok(deletes);
+        };
+        let mut read: PgLsn = column(slot.name, &row, 1)?;
+        let end: PgLsn = column(slot.name, &row, 2)?;
+        if let (Some(now), true) = (at_rest, calms) {
+            let unread = calm.rest((now, end));
+            if unread > read {
+                advance(&session, unread).await?;
+            }
+            self.give_back(session);
+            return Ok(deletes);
+        }
+        if u64::from(end).saturating_sub(read.into()) > BUSY_BYTES {
+            // Each reading starts at the last such note.
+            note_running(&session).await?;
+        }
+        while read < end {
+            let part = read_part(&session, end).await?;
+            let named = gone(&session, &part).await?;
+            session.begin().await?;
+            queue::name(&session, &named).await?;
+            if part.is_truncated() {
+                // A row that is gone at its author then counts as deleted.
+                session.rows(&sql!("deletes_known_set"), &[&false]).await?;
+                calm.truncated = true;
+            }
+            session.commit().await?;
+            deletes.named += named.len();
+            read = match part.upto {
+                Some(upto) if part.changes >= i64::from(CHANGES) => upto,
+                Some(_) | None => end,
+            };
+            advance(&session, read).await?;
+        }
+        self.give_back(session);
+        if let Some(begun) = at_rest {
+            calm.read(begun);
+        }
+        calm.finished = Some((reading, deletes.clone()));
+        Ok(deletes)
+    }
+}
+
+impl Calm {
+    /// Is an application dropping many relations? If so, has the server note which transactions run.
+    async fn churns(&mut self, session: &Session, now: Mono) -> Result<bool, SqlError> {
+        let sql = sql!("relations_dropped");
+        let dropped = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
+        let before = self.dropped.replace(dropped);
+        if before.is_some_and(|before| dropped > before + DROPPED) {
+            self.churned = Some(now);
+        }
+        let churns = self.churned.is_some_and(|at| now.since(at) < CHURNS);
+        if churns {
+            note_running(session).await?;
+        }
+        Ok(churns)
+    }
+
+    /// Was nothing counted that was not read?
+    async fn counts(&mut self, session: &Session, now: Mono) -> Result<bool, SqlError> {
+        let sql = sql!("deletes_counted");
+        let row = session.row(&sql, &[]).await?;
+        let counted = (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+        if self.counted.replace(counted) != Some(counted) {
+            self.changed = Some(now);
+        }
+        let calms = self.changed.is_none();
+        if !calms {
+            self.since = None;
+        }
+        Ok(calms)
+    }
+
+    /// All WAL was read that was on disk then.
+    fn read(&mut self, begun: Mono) {
+        let late = |changed: &Mono| begun.since(*changed) < WRITTEN_WITHIN;
+        self.changed = self.changed.filter(late);
+    }
+
+    /// Up to where the WAL holds no deletes, when none were counted.
+    fn rest(&mut self, (now, end): (Mono, PgLsn)) -> PgLsn {
+        let (began, position) = *self.since.get_or_insert((now, end));
+        if now.since(began) < COUNTED_WITHIN {
+            return PgLsn::from(0);
+        }
+        self.since = Some((now, end));
+        position
+    }
+}
+
+/// Slots hold back old versions of catalogue rows until they have read which transactions run. The server
+/// notes that every 15 s: too seldom where an application creates and drops temporary tables all the time. Each
+/// statement visits all old versions of a table's name.
+async fn note_running(session: &Session) -> Result<(), SqlError> {
+    match session.run_written(&sql!("running_ddl"), &[]).await {
+        // Without a note the application is slower, and nothing else.
+        Ok(_) | Err(SqlError::Refused { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+async fn advance(session: &Session, upto: PgLsn) -> Result<(), SqlError> {
+    let sql = sql!(shared "deletes_advance");
+    session.rows(&sql, &[&DELETES_SLOT, &upto]).await.map(drop)
+}
+
+/// A part of the WAL.
+struct WalPart {
+    changes: i64,
+    upto: Option<PgLsn>,
+    gone: Vec<(String, i64)>,
+    /// For each of those, the insert into another partition that follows it.
+    next: Vec<Option<String>>,
+}
+
+impl WalPart {
+    /// Has it more deletes than were read?
+    fn is_truncated(&self) -> bool {
+        i64::try_from(self.gone.len()).is_ok_and(|count| count > GONE_MAX)
+    }
+}
+
+async fn read_part(session: &Session, end: PgLsn) -> Result<WalPart, SqlError> {
+    let sql = sql!("deletes_read");
+    let row = session
+        .row(&sql, &[&DELETES_SLOT, &end, &CHANGES, &(GONE_MAX + 1)])
+        .await?;
+    let lines: Vec<String> = column(sql.name, &row, 2)?;
+    let times: Vec<i64> = column(sql.name, &row, 3)?;
+    Ok(WalPart {
+        changes: column(sql.name, &row, 0)?,
+        upto: column(sql.name, &row, 1)?,
+        gone: lines.into_iter().zip(times).collect(),
+        next: column(sql.name, &row, 4)?,
+    })
+}
+
+/// What a part of the WAL has deleted.
+async fn gone(session: &Session, part: &WalPart) -> Result<Vec<Suspect>, SqlError> {
+    let mut rows: BTreeMap<String, Vec<(DecodedChange, i64, Option<DecodedRow>)>> = BTreeMap::new();
+    let mut whole: BTreeSet<String> = BTreeSet::new();
+    for ((line, at_us), next) in part.gone.iter().zip(&part.next) {
+        let message = written(line).ok().flatten();
+        let (decoded, new) = match message.as_ref().and_then(row_change) {
+            Some((old, new)) => (Ok(Some(old)), new),
+            None => (decode(line), message),
+        };
+        match decoded {
+            Ok(Some(DecodedChange::Emptied { tables })) => whole.extend(tables),
+            Ok(Some(change @ DecodedChange::Gone { .. })) => {
+                let DecodedChange::Gone { table, .. } = &change else {
+                    continue;
+                };
+                let list = rows.entry(table.clone()).or_default();
+                list.push((
+                    change,
+                    *at_us,
+                    new.or_else(|| written(next.as_ref()?).ok()?),
+                ));
+            }
+            Ok(None) => {}
+            Err(error) => warn!("{error}: a delete may go unnoticed"),
+        }
+    }
+    let mut found = Vec::new();
+    for (table, mut gone) in rows {
+        let Some(queries) = queries_if_any(session, &table).await? else {
+            continue;
+        };
+        // With REPLICA IDENTITY FULL every update has an old key.
+        gone.retain(|(old, _, new)| {
+            new.as_ref().is_none_or(|new| {
+                new.inserted || key_of(&new.columns, &queries.key) != old.key(&queries.key)
+            })
+        });
+        let keys: Vec<_> = gone
+            .iter()
+            .filter_map(|(c, ..)| c.key(&queries.key))
+            .collect();
+        if part.is_truncated() || keys.len() != gone.len() {
+            whole.insert(table);
+            continue;
+        }
+        let keys = match canonical(session, &queries, &keys).await {
+            Err(error) if error.retry() => return Err(error),
+            // The table has another key since, or is another one.
+            Err(_) => {
+                whole.insert(table);
+                continue;
+            }
+            Ok(keys) => keys,
+        };
+        let suspect =
+            |(key, (_, at_us, moved)): (Vec<String>, &(_, i64, Option<DecodedRow>))| Suspect {
+                moved_to: moved
+                    .as_ref()
+                    .and_then(|row| Some((row.table.clone(), key_of(&row.columns, &queries.key)?))),
+                deleted_us: Some(*at_us),
+                ..Suspect::row(&table, &key, NamedBy::Delete)
+            };
+        found.extend(keys.into_iter().zip(&gone).map(suspect));
+    }
+    found.extend(whole.iter().map(|t| Suspect::whole(t, NamedBy::Delete)));
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_calm_before_all_was_read_that_was_counted() {
+        let mut calm = Calm {
+            changed: Some(Mono(1_000)),
+            ..Calm::default()
+        };
+        // It may not have been on disk yet.
+        calm.read(Mono(2_000));
+        assert_eq!(calm.changed, Some(Mono(1_000)));
+        // However long that takes: reading may fail.
+        calm.read(Mono(60_000));
+        assert_eq!(calm.changed, None);
+    }
+}

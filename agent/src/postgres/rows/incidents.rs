@@ -1,0 +1,191 @@
+//! Stores incidents (`pgaa.incident`), and carries out decisions on them.
+//!
+//! Must not know how they are found.
+
+use super::queue::as_json;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Params, SqlError, column, sql};
+use crate::postgres::{Named, Postgres, Source};
+use pgaa_core::rows::RowValues;
+use pgaa_core::rows::incident::IncidentCounts;
+use pgaa_core::verify::{Key, Orphans};
+use serde::{Deserialize, Serialize};
+
+/// An undecided incident.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Incident {
+    /// Its number, the same on all nodes.
+    pub id: i64,
+    /// See [`IncidentCounts`].
+    pub kind: String,
+    /// When it was recorded.
+    pub recorded_at: String,
+    /// The table of its row.
+    pub table: String,
+    /// The key of its row.
+    pub key: Key,
+    /// The table of the other row.
+    pub other_table: String,
+    /// The key of the other row; an orphan has none.
+    pub other_key: Option<Key>,
+    /// The version that lost a collision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_row: Option<RowValues>,
+}
+
+/// A decision that changes rows.
+#[derive(Debug, Clone, Copy)]
+pub enum Remedy<'a> {
+    /// Write the lost version back, with these values changed.
+    Restore(&'a RowValues),
+    /// Make the rows that refer to the lost row refer to the winner.
+    Merge,
+}
+
+/// A row that a node has moved: table, key, where to, and when (microseconds).
+type Move = (String, Key, (String, Key), i64);
+
+impl Postgres {
+    /// The undecided incidents, and whether this node has some to publish.
+    pub async fn incident_counts(&self) -> Result<(IncidentCounts, bool), SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        let sql = sql!("incident_counts");
+        let row = session.row(&sql, &[]).await?;
+        self.give_back(session);
+        let count = |index| column(sql.name, &row, index).map(i64::unsigned_abs);
+        let counts = IncidentCounts {
+            removed: count(0)?,
+            undone: count(1)?,
+            orphan: count(2)?,
+            split: count(3)?,
+        };
+        Ok((counts, column(sql.name, &row, 4)?))
+    }
+
+    /// Sends this node's incidents to all members, which must have the table.
+    pub async fn publish_incidents(&self) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Long).await?;
+        session.rows(&sql!("incidents_publish"), &[]).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// The oldest undecided incidents, with this number or of this kind. Only one that is asked for by number has its lost row.
+    pub async fn open_incidents(
+        &self,
+        id: Option<i64>,
+        kind: Option<&str>,
+        limit: i64,
+    ) -> anyhow::Result<Vec<Incident>> {
+        let session = self.take(Purpose::Change).await?;
+        let found = session
+            .written(&sql!("incidents_open"), &[&id, &kind, &limit])
+            .await?;
+        self.give_back(session);
+        found
+            .iter()
+            .map(|json| Ok(serde_json::from_str(json)?))
+            .collect()
+    }
+
+    /// Records rows that refer to nothing. Returns the keys of those that were not known.
+    pub async fn record_orphans(&self, orphans: &Orphans) -> Result<Vec<Key>, SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        let sql = sql!("incident_orphans");
+        let values: Params<'_> = &[&orphans.table, &as_json(&orphans.keys)?, &orphans.parent];
+        let rows = session.rows(&sql, values).await?;
+        self.give_back(session);
+        rows.iter().map(|row| column(sql.name, row, 0)).collect()
+    }
+
+    /// Records that a change at this time has made two rows of one.
+    pub async fn record_split(
+        &self,
+        mut rows: [&(String, Key); 2],
+        at_us: i64,
+    ) -> Result<(), SqlError> {
+        rows.sort();
+        let [(table, key), (other_table, other_key)] = rows;
+        let session = self.take(Purpose::Change).await?;
+        session
+            .rows(
+                &sql!("incident_split"),
+                &[table, key, other_table, other_key, &at_us],
+            )
+            .await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Closes these incidents, or all, without changing a row. Returns how many there were.
+    pub async fn close_incidents(
+        &self,
+        ids: Option<&[i64]>,
+        decision: &str,
+    ) -> Result<i64, SqlError> {
+        let session = self.take(Purpose::Long).await?;
+        let sql = sql!("incidents_decide");
+        let row = session.row(&sql, &[&ids, &decision]).await?;
+        self.give_back(session);
+        column(sql.name, &row, 0)
+    }
+
+    /// Closes a published incident and changes the rows, in one transaction that all nodes get.
+    pub async fn remedy_incident(&self, id: i64, remedy: Remedy<'_>) -> anyhow::Result<()> {
+        let (decision, changes) = match remedy {
+            Remedy::Restore(changes) => ("restored", Some(as_json(changes)?)),
+            Remedy::Merge => ("merged", None),
+        };
+        // Not from the pool: code of users runs in it.
+        let session = self.open(Purpose::WriteBack).await?;
+        session.begin().await?;
+        let decide = sql!("incidents_decide");
+        let decided = session.row(&decide, &[&vec![id], &decision]).await?;
+        anyhow::ensure!(
+            column::<i64>(decide.name, &decided, 0)? == 1,
+            "it was decided meanwhile"
+        );
+        let (sql, none) = (sql!("incident_statements"), None::<Vec<String>>);
+        for row in session.rows(&sql, &[&id, &changes]).await? {
+            let (owner, statement): (&str, &str) =
+                (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+            session
+                .rows(
+                    &sql!("run_as_application"),
+                    &[&owner, &statement, &none, &none],
+                )
+                .await?;
+        }
+        Ok(session.commit().await?)
+    }
+
+    /// A row as it is now, if it exists.
+    pub async fn current_row(&self, table: &str, key: &Key) -> anyhow::Result<Option<RowValues>> {
+        let session = self.open(Purpose::WriteBack).await?;
+        let sql = sql!("incident_row_query" of columns);
+        let Some(row) = session.maybe(&sql, &[&table, key]).await? else {
+            return Ok(None);
+        };
+        let (owner, query): (&str, &str) = (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+        let Some(found) = session
+            .maybe(&sql!("run_as_application"), &[&owner, &query, key, key])
+            .await?
+        else {
+            return Ok(None);
+        };
+        Ok(serde_json::from_str(
+            &column::<Vec<String>>(sql.name, &found, 0)?.concat(),
+        )?)
+    }
+}
+
+impl Source {
+    /// Which of these queued rows the other member has moved.
+    pub async fn moves(&self, rows: &[&Named]) -> anyhow::Result<Vec<Move>> {
+        // This connection can't bind values; these are UUIDs.
+        let digests: Vec<String> = rows.iter().map(|row| row.digest.to_string()).collect();
+        let query = include_str!("sql/source_moves.sql")
+            .replace(":digests", &format!("'{{{}}}'", digests.join(",")));
+        Ok(serde_json::from_str(&self.ask(&query).await?)?)
+    }
+}

@@ -1,0 +1,153 @@
+//! The queries that compare and repair one table, as the server itself writes them.
+
+use crate::postgres::client::session::{Session, SqlError, column, sql};
+use pgaa_core::verify::Key;
+use tokio::sync::Mutex;
+
+/// What all of them do is in `sql/table_queries.sql`.
+#[derive(Clone)]
+pub(in crate::postgres) struct Queries {
+    pub(in crate::postgres) shape: i64,
+    /// Do they run code of users? Then no statement may be sent before the answer to the last one.
+    pub(in crate::postgres) runs_code: bool,
+    pub(in crate::postgres) digest: String,
+    pub(in crate::postgres) bound: String,
+    pub(in crate::postgres) rows: String,
+    pub(in crate::postgres) look: String,
+    pub(in crate::postgres) versions: String,
+    pub(in crate::postgres) canonical: String,
+    pub(in crate::postgres) begins: String,
+    pub(in crate::postgres) values: String,
+    pub(in crate::postgres) rivals: String,
+    pub(in crate::postgres) part: String,
+    pub(in crate::postgres) written: String,
+    pub(in crate::postgres) insert: String,
+    /// `None` where each row needs a statement of its own.
+    pub(in crate::postgres) insert_many: Option<String>,
+    /// `None` for a table that has only its key.
+    pub(in crate::postgres) update: Option<String>,
+    pub(in crate::postgres) delete: String,
+    pub(in crate::postgres) key: Vec<String>,
+    pub(in crate::postgres) columns: Vec<String>,
+    /// Has it a constraint that the server doesn't check in a session that repairs rows?
+    pub(in crate::postgres) deferrable: bool,
+}
+
+/// The queries that a session has used last, with their table and its version (`sql/table_version.sql`). Writing
+/// them takes longer than comparing a batch of rows.
+pub(in crate::postgres) type LastQueries = Mutex<Option<((String, String), Queries)>>;
+
+/// Step and table, for messages.
+pub(in crate::postgres) const WHAT: &str = "comparing a table";
+
+/// That something doesn't fit.
+pub(in crate::postgres) fn unexpected(found: String) -> SqlError {
+    SqlError::Unexpected { what: WHAT, found }
+}
+
+/// The queries of a replicated table.
+pub(in crate::postgres) async fn queries(
+    session: &Session,
+    table: &str,
+) -> Result<Queries, SqlError> {
+    let found = queries_if_any(session, table).await?;
+    found.ok_or_else(|| {
+        unexpected(format!(
+            "{table} is not replicated here, or has no primary key; see: pgaa-agent status"
+        ))
+    })
+}
+
+/// The same; `None` for a table that is not replicated here, or has no primary key.
+pub(in crate::postgres) async fn queries_if_any(
+    session: &Session,
+    table: &str,
+) -> Result<Option<Queries>, SqlError> {
+    // The version is read first: after a change in between, the next call writes the queries again.
+    let version = session
+        .written(&sql!("table_version"), &[&table])
+        .await?
+        .pop();
+    let version = version.map(|version| (table.to_owned(), version));
+    let mut last = session.last_queries.lock().await;
+    if let Some((_, queries)) = last.as_ref().filter(|(of, _)| Some(of) == version.as_ref()) {
+        return Ok(Some(queries.clone()));
+    }
+    let queries = write_queries(session, table).await?;
+    *last = version.zip(queries.clone());
+    Ok(queries)
+}
+
+async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>, SqlError> {
+    let sql = sql!("table_queries" of columns);
+    let Some(row) = session.maybe(&sql, &[&table]).await? else {
+        return Ok(None);
+    };
+    let reading: Vec<String> = column(sql.name, &row, 2)?;
+    let repairing: Vec<Option<String>> = column(sql.name, &row, 3)?;
+    let (Ok(reading), Ok([insert, update, delete, insert_many])) = (
+        <[String; 11]>::try_from(reading),
+        <[_; 4]>::try_from(repairing),
+    ) else {
+        return Err(unexpected("another number of queries".to_owned()));
+    };
+    let [
+        digest,
+        bound,
+        rows,
+        look,
+        versions,
+        canonical,
+        begins,
+        values,
+        rivals,
+        part,
+        written,
+    ] = reading;
+    let missing = || unexpected("a query is missing".to_owned());
+    Ok(Some(Queries {
+        shape: column(sql.name, &row, 0)?,
+        runs_code: column(sql.name, &row, 1)?,
+        digest,
+        bound,
+        rows,
+        look,
+        versions,
+        canonical,
+        begins,
+        values,
+        rivals,
+        part,
+        written,
+        insert: insert.ok_or_else(missing)?,
+        insert_many,
+        update,
+        delete: delete.ok_or_else(missing)?,
+        key: column(sql.name, &row, 4)?,
+        columns: column(sql.name, &row, 5)?,
+        deferrable: column(sql.name, &row, 6)?,
+    }))
+}
+
+/// A number as the queries take it.
+pub(in crate::postgres) fn number(number: i64) -> Vec<String> {
+    vec![number.to_string()]
+}
+
+/// These keys as this server itself would write them, in the same order: `true` for `t`.
+pub(in crate::postgres) async fn canonical(
+    session: &Session,
+    queries: &Queries,
+    keys: &[Key],
+) -> Result<Vec<Key>, SqlError> {
+    let flat: Vec<&String> = keys.iter().flatten().collect();
+    let rows = session.rows_by(WHAT, &queries.canonical, &[&flat]).await?;
+    let found: Vec<Key> = rows
+        .iter()
+        .map(|row| column(WHAT, row, 0))
+        .collect::<Result<_, _>>()?;
+    match found.len() == keys.len() {
+        true => Ok(found),
+        false => Err(unexpected("a key has another number of columns".to_owned())),
+    }
+}

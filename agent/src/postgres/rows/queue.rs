@@ -1,0 +1,231 @@
+//! The list of rows that may not be the same on all nodes (`pgaa.suspects`).
+//!
+//! Must not know why a row is named, nor what comes of it.
+
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Session, Sql, SqlError, column, sql};
+use pgaa_core::rows::{NamedBy, ORDER_MAX, Suspect};
+use pgaa_core::verify::Key;
+use serde::Serialize;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// A row of the list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Named {
+    /// schema.table, quoted where needed.
+    pub table: String,
+    /// See [`Suspect::key`].
+    pub key: Key,
+    /// See [`Suspect::cut`].
+    pub cut: bool,
+    /// How long ago this node last ordered repairs of it.
+    pub ordered: Option<Duration>,
+    /// Was it named because a member was removed? See [`NamedBy::Lost`].
+    pub lost: bool,
+    /// See [`Suspect::moved_to`].
+    pub moved_to: Option<(String, Key)>,
+    pub(in crate::postgres) digest: Uuid,
+    named_us: i64,
+    skipped_us: Option<i64>,
+    /// See [`Suspect::deleted_us`].
+    pub deleted_us: Option<i64>,
+}
+
+impl Named {
+    /// When it was named last, microseconds of the server's clock: stands for this naming.
+    #[must_use]
+    pub fn named_us(&self) -> i64 {
+        self.named_us
+    }
+
+    /// A row of the table, with what is known of the changes that this node has skipped.
+    #[must_use]
+    pub fn row_of_it(&self, key: &Key, by: NamedBy) -> Suspect {
+        Suspect {
+            skipped_us: self.skipped_us,
+            deleted_us: self.skipped_us.and(self.deleted_us),
+            ..Suspect::row(&self.table, key, by)
+        }
+    }
+
+    /// Its whole table, with the same.
+    #[must_use]
+    pub fn table_of_it(&self) -> Suspect {
+        let by = match self.lost {
+            true => NamedBy::Lost,
+            false => NamedBy::Schema,
+        };
+        Suspect {
+            skipped_us: self.skipped_us,
+            deleted_us: self.skipped_us.and(self.deleted_us),
+            ..Suspect::whole(&self.table, by)
+        }
+    }
+
+    /// Is the whole table meant?
+    #[must_use]
+    pub fn is_whole(&self) -> bool {
+        self.key.is_empty()
+    }
+}
+
+/// Names rows, in whichever transaction the session is in: where they are named for something that
+/// was read, the position behind it is stored in the same one, so that none is forgotten.
+pub(in crate::postgres) async fn name(
+    session: &Session,
+    suspects: &[Suspect],
+) -> Result<(), SqlError> {
+    if suspects.is_empty() {
+        return Ok(());
+    }
+    let sql = sql!("suspects_name");
+    let named = as_json(suspects)?;
+    session.rows(&sql, &[&named]).await.map(drop)
+}
+
+/// Names all replicated tables, likewise. Asks the server which they are: an agent that has just
+/// started doesn't know yet.
+pub(in crate::postgres) async fn name_all(session: &Session, by: NamedBy) -> Result<(), SqlError> {
+    let sql = sql!("suspects_name_all");
+    session.rows(&sql, &[&by.word()]).await.map(drop)
+}
+
+impl Postgres {
+    /// Has all replicated tables compared as a whole.
+    pub async fn name_all_tables(&self, by: NamedBy) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Queue).await?;
+        name_all(&session, by).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Names rows.
+    pub async fn name_suspects(&self, suspects: &[Suspect]) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Queue).await?;
+        name(&session, suspects).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// The rows that were named first, whole tables behind them; they stay in the list.
+    pub async fn suspects(&self, count_max: i64) -> Result<Vec<Named>, SqlError> {
+        let session = self.take(Purpose::Queue).await?;
+        let sql = sql!("suspects_take");
+        let rows = session.rows(&sql, &[&count_max]).await?;
+        self.give_back(session);
+        let one = |row| {
+            Ok(Named {
+                table: column(sql.name, row, 0)?,
+                key: column(sql.name, row, 1)?,
+                cut: column(sql.name, row, 2)?,
+                digest: column(sql.name, row, 3)?,
+                named_us: column(sql.name, row, 4)?,
+                ordered: column::<Option<i64>>(sql.name, row, 5)?
+                    .map(|age_ms| Duration::from_millis(u64::try_from(age_ms).unwrap_or(0))),
+                skipped_us: column(sql.name, row, 6)?,
+                deleted_us: column(sql.name, row, 7)?,
+                lost: column(sql.name, row, 8)?,
+                moved_to: column::<Option<&str>>(sql.name, row, 9)?
+                    .and_then(|json| serde_json::from_str(json).ok()),
+            })
+        };
+        rows.iter().map(one).collect()
+    }
+
+    /// Are there any that a removed member may have written last?
+    pub async fn has_lost_suspects(&self) -> Result<bool, SqlError> {
+        let session = self.take(Purpose::Queue).await?;
+        let sql = sql!("suspects_lost");
+        let row = session.row(&sql, &[]).await?;
+        self.give_back(session);
+        column(sql.name, &row, 0)
+    }
+
+    /// How many rows are in the list, counted up to `count_max`.
+    pub async fn suspects_count(&self, count_max: i64) -> Result<u64, SqlError> {
+        let session = self.take(Purpose::Queue).await?;
+        let sql = sql!("suspects_count");
+        let row = session.row(&sql, &[&count_max]).await?;
+        self.give_back(session);
+        Ok(column::<i64>(sql.name, &row, 0)?.unsigned_abs())
+    }
+
+    /// These are the same on all nodes.
+    pub async fn settle_suspects(&self, settled: &[Named]) -> Result<(), SqlError> {
+        self.close_suspects(&sql!("suspects_settle"), settled).await
+    }
+
+    /// These are the same on the nodes that answer.
+    pub async fn park_suspects(&self, settled: &[Named]) -> Result<(), SqlError> {
+        self.close_suspects(&sql!("suspects_park"), settled).await
+    }
+
+    /// Queues the parked rows again.
+    pub async fn unpark_suspects(&self) -> Result<(), SqlError> {
+        // There may be millions.
+        let session = self.take(Purpose::Copy).await?;
+        session.rows(&sql!("suspects_unpark"), &[]).await.map(drop)
+    }
+
+    async fn close_suspects(&self, how: &Sql, settled: &[Named]) -> Result<(), SqlError> {
+        let times: Vec<i64> = settled.iter().map(|named| named.named_us).collect();
+        let (tables, digests) = columns(settled);
+        let session = self.take(Purpose::Queue).await?;
+        session.rows(how, &[&tables, &digests, &times]).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Repairs of these rows are being ordered, and the orders are valid for so long.
+    pub async fn order_repairs(
+        &self,
+        table: &str,
+        keys: &[Key],
+        valid: Duration,
+    ) -> Result<(), SqlError> {
+        let sql = sql!("suspects_order");
+        let keys = as_json(keys)?;
+        let longer = valid.saturating_sub(ORDER_MAX).as_secs_f64();
+        let session = self.take(Purpose::Queue).await?;
+        session.rows(&sql, &[&table, &keys, &longer]).await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Nobody waits any more for repairs of these.
+    pub async fn end_orders(&self, over: &[Named]) -> Result<(), SqlError> {
+        let (tables, digests) = columns(over);
+        let session = self.take(Purpose::Queue).await?;
+        session
+            .rows(&sql!("suspects_orders_over"), &[&tables, &digests])
+            .await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// These are looked at again, after all others.
+    pub async fn put_off_suspects(&self, open: &[Named]) -> Result<(), SqlError> {
+        let (tables, digests) = columns(open);
+        let session = self.take(Purpose::Queue).await?;
+        session
+            .rows(&sql!("suspects_put_off"), &[&tables, &digests])
+            .await?;
+        self.give_back(session);
+        Ok(())
+    }
+}
+
+/// A list for the server, which has no type for lists of lists of different lengths.
+pub(in crate::postgres) fn as_json<T: Serialize + ?Sized>(list: &T) -> Result<String, SqlError> {
+    serde_json::to_string(list).map_err(|error| SqlError::Unexpected {
+        what: "naming rows",
+        found: format!("they can't be written as JSON: {error}"),
+    })
+}
+
+fn columns(named: &[Named]) -> (Vec<&str>, Vec<Uuid>) {
+    let columns = named.iter().map(|one| (one.table.as_str(), one.digest));
+    columns.unzip()
+}

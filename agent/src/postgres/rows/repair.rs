@@ -1,0 +1,382 @@
+//! Repairs rows under an origin that isn't replicated.
+//!
+//! Must not know who is right about a row.
+
+use super::queries::{Queries, WHAT, number, queries};
+use super::queue::as_json;
+use super::versions::OLD_US;
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
+use futures_util::future::join_all;
+use pgaa_core::ids::NodeId;
+use pgaa_core::rows::{Content, Repair, RepairOutcome, RowValues, Stamp};
+use pgaa_core::verify::Key;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+use tokio_postgres::Statement;
+use tokio_postgres::types::ToSql;
+
+/// Rows that are repaired without waiting for the answer to each.
+const PIPELINE: usize = 250;
+
+/// So many missing rows of one commit are inserted by one statement. For fewer, planning it takes longer than it saves.
+const TOGETHER_MIN: usize = 10;
+
+/// The origin under which this node writes what another one wrote first. It names both: a node
+/// must never have an origin of the same name as one that it copies from.
+fn repair_origin(me: NodeId, author: Option<NodeId>) -> String {
+    let author = author.map_or_else(|| "nobody".to_owned(), |node| node.0.simple().to_string());
+    format!("pgaa_repair_{}_{author}", me.0.simple())
+}
+
+impl Postgres {
+    /// Repairs rows of this node, each with the commit time of its version; the outcomes in the same order.
+    /// `valid` says for how long each may still be done.
+    pub async fn repair(
+        &self,
+        (me, valid): (NodeId, impl Fn(&Repair) -> Option<Duration>),
+        table: &str,
+        repairs: &[Repair],
+    ) -> Result<Vec<RepairOutcome>, SqlError> {
+        // The sessions hold their origins: a second one would be refused.
+        let _one_at_a_time = self.inner.repairing.lock().await;
+        let mut outcomes = vec![RepairOutcome::Raced; repairs.len()];
+        let mut by_author: BTreeMap<Option<NodeId>, Vec<usize>> = BTreeMap::new();
+        for (place, repair) in repairs.iter().enumerate() {
+            let stamp = repair.right.as_ref().and_then(|right| right.stamp);
+            let list = by_author
+                .entry(stamp.map(|stamp| stamp.author))
+                .or_default();
+            list.push(place);
+        }
+        for (author, places) in by_author {
+            let origin = repair_origin(me, author);
+            let mut session = self.open_repairs(table, &origin).await?;
+            let inserted = session.insert_missing(repairs, &places, &valid).await?;
+            let mut queue = VecDeque::new();
+            for place in places {
+                match outcomes.get_mut(place) {
+                    Some(outcome) if inserted.contains(&place) => *outcome = RepairOutcome::Done,
+                    Some(_) | None => queue.push_back(place),
+                }
+            }
+            // Those that another row keeps from being repaired are tried again when that one is repaired.
+            let mut waiting: BTreeMap<Key, Vec<usize>> = BTreeMap::new();
+            while !queue.is_empty() {
+                let part: Vec<usize> = queue.drain(..queue.len().min(session.at_once())).collect();
+                let mut failed = false;
+                for (place, repair, done) in session.mend_part(repairs, &part, &valid).await? {
+                    failed |= done.is_err();
+                    let outcome = match done {
+                        Ok(outcome) => outcome,
+                        Err(error) => self.failed(table, repair, &error).await?,
+                    };
+                    match &outcome {
+                        RepairOutcome::Done => {
+                            let next = waiting.remove(&repair.key).into_iter().flatten();
+                            next.for_each(|place| queue.push_front(place));
+                        }
+                        RepairOutcome::Blocked(rival) => {
+                            waiting.entry(rival.clone()).or_default().push(place);
+                        }
+                        RepairOutcome::Raced | RepairOutcome::Refused(_) => {}
+                    }
+                    if let Some(place) = outcomes.get_mut(place) {
+                        *place = outcome;
+                    }
+                }
+                if failed && session.queries.runs_code {
+                    session.close(self).await?;
+                    session = self.open_repairs(table, &origin).await?;
+                }
+            }
+            session.close(self).await?;
+        }
+        Ok(outcomes)
+    }
+
+    /// Locks and transactions that met are a race; a unique column has a rival; anything else won't
+    /// pass by itself.
+    async fn failed(
+        &self,
+        table: &str,
+        repair: &Repair,
+        error: &SqlError,
+    ) -> Result<RepairOutcome, SqlError> {
+        if error.retry() {
+            return Ok(RepairOutcome::Raced);
+        }
+        let refused = RepairOutcome::Refused(error.to_string());
+        let (Some(right), true) = (&repair.right, error.has_rival()) else {
+            return Ok(refused);
+        };
+        let Content::Values(right) = &right.content else {
+            return Ok(refused);
+        };
+        let session = self.take(Purpose::Compare).await?;
+        let queries = queries(&session, table).await?;
+        let values = in_order(&queries, right);
+        let rivals = session
+            .rows_by(WHAT, &queries.rivals, &[&values, &repair.key])
+            .await?;
+        let rival = rivals.first().map(|row| column(WHAT, row, 0)).transpose()?;
+        self.give_back(session);
+        Ok(rival.map_or(refused, RepairOutcome::Blocked))
+    }
+
+    async fn open_repairs(&self, table: &str, origin: &str) -> Result<Repairs, SqlError> {
+        let session = self.take(Purpose::Repair).await?;
+        let queries = queries(&session, table).await?;
+        session.rows(&sql!("repair_session"), &[&origin]).await?;
+        session
+            .rows(&sql!(shared "copy_origin"), &[&origin])
+            .await?;
+        let update = match &queries.update {
+            Some(text) => Some(session.prepare(WHAT, text).await?),
+            None => None,
+        };
+        Ok(Repairs {
+            table: table.to_owned(),
+            insert: session.prepare(WHAT, &queries.insert).await?,
+            update,
+            delete: session.prepare(WHAT, &queries.delete).await?,
+            queries,
+            session,
+        })
+    }
+}
+
+/// A session that repairs rows of one table that one author has written. Each statement is
+/// a transaction of its own: one that fails takes nothing with it.
+struct Repairs {
+    session: Session,
+    table: String,
+    queries: Queries,
+    insert: Statement,
+    /// `None` for a table that has only its key.
+    update: Option<Statement>,
+    delete: Statement,
+}
+
+/// A repair with its place in the list, and what has become of it.
+type Tried<'a> = (usize, &'a Repair, Result<RepairOutcome, SqlError>);
+
+impl Repairs {
+    /// How many rows are repaired without waiting for the answer to each. After an error in code of
+    /// users nothing more may run in the session (see `schema/functions/security/run_as.sql`). Where a constraint has to be
+    /// checked from here, each row has a transaction of several statements.
+    fn at_once(&self) -> usize {
+        match self.queries.runs_code || self.queries.deferrable {
+            true => 1,
+            false => PIPELINE,
+        }
+    }
+
+    /// Inserts missing rows that share a commit time together, and returns their places. The others are left to
+    /// [`Repairs::mend_part`], which also finds out why a row wasn't inserted.
+    async fn insert_missing(
+        &self,
+        repairs: &[Repair],
+        places: &[usize],
+        valid: impl Fn(&Repair) -> Option<Duration>,
+    ) -> Result<BTreeSet<usize>, SqlError> {
+        let mut commits: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for place in places {
+            if let Some(repair) = repairs.get(*place)
+                && let (None, None, Some(right)) = (repair.seen, &repair.collision, &repair.right)
+                && let Some(values) = right.content.values()
+            {
+                let rows = commits.entry((right.stamp, &repair.rule)).or_default();
+                rows.push((*place, repair, values));
+            }
+        }
+        commits.retain(|_, rows| rows.len() >= TOGETHER_MIN);
+        let mut inserted = BTreeSet::new();
+        for ((stamp, rule), rows) in commits {
+            let now_us = self.server_clock_us().await?;
+            let left = rows
+                .iter()
+                .map(|(_, repair, _)| valid(repair))
+                .min()
+                .flatten();
+            let Some(left_us) = left.and_then(|left| i64::try_from(left.as_micros()).ok()) else {
+                continue;
+            };
+            let values: Vec<_> = rows
+                .iter()
+                .map(|(_, _, values)| in_order(&self.queries, values))
+                .collect();
+            let keys = self
+                .insert_many(&values, (stamp, rule), now_us.saturating_add(left_us))
+                .await?;
+            let done = rows
+                .iter()
+                .filter(|(_, repair, _)| keys.contains(&repair.key));
+            inserted.extend(done.map(|(place, ..)| *place));
+        }
+        Ok(inserted)
+    }
+
+    /// Returns the keys of the inserted rows: none if the server refuses one.
+    async fn insert_many(
+        &self,
+        rows: &[Vec<Option<&str>>],
+        (stamp, rule): (Option<Stamp>, &str),
+        until_us: i64,
+    ) -> Result<BTreeSet<Key>, SqlError> {
+        let Some(statement) = &self.queries.insert_many else {
+            return Ok(BTreeSet::new());
+        };
+        let (author, known_us) = stamp.map(|stamp| (stamp.author.0, stamp.at_us)).unzip();
+        let (rows, at_us) = (as_json(rows)?, known_us.unwrap_or(OLD_US));
+        let params: Params<'_> = &[
+            &rows,
+            &self.table,
+            &rule,
+            &author,
+            &known_us,
+            &at_us,
+            &until_us,
+        ];
+        match self.session.rows_by(WHAT, statement, params).await {
+            Ok(keys) => keys.iter().map(|row| column(WHAT, row, 0)).collect(),
+            Err(SqlError::Refused { .. } | SqlError::TimedOut { .. }) => Ok(BTreeSet::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Repairs those of `repairs` that lie at `part`, as far as it isn't too late.
+    async fn mend_part<'a>(
+        &self,
+        repairs: &'a [Repair],
+        part: &[usize],
+        valid: impl Fn(&Repair) -> Option<Duration>,
+    ) -> Result<Vec<Tried<'a>>, SqlError> {
+        let due = self.server_clock_us().await?;
+        let in_time = |place: &usize| {
+            let repair = repairs.get(*place)?;
+            let left = valid(repair)?;
+            let left_us = i64::try_from(left.as_micros()).ok()?;
+            Some((*place, repair, due.saturating_add(left_us)))
+        };
+        let part: Vec<_> = part.iter().filter_map(in_time).collect();
+        // One after the other in the server, without a pause for the answer to each.
+        let done = part
+            .iter()
+            .map(|(_, repair, until_us)| self.repair_one(repair, *until_us));
+        let done = join_all(done).await;
+        let tried = part.into_iter().zip(done);
+        Ok(tried
+            .map(|((place, repair, _), done)| (place, repair, done))
+            .collect())
+    }
+
+    /// Microseconds since 1970-01-01 UTC, by the server.
+    async fn server_clock_us(&self) -> Result<i64, SqlError> {
+        let sql = sql!("server_clock");
+        column(sql.name, &self.session.row(&sql, &[]).await?, 0)
+    }
+
+    /// Repairs one row, if it still is what was seen, and it isn't later than `until_us` by the
+    /// server's clock.
+    async fn repair_one(&self, repair: &Repair, until_us: i64) -> Result<RepairOutcome, SqlError> {
+        let seen = repair.seen.map(|seen| number(seen.into()));
+        let statement = match (&repair.right, &seen, &self.update) {
+            (None, _, _) => &self.delete,
+            (Some(_), None, _) => &self.insert,
+            (Some(_), Some(_), Some(update)) => update,
+            (Some(_), Some(_), None) => return Ok(RepairOutcome::Raced),
+        };
+        let values = match repair.right.as_ref().map(|right| &right.content) {
+            Some(Content::Values(values)) => Some(in_order(&self.queries, values)),
+            // Whoever repairs a large row fetches its values first.
+            Some(Content::At(..)) => return Ok(RepairOutcome::Raced),
+            None => None,
+        };
+        let stamp = repair.right.as_ref().and_then(|right| right.stamp);
+        let author = stamp.map(|stamp| stamp.author.0);
+        let known_us = stamp.map(|stamp| stamp.at_us);
+        let at_us = known_us.unwrap_or(OLD_US);
+        let lost = repair.collision.as_ref();
+        let (key, rule) = (&repair.key, &repair.rule);
+        let params: [&(dyn ToSql + Sync); 11] = [
+            key,
+            &values,
+            &seen,
+            &self.table,
+            rule,
+            &author,
+            &known_us,
+            &at_us,
+            &until_us,
+            &lost.map(|lost| &lost.winner),
+            &lost.map(|lost| lost.lost_us),
+        ];
+        match &values {
+            Some(values) if self.queries.deferrable => {
+                self.mend_checked((statement, &params), (values, key)).await
+            }
+            Some(_) | None => self.repair_by(statement, &params).await,
+        }
+    }
+
+    async fn repair_by(
+        &self,
+        statement: &Statement,
+        params: &[&(dyn ToSql + Sync)],
+    ) -> Result<RepairOutcome, SqlError> {
+        let rows = self.session.rows_prepared(WHAT, statement, params).await?;
+        let repaired: i64 = match rows.first() {
+            Some(row) => column(WHAT, row, 0)?,
+            None => 0,
+        };
+        Ok(match repaired {
+            0 => RepairOutcome::Raced,
+            _ => RepairOutcome::Done,
+        })
+    }
+
+    /// The same where the server doesn't check a deferrable constraint, because its check is a trigger that
+    /// doesn't fire here. What others insert later waits for this transaction. What they have inserted and not
+    /// committed yet isn't seen here: it is compared when it arrives on the other nodes.
+    async fn mend_checked(
+        &self,
+        (statement, params): (&Statement, &[&(dyn ToSql + Sync)]),
+        (values, key): (&Vec<Option<&str>>, &Key),
+    ) -> Result<RepairOutcome, SqlError> {
+        self.session.begin().await?;
+        let repaired = self.repair_by(statement, params).await;
+        let rival = match &repaired {
+            Ok(RepairOutcome::Done) => {
+                let rivals = &self.queries.rivals;
+                let found = self.session.rows_by(WHAT, rivals, &[values, key]).await?;
+                found.first().map(|row| column(WHAT, row, 0)).transpose()?
+            }
+            Ok(_) | Err(_) => None,
+        };
+        if repaired.is_ok() && rival.is_none() {
+            self.session.commit().await?;
+            return repaired;
+        }
+        self.session.script(WHAT, "ROLLBACK").await?;
+        rival.map_or(repaired, |rival| Ok(RepairOutcome::Blocked(rival)))
+    }
+
+    /// Leaves its origin to the next one.
+    async fn close(self, pool: &Postgres) -> Result<(), SqlError> {
+        // Not by a name: it would have to be prepared in a session in which code of users ran.
+        let sql = sql!("repair_over");
+        self.session.script(sql.name, sql.text).await?;
+        if !self.queries.runs_code {
+            pool.give_back(self.session);
+        }
+        Ok(())
+    }
+}
+
+/// The values in the order in which the queries take them.
+fn in_order<'a>(queries: &Queries, values: &'a RowValues) -> Vec<Option<&'a str>> {
+    let value = |name: &String| values.get(name)?.as_deref();
+    queries.columns.iter().map(value).collect()
+}

@@ -1,0 +1,68 @@
+//! The list of tables that are compared, but not repaired unasked.
+
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{SqlError, column, sql};
+use std::time::SystemTime;
+
+/// A row of `pgaa.unverified_table`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnverifiedTable {
+    /// schema.table, quoted where needed.
+    pub name: String,
+    /// Has a comparison found rows that differ?
+    pub differs: bool,
+    /// Can only an operator tell which node is right?
+    pub needs_choice: bool,
+    /// When it was queued last.
+    pub queued_at: SystemTime,
+}
+
+impl Postgres {
+    /// The list, small tables first.
+    pub async fn unverified_tables(&self) -> Result<Vec<UnverifiedTable>, SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        let sql = sql!("unverified");
+        let rows = session.rows(&sql, &[]).await?;
+        self.give_back(session);
+        let one = |row| {
+            let state: &str = column(sql.name, row, 1)?;
+            Ok(UnverifiedTable {
+                name: column(sql.name, row, 0)?,
+                differs: state == "differs",
+                needs_choice: state != "queued",
+                queued_at: column(sql.name, row, 2)?,
+            })
+        };
+        rows.iter().map(one).collect()
+    }
+
+    /// Does a repair of this table need an operator's choice?
+    pub async fn needs_choice(&self, table: &str) -> Result<bool, SqlError> {
+        Ok(self
+            .unverified_tables()
+            .await?
+            .iter()
+            .any(|one| one.name == table && one.needs_choice))
+    }
+
+    /// Queues a table.
+    pub async fn mark_unverified(&self, table: &str, differs: bool) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        session
+            .rows(&sql!("unverified_mark"), &[&table, &differs])
+            .await?;
+        self.give_back(session);
+        Ok(())
+    }
+
+    /// Removes a table that was found equal, unless it was queued again.
+    pub async fn clear_unverified(&self, table: &UnverifiedTable) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Change).await?;
+        session
+            .rows(&sql!("unverified_clear"), &[&table.name, &table.queued_at])
+            .await?;
+        self.give_back(session);
+        Ok(())
+    }
+}

@@ -1,0 +1,293 @@
+//! Versions of rows, and their values.
+//!
+//! Must not know who is right about a row.
+
+use super::queries::{Queries, WHAT, canonical, number, queries, unexpected};
+use super::queue::as_json;
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Session, SqlError, column, sql};
+use pgaa_core::ids::NodeId;
+use pgaa_core::rows::{Content, Seen, Stamp, ValuePart, Version};
+use pgaa_core::verify::Key;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
+
+/// Rows whose key begins like one that was cut, at most: with more the table is compared instead.
+const BEGINS_MAX: i64 = 1_000;
+
+/// A request for at least this many rows counts as a batch of a bulk repair.
+const BATCH_MIN: usize = 100;
+
+/// What the values of one answer may take, bytes: a row that has more than its share is asked for by
+/// itself.
+const VALUES_BYTES: usize = 2 * 1024 * 1024;
+
+/// Characters of a large value that travel at once. Each part makes the server read the whole value.
+const PART_CHARACTERS: usize = 16 * 1024 * 1024;
+
+/// Commit times of rows that a join has copied, and of rows whose time nobody knows: older than
+/// all others (see `sql/copy_stamp.sql`). Microseconds; 2000-01-02.
+pub(in crate::postgres) const OLD_US: i64 = 946_771_200_000_000;
+
+/// Whose rows carry an origin's number, and whether a repair wrote them.
+type Origins = BTreeMap<i64, (NodeId, bool)>;
+
+/// Whose rows carry which origin's number: those of `senders`, and repairs. Rows of joins are nobody's.
+async fn origins(
+    session: &Session,
+    me: NodeId,
+    senders: &BTreeMap<u32, NodeId>,
+) -> Result<Origins, SqlError> {
+    let sql = sql!("repair_origins");
+    let own = format!("pgaa_repair_{}_", me.0.simple());
+    let sent = senders.iter();
+    let mut origins: Origins = sent
+        .map(|(number, node)| (i64::from(*number), (*node, false)))
+        .collect();
+    origins.insert(0, (me, false));
+    for row in session.rows(&sql, &[&own]).await? {
+        let number: i64 = column(sql.name, &row, 0)?;
+        let name: String = column(sql.name, &row, 1)?;
+        let author = name.strip_prefix(&own).map(Uuid::parse_str);
+        if let Some(Ok(author)) = author {
+            origins.insert(number, (NodeId(author), true));
+        }
+    }
+    Ok(origins)
+}
+
+impl Postgres {
+    /// What this node, `me`, knows of these keys, in their order; and how many rows and tables were
+    /// named on the way, because it has deleted them itself. `senders` says whose changes come under
+    /// which number of an origin.
+    pub async fn row_versions(
+        &self,
+        me: NodeId,
+        table: &str,
+        (keys, senders): (&[Key], &BTreeMap<u32, NodeId>),
+    ) -> Result<(Vec<Seen>, usize), SqlError> {
+        let session = self.take(Purpose::Compare).await?;
+        let queries = queries(&session, table).await?;
+        let origins = origins(&session, me, senders).await?;
+        let mut rows = versions(&session, &queries, (keys, &origins)).await?;
+        let mut keys = Cow::from(keys);
+        // A key that was found is written as the server writes it.
+        if !keys.iter().all(|key| rows.contains_key(key)) {
+            let written = canonical(&session, &queries, &keys).await?;
+            if keys != written {
+                rows = versions(&session, &queries, (&written, &origins)).await?;
+                keys = written.into();
+            }
+        }
+        self.give_back(session);
+        // After the rows: a delete that is not in the list yet is one after this look.
+        // Batches share one reading for each fence: a later delete makes the two looks of a check differ.
+        let named = match keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
+            true => 0,
+            false => self.name_deletes(None).await?.named,
+        };
+        let session = self.take(Purpose::Queue).await?;
+        let deleted = own_deletes(&session, table, &keys).await?;
+        let known = sql!("deletes_known");
+        let since = match session.maybe(&known, &[]).await? {
+            Some(row) => column::<Option<i64>>(known.name, &row, 0)?,
+            None => Some(i64::MAX),
+        };
+        self.give_back(session);
+        let seen = keys.iter().enumerate().map(|(place, key)| {
+            let deleted = deleted.get(&place).copied().unwrap_or_default();
+            let row = rows.get(key).copied();
+            // One that went with a dropped table is gone only if the new table with that name has none.
+            let dropped_us = deleted.dropped_us.filter(|_| row.is_none());
+            Seen {
+                row,
+                deleted_us: deleted.at_us.max(dropped_us),
+                deletes_since_us: since,
+                ordered: deleted.ordered,
+                skipped_us: deleted.skipped_us,
+            }
+        });
+        Ok((seen.collect(), named))
+    }
+
+    /// All keys that begin like these, of which only the beginnings are known.
+    pub async fn keys_that_begin(
+        &self,
+        table: &str,
+        beginnings: &[Key],
+    ) -> Result<BTreeSet<Key>, SqlError> {
+        let session = self.take(Purpose::Compare).await?;
+        let queries = queries(&session, table).await?;
+        let flat: Vec<&String> = beginnings.iter().flatten().collect();
+        let rows = session
+            .rows_by(WHAT, &queries.begins, &[&flat, &number(BEGINS_MAX)])
+            .await?;
+        self.give_back(session);
+        rows.iter().map(|row| column(WHAT, row, 0)).collect()
+    }
+
+    /// The columns whose values make a row: all but generated ones.
+    pub async fn row_columns(&self, table: &str) -> Result<Vec<String>, SqlError> {
+        let session = self.take(Purpose::Compare).await?;
+        let queries = queries(&session, table).await?;
+        self.give_back(session);
+        Ok(queries.columns)
+    }
+
+    /// The tables that are compared, each with the columns of its primary key.
+    pub async fn replicated_keys(&self) -> Result<BTreeMap<String, Vec<String>>, SqlError> {
+        let session = self.take(Purpose::Compare).await?;
+        let sql = sql!("replicated_keys");
+        let rows = session.rows(&sql, &[]).await?;
+        self.give_back(session);
+        let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
+        rows.iter().map(one).collect()
+    }
+
+    /// Tables that were renamed: their names before and now.
+    pub async fn former_tables(&self) -> Result<BTreeMap<String, String>, SqlError> {
+        let session = self.take(Purpose::Look).await?;
+        let sql = sql!("former_tables");
+        let rows = session.rows(&sql, &[]).await?;
+        self.give_back(session);
+        let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
+        rows.iter().map(one).collect()
+    }
+
+    /// These keys as the server would write them, in their order.
+    pub async fn canonical_keys(&self, table: &str, keys: &[Key]) -> Result<Vec<Key>, SqlError> {
+        let session = self.take(Purpose::Compare).await?;
+        let queries = queries(&session, table).await?;
+        let keys = canonical(&session, &queries, keys).await?;
+        self.give_back(session);
+        Ok(keys)
+    }
+
+    /// What these versions contain, as far as this node, `me`, still has them. Rows that are too large to
+    /// travel with the others are only named.
+    pub async fn row_values(
+        &self,
+        me: NodeId,
+        table: &str,
+        versions: &[(Key, u32)],
+    ) -> Result<Vec<Option<Content>>, SqlError> {
+        let session = self.take(Purpose::Compare).await?;
+        let queries = queries(&session, table).await?;
+        let flat: Vec<&String> = versions.iter().flat_map(|(key, _)| key).collect();
+        let names: usize = queries.columns.iter().map(String::len).sum();
+        let share = (VALUES_BYTES / versions.len().max(1)).saturating_sub(names);
+        let share = vec![share.to_string()];
+        let rows = session
+            .rows_by(WHAT, &queries.values, &[&flat, &share])
+            .await?;
+        let mut found = BTreeMap::new();
+        for row in &rows {
+            let token = token(column(WHAT, row, 1)?)?;
+            let content = match column::<Option<Vec<Option<String>>>>(WHAT, row, 2)? {
+                Some(values) => {
+                    Content::Values(queries.columns.iter().cloned().zip(values).collect())
+                }
+                None => Content::At(me, token),
+            };
+            found.insert((column::<Key>(WHAT, row, 0)?, token), content);
+        }
+        self.give_back(session);
+        Ok(versions
+            .iter()
+            .map(|version| found.get(version).cloned())
+            .collect())
+    }
+
+    /// A part of the value that a version has in a column, from a character on, counted from 0. `None`
+    /// where this node doesn't have the version any more.
+    pub async fn value_part(
+        &self,
+        table: &str,
+        (key, version): &(Key, u32),
+        (name, from): (&str, u64),
+    ) -> Result<Option<ValuePart>, SqlError> {
+        let session = self.take(Purpose::Compare).await?;
+        let queries = queries(&session, table).await?;
+        let place = vec![
+            name.to_owned(),
+            (from + 1).to_string(),
+            PART_CHARACTERS.to_string(),
+        ];
+        let rows = session.rows_by(WHAT, &queries.part, &[key, &place]).await?;
+        self.give_back(session);
+        let Some(row) = rows.first() else {
+            return Ok(None);
+        };
+        if token(column(WHAT, row, 0)?)? != *version {
+            return Ok(None);
+        }
+        let text: Option<String> = column(WHAT, row, 1)?;
+        let characters = text.as_ref().map_or(0, |text| text.chars().count());
+        let more = characters == PART_CHARACTERS;
+        Ok(Some(ValuePart { text, more }))
+    }
+}
+
+fn token(xmin: i64) -> Result<u32, SqlError> {
+    u32::try_from(xmin).map_err(|_| unexpected(format!("{xmin} is no transaction number")))
+}
+
+async fn versions(
+    session: &Session,
+    queries: &Queries,
+    (keys, origins): (&[Key], &Origins),
+) -> Result<BTreeMap<Key, Version>, SqlError> {
+    let flat: Vec<&String> = keys.iter().flatten().collect();
+    let rows = session.rows_by(WHAT, &queries.versions, &[&flat]).await?;
+    let one = |row: &tokio_postgres::Row| {
+        let at_us: Option<i64> = column(WHAT, row, 4)?;
+        let origin: Option<i64> = column(WHAT, row, 5)?;
+        let author = origin.and_then(|number| origins.get(&number).copied());
+        let stamp = match (at_us, author) {
+            (Some(at_us), Some((author, _))) if at_us > OLD_US => Some(Stamp { at_us, author }),
+            _ => None,
+        };
+        let version = Version {
+            stamp,
+            hash: [column(WHAT, row, 1)?, column(WHAT, row, 2)?],
+            token: token(column(WHAT, row, 3)?)?,
+            repaired: author.is_some_and(|(_, repaired)| repaired),
+        };
+        Ok((column(WHAT, row, 0)?, version))
+    };
+    rows.iter().map(one).collect()
+}
+
+/// What the list of queued rows says of one. Times in microseconds.
+#[derive(Clone, Copy, Default)]
+struct OwnDelete {
+    at_us: Option<i64>,
+    ordered: bool,
+    skipped_us: Option<i64>,
+    /// When it went with its table.
+    dropped_us: Option<i64>,
+}
+
+async fn own_deletes(
+    session: &Session,
+    table: &str,
+    keys: &[Key],
+) -> Result<BTreeMap<usize, OwnDelete>, SqlError> {
+    let sql = sql!("own_deletes_of");
+    let keys = as_json(keys)?;
+    let mut found = BTreeMap::new();
+    for row in session.rows(&sql, &[&table, &keys]).await? {
+        let place: i64 = column(sql.name, &row, 0)?;
+        let place = usize::try_from(place - 1).unwrap_or(usize::MAX);
+        let delete = OwnDelete {
+            at_us: column(sql.name, &row, 1)?,
+            ordered: column(sql.name, &row, 2)?,
+            skipped_us: column(sql.name, &row, 3)?,
+            dropped_us: column(sql.name, &row, 4)?,
+        };
+        found.insert(place, delete);
+    }
+    Ok(found)
+}
