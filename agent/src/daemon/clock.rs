@@ -1,18 +1,17 @@
 //! Keeps an eye on the clock: what its source says, how far the others' are from it, and whether
 //! it was set or stood still. What that means is the plan's to say.
 
-use super::node::Node;
+use super::state::agent::Node;
 use crate::clock;
 use crate::events::Severity;
 use log::{debug, warn};
 use pgaa_core::clock::ClockView;
 use pgaa_core::clock::distrust::{Distrust, Pair, TrustChange};
 use pgaa_core::clock::jolt::{Jolt, Looks};
-use pgaa_core::clock::pair::{ClockExchanges, Exchange, Instants, SampleOutcome};
 use pgaa_core::clock::verdict::Settling;
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::Inputs;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -41,49 +40,6 @@ const UNMEASURED_PERIOD: Duration = Duration::from_millis(50);
 
 /// Between two looks for a step or a pause; together with the loop, which wakes anyway.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
-
-/// What was measured of the others' clocks.
-#[derive(Debug, Default)]
-pub struct ClockPairs(Mutex<BTreeMap<NodeId, ClockExchanges>>);
-
-impl ClockPairs {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, ClockExchanges>> {
-        locked(&self.0)
-    }
-
-    fn take(&self, other: NodeId, times: &Exchange) {
-        match self.lock().entry(other).or_default().take(times) {
-            Ok(SampleOutcome::Fits) => {}
-            Ok(SampleOutcome::Jumped) => {
-                debug!("the raw clock of {} or this one has jumped", other.short())
-            }
-            Err(bad) => debug!("{}: {bad}", other.short()),
-        }
-    }
-
-    fn knows(&self, other: NodeId) -> bool {
-        self.lock().contains_key(&other)
-    }
-
-    fn retain(&self, members: &BTreeSet<NodeId>) {
-        self.lock().retain(|node, _| members.contains(node));
-    }
-
-    fn clear(&self) {
-        self.lock().values_mut().for_each(ClockExchanges::clear);
-    }
-
-    fn read(&self, now: Instants) -> ClockView {
-        let windows = self.lock();
-        let read = windows
-            .iter()
-            .filter_map(|(node, window)| Some((*node, window.reading(now)?)));
-        ClockView {
-            pairs: read.collect(),
-            ..ClockView::default()
-        }
-    }
-}
 
 /// What is known of the clock now.
 #[must_use]

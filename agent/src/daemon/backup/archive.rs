@@ -1,9 +1,10 @@
 //! What the server does with its WAL: archives it, lets it go, and what is said when it can't.
 
-use super::{BackupKeeper, BackupMemory};
+use super::BackupKeeper;
 use crate::backup::PgBackRest;
-use crate::daemon::act::write_settings;
-use crate::daemon::node::Node;
+use crate::daemon::local::server_conf::write_settings;
+use crate::daemon::state::agent::Node;
+use crate::daemon::state::backups::BackupMemory;
 use crate::durable;
 use crate::events::Severity;
 use crate::postgres;

@@ -4,113 +4,39 @@
 //! One thing at a time is asked of the repository, beside the loop, which never waits for it: a
 //! repository that hangs must not keep anybody from seeing that WAL piles up.
 
-mod acts;
 mod archive;
-mod errand;
-mod pace;
+mod backoff;
+mod commands;
+mod job;
+pub mod proof;
+mod report;
 mod retention;
-mod tell;
 
-pub use acts::{list, move_to, owner, run_now};
+pub use commands::{list, move_to, owner, run_now};
 
-use super::node::Node;
+use super::state::agent::Node;
+use super::state::backups::BackupMemory;
 use crate::backup::{PgBackRest, PgBackRestVersion};
 use crate::events::Severity;
 use archive::ArchiverObservation;
-use errand::{Doing, Errand};
+use backoff::Pace;
+use job::{Doing, Errand};
 use log::warn;
-use pace::Pace;
-use pgaa_core::backup::archiving::Archiving;
-use pgaa_core::backup::claim::{
-    self, BackupCandidate, BackupRecord, BackupWord, ClaimVerdict, OwnerWish, Vacancy, highest,
-};
+use pgaa_core::backup::Stanza;
+use pgaa_core::backup::claim::{self, BackupCandidate, ClaimVerdict, Vacancy, highest};
 use pgaa_core::backup::reach::Marks;
 use pgaa_core::backup::repository::StanzaContents;
-use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::ids::NodeId;
 use pgaa_core::life::Stage;
 use pgaa_core::observed::Reach;
 use pgaa_core::roster::Roster;
 use pgaa_core::state::NodeState;
-use pgaa_core::status::{BackupReport, Finding};
 use pgaa_core::time::{Mono, Now, Wall};
-use serde::{Deserialize, Serialize};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, watch};
 
 /// Between two turns.
 const TURN: Duration = Duration::from_secs(1);
-
-/// What the tasks of one agent share about the backups.
-#[derive(Debug)]
-pub struct Backups {
-    /// pgBackRest; `None` when backups are off.
-    pub tool: Option<PgBackRest>,
-    /// What this node says of the backups.
-    pub word: watch::Sender<BackupWord>,
-    /// For the report.
-    shown: Mutex<Shown>,
-    /// What an operator has asked for.
-    asked: Mutex<Asked>,
-    /// Rings when somebody has asked for something.
-    changed: Notify,
-}
-
-#[derive(Debug, Default)]
-struct Shown {
-    report: Option<BackupReport>,
-    findings: Vec<Finding>,
-}
-
-#[derive(Debug, Default)]
-struct Asked {
-    wish: Option<OwnerWish>,
-    backup: Option<BackupKind>,
-}
-
-impl Backups {
-    /// The backups that the settings want. Nothing is written or run.
-    #[must_use]
-    pub fn new(tool: Option<PgBackRest>) -> Backups {
-        Backups {
-            tool,
-            word: watch::channel(BackupWord::default()).0,
-            shown: Mutex::default(),
-            asked: Mutex::default(),
-            changed: Notify::new(),
-        }
-    }
-
-    fn shown(&self) -> MutexGuard<'_, Shown> {
-        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn asked(&self) -> MutexGuard<'_, Asked> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// For the status; `None` when backups are off.
-    #[must_use]
-    pub fn report(&self) -> Option<BackupReport> {
-        self.shown().report.clone()
-    }
-
-    /// What somebody should know.
-    #[must_use]
-    pub fn findings(&self) -> Vec<Finding> {
-        self.shown().findings.clone()
-    }
-}
-
-/// What must not be forgotten: one file in the state directory.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BackupMemory {
-    /// Who this node is to the backups.
-    pub standing: BackupRecord,
-    /// What its server does with WAL.
-    pub archiving: Archiving,
-}
 
 /// Keeps the backups of one node.
 struct BackupKeeper {

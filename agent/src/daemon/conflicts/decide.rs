@@ -4,9 +4,9 @@
 //! asks that row's author for it. With `apply_remote` it writes the older row as a new change, which all nodes get.
 //! With `error` it stops applying changes of that author, until a person has decided.
 
-use super::transaction::edge;
 use crate::control::ActOutcome;
-use crate::daemon::node::Node;
+use crate::daemon::local::providers::edge;
+use crate::daemon::state::agent::Node;
 use crate::events::Severity;
 use crate::postgres::CONFLICTS_SLOT;
 use anyhow::{Context, bail};

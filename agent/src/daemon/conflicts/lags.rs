@@ -1,6 +1,6 @@
 //! How long changes take on each edge, sampled once a second: by it conflicts are judged.
 
-use crate::daemon::node::Node;
+use crate::daemon::state::agent::Node;
 use pgaa_core::conflicts::judge::Lags;
 use pgaa_core::ids::NodeId;
 use pgaa_core::record::EdgeState;

@@ -4,24 +4,24 @@
 //! behind it. Whatever fails, the next round begins with what the database says: so each line
 //! counts once. At rest a round is two questions to the file system.
 
+mod bypass;
 mod decide;
 mod lags;
-mod past;
+mod report;
 mod round;
 mod rows;
 mod settle;
 mod skip;
-mod tell;
 mod transaction;
 
 pub use decide::{decide, run as decide_all};
+pub use report::report;
 pub use settle::run as settle;
 pub use skip::skip;
-pub use tell::tell;
-pub use transaction::provider;
 
-use super::node::Node;
-use super::origins;
+use super::local::origins;
+use super::local::providers::applied;
+use super::state::agent::Node;
 use crate::events::Severity;
 use crate::postgres::conflicts::history::{LogBatch, LogPlace, LogState};
 use crate::postgres::instance::log_files::{self, LogSpace, Pulse};
@@ -31,9 +31,7 @@ use pgaa_core::clock::distrust::Pair;
 use pgaa_core::conflicts::Failure;
 use pgaa_core::conflicts::digest::{LogContext, LogDigest};
 use pgaa_core::conflicts::judge::Lags;
-use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
-use pgaa_core::observed::PostgresFacts;
-use pgaa_core::roster::Roster;
+use pgaa_core::ids::NodeId;
 use pgaa_core::time::{Mono, Wall};
 use round::ReadingRound;
 use rows::Shapes;
@@ -107,14 +105,6 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-/// How far the changes of a node were applied here.
-pub fn applied(facts: &PostgresFacts, roster: &Roster, provider: NodeId) -> Option<Lsn> {
-    let name = pglogical_node_name(provider, roster.epoch(provider)?);
-    let mut subscriptions = facts.subscriptions.values();
-    let found = subscriptions.find(|subscription| subscription.provider == name)?;
-    Some(found.position)
-}
-
 /// Rows may differ that nobody has named: only a comparison of all tables finds them.
 fn tell_gap(node: &Node, why: String) {
     let text = format!(
@@ -124,15 +114,6 @@ fn tell_gap(node: &Node, why: String) {
     node.conflicts.send_modify(|report| {
         report.gap.get_or_insert(why);
     });
-}
-
-/// All tables were compared and found equal, which took so long; or, without that, all that were
-/// named: what a gap in the log has left unnamed before doesn't matter any more.
-pub async fn close_gap(node: &Node, took: Option<Duration>) -> anyhow::Result<()> {
-    if node.postgres.close_log_gap(took).await? {
-        node.conflicts.send_modify(|report| report.gap = None);
-    }
-    Ok(())
 }
 
 /// The reader and what it remembers.

@@ -2,10 +2,11 @@
 //!
 //! Must not know how a transaction is left behind; `pgaa_core::conflicts::way` decides whether it is.
 
-use super::past::go_past;
-use super::transaction::{Edge, edge, read};
-use crate::daemon::node::Node;
+use super::bypass::go_past;
+use super::transaction::read;
+use crate::daemon::local::providers::{Edge, edge};
 use crate::daemon::schema::order::is_absent;
+use crate::daemon::state::agent::Node;
 use crate::events::Severity;
 use anyhow::Result;
 use futures_util::future::join_all;

@@ -1,11 +1,12 @@
 //! `skip-transaction`: the way past a transaction that can't be applied here, by hand. What it has changed is
 //! exported before.
 
-use super::past::go_past;
-use super::transaction::{edge, read};
+use super::bypass::go_past;
+use super::transaction::read;
 use crate::control::ActOutcome;
-use crate::daemon::membership;
-use crate::daemon::node::Node;
+use crate::daemon::cluster::membership;
+use crate::daemon::local::providers::edge;
+use crate::daemon::state::agent::Node;
 use crate::durable;
 use crate::events::Severity;
 use anyhow::{Context, bail, ensure};

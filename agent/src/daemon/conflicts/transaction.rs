@@ -3,60 +3,16 @@
 //!
 //! Must not know what is done about it.
 
-use crate::daemon::node::Node;
-use crate::daemon::reconciler::dsn;
+use crate::daemon::local::providers::Edge;
+use crate::daemon::state::agent::Node;
 use crate::durable;
-use crate::postgres::{DecodedTransaction, Source, Spool};
+use crate::postgres::{DecodedTransaction, Spool};
 use anyhow::{Context, ensure};
 use pgaa_core::conflicts::Commit;
-use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
+use pgaa_core::ids::Lsn;
 use pgaa_core::rows::{Changes, Suspect};
 use std::collections::BTreeMap;
 use std::path::Path;
-
-/// An edge that ends here.
-pub(super) struct Edge {
-    /// The provider's name.
-    pub(super) provider: String,
-    /// The subscription, here.
-    pub(super) subscription: String,
-    /// The slot, there.
-    slot: String,
-    /// The provider's server.
-    pub(super) source: Source,
-}
-
-/// The server of a node that this one subscribes to.
-pub fn provider(node: &Node, target: NodeId) -> anyhow::Result<Source> {
-    Ok(edge(node, target)?.source)
-}
-
-/// The edge from a node to this one.
-pub(super) fn edge(node: &Node, target: NodeId) -> anyhow::Result<Edge> {
-    let roster = node.knowledge.roster();
-    let roster = roster.context("this node is in no cluster: nothing is applied here")?;
-    let name = roster.name_of(target);
-    let epoch = roster.epoch(target);
-    let epoch = epoch.with_context(|| format!("{name} has no database yet"))?;
-    let provider = pglogical_node_name(target, epoch);
-    let record = roster.records.get(&target);
-    let record = record.with_context(|| format!("nothing is known of {name} yet"))?;
-    let conninfo = dsn(node, target, record.endpoints.postgres)?;
-    let facts = node.last_facts();
-    let facts = facts.context("PostgreSQL has not answered yet: pgaa-agent status")?;
-    let found = facts
-        .subscriptions
-        .iter()
-        .find(|(_, subscription)| subscription.provider == provider);
-    let (subscription, found) =
-        found.context("there is no subscription to that node here: pgaa-agent status")?;
-    Ok(Edge {
-        provider: name,
-        subscription: subscription.clone(),
-        slot: found.slot.clone(),
-        source: Source::new(&node.settings, conninfo, node.postgres.local_conninfo()?),
-    })
-}
 
 /// What a transaction has changed.
 pub(super) struct Contents {

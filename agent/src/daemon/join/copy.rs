@@ -1,6 +1,7 @@
 //! Structure and rows, from the source's snapshot. Step 1 of the protocol.
 
-use crate::daemon::node::Node;
+use crate::daemon::schema::triggers;
+use crate::daemon::state::agent::Node;
 use crate::events::Severity;
 use crate::postgres::{CopySession, SnapshotReader, Source, SourceTable};
 use anyhow::Context;
@@ -94,7 +95,7 @@ pub async fn copy(node: &Arc<Node>, source: &OtherMember, dsn: String) -> anyhow
     crate::failpoint::reached("rows_copied").await;
     let finished = async {
         server.restore_structure("post-data", &dump).await?;
-        crate::daemon::schema::triggers::protect_tables(node).await?;
+        triggers::protect_tables(node).await?;
         node.postgres.analyze().await?;
         refresh_views(node, &views).await
     };

@@ -1,13 +1,14 @@
 //! The world of a joiner, for the protocol in `pgaa_core::join`: its own server, the clock, and
 //! the other members' agents. Makes no choices.
 
-mod anew;
 mod copy;
+pub mod lease;
+mod resync;
 
-pub use anew::exports;
+pub use resync::exports;
 
-use super::node::Node;
-use super::schema::{order, way_out};
+use super::schema::{failed_statement, order};
+use super::state::agent::Node;
 use crate::events::Severity;
 use crate::peer::PeerError;
 use crate::postgres::Flush;
@@ -71,7 +72,7 @@ pub async fn run(node: Arc<Node>) {
         node.join_wanted.notified().await;
         if node.rejoin_wanted.swap(false, Ordering::Relaxed) {
             node.join_problems.send_replace(Vec::new());
-            if let Err(error) = anew::give_up(&node).await {
+            if let Err(error) = resync::give_up(&node).await {
                 let failure = failed(error);
                 note(&node, "this node stays quarantined", &failure, &mut last);
                 continue;
@@ -162,7 +163,7 @@ fn call_error(error: &PeerError) -> CallError {
 
 impl Joiner<'_> {
     fn dsn(&self, member: &OtherMember) -> Done<String> {
-        super::reconciler::dsn(self.0, member.node, member.postgres).map_err(failed)
+        super::local::providers::dsn(self.0, member.node, member.postgres).map_err(failed)
     }
 }
 
@@ -261,7 +262,7 @@ impl Host for Joiner<'_> {
     }
 
     async fn forget(&self, member: NodeId) -> Done<()> {
-        let forgotten = super::membership::replace(self.0, member).await;
+        let forgotten = super::cluster::membership::replace(self.0, member).await;
         let told = forgotten.map_err(failed)?;
         self.0.event(Severity::Warning, "replaced", told);
         Ok(())
@@ -281,7 +282,7 @@ impl Host for Joiner<'_> {
     }
 
     async fn renew(&self) -> Done<()> {
-        anew::renew(self.0).await.map_err(failed)
+        resync::renew(self.0).await.map_err(failed)
     }
 
     async fn copy(&self, source: &OtherMember) -> Done<Lsn> {
@@ -341,7 +342,7 @@ impl Host for Joiner<'_> {
     }
 
     fn wanted_source(&self) -> Option<NodeId> {
-        way_out::source(self.0)
+        failed_statement::source(self.0)
     }
 
     fn has_diverged(&self) -> bool {
@@ -362,7 +363,7 @@ impl Host for Joiner<'_> {
     }
 
     async fn shut(&self) -> Done<()> {
-        anew::shut(self.0).await.map_err(failed)
+        resync::shut(self.0).await.map_err(failed)
     }
 
     async fn fence(&self) -> Done<(u64, Lsn)> {
@@ -372,17 +373,19 @@ impl Host for Joiner<'_> {
     }
 
     async fn confirmed(&self, member: &OtherMember) -> Done<Option<Lsn>> {
-        let confirmed = anew::confirmed(self.0, (member.node, member.epoch)).await;
+        let confirmed = resync::confirmed(self.0, (member.node, member.epoch)).await;
         confirmed.map_err(failed)
     }
 
     async fn export(&self) -> Done<()> {
-        anew::export(self.0).await.map_err(failed)?;
-        way_out::keep_discarded(self.0).await.map_err(failed)
+        resync::export(self.0).await.map_err(failed)?;
+        failed_statement::keep_discarded(self.0)
+            .await
+            .map_err(failed)
     }
 
     async fn export_unsent(&self, member: &OtherMember) -> Done<()> {
-        let exported = anew::export_unsent(self.0, (member.node, member.epoch)).await;
+        let exported = resync::export_unsent(self.0, (member.node, member.epoch)).await;
         exported.map_err(failed)
     }
 

@@ -1,7 +1,7 @@
 //! Removes what keeps late rows from crashing pglogical, when no such row can arrive any more: generated columns get
 //! their own expressions back, and views lose a trigger. See `postgres/schema/functions/apply/generated_columns.sql`.
 
-use crate::daemon::node::Node;
+use crate::daemon::state::agent::Node;
 use log::debug;
 use pgaa_core::ids::NodeId;
 use pgaa_core::record::NodeRecord;

@@ -1,8 +1,8 @@
 //! The schema changes of all nodes, and what a schema has that can't be replicated well, for people.
 
 use crate::control::ActOutcome;
-use crate::daemon::conflicts::provider;
-use crate::daemon::node::Node;
+use crate::daemon::local::providers::provider;
+use crate::daemon::state::agent::Node;
 use crate::postgres::PastChange;
 use futures_util::future::join_all;
 use pgaa_core::ids::NodeId;

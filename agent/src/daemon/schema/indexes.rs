@@ -1,6 +1,7 @@
 //! Creates the indexes that other nodes have created with CONCURRENTLY.
 
-use crate::daemon::node::Node;
+use crate::daemon::state::agent::Node;
+use crate::daemon::state::schema::IndexWork;
 use crate::events::Severity;
 use crate::postgres::SqlError;
 use log::warn;
@@ -15,15 +16,6 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// Between the first two attempts, and between later ones at the most: rows of other nodes wait during each.
 const AFTER_FAILURE: Duration = Duration::from_secs(30);
 const AFTER_FAILURES_MAX: Duration = Duration::from_secs(1800);
-
-/// The indexes of other nodes, for people.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct IndexWork {
-    /// Why some can't be created here.
-    pub problems: Vec<String>,
-    /// How far one is.
-    pub progress: Vec<String>,
-}
 
 /// Works for as long as this node is a member.
 pub async fn run(node: Arc<Node>) {

@@ -5,9 +5,9 @@
 //! the database shows.
 
 use super::order::{catch_up, is_absent};
-use super::tell::in_words;
-use super::votes::{answer, members, without};
-use crate::daemon::node::Node;
+use super::report::in_words;
+use crate::daemon::state::agent::Node;
+use crate::daemon::state::schema_votes::{answer, members, without};
 use crate::events::Severity;
 use crate::postgres::Bell;
 use log::{debug, warn};

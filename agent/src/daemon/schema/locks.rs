@@ -1,7 +1,7 @@
 //! Ends sessions on this node that hold up a schema change of another node for too long. All later changes of
 //! that node wait behind it. PostgreSQL does the same on standbys (`max_standby_streaming_delay`).
 
-use crate::daemon::node::Node;
+use crate::daemon::state::agent::Node;
 use crate::events::Severity;
 use crate::postgres::ddl::lock_holders::LockHolder;
 use anyhow::Result;

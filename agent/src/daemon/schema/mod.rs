@@ -1,6 +1,6 @@
 //! Changes of the schema, which travel between the nodes.
 
-pub mod aside;
+pub mod failed_statement;
 pub mod generated;
 pub mod history;
 pub mod indexes;
@@ -9,12 +9,9 @@ pub mod locks;
 pub mod order;
 pub mod owners;
 pub mod ranges;
+mod report;
 pub mod servers;
-mod tell;
 pub mod triggers;
 pub mod views;
-mod votes;
-pub mod way_out;
 
-pub use tell::{allow_without, findings};
-pub use votes::{Votes, answer};
+pub use report::{allow_without, findings};

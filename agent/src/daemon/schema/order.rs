@@ -1,10 +1,10 @@
 //! Keeps the schema changes in one order when an author is cut off: gets its last ones from other members, and compares
 //! the schema where changes were run in another order. `pgaa_core::schema::order` decides.
 
-use crate::daemon::circle::Circle;
-use crate::daemon::conflicts::provider;
-use crate::daemon::node::Node;
-use crate::daemon::structure;
+use crate::daemon::local::providers::provider;
+use crate::daemon::rows::participants::Circle;
+use crate::daemon::rows::structure;
+use crate::daemon::state::agent::Node;
 use crate::postgres::SqlError;
 use anyhow::{Context, Result};
 use log::{debug, warn};
@@ -155,7 +155,7 @@ pub fn failure(node: &Node) -> Option<(NodeId, ApplyFailure)> {
 
 /// The member whose data the operator wants this node to get, until it is emptied.
 fn replaced_by(node: &Node) -> Option<NodeId> {
-    super::way_out::source(node).filter(|_| node.knowledge.life().stage.took_writes())
+    super::failed_statement::source(node).filter(|_| node.knowledge.life().stage.took_writes())
 }
 
 /// Has this node found that its own schema has diverged?

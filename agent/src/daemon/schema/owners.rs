@@ -1,7 +1,7 @@
 //! `REASSIGN OWNED` gives objects other owners on one node. Tells the others, and asks them.
 
-use crate::daemon::conflicts::provider;
-use crate::daemon::node::Node;
+use crate::daemon::local::providers::provider;
+use crate::daemon::state::agent::Node;
 use log::warn;
 use pgaa_core::life::Stage;
 use std::sync::Arc;

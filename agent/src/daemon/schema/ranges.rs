@@ -1,6 +1,6 @@
 //! Gives this node another range of a sequence's values before its own one comes to an end.
 
-use crate::daemon::node::Node;
+use crate::daemon::state::agent::Node;
 use crate::events::Severity;
 use log::warn;
 use pgaa_core::life::Stage;

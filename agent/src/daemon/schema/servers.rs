@@ -1,7 +1,7 @@
 //! Tells the other nodes what is installed here, so that they refuse schema changes which this server can't run.
 //! See `postgres/schema/functions/capture/servers.sql`.
 
-use crate::daemon::node::Node;
+use crate::daemon::state::agent::Node;
 use log::debug;
 use pgaa_core::life::Stage;
 use std::sync::Arc;

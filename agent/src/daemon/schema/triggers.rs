@@ -1,7 +1,7 @@
 //! Keeps the server module's triggers on all tables, also those that are older than the module or were changed on this
 //! node alone.
 
-use crate::daemon::node::Node;
+use crate::daemon::state::agent::Node;
 use crate::postgres::SqlError;
 use log::debug;
 use pgaa_core::life::Stage;

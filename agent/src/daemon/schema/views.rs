@@ -1,6 +1,6 @@
 //! Refreshes the materialized views that other nodes have refreshed.
 
-use crate::daemon::node::Node;
+use crate::daemon::state::agent::Node;
 use crate::events::Severity;
 use crate::postgres::SqlError;
 use log::debug;

@@ -1,0 +1,532 @@
+//! Does what an operator asks for over the control socket.
+
+use crate::control::{Act, ActOutcome, ControlHost};
+use crate::daemon::cluster::membership::{self, Removal, Rotation};
+use crate::daemon::conflicts;
+use crate::daemon::failover::drain::{self, drain, until_restarted};
+use crate::daemon::local::server_conf;
+use crate::daemon::rows::{incidents, verify};
+use crate::daemon::schema::{self, failed_statement, history};
+use crate::daemon::state::agent::Node;
+use crate::daemon::{backup, join};
+use crate::events::{Events, Severity};
+use crate::postgres::{self, Flush, Gate, Restart, SequenceFix};
+use crate::trust::TokenId;
+use crate::trust::tokens::TokenListing;
+use anyhow::{Context, bail};
+use log::debug;
+use pgaa_core::conflicts::report::{ConflictReport, Query};
+use pgaa_core::founding::Released;
+use pgaa_core::ids::NodeId;
+use pgaa_core::life::{Life, Stage};
+use pgaa_core::record::{EdgeState, NodeRecord};
+use pgaa_core::state::NodeState;
+use pgaa_core::status::StatusReport;
+use pgaa_core::time::Wall;
+use pgaa_core::verify::{ComparisonRequest, News};
+use serde_json::{Value, json};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use uuid::Uuid;
+
+/// How long a join token lives when the operator names no time: long enough to boot machines,
+/// short enough not to matter when it leaks.
+const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
+
+/// For how long a join token can be valid.
+const TTL_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(60)..=Duration::from_secs(365 * 24 * 3600);
+
+/// The acts of one agent.
+pub struct Acts(pub Arc<Node>);
+
+#[tonic::async_trait]
+impl ControlHost for Acts {
+    fn status(&self) -> watch::Receiver<Arc<StatusReport>> {
+        self.0.status.subscribe()
+    }
+
+    fn events(&self) -> &Events {
+        &self.0.events
+    }
+
+    async fn act(&self, act: Act) -> ActOutcome {
+        match perform(&self.0, act).await {
+            Ok(outcome) => outcome,
+            Err(error) => ActOutcome::refused(format!("{error:#}")),
+        }
+    }
+
+    fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<News>> {
+        verify::start(&self.0, wish)
+    }
+
+    async fn conflicts(&self, query: Query) -> anyhow::Result<ConflictReport> {
+        conflicts::report(&self.0, query).await
+    }
+}
+
+/// Would it be done in the name of the member whose copy this machine is?
+fn speaks(act: &Act) -> bool {
+    match act {
+        Act::TokenCreate { .. }
+        | Act::TokenRevoke { .. }
+        | Act::Leave { .. }
+        | Act::Forget { .. }
+        | Act::RotateKeys { .. }
+        | Act::FoundOnlyMe { .. }
+        | Act::PromiseRelease { .. }
+        | Act::SkipTransaction { .. }
+        | Act::DecideConflict { .. }
+        | Act::BackupRun { .. }
+        | Act::SchemaAllowWithout { .. }
+        | Act::Rejoin { .. } => true,
+        Act::Incident(act) => !matches!(act, crate::control::IncidentAct::Show(_)),
+        Act::BackupOwner { move_to } => move_to.is_some(),
+        Act::TokenList
+        | Act::BackupList
+        | Act::SequencesList
+        | Act::SequencesFix { .. }
+        | Act::SchemaLog { .. }
+        | Act::SchemaCheck
+        | Act::RestartPostgres
+        | Act::Drain
+        | Act::PromiseShow => false,
+    }
+}
+
+async fn perform(node: &Arc<Node>, act: Act) -> anyhow::Result<ActOutcome> {
+    if node.knowledge.life().copied && speaks(&act) {
+        bail!("this machine is a copy of a member and can't speak for it: pgaa-agent status");
+    }
+    match act {
+        Act::TokenCreate { ttl, machines } => {
+            token_create(node, ttl.unwrap_or(TOKEN_TTL), machines)
+        }
+        Act::TokenList => token_list(node),
+        Act::TokenRevoke { id } => token_revoke(node, &id),
+        Act::SequencesList => sequences_list(node).await,
+        Act::SequencesFix {
+            sequences: names,
+            dry_run,
+        } => sequences(node, &names, dry_run).await,
+        Act::SchemaLog { limit } => history::log(node, limit).await,
+        Act::SchemaCheck => history::check(node).await,
+        Act::SchemaAllowWithout { node: wanted } => schema::allow_without(node, &wanted),
+        Act::Leave { force } => leave(node, force).await,
+        Act::Forget {
+            node: wanted,
+            force,
+            compromised,
+        } => {
+            let roster = node
+                .knowledge
+                .roster()
+                .context("this node is in no cluster")?;
+            let target = membership::find(&roster, &wanted)?;
+            let how = Removal { force, compromised };
+            let removed = membership::remove(node, target, how).await;
+            removed.map(ActOutcome::done)
+        }
+        Act::RotateKeys { force, routine, ca } => {
+            let ca = ca.as_ref().map(|ca| ca.0.as_bytes());
+            let how = Rotation { force, routine, ca };
+            let rotated = membership::rotate_keys(node, how).await;
+            rotated.map(ActOutcome::done)
+        }
+        Act::RestartPostgres => restart(node).await,
+        Act::Drain => Ok(drain::before_stop(node).await),
+        Act::FoundOnlyMe { promise_holder } => found_only_me(node, promise_holder),
+        Act::PromiseShow => promise_show(node),
+        Act::SkipTransaction {
+            node: provider,
+            transaction,
+        } => conflicts::skip(node, &provider, &transaction).await,
+        Act::DecideConflict {
+            conflict,
+            apply_remote,
+        } => conflicts::decide(node, conflict, apply_remote).await,
+        Act::Incident(act) => incidents::perform(node, act).await,
+        Act::PromiseRelease { candidate } => promise_release(node, candidate),
+        Act::BackupOwner { move_to: None } => backup::owner(node),
+        Act::BackupOwner {
+            move_to: Some(wanted),
+        } => backup::move_to(node, &wanted).await,
+        Act::BackupList => backup::list(node).await,
+        Act::BackupRun { kind } => backup::run_now(node, kind),
+        Act::Rejoin { node: named } => rejoin(node, &named).await,
+    }
+}
+
+fn token_create(node: &Node, ttl: Duration, machines: Option<u32>) -> anyhow::Result<ActOutcome> {
+    if !TTL_RANGE.contains(&ttl) {
+        bail!("a token can be valid for one minute (1m) to 365 days (365d)");
+    }
+    if node.knowledge.roster().is_none() {
+        bail!("this node is in no cluster yet; its token is the one in its configuration");
+    }
+    let token = node.tokens.create(node.clocks.wall(), ttl, machines)?;
+    node.tokens_changed.notify_one();
+    let text = token.reveal();
+    node.event(Severity::Info, "token_created", "a join token was created");
+    let document = json!({ "token": text.as_str(), "ttl_s": ttl.as_secs(), "machines": machines });
+    Ok(ActOutcome::done(text.as_str()).with_json(document))
+}
+
+fn token_list(node: &Node) -> anyhow::Result<ActOutcome> {
+    let now = node.clocks.wall();
+    let listing = node.tokens.list(now);
+    let document = serde_json::to_value(&listing)?;
+    let text = match listing.len() {
+        0 => "no join token is known here: pgaa-agent token create".to_owned(),
+        _ => {
+            let lines = listing.iter().map(|token| token_line(token, now));
+            lines.collect::<Vec<_>>().join("\n")
+        }
+    };
+    Ok(ActOutcome::done(text).with_json(document))
+}
+
+/// For people: the id, for how long it is valid, and for whom.
+fn token_line(token: &TokenListing, now: Wall) -> String {
+    let until = match (&token.refused, token.expires_at) {
+        (Some(why), _) => why.to_string(),
+        (None, Some(at)) => match (at.0 - now.0) / 60_000 {
+            minutes @ 0..120 => format!("valid for {minutes} min"),
+            minutes @ 120..2880 => format!("valid for {} h", minutes / 60),
+            minutes => format!("valid for {} d", minutes / 1440),
+        },
+        (None, None) => "valid until the cluster has formed".to_owned(),
+    };
+    let machines = match token.machines_max {
+        Some(max) => format!("{} of {max} machines", token.uses),
+        None => format!("{} machines, any number", token.uses),
+    };
+    format!("{}  {until}  used by {machines}", token.id.as_str())
+}
+
+fn token_revoke(node: &Node, id: &str) -> anyhow::Result<ActOutcome> {
+    let id = TokenId::new(id)?;
+    node.tokens.revoke(&id)?;
+    node.tokens_changed.notify_one();
+    let text = format!(
+        "join token {} is revoked; members enrolled with it stay",
+        id.as_str()
+    );
+    node.event(Severity::Warning, "token_revoked", text.clone());
+    Ok(ActOutcome::done(text))
+}
+
+/// The sequences that were named, with their schemas.
+fn full_names(names: &[String], known: &[SequenceFix]) -> anyhow::Result<Vec<String>> {
+    let full = |name: &String| {
+        let mut found = known.iter().map(|fix| &fix.sequence).filter(|full| {
+            let bare = full
+                .strip_suffix(name.as_str())
+                .and_then(|rest| rest.strip_suffix('.'));
+            *full == name || bare.is_some_and(|schema| !schema.is_empty())
+        });
+        match (found.next(), found.next()) {
+            (Some(one), None) => Ok(one.clone()),
+            (Some(one), Some(other)) => {
+                bail!("{name} can be {one} or {other}: write it with its schema")
+            }
+            (None, _) => bail!(
+                "no primary key takes its values from a sequence {name}; which ones do: pgaa-agent sequences list"
+            ),
+        }
+    };
+    names.iter().map(full).collect()
+}
+
+async fn sequences(node: &Node, names: &[String], dry_run: bool) -> anyhow::Result<ActOutcome> {
+    let names = match names {
+        [] => Vec::new(),
+        names => full_names(names, &node.postgres.fix_sequences(&[], true).await?)?,
+    };
+    let fixes = node.postgres.fix_sequences(&names, dry_run).await?;
+    let changed = fixes.iter().filter(|fix| !fix.ranged);
+    let changed: Vec<&str> = changed.map(|fix| fix.sequence.as_str()).collect();
+    let names = changed.join(", ");
+    let text = match (changed.len(), dry_run) {
+        (0, _) => "each node has its own values of every sequence that feeds a key".to_owned(),
+        (_, true) => format!("would give each node its own values of {names}"),
+        (_, false) => format!("gave each node its own values of {names}"),
+    };
+    if !dry_run && !changed.is_empty() {
+        node.event(Severity::Info, "sequences_fixed", text.clone());
+    }
+    Ok(ActOutcome::done(text).with_json(sequence_rows(&fixes)))
+}
+
+async fn sequences_list(node: &Node) -> anyhow::Result<ActOutcome> {
+    let known = node.postgres.fix_sequences(&[], true).await?;
+    let line = |one: &SequenceFix| {
+        let values = match one.ranged {
+            true => "each node has its own values",
+            false => "all nodes give the same values: pgaa-agent sequences fix",
+        };
+        format!(
+            "{}  for {}.{}  {values}",
+            one.sequence, one.table, one.column
+        )
+    };
+    let text = match known.as_slice() {
+        [] => "no primary key takes its values from a sequence".to_owned(),
+        known => known.iter().map(line).collect::<Vec<_>>().join("\n"),
+    };
+    Ok(ActOutcome::done(text).with_json(sequence_rows(&known)))
+}
+
+fn sequence_rows(fixes: &[SequenceFix]) -> Value {
+    let row = |fix: &SequenceFix| {
+        json!({
+            "sequence": fix.sequence,
+            "table": fix.table,
+            "column": fix.column,
+            "narrow": fix.narrow,
+            "ranged": fix.ranged,
+        })
+    };
+    fixes.iter().map(row).collect()
+}
+
+/// Shuts the gate, notes the heartbeat that closes the stream, and lets the plan do the rest.
+async fn leave(node: &Arc<Node>, force: bool) -> anyhow::Result<ActOutcome> {
+    match node.knowledge.life().stage {
+        Stage::Ready | Stage::Leaving => {}
+        Stage::Left => return Ok(ActOutcome::done("this node has left already")),
+        Stage::Single | Stage::Founding | Stage::Joining(_) => {
+            bail!("this node is no member yet: stop its agent instead")
+        }
+        Stage::Resyncing => {
+            bail!("this node is resynchronising: wait with pgaa-agent wait --for=ready")
+        }
+    }
+    if node.knowledge.with_roster(|roster| roster.records.len()) == Some(1) {
+        bail!(
+            "this is the last node, and applications would lose their database. The page Uninstall of the \
+             documentation describes how to return to plain PostgreSQL"
+        );
+    }
+    let lacking = lacking(node);
+    if !force && !lacking.is_empty() {
+        bail!(
+            "{} changes of this node, and would lack them for good: see pgaa-agent status there. To \
+             go all the same: pgaa-agent node leave --force, and then, on another node, \
+             pgaa-agent verify --repair",
+            match lacking.as_slice() {
+                [one] => format!("{one} lacks"),
+                several => format!("{} lack", several.join(" and ")),
+            }
+        );
+    }
+    let mut drained = None;
+    if node.knowledge.life().stage == Stage::Ready {
+        drained = Some(drain(node, "this node leaves the mesh").await);
+    }
+    server_conf::set_gate(node, Gate::Shut).await?;
+    let last = node.beat(Flush::Now).await?;
+    node.knowledge.live(|life| {
+        life.stage = Stage::Leaving;
+        life.leave_after.get_or_insert(last);
+        life.leave_by_force |= force;
+    })?;
+    node.event(
+        Severity::Warning,
+        "leaving",
+        "this node leaves the mesh: client connections are blocked",
+    );
+    drop(drained);
+    let text = "leaving: client connections are blocked; pgaa-agent status shows which changes are still \
+         sent, pgaa-agent wait --for=left returns when it is done";
+    Ok(ActOutcome::done(text))
+}
+
+/// The ready members that have lost what they need next from this node.
+fn lacking(node: &Node) -> Vec<String> {
+    let me = node.id();
+    let lacks = |record: &NodeRecord| {
+        let edge = record.edges.get(&me);
+        let lost = edge.is_some_and(|edge| edge.state == EdgeState::NeedsResync);
+        record.state == NodeState::Ready && lost
+    };
+    let names = node.knowledge.with_roster(|roster| {
+        let lacking = roster.records.values().filter(|record| lacks(record));
+        lacking.map(|record| record.name.to_string()).collect()
+    });
+    names.unwrap_or_default()
+}
+
+async fn restart(node: &Arc<Node>) -> anyhow::Result<ActOutcome> {
+    // The server writes one while it ends, too, and refuses connections meanwhile: it has less to write then.
+    if let Err(error) = node.postgres.checkpoint().await {
+        debug!("no checkpoint before the restart: {error}");
+    }
+    let drained = drain(node, "PostgreSQL restarts").await;
+    let settings = node.settings.clone();
+    let restarted = tokio::task::spawn_blocking(move || postgres::restart(&settings));
+    let (event, text) = match restarted.await.context("the restart was interrupted")?? {
+        Restart::Done => ("postgres_restarted", "PostgreSQL was restarted by command"),
+        Restart::AskedFor => {
+            until_restarted(node, drained);
+            (
+                "postgres_restart_asked",
+                "systemd was asked to restart PostgreSQL: pgaa-agent status shows when it is back",
+            )
+        }
+    };
+    node.event(Severity::Warning, event, text);
+    Ok(ActOutcome::done(text))
+}
+
+fn found_only_me(node: &Node, holder: Option<NodeId>) -> anyhow::Result<ActOutcome> {
+    let now = node.clocks.mono();
+    let mut machine = node.founding();
+    let step = machine.found_only_me(now, holder, &mut Uuid::new_v4)?;
+    if step.persist {
+        node.store.set_founding(machine.durable())?;
+        machine.saved();
+    }
+    drop(machine);
+    node.founding_changed.notify_one();
+    node.event(
+        Severity::Warning,
+        "single_node",
+        "the operator lets this node form a cluster alone",
+    );
+    Ok(ActOutcome::done(
+        "this node alone becomes the cluster; others join it when they start",
+    ))
+}
+
+fn promise_show(node: &Node) -> anyhow::Result<ActOutcome> {
+    let promise = node.founding().durable().promise.clone();
+    let text = promise.as_ref().map_or_else(
+        || "this node has not voted".to_owned(),
+        |p| {
+            format!(
+                "this node has voted for {} ({}) at {}",
+                p.name, p.candidate, p.at
+            )
+        },
+    );
+    Ok(ActOutcome::done(text).with_json(serde_json::to_value(&promise)?))
+}
+
+fn promise_release(node: &Node, candidate: NodeId) -> anyhow::Result<ActOutcome> {
+    let now = node.clocks.mono();
+    let mut machine = node.founding();
+    let released = machine.release_promise(now, candidate)?;
+    node.store.set_founding(machine.durable())?;
+    machine.saved();
+    drop(machine);
+    node.founding_changed.notify_one();
+    let text = match released {
+        Released::Promise => format!("the vote for {candidate} is withdrawn"),
+        Released::Decree => format!(
+            "the founding by {candidate} is void here; repeat this on every founding member, \
+             then: systemctl restart pgaa-agent"
+        ),
+    };
+    node.event(Severity::Warning, "vote_released", text.clone());
+    Ok(ActOutcome::done(text))
+}
+
+async fn rejoin(node: &Node, named: &str) -> anyhow::Result<ActOutcome> {
+    let name = node.settings.node.name.as_str();
+    if named == name
+        && node.knowledge.life().quarantined.is_none()
+        && let Some(author) = failed_statement::start(node).await?
+    {
+        return Ok(ActOutcome::done(format!(
+            "when the others have its changes, {name} blocks clients, is exported and emptied, and is copied from \
+             {author}: pgaa-agent status shows the progress and the file"
+        )));
+    }
+    let in_cluster = node.knowledge.roster().is_some();
+    if let Some(refusal) = keeps(&node.knowledge.life(), in_cluster, (name, named)) {
+        bail!(refusal);
+    }
+    join::start_over(node);
+    Ok(ActOutcome::done(format!(
+        "the data of {name} is exported, then the node is emptied and joins again: pgaa-agent status \
+         shows the progress and the file"
+    )))
+}
+
+/// Why a node keeps what it holds: only one that is set apart gives it up, when it is named; any
+/// other has a way that loses nothing.
+fn keeps(life: &Life, in_cluster: bool, (name, named): (&str, &str)) -> Option<String> {
+    if named != name {
+        return Some(format!(
+            "this node is {name}, not {named}; to confirm that its data is replaced: pgaa-agent node \
+             reinit {name}"
+        ));
+    }
+    if life.quarantined.is_none() {
+        return Some(format!(
+            "{name} is not quarantined, and its data belongs to the mesh: pgaa-agent status"
+        ));
+    }
+    (!in_cluster)
+        .then(|| format!("{name} is in no cluster that it could join again: pgaa-agent status"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_is_set_apart_and_named_gives_up_what_it_holds() {
+        let apart = Life {
+            quarantined: Some("it was rolled back".to_owned()),
+            ..Life::default()
+        };
+        let refusal = |life: &Life, in_cluster, named| {
+            keeps(life, in_cluster, ("c", named)).unwrap_or_default()
+        };
+        assert_eq!(refusal(&apart, true, "c"), "");
+        let another = refusal(&apart, true, "a");
+        assert!(another.contains("this node is c, not a"), "{another}");
+        assert!(another.ends_with("pgaa-agent node reinit c"), "{another}");
+        let member = refusal(&Life::default(), true, "c");
+        assert!(member.starts_with("c is not quarantined"), "{member}");
+        let nobody = refusal(&apart, false, "c");
+        assert!(nobody.starts_with("c is in no cluster"), "{nobody}");
+    }
+
+    #[test]
+    fn sequences_are_found_by_their_names_with_and_without_schema() {
+        let known = ["public.a_seq", "x.a_seq", "x.b_a_seq"].map(|sequence| SequenceFix {
+            sequence: sequence.to_owned(),
+            table: "t".to_owned(),
+            column: "c".to_owned(),
+            narrow: false,
+            ranged: false,
+        });
+        let found = |name: &str| full_names(&[name.to_owned()], &known).map_err(|e| e.to_string());
+        assert_eq!(found("x.a_seq"), Ok(vec!["x.a_seq".to_owned()]));
+        assert_eq!(found("b_a_seq"), Ok(vec!["x.b_a_seq".to_owned()]));
+        assert!(
+            found("a_seq")
+                .unwrap_err()
+                .starts_with("a_seq can be public.a_seq or x.a_seq")
+        );
+        for unknown in ["nope", "", "seq", ".a_seq"] {
+            assert!(
+                found(unknown).unwrap_err().starts_with("no primary key"),
+                "{unknown:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_clone_gives_up_nothing_in_the_name_of_its_original() {
+        let node = "c".to_owned();
+        assert!(speaks(&Act::Rejoin { node }));
+        assert!(!speaks(&Act::TokenList));
+    }
+}

@@ -1,0 +1,48 @@
+//! Follows this node's own address.
+
+use crate::daemon::state::agent::Node;
+use crate::discovery::own_address;
+use crate::events::Severity;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Between two looks at the own address.
+const ADDRESS_PERIOD: Duration = Duration::from_secs(1);
+
+/// Follows the own address, where it is not configured. Once a cluster is known the members'
+/// addresses are the targets: the route to them is what counts.
+pub async fn watch_address(node: Arc<Node>) {
+    if node.settings.network.advertise.is_some() {
+        return;
+    }
+    // Without a cluster the seeds say first which way counts.
+    if node.knowledge.with_roster(|_| ()).is_none() {
+        node.clocks.pulse(ADDRESS_PERIOD).await;
+    }
+    loop {
+        follow_address(&node);
+        node.clocks.pulse(ADDRESS_PERIOD).await;
+    }
+}
+
+fn follow_address(node: &Node) {
+    let others = node.knowledge.others().into_iter();
+    let targets: Vec<SocketAddr> = others.map(|(_, address)| address).collect();
+    let Some(own) = own_address(&targets) else {
+        return;
+    };
+    let changed = node.address.send_if_modified(|known| {
+        let changed = *known != Some(own);
+        *known = Some(own);
+        changed
+    });
+    if changed {
+        node.event(
+            Severity::Info,
+            "address_changed",
+            format!("this node is at {own} now"),
+        );
+        node.knowledge.changed.notify_one();
+    }
+}

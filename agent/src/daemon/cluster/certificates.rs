@@ -1,0 +1,158 @@
+//! Fetches the CA's key, renews and reloads certificates, and shares the join tokens.
+
+use crate::daemon::state::agent::Node;
+use crate::events::Severity;
+use crate::peer::PairingQuestion;
+use crate::trust::{Authority, names};
+use anyhow::bail;
+use log::{debug, warn};
+use pgaa_core::ids::NodeId;
+use pgaa_core::life::Stage;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Before a reload of the certificates that has failed is retried.
+const RELOAD_DELAY: Duration = Duration::from_secs(1);
+
+/// Between two looks at certificate and CA.
+const TRUST_PERIOD: Duration = Duration::from_secs(5);
+
+/// How soon a node that has just become a member asks for the CA's key; each time it gets none
+/// it waits twice as long.
+const AUTHORITY_SOON: Duration = Duration::from_millis(250);
+
+/// Fetches the CA's key as soon as this node may hold it, renews its certificate at two thirds of
+/// its life, and shares what is known of tokens whenever that changes here.
+pub async fn keep_trust(node: Arc<Node>) {
+    let mut pause = AUTHORITY_SOON;
+    loop {
+        let changed = tokio::select! {
+            () = node.tokens_changed.notified() => true,
+            () = node.clocks.pulse(pause) => false,
+        };
+        if changed {
+            for (member, address) in node.knowledge.others() {
+                share_tokens(&node, member, address).await;
+            }
+        }
+        let stage = node.knowledge.life().stage;
+        if node.holds_authority() {
+            pause = TRUST_PERIOD;
+        } else if matches!(stage, Stage::Founding | Stage::Ready) {
+            // Until another member holds it, the founder's loss is the end of all enrolling.
+            fetch_authority(&node).await;
+            pause = (pause * 2).min(TRUST_PERIOD);
+        } else {
+            pause = AUTHORITY_SOON;
+        }
+        let renamed = || {
+            let names = names::reached_by(&node.credentials.current().certificate);
+            node.holds_authority() && names != node.settings.network.names
+        };
+        if (node.credentials.needs_renewal(node.clocks.wall()) || renamed())
+            && let Err(error) = renew(&node).await
+        {
+            warn!("the certificate could not be renewed yet: {error:#}");
+        }
+    }
+}
+
+async fn fetch_authority(node: &Node) {
+    for (member, address) in node.knowledge.others() {
+        match node.peers.authority(member, address).await {
+            Ok(answer) => match Authority::from_parts(&answer.key_pkcs8, &answer.ca_der) {
+                Ok(authority) => {
+                    if let Err(error) = authority.store(&node.settings.paths.state_dir) {
+                        warn!("the CA's key could not be stored: {error}");
+                        return;
+                    }
+                    // First it must know which tokens are good, and for whom.
+                    share_tokens(node, member, address).await;
+                    node.set_authority(authority);
+                    let text = "this node can enrol others now: it holds the CA's key";
+                    node.event(Severity::Info, "authority", text);
+                    return;
+                }
+                Err(error) => warn!("{} sent a CA that can't be used: {error}", member.short()),
+            },
+            Err(error) => debug!("{} did not give the CA's key: {error}", member.short()),
+        }
+    }
+}
+
+/// Whoever enrols others must know which tokens are valid.
+async fn share_tokens(node: &Node, member: NodeId, address: SocketAddr) {
+    match node
+        .peers
+        .exchange_tokens(member, address, &node.tokens.share())
+        .await
+    {
+        Ok(theirs) => {
+            if let Err(error) = node.tokens.merge(&theirs) {
+                warn!("the join tokens could not be stored: {error}");
+            }
+        }
+        Err(error) => debug!("{} did not share its join tokens: {error}", member.short()),
+    }
+}
+
+/// A new certificate for the same key: from the CA here, or by enrolling again.
+async fn renew(node: &Node) -> anyhow::Result<()> {
+    let Some(cluster) = node.credentials.cluster() else {
+        bail!("there is none to renew")
+    };
+    let issued = node.with_authority(|authority| {
+        let certificate = super::keys::issue(node, authority)?;
+        anyhow::Ok((certificate, authority.ca_der().clone()))
+    });
+    if let Some(issued) = issued {
+        let (certificate, ca) = issued?;
+        node.credentials
+            .install(cluster, certificate.into(), vec![ca])?;
+        return renewed(node);
+    }
+    let csr = node.credentials.csr()?;
+    let Some(hello) = node.hello() else {
+        bail!("the database is not prepared")
+    };
+    for (_, address) in node.knowledge.others() {
+        let ask = PairingQuestion::Enrol {
+            hello: hello.clone(),
+            csr_der: csr.clone(),
+        };
+        if let Ok((_, crate::peer::PairingAnswer::Enrolled(enrolled))) =
+            node.pairing.ask(address, ask).await
+        {
+            let ca = vec![enrolled.ca_der.into()];
+            node.credentials
+                .install(cluster, enrolled.certificate_der.into(), ca)?;
+            return renewed(node);
+        }
+    }
+    bail!("no member could be asked")
+}
+
+fn renewed(node: &Node) -> anyhow::Result<()> {
+    node.event(
+        Severity::Info,
+        "certificate_renewed",
+        "the node's certificate was renewed",
+    );
+    Ok(())
+}
+
+/// Has PostgreSQL read certificate and CA again whenever they were replaced.
+pub async fn reload_certificates(node: Arc<Node>) {
+    let mut installed = node.credentials.follow();
+    loop {
+        if installed.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+        while let Err(error) = node.postgres.reload_conf().await {
+            debug!("PostgreSQL can't load the new certificate yet: {error}");
+            sleep(RELOAD_DELAY).await;
+        }
+    }
+}

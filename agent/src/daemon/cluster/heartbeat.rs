@@ -1,0 +1,74 @@
+//! Writes this node's heartbeat.
+
+use crate::daemon::state::agent::Node;
+use crate::postgres::Flush;
+use log::warn;
+use pgaa_core::life::Stage;
+use pgaa_core::record::JoinPhase;
+use pgaa_core::state::NodeState;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Between two heartbeats of a mesh at rest.
+const BEAT: Duration = Duration::from_secs(1);
+
+/// Between two heartbeats while edges are being made: readiness waits for the first to arrive.
+const BEAT_FORMING: Duration = Duration::from_millis(50);
+
+/// Writes heartbeats for as long as this node is a member.
+pub async fn beat(node: Arc<Node>) {
+    let mut last_error = String::new();
+    let mut forming = node.forming.subscribe();
+    loop {
+        let life = node.knowledge.life();
+        let stage = life.stage;
+        // One that is set apart writes nothing any more.
+        let apart = life.quarantined.is_some();
+        let looked = node.beat_floor().is_some();
+        if stage == Stage::Single || stage == Stage::Left || apart || !looked {
+            sleep(BEAT_FORMING).await;
+            continue;
+        }
+        let hurry = *forming.borrow_and_update();
+        let (pause, flush) = match hurry {
+            true => (BEAT_FORMING, Flush::Now),
+            false => (BEAT, Flush::Later),
+        };
+        let result = node.beat(flush).await;
+        let error = result
+            .err()
+            .map(|error| format!("{error:#}"))
+            .unwrap_or_default();
+        if error != last_error && !error.is_empty() {
+            warn!("no heartbeat could be written: {error}");
+        }
+        last_error = error;
+        tokio::select! {
+            () = node.clocks.pulse(pause) => {}
+            // Whoever waits for a heartbeat waits from now on.
+            _ = forming.wait_for(|forming| *forming), if !hurry => {}
+        }
+    }
+}
+
+/// Are edges being made, here or elsewhere, so that somebody waits for heartbeats? Not while a
+/// joiner copies, which may take hours.
+pub fn forming(node: &Node, stage: Stage) -> bool {
+    let links = |phase: Option<JoinPhase>| match phase {
+        Some(JoinPhase::Leasing | JoinPhase::Copying | JoinPhase::CatchingUp) => false,
+        Some(JoinPhase::Founding | JoinPhase::Linking | JoinPhase::Checking) | None => true,
+    };
+    match stage {
+        // It may wait for its clock for hours.
+        Stage::Founding => node.status.borrow().node.state != NodeState::WaitingForClock,
+        Stage::Joining(phase) => links(Some(phase)),
+        Stage::Single | Stage::Ready | Stage::Resyncing | Stage::Leaving | Stage::Left => {
+            let others = node.knowledge.with_roster(|roster| {
+                let mut records = roster.records.values();
+                records.any(|r| r.state == NodeState::Joining && links(r.phase))
+            });
+            others == Some(true)
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Takes new keys of the cluster into use when the members have decided so: CA, certificate, gossip keys.
+//! The join tokens end with the old ones, unless nobody else can know these.
+//!
+//! A member that was away gets them from the others, who know it by its own key.
+
+use crate::daemon::state::agent::Node;
+use crate::events::Severity;
+use crate::peer::{KeysAnswer, Refusal, SentKeys};
+use crate::trust::keys::KeySet;
+use crate::trust::{Authority, names};
+use anyhow::{Context, bail};
+use log::{debug, warn};
+use pgaa_core::ids::{KeyPrint, NodeId};
+use pgaa_core::observed::Reach;
+use pgaa_core::roster::Roster;
+use pgaa_core::state::NodeState;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Between two looks whether the keys in use are those that were decided.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// How long the others may take to use the new keys before their old sessions end.
+const SWITCH_MAX: Duration = Duration::from_secs(15);
+
+/// PostgreSQL reads its files again within this time after it was told to.
+const RELOAD: Duration = Duration::from_secs(1);
+
+/// The members' own keys, by which they are known whatever else changes.
+#[must_use]
+pub fn known_keys(roster: &Roster) -> BTreeMap<NodeId, KeyPrint> {
+    let records = roster.records.values();
+    let keys = records.filter_map(|record| Some((record.node, record.key?)));
+    keys.collect()
+}
+
+/// Runs until the task is dropped.
+pub async fn run(node: Arc<Node>) {
+    let mut told = String::new();
+    loop {
+        tokio::select! {
+            () = node.keys_changed.notified() => {}
+            () = node.clocks.pulse(PERIOD) => {}
+        }
+        if let Some(known) = node.knowledge.with_roster(known_keys) {
+            node.credentials.know(known);
+        }
+        if let Err(error) = take_decided(&node).await {
+            let text = format!("{error:#}");
+            if text != told {
+                warn!("the new keys of the cluster can't be used yet: {text}");
+            }
+            told = text;
+        }
+    }
+}
+
+/// The CA that was decided on, if this node was not removed, and the one before it if that change is routine.
+fn decided(node: &Node) -> Option<(KeyPrint, Option<KeyPrint>)> {
+    let decided = node.knowledge.with_roster(|roster| {
+        let member = !roster.tombstones.contains_key(&node.id());
+        let keys = roster.keys.as_ref().filter(|_| member);
+        keys.map(|keys| (keys.ca, keys.routine_after))
+    });
+    decided.flatten()
+}
+
+/// What becomes of the join tokens, for people.
+pub fn fate_of_tokens(routine: bool) -> &'static str {
+    match routine {
+        true => "join tokens stay valid",
+        false => "all join tokens are revoked",
+    }
+}
+
+async fn take_decided(node: &Arc<Node>) -> anyhow::Result<()> {
+    let Some((ca, routine_after)) = decided(node) else {
+        return Ok(());
+    };
+    let state_dir = &node.settings.paths.state_dir;
+    let current = node.credentials.authority();
+    // Who was away may have missed a change before this one that was no routine.
+    let routine = routine_after.is_some() && routine_after == current;
+    if current != Some(ca) {
+        let (certificate_der, keys) = match KeySet::load(state_dir, ca)? {
+            Some(keys) => (issue(node, &keys.authority)?, SentKeys::of(&keys)),
+            None => fetch(node, ca).await?,
+        };
+        install(node, (certificate_der, keys), routine)?;
+    } else if !KeySet::is_marked(state_dir, ca) {
+        return Ok(());
+    }
+    match routine {
+        true => node.postgres.reload_conf().await?,
+        false => end_old_sessions(node).await?,
+    }
+    KeySet::discard(state_dir, ca).context("the kept keys can't be removed")
+}
+
+/// This node's certificate by a CA that it holds.
+pub fn issue(node: &Node, authority: &Authority) -> anyhow::Result<Vec<u8>> {
+    let cluster = node.credentials.cluster();
+    let cluster = cluster.context("this node has no certificate yet")?;
+    let csr = node.credentials.csr()?;
+    let (name, now) = ((cluster, node.id()), node.clocks.wall());
+    let issued = authority.issue_own(&csr, name, now, &node.settings.network.names)?;
+    Ok(issued.to_vec())
+}
+
+/// Asks the members that have them.
+async fn fetch(node: &Node, ca: KeyPrint) -> anyhow::Result<(Vec<u8>, SentKeys)> {
+    let csr = node.credentials.csr()?;
+    for (member, address) in node.knowledge.others() {
+        match node.peers.fetch_keys(member, address, &csr).await {
+            Ok(answer) if names::certified_key(&answer.keys.ca_der) == Some(ca) => {
+                return Ok((answer.certificate_der, answer.keys));
+            }
+            Ok(_) => debug!("{} has other keys", member.short()),
+            Err(error) => debug!("{} gave no keys: {error}", member.short()),
+        }
+    }
+    bail!("no member that answers has them")
+}
+
+/// The certificate last: until it is there, all of this is done again.
+fn install(
+    node: &Node,
+    (certificate_der, keys): (Vec<u8>, SentKeys),
+    routine: bool,
+) -> anyhow::Result<()> {
+    let state_dir = &node.settings.paths.state_dir;
+    let cluster = node.credentials.cluster();
+    let cluster = cluster.context("this node has no certificate yet")?;
+    let ca = names::certified_key(&keys.ca_der).context("the new CA has no key")?;
+    if !routine {
+        node.tokens.revoke_all()?;
+    }
+    keys.keyring.store(state_dir)?;
+    if !keys.ca_key.is_empty() {
+        let authority = Authority::from_parts(&keys.ca_key, &keys.ca_der)?;
+        authority.store(state_dir)?;
+        node.set_authority(authority);
+    }
+    // What remains to be done afterwards is found by this directory, also after a crash.
+    KeySet::mark(state_dir, ca)?;
+    let trusted = vec![keys.ca_der.into()];
+    node.credentials
+        .install(cluster, certificate_der.into(), trusted)?;
+    node.keyring.send_replace(Some(keys.keyring));
+    let text = format!(
+        "the cluster has new keys: the old ones are worthless here, and {}",
+        fate_of_tokens(routine)
+    );
+    let severity = match routine {
+        true => Severity::Info,
+        false => Severity::Warning,
+    };
+    node.event(severity, "keys_changed", text);
+    Ok(())
+}
+
+/// Whoever has logged in to PostgreSQL with an old certificate is logged out, as soon as the members can
+/// log in with new ones.
+async fn end_old_sessions(node: &Arc<Node>) -> anyhow::Result<()> {
+    node.postgres.reload_conf().await?;
+    let reloaded = node.clocks.mono();
+    sleep(RELOAD).await;
+    while node.clocks.mono().since(reloaded) < SWITCH_MAX && !all_switched(node).await {
+        sleep(Duration::from_millis(200)).await;
+    }
+    let age = node.clocks.mono().since(reloaded).saturating_sub(RELOAD);
+    let ended = node.postgres.end_mesh_sessions(age).await?;
+    debug!("{ended} sessions of other members were ended");
+    Ok(())
+}
+
+/// Do all members that can be reached prove themselves by the new CA?
+async fn all_switched(node: &Arc<Node>) -> bool {
+    let reach = node.knowledge.reach(node.clocks.mono());
+    for (member, address) in node.knowledge.others() {
+        let up = reach.get(&member) == Some(&Reach::Up);
+        let generation = node.identity.generation();
+        if up && node.peers.ping(member, address, generation).await.is_err() {
+            return false;
+        }
+    }
+    true
+}
+
+/// Gives a member that is known by its own key a certificate and the keys that belong to it: the CA's own
+/// key only if it is ready.
+pub fn answer(node: &Node, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, Refusal> {
+    let later = || Refusal::new("later", "this member doesn't have the new keys yet");
+    let roster = node.knowledge.roster().ok_or_else(later)?;
+    let decided = roster.keys.as_ref().map(|keys| keys.ca);
+    if decided.is_some() && node.credentials.authority() != decided {
+        return Err(later());
+    }
+    let ready = |roster: &Roster| {
+        let record = roster.records.get(&from);
+        record.is_some_and(|record| record.state == NodeState::Ready)
+    };
+    let cluster = roster.decree.cluster;
+    let now = node.clocks.wall();
+    let issued = node.with_authority(|authority| {
+        let certificate = authority.issue(csr_der, cluster, from, now)?;
+        let key = authority.key_pkcs8();
+        Ok::<_, crate::trust::AuthorityError>((certificate, authority.ca_der().to_vec(), key))
+    });
+    let (certificate, ca_der, key) = issued
+        .ok_or_else(later)?
+        .map_err(|error| Refusal::new("bad_request", &error.to_string()))?;
+    let keyring = node.keys().map_err(|_| later())?;
+    node.event(
+        Severity::Info,
+        "keys_given",
+        format!("{} got the cluster's new keys", roster.name_of(from)),
+    );
+    Ok(KeysAnswer {
+        certificate_der: certificate.to_vec(),
+        keys: SentKeys {
+            ca_der,
+            ca_key: if ready(&roster) {
+                key
+            } else {
+                Default::default()
+            },
+            keyring,
+        },
+    })
+}

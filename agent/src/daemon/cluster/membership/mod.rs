@@ -1,0 +1,353 @@
+//! Leaving and removing: the only ways out of the roster.
+//!
+//! The members decide by majority, one change after the other: removals from two places at the same
+//! moment can't split the membership.
+
+mod propose;
+
+pub use propose::finish;
+
+use crate::daemon::local::providers;
+use crate::daemon::state::agent::Node;
+use crate::events::Severity;
+use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion, Refusal, SentKeys};
+use crate::trust::Authority;
+use crate::trust::keys::KeySet;
+use anyhow::{Context, bail};
+use pgaa_core::durability::last_received;
+use pgaa_core::ids::{LineageId, NodeId};
+use pgaa_core::membership::proposer::{Proposer, TooFew};
+use pgaa_core::membership::{KeyChange, MemberChange, MemberVerdict, voters};
+use pgaa_core::observed::Reach;
+use pgaa_core::roster::{Roster, Tombstone};
+use propose::{Outcome, RemovalTarget, propose};
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// Votes on a change of the membership, or takes over what was decided.
+pub fn answer(
+    node: &Node,
+    ask: &MembershipAsk,
+    keys: Option<SentKeys>,
+) -> Result<MembershipAnswer, Refusal> {
+    let reach = node.knowledge.reach(node.clocks.mono());
+    let answers = ask
+        .about
+        .is_some_and(|about| reach.get(&about) == Some(&Reach::Up));
+    let verdict = match &ask.question {
+        MembershipQuestion::Vote(vote) => node.member_votes.answer(node, vote, keys)?,
+        MembershipQuestion::Decided { after, change } => {
+            let carried_out = carry_out(node, *after, change);
+            carried_out.map_err(|error| Refusal::new("store", &format!("{error:#}")))?;
+            let known = |roster: &Roster| roster.lineage.contains(&change.link);
+            match node.knowledge.with_roster(known) {
+                Some(true) => MemberVerdict::Yes(None),
+                Some(false) | None => MemberVerdict::OtherLink,
+            }
+        }
+    };
+    Ok(MembershipAnswer { verdict, answers })
+}
+
+/// Carries out a change that was decided, where this node's lineage ends at `after`. Otherwise it learns
+/// of it with the next exchange of records.
+fn carry_out(node: &Node, after: Option<LineageId>, change: &MemberChange) -> anyhow::Result<()> {
+    let lost = change.removed.as_ref().filter(|(_, of)| !of.left);
+    let received = lost.and_then(|(lost, _)| last_words(node, *lost));
+    let applied = node.knowledge.amend(|roster| {
+        let follows = roster.lineage.last().copied() == after;
+        follows && roster.apply(change)
+    })?;
+    if change.keys.is_some() {
+        node.keys_changed.notify_one();
+    }
+    let Some((target, tombstone)) = change.removed.as_ref().filter(|_| applied) else {
+        return Ok(());
+    };
+    let how = match tombstone.left {
+        true => "has left",
+        false => "was removed",
+    };
+    node.event(
+        Severity::Warning,
+        "node_removed",
+        format!("{} ({target}) {how}", tombstone.name),
+    );
+    if let Some(text) = received {
+        node.event(Severity::Warning, "last_received", text);
+    }
+    Ok(())
+}
+
+/// Up to where the commits of a lost member have arrived: whatever it committed later is gone with it.
+fn last_words(node: &Node, lost: NodeId) -> Option<String> {
+    let roster = node.knowledge.roster()?;
+    let facts = node.last_facts()?;
+    let own = providers::applied(&facts, &roster, lost)?;
+    let last = last_received(&roster, lost, (node.id(), own));
+    let name = roster.name_of(lost);
+    let beat = facts.heartbeats.get(&lost).map(|beat| beat.sent_at.0);
+    let at = beat.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    let at = at.map_or_else(String::new, |at| {
+        format!(", that is at least until {at} by its clock")
+    });
+    let mut text = format!("this node has what {name} committed up to {own} of its WAL{at}");
+    if last.by != node.id() {
+        let most = roster.name_of(last.by);
+        text += &format!(
+            "; {most} has it up to {}, and all tables are compared",
+            last.position
+        );
+    }
+    text += "; what it committed later is lost";
+    if last.wal > last.position {
+        text += &format!(". Its WAL went at least to {}", last.wal);
+    }
+    Some(text)
+}
+
+/// Finds a member by name or UUID; an ambiguous name is an error that lists the UUIDs.
+pub fn find(roster: &Roster, wanted: &str) -> anyhow::Result<NodeId> {
+    if let Ok(node) = wanted.parse::<NodeId>() {
+        if roster.members().contains(&node) {
+            return Ok(node);
+        }
+        bail!("no member has the UUID {node}; see pgaa-agent node list");
+    }
+    let members = roster.members().into_iter();
+    let named: Vec<NodeId> = members.filter(|n| roster.name_of(*n) == wanted).collect();
+    match named.as_slice() {
+        [one] => Ok(*one),
+        [] => bail!("no member is called {wanted:?}; see pgaa-agent node list"),
+        several => {
+            let ids: Vec<String> = several.iter().map(ToString::to_string).collect();
+            bail!(
+                "{wanted:?} is the name of {}; give the UUID",
+                ids.join(" and ")
+            )
+        }
+    }
+}
+
+/// How a member is removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Removal {
+    /// Although most members can't be reached?
+    pub force: bool,
+    /// Does somebody else know what it knows? Then the others get new keys, and it may still run.
+    pub compromised: bool,
+}
+
+/// Removes a member, from here, everywhere.
+pub async fn remove(node: &Arc<Node>, target: NodeId, how: Removal) -> anyhow::Result<String> {
+    let roster = node
+        .knowledge
+        .roster()
+        .context("this node is in no cluster")?;
+    if target == node.id() {
+        bail!("this is the node itself: pgaa-agent node leave");
+    }
+    let name = roster.name_of(target);
+    let mut wish = removal(&roster, target, false)?;
+    if how.compromised {
+        wish.keys = Some(new_keys(node, &roster, (Some(target), None))?);
+    }
+    let up = node.knowledge.reach(node.clocks.mono()).get(&target) == Some(&Reach::Up);
+    if up && !how.compromised {
+        bail!(answers(&name));
+    }
+    let proposer = Proposer::new(node.id(), Some(wish), how.force);
+    let about = RemovalTarget {
+        node: target,
+        alive: how.compromised,
+    };
+    match propose(node, proposer, Some(about)).await? {
+        Outcome::Done if how.compromised => Ok(expelled(node, &name)),
+        Outcome::Done => Ok(format!(
+            "{name} ({target}) is removed; its slots and subscriptions are being dropped. It still knows the \
+             keys of the cluster: if somebody else has that machine, run pgaa-agent cluster rotate-keys"
+        )),
+        Outcome::TargetAnswers => bail!(answers(&name)),
+        Outcome::Removed => bail!("the other members have removed this node: pgaa-agent status"),
+        Outcome::Missing(too_few) => bail!(missing(&too_few)),
+    }
+}
+
+fn answers(name: &str) -> String {
+    format!(
+        "{name} answers: run pgaa-agent node leave there, or stop its agent and PostgreSQL first. If somebody \
+         else controls it: pgaa-agent node remove {name} --compromised"
+    )
+}
+
+fn missing(too_few: &TooFew) -> String {
+    let later = match too_few.open {
+        true => ". It is done as soon as most members answer",
+        false => "",
+    };
+    format!(
+        "only {} of {} members agree: if the others are only cut off, they would go on without this side. \
+         Wait for them, or repeat with --force{later}",
+        too_few.agreed, too_few.of
+    )
+}
+
+/// How the cluster gets new keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Rotation<'a> {
+    /// Although most members can't be reached?
+    pub force: bool,
+    /// Can nobody else know the old ones? Then sessions and join tokens stay.
+    pub routine: bool,
+    /// The CA of an organisation with its key, PEM; otherwise a new one is made.
+    pub ca: Option<&'a [u8]>,
+}
+
+/// Gives the cluster new keys without removing anybody.
+pub async fn rotate_keys(node: &Arc<Node>, how: Rotation<'_>) -> anyhow::Result<String> {
+    let roster = node
+        .knowledge
+        .roster()
+        .context("this node is in no cluster")?;
+    let ca = how
+        .ca
+        .map(|ca| Authority::of_organisation(ca, node.clocks.wall()));
+    let mut keys = new_keys(node, &roster, (None, ca.transpose()?))?;
+    if Some(keys.ca) == node.credentials.authority() {
+        bail!("the cluster uses this CA already; have one with a new key made");
+    }
+    keys.routine_after = node.credentials.authority().filter(|_| how.routine);
+    let wish = MemberChange {
+        link: LineageId(Uuid::new_v4()),
+        removed: None,
+        keys: Some(keys),
+    };
+    let proposer = Proposer::new(node.id(), Some(wish), how.force);
+    match propose(node, proposer, None).await? {
+        Outcome::Done => Ok(format!(
+            "the cluster has new keys, and {}. Members: {}",
+            super::keys::fate_of_tokens(how.routine),
+            member_names(node)
+        )),
+        Outcome::TargetAnswers | Outcome::Removed => {
+            bail!("the other members have removed this node: pgaa-agent status")
+        }
+        Outcome::Missing(too_few) => bail!(missing(&too_few)),
+    }
+}
+
+/// Makes new keys, where they aren't given, and says who keeps its place.
+fn new_keys(
+    node: &Node,
+    roster: &Roster,
+    (except, ca): (Option<NodeId>, Option<Authority>),
+) -> anyhow::Result<KeyChange> {
+    let mut members = super::keys::known_keys(roster);
+    members.retain(|member, _| Some(*member) != except);
+    let mut records = roster.records.values();
+    if let Some(old) = records.find(|record| record.key.is_none()) {
+        bail!(
+            "the agent of {} is too old to keep its place under new keys; upgrade it first",
+            old.name
+        );
+    }
+    let authority = match ca {
+        Some(ca) => ca,
+        None => Authority::create(roster.decree.cluster, node.clocks.wall())?,
+    };
+    let keys = KeySet::create(authority, &node.keys()?)?;
+    keys.keep(&node.settings.paths.state_dir)?;
+    Ok(KeyChange {
+        ca: keys.print()?,
+        members,
+        routine_after: None,
+    })
+}
+
+fn member_names(node: &Node) -> String {
+    let names = |roster: &Roster| {
+        let members = roster.members().into_iter();
+        let names: Vec<String> = members.map(|member| roster.name_of(member)).collect();
+        names.join(", ")
+    };
+    node.knowledge.with_roster(names).unwrap_or_default()
+}
+
+fn expelled(node: &Node, name: &str) -> String {
+    format!(
+        "{name} is removed, the other members have new keys, and all join tokens are revoked. Members: {}. \
+         Remove every one that you don't know in the same way. Change what {name} knew besides: passwords of \
+         roles, and the keys of the backups",
+        member_names(node)
+    )
+}
+
+/// Removes a member that this node replaces. Of two members one is no majority, but the operator has named
+/// it in the configuration.
+pub async fn replace(node: &Arc<Node>, dead: NodeId) -> anyhow::Result<String> {
+    let pair = node
+        .knowledge
+        .with_roster(|roster| voters(roster).len() <= 2);
+    let how = Removal {
+        force: pair == Some(true),
+        compromised: false,
+    };
+    remove(node, dead, how).await
+}
+
+/// Leaves the mesh: the members remove this node. Client connections are blocked and everything is
+/// drained before (see `leave`).
+pub async fn announce_leaving(node: &Arc<Node>, unsettled: bool) -> anyhow::Result<()> {
+    let roster = node
+        .knowledge
+        .roster()
+        .context("this node is in no cluster")?;
+    let alone = voters(&roster) == [node.id()].into();
+    if alone && roster.members().len() > 1 {
+        bail!(
+            "the other nodes have not finished joining: this node leaves when one of them is ready"
+        );
+    }
+    let mut wish = removal(&roster, node.id(), true)?;
+    if let Some((_, tombstone)) = &mut wish.removed {
+        tombstone.unsettled = unsettled;
+    }
+    let force = node.knowledge.life().leave_by_force;
+    let proposer = Proposer::new(node.id(), Some(wish.clone()), force);
+    let own = RemovalTarget {
+        node: node.id(),
+        alive: true,
+    };
+    match propose(node, proposer, Some(own)).await? {
+        Outcome::Done | Outcome::TargetAnswers => Ok(()),
+        // It was decided, and this node crashed before it had noted that.
+        Outcome::Removed => carry_out(node, roster.lineage.last().copied(), &wish),
+        Outcome::Missing(too_few) => bail!(
+            "only {} of {} members agree that this node leaves; without the others: pgaa-agent node \
+             leave --force",
+            too_few.agreed,
+            too_few.of
+        ),
+    }
+}
+
+fn removal(roster: &Roster, target: NodeId, left: bool) -> anyhow::Result<MemberChange> {
+    let epoch = roster
+        .epoch(target)
+        .context("nothing is known of that node")?;
+    let name = pgaa_core::ids::Name::new(&roster.name_of(target))?;
+    let recorded = roster.records.get(&target);
+    let decreed = || roster.decree.member(target).map(|member| member.ordinal);
+    let tombstone = Tombstone {
+        name,
+        epoch,
+        ordinal: recorded.and_then(|record| record.ordinal).or_else(decreed),
+        left,
+        unsettled: false,
+    };
+    Ok(MemberChange {
+        link: LineageId(Uuid::new_v4()),
+        removed: Some((target, tombstone)),
+        keys: None,
+    })
+}

@@ -1,0 +1,261 @@
+//! Brings a change of the membership to a decision: asks the members, and tells them what was decided.
+//!
+//! Must not decide: `pgaa_core::membership::proposer` does.
+
+use super::carry_out;
+use crate::daemon::cluster::exchange;
+use crate::daemon::state::agent::Node;
+use crate::daemon::state::member_votes::members;
+use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion, PeerError, SentKeys};
+use crate::trust::keys::KeySet;
+use anyhow::{Context, bail};
+use log::{debug, info};
+use pgaa_core::ids::{LineageId, NodeId};
+use pgaa_core::membership::proposer::{Proposer, Step, TooFew};
+use pgaa_core::membership::{MemberAsk, MemberChange, MemberVerdict};
+use pgaa_core::roster::Roster;
+use rand::RngExt;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+/// How often a proposal begins again before a person hears of it.
+const TRIES_MAX: u32 = 20;
+
+/// The longest pause after the first attempt that another proposer has overtaken, milliseconds; it grows
+/// with each.
+const PAUSE_MS: u64 = 50;
+
+/// Between two looks for a change that somebody began and nobody has finished.
+const FINISH_PERIOD: Duration = Duration::from_secs(5);
+
+/// How a proposal ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The wish has come true.
+    Done,
+    /// Too few members agree.
+    Missing(TooFew),
+    /// The node that is to be removed answers a member.
+    TargetAnswers,
+    /// The members have removed this node.
+    Removed,
+}
+
+/// What is proposed, and whom it is about.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RemovalTarget {
+    /// Who is removed; it isn't asked, unless it is this node.
+    pub(super) node: NodeId,
+    /// Is it removed although it answers?
+    pub(super) alive: bool,
+}
+
+/// The answers to one question.
+#[derive(Default)]
+struct MemberAnswers {
+    verdicts: BTreeMap<NodeId, MemberVerdict>,
+    target_answers: bool,
+    removed: bool,
+}
+
+/// Tries until it is decided, or can't be.
+pub(super) async fn propose(
+    node: &Arc<Node>,
+    mut proposer: Proposer,
+    target: Option<RemovalTarget>,
+) -> anyhow::Result<Outcome> {
+    for tries in 1..=TRIES_MAX {
+        let roster = roster(node)?;
+        let supported = node.member_votes.supported(&roster);
+        let mut step = proposer.begin(&roster, &members(node, &roster), supported);
+        while let Step::Ask(ask) = step {
+            let answers = ask_all(node, &roster, &ask, target).await;
+            if answers.removed {
+                return Ok(Outcome::Removed);
+            }
+            if answers.target_answers && target.is_some_and(|target| !target.alive) {
+                return Ok(Outcome::TargetAnswers);
+            }
+            step = proposer.take(&answers.verdicts);
+        }
+        match step {
+            Step::Settled => return Ok(Outcome::Done),
+            Step::Missing(too_few) => return Ok(Outcome::Missing(too_few)),
+            Step::Decided(change) => decided(node, &roster, &change).await?,
+            Step::Compare(with) => compare(node, &roster, &with).await,
+            Step::Ask(_) | Step::Retry => {
+                let pause = rand::rng().random_range(0..PAUSE_MS * u64::from(tries));
+                sleep(Duration::from_millis(pause)).await;
+            }
+        }
+    }
+    match node.knowledge.parted() {
+        Some(parted) => bail!("{parted}"),
+        None => bail!("other changes of the membership are being decided; try again in a moment"),
+    }
+}
+
+fn roster(node: &Node) -> anyhow::Result<Roster> {
+    let roster = node.knowledge.roster();
+    roster.context("this node is in no cluster")
+}
+
+/// Members whose lineage is another one learn ours, or we learn theirs.
+async fn compare(node: &Arc<Node>, roster: &Roster, with: &BTreeSet<NodeId>) {
+    for member in with.iter().filter(|member| **member != node.id()) {
+        if let Some(record) = roster.records.get(member) {
+            exchange::exchange(Arc::clone(node), *member, record.endpoints.grpc).await;
+        }
+    }
+}
+
+async fn ask_all(
+    node: &Arc<Node>,
+    roster: &Roster,
+    ask: &MemberAsk,
+    target: Option<RemovalTarget>,
+) -> MemberAnswers {
+    let question = MembershipAsk {
+        question: MembershipQuestion::Vote(ask.clone()),
+        about: target.map(|target| target.node),
+    };
+    let target = target.map(|target| target.node);
+    let asked = ask.members.iter().copied();
+    let asked = asked.filter(|member| Some(*member) != target && *member != node.id());
+    let mut answers = MemberAnswers::default();
+    // First the own vote: no number is used twice, also after a restart.
+    if ask.members.contains(&node.id())
+        && let Ok(verdict) = node.member_votes.answer(node, ask, None)
+    {
+        answers.verdicts.insert(node.id(), verdict);
+    }
+    let keys = kept_keys(node, ask);
+    for (member, answer) in call_all(node, roster, asked.collect(), (question, keys)).await {
+        match answer {
+            Ok(answer) => {
+                answers.target_answers |= answer.answers;
+                answers.verdicts.insert(member, answer.verdict);
+            }
+            Err(PeerError::Refused { refusal, .. }) if refusal.code == "removed" => {
+                answers.removed = true;
+            }
+            Err(error) => debug!("{} did not vote: {error}", member.short()),
+        }
+    }
+    answers
+}
+
+/// The keys that a change brings go with it, so that most members have them when it is decided.
+fn kept_keys(node: &Node, ask: &MemberAsk) -> Option<SentKeys> {
+    let wanted = ask.change.as_ref()?.keys.as_ref()?;
+    let kept = KeySet::load(&node.settings.paths.state_dir, wanted.ca);
+    Some(SentKeys::of(&kept.ok()??))
+}
+
+type Answered = (NodeId, Result<MembershipAnswer, PeerError>);
+
+async fn call_all(
+    node: &Arc<Node>,
+    roster: &Roster,
+    asked: BTreeSet<NodeId>,
+    question: (MembershipAsk, Option<SentKeys>),
+) -> Vec<Answered> {
+    let mut running = JoinSet::new();
+    for member in asked {
+        let Some(record) = roster.records.get(&member) else {
+            continue;
+        };
+        let (node, question) = (Arc::clone(node), question.clone());
+        let address = record.endpoints.grpc;
+        running.spawn(async move {
+            let question = (&question.0, question.1.as_ref());
+            let answer = node.peers.membership(member, address, question).await;
+            (member, answer)
+        });
+    }
+    let mut answers = Vec::new();
+    while let Some(finished) = running.join_next().await {
+        answers.extend(finished.ok());
+    }
+    answers
+}
+
+/// Carries out what was decided, here and on all members that answer. The others learn of it with the
+/// next exchange of records.
+async fn decided(node: &Arc<Node>, roster: &Roster, change: &MemberChange) -> anyhow::Result<()> {
+    let after = roster.lineage.last().copied();
+    let removed = change.removed.as_ref().map(|(node, _)| *node);
+    if removed == Some(node.id()) {
+        return leave_word(node, roster, change).await;
+    }
+    // With the new keys in use this node would not be understood by those who haven't heard of them.
+    if change.keys.is_some() {
+        let _ = tell(node, roster, change).await;
+        return carry_out(node, after, change);
+    }
+    carry_out(node, after, change)?;
+    let _ = tell(node, roster, change).await;
+    Ok(())
+}
+
+/// A node that leaves speaks to nobody afterwards. So most of the others must know before.
+async fn leave_word(
+    node: &Arc<Node>,
+    roster: &Roster,
+    change: &MemberChange,
+) -> anyhow::Result<()> {
+    let told = tell(node, roster, change).await;
+    let others = members(node, roster).len().saturating_sub(1);
+    if others > 0 && 2 * told <= others && !node.knowledge.life().leave_by_force {
+        bail!("only {told} of {others} members know that this node leaves; it tries again");
+    }
+    carry_out(node, roster.lineage.last().copied(), change)
+}
+
+/// Tells the members, and returns how many know it now.
+async fn tell(node: &Arc<Node>, roster: &Roster, change: &MemberChange) -> usize {
+    let removed = change.removed.as_ref().map(|(node, _)| *node);
+    let others = roster.members().into_iter();
+    let others = others.filter(|member| Some(*member) != removed && *member != node.id());
+    let after: Option<LineageId> = roster.lineage.last().copied();
+    let question = MembershipAsk {
+        question: MembershipQuestion::Decided {
+            after,
+            change: change.clone(),
+        },
+        about: None,
+    };
+    let answers = call_all(node, roster, others.collect(), (question, None)).await;
+    let knows = |(_, answer): &&Answered| match answer {
+        Ok(answer) => matches!(answer.verdict, MemberVerdict::Yes(_)),
+        Err(PeerError::Refused { refusal, .. }) => refusal.code == "removed",
+        Err(_) => false,
+    };
+    answers.iter().filter(knows).count()
+}
+
+/// Finishes changes whose proposer is gone: until then their voters confirm no join.
+pub async fn finish(node: Arc<Node>) {
+    let mut seen: Option<LineageId> = None;
+    loop {
+        let jitter = rand::rng().random_range(0..1_000);
+        node.clocks
+            .pulse(FINISH_PERIOD + Duration::from_millis(jitter))
+            .await;
+        let undecided = node
+            .knowledge
+            .with_roster(|roster| node.member_votes.undecided(roster));
+        let link = undecided.flatten().map(|change| change.link);
+        // One that was there at the last look as well is nobody's any more.
+        if link.is_some() && link == seen {
+            match propose(&node, Proposer::new(node.id(), None, false), None).await {
+                Ok(outcome) => info!("a change of the membership was left undecided: {outcome:?}"),
+                Err(error) => debug!("a change of the membership stays undecided: {error:#}"),
+            }
+        }
+        seen = link;
+    }
+}

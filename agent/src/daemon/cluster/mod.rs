@@ -1,0 +1,13 @@
+//! Founding, membership, keys, and the exchange of records.
+
+pub mod address;
+pub mod certificates;
+pub mod clones;
+pub mod exchange;
+pub mod founding;
+pub mod gossip;
+pub mod heartbeat;
+pub mod keys;
+pub mod membership;
+pub mod roster;
+pub mod rotation;

@@ -1,0 +1,21 @@
+//! Stores the roster periodically.
+
+use crate::daemon::state::agent::Node;
+use log::warn;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Between two times that the roster is stored for what was seen of the members.
+const ROSTER_PERIOD: Duration = Duration::from_secs(60);
+
+/// Stores what was seen of every member, so that a database that goes back is noticed by an agent
+/// that was restarted meanwhile as well.
+pub async fn keep_roster(node: Arc<Node>) {
+    loop {
+        sleep(ROSTER_PERIOD).await;
+        if let Err(error) = node.knowledge.store_roster() {
+            warn!("the roster could not be stored: {error}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Moves applications to other nodes before this one refuses connections on purpose.
+//!
+//! First another node becomes the home. Then load balancers are told to send nobody here; open connections stay,
+//! and poolers replace them between two transactions. In the second half of `network.drain_s` the sessions
+//! that are left end, each after its transaction.
+
+use crate::control::ActOutcome;
+use crate::daemon::state::agent::Node;
+use crate::events::Severity;
+use crate::telemetry::Told;
+use log::debug;
+use pgaa_core::status::StatusReport;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// A load balancer asks every few seconds. Where none has asked for this long, nobody is waited for.
+const ASKED_WITHIN: Duration = Duration::from_secs(60);
+
+/// Until a load balancer has asked the new home: the packaged example asks a node that said no four times a second.
+const HOME_SEEN: Duration = Duration::from_millis(300);
+
+/// Between two looks for sessions without a transaction.
+const LOOK_PERIOD: Duration = Duration::from_millis(20);
+
+/// How long systemd may take to restart a server that it was asked to restart.
+const RESTART_MAX: Duration = Duration::from_secs(15);
+
+/// While this exists, the node says no to load balancers.
+#[must_use]
+pub struct Drained(Arc<Node>);
+
+impl Drop for Drained {
+    fn drop(&mut self) {
+        self.0.draining.send_replace(None);
+        self.0.balancers.tell(Told::Now);
+        self.0.knowledge.changed.notify_one();
+    }
+}
+
+/// Returns when the applications are gone, or have had their time.
+pub async fn drain(node: &Arc<Node>, because: &'static str) -> Drained {
+    let _one_at_a_time = node.drains.lock().await;
+    let drained = Drained(Arc::clone(node));
+    if node.draining.borrow().is_some() {
+        // `node restart` has moved them, and now systemd asks before it stops the server.
+        return drained;
+    }
+    let patience = node.settings.network.drain;
+    let asked = node
+        .balancers
+        .asked_within(ASKED_WITHIN, node.clocks.mono());
+    let waits = asked && !patience.is_zero();
+    if waits {
+        let before = Arc::clone(&node.status.borrow());
+        node.balancers.tell(Told::Before(before));
+    }
+    node.draining.send_replace(Some(because));
+    node.knowledge.changed.notify_one();
+    if waits {
+        let text = format!(
+            "{because}: applications have up to {} s to move to other nodes",
+            patience.as_secs()
+        );
+        node.event(Severity::Info, "draining", text);
+        let left = move_away(node, patience).await;
+        if left > 0 {
+            let text = format!(
+                "{because}: {left} sessions had a transaction for longer than network.drain_s, and end now"
+            );
+            node.event(Severity::Warning, "transactions_cut", text);
+        }
+    }
+    node.balancers.tell(Told::Avoid);
+    drained
+}
+
+/// Returns how many sessions are left.
+async fn move_away(node: &Arc<Node>, patience: Duration) -> u64 {
+    let begun = node.clocks.mono();
+    let passed = || node.clocks.mono().since(begun);
+    let me = node.id();
+    let mut status = node.status.subscribe();
+    let moved = |report: &Arc<StatusReport>| {
+        report.home.mesh.is_some_and(|home| home != me) && report.home.site != Some(me)
+    };
+    // There may be nobody who can be the home.
+    let _ = timeout(patience / 4, status.wait_for(moved)).await;
+    sleep(HOME_SEEN.min(patience / 4)).await;
+    node.balancers.tell(Told::Avoid);
+    sleep((patience / 2).saturating_sub(passed())).await;
+    loop {
+        let left = match node.postgres.end_idle_sessions().await {
+            Ok(left) => left,
+            Err(error) => {
+                debug!("sessions can't be ended before the server is: {error}");
+                return 0;
+            }
+        };
+        if left == 0 || passed() >= patience {
+            return left;
+        }
+        sleep(LOOK_PERIOD).await;
+    }
+}
+
+/// `pgaa-agent node drain`: the server stops next, and may start again.
+pub async fn before_stop(node: &Arc<Node>) -> ActOutcome {
+    until_restarted(node, drain(node, "PostgreSQL stops").await);
+    let seconds = RESTART_MAX.as_secs();
+    ActOutcome::done(format!(
+        "applications are told to use other nodes. If PostgreSQL isn't stopped within {seconds} s, they come back"
+    ))
+}
+
+/// Goes on saying no until a server that is restarted by somebody else is back.
+pub fn until_restarted(node: &Arc<Node>, drained: Drained) {
+    let mut status = node.status.subscribe();
+    tokio::spawn(async move {
+        let down = |report: &Arc<StatusReport>| report.node.postgres_error.is_some();
+        let restarted = async {
+            status.wait_for(down).await.is_ok()
+                && status.wait_for(|report| !down(report)).await.is_ok()
+        };
+        // One that was faster than the agent looks is back as well.
+        let _ = timeout(RESTART_MAX, restarted).await;
+        drop(drained);
+    });
+}

@@ -1,0 +1,307 @@
+//! Keeps `synchronous_standby_names` right while members join, leave, die and come back, and lets no commit
+//! that waits for other nodes block replication.
+//!
+//! Two nodes that change one row at once would wait for each other for ever: a commit keeps its locks until
+//! it is confirmed, and the other node's change needs them. PostgreSQL can't see that. So a commit that
+//! replication waits for is released after a moment.
+
+use crate::daemon::local::server_conf::write_settings;
+use crate::daemon::state::agent::Node;
+use crate::durable;
+use crate::events::Severity;
+use crate::postgres::{self, CommitWaits, Flush, WaitingCommit};
+use log::{debug, warn};
+use pgaa_core::durability::{
+    Confirmations, DurabilityPolicy, DurabilityReport, Standbys, SubscriberProgress, subscribers,
+};
+use pgaa_core::ids::NodeId;
+use pgaa_core::life::Stage;
+use pgaa_core::time::{Mono, Wall};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Between two checks while no commit waits for long.
+const REST: Duration = Duration::from_secs(1);
+
+/// Between two looks at whether one does. Most return within a few milliseconds.
+const TICK: Duration = Duration::from_millis(100);
+
+/// How long a commit may hold up replication: longer than an answer takes from another continent.
+const IN_THE_WAY_MAX: Duration = Duration::from_millis(500);
+
+/// Before settings that had no effect are written again: another task may have written older ones at the
+/// same moment.
+const REWRITE: Duration = Duration::from_secs(60);
+
+/// How long the server may take to read its settings.
+const RELOAD_MAX: Duration = Duration::from_secs(2);
+
+/// How long there must be too few copies before that is an event: members come and go while a mesh forms.
+const SHORT_MIN: Duration = Duration::from_secs(1);
+
+/// For as long as the agent runs.
+pub async fn run(node: Arc<Node>) {
+    let policy = node.settings.policy.durability;
+    let mut keeper = DurabilityKeeper::new(node, policy);
+    loop {
+        match keeper.turn().await {
+            Ok(()) if policy.copies < 2 => return std::future::pending().await,
+            Ok(()) => keeper.rest().await,
+            Err(error) => {
+                debug!("whom commits wait for is not known: {error:#}");
+                sleep(REST).await;
+            }
+        }
+    }
+}
+
+/// Sets whom commits wait for before the first application may write.
+pub async fn begin(node: &Arc<Node>) -> anyhow::Result<()> {
+    let policy = node.settings.policy.durability;
+    let subscribers = subscribers_of(node);
+    let all = subscribers.keys().copied().collect();
+    let standbys = standbys(node, &policy, &subscribers, &all);
+    match written(node)? == standbys {
+        true => Ok(()),
+        false => write(node, &standbys).await,
+    }
+}
+
+struct DurabilityKeeper {
+    node: Arc<Node>,
+    policy: DurabilityPolicy,
+    confirmations: Confirmations,
+    /// Commits that block an apply worker, and since when.
+    in_the_way: BTreeMap<WaitingCommit, Mono>,
+    /// Since when the server has had other standbys than were written.
+    differs_since: Option<Mono>,
+    written_at: Option<Mono>,
+    /// Since when there are too few copies, and whether that was told.
+    short: Option<(Mono, bool)>,
+    /// How many commits were released.
+    released: u64,
+}
+
+impl DurabilityKeeper {
+    fn new(node: Arc<Node>, policy: DurabilityPolicy) -> DurabilityKeeper {
+        DurabilityKeeper {
+            node,
+            policy,
+            confirmations: Confirmations::default(),
+            in_the_way: BTreeMap::new(),
+            differs_since: None,
+            written_at: None,
+            short: None,
+            released: 0,
+        }
+    }
+
+    /// Returns when the next check is due, which is soon when a commit waits for long.
+    ///
+    /// Subscribers confirm what isn't replicated (temporary tables, other databases) only together with the
+    /// next row that is. So a commit that still waits at the second look gets a heartbeat.
+    async fn rest(&self) {
+        let since = self.node.clocks.mono();
+        let mut before = None;
+        while self.node.clocks.mono().since(since) < REST {
+            self.node.clocks.pulse(TICK).await;
+            let oldest = self.node.postgres.oldest_commit_wait().await;
+            let oldest = oldest.ok().flatten();
+            if oldest.is_some() && oldest == before {
+                if let Err(error) = self.node.beat(Flush::Now).await {
+                    debug!("no heartbeat for a commit that waits: {error:#}");
+                }
+                return;
+            }
+            before = oldest;
+        }
+    }
+
+    async fn turn(&mut self) -> anyhow::Result<()> {
+        if self.policy.copies < 2 && written(&self.node)?.is_empty() {
+            return Ok(());
+        }
+        let waits = self.node.postgres.commit_waits().await?;
+        let now = self.node.clocks.mono();
+        let subscribers = subscribers_of(&self.node);
+        let progress = progress(&waits, &subscribers);
+        let members = subscribers.keys().copied().collect();
+        let at = (now, self.policy.wait);
+        self.confirmations.note(&members, &progress, at);
+        let confirming = self.confirmations.confirming();
+        let standbys = standbys(&self.node, &self.policy, &subscribers, &confirming);
+        // A full disk must not keep the others from going on.
+        let kept = self.keep(&standbys, &waits, now).await;
+        self.report(&subscribers, &waits, now);
+        self.release(&waits, now).await?;
+        kept
+    }
+
+    /// Has the server wait for these, and no others.
+    async fn keep(&mut self, standbys: &str, waits: &CommitWaits, now: Mono) -> anyhow::Result<()> {
+        if waits.standbys == standbys && written(&self.node)? == standbys {
+            self.differs_since = None;
+            return Ok(());
+        }
+        self.differs_since.get_or_insert(now);
+        let lately = self.written_at.is_some_and(|at| now.since(at) < REWRITE);
+        if lately && written(&self.node)? == standbys {
+            return Ok(());
+        }
+        self.written_at = Some(now);
+        write(&self.node, standbys).await
+    }
+
+    fn report(&mut self, subscribers: &BTreeMap<NodeId, String>, waits: &CommitWaits, now: Mono) {
+        if self.policy.copies < 2 || !serves(&self.node) {
+            self.short = None;
+            self.node.durability.send_replace(None);
+            return;
+        }
+        let mut report = self.observed(subscribers, waits, now);
+        self.tell(&report, now);
+        report.short_since = self.short.map(|(since, _)| {
+            let ago_ms = i64::try_from(now.since(since).as_millis()).unwrap_or(i64::MAX);
+            Wall(self.node.clocks.wall().0.saturating_sub(ago_ms))
+        });
+        let blocks = report.blocks();
+        let before = self.node.durability.send_replace(Some(report));
+        if before.is_some_and(|before| before.blocks()) != blocks {
+            // Load balancers are told by the loop.
+            self.node.knowledge.changed.notify_one();
+        }
+    }
+
+    fn observed(
+        &self,
+        subscribers: &BTreeMap<NodeId, String>,
+        waits: &CommitWaits,
+        now: Mono,
+    ) -> DurabilityReport {
+        let confirming = self.confirmations.confirming();
+        let silent = subscribers.keys().filter(|node| !confirming.contains(node));
+        let names = self.node.knowledge.with_roster(|roster| {
+            silent
+                .map(|node| roster.name_of(*node))
+                .collect::<BTreeSet<_>>()
+        });
+        let overridden = self
+            .differs_since
+            .is_some_and(|since| now.since(since) > RELOAD_MAX);
+        let others = match overridden {
+            true => 0,
+            false => confirming.len().min(self.policy.others()),
+        };
+        DurabilityReport {
+            copies_wanted: self.policy.copies,
+            copies: u16::try_from(others + 1).unwrap_or(u16::MAX),
+            strict: self.policy.strict,
+            short_since: None,
+            silent: names.into_iter().flatten().collect(),
+            overridden: overridden.then(|| waits.standbys.clone()),
+            released: self.released,
+        }
+    }
+
+    /// Events say from when to when there were too few copies.
+    fn tell(&mut self, report: &DurabilityReport, now: Mono) {
+        match (report.is_short(), self.short) {
+            (true, None) => self.short = Some((now, false)),
+            (true, Some((since, false))) if now.since(since) >= SHORT_MIN => {
+                self.short = Some((since, true));
+                if let Some(finding) = report.finding() {
+                    self.node
+                        .event(Severity::Warning, "copies_missing", finding.text);
+                }
+            }
+            (true, Some(_)) | (false, None) => {}
+            (false, Some((since, told))) => {
+                self.short = None;
+                if told {
+                    let text = format!(
+                        "commits return when {} nodes have them; for {} s before, fewer had them",
+                        report.copies,
+                        now.since(since).as_secs().max(1)
+                    );
+                    self.node.event(Severity::Info, "copies_restored", text);
+                }
+            }
+        }
+    }
+
+    /// Releases commits that have blocked an apply worker for too long.
+    async fn release(&mut self, waits: &CommitWaits, now: Mono) -> anyhow::Result<()> {
+        self.in_the_way
+            .retain(|commit, _| waits.in_the_way.contains(commit));
+        for commit in &waits.in_the_way {
+            let since = *self.in_the_way.entry(*commit).or_insert(now);
+            if now.since(since) < IN_THE_WAY_MAX {
+                continue;
+            }
+            let released = self
+                .node
+                .postgres
+                .release_commit(commit, self.policy.strict)
+                .await?;
+            if released {
+                debug!("a commit waited for a node that waited for its locks: released");
+                self.released += 1;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// May applications write here?
+fn serves(node: &Node) -> bool {
+    node.knowledge.life().stage == Stage::Ready
+}
+
+fn subscribers_of(node: &Node) -> BTreeMap<NodeId, String> {
+    let found = node
+        .knowledge
+        .with_roster(|roster| subscribers(roster, node.id()));
+    found.unwrap_or_default()
+}
+
+/// The value of `synchronous_standby_names`.
+fn standbys(
+    node: &Node,
+    policy: &DurabilityPolicy,
+    subscribers: &BTreeMap<NodeId, String>,
+    confirming: &BTreeSet<NodeId>,
+) -> String {
+    match serves(node) {
+        true => Standbys::wanted(policy, subscribers, confirming).to_string(),
+        false => String::new(),
+    }
+}
+
+fn progress(waits: &CommitWaits, subscribers: &BTreeMap<NodeId, String>) -> SubscriberProgress {
+    let applied = subscribers
+        .iter()
+        .filter_map(|(node, name)| Some((*node, *waits.applied.get(name)?)));
+    SubscriberProgress {
+        wal: waits.wal,
+        applied: applied.collect(),
+    }
+}
+
+fn written(node: &Node) -> anyhow::Result<String> {
+    let bytes = durable::read(&postgres::standbys_file(&node.settings))?;
+    Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
+}
+
+/// Writes down whom commits wait for, for the server's settings to be made from, and has them read.
+async fn write(node: &Arc<Node>, standbys: &str) -> anyhow::Result<()> {
+    let file = postgres::standbys_file(&node.settings);
+    match standbys {
+        "" => durable::remove(&file)?,
+        names => durable::write(&file, names.as_bytes(), 0o600)?,
+    }
+    write_settings(node).await.inspect_err(|error| {
+        warn!("whom commits wait for can't be set: {error:#}");
+    })
+}

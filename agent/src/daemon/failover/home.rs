@@ -1,0 +1,129 @@
+//! Who is the home of the mesh and of this node's site, from what the members say of themselves. The core
+//! decides.
+
+use super::pings;
+use crate::daemon::state::agent::Node;
+use crate::events::Severity;
+use pgaa_core::home::{HomeCandidate, HomeVacancy, HomeWord, Writable, decide};
+use pgaa_core::ids::NodeId;
+use pgaa_core::plan::{Inputs, clock, state_of};
+use pgaa_core::record::NodeRecord;
+use pgaa_core::state::NodeState;
+use pgaa_core::status::HomeReport;
+
+/// What is remembered from one turn of the loop to the next.
+#[derive(Debug, Default)]
+pub struct Homes {
+    mesh: HomeVacancy,
+    site: HomeVacancy,
+}
+
+impl Homes {
+    /// Is this node about to take over, if nothing changes?
+    #[must_use]
+    pub fn wait(&self) -> bool {
+        self.mesh.waits() || self.site.waits()
+    }
+
+    /// Decides, and returns what this node says of it to others and to people.
+    pub fn turn(&mut self, node: &Node, inputs: &Inputs<'_>) -> (HomeWord, HomeReport) {
+        let Some(roster) = inputs.roster else {
+            return Default::default();
+        };
+        let own = roster.records.get(&inputs.me);
+        let said = own.map(|record| record.home).unwrap_or_default();
+        let able = is_able(node, inputs);
+        let heard = node.knowledge.exchanged();
+        let pace = pings::pace(node);
+        let answering = node.answers.recent(node.clocks.mono(), pace.answer_age_max);
+        let member = |id: NodeId, claim: fn(&HomeWord) -> u64| {
+            let record = roster.records.get(&id);
+            let reachable = id == inputs.me || (answering.contains(&id) && heard.contains(&id));
+            HomeCandidate {
+                node: id,
+                ordinal: record.and_then(|record| record.ordinal),
+                reachable,
+                standing: match (id == inputs.me, reachable) {
+                    (true, _) => own_standing(inputs, able),
+                    (false, true) => record.map_or(Writable::Silent, standing),
+                    (false, false) => Writable::Silent,
+                },
+                claim: record.map_or(0, |record| claim(&record.home)),
+            }
+        };
+        let members = roster.members();
+        let all: Vec<HomeCandidate> = members
+            .iter()
+            .map(|id| member(*id, |word| word.mesh))
+            .collect();
+        let mesh = decide(inputs.now, inputs.me, &all, &pace, &mut self.mesh);
+        let site = &node.settings.node.site;
+        let here = members.iter().filter(|id| {
+            let record = roster.records.get(id);
+            **id == inputs.me || record.is_some_and(|record| record.site == *site)
+        });
+        let near: Vec<HomeCandidate> = here.map(|id| member(*id, |word| word.site)).collect();
+        let site = decide(inputs.now, inputs.me, &near, &pace, &mut self.site);
+        if mesh.claim > said.mesh {
+            let text =
+                "applications that write to one node at a time write to this one now (/home)";
+            node.event(Severity::Info, "home_taken", text);
+        }
+        let word = HomeWord {
+            able,
+            mesh: mesh.claim,
+            site: site.claim,
+        };
+        let report = HomeReport {
+            mesh: mesh.home,
+            site: site.home,
+        };
+        (word, report)
+    }
+}
+
+/// Why load balancers should avoid this node, although it takes writes.
+#[must_use]
+pub fn withheld(node: &Node) -> Option<String> {
+    let draining = node.draining.borrow().map(str::to_owned);
+    let blocked = || {
+        let durability = node.durability.borrow();
+        let blocked = durability.as_ref().filter(|report| report.blocks())?;
+        Some(format!("durability.strict: {}", blocked.in_words()))
+    };
+    draining.or_else(blocked)
+}
+
+fn is_able(node: &Node, inputs: &Inputs<'_>) -> bool {
+    let postgres = inputs.observed.postgres.known();
+    state_of(inputs).0 == NodeState::Ready
+        && postgres.is_some_and(|postgres| postgres.gate_open)
+        && withheld(node).is_none()
+        && clock::withheld(inputs).is_none()
+}
+
+fn own_standing(inputs: &Inputs<'_>, able: bool) -> Writable {
+    match (able, inputs.observed.postgres.known()) {
+        (true, _) => Writable::Able,
+        (false, Some(_)) => Writable::Retires,
+        (false, None) => Writable::Silent,
+    }
+}
+
+fn standing(record: &NodeRecord) -> Writable {
+    match record.state {
+        _ if record.home.able => Writable::Able,
+        // Its server doesn't answer; most likely it is back in a moment.
+        NodeState::Booting | NodeState::Configuring => Writable::Silent,
+        NodeState::Discovering
+        | NodeState::Forming
+        | NodeState::Enrolling
+        | NodeState::WaitingForClock
+        | NodeState::Joining
+        | NodeState::Ready
+        | NodeState::Resyncing
+        | NodeState::Leaving
+        | NodeState::Left
+        | NodeState::Quarantined => Writable::Retires,
+    }
+}

@@ -1,0 +1,6 @@
+//! Where applications write, and whom their commits wait for.
+
+pub mod drain;
+pub mod durability;
+pub mod home;
+pub mod pings;

@@ -1,0 +1,54 @@
+//! Which members answer right now: asks each of them once to five times a second. Gossip takes seconds to tell that one
+//! has gone, so that it forgives machines that stand still for a moment; applications that write to the home would
+//! wait for it.
+//!
+//! Must not decide who is the home.
+
+use crate::config::NetworkProfile;
+use crate::daemon::state::agent::Node;
+use pgaa_core::home::HomePace;
+use pgaa_core::ids::NodeId;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// How fast the home moves. Asking often costs a node at rest as much as everything else that its agent does.
+#[must_use]
+pub fn pace(node: &Node) -> HomePace {
+    let network = &node.settings.network;
+    match (network.profile, network.probes) {
+        (NetworkProfile::Lan, Some(_)) => HomePace::FAST,
+        (NetworkProfile::Lan, None) | (NetworkProfile::Wan, _) => HomePace::SLOW,
+    }
+}
+
+/// Asks until the task is dropped, and wakes the loop when somebody begins or ceases to answer.
+pub async fn ask_all(node: Arc<Node>) {
+    let pace = pace(&node);
+    let mut questions = JoinSet::new();
+    let mut before = BTreeSet::new();
+    loop {
+        node.clocks.pulse(pace.ask_period).await;
+        // None takes longer than an answer counts, so they don't pile up.
+        while questions.try_join_next().is_some() {}
+        for (member, address) in node.knowledge.others() {
+            let question = ask(Arc::clone(&node), member, address);
+            questions.spawn(timeout(pace.answer_age_max, question));
+        }
+        let answering = node.answers.recent(node.clocks.mono(), pace.answer_age_max);
+        if answering != before {
+            before = answering;
+            node.knowledge.changed.notify_one();
+        }
+    }
+}
+
+async fn ask(node: Arc<Node>, member: NodeId, address: SocketAddr) {
+    let asked_at = node.clocks.mono();
+    let generation = node.identity.generation();
+    if node.peers.ping(member, address, generation).await.is_ok() {
+        node.answers.note(member, asked_at);
+    }
+}

@@ -1,0 +1,5 @@
+//! Operations on the local server that several tasks need.
+
+pub mod origins;
+pub mod providers;
+pub mod server_conf;

@@ -1,0 +1,78 @@
+//! The servers of other members, which this node subscribes to.
+
+use crate::daemon::state::agent::Node;
+use crate::postgres::Source;
+use crate::postgres::client::conninfo::{BadConninfo, Remote};
+use anyhow::Context;
+use pgaa_core::ids::NodeId;
+use pgaa_core::ids::{Lsn, pglogical_node_name};
+use pgaa_core::observed::PostgresFacts;
+use pgaa_core::roster::Roster;
+use std::net::SocketAddr;
+
+/// How the server of one member is reached from here.
+pub fn dsn(node: &Node, member: NodeId, address: SocketAddr) -> Result<String, BadConninfo> {
+    let files = node.credentials.files();
+    let remote = Remote {
+        node: member,
+        address,
+        database: &node.settings.policy.database,
+        role: &node.settings.postgres.mesh_role,
+        cert: &files.certificate,
+        key: &files.key,
+        ca: &files.ca,
+    };
+    remote.conninfo()
+}
+
+/// An edge that ends here.
+pub struct Edge {
+    /// The provider's name.
+    pub provider: String,
+    /// The subscription, here.
+    pub subscription: String,
+    /// The slot, there.
+    pub slot: String,
+    /// The provider's server.
+    pub source: Source,
+}
+
+/// The server of a node that this one subscribes to.
+pub fn provider(node: &Node, target: NodeId) -> anyhow::Result<Source> {
+    Ok(edge(node, target)?.source)
+}
+
+/// The edge from a node to this one.
+pub fn edge(node: &Node, target: NodeId) -> anyhow::Result<Edge> {
+    let roster = node.knowledge.roster();
+    let roster = roster.context("this node is in no cluster: nothing is applied here")?;
+    let name = roster.name_of(target);
+    let epoch = roster.epoch(target);
+    let epoch = epoch.with_context(|| format!("{name} has no database yet"))?;
+    let provider = pglogical_node_name(target, epoch);
+    let record = roster.records.get(&target);
+    let record = record.with_context(|| format!("nothing is known of {name} yet"))?;
+    let conninfo = dsn(node, target, record.endpoints.postgres)?;
+    let facts = node.last_facts();
+    let facts = facts.context("PostgreSQL has not answered yet: pgaa-agent status")?;
+    let found = facts
+        .subscriptions
+        .iter()
+        .find(|(_, subscription)| subscription.provider == provider);
+    let (subscription, found) =
+        found.context("there is no subscription to that node here: pgaa-agent status")?;
+    Ok(Edge {
+        provider: name,
+        subscription: subscription.clone(),
+        slot: found.slot.clone(),
+        source: Source::new(&node.settings, conninfo, node.postgres.local_conninfo()?),
+    })
+}
+
+/// How far the changes of a node were applied here.
+pub fn applied(facts: &PostgresFacts, roster: &Roster, provider: NodeId) -> Option<Lsn> {
+    let name = pglogical_node_name(provider, roster.epoch(provider)?);
+    let mut subscriptions = facts.subscriptions.values();
+    let found = subscriptions.find(|subscription| subscription.provider == name)?;
+    Some(found.position)
+}

@@ -1,0 +1,229 @@
+//! Repairs of rows that are too large to travel with others. The node that repairs such a row fetches its
+//! values from the node that has them, part by part, and holds one such row at a time. That takes longer
+//! than an order is valid: so the values are kept for the order that follows.
+
+use super::moment;
+use crate::daemon::state::agent::Node;
+use crate::daemon::state::rows::LargeRow;
+use crate::peer::{CheckAnswer, CheckAsk};
+use anyhow::{Context, bail};
+use pgaa_core::ids::NodeId;
+use pgaa_core::rows::{Content, LARGE_ORDER_MAX, ORDER_MAX, Repair, RepairOutcome, RowValues};
+use pgaa_core::verify::Key;
+use std::time::Duration;
+
+/// How long the values of a large row are kept for an order.
+const KEPT_FOR: Duration = Duration::from_secs(60);
+
+/// Rows that share one answer: first many, then fewer of those that were too large for that.
+const GROUPS: [usize; 2] = [40, 5];
+
+/// A repair whose values are still to be fetched, and the place for its outcome.
+type Pending<'a> = (Repair, &'a mut RepairOutcome);
+
+/// Repairs rows of this node; the outcomes in the same order.
+pub(super) async fn repair(
+    node: &Node,
+    table: &str,
+    repairs: Vec<Repair>,
+) -> anyhow::Result<Vec<RepairOutcome>> {
+    let me = |max: Duration| {
+        (node.id(), move |one: &Repair| {
+            one.looked.valid_for(moment(node), max)
+        })
+    };
+    let mut outcomes = node.postgres.repair(me(ORDER_MAX), table, &repairs).await?;
+    let mut large: Vec<_> = repairs
+        .into_iter()
+        .zip(&mut outcomes)
+        .filter(|(repair, _)| holder(repair).is_some())
+        .collect();
+    large.sort_by_key(|(repair, _)| holder(repair));
+    for size in GROUPS {
+        large = repair_in_groups(node, table, large, size).await?;
+    }
+    for (repair, outcome) in large {
+        let Some(holder) = holder(&repair) else {
+            continue;
+        };
+        let max = repair.order_max();
+        let mut held = node.large_row.lock().await;
+        let repair = match fetched(node, table, (&repair, holder), &mut held).await {
+            Ok(Some(values)) => with(repair, values),
+            Ok(None) => continue,
+            Err(error) => {
+                *outcome =
+                    RepairOutcome::Refused(format!("its values can't be fetched: {error:#}"));
+                continue;
+            }
+        };
+        let one = std::slice::from_ref(&repair);
+        if let Some(done) = node.postgres.repair(me(max), table, one).await?.pop() {
+            *outcome = done;
+        }
+        if *outcome != RepairOutcome::Raced {
+            *held = None;
+        } else if let (Some(row), Some(values)) = (held.as_mut(), values(repair)) {
+            row.values = values;
+        }
+    }
+    Ok(outcomes)
+}
+
+/// Fetches and repairs `size` rows at a time. Returns those that are too large for that.
+async fn repair_in_groups<'a>(
+    node: &Node,
+    table: &str,
+    pending: Vec<Pending<'a>>,
+    size: usize,
+) -> anyhow::Result<Vec<Pending<'a>>> {
+    if pending.len() < 2 {
+        return Ok(pending);
+    }
+    let source = |(repair, _): &Pending<'_>| holder(repair).map(|(node, _)| node);
+    let (mut pending, mut left) = (pending.into_iter().peekable(), Vec::new());
+    while let Some(from) = pending.peek().and_then(source) {
+        let group: Vec<_> =
+            std::iter::from_fn(|| pending.next_if(|next| source(next) == Some(from)))
+                .take(size)
+                .collect();
+        let version = |(repair, _): &Pending<'_>| Some((repair.key.clone(), holder(repair)?.1));
+        let versions = CheckAsk::Values(group.iter().filter_map(version).collect());
+        let CheckAnswer::Values(found) = ask_holder(node, from, table, versions).await? else {
+            bail!("another answer than was asked for");
+        };
+        let (mut repairs, mut outcomes) = (Vec::new(), Vec::new());
+        for ((repair, outcome), content) in group.into_iter().zip(found) {
+            match content {
+                Some(Content::Values(values)) => {
+                    repairs.push(with(repair, values));
+                    outcomes.push(outcome);
+                }
+                Some(Content::At(..)) => left.push((repair, outcome)),
+                None => {}
+            }
+        }
+        let valid = |one: &Repair| one.looked.valid_for(moment(node), LARGE_ORDER_MAX);
+        let done = node
+            .postgres
+            .repair((node.id(), valid), table, &repairs)
+            .await?;
+        for (outcome, done) in outcomes.into_iter().zip(done) {
+            *outcome = done;
+        }
+    }
+    Ok(left)
+}
+
+async fn ask_holder(
+    node: &Node,
+    holder: NodeId,
+    table: &str,
+    ask: CheckAsk,
+) -> anyhow::Result<CheckAnswer> {
+    let address = node
+        .knowledge
+        .with_roster(|roster| Some(roster.records.get(&holder)?.endpoints.grpc));
+    let address = address
+        .flatten()
+        .context("the node that has them is no member")?;
+    Ok(node.peers.check_rows(holder, address, (table, ask)).await?)
+}
+
+/// Gives up a large row that nobody has asked for any more.
+pub(super) async fn forget(node: &Node) {
+    let now = node.clocks.mono();
+    let mut held = node.large_row.lock().await;
+    if held
+        .as_ref()
+        .is_some_and(|row| now.since(row.since) > KEPT_FOR)
+    {
+        *held = None;
+    }
+}
+
+/// Who has the values, and the version's token there, where they don't come with the order.
+fn holder(repair: &Repair) -> Option<(NodeId, u32)> {
+    match repair.right.as_ref()?.content {
+        Content::At(node, token) => Some((node, token)),
+        Content::Values(_) => None,
+    }
+}
+
+fn with(mut repair: Repair, values: RowValues) -> Repair {
+    if let Some(right) = &mut repair.right {
+        right.content = Content::Values(values);
+    }
+    repair
+}
+
+fn values(repair: Repair) -> Option<RowValues> {
+    match repair.right?.content {
+        Content::Values(values) => Some(values),
+        Content::At(..) => None,
+    }
+}
+
+/// The values that a repair needs, taken out of `held`. `None`: the version is gone.
+async fn fetched(
+    node: &Node,
+    table: &str,
+    (repair, (holder, token)): (&Repair, (NodeId, u32)),
+    held: &mut Option<LargeRow>,
+) -> anyhow::Result<Option<RowValues>> {
+    let version = (table.to_owned(), holder, repair.key.clone(), token);
+    if held.as_ref().is_none_or(|row| row.version != version) {
+        // The one before must be gone before the next comes.
+        *held = None;
+        let Some(values) = fetch(node, table, (holder, (repair.key.clone(), token))).await? else {
+            return Ok(None);
+        };
+        let since = node.clocks.mono();
+        *held = Some(LargeRow {
+            version,
+            values,
+            since,
+        });
+    }
+    Ok(held.as_mut().map(|row| std::mem::take(&mut row.values)))
+}
+
+async fn fetch(
+    node: &Node,
+    table: &str,
+    (holder, version): (NodeId, (Key, u32)),
+) -> anyhow::Result<Option<RowValues>> {
+    let ask = |ask| ask_holder(node, holder, table, ask);
+    let CheckAnswer::Values(mut found) = ask(CheckAsk::Values(vec![version.clone()])).await? else {
+        bail!("another answer than was asked for");
+    };
+    // By itself it may be small enough.
+    match found.pop().flatten() {
+        Some(Content::Values(values)) => return Ok(Some(values)),
+        Some(Content::At(..)) => {}
+        None => return Ok(None),
+    }
+    let mut values = RowValues::new();
+    for column in node.postgres.row_columns(table).await? {
+        let mut value: Option<String> = None;
+        let mut from = 0;
+        loop {
+            let part = CheckAsk::Part(version.clone(), column.clone(), from);
+            let CheckAnswer::Part(part) = ask(part).await? else {
+                bail!("another answer than was asked for");
+            };
+            let Some(part) = part else {
+                return Ok(None);
+            };
+            if let Some(text) = part.text {
+                from += text.chars().count() as u64;
+                value.get_or_insert_default().push_str(&text);
+            }
+            if !part.more {
+                break;
+            }
+        }
+        values.insert(column, value);
+    }
+    Ok(Some(values))
+}

@@ -1,0 +1,99 @@
+//! Repairing rows that an operator has had compared.
+
+use super::{Circle, MemberRows};
+use crate::daemon::state::agent::Node;
+use pgaa_core::rows::{NamedBy, Ruling, Suspect, check};
+use pgaa_core::verify::{ComparisonFailure, Key, RepairMode, TableReport};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// How often rows that are being written to are looked at again.
+const ROUNDS: u32 = 8;
+
+/// Tells of every row in the report what the rule says, and repairs them where that is wished.
+pub async fn treat(
+    node: &Arc<Node>,
+    (circle, left_out): (&Circle<'_>, &[String]),
+    report: &mut TableReport,
+    repair_mode: RepairMode,
+) {
+    if repair_mode == RepairMode::Off || report.different.is_empty() {
+        return;
+    }
+    let treated = match circle.silent().is_empty() {
+        true => treat_keys(node, circle, report, repair_mode).await,
+        false => Err(ComparisonFailure(left_out.join("; "))),
+    };
+    if let Err(failure) = treated {
+        let text = format!("rows differ and can't be repaired now: {failure}");
+        report.problem = Some(text);
+    }
+}
+
+/// Repairs those of these rows that differ, and returns how many they were. They stay queued until they are equal.
+pub async fn repair_batch(
+    circle: &Circle<'_>,
+    table: &str,
+    keys: Vec<Key>,
+) -> Result<usize, ComparisonFailure> {
+    let asked = BTreeMap::from([(table.to_owned(), keys)]);
+    let rounds = check(&MemberRows(circle), &asked, true).await;
+    circle.node().rows_named.notify_one();
+    Ok(rounds?.values().map(|round| round.repaired.len()).sum())
+}
+
+async fn treat_keys(
+    node: &Arc<Node>,
+    circle: &Circle<'_>,
+    report: &mut TableReport,
+    repair_mode: RepairMode,
+) -> Result<(), ComparisonFailure> {
+    let keys: BTreeSet<Key> = report.different.iter().map(|row| row.key.clone()).collect();
+    if repair_mode == RepairMode::On && circle.chosen().is_none() {
+        // Whatever becomes of this command, the node goes on with them, by the usual rule.
+        let named: Vec<Suspect> = keys
+            .iter()
+            .map(|key| Suspect::row(&report.table, key, NamedBy::Verify))
+            .collect();
+        let stored = node.postgres.name_suspects(&named).await;
+        stored.map_err(|error| ComparisonFailure(error.to_string()))?;
+        node.rows_named.notify_one();
+    }
+    let mut open = keys;
+    let (mut rulings, mut problems) = (BTreeMap::new(), BTreeMap::new());
+    for _ in 0..ROUNDS {
+        let asked: Vec<Key> = open.iter().cloned().collect();
+        let asked = BTreeMap::from([(report.table.clone(), asked)]);
+        let repairs = repair_mode == RepairMode::On;
+        let Some(round) = check(&MemberRows(circle), &asked, repairs)
+            .await?
+            .remove(&report.table)
+        else {
+            break;
+        };
+        open.retain(|key| !round.equal.contains(key));
+        rulings.extend(round.rulings);
+        problems = round.problems;
+        if open.is_empty() || !repairs {
+            break;
+        }
+    }
+    for row in &mut report.different {
+        let ruling = rulings.get(&row.key).map(|ruling| words(circle, *ruling));
+        row.ruling = problems.remove(&row.key).or(ruling);
+        row.repaired = !open.contains(&row.key);
+    }
+    Ok(())
+}
+
+fn words(circle: &Circle<'_>, ruling: Ruling) -> String {
+    match ruling {
+        Ruling::Equal => "the same everywhere".to_owned(),
+        Ruling::Stays(place, reason) => {
+            let names = circle.names();
+            let name = names.get(place).map_or("?", String::as_str);
+            format!("as on {name}: {reason}")
+        }
+        Ruling::Goes(reason) => format!("no row: {reason}"),
+    }
+}

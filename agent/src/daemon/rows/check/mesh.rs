@@ -1,0 +1,136 @@
+//! The members, as the row check sees them.
+
+use crate::daemon::rows::participants::Circle;
+use crate::peer::{CheckAnswer, CheckAsk, CompareAsk};
+use futures_util::future::try_join_all;
+use pgaa_core::ids::NodeId;
+use pgaa_core::rows::{Content, Moment, Repair, RepairOutcome, Rows, Seen};
+use pgaa_core::verify::{ComparisonFailure, Key, Range};
+use std::time::Duration;
+
+/// All members, by their agents.
+pub struct MemberRows<'a>(pub &'a Circle<'a>);
+
+impl MemberRows<'_> {
+    /// Nodes create an index `CONCURRENTLY` at different times, and a key would then mean another row on each.
+    async fn agree_on_key(&self, table: &str, any: Option<&Key>) -> Result<(), ComparisonFailure> {
+        let empty = Range {
+            after: any.cloned(),
+            upto: any.cloned(),
+        };
+        let asked = self
+            .nodes()
+            .into_iter()
+            .map(|of| self.0.compare(of, table, CompareAsk::Digest(empty.clone())));
+        match try_join_all(asked)
+            .await?
+            .windows(2)
+            .all(|pair| pair[0] == pair[1])
+        {
+            true => Ok(()),
+            false => Err(ComparisonFailure(
+                "it has other columns, or another key, on some nodes".to_owned(),
+            )),
+        }
+    }
+}
+
+impl Rows for MemberRows<'_> {
+    fn me(&self) -> NodeId {
+        self.0.me()
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        self.0.nodes()
+    }
+
+    async fn look(
+        &self,
+        of: NodeId,
+        table: &str,
+        keys: &[Key],
+    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+        let answer = self
+            .0
+            .check(of, table, CheckAsk::Look(keys.to_vec()))
+            .await?;
+        let CheckAnswer::Seen(at, mut seen) = answer else {
+            return Err(self.0.unfit(of));
+        };
+        // What a member wrote that isn't asked now (it is synchronised anew, or set apart) may be
+        // deleted there: it must not be taken for one that is gone.
+        for row in seen.iter_mut().filter_map(|one| one.row.as_mut()) {
+            row.stamp = row.stamp.filter(|stamp| !self.0.is_absent(stamp.author));
+        }
+        match seen.len() == keys.len() {
+            true => Ok((at, seen)),
+            false => Err(self.0.unfit(of)),
+        }
+    }
+
+    async fn fence(&self) -> Result<(), ComparisonFailure> {
+        self.0.fence().await
+    }
+
+    async fn fetch(
+        &self,
+        of: NodeId,
+        table: &str,
+        versions: &[(Key, u32)],
+    ) -> Result<Vec<Option<Content>>, ComparisonFailure> {
+        let answer = self
+            .0
+            .check(of, table, CheckAsk::Values(versions.to_vec()))
+            .await?;
+        let CheckAnswer::Values(values) = answer else {
+            return Err(self.0.unfit(of));
+        };
+        match values.len() == versions.len() {
+            true => Ok(values),
+            false => Err(self.0.unfit(of)),
+        }
+    }
+
+    async fn ordering(
+        &self,
+        table: &str,
+        keys: &[Key],
+        valid: Duration,
+    ) -> Result<(), ComparisonFailure> {
+        self.agree_on_key(table, keys.first()).await?;
+        let noted = self
+            .0
+            .node()
+            .postgres
+            .order_repairs(table, keys, valid)
+            .await;
+        noted.map_err(|error| ComparisonFailure(error.to_string()))
+    }
+
+    fn chosen(&self) -> Option<usize> {
+        self.0.chosen()
+    }
+
+    fn is_partial(&self) -> bool {
+        !self.0.silent().is_empty()
+    }
+
+    async fn repair(
+        &self,
+        of: NodeId,
+        table: &str,
+        repairs: &[Repair],
+    ) -> Result<Vec<RepairOutcome>, ComparisonFailure> {
+        let answer = self
+            .0
+            .check(of, table, CheckAsk::Repair(repairs.to_vec()))
+            .await?;
+        let CheckAnswer::Repaired(done) = answer else {
+            return Err(self.0.unfit(of));
+        };
+        match done.len() == repairs.len() {
+            true => Ok(done),
+            false => Err(self.0.unfit(of)),
+        }
+    }
+}

@@ -1,0 +1,493 @@
+//! The row check: names what may differ, compares it on all members, repairs what does.
+//!
+//! The choices are made in `pgaa_core::rows`. Each node sees to the rows that it has named itself;
+//! two that see to the same row do the same.
+
+mod absence;
+mod large;
+mod manual;
+mod mesh;
+mod queue;
+
+pub use absence::retain_changes;
+pub use manual::{repair_batch, treat};
+pub use queue::queue_differing;
+
+use super::participants::Circle;
+use super::set_aside;
+use crate::daemon::local::origins;
+use crate::daemon::state::agent::Node;
+use crate::events::Severity;
+use crate::peer::{CheckAnswer, CheckAsk};
+use crate::postgres::Named;
+use anyhow::bail;
+use log::debug;
+use mesh::MemberRows;
+use pgaa_core::life::Stage;
+use pgaa_core::plan::follower_of_the_gone;
+use pgaa_core::record::EdgeState;
+use pgaa_core::roster::Roster;
+use pgaa_core::rows::{CheckedTable, Fate, Moment, NamedBy, ORDERED_FOR, Suspect, check, fate};
+use pgaa_core::time::Mono;
+use pgaa_core::verify::{ComparisonFailure, Key};
+use queue::{by_table, canonical, comparable_now, name_beginnings, with_present_keys};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Between two looks at whether something was named.
+const REST: Duration = Duration::from_secs(2);
+
+/// The same while relations are created and dropped all the time.
+const CHURN: Duration = Duration::from_millis(500);
+
+/// Between two looks at whether the database is prepared: its deletes are remembered before the
+/// first of them.
+const BEFORE: Duration = Duration::from_millis(50);
+
+/// Between two rounds while rows are open.
+const SOON: Duration = Duration::from_millis(200);
+
+/// Between two rounds while all that is open waits for people.
+const FOR_PEOPLE: Duration = Duration::from_secs(5);
+
+/// After a failure.
+const AFTER_FAILURE: Duration = Duration::from_secs(1);
+
+/// A check that fails for no longer than this is nobody's business: a node restarts, a line is
+/// cut for a moment.
+const FAILING_MAX: Duration = Duration::from_secs(10);
+
+/// Rows of one round.
+const ROUND_MAX: i64 = 5_000;
+
+/// `status` counts the queued rows up to this number.
+const COUNTED_MAX: i64 = 1_000_000;
+
+/// An edge with more lag is far behind, milliseconds.
+const LATE_MS: i64 = 3_000;
+
+/// This node's part of another's check.
+pub async fn answer(node: &Node, table: &str, ask: CheckAsk) -> anyhow::Result<CheckAnswer> {
+    let sql = &node.postgres;
+    Ok(match ask {
+        CheckAsk::Look(keys) => {
+            // Before the look: what is ordered by it is valid from then on.
+            let (looked, senders) = (moment(node), origins::read(node).await?);
+            let (seen, named) = sql
+                .row_versions(node.id(), table, (&keys, &senders))
+                .await?;
+            if named > 0 {
+                node.rows_named.notify_one();
+            }
+            CheckAnswer::Seen(looked, seen)
+        }
+        CheckAsk::Begins(keys) => CheckAnswer::Keys(sql.keys_that_begin(table, &keys).await?),
+        CheckAsk::Values(versions) => {
+            CheckAnswer::Values(sql.row_values(node.id(), table, &versions).await?)
+        }
+        CheckAsk::Part(version, column, from) => {
+            CheckAnswer::Part(sql.value_part(table, &version, (&column, from)).await?)
+        }
+        CheckAsk::Repair(repairs) => {
+            // Whoever ordered these took late rows for older than they are.
+            sql.send_late_rows().await?;
+            CheckAnswer::Repaired(large::repair(node, table, repairs).await?)
+        }
+        CheckAsk::Keyless(ask) => {
+            CheckAnswer::Keyless(super::keyless::answer(node, table, ask).await?)
+        }
+        CheckAsk::Referrers(key) => CheckAnswer::Referrers(sql.referrers(table, &key).await?),
+    })
+}
+
+fn moment(node: &Node) -> Moment {
+    Moment {
+        run: node.run,
+        at_ms: node.clocks.mono().0,
+    }
+}
+
+/// Checks for as long as this node is a member.
+pub async fn run(node: Arc<Node>) {
+    let mut state = CheckState {
+        remembered: false,
+        look: true,
+        schema_changes: 0,
+        set_aside: None,
+        absences: absence::Absences::default(),
+    };
+    let mut failing = None;
+    loop {
+        let pause = match turn(&node, &mut state).await {
+            Ok(pause) => {
+                failing = None;
+                node.rows.send_if_modified(|view| view.set_blocked(None));
+                pause
+            }
+            Err(error) => {
+                let now = node.clocks.mono();
+                let since = *failing.get_or_insert(now);
+                if now.since(since) > FAILING_MAX {
+                    let why = Some(format!("{error:#}"));
+                    node.rows.send_if_modified(|view| view.set_blocked(why));
+                }
+                AFTER_FAILURE
+            }
+        };
+        tokio::select! {
+            () = sleep(pause) => {}
+            () = node.rows_named.notified() => state.look = true,
+        }
+    }
+}
+
+/// What is known from turn to turn.
+struct CheckState {
+    /// Own deletes are remembered.
+    remembered: bool,
+    /// Something may be in the list.
+    look: bool,
+    /// The schema changes that leave nothing to be queued any more.
+    schema_changes: u64,
+    /// The last row that a schema change has taken away.
+    set_aside: Option<i64>,
+    absences: absence::Absences,
+}
+
+/// One turn. Returns how long to rest.
+async fn turn(node: &Arc<Node>, state: &mut CheckState) -> anyhow::Result<Duration> {
+    let life = node.knowledge.life();
+    let facts = node.last_facts();
+    let schema_changes = facts.as_ref().map_or(0, |facts| facts.schema_changes);
+    let prepared = facts.is_some_and(|f| f.pglogical.is_some() && f.epoch.is_some());
+    large::forget(node).await;
+    if life.stage == Stage::Left || life.quarantined.is_some() {
+        return Ok(REST);
+    }
+    if !prepared || !*node.migrated.borrow() {
+        return Ok(BEFORE);
+    }
+    if !state.remembered {
+        remember(node, life.stage).await?;
+        (state.remembered, state.look) = (true, true);
+        if state.set_aside.is_none() {
+            set_aside::tell(node, &mut state.set_aside).await?;
+        }
+    }
+    let begun = node.clocks.mono();
+    let leaves = life.stage == Stage::Leaving;
+    let deletes = node
+        .postgres
+        .name_deletes((!leaves && !is_late(node)).then_some(begun))
+        .await?;
+    state.remembered = !deletes.unknown;
+    if node.postgres.take_truncated().await {
+        let text = "too many rows were deleted to queue each: their tables are compared instead";
+        node.event(Severity::Warning, "rows_not_named", text);
+    }
+    let rest = if deletes.churn { CHURN } else { REST };
+    // One that leaves goes when a look says that nothing is left.
+    state.look |= deletes.named > 0 || leaves;
+    // The number may be some seconds old: with many tables it takes long to read them.
+    if state.schema_changes != schema_changes || node.postgres.late_rows_wait().await? {
+        node.postgres.send_late_rows().await?;
+        set_aside::tell(node, &mut state.set_aside).await?;
+        let more = node.postgres.name_rows_of_changed_tables().await?;
+        // The schema change may have named some by itself.
+        state.look = true;
+        if !more {
+            state.schema_changes = schema_changes;
+        }
+    }
+    set_aside::look(node).await?;
+    state.look |= life.stage == Stage::Ready && by_schedule(node).await?;
+    if !(life.stage == Stage::Ready || leaves) {
+        return Ok(rest);
+    }
+    let (circle, left_out) = Circle::gather(node);
+    state.look |= state.absences.follow(&circle).await?;
+    if !state.look {
+        return Ok(rest);
+    }
+    check_queue(
+        (&circle, &left_out),
+        state,
+        (begun, if leaves { SOON } else { rest }),
+    )
+    .await
+}
+
+/// Compares a part of the queue, which has all that was deleted before `begun`. Returns how long to rest; `idle` if it is empty.
+async fn check_queue(
+    (circle, left_out): (&Circle<'_>, &[String]),
+    state: &mut CheckState,
+    (begun, idle): (Mono, Duration),
+) -> anyhow::Result<Duration> {
+    let node = circle.node();
+    let mut named = node.postgres.suspects(ROUND_MAX).await?;
+    let waiting = waiting(node, named.len()).await?;
+    let lost = node.postgres.has_lost_suspects().await?;
+    node.rows
+        .send_if_modified(|view| view.set_waiting(waiting, lost));
+    let settled = named.is_empty() && state.remembered && !state.absences.has_parked();
+    node.rows_settled.send_replace(settled.then_some(begun));
+    if named.is_empty() {
+        state.look = false;
+        if node.conflicts.borrow().gap.is_some() && !state.absences.has_parked() {
+            super::log_gap::close_gap(node, None).await?;
+        }
+        return Ok(idle);
+    }
+    if !absence::can_decide(circle) {
+        bail!("{}", left_out.join("; "));
+    }
+    if let Some(why) = trailing(node) {
+        bail!("{why}");
+    }
+    state.absences.note_parking(circle);
+    let backlog = waiting > ROUND_MAX.unsigned_abs();
+    // These would stay in the queue whatever a round finds.
+    let is_pending = |one: &Named| one.ordered.is_some_and(|age| age < ORDERED_FOR);
+    let pending = named
+        .extract_if(.., |one| backlog && is_pending(one))
+        .count();
+    if named.is_empty() {
+        return Ok(REST);
+    }
+    let named = comparable_now(node, named).await?;
+    let (wholes, rows): (Vec<Named>, Vec<Named>) = named.into_iter().partition(Named::is_whole);
+    let left = match rows.is_empty() {
+        true => Left::ForPeople,
+        false => round(node, circle, rows).await?,
+    };
+    if left != Left::Open && !wholes.is_empty() {
+        whole_table(node, circle, wholes).await?;
+        return Ok(SOON);
+    }
+    Ok(match left {
+        Left::ForPeople => FOR_PEOPLE,
+        Left::Open | Left::Equal if pending > 0 => REST,
+        Left::Open | Left::Equal if backlog => Duration::ZERO,
+        Left::Open | Left::Equal => SOON,
+    })
+}
+
+/// What a round leaves in the list. Only open rows keep whole tables waiting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Left {
+    /// Rows that are not the same yet.
+    Open,
+    /// Those alone that wait for people.
+    ForPeople,
+    /// Rows that are the same everywhere, until orders to repair them have ended.
+    Equal,
+}
+
+/// Makes sure that own deletes are remembered.
+async fn remember(node: &Node, stage: Stage) -> anyhow::Result<()> {
+    // Nobody writes here before the node is ready; what a founder held before is nobody else's.
+    let gap = node
+        .postgres
+        .remember_deletes(stage != Stage::Ready)
+        .await?;
+    if gap {
+        let text = "what this node deleted before is not known: all tables are compared";
+        node.event(Severity::Warning, "deletes_unknown", text);
+        name_all(node, NamedBy::Delete).await?;
+    }
+    Ok(())
+}
+
+/// Has all replicated tables compared as a whole.
+pub async fn name_all(node: &Node, by: NamedBy) -> anyhow::Result<()> {
+    node.postgres.name_all_tables(by).await?;
+    node.rows_named.notify_one();
+    Ok(())
+}
+
+/// Has all tables compared as a whole when it is time, on one node of the mesh.
+async fn by_schedule(node: &Node) -> anyhow::Result<bool> {
+    let every_ms = i64::try_from(node.settings.compare_every.as_millis())?;
+    let first = node.knowledge.with_roster(Roster::first_ready);
+    if every_ms == 0 || first.flatten() != Some(node.id()) {
+        return Ok(false);
+    }
+    let now = node.clocks.wall();
+    let last = node.store.compared()?;
+    let due = last.is_some_and(|last| now.0.saturating_sub(last.0) >= every_ms);
+    if due {
+        name_all(node, NamedBy::Verify).await?;
+    }
+    // A clock that was set back must not put it off for ever.
+    if due || last.is_none_or(|last| last > now) {
+        node.store.set_compared(now)?;
+    }
+    Ok(due)
+}
+
+/// How many rows are queued.
+async fn waiting(node: &Node, taken: usize) -> anyhow::Result<u64> {
+    if i64::try_from(taken).is_ok_and(|taken| taken < ROUND_MAX) {
+        return Ok(u64::try_from(taken)?);
+    }
+    Ok(node.postgres.suspects_count(COUNTED_MAX).await?)
+}
+
+/// Is any edge down or far behind? PostgreSQL doesn't count changed keys as deletes, so no WAL may be skipped then: the
+/// conflict that leads to such a change may come much later.
+fn is_late(node: &Node) -> bool {
+    let report = node.status.borrow();
+    report
+        .edges
+        .iter()
+        .any(|edge| edge.state != EdgeState::Replicating || edge.lag_ms > Some(LATE_MS))
+}
+
+/// Takes rows out of the queue that are equal on all nodes of the circle.
+async fn settle(circle: &Circle<'_>, equal: &[Named]) -> anyhow::Result<()> {
+    let postgres = &circle.node().postgres;
+    match circle.silent().is_empty() {
+        true => postgres.settle_suspects(equal).await?,
+        false => postgres.park_suspects(equal).await?,
+    }
+    Ok(())
+}
+
+/// What a node that is gone has sent may still be applied somewhere, behind no fence: a row that is the
+/// same everywhere now needn't be so then, and what was known of it would be gone.
+fn trailing(node: &Node) -> Option<String> {
+    let trails = |roster: &Roster| {
+        let (follower, gone) = follower_of_the_gone(roster)?;
+        let follower = roster.name_of(follower);
+        Some(format!(
+            "{follower} still subscribes to {}, which was removed; see pgaa-agent status on {follower}",
+            roster.name_of(gone)
+        ))
+    };
+    node.knowledge.with_roster(trails).flatten()
+}
+
+/// Checks rows that were named.
+async fn round(node: &Arc<Node>, circle: &Circle<'_>, named: Vec<Named>) -> anyhow::Result<Left> {
+    let named = with_present_keys(node, named).await?;
+    let (cut, exact): (Vec<Named>, Vec<Named>) = named.into_iter().partition(|one| one.cut);
+    name_beginnings(node, circle, &cut).await?;
+    let exact = canonical(node, exact).await?;
+    let (suspects, began) = (by_table(&exact), node.clocks.mono());
+    let rounds = check(&MemberRows(circle), &suspects, true)
+        .await
+        .map_err(told)?;
+    let took = node.clocks.mono().since(began);
+    debug!("{} queued rows were compared in {took:?}", exact.len());
+    super::incidents::find(circle, &exact, &rounds).await?;
+    conclude(circle, exact, &rounds).await?;
+    Ok(match rounds.values().all(CheckedTable::stands) {
+        false => Left::Open,
+        true if rounds.values().any(CheckedTable::has_problems) => Left::ForPeople,
+        true => Left::Equal,
+    })
+}
+
+fn told(failure: ComparisonFailure) -> anyhow::Error {
+    anyhow::anyhow!("{failure}")
+}
+
+/// Takes what is equal from the list, and tells what was repaired.
+async fn conclude(
+    circle: &Circle<'_>,
+    checked: Vec<Named>,
+    rounds: &BTreeMap<String, CheckedTable>,
+) -> anyhow::Result<()> {
+    let node = circle.node();
+    let (mut settled, mut over, mut open) = (Vec::new(), Vec::new(), Vec::new());
+    for one in checked {
+        let round = rounds.get(&one.table);
+        let equal = round.filter(|round| round.equal.contains(&one.key));
+        let awaited = equal.is_some_and(|round| round.awaited.contains(&one.key));
+        match equal.map(|_| fate(one.ordered, awaited)) {
+            // The age of the orders was read before the rows.
+            Some(Fate::OrdersOver) if !awaited => settled.push(one),
+            Some(Fate::Goes) => settled.push(one),
+            Some(Fate::OrdersOver) => over.push(one),
+            Some(Fate::Stays) | None => open.push(one),
+        }
+    }
+    settle(circle, &settled).await?;
+    node.postgres.end_orders(&over).await?;
+    node.postgres.put_off_suspects(&open).await?;
+    let mut problems = Vec::new();
+    for (table, round) in rounds {
+        if !round.repaired.is_empty() {
+            let count = round.repaired.len();
+            let text = format!(
+                "{count} rows of {table} were not the same on all nodes and were made so: \
+                 select * from pgaa.repairs"
+            );
+            node.event(Severity::Warning, "rows_repaired", text);
+        }
+        let one = |(key, why): (&Key, &String)| format!("{table} {}: {why}", key.join(", "));
+        problems.extend(round.problems.iter().map(one));
+        problems.extend(round.failed.iter().map(|why| format!("{table}: {why}")));
+        for (gone, stays) in &round.outlived {
+            let text = format!(
+                "rows {} and {} of {table} can't both exist (unique index or exclusion constraint); the \
+                 newer one, {}, keeps the value: pgaa-agent conflict show",
+                gone.join(", "),
+                stays.join(", "),
+                stays.join(", ")
+            );
+            node.event(Severity::Warning, "unique_settled", text);
+        }
+        let met = round
+            .rivals
+            .iter()
+            .map(|key| Suspect::row(table, key, NamedBy::Repair));
+        node.postgres
+            .name_suspects(&met.collect::<Vec<_>>())
+            .await?;
+    }
+    let repaired: usize = rounds.values().map(|round| round.repaired.len()).sum();
+    node.rows
+        .send_if_modified(|view| view.conclude(repaired, problems));
+    Ok(())
+}
+
+/// Compares a table as a whole, and names the rows that differ.
+async fn whole_table(
+    node: &Arc<Node>,
+    circle: &Circle<'_>,
+    wholes: Vec<Named>,
+) -> anyhow::Result<()> {
+    let Some(one) = wholes.into_iter().next() else {
+        return Ok(());
+    };
+    if circle.nodes().len() < 2 {
+        return Ok(node.postgres.settle_suspects(&[one]).await?);
+    }
+    if node.postgres.is_keyless(&one.table).await? || node.postgres.needs_choice(&one.table).await?
+    {
+        super::keyless::queue(node, &one.table).await?;
+        return Ok(node.postgres.settle_suspects(&[one]).await?);
+    }
+    // What was written before it was named may still be on its way to a node that holds nothing of it:
+    // until it arrives there all look the same.
+    circle.fence().await.map_err(told)?;
+    let compared = super::verify::on_its_own(circle, &one).await;
+    let verdict = match compared {
+        Ok(verdict) => verdict,
+        Err(failure) => {
+            // It keeps no other table waiting.
+            node.postgres.put_off_suspects(&[one]).await?;
+            return Err(told(failure));
+        }
+    };
+    let different = verdict.different.into_iter().map(|row| row.key);
+    queue_differing(node, &one, different.chain(verdict.undecided).collect()).await?;
+    match verdict.cut_short {
+        true => node.postgres.put_off_suspects(&[one]).await?,
+        false => settle(circle, &[one]).await?,
+    }
+    Ok(())
+}

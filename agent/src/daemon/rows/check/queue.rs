@@ -1,0 +1,149 @@
+//! Turns the entries of the queue into exact keys of tables that can be compared now.
+
+use super::{settle, told};
+use crate::daemon::rows::participants::Circle;
+use crate::daemon::state::agent::Node;
+use crate::peer::{CheckAnswer, CheckAsk};
+use crate::postgres::{Named, SqlError};
+use anyhow::bail;
+use log::warn;
+use pgaa_core::rows::{Comparable, NamedBy, Suspect, comparable};
+use pgaa_core::verify::Key;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Those whose tables can be compared now. Of tables that are gone nothing is compared any more; of others,
+/// which are being created or changed, it is later.
+pub(super) async fn comparable_now(node: &Node, named: Vec<Named>) -> anyhow::Result<Vec<Named>> {
+    let report = node.status.borrow().clone();
+    if report.members.is_empty() {
+        bail!("the tables have not been checked yet");
+    }
+    let (mut now, mut later, mut never) = (Vec::new(), Vec::new(), Vec::new());
+    // Asked only where a table is in no list: the report doesn't know the newest ones yet.
+    let mut newest = None;
+    for one in named {
+        match comparable(&one.table, &report.tables) {
+            Comparable::Now => now.push(one),
+            Comparable::Later => later.push(one),
+            Comparable::Never => {
+                let tables = match newest.take() {
+                    Some(tables) => tables,
+                    None => node.postgres.replicated_keys().await?,
+                };
+                match tables.contains_key(&one.table)
+                    && !report.tables.insert_only.contains(&one.table)
+                {
+                    true => later.push(one),
+                    false => never.push(one),
+                }
+                newest = Some(tables);
+            }
+        }
+    }
+    node.postgres.settle_suspects(&never).await?;
+    node.postgres.put_off_suspects(&later).await?;
+    Ok(now)
+}
+
+pub(super) fn by_table(named: &[Named]) -> BTreeMap<String, Vec<Key>> {
+    let mut tables: BTreeMap<String, Vec<Key>> = BTreeMap::new();
+    for one in named {
+        tables
+            .entry(one.table.clone())
+            .or_default()
+            .push(one.key.clone());
+    }
+    tables
+}
+
+/// Those whose keys have as many columns as the primary keys of their tables. Of others the tables have got other
+/// primary keys since.
+pub(super) async fn with_present_keys(
+    node: &Node,
+    named: Vec<Named>,
+) -> anyhow::Result<Vec<Named>> {
+    let keys = node.postgres.replicated_keys().await?;
+    let fits = |one: &Named| {
+        let columns = keys.get(&one.table);
+        columns.is_none_or(|columns| columns.len() == one.key.len())
+    };
+    let (fitting, old): (Vec<Named>, Vec<Named>) = named.into_iter().partition(fits);
+    compare_tables_of(node, &old).await?;
+    Ok(fitting)
+}
+
+/// Has the tables of these rows compared as a whole instead of them.
+async fn compare_tables_of(node: &Node, rows: &[Named]) -> anyhow::Result<()> {
+    let tables: Vec<Suspect> = rows.iter().map(Named::table_of_it).collect();
+    node.postgres.name_suspects(&tables).await?;
+    Ok(node.postgres.settle_suspects(rows).await?)
+}
+
+/// Those whose keys are written as the server writes them. The others are named anew, so that each
+/// row is in the list but once.
+pub(super) async fn canonical(node: &Node, named: Vec<Named>) -> anyhow::Result<Vec<Named>> {
+    let mut right: BTreeMap<(String, Key), Key> = BTreeMap::new();
+    let mut unreadable = BTreeSet::new();
+    for (table, keys) in by_table(&named) {
+        match node.postgres.canonical_keys(&table, &keys).await {
+            Ok(canonical) => {
+                let pairs = keys.into_iter().zip(canonical);
+                right.extend(pairs.map(|(key, canonical)| ((table.clone(), key), canonical)));
+            }
+            Err(error) if error.retry() => return Err(error.into()),
+            // Its key has got another type.
+            Err(_) => drop(unreadable.insert(table)),
+        }
+    }
+    let is_unreadable = |one: &Named| unreadable.contains(&one.table);
+    let (old, named): (Vec<Named>, Vec<Named>) = named.into_iter().partition(is_unreadable);
+    compare_tables_of(node, &old).await?;
+    let is_right = |one: &Named| right.get(&(one.table.clone(), one.key.clone()));
+    let (kept, odd): (Vec<Named>, Vec<Named>) = named
+        .into_iter()
+        .partition(|one| is_right(one) == Some(&one.key));
+    let anew: Vec<Suspect> = odd
+        .iter()
+        .filter_map(|one| Some(one.row_of_it(is_right(one)?, NamedBy::Conflict)))
+        .collect();
+    node.postgres.name_suspects(&anew).await?;
+    node.postgres.settle_suspects(&odd).await?;
+    Ok(kept)
+}
+
+/// Names all rows, on any member, whose keys begin like these, instead of them.
+pub(super) async fn name_beginnings(
+    node: &Node,
+    circle: &Circle<'_>,
+    cut: &[Named],
+) -> anyhow::Result<()> {
+    let mut found = BTreeSet::new();
+    for (table, beginnings) in &by_table(cut) {
+        for of in circle.nodes() {
+            let ask = CheckAsk::Begins(beginnings.clone());
+            let CheckAnswer::Keys(keys) = circle.check(of, table, ask).await.map_err(told)? else {
+                return Err(told(circle.unfit(of)));
+            };
+            found.extend(
+                keys.iter()
+                    .map(|key| Suspect::row(table, key, NamedBy::Conflict)),
+            );
+        }
+    }
+    let found: Vec<Suspect> = found.into_iter().collect();
+    node.postgres.name_suspects(&found).await?;
+    settle(circle, cut).await
+}
+
+/// Queues rows that the comparison of a whole table has found.
+pub async fn queue_differing(node: &Node, table: &Named, keys: Vec<Key>) -> Result<(), SqlError> {
+    let by = match table.lost {
+        true => NamedBy::Lost,
+        false => NamedBy::Verify,
+    };
+    let rows: Vec<Suspect> = keys.iter().map(|key| table.row_of_it(key, by)).collect();
+    if !rows.is_empty() {
+        warn!("{}: {} rows differ", table.table, rows.len());
+    }
+    node.postgres.name_suspects(&rows).await
+}

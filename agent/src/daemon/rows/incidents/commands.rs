@@ -1,0 +1,196 @@
+//! `conflict show`, `restore`, `merge` and `accept`.
+
+use crate::control::{ActOutcome, IncidentAct};
+use crate::daemon::state::agent::Node;
+use crate::events::Severity;
+use crate::postgres::{Incident, Remedy};
+use anyhow::{Context, ensure};
+use pgaa_core::rows::RowValues;
+use serde_json::json;
+
+/// Incidents in one list.
+const LISTED_MAX: i64 = 200;
+
+/// Bytes of an incident's rows that fit into an answer, as text and as JSON.
+const SHOWN_BYTES_MAX: usize = 1 << 20;
+
+/// Shows or decides incidents.
+pub async fn perform(node: &Node, act: IncidentAct) -> anyhow::Result<ActOutcome> {
+    let text = match act {
+        IncidentAct::Show(None) => return list(node).await,
+        IncidentAct::Show(Some(id)) => return show(node, &find(node, id).await?).await,
+        IncidentAct::Accept(id) => accept(node, id).await?,
+        IncidentAct::Restore(id, changes) => {
+            restore(node, &find(node, id).await?, &changes).await?
+        }
+        IncidentAct::Merge(id) => merge(node, &find(node, id).await?).await?,
+    };
+    node.event(Severity::Info, "incident_decided", text.clone());
+    super::refresh(node).await?;
+    Ok(ActOutcome::done(text))
+}
+
+async fn find(node: &Node, id: i64) -> anyhow::Result<Incident> {
+    let found = node.postgres.open_incidents(Some(id), None, 1).await?.pop();
+    found.with_context(|| format!("there is no undecided incident {id}: pgaa-agent conflict show"))
+}
+
+/// Fails unless a decision can reach all members.
+async fn prepare_decision(node: &Node) -> anyhow::Result<()> {
+    ensure!(
+        super::is_member(node),
+        "this node is not ready: decide on another one"
+    );
+    let lacking = super::lacking(node);
+    ensure!(
+        lacking.is_empty(),
+        "upgrade pgaa-agent on {} first",
+        lacking.join(", ")
+    );
+    Ok(node.postgres.publish_incidents().await?)
+}
+
+fn summary(incident: &Incident) -> String {
+    let Incident {
+        id,
+        table,
+        other_table,
+        ..
+    } = incident;
+    let (key, other) = (
+        incident.key.join(", "),
+        incident.other_key.clone().unwrap_or_default().join(", "),
+    );
+    let what = match incident.kind.as_str() {
+        "removed" => format!("was removed: ({other}) has its unique value"),
+        "undone" => format!("lost an update: ({other}) has the unique value"),
+        "orphan" => format!("refers to a row of {other_table} that doesn't exist"),
+        "split" => format!("and {other_table} ({other}) were one row"),
+        unknown => unknown.to_owned(),
+    };
+    format!("{id}  {table} ({key}) {what}")
+}
+
+async fn list(node: &Node) -> anyhow::Result<ActOutcome> {
+    let open = node.postgres.open_incidents(None, None, LISTED_MAX).await?;
+    let mut lines: Vec<String> = open.iter().map(summary).collect();
+    if i64::try_from(open.len()) == Ok(LISTED_MAX) {
+        lines.push(
+            "These are the oldest. All of them: select * from pgaa.open_incidents()".to_owned(),
+        );
+    }
+    lines.push(match open.is_empty() {
+        true => "no incident waits for a decision".to_owned(),
+        false => "For the rows and the choices: pgaa-agent conflict show INCIDENT".to_owned(),
+    });
+    Ok(ActOutcome::done(lines.join("\n")).with_json(json!({ "incidents": open })))
+}
+
+async fn other_row(node: &Node, incident: &Incident) -> anyhow::Result<Option<RowValues>> {
+    match &incident.other_key {
+        Some(key) => node.postgres.current_row(&incident.other_table, key).await,
+        None => Ok(None),
+    }
+}
+
+async fn show(node: &Node, incident: &Incident) -> anyhow::Result<ActOutcome> {
+    let row = node
+        .postgres
+        .current_row(&incident.table, &incident.key)
+        .await?;
+    let other = other_row(node, incident).await?;
+    let (id, mut lines) = (incident.id, vec![summary(incident)]);
+    for (title, values) in [
+        ("The version that lost", &incident.lost_row),
+        ("The row now", &row),
+        ("The other row now", &other),
+    ] {
+        if let Some(values) = values {
+            lines.push(format!("\n{title}:"));
+            lines.extend(
+                values
+                    .iter()
+                    .map(|(column, value)| format!("  {column} = {}", json!(value))),
+            );
+        }
+    }
+    lines.push(format!(
+        "\nTo leave the rows as they are: pgaa-agent conflict accept {id}"
+    ));
+    if incident.lost_row.is_some() {
+        lines.push(format!(
+            "To write the lost version back: pgaa-agent conflict restore {id} --value COLUMN=TEXT"
+        ));
+    }
+    if incident.kind == "removed" {
+        lines.push(format!(
+            "If both rows mean the same thing: pgaa-agent conflict merge {id}"
+        ));
+    }
+    let text = lines.join("\n");
+    ensure!(
+        text.len() <= SHOWN_BYTES_MAX,
+        "the rows are too large to show here: select * from pgaa.open_incidents() where id = {id}"
+    );
+    Ok(ActOutcome::done(text)
+        .with_json(json!({ "incident": incident, "row": row, "other_row": other })))
+}
+
+async fn accept(node: &Node, id: Option<i64>) -> anyhow::Result<String> {
+    prepare_decision(node).await?;
+    if let Some(id) = id {
+        find(node, id).await?;
+    }
+    let count = node
+        .postgres
+        .close_incidents(id.as_ref().map(std::slice::from_ref), "accepted")
+        .await?;
+    Ok(format!(
+        "incidents accepted: {count}. They stay on record in pgaa.incident"
+    ))
+}
+
+async fn restore(node: &Node, incident: &Incident, changes: &RowValues) -> anyhow::Result<String> {
+    let id = incident.id;
+    prepare_decision(node).await?;
+    ensure!(
+        incident.lost_row.is_some(),
+        "incident {id} has lost no row: correct the rows with SQL, or accept it"
+    );
+    let exists = node
+        .postgres
+        .current_row(&incident.table, &incident.key)
+        .await?
+        .is_some();
+    ensure!(
+        exists || incident.kind == "removed",
+        "the row was deleted since: insert it with SQL, or accept incident {id}"
+    );
+    let restored = node
+        .postgres
+        .remedy_incident(id, Remedy::Restore(changes))
+        .await;
+    restored.context(
+        "nothing was changed. If the value is still taken, give another with --value COLUMN=TEXT",
+    )?;
+    Ok(format!("the lost version of incident {id} is restored"))
+}
+
+async fn merge(node: &Node, incident: &Incident) -> anyhow::Result<String> {
+    let id = incident.id;
+    prepare_decision(node).await?;
+    ensure!(
+        incident.kind == "removed",
+        "only a removed row can be merged: pgaa-agent conflict show {id}"
+    );
+    ensure!(
+        other_row(node, incident).await?.is_some(),
+        "the other row doesn't exist: pgaa-agent conflict restore {id}"
+    );
+    let merged = node.postgres.remedy_incident(id, Remedy::Merge).await;
+    merged
+        .context("nothing was changed. Correct the rows that the error names, and merge again")?;
+    Ok(format!(
+        "the rows that referred to the removed row of incident {id} refer to the other one now"
+    ))
+}

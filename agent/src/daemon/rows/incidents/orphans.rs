@@ -1,0 +1,123 @@
+//! Rows that refer to nothing: one node has deleted what another one referred to at the same time. Only a person knows
+//! which of the two was right.
+
+use crate::daemon::rows::orphans;
+use crate::daemon::rows::participants::Circle;
+use crate::daemon::state::agent::Node;
+use crate::events::Severity;
+use crate::postgres::Incident;
+use anyhow::anyhow;
+use log::warn;
+use pgaa_core::rows::CheckedTable;
+use pgaa_core::verify::{Key, Orphans};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Keys that an event names.
+const NAMED_MAX: usize = 5;
+
+/// Orphans that are checked again at once; a query returns no more.
+const RECHECKED_MAX: i64 = 1_000;
+
+/// Checks the foreign keys of and to rows that are equal everywhere, and so on this node alone.
+pub(super) async fn find(
+    circle: &Circle<'_>,
+    rounds: &BTreeMap<String, CheckedTable>,
+) -> anyhow::Result<()> {
+    let (node, mut fenced) = (circle.node(), false);
+    for (table, round) in rounds {
+        if round.equal.is_empty() || !node.postgres.has_foreign_keys(table).await? {
+            continue;
+        }
+        // Others could refer to a deleted row until the round's own fence had passed.
+        if !std::mem::replace(&mut fenced, true) {
+            circle
+                .fence()
+                .await
+                .map_err(|failure| anyhow!("{failure}"))?;
+        }
+        let keys: Vec<Key> = round.equal.iter().cloned().collect();
+        match node.postgres.orphans(table, &keys).await {
+            Ok(found) => {
+                for orphans in found {
+                    record(node, &orphans).await?;
+                }
+            }
+            Err(error) if error.retry() => return Err(error.into()),
+            Err(error) => warn!("the foreign keys of {table} were not checked: {error}"),
+        }
+    }
+    Ok(())
+}
+
+async fn record(node: &Node, orphans: &Orphans) -> anyhow::Result<()> {
+    let new = node.postgres.record_orphans(orphans).await?;
+    if !new.is_empty() {
+        let keys: Vec<String> = new
+            .iter()
+            .take(NAMED_MAX)
+            .map(|key| key.join(", "))
+            .collect();
+        let more = if new.len() > NAMED_MAX { "; ..." } else { "" };
+        let text = format!(
+            "{} rows of {} refer to rows of {} that don't exist ({}), on all nodes: {}{more}. Delete them, \
+             or insert the missing rows",
+            new.len(),
+            orphans.table,
+            orphans.parent,
+            orphans.constraint,
+            keys.join("; ")
+        );
+        node.event(Severity::Warning, "orphans", text);
+    }
+    Ok(())
+}
+
+/// Closes the incidents of rows that are no orphans any more.
+pub(super) async fn close_corrected(node: &Arc<Node>) -> anyhow::Result<()> {
+    let open = node
+        .postgres
+        .open_incidents(None, Some("orphan"), RECHECKED_MAX)
+        .await?;
+    let candidates = corrected(node, open.clone()).await?;
+    if candidates.is_empty() {
+        return Ok(());
+    }
+    // An incident can arrive before the changes that have caused it.
+    let (circle, _) = Circle::gather(node);
+    circle
+        .fence()
+        .await
+        .map_err(|failure| anyhow!("{failure}"))?;
+    if !circle.silent().is_empty() || !node.rows.borrow().checked {
+        return Ok(());
+    }
+    let corrected = corrected(node, candidates).await?;
+    if i64::try_from(open.len()) == Ok(RECHECKED_MAX) {
+        // Those beyond the limit of a query are not recorded yet.
+        let tables: BTreeSet<String> = corrected.iter().map(|one| one.table.clone()).collect();
+        orphans::look(&circle, &Vec::from_iter(tables), false).await;
+    }
+    let ids: Vec<i64> = corrected.iter().map(|one| one.id).collect();
+    node.postgres
+        .close_incidents(Some(&ids), "corrected")
+        .await?;
+    Ok(())
+}
+
+async fn corrected(node: &Node, mut open: Vec<Incident>) -> anyhow::Result<Vec<Incident>> {
+    let mut by_table: BTreeMap<String, Vec<Key>> = BTreeMap::new();
+    for one in &open {
+        by_table
+            .entry(one.table.clone())
+            .or_default()
+            .push(one.key.clone());
+    }
+    for (table, keys) in by_table {
+        for still in node.postgres.orphans(&table, &keys).await? {
+            let keys = BTreeSet::from_iter(still.keys);
+            open.retain(|one| one.table != still.table || !keys.contains(&one.key));
+        }
+    }
+    Ok(open)
+}

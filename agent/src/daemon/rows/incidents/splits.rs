@@ -1,0 +1,49 @@
+//! Rows that became two: this node has given a row another key or partition, while another node moved it elsewhere or
+//! updated it later. Rows are matched by their keys, so both stay.
+
+use crate::daemon::local::providers::provider;
+use crate::daemon::rows::participants::Circle;
+use crate::postgres::Named;
+use pgaa_core::rows::CheckedTable;
+use pgaa_core::verify::Key;
+use std::collections::BTreeMap;
+
+/// Records those among the rows that a round has checked.
+pub(super) async fn find(
+    circle: &Circle<'_>,
+    checked: &[Named],
+    rounds: &BTreeMap<String, CheckedTable>,
+) -> anyhow::Result<()> {
+    let node = circle.node();
+    let mut deleted: BTreeMap<(String, Key), &Named> = BTreeMap::new();
+    for row in checked {
+        let (Some(here), Some(round)) = (&row.moved_to, rounds.get(&row.table)) else {
+            continue;
+        };
+        let from = (row.table.clone(), row.key.clone());
+        if round.restored.contains(&row.key) && from != *here {
+            node.postgres
+                .record_split([&from, here], row.deleted_us.unwrap_or(0))
+                .await?;
+        } else if round.deleted_elsewhere.contains(&row.key) {
+            deleted.insert(from, row);
+        }
+    }
+    // Older agents don't note where they have moved a row.
+    if deleted.is_empty() || !super::lacking(node).is_empty() {
+        return Ok(());
+    }
+    let rows: Vec<&Named> = deleted.values().copied().collect();
+    for peer in circle.nodes().into_iter().filter(|peer| *peer != node.id()) {
+        for (table, key, there, at_us) in provider(node, peer)?.moves(&rows).await? {
+            if let Some(row) = deleted.get(&(table, key))
+                && let Some(here) = row.moved_to.as_ref().filter(|here| **here != there)
+            {
+                node.postgres
+                    .record_split([here, &there], at_us.max(row.deleted_us.unwrap_or(0)))
+                    .await?;
+            }
+        }
+    }
+    Ok(())
+}

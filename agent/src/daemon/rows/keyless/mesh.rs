@@ -1,0 +1,146 @@
+//! A table without a key on all members, through their agents.
+
+use crate::daemon::rows::participants::Circle;
+use crate::daemon::rows::pressure;
+use crate::peer::{CheckAnswer, CheckAsk, KeylessAnswer, KeylessAsk};
+use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair, KeylessTable};
+use pgaa_core::rows::{Reason, RowValues};
+use pgaa_core::verify::{ComparisonFailure, rest_after};
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+/// Bytes of the orders in one call, unless it has only one: a request may have 4 MiB.
+const ORDER_BYTES: usize = 2 << 20;
+
+pub struct MemberTable<'a> {
+    circle: &'a Circle<'a>,
+    name: &'a str,
+    /// Without rests.
+    eager: bool,
+    shape: OnceLock<i64>,
+}
+
+impl<'a> MemberTable<'a> {
+    pub fn new(circle: &'a Circle<'a>, name: &'a str, eager: bool) -> MemberTable<'a> {
+        MemberTable {
+            circle,
+            name,
+            eager,
+            shape: OnceLock::new(),
+        }
+    }
+
+    /// What decides a repair.
+    pub fn reason(&self) -> Reason {
+        self.circle
+            .chosen()
+            .map_or(Reason::Majority, |_| Reason::Chosen)
+    }
+
+    pub async fn ask(
+        &self,
+        node: usize,
+        ask: KeylessAsk,
+    ) -> Result<KeylessAnswer, ComparisonFailure> {
+        let of = self.circle.nodes().get(node).copied();
+        let of = of.ok_or_else(|| ComparisonFailure("a node is no member".to_owned()))?;
+        let CheckAnswer::Keyless(answer) = self
+            .circle
+            .check(of, self.name, CheckAsk::Keyless(ask))
+            .await?
+        else {
+            return Err(self.circle.unfit(of));
+        };
+        Ok(answer)
+    }
+
+    async fn read(&self, node: usize, ask: KeylessAsk) -> Result<KeylessAnswer, ComparisonFailure> {
+        let clocks = &self.circle.node().clocks;
+        let began = clocks.mono();
+        let answer = self.ask(node, ask).await?;
+        if *self.shape.get_or_init(|| answer.shape) != answer.shape {
+            return Err(ComparisonFailure(format!(
+                "{} has other columns on some nodes; which: pgaa-agent status",
+                self.name
+            )));
+        }
+        if !self.eager && answer.next_page.is_some() {
+            tokio::time::sleep(rest_after(
+                clocks.mono().since(began),
+                pressure::of_processors(),
+            ))
+            .await;
+        }
+        Ok(answer)
+    }
+}
+
+impl KeylessTable for MemberTable<'_> {
+    fn nodes(&self) -> usize {
+        self.circle.nodes().len()
+    }
+
+    async fn buckets(
+        &self,
+        node: usize,
+        query: &BucketQuery,
+    ) -> Result<BTreeMap<u64, Bucket>, ComparisonFailure> {
+        let (mut buckets, mut next) = (BTreeMap::<u64, Bucket>::new(), Some(0));
+        while let Some(page) = next {
+            let part = self
+                .read(node, KeylessAsk::Buckets(query.clone(), page))
+                .await?;
+            for (id, bucket) in part.buckets {
+                buckets.entry(id).or_default().add(bucket);
+            }
+            next = part.next_page;
+        }
+        Ok(buckets)
+    }
+
+    async fn contents(
+        &self,
+        node: usize,
+        hashes: &[u64],
+    ) -> Result<BTreeMap<u64, RowValues>, ComparisonFailure> {
+        let (mut contents, mut next, mut bytes) = (BTreeMap::new(), Some(0), 0);
+        while let Some(page) = next.filter(|_| bytes < ORDER_BYTES) {
+            let part = self
+                .read(node, KeylessAsk::Contents(hashes.to_vec(), page))
+                .await?;
+            bytes += part.contents.values().map(size).sum::<usize>();
+            contents.extend(part.contents);
+            next = part.next_page;
+        }
+        Ok(contents)
+    }
+
+    async fn repair(
+        &self,
+        node: usize,
+        mut orders: Vec<CountRepair>,
+    ) -> Result<(), ComparisonFailure> {
+        while !orders.is_empty() {
+            let mut bytes = 0;
+            let fitting = orders.iter().take_while(|order| {
+                bytes += size(&order.values);
+                bytes < ORDER_BYTES
+            });
+            let batch = orders.drain(..fitting.count().max(1)).collect();
+            self.ask(node, KeylessAsk::Repair(batch, self.reason().to_string()))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn fence(&self) -> Result<(), ComparisonFailure> {
+        self.circle.fence().await
+    }
+}
+
+/// About the bytes of a row in a message.
+fn size(row: &RowValues) -> usize {
+    row.iter()
+        .map(|(name, value)| 16 + name.len() + value.as_ref().map_or(0, String::len))
+        .sum()
+}

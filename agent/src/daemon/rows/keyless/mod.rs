@@ -1,0 +1,111 @@
+//! Tables whose differences the row check can't decide: see `docs/design/row-changes.md`.
+
+mod mesh;
+mod report;
+mod unverified;
+
+pub use report::verify;
+pub use unverified::{announce, findings, queue};
+
+use super::participants::Circle;
+use crate::daemon::state::agent::Node;
+use crate::peer::{KeylessAnswer, KeylessAsk};
+use anyhow::anyhow;
+use pgaa_core::life::Stage;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Between two checks for work.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// A failure that lasts longer shows in `status`.
+const FAILING_MAX: Duration = Duration::from_secs(30);
+
+/// This node's part of another's comparison or repair.
+pub async fn answer(node: &Node, table: &str, ask: KeylessAsk) -> anyhow::Result<KeylessAnswer> {
+    let sql = &node.postgres;
+    let mut answer = KeylessAnswer::default();
+    match ask {
+        KeylessAsk::Buckets(query, page) => {
+            // A change that has arrived must not count as a difference.
+            if page == 0 && sql.newest_unapplied().await?.is_some() {
+                sql.settle_unapplied(None).await?;
+            }
+            let part = sql.buckets(table, &query, page).await?;
+            (answer.shape, answer.next_page, answer.buckets) =
+                (part.shape, part.next_page, part.found);
+        }
+        KeylessAsk::Contents(hashes, page) => {
+            let part = sql.contents(table, hashes, page).await?;
+            (answer.shape, answer.next_page, answer.contents) =
+                (part.shape, part.next_page, part.found);
+        }
+        KeylessAsk::Repair(orders, rule) => sql.repair_counts(table, &orders, &rule).await?,
+        KeylessAsk::Differs(differs) => {
+            if differs || sql.needs_choice(table).await? {
+                sql.mark_unverified(table, differs).await?;
+                unverified::publish(node).await?;
+            }
+        }
+    }
+    Ok(answer)
+}
+
+/// For as long as the agent runs. A long comparison delays no change.
+pub async fn run(node: Arc<Node>) {
+    let schedule = unverified::Schedule::default();
+    tokio::join!(
+        repeat(&node, "changes that found no row", || settle_unapplied(
+            &node
+        )),
+        repeat(&node, "tables that may differ", || schedule
+            .compare_due(&node)),
+    );
+}
+
+async fn repeat<F: Future<Output = anyhow::Result<()>>>(
+    node: &Node,
+    subject: &str,
+    work: impl Fn() -> F,
+) {
+    let mut succeeded = node.clocks.mono();
+    loop {
+        node.clocks.pulse(PERIOD).await;
+        let ready = *node.migrated.borrow() && node.knowledge.life().stage == Stage::Ready;
+        let done = if ready { work().await } else { Ok(()) };
+        let now = node.clocks.mono();
+        node.rows.send_if_modified(|view| match done {
+            Ok(()) => {
+                succeeded = now;
+                view.delayed.remove(subject).is_some()
+            }
+            Err(error) => {
+                now.since(succeeded) > FAILING_MAX
+                    && view
+                        .delayed
+                        .insert(subject.to_owned(), format!("{error:#}"))
+                        .is_none()
+            }
+        });
+    }
+}
+
+/// Behind a fence of all members, every row has arrived that an earlier change can have meant.
+async fn settle_unapplied(node: &Arc<Node>) -> anyhow::Result<()> {
+    let Some(newest) = node.postgres.newest_unapplied().await? else {
+        return Ok(());
+    };
+    let (circle, _) = Circle::gather(node);
+    let fenced = circle.fence().await;
+    let complete =
+        fenced.is_ok() && circle.nodes().contains(&node.id()) && circle.silent().is_empty();
+    let began = node.clocks.mono();
+    node.postgres
+        .settle_unapplied(complete.then_some(newest))
+        .await?;
+    if !complete {
+        // The same changes may fail until a member is back.
+        tokio::time::sleep(4 * node.clocks.mono().since(began)).await;
+    }
+    fenced.map_err(|failure| anyhow!("{failure}"))
+}

@@ -1,0 +1,98 @@
+//! `verify` of a table without a key.
+
+use super::mesh::MemberTable;
+use crate::daemon::rows::participants::Circle;
+use pgaa_core::keyless::{CountedRows, compare, contents, repair, right_count};
+use pgaa_core::rows::RowValues;
+use pgaa_core::verify::{
+    ComparisonFailure, Difference, Key, RepairMode, SUSPECTS_MAX, TableReport, Verdict,
+};
+use std::collections::BTreeMap;
+
+/// Characters of a value that the report shows.
+const SHOWN_MAX: usize = 40;
+
+/// Compares the table, and repairs it for as long as that makes progress.
+pub async fn verify(
+    circle: &Circle<'_>,
+    name: &str,
+    eager: bool,
+    mode: RepairMode,
+) -> Result<TableReport, ComparisonFailure> {
+    let table = MemberTable::new(circle, name, eager);
+    let mut counted = compare(&table).await?;
+    let listed: BTreeMap<_, _> = counted
+        .different
+        .clone()
+        .into_iter()
+        .take(SUSPECTS_MAX)
+        .collect();
+    let mut report = describe(name, &counted, &listed, &contents(&table, &listed).await?);
+    let mut repaired = 0;
+    while mode == RepairMode::On && !counted.different.is_empty() {
+        repair(&table, &counted.different, circle.chosen()).await?;
+        let before = std::mem::replace(&mut counted, compare(&table).await?);
+        let progress = before
+            .different
+            .keys()
+            .filter(|hash| !counted.different.contains_key(hash))
+            .count();
+        repaired += progress;
+        if progress == 0 || !before.cut_short && counted.different.len() >= before.different.len() {
+            break;
+        }
+    }
+    for (row, (hash, counts)) in report.different.iter_mut().zip(&listed) {
+        row.repaired = !counted.different.contains_key(hash);
+        repaired = repaired.saturating_sub(row.repaired.into());
+        row.ruling =
+            (mode != RepairMode::Off).then(|| match right_count(counts, circle.chosen()) {
+                Some(count) => format!("{count} of this row: {}", table.reason()),
+                None => "no majority: choose a node with --from".to_owned(),
+            });
+    }
+    report.repaired_unlisted = repaired as u64;
+    report.cut_short = counted.cut_short
+        || counted
+            .different
+            .keys()
+            .any(|hash| !listed.contains_key(hash));
+    Ok(report)
+}
+
+/// A row's values stand in the place of its key. Nodes that have it equally often get the same letter.
+fn describe(
+    name: &str,
+    counted: &CountedRows,
+    listed: &BTreeMap<u64, Vec<u64>>,
+    values: &BTreeMap<u64, RowValues>,
+) -> TableReport {
+    let key = |hash: &u64| -> Key {
+        let shown = |(name, value): (&String, &Option<String>)| {
+            format!("{name}={:.SHOWN_MAX$}", value.as_deref().unwrap_or("NULL"))
+        };
+        values.get(hash).map_or_else(
+            || vec![format!("hash {hash:x}")],
+            |row| row.iter().map(shown).collect(),
+        )
+    };
+    let different = listed.iter().map(|(hash, counts)| Difference {
+        key: key(hash),
+        held: counts
+            .iter()
+            .map(|count| (*count > 0).then_some([count.cast_signed(), 0]))
+            .collect(),
+    });
+    let verdict = Verdict {
+        rows: counted.rows,
+        different: different.collect(),
+        undecided: counted
+            .undecided
+            .iter()
+            .take(SUSPECTS_MAX)
+            .map(key)
+            .collect(),
+        cut_short: counted.cut_short,
+    };
+    TableReport::compared(name, verdict)
+}

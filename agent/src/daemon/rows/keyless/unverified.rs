@@ -1,0 +1,179 @@
+//! Compares the tables of `pgaa.unverified_table` until they are equal, and reports those that differ. Repairs none.
+
+use super::mesh::MemberTable;
+use crate::daemon::rows::participants::Circle;
+use crate::daemon::rows::verify;
+use crate::daemon::state::agent::Node;
+use crate::peer::KeylessAsk;
+use crate::postgres::UnverifiedTable;
+use anyhow::{anyhow, ensure};
+use pgaa_core::keyless::compare;
+use pgaa_core::rows::{NamedBy, Suspect};
+use pgaa_core::status::{Finding, Health};
+use pgaa_core::time::Mono;
+use pgaa_core::verify::ComparisonFailure;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::sync::Mutex;
+
+/// A table that differs is compared again after this many times the duration of its comparison: somebody may have
+/// corrected it by hand.
+const REST_FACTOR: u32 = 20;
+
+/// But not sooner than this, unless it is queued again.
+const REST_MIN: Duration = Duration::from_secs(15);
+
+/// The last comparison of each table.
+#[derive(Default)]
+pub struct Schedule(Mutex<BTreeMap<String, LastComparison>>);
+
+struct LastComparison {
+    queued_at: SystemTime,
+    ended: Mono,
+    took: Duration,
+    failure: Option<String>,
+}
+
+impl LastComparison {
+    fn rest(&self, table: &UnverifiedTable) -> Duration {
+        match self.queued_at == table.queued_at && self.failure.is_none() {
+            true => REST_MIN.max(REST_FACTOR * self.took),
+            false => self.took,
+        }
+    }
+}
+
+impl Schedule {
+    /// Fails if the last comparison of any table has.
+    pub async fn compare_due(&self, node: &Arc<Node>) -> anyhow::Result<()> {
+        let (mut last, tables) = (self.0.lock().await, publish(node).await?);
+        last.retain(|name, _| tables.iter().any(|table| table.name == *name));
+        for table in tables {
+            let began = node.clocks.mono();
+            if last
+                .get(&table.name)
+                .is_some_and(|last| began.since(last.ended) < last.rest(&table))
+            {
+                continue;
+            }
+            let failure = check(node, &table)
+                .await
+                .err()
+                .map(|error| format!("{}: {error:#}", table.name));
+            let ended = node.clocks.mono();
+            last.insert(
+                table.name,
+                LastComparison {
+                    queued_at: table.queued_at,
+                    ended,
+                    took: ended.since(began),
+                    failure,
+                },
+            );
+        }
+        last.values()
+            .find_map(|last| last.failure.as_ref())
+            .map_or(Ok(()), |why| Err(anyhow!("{why}")))
+    }
+}
+
+async fn check(node: &Arc<Node>, table: &UnverifiedTable) -> anyhow::Result<()> {
+    let (circle, left_out) = Circle::gather(node);
+    ensure!(
+        circle.silent().is_empty() && circle.nodes().contains(&node.id()),
+        "{}",
+        left_out.join("; ")
+    );
+    let compared = if node.postgres.is_keyless(&table.name).await? {
+        let counted = compare(&MemberTable::new(&circle, &table.name, false)).await;
+        counted.map(|found| {
+            (
+                !found.different.is_empty(),
+                found.cut_short || !found.undecided.is_empty(),
+            )
+        })
+    } else if table.needs_choice {
+        let verdict = verify::only_compare(&circle, &table.name).await;
+        verdict.map(|found| {
+            (
+                !found.different.is_empty(),
+                found.cut_short || !found.undecided.is_empty(),
+            )
+        })
+    } else {
+        // It has got a key since, so the row check can decide.
+        node.postgres
+            .name_suspects(&[Suspect::whole(&table.name, NamedBy::Verify)])
+            .await?;
+        node.rows_named.notify_one();
+        Ok((false, false))
+    };
+    let (differs, open) = compared.map_err(|failure| anyhow!("{failure}"))?;
+    if differs {
+        return announce(&circle, &table.name, true)
+            .await
+            .map_err(|failure| anyhow!("{failure}"));
+    }
+    ensure!(!open, "its rows change too fast to be compared");
+    Ok(node.postgres.clear_unverified(table).await?)
+}
+
+/// Tells all members that a table differs, or that those which believe so should compare it again.
+pub async fn announce(
+    circle: &Circle<'_>,
+    name: &str,
+    differs: bool,
+) -> Result<(), ComparisonFailure> {
+    let table = MemberTable::new(circle, name, true);
+    for node in 0..circle.nodes().len() {
+        table.ask(node, KeylessAsk::Differs(differs)).await?;
+    }
+    Ok(())
+}
+
+/// Adds a table to the list.
+pub async fn queue(node: &Node, table: &str) -> anyhow::Result<()> {
+    node.postgres.mark_unverified(table, false).await?;
+    publish(node).await.map(drop)
+}
+
+/// Reads the list, and shows it in `status`.
+pub async fn publish(node: &Node) -> anyhow::Result<Vec<UnverifiedTable>> {
+    let tables = node.postgres.unverified_tables().await?;
+    let names = |differs| -> BTreeSet<String> {
+        tables
+            .iter()
+            .filter(|table| table.differs == differs)
+            .map(|table| table.name.clone())
+            .collect()
+    };
+    let (diverged, unverified) = (names(true), names(false));
+    let changed = node.rows.send_if_modified(|view| {
+        let changed = (&view.diverged, &view.unverified) != (&diverged, &unverified);
+        (view.diverged, view.unverified) = (diverged, unverified);
+        changed
+    });
+    if changed {
+        node.knowledge.changed.notify_one();
+    }
+    Ok(tables)
+}
+
+/// Tables that differ, and work that fails.
+pub fn findings(node: &Node) -> Vec<Finding> {
+    let view = node.rows.borrow();
+    let diverged = view.diverged.iter().map(|table| Finding {
+        severity: Health::Degraded,
+        code: "table_diverged".to_owned(),
+        text: format!("{table} has different rows on the nodes. See them with pgaa-agent verify, and choose the node that is right"),
+        command: format!("pgaa-agent verify --repair --from NODE '{}'", table.replace('\'', r"'\''")),
+    });
+    let delayed = view.delayed.iter().map(|(subject, why)| Finding {
+        severity: Health::Degraded,
+        code: "rows_unchecked".to_owned(),
+        text: format!("{subject} can't be checked: {why}"),
+        command: "pgaa-agent topology".to_owned(),
+    });
+    diverged.chain(delayed).collect()
+}

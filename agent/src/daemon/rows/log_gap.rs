@@ -1,0 +1,13 @@
+//! Ends the warning about a gap in the server's log.
+
+use crate::daemon::state::agent::Node;
+use std::time::Duration;
+
+/// All tables were compared and found equal, which took so long; or, without that, all that were
+/// named: what a gap in the log has left unnamed before doesn't matter any more.
+pub async fn close_gap(node: &Node, took: Option<Duration>) -> anyhow::Result<()> {
+    if node.postgres.close_log_gap(took).await? {
+        node.conflicts.send_modify(|report| report.gap = None);
+    }
+    Ok(())
+}

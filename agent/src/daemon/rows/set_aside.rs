@@ -1,0 +1,48 @@
+//! Tells which rows a schema change of another node has taken away here, because its author didn't know them.
+
+use crate::daemon::state::agent::Node;
+use crate::events::Severity;
+use crate::postgres::SqlError;
+use pgaa_core::status::{Finding, Health};
+
+/// Tells of those behind the last ones. What was there before the agent started is no news.
+pub async fn tell(node: &Node, last: &mut Option<i64>) -> Result<(), SqlError> {
+    let (tables, newest) = node.postgres.rows_taken_away(last.unwrap_or(0)).await?;
+    let news = last.replace(newest).is_some();
+    for (table, count) in tables.into_iter().filter(|_| news) {
+        let text = format!(
+            "{count} rows of {table} that this node has written meanwhile don't fit a schema change of another node, \
+             or went with their table: select * from pgaa.repairs"
+        );
+        node.event(Severity::Warning, "rows_set_aside", text);
+    }
+    let waiting = node.postgres.rows_kept_aside().await?;
+    node.rows_aside.send_replace(waiting);
+    Ok(())
+}
+
+/// Removes from `status` what people have deleted from the list.
+pub async fn look(node: &Node) -> Result<(), SqlError> {
+    if !node.rows_aside.borrow().is_empty() {
+        let waiting = node.postgres.rows_kept_aside().await?;
+        node.rows_aside.send_replace(waiting);
+    }
+    Ok(())
+}
+
+/// What `status` says of them.
+pub fn findings(node: &Node) -> Vec<Finding> {
+    let waiting = node.rows_aside.borrow();
+    let finding = |(table, count): &(String, i64)| Finding {
+        severity: Health::Degraded,
+        code: "rows_set_aside".to_owned(),
+        text: format!(
+            "rows that were written here to {table} ({count}) don't fit a schema change that another \
+             node made meanwhile. They are in no table any more, but in pgaa.repairs of this node"
+        ),
+        command: "select * from pgaa.repairs where rule ~ 'excludes it'; insert what you need, \
+                  corrected, and delete it there"
+            .to_owned(),
+    };
+    waiting.iter().map(finding).collect()
+}

@@ -1,0 +1,553 @@
+//! Comparing tables on all members, for an operator, and this node's part of another's
+//! comparison. The choices are made in `pgaa_core::verify`.
+
+use super::checkpoint::{Kept, OnItsOwn, broken_off};
+use super::participants::Circle;
+use crate::daemon::state::agent::Node;
+use crate::daemon::state::progress::Course;
+use crate::events::Severity;
+use crate::peer::{CompareAnswer, CompareAsk};
+use crate::postgres::{Flush, Named};
+use futures_util::future::join_all;
+use log::warn;
+use pgaa_core::ids::NodeId;
+use pgaa_core::status::SCHEMA_VERSION;
+use pgaa_core::time::Mono;
+use pgaa_core::verify::{
+    ComparisonFailure, ComparisonProgress, ComparisonReport, ComparisonRequest, ComparisonResult,
+    Digest, Key, News, Range, RepairMode, RowHash, TableReport, Tables, UncomparedReport, Verdict,
+    rest_after, verify,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+/// How much news may wait for a reader who is slow; progress beyond that is not told.
+const NEWS_MAX: usize = 64;
+
+/// How often the progress is told.
+const TELL_EVERY: Duration = Duration::from_millis(200);
+
+/// This node's part of a comparison.
+pub async fn answer(node: &Node, table: &str, ask: CompareAsk) -> anyhow::Result<CompareAnswer> {
+    let sql = &node.postgres;
+    Ok(match ask {
+        CompareAsk::Digest(range) => {
+            let (shape, digest) = sql.digest(table, &range).await?;
+            CompareAnswer::Digest(shape, digest)
+        }
+        CompareAsk::Bound(range, step) => {
+            CompareAnswer::Bound(sql.bound(table, &range, step).await?)
+        }
+        CompareAsk::Rows(range) => CompareAnswer::Rows(sql.hashed_rows(table, &range).await?),
+        CompareAsk::Look(keys) => CompareAnswer::Rows(sql.hashed_keys(table, &keys).await?),
+        CompareAsk::Beat => {
+            let number = node.beat(Flush::Now).await?;
+            sql.note_fence();
+            CompareAnswer::Beat(number)
+        }
+        CompareAsk::Heartbeats => {
+            let heartbeats = sql.heartbeats().await?.into_iter();
+            CompareAnswer::Heartbeats(
+                heartbeats
+                    .map(|(node, (_, number))| (node, number))
+                    .collect(),
+            )
+        }
+        CompareAsk::Pieces(tables, after) => {
+            CompareAnswer::Pieces(sql.pieces(&tables, after.as_ref()).await?)
+        }
+        CompareAsk::Definitions(pieces, characters) => {
+            CompareAnswer::Definitions(sql.definitions(&pieces, characters).await?)
+        }
+        CompareAsk::Orphans(range) => CompareAnswer::Orphans(sql.orphans_in(table, &range).await?),
+        CompareAsk::Unreplicated => CompareAnswer::Unreplicated(sql.unreplicated().await?),
+        CompareAsk::OrphansAmong(keys) => CompareAnswer::Orphans(sql.orphans(table, &keys).await?),
+    })
+}
+
+/// Compares tables, and repairs them where that is wished. Ends when nobody reads the news any more,
+/// and can be gone on with then.
+pub fn start(node: &Arc<Node>, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<News>> {
+    let before = wish.resume.then(|| broken_off(node)).transpose()?;
+    if let Some(name) = &wish.from {
+        let named = Circle::gather(node)
+            .0
+            .names()
+            .iter()
+            .filter(|one| *one == name)
+            .count();
+        anyhow::ensure!(
+            named == 1,
+            "{name} is not the name of one member that answers: pgaa-agent node list"
+        );
+    }
+    let (news, reader) = mpsc::channel(NEWS_MAX);
+    let node = Arc::clone(node);
+    tokio::spawn(async move {
+        let closed = news.clone();
+        tokio::select! {
+            () = compare_all(&node, (wish, before), &news) => {}
+            () = closed.closed() => {}
+        }
+    });
+    Ok(reader)
+}
+
+async fn compare_all(
+    node: &Arc<Node>,
+    (wish, before): (ComparisonRequest, Option<Course>),
+    news: &mpsc::Sender<News>,
+) {
+    let (mut circle, left_out) = Circle::gather(node);
+    let at_once = before.is_none();
+    let wish = before.as_ref().map_or(wish, |before| before.wish.clone());
+    if let Some(name) = &wish.from {
+        circle.choose(name);
+    }
+    let kept = match before {
+        Some(course) => Kept::go_on(node, course),
+        None => Kept::begin(node, wish.clone(), circle.nodes()),
+    };
+    let names = circle.names();
+    let (structure, tables) = tokio::join!(
+        super::structure::compare(&circle, &wish.tables),
+        each_table((&circle, &left_out), (&kept, &wish), news)
+    );
+    // Behind what was repaired.
+    let compared: Vec<String> = tables.iter().map(|table| table.table.clone()).collect();
+    let known = circle.node().status.borrow().tables.replicated.clone();
+    let compared: Vec<String> = compared.into_iter().filter(|t| known.contains(t)).collect();
+    let orphans = super::orphans::look(&circle, &compared, wish.eager).await;
+    let uncompared = match wish.tables.is_empty() {
+        true => Some(uncompared(&circle).await),
+        false => None,
+    };
+    let report = ComparisonReport {
+        schema_version: SCHEMA_VERSION,
+        nodes: names,
+        left_out,
+        tables,
+        took_ms: kept.took_ms(),
+        structure: Some(structure),
+        orphans: Some(orphans),
+        uncompared,
+        resumable: kept.close(),
+    };
+    if report.finding() == ComparisonResult::Different && wish.repair_mode != RepairMode::On {
+        let rows: usize = report.tables.iter().map(|t| t.different.len()).sum();
+        let text =
+            format!("a comparison of all nodes found {rows} rows that differ: pgaa-agent verify");
+        node.event(Severity::Critical, "rows_differ", text);
+    }
+    // One that goes on says nothing of what came apart in its earlier part since.
+    let whole = at_once && wish.tables.is_empty() && report.left_out.is_empty();
+    let mut found = report.tables.iter().map(TableReport::finding);
+    if whole && found.all(|one| one == ComparisonResult::Equal) {
+        let took = Duration::from_millis(report.took_ms);
+        if let Err(error) = super::log_gap::close_gap(node, Some(took)).await {
+            warn!("the gap in the log stays noted: {error:#}");
+        }
+    }
+    // Whoever asked has gone: the event stays.
+    let _ = news.send(News::Report(Box::new(report))).await;
+}
+
+/// What a comparison of everything leaves out, because it isn't replicated.
+async fn uncompared(circle: &Circle<'_>) -> UncomparedReport {
+    let asked = circle.nodes().into_iter().map(async |of| {
+        let answer = circle.compare(of, "", CompareAsk::Unreplicated).await;
+        let answer = answer.map_err(|failure| failure.to_string())?;
+        let CompareAnswer::Unreplicated(found) = answer else {
+            return Err(circle.unfit(of).to_string());
+        };
+        Ok(found)
+    });
+    let mut report = UncomparedReport::of(join_all(asked).await);
+    let status = circle.node().status.borrow().clone();
+    report.waiting.clone_from(&status.tables.waiting);
+    report
+}
+
+async fn each_table(
+    (circle, left_out): (&Circle<'_>, &[String]),
+    (kept, wish): (&Kept<'_>, &ComparisonRequest),
+    news: &mpsc::Sender<News>,
+) -> Vec<TableReport> {
+    let chosen = choose(circle.node(), &wish.tables);
+    let count = chosen.len();
+    let mut tables = Vec::with_capacity(count);
+    for (place, table) in chosen.into_iter().enumerate() {
+        let report = match table {
+            Ok(name) => {
+                let place = (place + 1, count, news);
+                one_table((circle, left_out), (kept, wish), &name, place).await
+            }
+            Err((name, why)) => TableReport::failed(&name, why),
+        };
+        tables.push(report);
+    }
+    tables
+}
+
+/// Compares one table, from where it was broken off.
+async fn one_table(
+    (circle, left_out): (&Circle<'_>, &[String]),
+    (kept, wish): (&Kept<'_>, &ComparisonRequest),
+    name: &str,
+    place: (usize, usize, &mpsc::Sender<News>),
+) -> TableReport {
+    if let Some(report) = kept.finished(name) {
+        return report;
+    }
+    let node = circle.node();
+    let kind = tokio::try_join!(
+        node.postgres.is_keyless(name),
+        node.postgres.needs_choice(name)
+    );
+    let (keyless, needs_choice) = match kind {
+        Ok(kind) => kind,
+        Err(error) => return TableReport::failed(name, error.to_string()),
+    };
+    let refusal = match (&wish.from, circle.chosen()) {
+        (Some(from), None) => Some(format!("{from} is no member that answers")),
+        (None, _) if needs_choice => Some("choose the node that is right with --from".to_owned()),
+        _ => (keyless && !left_out.is_empty()).then(|| left_out.join("; ")),
+    };
+    let mode = refusal
+        .as_ref()
+        .map_or(wish.repair_mode, |_| RepairMode::Off);
+    let mut report = match keyless {
+        true => super::keyless::verify(circle, name, wish.eager, mode)
+            .await
+            .unwrap_or_else(|failure| TableReport::failed(name, failure.to_string())),
+        false => keyed_table((circle, left_out), (kept, wish), (name, mode), place).await,
+    };
+    if mode != wish.repair_mode {
+        report
+            .different
+            .iter_mut()
+            .for_each(|row| row.ruling.clone_from(&refusal));
+    }
+    node.rows.send_if_modified(|view| match report.finding() {
+        ComparisonResult::Different => !needs_choice && view.differing.insert(name.to_owned()),
+        ComparisonResult::Equal => left_out.is_empty() && view.differing.remove(name),
+        ComparisonResult::Open => false,
+    });
+    if needs_choice
+        && report.finding() == ComparisonResult::Equal
+        && let Err(failure) = super::keyless::announce(circle, name, false).await
+    {
+        warn!("some members notice later that {name} is equal: {failure}");
+    }
+    kept.finish(&report);
+    report
+}
+
+async fn keyed_table(
+    (circle, left_out): (&Circle<'_>, &[String]),
+    (kept, wish): (&Kept<'_>, &ComparisonRequest),
+    (name, mode): (&str, RepairMode),
+    place: (usize, usize, &mpsc::Sender<News>),
+) -> TableReport {
+    let repaired = AtomicUsize::new(0);
+    let compared = match kept.parted(circle) {
+        Some(why) => Err(ComparisonFailure(why)),
+        None => {
+            let note = |shape, done: &ComparisonProgress| kept.note(name, shape, done);
+            let mut host = MemberTables::new(circle, wish.eager, place, &note);
+            if mode == RepairMode::On && circle.silent().is_empty() {
+                host.overflow = Overflow::Repair(&repaired);
+            }
+            let first = verify(&host, name, &mut kept.part(name).await).await;
+            // Only another pass shows what the batches have left.
+            if first.is_ok() && host.drained.swap(0, Ordering::Relaxed) > 0 {
+                host.overflow = Overflow::Stop;
+                verify(&host, name, &mut ComparisonProgress::default()).await
+            } else {
+                first
+            }
+        }
+    };
+    let mut report = match compared {
+        Ok(verdict) => TableReport::compared(name, verdict),
+        Err(failure) => TableReport::failed(name, failure.to_string()),
+    };
+    report.repaired_unlisted = repaired.into_inner() as u64;
+    super::check::treat(circle.node(), (circle, left_out), &mut report, mode).await;
+    report
+}
+
+/// Compares a table that has a key, and queues no row.
+pub async fn only_compare(circle: &Circle<'_>, table: &str) -> Result<Verdict, ComparisonFailure> {
+    let (news, _) = mpsc::channel(1);
+    let host = MemberTables::new(circle, false, (1, 1, &news), &|_, _| ());
+    circle.fence().await?;
+    verify(&host, table, &mut ComparisonProgress::default()).await
+}
+
+/// Compares a table as a whole, of this node's own accord, from where it was broken off.
+pub async fn on_its_own(circle: &Circle<'_>, queued: &Named) -> Result<Verdict, ComparisonFailure> {
+    // Nobody reads the news.
+    let (news, _) = mpsc::channel(1);
+    let table = &queued.table;
+    let own = OnItsOwn::new(circle, table, queued.named_us());
+    let note = |shape, done: &ComparisonProgress| own.note(shape, done, false);
+    let mut host = MemberTables::new(circle, false, (1, 1, &news), &note);
+    host.overflow = Overflow::Queue(queued);
+    let mut done = own.part().await;
+    let compared = verify(&host, table, &mut done).await;
+    match (&compared, *held(&host.shape)) {
+        (Ok(_), _) => own.close(),
+        (Err(_), Some(shape)) => own.note(shape, &done, true),
+        (Err(_), None) => {}
+    }
+    compared
+}
+
+/// The tables by the names that an operator gave: with or without the schema.
+fn choose(node: &Node, wanted: &[String]) -> Vec<Result<String, (String, String)>> {
+    let replicated = node.status.borrow().tables.replicated.clone();
+    if wanted.is_empty() {
+        return replicated.into_iter().map(Ok).collect();
+    }
+    let named = |name: &String| {
+        let bare = |table: &&String| {
+            let table = table
+                .rsplit_once('.')
+                .map_or(table.as_str(), |(_, bare)| bare);
+            table == name.as_str()
+        };
+        let exact = replicated.iter().find(|table| *table == name);
+        let mut bares = replicated.iter().filter(bare);
+        match (exact, bares.next(), bares.next()) {
+            (Some(table), _, _) | (None, Some(table), None) => Ok(table.clone()),
+            (None, Some(_), Some(_)) => {
+                let why = "several schemas have a table of that name: name it with its schema";
+                Err((name.clone(), why.to_owned()))
+            }
+            (None, None, _) => {
+                let why = "is not replicated; which tables are, and why others are not: \
+                           pgaa-agent status";
+                Err((name.clone(), why.to_owned()))
+            }
+        }
+    };
+    wanted.iter().map(named).collect()
+}
+
+/// What becomes of differing rows when they are too many to keep.
+enum Overflow<'a> {
+    /// The comparison ends.
+    Stop,
+    /// They are repaired at once, and counted.
+    Repair(&'a AtomicUsize),
+    /// They are queued, in the place of this table.
+    Queue(&'a Named),
+}
+
+/// The members, as a comparison of one table sees them.
+struct MemberTables<'a> {
+    node: &'a Arc<Node>,
+    circle: &'a Circle<'a>,
+    eager: bool,
+    overflow: Overflow<'a>,
+    /// How many rows have overflowed.
+    drained: AtomicUsize,
+    /// How many were compared.
+    rows: AtomicU64,
+    number: usize,
+    count: usize,
+    news: &'a mpsc::Sender<News>,
+    /// What the table looks like here.
+    shape: Mutex<Option<i64>>,
+    rested: Mutex<Mono>,
+    told: Mutex<Option<Mono>>,
+    /// Keeps how far it has come, by what the table looks like.
+    note: &'a (dyn Fn(i64, &ComparisonProgress) + Sync),
+}
+
+fn held<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl<'a> MemberTables<'a> {
+    /// What is compared is told to `news`, as table `number` of `count`; with `eager` there are no
+    /// rests. `note` keeps how far it has come.
+    fn new(
+        circle: &'a Circle<'a>,
+        eager: bool,
+        (number, count, news): (usize, usize, &'a mpsc::Sender<News>),
+        note: &'a (dyn Fn(i64, &ComparisonProgress) + Sync),
+    ) -> MemberTables<'a> {
+        let node = circle.node();
+        MemberTables {
+            node,
+            circle,
+            eager,
+            overflow: Overflow::Stop,
+            drained: AtomicUsize::new(0),
+            rows: AtomicU64::new(0),
+            number,
+            count,
+            news,
+            shape: Mutex::new(None),
+            rested: Mutex::new(node.clocks.mono()),
+            told: Mutex::new(None),
+            note,
+        }
+    }
+
+    fn report_progress(&self, table: &str, suspects: usize) {
+        let now = self.node.clocks.mono();
+        let mut told = held(&self.told);
+        if told.is_some_and(|told| now.since(told) < TELL_EVERY) {
+            return;
+        }
+        *told = Some(now);
+        let drained = self.drained.load(Ordering::Relaxed);
+        // Who reads slowly sees fewer lines.
+        let _ = self.news.try_send(News::Progress {
+            table: table.to_owned(),
+            number: self.number,
+            tables: self.count,
+            rows: self.rows.load(Ordering::Relaxed).max(drained as u64),
+            suspects: suspects + drained,
+        });
+    }
+
+    /// Do all that are compared have the same columns and key?
+    fn fits(&self, of: NodeId, table: &str, shape: i64) -> Result<(), ComparisonFailure> {
+        let mut known = held(&self.shape);
+        if *known.get_or_insert(shape) == shape {
+            return Ok(());
+        }
+        Err(ComparisonFailure(format!(
+            "{table} has other columns, or another key, on {}; which: pgaa-agent status",
+            self.circle.name(of)
+        )))
+    }
+}
+
+impl Tables for MemberTables<'_> {
+    fn me(&self) -> NodeId {
+        self.node.id()
+    }
+
+    fn nodes(&self) -> Vec<NodeId> {
+        self.circle.nodes()
+    }
+
+    async fn digest(
+        &self,
+        of: NodeId,
+        table: &str,
+        range: &Range,
+    ) -> Result<Digest, ComparisonFailure> {
+        let CompareAnswer::Digest(shape, digest) = self
+            .circle
+            .compare(of, table, CompareAsk::Digest(range.clone()))
+            .await?
+        else {
+            return Err(self.circle.unfit(of));
+        };
+        self.fits(of, table, shape)?;
+        Ok(digest)
+    }
+
+    async fn bound(
+        &self,
+        of: NodeId,
+        table: &str,
+        range: &Range,
+        step: u64,
+    ) -> Result<Option<Key>, ComparisonFailure> {
+        let ask = CompareAsk::Bound(range.clone(), step);
+        let CompareAnswer::Bound(bound) = self.circle.compare(of, table, ask).await? else {
+            return Err(self.circle.unfit(of));
+        };
+        Ok(bound)
+    }
+
+    async fn rows(
+        &self,
+        of: NodeId,
+        table: &str,
+        range: &Range,
+    ) -> Result<BTreeMap<Key, RowHash>, ComparisonFailure> {
+        let CompareAnswer::Rows(rows) = self
+            .circle
+            .compare(of, table, CompareAsk::Rows(range.clone()))
+            .await?
+        else {
+            return Err(self.circle.unfit(of));
+        };
+        Ok(rows)
+    }
+
+    async fn look(
+        &self,
+        of: NodeId,
+        table: &str,
+        keys: &[Key],
+    ) -> Result<BTreeMap<Key, RowHash>, ComparisonFailure> {
+        let CompareAnswer::Rows(rows) = self
+            .circle
+            .compare(of, table, CompareAsk::Look(keys.to_vec()))
+            .await?
+        else {
+            return Err(self.circle.unfit(of));
+        };
+        Ok(rows)
+    }
+
+    async fn drain(
+        &self,
+        table: &str,
+        suspects: &mut BTreeSet<Key>,
+    ) -> Result<(), ComparisonFailure> {
+        let keys: Vec<Key> = suspects.iter().cloned().collect();
+        match self.overflow {
+            Overflow::Stop => return Ok(()),
+            Overflow::Repair(repaired) => {
+                let count = super::check::repair_batch(self.circle, table, keys).await?;
+                repaired.fetch_add(count, Ordering::Relaxed);
+            }
+            Overflow::Queue(whole) => {
+                let queued = super::check::queue_differing(self.node, whole, keys).await;
+                queued.map_err(|error| ComparisonFailure(error.to_string()))?;
+            }
+        }
+        self.drained
+            .fetch_add(std::mem::take(suspects).len(), Ordering::Relaxed);
+        // Only comparing earns a rest.
+        *held(&self.rested) = self.node.clocks.mono();
+        self.report_progress(table, 0);
+        Ok(())
+    }
+
+    async fn fence(&self) -> Result<(), ComparisonFailure> {
+        self.circle.fence().await
+    }
+
+    async fn rest(&self) {
+        crate::failpoint::reached("range_compared").await;
+        let now = self.node.clocks.mono();
+        let worked = now.since(*held(&self.rested));
+        if !self.eager {
+            sleep(rest_after(worked, super::pressure::of_processors())).await;
+        }
+        *held(&self.rested) = self.node.clocks.mono();
+    }
+
+    fn compared(&self, table: &str, done: &ComparisonProgress) {
+        if let Some(shape) = *held(&self.shape) {
+            (self.note)(shape, done);
+        }
+        self.rows.store(done.rows, Ordering::Relaxed);
+        self.report_progress(table, done.suspects.len());
+    }
+}

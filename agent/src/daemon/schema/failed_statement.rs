@@ -1,0 +1,92 @@
+//! The way out when a statement of another node can't run here: this node is copied from its author.
+//! See `docs/design/failed-statements.md`.
+
+use crate::daemon::local::providers::provider;
+use crate::daemon::rows::set_aside;
+use crate::daemon::state::agent::Node;
+use crate::events::Severity;
+use crate::postgres::SqlError;
+use anyhow::{Context, Result};
+use log::warn;
+use pgaa_core::ids::NodeId;
+use pgaa_core::life::Stage;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Between two attempts to write the kept rows.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// Has this node resynchronised from the author of a statement that fails here. Returns the author's name; `None` if no
+/// statement fails.
+pub async fn start(node: &Node) -> Result<Option<String>> {
+    let life = node.knowledge.life();
+    let Some(roster) = node
+        .knowledge
+        .roster()
+        .filter(|_| life.stage == Stage::Ready)
+    else {
+        return Ok(None);
+    };
+    let stuck = node.stuck.borrow().author_of_failed();
+    let Some(author) = stuck.or(node.postgres.author_of_failed().await?) else {
+        return Ok(None);
+    };
+    let name = roster.name_of(author);
+    anyhow::ensure!(
+        roster.records.contains_key(&author),
+        "the statement that fails here is from {name}, which is no member any more: correct the cause"
+    );
+    let server = provider(node, author)?;
+    if let Some(collation) = node.postgres.missing_collation(&server).await? {
+        anyhow::bail!(
+            "{name} can't be copied, because this server lacks the collation {collation}: install its locale, restart \
+             PostgreSQL, and as a superuser SELECT pg_import_system_collations('pg_catalog'). The statement may run then"
+        );
+    }
+    node.knowledge.live(|life| life.copy_from = Some(author))?;
+    let text = format!("the operator replaces the data of this node by that of {name}");
+    node.event(Severity::Warning, "reinitialising", text);
+    Ok(Some(name))
+}
+
+/// The member that this node is to be copied from, unless it was removed meanwhile.
+pub fn source(node: &Node) -> Option<NodeId> {
+    let author = node.knowledge.life().copy_from?;
+    node.knowledge
+        .with_roster(|roster| roster.records.contains_key(&author))?
+        .then_some(author)
+}
+
+/// Before this node is emptied, when the source has received all its changes.
+pub async fn keep_discarded(node: &Node) -> Result<()> {
+    let Some(author) = source(node) else {
+        return Ok(());
+    };
+    let kept = node.postgres.keep_discarded(&provider(node, author)?).await;
+    kept.context("the changes that the source has discarded can't be kept")
+}
+
+/// Writes the kept changes again whenever this node has become ready. For as long as the agent runs.
+pub async fn run(node: Arc<Node>) {
+    let mut stage = node.knowledge.stage.subscribe();
+    while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
+        if let Err(error) = resend(&node).await {
+            warn!("changes from before a resynchronisation are written later: {error}");
+            sleep(RETRY).await;
+        } else if stage.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn resend(node: &Node) -> Result<(), SqlError> {
+    let mut migrated = node.migrated.subscribe();
+    let is_migrated = migrated.wait_for(|migrated| *migrated).await.is_ok();
+    // An attempt has failed, and the node still has its own rows.
+    if !is_migrated || source(node).is_some() {
+        return Ok(());
+    }
+    node.postgres.resend_discarded().await?;
+    set_aside::tell(node, &mut None).await
+}

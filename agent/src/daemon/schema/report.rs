@@ -1,0 +1,183 @@
+//! What people are told of the schema lease, and what they may decide about it.
+
+use super::lease::replicates;
+use crate::control::ActOutcome;
+use crate::daemon::cluster::membership;
+use crate::daemon::rows::set_aside;
+use crate::daemon::state::agent::Node;
+use crate::daemon::state::schema_votes::{members, without};
+use crate::events::Severity;
+use anyhow::{Context, bail};
+use pgaa_core::ids::NodeId;
+use pgaa_core::observed::Reach;
+use pgaa_core::roster::Roster;
+use pgaa_core::schema::lease::claim::LeaseObstacle;
+use pgaa_core::status::{Finding, Health};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a node does without a member that its operator has named.
+const ALLOWED: Duration = Duration::from_secs(600);
+
+/// A lease that lasts longer is shown.
+const LONG: Duration = Duration::from_secs(30);
+
+/// Lets this node change the schema without a member that is down.
+pub fn allow_without(node: &Node, wanted: &str) -> anyhow::Result<ActOutcome> {
+    let roster = node.knowledge.roster();
+    let roster = roster.context("this node is in no cluster")?;
+    let target = membership::find(&roster, wanted)?;
+    let name = roster.name_of(target);
+    if target == node.id() {
+        bail!("{name} is this node itself: name the one that is down");
+    }
+    let now = node.clocks.mono();
+    if node.knowledge.reach(now).get(&target) == Some(&Reach::Up) {
+        bail!("{name} answers, so that nothing has to be allowed: pgaa-agent status");
+    }
+    node.votes.allow_without(target, now.plus(ALLOWED));
+    let text = format!(
+        "for ten minutes this node can change the schema without {name}. Make sure that no one does the \
+         same there"
+    );
+    node.event(Severity::Warning, "schema_without", text.clone());
+    let left = missing(node).map(|obstacle| in_words(&obstacle, &roster));
+    let left = left.map_or_else(String::new, |left| format!("\nNot enough yet: {left}"));
+    Ok(ActOutcome::done(format!("{text}.{left}")))
+}
+
+/// The members that don't answer, where those that do are no majority.
+fn missing(node: &Node) -> Option<LeaseObstacle> {
+    let reach = node.knowledge.reach(node.clocks.mono());
+    let without = without(node);
+    let mut counted = members(node);
+    counted.insert(node.id());
+    counted.retain(|member| !without.contains(member));
+    let down = |member: &&NodeId| reach.get(member) == Some(&Reach::Down);
+    let missing: BTreeSet<NodeId> = counted.iter().filter(down).copied().collect();
+    let (of, needed) = (counted.len(), counted.len() / 2 + 1);
+    (of - missing.len() < needed).then_some(LeaseObstacle::Missing {
+        missing,
+        needed,
+        of,
+    })
+}
+
+/// What `status` says of it.
+#[must_use]
+pub fn findings(node: &Node) -> Vec<Finding> {
+    let Some(roster) = node.knowledge.roster() else {
+        return Vec::new();
+    };
+    if !replicates(node.knowledge.life().stage) {
+        return Vec::new();
+    }
+    let finding = |severity, code: &str, text: String, command: &str| Finding {
+        severity,
+        code: code.to_owned(),
+        text,
+        command: command.to_owned(),
+    };
+    let indexes = node.index_work.borrow();
+    let failed = indexes.problems.iter().map(|problem| {
+        let text = super::indexes::in_words(problem);
+        let help = format!(
+            "correct the rows that it names; the agent tries again by itself. Or copy this node from the author: \
+             pgaa-agent node reinit {}",
+            node.settings.node.name.as_str()
+        );
+        finding(Health::Degraded, "index_failed", text, &help)
+    });
+    let progress = indexes.progress.iter().map(|progress| {
+        let text = format!("creating an index that another node has created: {progress}");
+        finding(Health::Ok, "index_progress", text, "pgaa-agent schema log")
+    });
+    let mut findings: Vec<Finding> = failed.chain(progress).collect();
+    findings.extend(set_aside::findings(node));
+    findings.extend(super::views::findings(node));
+    if let Some(obstacle) = missing(node) {
+        let text = format!("the schema can't change: {}", in_words(&obstacle, &roster));
+        findings.push(finding(
+            Health::Degraded,
+            "schema_refused",
+            text,
+            "pgaa-agent node list",
+        ));
+    }
+    if let Some(obstacle) = node.votes.obstacle.borrow().as_ref() {
+        let text = format!(
+            "a schema change on this node waits: {}",
+            in_words(obstacle, &roster)
+        );
+        findings.push(finding(
+            Health::Ok,
+            "schema_queued",
+            text,
+            "pgaa-agent schema log",
+        ));
+    }
+    if let Some((holder, time)) = node.votes.held(node.clocks.mono())
+        && time >= LONG
+    {
+        let users = node.votes.users();
+        let by = match users.is_empty() {
+            true => String::new(),
+            false => format!(" by {}", users.join(", ")),
+        };
+        let text = format!(
+            "the schema has been changed on {}{by} for {} s, and no other node can change it",
+            roster.name_of(holder),
+            time.as_secs()
+        );
+        findings.push(finding(
+            Health::Ok,
+            "schema_lease",
+            text,
+            "pgaa-agent status, there",
+        ));
+    }
+    findings
+}
+
+/// Why the lease does not come, with the next step.
+#[must_use]
+pub fn in_words(obstacle: &LeaseObstacle, roster: &Roster) -> String {
+    match obstacle {
+        LeaseObstacle::Joins(joiner) => {
+            let record = roster.records.get(joiner);
+            let phase = record.and_then(|record| record.phase);
+            let phase = match (phase, record.and_then(|record| record.copied_percent)) {
+                (Some(phase), Some(percent)) => format!(" ({}, {percent} % copied)", phase.word()),
+                (Some(phase), None) => format!(" ({})", phase.word()),
+                (None, _) => String::new(),
+            };
+            format!(
+                "{} is joining the mesh{phase}; wait until it is ready: pgaa-agent node list",
+                roster.name_of(*joiner)
+            )
+        }
+        LeaseObstacle::Held(holder) => format!(
+            "the schema is being changed on {}; wait until the transaction there has ended",
+            roster.name_of(*holder)
+        ),
+        LeaseObstacle::Missing {
+            missing,
+            needed,
+            of,
+        } => {
+            let names: Vec<String> = missing.iter().map(|node| roster.name_of(*node)).collect();
+            format!(
+                "{needed} of {of} members must agree, and {} can't be reached; start them, or, if they \
+                 are down for long: pgaa-agent schema allow-without {}",
+                names.join(", "),
+                names.first().map_or("", String::as_str)
+            )
+        }
+        LeaseObstacle::Behind(author) => {
+            let name = roster.name_of(*author);
+            format!(
+                "the last schema changes of {name} have not arrived here yet: pgaa-agent topology"
+            )
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! What the backup task shares with commands and `status`, and what it stores.
+
+use crate::backup::PgBackRest;
+use pgaa_core::backup::BackupKind;
+use pgaa_core::backup::archiving::Archiving;
+use pgaa_core::backup::claim::{BackupRecord, BackupWord, OwnerWish};
+use pgaa_core::status::{BackupReport, Finding};
+use serde::{Deserialize, Serialize};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::{Notify, watch};
+
+/// What the tasks of one agent share about the backups.
+#[derive(Debug)]
+pub struct Backups {
+    /// pgBackRest; `None` when backups are off.
+    pub tool: Option<PgBackRest>,
+    /// What this node says of the backups.
+    pub word: watch::Sender<BackupWord>,
+    /// For the report.
+    shown: Mutex<Shown>,
+    /// What an operator has asked for.
+    asked: Mutex<Asked>,
+    /// Rings when somebody has asked for something.
+    pub changed: Notify,
+}
+
+#[derive(Debug, Default)]
+pub struct Shown {
+    pub report: Option<BackupReport>,
+    pub findings: Vec<Finding>,
+}
+
+#[derive(Debug, Default)]
+pub struct Asked {
+    pub wish: Option<OwnerWish>,
+    pub backup: Option<BackupKind>,
+}
+
+impl Backups {
+    /// The backups that the settings want. Nothing is written or run.
+    #[must_use]
+    pub fn new(tool: Option<PgBackRest>) -> Backups {
+        Backups {
+            tool,
+            word: watch::channel(BackupWord::default()).0,
+            shown: Mutex::default(),
+            asked: Mutex::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    pub fn shown(&self) -> MutexGuard<'_, Shown> {
+        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn asked(&self) -> MutexGuard<'_, Asked> {
+        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// For the status; `None` when backups are off.
+    #[must_use]
+    pub fn report(&self) -> Option<BackupReport> {
+        self.shown().report.clone()
+    }
+
+    /// What somebody should know.
+    #[must_use]
+    pub fn findings(&self) -> Vec<Finding> {
+        self.shown().findings.clone()
+    }
+}
+
+/// What must not be forgotten: one file in the state directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupMemory {
+    /// Who this node is to the backups.
+    pub standing: BackupRecord,
+    /// What its server does with WAL.
+    pub archiving: Archiving,
+}

@@ -1,0 +1,76 @@
+//! The lease that this member has given to a joiner. Durable.
+
+use crate::durable;
+use anyhow::bail;
+use pgaa_core::ids::NodeId;
+use pgaa_core::join::Lease;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use tokio::sync::{Mutex, MutexGuard, watch};
+
+/// This member's lease.
+#[derive(Debug)]
+pub struct Leases {
+    path: PathBuf,
+    lease: Mutex<Lease>,
+    /// Who has it, and whom it keeps slots for: what can be read while a step runs.
+    given: watch::Sender<(Option<NodeId>, BTreeSet<NodeId>)>,
+}
+
+impl Leases {
+    /// Reads the lease in `state_dir`.
+    pub fn open(state_dir: &std::path::Path) -> Result<Leases, durable::DurableError> {
+        let path = state_dir.join("lease.json");
+        let lease: Lease = durable::read_json(&path)?.unwrap_or_default();
+        Ok(Leases {
+            path,
+            given: watch::channel((lease.holder, lease.committed.clone())).0,
+            lease: Mutex::new(lease),
+        })
+    }
+
+    /// Who has the lease, and the joiners whose slots are kept as a member's.
+    #[must_use]
+    pub fn given(&self) -> (Option<NodeId>, BTreeSet<NodeId>) {
+        self.given.borrow().clone()
+    }
+
+    /// Keeps joiners away for as long as the guard lives; fails with the one that has the lease.
+    pub async fn idle(&self) -> Result<impl Drop + use<'_>, NodeId> {
+        // A step of its join may hold the lock for long.
+        if let Some(joiner) = self.given.borrow().0 {
+            return Err(joiner);
+        }
+        let lease = self.lease.lock().await;
+        match lease.holder {
+            Some(joiner) => Err(joiner),
+            None => Ok(lease),
+        }
+    }
+
+    /// Keeps joiners away for as long as the guard lives; fails while one has the lease.
+    pub async fn free(&self) -> anyhow::Result<impl Drop + use<'_>> {
+        let lease = self.lease.lock().await;
+        if let Some(joiner) = lease.holder {
+            bail!(
+                "{} is joining, and no table enters the replication set meanwhile",
+                joiner.short()
+            );
+        }
+        Ok(lease)
+    }
+
+    /// Locks the lease, for a request or a step of a join.
+    pub async fn lock(&self) -> MutexGuard<'_, Lease> {
+        self.lease.lock().await
+    }
+
+    /// Replaces the locked lease, first on disk.
+    pub fn store(&self, held: &mut MutexGuard<'_, Lease>, next: Lease) -> anyhow::Result<()> {
+        durable::write_json(&self.path, &next)?;
+        self.given
+            .send_replace((next.holder, next.committed.clone()));
+        **held = next;
+        Ok(())
+    }
+}

@@ -1,0 +1,162 @@
+//! This node's vote on who belongs to the cluster (see `pgaa_core::membership`), kept durably.
+
+use super::agent::Node;
+use crate::durable::{self, DurableError};
+use crate::peer::{Refusal, SentKeys};
+use crate::trust::keys::{KeySet, KeySetError};
+use crate::trust::{Authority, names};
+use anyhow::Context;
+use pgaa_core::ids::{LineageId, NodeId};
+use pgaa_core::membership::voter::{MemberVoterContext, Vote};
+use pgaa_core::membership::{
+    KeyChange, MemberAsk, MemberBallot, MemberChange, MemberVerdict, voters,
+};
+use pgaa_core::roster::Roster;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use thiserror::Error;
+
+/// This node's vote.
+#[derive(Debug)]
+pub struct MemberVotes {
+    path: PathBuf,
+    vote: Mutex<Vote>,
+}
+
+/// A join can't be confirmed yet.
+#[derive(Debug, Error)]
+#[error("the members are deciding who belongs to the cluster")]
+pub struct UndecidedChange;
+
+impl MemberVotes {
+    /// Reads the vote in `state_dir`.
+    pub fn open(state_dir: &Path) -> Result<MemberVotes, DurableError> {
+        let path = state_dir.join("membership.json");
+        let vote = durable::read_json(&path)?.unwrap_or_default();
+        Ok(MemberVotes {
+            path,
+            vote: Mutex::new(vote),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vote> {
+        self.vote.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The latest ballot that this node supports.
+    #[must_use]
+    pub fn supported(&self, roster: &Roster) -> Option<MemberBallot> {
+        self.lock().current(roster).supported
+    }
+
+    /// What this node has accepted and doesn't know the outcome of.
+    #[must_use]
+    pub fn undecided(&self, roster: &Roster) -> Option<MemberChange> {
+        self.lock().open(roster)
+    }
+
+    /// Votes. The vote is on disk before this returns.
+    pub fn answer(
+        &self,
+        node: &Node,
+        ask: &MemberAsk,
+        keys: Option<SentKeys>,
+    ) -> Result<MemberVerdict, Refusal> {
+        let wanted = ask.change.as_ref().and_then(|change| change.keys.as_ref());
+        let store = |error: KeySetError| Refusal::new("store", &error.to_string());
+        if let Some(wanted) = wanted
+            && !holds(&node.settings.paths.state_dir, wanted, keys).map_err(store)?
+        {
+            return Ok(MemberVerdict::Unable);
+        }
+        // Under this lock the lineage only grows: a vote is never taken back by an older roster.
+        let mut kept = self.lock();
+        let roster = node.knowledge.roster();
+        let roster =
+            roster.ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
+        let around = MemberVoterContext {
+            me: node.id(),
+            roster: &roster,
+            members: &members(node, &roster),
+            able: node.knowledge.life().quarantined.is_none(),
+        };
+        let (verdict, vote) = kept.answer(ask, &around);
+        if vote != *kept {
+            let stored = durable::write_json(&self.path, &vote);
+            stored.map_err(|error| Refusal::new("store", &error.to_string()))?;
+            *kept = vote;
+        }
+        Ok(verdict)
+    }
+
+    /// Stores that a node has joined, by `store`. The node knows the lineage up to `told`. Whatever this member
+    /// accepts afterwards counts it.
+    fn count(
+        &self,
+        node: &Node,
+        told: Option<LineageId>,
+        store: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let kept = self.lock();
+        let roster = node
+            .knowledge
+            .roster()
+            .context("this node is in no cluster")?;
+        if !kept.confirms(&roster, told) {
+            return Err(UndecidedChange.into());
+        }
+        store()
+    }
+}
+
+/// Does this node hold the keys that a change brings, for itself and for all that ask it later? Keeps them
+/// when they come with the question.
+fn holds(
+    state_dir: &Path,
+    wanted: &KeyChange,
+    keys: Option<SentKeys>,
+) -> Result<bool, KeySetError> {
+    if let Some(keys) = keys
+        && names::certified_key(&keys.ca_der) == Some(wanted.ca)
+    {
+        let set = KeySet {
+            authority: Authority::from_parts(&keys.ca_key, &keys.ca_der)?,
+            keyring: keys.keyring,
+        };
+        set.keep(state_dir)?;
+    }
+    Ok(KeySet::load(state_dir, wanted.ca)?.is_some())
+}
+
+/// The members that vote, as far as this node knows: also those whose join it has confirmed.
+#[must_use]
+pub fn members(node: &Node, roster: &Roster) -> BTreeSet<NodeId> {
+    let (_, confirmed) = node.leases.given();
+    let all = roster.members();
+    let confirmed = confirmed.into_iter().filter(|joiner| all.contains(joiner));
+    voters(roster).into_iter().chain(confirmed).collect()
+}
+
+/// Confirms a join by `store`, when the joiner knows what was decided until now.
+pub async fn confirm_join(
+    node: &Node,
+    joiner: NodeId,
+    store: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let roster = node
+        .knowledge
+        .roster()
+        .context("this node is in no cluster")?;
+    let told = roster.lineage.last().copied();
+    if told.is_some() {
+        let record = roster.records.get(&joiner);
+        let address = record.context("its record is missing")?.endpoints.grpc;
+        let mut offer = roster.clone();
+        offer.records.clear();
+        let versions = roster.versions();
+        let exchanged = node.peers.exchange(joiner, address, versions, offer).await;
+        exchanged.map_err(|_| UndecidedChange)?;
+    }
+    node.member_votes.count(node, told, store)
+}

@@ -1,0 +1,15 @@
+//! What the tasks of one agent share. Imports no task.
+
+pub mod agent;
+pub mod backups;
+pub mod clock_pairs;
+pub mod cluster;
+pub mod join_lease;
+pub mod last_answers;
+pub mod member_votes;
+pub mod misconfigured;
+pub mod progress;
+pub mod rows;
+pub mod schema;
+pub mod schema_votes;
+pub mod store;

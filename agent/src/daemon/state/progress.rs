@@ -1,0 +1,37 @@
+//! The stored progress of comparisons.
+
+use pgaa_core::ids::NodeId;
+use pgaa_core::verify::{ComparisonProgress, ComparisonRequest, TableReport};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// How far the comparison of one table has come.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableProgress {
+    /// Who is compared.
+    pub nodes: Vec<NodeId>,
+    /// What stands for its columns and key: with others its keys mean nothing.
+    pub shape: i64,
+    /// Which naming of the table this is for; 0 for an operator's comparison.
+    pub naming: i64,
+    /// How far.
+    pub done: ComparisonProgress,
+}
+
+/// Tables that this node compares of its own accord.
+pub type Wholes = BTreeMap<String, TableProgress>;
+
+/// An operator's comparison.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Course {
+    /// What was wished.
+    pub wish: ComparisonRequest,
+    /// Who is compared, in the order of the reports' letters.
+    pub nodes: Vec<NodeId>,
+    /// Tables that were compared.
+    pub finished: Vec<TableReport>,
+    /// Tables that were begun.
+    pub begun: BTreeMap<String, TableProgress>,
+    /// How long it took until now, milliseconds.
+    pub took_ms: u64,
+}

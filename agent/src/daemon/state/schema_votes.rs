@@ -1,0 +1,211 @@
+//! This node's vote on who may change the schema (see `pgaa_core::schema::lease::voter`), kept durably.
+//!
+//! A member either helps a node to join or lets the schema change. Whoever needs both locks takes that of
+//! the joiners' lease first.
+
+use super::agent::Node;
+use crate::durable;
+use crate::peer::Refusal;
+use pgaa_core::ids::{ClusterId, NodeId};
+use pgaa_core::observed::Reach;
+use pgaa_core::schema::lease::claim::LeaseObstacle;
+use pgaa_core::schema::lease::voter::{Granted, Voter, VoterContext};
+use pgaa_core::schema::lease::{Answer, Ask, AskKind, Denial, voters};
+use pgaa_core::time::Mono;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+/// This node's vote, and what its own claim shares with it.
+#[derive(Debug)]
+pub struct Votes {
+    path: PathBuf,
+    kept: Mutex<StoredVote>,
+    /// Does the own server answer, and has every earlier lease of this node ended?
+    able: AtomicBool,
+    /// Members that an operator lets this node do without, and until when.
+    without: Mutex<BTreeMap<NodeId, Mono>>,
+    /// Who uses the lease on this node, for people.
+    users: Mutex<Vec<String>>,
+    /// Why a transaction of this node that waits for the lease doesn't get it.
+    pub obstacle: watch::Sender<Option<LeaseObstacle>>,
+    /// Wakes the own claim: another node waits for this node's lease.
+    pub awaited: Notify,
+    /// Wakes the own claim: another node has given the lease back, so it is worth asking at once.
+    pub freed: Notify,
+}
+
+/// The vote, and of which cluster it speaks: a mesh that was restored begins with new leases.
+#[derive(Debug)]
+struct StoredVote {
+    cluster: Option<ClusterId>,
+    voter: Voter,
+}
+
+/// The same on disk.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct VoteFile {
+    cluster: Option<ClusterId>,
+    granted: Granted,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Votes {
+    /// Reads what was granted from `state_dir`.
+    pub fn open(state_dir: &Path, now: Mono) -> Result<Votes, durable::DurableError> {
+        let path = state_dir.join("schema-lease.json");
+        let stored: VoteFile = durable::read_json(&path)?.unwrap_or_default();
+        let kept = StoredVote {
+            cluster: stored.cluster,
+            voter: Voter::start(stored.granted, now),
+        };
+        Ok(Votes {
+            path,
+            kept: Mutex::new(kept),
+            able: AtomicBool::new(false),
+            without: Mutex::default(),
+            users: Mutex::default(),
+            obstacle: watch::channel(None).0,
+            awaited: Notify::new(),
+            freed: Notify::new(),
+        })
+    }
+
+    /// Says whether this node can vote.
+    pub fn set_able(&self, able: bool) {
+        self.able.store(able, Ordering::Relaxed);
+    }
+
+    /// Runs `work` while no vote is given.
+    pub fn with_voter<T>(&self, work: impl FnOnce(&mut Voter) -> T) -> T {
+        work(&mut lock(&self.kept).voter)
+    }
+
+    /// May a joiner have this member's help? If not, returns who may change the schema.
+    pub fn admit_joiner(&self, joiner: NodeId, now: Mono) -> Result<(), NodeId> {
+        let admitted = lock(&self.kept).voter.admit_joiner(joiner, now);
+        if admitted.is_err() {
+            self.awaited.notify_one();
+        }
+        admitted
+    }
+
+    /// Lets this node do without a member until a time.
+    pub fn allow_without(&self, member: NodeId, until: Mono) {
+        lock(&self.without).insert(member, until);
+        self.freed.notify_one();
+    }
+
+    /// Who has the lease, as far as this member knows, and for how long.
+    #[must_use]
+    pub fn held(&self, now: Mono) -> Option<(NodeId, Duration)> {
+        lock(&self.kept).voter.held(now)
+    }
+
+    /// Notes who uses the lease on this node.
+    pub fn set_users(&self, users: Vec<String>) {
+        *lock(&self.users) = users;
+    }
+
+    /// Who uses the lease on this node.
+    #[must_use]
+    pub fn users(&self) -> Vec<String> {
+        lock(&self.users).clone()
+    }
+
+    fn allowed(&self, now: Mono) -> BTreeSet<NodeId> {
+        let mut without = lock(&self.without);
+        without.retain(|_, until| now < *until);
+        without.keys().copied().collect()
+    }
+
+    /// Votes. What was granted is on disk before this returns.
+    fn vote(
+        &self,
+        cluster: ClusterId,
+        (from, ask): (NodeId, &Ask),
+        around: &VoterContext<'_>,
+        now: Mono,
+    ) -> Result<Answer, Refusal> {
+        let mut kept = lock(&self.kept);
+        let mut next = match kept.cluster == Some(cluster) {
+            true => kept.voter.clone(),
+            false => Voter::start(Granted::default(), now),
+        };
+        let answer = next.answer(from, ask, around, now);
+        if next.granted() != kept.voter.granted() {
+            let stored = VoteFile {
+                cluster: Some(cluster),
+                granted: next.granted().clone(),
+            };
+            let stored = durable::write_json(&self.path, &stored);
+            stored.map_err(|error| Refusal::new("store", &error.to_string()))?;
+        }
+        *kept = StoredVote {
+            cluster: Some(cluster),
+            voter: next,
+        };
+        Ok(answer)
+    }
+}
+
+/// The members that this node does without, because its operator says so. One that answers again is
+/// counted.
+#[must_use]
+pub fn without(node: &Node) -> BTreeSet<NodeId> {
+    let now = node.clocks.mono();
+    let mut without = node.votes.allowed(now);
+    if !without.is_empty() {
+        let reach = node.knowledge.reach(now);
+        without.retain(|member| reach.get(member) != Some(&Reach::Up));
+    }
+    without
+}
+
+/// The members whose majority gives the lease, as far as this node knows: also those that it has
+/// promised a joiner to count.
+#[must_use]
+pub fn members(node: &Node) -> BTreeSet<NodeId> {
+    let (_, promised) = node.leases.given();
+    let known = node.knowledge.with_roster(|roster| {
+        let all = roster.members();
+        let promised = promised.into_iter().filter(|joiner| all.contains(joiner));
+        voters(roster).into_iter().chain(promised).collect()
+    });
+    known.unwrap_or_default()
+}
+
+/// Answers a member, or this node itself.
+pub async fn answer(node: &Arc<Node>, from: NodeId, ask: &Ask) -> Result<Answer, Refusal> {
+    let cluster = node
+        .knowledge
+        .with_roster(|roster| roster.decree.cluster)
+        .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
+    // No join begins while this is held.
+    let joins = match ask.kind {
+        AskKind::Take | AskKind::Keep => node.leases.idle().await.map(Some),
+        AskKind::Return { .. } => Ok(None),
+    };
+    let around = VoterContext {
+        joiner: joins.as_ref().err().copied(),
+        members: &members(node),
+        able: node.votes.able.load(Ordering::Relaxed),
+    };
+    let now = node.clocks.mono();
+    let answer = node.votes.vote(cluster, (from, ask), &around, now)?;
+    if from != node.id() {
+        if matches!(ask.kind, AskKind::Return { .. }) {
+            node.votes.freed.notify_one();
+        } else if answer.denial == Some(Denial::Held(node.id())) {
+            node.votes.awaited.notify_one();
+        }
+    }
+    Ok(answer)
+}
