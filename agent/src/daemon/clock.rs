@@ -45,8 +45,8 @@ const LOOK_PERIOD: Duration = Duration::from_secs(1);
 #[must_use]
 pub fn view(node: &Node) -> ClockView {
     ClockView {
-        local: *node.clock.borrow(),
-        ..node.clock_pairs.read(node.clocks.instants())
+        local: *node.skew.reading(),
+        ..node.skew.pairs.read(node.clocks.instants())
     }
 }
 
@@ -58,7 +58,7 @@ pub async fn watch_source(node: Arc<Node>) {
         let now = node.clocks.wall();
         let reading = clock::sample(&node.settings.clock, error_us_max, now).await;
         let reading = settling.take(reading, error_us_max);
-        node.clock.send_replace(reading);
+        node.skew.set_reading(reading);
         node.clocks.pulse(SOURCE_PERIOD).await;
     }
 }
@@ -71,14 +71,15 @@ pub async fn measure(node: Arc<Node>) {
     loop {
         let wanted = tokio::select! {
             () = node.clocks.pulse(MEASURE_PERIOD) => false,
-            () = node.clock_wanted.notified() => true,
+            () = node.skew.measurement_requested() => true,
         };
         let everybody = !wanted || node.clocks.mono().since(last) >= WAITING_PERIOD;
         let others = node.knowledge.others();
-        node.clock_pairs
+        node.skew
+            .pairs
             .retain(&others.iter().map(|(other, _)| *other).collect());
         for other in others {
-            if everybody || !node.clock_pairs.knows(other.0) {
+            if everybody || !node.skew.pairs.knows(other.0) {
                 bursts.begin(other.0, burst(Arc::clone(&node), other, wanted));
             }
         }
@@ -137,7 +138,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 async fn burst(node: Arc<Node>, (other, address): (NodeId, SocketAddr), wanted: bool) {
     for _ in 0..BURST {
         match node.peers.measure_clock(other, address).await {
-            Ok(times) => node.clock_pairs.take(other, &times),
+            Ok(times) => node.skew.pairs.take(other, &times),
             Err(error) => {
                 debug!("the clock of {} was not measured: {error}", other.short());
                 break;
@@ -188,9 +189,9 @@ fn note(node: &Node, jolt: Jolt) {
     match jolt {
         // The raw clock goes on through a step.
         Jolt::Stepped(_) => {}
-        Jolt::Suspended(_) | Jolt::StoodStill(_) => node.clock_pairs.clear(),
+        Jolt::Suspended(_) | Jolt::StoodStill(_) => node.skew.pairs.clear(),
     }
-    node.clock_wanted.notify_one();
+    node.skew.request_measurement();
     node.knowledge.changed.notify_one();
 }
 
@@ -204,7 +205,7 @@ pub fn note_distrust(node: &Node, distrust: &mut Distrust, inputs: &Inputs<'_>) 
     if let Err(error) = node.store.set_distrust(distrust) {
         warn!("the times of clocks that differed can't be kept: {error}");
     }
-    node.distrust.send_replace(Arc::new(distrust.clone()));
+    node.skew.set_distrust(Arc::new(distrust.clone()));
     for change in changes {
         let (severity, kind, text) = tell(inputs, change);
         node.event(severity, kind, text);

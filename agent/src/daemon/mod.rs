@@ -10,11 +10,12 @@ mod cluster;
 mod conflicts;
 mod failover;
 mod join;
+#[cfg(test)]
+mod layers;
 mod local;
 mod reconcile;
 mod rows;
 mod schema;
-mod startup;
 mod state;
 
 use crate::clock::Clocks;
@@ -30,7 +31,6 @@ use pgaa_core::ids::NodeId;
 use reconcile::main_loop::Reconciler;
 use reconcile::upgrade;
 use rows::{check, incidents, keyless};
-use startup::assemble;
 use state::agent::Node;
 pub use state::misconfigured::Misconfigured;
 use std::future::Future;
@@ -49,7 +49,7 @@ const HINTS_MAX: usize = 1024;
 pub async fn run(settings: Settings, systemd: Systemd) -> anyhow::Result<()> {
     let clocks = Clocks::start();
     upgrade::refuse_downgrade(&settings).await?;
-    let node = Arc::new(assemble(settings, clocks)?);
+    let node = Arc::new(Node::open(settings, clocks)?);
     let start = format!(
         "agent {} of node {} ({}) started, generation {}",
         env!("CARGO_PKG_VERSION"),
@@ -129,8 +129,8 @@ async fn spawn(
         let listener = TcpListener::bind(address)
             .await
             .with_context(|| format!("the health port {address} can't be bound"))?;
-        let status = node.status.subscribe();
-        let (clocks, balancers) = (node.clocks, Arc::clone(&node.balancers));
+        let status = node.watch_status();
+        let (clocks, balancers) = (node.clocks, Arc::clone(&node.failover.balancers));
         let served = http::run(listener, status, clocks, balancers, network.http_status);
         tasks.spawn(async move { ("http", served.await) });
     }
@@ -138,8 +138,8 @@ async fn spawn(
         let listener = TcpListener::bind(address)
             .await
             .with_context(|| format!("network.probes: {address} can't be bound"))?;
-        let status = node.status.subscribe();
-        let (clocks, balancers) = (node.clocks, Arc::clone(&node.balancers));
+        let status = node.watch_status();
+        let (clocks, balancers) = (node.clocks, Arc::clone(&node.failover.balancers));
         let served = probes::run(listener, status, clocks, balancers);
         tasks.spawn(async move { ("probes", served.await) });
     }

@@ -45,7 +45,7 @@ pub struct Acts(pub Arc<Node>);
 #[tonic::async_trait]
 impl ControlHost for Acts {
     fn status(&self) -> watch::Receiver<Arc<StatusReport>> {
-        self.0.status.subscribe()
+        self.0.watch_status()
     }
 
     fn events(&self) -> &Events {
@@ -167,8 +167,11 @@ fn token_create(node: &Node, ttl: Duration, machines: Option<u32>) -> anyhow::Re
     if node.knowledge.roster().is_none() {
         bail!("this node is in no cluster yet; its token is the one in its configuration");
     }
-    let token = node.tokens.create(node.clocks.wall(), ttl, machines)?;
-    node.tokens_changed.notify_one();
+    let token = node
+        .trust
+        .tokens
+        .create(node.clocks.wall(), ttl, machines)?;
+    node.trust.notify_tokens_changed();
     let text = token.reveal();
     node.event(Severity::Info, "token_created", "a join token was created");
     let document = json!({ "token": text.as_str(), "ttl_s": ttl.as_secs(), "machines": machines });
@@ -177,7 +180,7 @@ fn token_create(node: &Node, ttl: Duration, machines: Option<u32>) -> anyhow::Re
 
 fn token_list(node: &Node) -> anyhow::Result<ActOutcome> {
     let now = node.clocks.wall();
-    let listing = node.tokens.list(now);
+    let listing = node.trust.tokens.list(now);
     let document = serde_json::to_value(&listing)?;
     let text = match listing.len() {
         0 => "no join token is known here: pgaa-agent token create".to_owned(),
@@ -209,8 +212,8 @@ fn token_line(token: &TokenListing, now: Wall) -> String {
 
 fn token_revoke(node: &Node, id: &str) -> anyhow::Result<ActOutcome> {
     let id = TokenId::new(id)?;
-    node.tokens.revoke(&id)?;
-    node.tokens_changed.notify_one();
+    node.trust.tokens.revoke(&id)?;
+    node.trust.notify_tokens_changed();
     let text = format!(
         "join token {} is revoked; members enrolled with it stay",
         id.as_str()
@@ -384,14 +387,14 @@ async fn restart(node: &Arc<Node>) -> anyhow::Result<ActOutcome> {
 
 fn found_only_me(node: &Node, holder: Option<NodeId>) -> anyhow::Result<ActOutcome> {
     let now = node.clocks.mono();
-    let mut machine = node.founding();
+    let mut machine = node.formation.founding();
     let step = machine.found_only_me(now, holder, &mut Uuid::new_v4)?;
     if step.persist {
         node.store.set_founding(machine.durable())?;
         machine.saved();
     }
     drop(machine);
-    node.founding_changed.notify_one();
+    node.formation.wake();
     node.event(
         Severity::Warning,
         "single_node",
@@ -403,7 +406,7 @@ fn found_only_me(node: &Node, holder: Option<NodeId>) -> anyhow::Result<ActOutco
 }
 
 fn promise_show(node: &Node) -> anyhow::Result<ActOutcome> {
-    let promise = node.founding().durable().promise.clone();
+    let promise = node.formation.founding().durable().promise.clone();
     let text = promise.as_ref().map_or_else(
         || "this node has not voted".to_owned(),
         |p| {
@@ -418,12 +421,12 @@ fn promise_show(node: &Node) -> anyhow::Result<ActOutcome> {
 
 fn promise_release(node: &Node, candidate: NodeId) -> anyhow::Result<ActOutcome> {
     let now = node.clocks.mono();
-    let mut machine = node.founding();
+    let mut machine = node.formation.founding();
     let released = machine.release_promise(now, candidate)?;
     node.store.set_founding(machine.durable())?;
     machine.saved();
     drop(machine);
-    node.founding_changed.notify_one();
+    node.formation.wake();
     let text = match released {
         Released::Promise => format!("the vote for {candidate} is withdrawn"),
         Released::Decree => format!(

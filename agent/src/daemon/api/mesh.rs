@@ -59,7 +59,7 @@ impl MeshHost for MeshAnswers {
             let mut records = roster.records.values();
             records.any(|record| record.endpoints.grpc.ip().to_canonical() == address)
         });
-        member == Some(true) || self.0.founding().is_seed(address)
+        member == Some(true) || self.0.formation.founding().is_seed(address)
     }
 
     async fn exchange(
@@ -96,7 +96,7 @@ impl MeshHost for MeshAnswers {
     }
 
     async fn catalog(&self) -> Result<CatalogAnswer, Refusal> {
-        let facts = self.0.last_facts();
+        let facts = self.0.server.last_facts();
         let facts = facts.ok_or_else(|| Refusal::new("unknown", "PostgreSQL does not answer"))?;
         let tables = facts.tables.iter().filter(|table| table.replicable);
         Ok(CatalogAnswer {
@@ -134,10 +134,11 @@ impl MeshHost for MeshAnswers {
         theirs: BTreeMap<TokenId, TokenEntry>,
     ) -> Result<BTreeMap<TokenId, TokenEntry>, Refusal> {
         self.0
+            .trust
             .tokens
             .merge(&theirs)
             .map_err(|error| Refusal::new("store", &error.to_string()))?;
-        Ok(self.0.tokens.share())
+        Ok(self.0.trust.tokens.share())
     }
 
     async fn authority(&self, from: NodeId) -> Result<AuthorityAnswer, Refusal> {
@@ -154,6 +155,7 @@ impl MeshHost for MeshAnswers {
         }
         let parts = self
             .0
+            .trust
             .with_authority(|a| (a.key_pkcs8(), a.ca_der().to_vec()));
         let (key_pkcs8, ca_der) = parts
             .ok_or_else(|| Refusal::new("no_authority", "this member does not hold the CA"))?;

@@ -15,7 +15,7 @@ pub struct PairingAnswers(pub Arc<Node>);
 #[tonic::async_trait]
 impl PairingHost for PairingAnswers {
     fn tokens(&self) -> &Tokens {
-        &self.0.tokens
+        &self.0.trust.tokens
     }
 
     fn cluster_name(&self) -> &Name {
@@ -37,7 +37,7 @@ impl PairingHost for PairingAnswers {
             return refuse("this node is still preparing its database; ask again");
         };
         let now = node.clocks.mono();
-        let mut machine = node.founding();
+        let mut machine = node.formation.founding();
         machine.set_me(hello);
         let (response, persist) = machine.request(now, from, &request);
         // What was promised must be on disk before the promise leaves.
@@ -49,7 +49,7 @@ impl PairingHost for PairingAnswers {
             machine.saved();
         }
         drop(machine);
-        node.founding_changed.notify_one();
+        node.formation.wake();
         response
     }
 
@@ -67,7 +67,7 @@ impl PairingHost for PairingAnswers {
             .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
         acceptable(&roster, from, &hello)?;
         let now = node.clocks.wall();
-        let issued = node.with_authority(|authority| {
+        let issued = node.trust.with_authority(|authority| {
             let certificate = authority.issue(csr_der, roster.decree.cluster, from, now)?;
             Ok::<_, crate::trust::AuthorityError>((certificate, authority.ca_der().clone()))
         });
@@ -80,10 +80,11 @@ impl PairingHost for PairingAnswers {
             }
         };
         let keyring = node
+            .trust
             .keys()
             .map_err(|error| Refusal::new("no_keyring", &format!("{error:#}")))?;
-        node.count_token(token, from);
-        node.founding().settled(from);
+        node.trust.count_token(token, from);
+        node.formation.founding().settled(from);
         node.event(
             Severity::Info,
             "enrolled_member",

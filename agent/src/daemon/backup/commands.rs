@@ -95,7 +95,7 @@ pub async fn move_to(node: &Arc<Node>, wanted: &str) -> anyhow::Result<ActOutcom
         .chain(wishes.map(|wish| wish.epoch));
     let epoch = epochs.max().unwrap_or(0) + 1;
     node.backups.asked().wish = Some(OwnerWish { target, epoch });
-    node.backups.changed.notify_one();
+    node.backups.wake();
     let text = format!("the backups were moved to {name} by command");
     node.event(Severity::Info, "backup_move", text);
     let moved = async {
@@ -191,7 +191,7 @@ pub fn run_now(node: &Arc<Node>, kind: BackupKind) -> anyhow::Result<ActOutcome>
         );
     }
     node.backups.asked().backup = Some(kind);
-    node.backups.changed.notify_one();
+    node.backups.wake();
     Ok(ActOutcome::done(format!(
         "a {} backup begins: pgaa-agent backup status shows how it goes",
         kind.word()

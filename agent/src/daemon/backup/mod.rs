@@ -105,14 +105,14 @@ impl BackupKeeper {
         let Some(doing) = &mut self.doing else {
             tokio::select! {
                 () = node.clocks.pulse(TURN) => {}
-                () = node.backups.changed.notified() => {}
+                () = node.backups.woken() => {}
             }
             return;
         };
         let outcome = tokio::select! {
             outcome = &mut doing.work => Some(outcome),
             () = node.clocks.pulse(TURN) => None,
-            () = node.backups.changed.notified() => None,
+            () = node.backups.woken() => None,
         };
         if let Some(outcome) = outcome {
             let errand = doing.errand.clone();
@@ -139,7 +139,7 @@ impl BackupKeeper {
     }
 
     fn stanza(&self) -> Option<Stanza> {
-        let system = self.node.local.borrow().system_identifier;
+        let system = self.node.server.summary().system_identifier;
         (system != 0).then(|| Stanza::new(self.node.id(), system))
     }
 

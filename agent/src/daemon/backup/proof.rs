@@ -35,7 +35,7 @@ pub async fn run(node: Arc<Node>) {
     let (mut seen, mut ask) = (None, Mono(0));
     loop {
         seen = look(&node, &file, seen);
-        let last = node.proofs.borrow().as_ref().and_then(Proofs::last);
+        let last = node.backups.proofs().as_ref().and_then(Proofs::last);
         let due = schedules.prove.as_ref().is_some_and(|schedule| {
             next(schedule, last.unwrap_or(since)).is_some_and(|at| at <= node.clocks.wall())
         });
@@ -58,7 +58,7 @@ fn look(node: &Node, file: &Path, seen: Option<SystemTime>) -> Option<SystemTime
         .ok();
     if changed != seen {
         match durable::read_json(file) {
-            Ok(proofs) => drop(node.proofs.send_replace(proofs)),
+            Ok(proofs) => node.backups.set_proofs(proofs),
             Err(error) => warn!("what is known of proofs can't be read: {error}"),
         }
     }

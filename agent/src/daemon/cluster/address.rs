@@ -32,7 +32,7 @@ fn follow_address(node: &Node) {
     let Some(own) = own_address(&targets) else {
         return;
     };
-    let changed = node.address.send_if_modified(|known| {
+    let changed = node.update_address(|known| {
         let changed = *known != Some(own);
         *known = Some(own);
         changed

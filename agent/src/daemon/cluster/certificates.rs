@@ -29,7 +29,7 @@ pub async fn keep_trust(node: Arc<Node>) {
     let mut pause = AUTHORITY_SOON;
     loop {
         let changed = tokio::select! {
-            () = node.tokens_changed.notified() => true,
+            () = node.trust.tokens_changed() => true,
             () = node.clocks.pulse(pause) => false,
         };
         if changed {
@@ -38,7 +38,7 @@ pub async fn keep_trust(node: Arc<Node>) {
             }
         }
         let stage = node.knowledge.life().stage;
-        if node.holds_authority() {
+        if node.trust.holds_authority() {
             pause = TRUST_PERIOD;
         } else if matches!(stage, Stage::Founding | Stage::Ready) {
             // Until another member holds it, the founder's loss is the end of all enrolling.
@@ -49,7 +49,7 @@ pub async fn keep_trust(node: Arc<Node>) {
         }
         let renamed = || {
             let names = names::reached_by(&node.credentials.current().certificate);
-            node.holds_authority() && names != node.settings.network.names
+            node.trust.holds_authority() && names != node.settings.network.names
         };
         if (node.credentials.needs_renewal(node.clocks.wall()) || renamed())
             && let Err(error) = renew(&node).await
@@ -70,7 +70,7 @@ async fn fetch_authority(node: &Node) {
                     }
                     // First it must know which tokens are good, and for whom.
                     share_tokens(node, member, address).await;
-                    node.set_authority(authority);
+                    node.trust.set_authority(authority);
                     let text = "this node can enrol others now: it holds the CA's key";
                     node.event(Severity::Info, "authority", text);
                     return;
@@ -86,11 +86,11 @@ async fn fetch_authority(node: &Node) {
 async fn share_tokens(node: &Node, member: NodeId, address: SocketAddr) {
     match node
         .peers
-        .exchange_tokens(member, address, &node.tokens.share())
+        .exchange_tokens(member, address, &node.trust.tokens.share())
         .await
     {
         Ok(theirs) => {
-            if let Err(error) = node.tokens.merge(&theirs) {
+            if let Err(error) = node.trust.tokens.merge(&theirs) {
                 warn!("the join tokens could not be stored: {error}");
             }
         }
@@ -103,7 +103,7 @@ async fn renew(node: &Node) -> anyhow::Result<()> {
     let Some(cluster) = node.credentials.cluster() else {
         bail!("there is none to renew")
     };
-    let issued = node.with_authority(|authority| {
+    let issued = node.trust.with_authority(|authority| {
         let certificate = super::keys::issue(node, authority)?;
         anyhow::Ok((certificate, authority.ca_der().clone()))
     });
@@ -123,7 +123,7 @@ async fn renew(node: &Node) -> anyhow::Result<()> {
             csr_der: csr.clone(),
         };
         if let Ok((_, crate::peer::PairingAnswer::Enrolled(enrolled))) =
-            node.pairing.ask(address, ask).await
+            node.formation.pairing.ask(address, ask).await
         {
             let ca = vec![enrolled.ca_der.into()];
             node.credentials

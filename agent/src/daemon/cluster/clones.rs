@@ -32,7 +32,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Does `work` while this node may speak for its identity, and never again once it may not.
 pub async fn while_vouched(node: Arc<Node>, work: impl Future<Output = ()>) {
-    let mut vouched = node.vouched.subscribe();
+    let mut vouched = node.trust.watch_vouched();
     if vouched.wait_for(|vouched| *vouched).await.is_ok() {
         tokio::select! {
             () = work => return,
@@ -51,14 +51,14 @@ pub async fn prove(node: Arc<Node>) {
     }
     let others = node.knowledge.others();
     if others.is_empty() || ask_until_vouched(&node, &others).await {
-        node.vouched.send_replace(true);
+        node.trust.set_vouched(true);
     }
     std::future::pending().await
 }
 
 /// Returns whether this node may go on.
 async fn ask_until_vouched(node: &Arc<Node>, others: &[(NodeId, SocketAddr)]) -> bool {
-    let mut address = node.address.subscribe();
+    let mut address = node.watch_address();
     // Without an address there is no network, and nobody who could be disturbed.
     if address.wait_for(Option::is_some).await.is_err() {
         return false;
@@ -118,7 +118,7 @@ async fn ask_all(
 /// Keeps this machine out of the mesh, for good: what it holds is what another node held when it
 /// was copied.
 pub fn set_apart(node: &Node, refusal: &Refusal) {
-    node.vouched.send_replace(false);
+    node.trust.set_vouched(false);
     let reason = refusal.message.clone();
     let kept = node.knowledge.live(|life| {
         life.quarantined = Some(reason.clone());

@@ -42,7 +42,7 @@ pub async fn run(node: Arc<Node>, mut hints: mpsc::Receiver<NodeId>) {
     let mut first = true;
     loop {
         let targets: Vec<(NodeId, SocketAddr)> = tokio::select! {
-            () = node.enrolled.notified() => everybody(&node),
+            () = node.formation.enrolled() => everybody(&node),
             () = node.knowledge.record_changed.notified() => {
                 tokio::time::sleep(BUNDLE).await;
                 everybody(&node)
@@ -108,7 +108,7 @@ fn everybody(node: &Node) -> Vec<(NodeId, SocketAddr)> {
 /// The addresses in `cluster.seeds`. TLS makes sure that the right node answers. Nodes that gossip sees but that are no
 /// members are called there as well: they may have removed this node, and then say so.
 fn seeds(node: &Node) -> impl Iterator<Item = SocketAddr> {
-    node.founding().resolved().to_vec().into_iter()
+    node.formation.founding().resolved().to_vec().into_iter()
 }
 
 /// When nobody answers where he was: all members may have other addresses now, as machines that were switched off
@@ -134,7 +134,7 @@ fn address_of(node: &Node, member: NodeId) -> Option<(NodeId, SocketAddr)> {
     });
     let address = record
         .flatten()
-        .or_else(|| node.founding().address_of(member))?;
+        .or_else(|| node.formation.founding().address_of(member))?;
     Some((member, address))
 }
 

@@ -67,7 +67,7 @@ pub async fn run(node: Arc<Node>) {
         }
         tokio::select! {
             Some(Ok(reply)) = asking.join_next(), if !asking.is_empty() => take(&node, reply),
-            () = node.founding_changed.notified() => {}
+            () = node.formation.woken() => {}
             () = node.clocks.pulse(pause) => {}
         }
     }
@@ -76,7 +76,7 @@ pub async fn run(node: Arc<Node>) {
 /// Keeps what stands in the way for status, and tells it once.
 fn note_problem(node: &Node, error: Option<&anyhow::Error>) {
     let problem = error.map(|error| format!("{error:#}"));
-    let changed = node.founding_problem.send_if_modified(|known| {
+    let changed = node.formation.update_problem(|known| {
         let changed = *known != problem;
         known.clone_from(&problem);
         changed
@@ -94,7 +94,7 @@ async fn resolve(node: &Node, resolver: &mut Resolver) {
     }
     if node.settings.network.advertise.is_none() {
         let own = own_address(&addresses);
-        node.address.send_if_modified(|known| {
+        node.update_address(|known| {
             let changed = own.is_some() && *known != own;
             if changed {
                 *known = own;
@@ -102,7 +102,7 @@ async fn resolve(node: &Node, resolver: &mut Resolver) {
             changed
         });
     }
-    node.founding().set_resolved(addresses);
+    node.formation.founding().set_resolved(addresses);
 }
 
 /// One tick. True when there is nothing left to do.
@@ -113,7 +113,7 @@ async fn tick(node: &Arc<Node>, asking: &mut JoinSet<Reply>) -> anyhow::Result<b
     let now = node.clocks.mono();
     let (step, standing) = {
         let answering = node.knowledge.answering(now);
-        let mut machine = node.founding();
+        let mut machine = node.formation.founding();
         machine.set_me(hello.clone());
         machine.set_answering(answering);
         let step = machine.tick(now, &mut Uuid::new_v4);
@@ -138,7 +138,7 @@ async fn settle(node: &Arc<Node>, standing: FoundingStage) -> anyhow::Result<boo
             if !member {
                 found(node, decree)?;
             }
-            Ok(node.founding().unaccepted().is_empty())
+            Ok(node.formation.founding().unaccepted().is_empty())
         }
         FoundingStage::Decreed(decree) => {
             if !member {
@@ -164,7 +164,7 @@ async fn settle(node: &Arc<Node>, standing: FoundingStage) -> anyhow::Result<boo
 
 /// Members named by the decree, the founder first: it holds the CA.
 fn addresses_of(node: &Node, decree: &Decree) -> Vec<(NodeId, SocketAddr)> {
-    let machine = node.founding();
+    let machine = node.formation.founding();
     let others = decree
         .members
         .iter()
@@ -178,6 +178,7 @@ fn addresses_of(node: &Node, decree: &Decree) -> Vec<(NodeId, SocketAddr)> {
 
 async fn carry(node: Arc<Node>, ask: founding::FoundingQuestion) -> Reply {
     let answer = node
+        .formation
         .pairing
         .ask(ask.to, PairingQuestion::Founding(ask.request.clone()))
         .await;
@@ -191,7 +192,7 @@ async fn carry(node: Arc<Node>, ask: founding::FoundingQuestion) -> Reply {
 
 fn take(node: &Node, (ask, result): Reply) {
     let now = node.clocks.mono();
-    let mut machine = node.founding();
+    let mut machine = node.formation.founding();
     match (&ask.request, result) {
         // A node that is still preparing itself says so instead of introducing itself.
         (founding::Request::Hello(_), Ok((_, founding::Response::PromiseHeld { reason, .. }))) => {
@@ -222,9 +223,11 @@ fn found(node: &Node, decree: Decree) -> anyhow::Result<()> {
     let certificate = authority.issue(&csr, decree.cluster, node.id(), now.wall)?;
     let ca = vec![authority.ca_der().clone()];
     node.credentials.install(decree.cluster, certificate, ca)?;
-    node.set_authority(authority);
-    node.keyring.send_replace(Some(mint_keyring(directory)?));
-    node.tokens.founded(now.wall, &expected(node, &decree))?;
+    node.trust.set_authority(authority);
+    node.trust.set_keyring(Some(mint_keyring(directory)?));
+    node.trust
+        .tokens
+        .founded(now.wall, &expected(node, &decree))?;
     let stage = if decree.founder_holds_data {
         Stage::Ready
     } else {
@@ -239,7 +242,7 @@ fn found(node: &Node, decree: Decree) -> anyhow::Result<()> {
     node.knowledge.enter(stage)?;
     node.knowledge.adopt(Roster::founded(decree), now)?;
     node.event(Severity::Info, "founded", text);
-    node.enrolled.notify_waiters();
+    node.formation.notify_enrolled();
     Ok(())
 }
 
@@ -286,7 +289,7 @@ async fn enrol_with(node: &Node, address: SocketAddr, hello: &Hello) -> anyhow::
         hello: hello.clone(),
         csr_der,
     };
-    match node.pairing.ask(address, ask).await?.1 {
+    match node.formation.pairing.ask(address, ask).await?.1 {
         PairingAnswer::Enrolled(enrolled) => Ok(enrolled),
         PairingAnswer::Founding(founding::Response::PromiseHeld { reason, .. }) => {
             bail!("{reason}")
@@ -305,18 +308,20 @@ fn install(node: &Node, enrolled: Enrolled, cluster: ClusterId) -> anyhow::Resul
     }
     let decree = &enrolled.roster.decree;
     if decree.member(node.id()).is_some() {
-        node.tokens.founded(now.wall, &expected(node, decree))?;
+        node.trust
+            .tokens
+            .founded(now.wall, &expected(node, decree))?;
     }
     let ca = vec![enrolled.ca_der.into()];
     node.credentials
         .install(cluster, enrolled.certificate_der.into(), ca)?;
     enrolled.keyring.store(&node.settings.paths.state_dir)?;
-    node.keyring.send_replace(Some(enrolled.keyring));
+    node.trust.set_keyring(Some(enrolled.keyring));
     // The stage first: a roster without a stage would look like a member that is ready.
     let stage = Stage::enrolled(&enrolled.roster.decree, node.id());
     node.knowledge.enter(stage)?;
     node.knowledge.adopt(enrolled.roster, now)?;
-    node.enrolled.notify_waiters();
+    node.formation.notify_enrolled();
     Ok(())
 }
 

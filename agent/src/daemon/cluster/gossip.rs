@@ -66,9 +66,9 @@ async fn seals(node: &Node) -> Seals {
 }
 
 async fn wait_for_membership(node: &Node) -> Option<(Keyring, SocketAddr)> {
-    let mut keyring = node.keyring.subscribe();
+    let mut keyring = node.trust.watch_keyring();
     let keys = keyring.wait_for(Option::is_some).await.ok()?.clone()?;
-    let mut address = node.address.subscribe();
+    let mut address = node.watch_address();
     address.wait_for(Option::is_some).await.ok()?;
     Some((keys, node.endpoints()?.gossip))
 }
@@ -101,8 +101,8 @@ async fn once(
     };
     let gossip = udp::run(socket, engine, seals, node.clocks, ports);
     tokio::pin!(gossip);
-    let mut ring = node.keyring.subscribe();
-    let mut own_address = node.address.subscribe();
+    let mut ring = node.trust.watch_keyring();
+    let mut own_address = node.watch_address();
     let mut published = node.knowledge.published.subscribe();
     tell(node, &commands).await;
     loop {

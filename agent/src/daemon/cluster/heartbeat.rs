@@ -19,7 +19,7 @@ const BEAT_FORMING: Duration = Duration::from_millis(50);
 /// Writes heartbeats for as long as this node is a member.
 pub async fn beat(node: Arc<Node>) {
     let mut last_error = String::new();
-    let mut forming = node.forming.subscribe();
+    let mut forming = node.server.watch_forming();
     loop {
         let life = node.knowledge.life();
         let stage = life.stage;
@@ -61,7 +61,7 @@ pub fn forming(node: &Node, stage: Stage) -> bool {
     };
     match stage {
         // It may wait for its clock for hours.
-        Stage::Founding => node.status.borrow().node.state != NodeState::WaitingForClock,
+        Stage::Founding => node.status().node.state != NodeState::WaitingForClock,
         Stage::Joining(phase) => links(Some(phase)),
         Stage::Single | Stage::Ready | Stage::Resyncing | Stage::Leaving | Stage::Left => {
             let others = node.knowledge.with_roster(|roster| {

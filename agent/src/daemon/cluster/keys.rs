@@ -4,6 +4,7 @@
 //! A member that was away gets them from the others, who know it by its own key.
 
 use crate::daemon::state::agent::Node;
+use crate::daemon::state::trust::known_keys;
 use crate::events::Severity;
 use crate::peer::{KeysAnswer, Refusal, SentKeys};
 use crate::trust::keys::KeySet;
@@ -14,7 +15,6 @@ use pgaa_core::ids::{KeyPrint, NodeId};
 use pgaa_core::observed::Reach;
 use pgaa_core::roster::Roster;
 use pgaa_core::state::NodeState;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -28,20 +28,12 @@ const SWITCH_MAX: Duration = Duration::from_secs(15);
 /// PostgreSQL reads its files again within this time after it was told to.
 const RELOAD: Duration = Duration::from_secs(1);
 
-/// The members' own keys, by which they are known whatever else changes.
-#[must_use]
-pub fn known_keys(roster: &Roster) -> BTreeMap<NodeId, KeyPrint> {
-    let records = roster.records.values();
-    let keys = records.filter_map(|record| Some((record.node, record.key?)));
-    keys.collect()
-}
-
 /// Runs until the task is dropped.
 pub async fn run(node: Arc<Node>) {
     let mut told = String::new();
     loop {
         tokio::select! {
-            () = node.keys_changed.notified() => {}
+            () = node.trust.keys_changed() => {}
             () = node.clocks.pulse(PERIOD) => {}
         }
         if let Some(known) = node.knowledge.with_roster(known_keys) {
@@ -135,20 +127,20 @@ fn install(
     let cluster = cluster.context("this node has no certificate yet")?;
     let ca = names::certified_key(&keys.ca_der).context("the new CA has no key")?;
     if !routine {
-        node.tokens.revoke_all()?;
+        node.trust.tokens.revoke_all()?;
     }
     keys.keyring.store(state_dir)?;
     if !keys.ca_key.is_empty() {
         let authority = Authority::from_parts(&keys.ca_key, &keys.ca_der)?;
         authority.store(state_dir)?;
-        node.set_authority(authority);
+        node.trust.set_authority(authority);
     }
     // What remains to be done afterwards is found by this directory, also after a crash.
     KeySet::mark(state_dir, ca)?;
     let trusted = vec![keys.ca_der.into()];
     node.credentials
         .install(cluster, certificate_der.into(), trusted)?;
-    node.keyring.send_replace(Some(keys.keyring));
+    node.trust.set_keyring(Some(keys.keyring));
     let text = format!(
         "the cluster has new keys: the old ones are worthless here, and {}",
         fate_of_tokens(routine)
@@ -204,7 +196,7 @@ pub fn answer(node: &Node, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, R
     };
     let cluster = roster.decree.cluster;
     let now = node.clocks.wall();
-    let issued = node.with_authority(|authority| {
+    let issued = node.trust.with_authority(|authority| {
         let certificate = authority.issue(csr_der, cluster, from, now)?;
         let key = authority.key_pkcs8();
         Ok::<_, crate::trust::AuthorityError>((certificate, authority.ca_der().to_vec(), key))
@@ -212,7 +204,7 @@ pub fn answer(node: &Node, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, R
     let (certificate, ca_der, key) = issued
         .ok_or_else(later)?
         .map_err(|error| Refusal::new("bad_request", &error.to_string()))?;
-    let keyring = node.keys().map_err(|_| later())?;
+    let keyring = node.trust.keys().map_err(|_| later())?;
     node.event(
         Severity::Info,
         "keys_given",

@@ -61,7 +61,7 @@ fn is_due(node: &Node, every: Duration) -> anyhow::Result<bool> {
     let Some((true, all)) = state else {
         return Ok(false);
     };
-    let made = node.with_authority(|authority| {
+    let made = node.trust.with_authority(|authority| {
         // One that an organisation has made is replaced by it.
         authority.is_own().then(|| authority.made_at())
     });

@@ -76,7 +76,7 @@ pub(super) async fn go_past(
             );
         }
     }
-    node.rows_named.notify_one();
+    node.rows.notify_queued();
     Ok(told)
 }
 

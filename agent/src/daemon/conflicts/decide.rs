@@ -34,7 +34,7 @@ const TRIES: u32 = 5;
 pub async fn run(node: Arc<Node>) {
     let mut state = DecisionState::default();
     loop {
-        let ready = *node.migrated.borrow() && node.local.borrow().epoch.is_some();
+        let ready = *node.server.migrated() && node.server.summary().epoch.is_some();
         if ready && let Err(error) = state.turn(&node).await {
             let text = format!("conflicts can't be decided at the moment: {error:#}");
             if state.told.replace(text.clone()) != Some(text.clone()) {
@@ -43,7 +43,7 @@ pub async fn run(node: Arc<Node>) {
         }
         tokio::select! {
             () = node.clocks.pulse(if ready { PAUSE } else { Duration::from_secs(1) }) => {}
-            () = node.conflict_met.notified() => {}
+            () = node.conflicts.found() => {}
         }
     }
 }
@@ -224,7 +224,7 @@ async fn show(node: &Node) -> anyhow::Result<()> {
         true => node.postgres.undecided().await?,
         false => Vec::new(),
     };
-    let changed = node.undecided.send_if_modified(|known| {
+    let changed = node.conflicts.update_undecided(|known| {
         let changed = *known != waiting;
         *known = waiting;
         changed

@@ -12,7 +12,7 @@ const HEARTBEAT_MS: i64 = 1_500;
 
 /// Notes the lags of now: of this node's own edges as they are, of the others' as reported.
 pub fn note(node: &Node, lags: &mut Lags, now: Now) {
-    let report = node.status.borrow().clone();
+    let report = node.status().clone();
     let overdue = overdue(node, now);
     for edge in &report.edges {
         if edge.desired != EdgeState::Replicating {
@@ -35,7 +35,7 @@ pub fn note(node: &Node, lags: &mut Lags, now: Now) {
 
 /// How long nothing has come from nodes whose next heartbeat is late, milliseconds.
 fn overdue(node: &Node, now: Now) -> BTreeMap<NodeId, i64> {
-    let Some(facts) = node.last_facts() else {
+    let Some(facts) = node.server.last_facts() else {
         return BTreeMap::new();
     };
     let late = |seen_at| i64::try_from(now.mono.since(seen_at).as_millis()).unwrap_or(i64::MAX);

@@ -111,7 +111,7 @@ fn tell_gap(node: &Node, why: String) {
         "rows may differ unseen: {why}; a comparison of all tables finds them: pgaa-agent verify"
     );
     node.event(Severity::Warning, "conflict_log_gap", text);
-    node.conflicts.send_modify(|report| {
+    node.conflicts.modify_report(|report| {
         report.gap.get_or_insert(why);
     });
 }
@@ -143,7 +143,7 @@ impl ConflictReader {
             me: node.id(),
             origins: BTreeMap::new(),
             lags: Lags::default(),
-            distrust: node.distrust.borrow().as_ref().clone(),
+            distrust: node.skew.distrust().as_ref().clone(),
         };
         ConflictReader {
             node,
@@ -179,7 +179,7 @@ impl ConflictReader {
     async fn turn(&mut self) -> anyhow::Result<Duration> {
         let now = self.node.clocks.now();
         lags::note(&self.node, &mut self.known.lags, now);
-        if self.node.local.borrow().epoch.is_none() || !*self.node.migrated.borrow() {
+        if self.node.server.summary().epoch.is_none() || !*self.node.server.migrated() {
             return Ok(REST);
         }
         self.ask(now.mono).await?;
@@ -203,7 +203,7 @@ impl ConflictReader {
         }
         self.node
             .conflicts
-            .send_modify(|report| report.behind_bytes = behind);
+            .modify_report(|report| report.behind_bytes = behind);
         if something && behind > 0 {
             return Ok(Duration::ZERO);
         }
@@ -229,7 +229,7 @@ impl ConflictReader {
             let state = postgres.log_state().await?;
             self.pulse = None;
             let gap = state.gap.clone();
-            self.node.conflicts.send_modify(|report| report.gap = gap);
+            self.node.conflicts.modify_report(|report| report.gap = gap);
             self.state = Some(state);
         }
         self.shapes.clear();
@@ -255,11 +255,11 @@ impl ConflictReader {
                     .to_owned(),
             ),
         };
-        let before = self.node.conflicts.borrow().reading;
+        let before = self.node.conflicts.report().reading;
         if !before && off.is_none() {
             info!("conflicts are read from {}", place.directory.display());
         }
-        self.node.conflicts.send_modify(|report| {
+        self.node.conflicts.modify_report(|report| {
             report.reading = off.is_none();
             report.off = off;
         });
@@ -316,10 +316,10 @@ impl ConflictReader {
         batch.gap = round.gap;
         self.node.postgres.record_log(&batch).await?;
         if !batch.suspects.is_empty() || batch.gap.is_some() {
-            self.node.rows_named.notify_one();
+            self.node.rows.notify_queued();
         }
         if !batch.undecided.is_empty() {
-            self.node.conflict_met.notify_one();
+            self.node.conflicts.notify_found();
         }
         let state = self.state.get_or_insert_default();
         state.begun = true;
@@ -347,21 +347,21 @@ impl ConflictReader {
         let provider = self.known.origins.get(&commit.origin).copied();
         let now = self.node.clocks.mono();
         self.node
-            .stuck
-            .send_modify(|stuck| stuck.note(failure, provider, now));
+            .conflicts
+            .modify_stuck(|stuck| stuck.note(failure, provider, now));
     }
 
     /// Forgets failures that are over.
     fn settle_failures(&self) {
-        if self.node.stuck.borrow().is_empty() {
+        if self.node.conflicts.stuck().is_empty() {
             return;
         }
-        let (facts, roster) = (self.node.last_facts(), self.node.knowledge.roster());
+        let (facts, roster) = (self.node.server.last_facts(), self.node.knowledge.roster());
         let applied = |other| applied(facts.as_deref()?, roster.as_ref()?, other);
         let now = self.node.clocks.mono();
         self.node
-            .stuck
-            .send_modify(|stuck| stuck.settle(now, applied));
+            .conflicts
+            .modify_stuck(|stuck| stuck.settle(now, applied));
     }
 
     /// Asks for the columns of tables that are new here.
@@ -446,10 +446,10 @@ impl ConflictReader {
     async fn keep_house(&mut self, now: Mono) -> anyhow::Result<()> {
         let due = |last: Option<Mono>, period| last.is_none_or(|last| now.since(last) >= period);
         let postgres = &self.node.postgres;
-        let some = self.node.conflicts.borrow().day.lines > 0;
+        let some = self.node.conflicts.report().day.lines > 0;
         if (self.dirty && due(self.counted, COUNT_PERIOD)) || (some && due(self.counted, FRESH)) {
             let (hour, day) = postgres.conflict_counts().await?;
-            self.node.conflicts.send_modify(|report| {
+            self.node.conflicts.modify_report(|report| {
                 report.hour = hour;
                 report.day = day;
             });
@@ -467,7 +467,7 @@ impl ConflictReader {
     /// Marks conflicts that clocks decided which turned out to be too far apart. Those to come are
     /// marked as they are read.
     async fn mark_distrusted(&mut self) -> anyhow::Result<()> {
-        let distrust = Arc::clone(&self.node.distrust.borrow());
+        let distrust = Arc::clone(&self.node.skew.distrust());
         if *distrust == self.known.distrust && self.counted.is_some() {
             return Ok(());
         }

@@ -44,7 +44,7 @@ pub async fn report(node: &Node, query: Query) -> anyhow::Result<ConflictReport>
         pairs: list("pair"),
         conflicts: told.single,
         advice: Vec::new(),
-        off: node.conflicts.borrow().off.clone(),
+        off: node.conflicts.report().off.clone(),
     };
     report.advice = advice(&report);
     Ok(report)

@@ -31,7 +31,7 @@ const LATE_BYTES_MAX: u64 = 64 << 20;
 
 /// For as long as the agent runs.
 pub async fn run(node: Arc<Node>) {
-    let mut stuck = node.stuck.subscribe();
+    let mut stuck = node.conflicts.watch_stuck();
     let mut streams: BTreeMap<u32, StoppedStream> = BTreeMap::new();
     loop {
         let edges = all(&mut stuck);
@@ -98,8 +98,8 @@ impl StoppedStream {
         };
         let Some(unsettled) = outcome.unwrap_or_else(failed) else {
             self.row.note(node.clocks.mono());
-            node.stuck
-                .send_modify(|edges| edges.passed(subscription, self.tries.commit));
+            node.conflicts
+                .modify_stuck(|edges| edges.passed(subscription, self.tries.commit));
             return;
         };
         if !stuck.waits_for_lock()
@@ -108,7 +108,7 @@ impl StoppedStream {
         {
             tell_stuck(node, stuck);
         }
-        node.stuck.send_if_modified(|edges| {
+        node.conflicts.update_stuck(|edges| {
             edges.note_unsettled(subscription, unsettled);
             false
         });
@@ -240,7 +240,7 @@ fn all(stuck: &mut watch::Receiver<StuckEdges>) -> BTreeMap<u32, Stuck> {
 }
 
 fn is_stuck_at(node: &Node, subscription: u32, commit: Commit) -> bool {
-    let stuck = node.stuck.borrow();
+    let stuck = node.conflicts.stuck();
     let mut edges = stuck.iter();
     edges.any(|(number, stuck)| {
         number == subscription && stuck.failure.commit.map(|at| at.lsn) == Some(commit.lsn)

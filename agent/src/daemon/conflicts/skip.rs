@@ -45,8 +45,8 @@ pub async fn skip(node: &Arc<Node>, provider: &str, which: &str) -> anyhow::Resu
     );
     let end = contents.end;
     let queued = go_past(node, (&edge, commit), contents).await?;
-    node.stuck
-        .send_modify(|stuck| stuck.passed(subscription, commit.lsn));
+    node.conflicts
+        .modify_stuck(|stuck| stuck.passed(subscription, commit.lsn));
     let text = format!(
         "transaction {} of {name} (commit {}) was skipped here; {queued}; all that it has changed is in {}",
         commit.xid,
@@ -64,7 +64,7 @@ pub async fn skip(node: &Arc<Node>, provider: &str, which: &str) -> anyhow::Resu
 /// pglogical's number of the subscription and the transaction that stops its worker, if it is the one that
 /// was named: no other may be skipped.
 fn stuck_at(node: &Node, target: NodeId, name: &str, which: &str) -> anyhow::Result<(u32, Commit)> {
-    let stuck = node.stuck.borrow();
+    let stuck = node.conflicts.stuck();
     let failure = stuck.of(target).map(|stuck| &stuck.failure);
     let found = failure.and_then(|failure| Some((failure.subscription, failure.commit?)));
     let Some((subscription, commit)) = found else {

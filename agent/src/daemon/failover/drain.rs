@@ -32,30 +32,31 @@ pub struct Drained(Arc<Node>);
 
 impl Drop for Drained {
     fn drop(&mut self) {
-        self.0.draining.send_replace(None);
-        self.0.balancers.tell(Told::Now);
+        self.0.failover.set_draining(None);
+        self.0.failover.balancers.tell(Told::Now);
         self.0.knowledge.changed.notify_one();
     }
 }
 
 /// Returns when the applications are gone, or have had their time.
 pub async fn drain(node: &Arc<Node>, because: &'static str) -> Drained {
-    let _one_at_a_time = node.drains.lock().await;
+    let _one_at_a_time = node.failover.lock_drain().await;
     let drained = Drained(Arc::clone(node));
-    if node.draining.borrow().is_some() {
+    if node.failover.draining().is_some() {
         // `node restart` has moved them, and now systemd asks before it stops the server.
         return drained;
     }
     let patience = node.settings.network.drain;
     let asked = node
+        .failover
         .balancers
         .asked_within(ASKED_WITHIN, node.clocks.mono());
     let waits = asked && !patience.is_zero();
     if waits {
-        let before = Arc::clone(&node.status.borrow());
-        node.balancers.tell(Told::Before(before));
+        let before = Arc::clone(&node.status());
+        node.failover.balancers.tell(Told::Before(before));
     }
-    node.draining.send_replace(Some(because));
+    node.failover.set_draining(Some(because));
     node.knowledge.changed.notify_one();
     if waits {
         let text = format!(
@@ -71,7 +72,7 @@ pub async fn drain(node: &Arc<Node>, because: &'static str) -> Drained {
             node.event(Severity::Warning, "transactions_cut", text);
         }
     }
-    node.balancers.tell(Told::Avoid);
+    node.failover.balancers.tell(Told::Avoid);
     drained
 }
 
@@ -80,14 +81,14 @@ async fn move_away(node: &Arc<Node>, patience: Duration) -> u64 {
     let begun = node.clocks.mono();
     let passed = || node.clocks.mono().since(begun);
     let me = node.id();
-    let mut status = node.status.subscribe();
+    let mut status = node.watch_status();
     let moved = |report: &Arc<StatusReport>| {
         report.home.mesh.is_some_and(|home| home != me) && report.home.site != Some(me)
     };
     // There may be nobody who can be the home.
     let _ = timeout(patience / 4, status.wait_for(moved)).await;
     sleep(HOME_SEEN.min(patience / 4)).await;
-    node.balancers.tell(Told::Avoid);
+    node.failover.balancers.tell(Told::Avoid);
     sleep((patience / 2).saturating_sub(passed())).await;
     loop {
         let left = match node.postgres.end_idle_sessions().await {
@@ -115,7 +116,7 @@ pub async fn before_stop(node: &Arc<Node>) -> ActOutcome {
 
 /// Goes on saying no until a server that is restarted by somebody else is back.
 pub fn until_restarted(node: &Arc<Node>, drained: Drained) {
-    let mut status = node.status.subscribe();
+    let mut status = node.watch_status();
     tokio::spawn(async move {
         let down = |report: &Arc<StatusReport>| report.node.postgres_error.is_some();
         let restarted = async {

@@ -157,7 +157,7 @@ impl DurabilityKeeper {
     fn report(&mut self, subscribers: &BTreeMap<NodeId, String>, waits: &CommitWaits, now: Mono) {
         if self.policy.copies < 2 || !serves(&self.node) {
             self.short = None;
-            self.node.durability.send_replace(None);
+            self.node.failover.replace_durability(None);
             return;
         }
         let mut report = self.observed(subscribers, waits, now);
@@ -167,7 +167,7 @@ impl DurabilityKeeper {
             Wall(self.node.clocks.wall().0.saturating_sub(ago_ms))
         });
         let blocks = report.blocks();
-        let before = self.node.durability.send_replace(Some(report));
+        let before = self.node.failover.replace_durability(Some(report));
         if before.is_some_and(|before| before.blocks()) != blocks {
             // Load balancers are told by the loop.
             self.node.knowledge.changed.notify_one();

@@ -35,7 +35,10 @@ impl Homes {
         let able = is_able(node, inputs);
         let heard = node.knowledge.exchanged();
         let pace = pings::pace(node);
-        let answering = node.answers.recent(node.clocks.mono(), pace.answer_age_max);
+        let answering = node
+            .failover
+            .answers
+            .recent(node.clocks.mono(), pace.answer_age_max);
         let member = |id: NodeId, claim: fn(&HomeWord) -> u64| {
             let record = roster.records.get(&id);
             let reachable = id == inputs.me || (answering.contains(&id) && heard.contains(&id));
@@ -85,9 +88,9 @@ impl Homes {
 /// Why load balancers should avoid this node, although it takes writes.
 #[must_use]
 pub fn withheld(node: &Node) -> Option<String> {
-    let draining = node.draining.borrow().map(str::to_owned);
+    let draining = node.failover.draining().map(str::to_owned);
     let blocked = || {
-        let durability = node.durability.borrow();
+        let durability = node.failover.durability();
         let blocked = durability.as_ref().filter(|report| report.blocks())?;
         Some(format!("durability.strict: {}", blocked.in_words()))
     };

@@ -37,7 +37,10 @@ pub async fn ask_all(node: Arc<Node>) {
             let question = ask(Arc::clone(&node), member, address);
             questions.spawn(timeout(pace.answer_age_max, question));
         }
-        let answering = node.answers.recent(node.clocks.mono(), pace.answer_age_max);
+        let answering = node
+            .failover
+            .answers
+            .recent(node.clocks.mono(), pace.answer_age_max);
         if answering != before {
             before = answering;
             node.knowledge.changed.notify_one();
@@ -49,6 +52,6 @@ async fn ask(node: Arc<Node>, member: NodeId, address: SocketAddr) {
     let asked_at = node.clocks.mono();
     let generation = node.identity.generation();
     if node.peers.ping(member, address, generation).await.is_ok() {
-        node.answers.note(member, asked_at);
+        node.failover.answers.note(member, asked_at);
     }
 }

@@ -50,8 +50,8 @@ async fn refuse_unconfined_code(node: &Node, server: &Source) -> anyhow::Result<
 /// Copies everything. Returns the position in the source's WAL from which changes go on.
 pub async fn copy(node: &Arc<Node>, source: &OtherMember, dsn: String) -> anyhow::Result<Lsn> {
     let epoch = node
-        .local
-        .borrow()
+        .server
+        .summary()
         .epoch
         .context("the database is not prepared")?;
     let provider = pglogical_node_name(source.node, source.epoch);
@@ -187,7 +187,7 @@ impl Meter {
             false => part.bytes_total.max(part.bytes_done),
         };
         let rate = u128::from(bytes_done) * 1000 / elapsed_ms;
-        node.join_progress.send_replace(Some(Progress {
+        node.join.set_progress(Some(Progress {
             what: format!("copying {}", self.parts[number].name),
             bytes_done,
             bytes_total: self.parts.iter().map(expected).sum(),

@@ -29,7 +29,6 @@ use pgaa_core::upgrade::join_obstacle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -44,34 +43,32 @@ const STARTED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Says that the plan wants this node to join.
 pub fn start(node: &Node) {
-    node.join_wanted.notify_one();
+    node.join.request();
 }
 
 /// Says that the plan wants this node, a member, to be synchronised anew.
 pub fn start_anew(node: &Node) {
-    node.resync_wanted.store(true, Ordering::Relaxed);
-    node.join_wanted.notify_one();
+    node.join.request_resync();
 }
 
 /// Says that the operator of this node, which is set apart, has given its contents up.
 pub fn start_over(node: &Node) {
-    node.rejoin_wanted.store(true, Ordering::Relaxed);
-    node.join_wanted.notify_one();
+    node.join.request_reinit();
 }
 
 /// How far the join has come, while there is one.
 #[must_use]
 pub fn progress(node: &Node) -> Option<Progress> {
-    node.join_progress.borrow().clone()
+    node.join.progress().clone()
 }
 
 /// Joins whenever it is wanted. Runs until the task is dropped.
 pub async fn run(node: Arc<Node>) {
     let mut last = String::new();
     loop {
-        node.join_wanted.notified().await;
-        if node.rejoin_wanted.swap(false, Ordering::Relaxed) {
-            node.join_problems.send_replace(Vec::new());
+        node.join.requested().await;
+        if node.join.take_reinit_request() {
+            node.join.set_problems(Vec::new());
             if let Err(error) = resync::give_up(&node).await {
                 let failure = failed(error);
                 note(&node, "this node stays quarantined", &failure, &mut last);
@@ -81,7 +78,7 @@ pub async fn run(node: Arc<Node>) {
         match node.knowledge.life().stage {
             Stage::Founding | Stage::Joining(_) | Stage::Resyncing => {}
             // What the plan wanted while this node joined does not count.
-            Stage::Ready if node.resync_wanted.swap(false, Ordering::Relaxed) => {}
+            Stage::Ready if node.join.take_resync_request() => {}
             Stage::Single | Stage::Ready | Stage::Leaving | Stage::Left => continue,
         }
         let outdated = node
@@ -91,11 +88,11 @@ pub async fn run(node: Arc<Node>) {
             Some(obstacle) => Err(JoinFailure(obstacle)),
             None => attempt(&Joiner(&node)).await,
         };
-        node.join_progress.send_replace(None);
+        node.join.set_progress(None);
         match ended {
             Ok(()) => {
                 last.clear();
-                node.join_problems.send_replace(Vec::new());
+                node.join.set_problems(Vec::new());
             }
             Err(failure) => {
                 // A member that can't be synchronised anew serves meanwhile: its gate must not be
@@ -104,7 +101,7 @@ pub async fn run(node: Arc<Node>) {
                     let what = "this node can't resynchronise now, and still accepts clients";
                     note(&node, what, &failure, &mut last);
                     sleep(PAUSE_ANEW).await;
-                    node.join_problems.send_replace(Vec::new());
+                    node.join.set_problems(Vec::new());
                 } else {
                     note(&node, "joining starts over", &failure, &mut last);
                     sleep(PAUSE).await;
@@ -117,7 +114,7 @@ pub async fn run(node: Arc<Node>) {
 /// Tells of a failed attempt: once in the events, and in `status` for as long as it stays so.
 fn note(node: &Node, what: &str, failure: &JoinFailure, last: &mut String) {
     let text = format!("{what}: {failure}");
-    node.join_problems.send_if_modified(|problems| {
+    node.join.update_problems(|problems| {
         let untold = problems.is_empty();
         if untold {
             problems.push(JoinProblem {
@@ -173,7 +170,7 @@ impl Host for Joiner<'_> {
     }
 
     fn epoch(&self) -> Done<DataEpoch> {
-        let epoch = self.0.local.borrow().epoch;
+        let epoch = self.0.server.summary().epoch;
         epoch.ok_or_else(|| JoinFailure::new("the database is not prepared"))
     }
 
@@ -218,7 +215,7 @@ impl Host for Joiner<'_> {
     }
 
     fn show(&self, problems: Vec<JoinProblem>) {
-        self.0.join_problems.send_replace(problems);
+        self.0.join.set_problems(problems);
     }
 
     fn remark(&self, remark: JoinProblem) {
@@ -391,10 +388,10 @@ impl Host for Joiner<'_> {
 
     async fn linked(&self) {
         // What the plan said of an earlier attempt does not count; it says it again.
-        let _ = self.0.join_linked.notified().now_or_never();
+        let _ = self.0.join.linked().now_or_never();
         while self.stage() != Stage::Ready {
             tokio::select! {
-                () = self.0.join_linked.notified() => return,
+                () = self.0.join.linked() => return,
                 () = sleep(Duration::from_millis(200)) => {}
             }
         }

@@ -75,7 +75,7 @@ pub(super) async fn give_up(node: &Arc<Node>) -> anyhow::Result<()> {
 /// speaks of it as that.
 pub(super) async fn renew(node: &Node) -> anyhow::Result<()> {
     let epoch = node.postgres.renew_epoch().await?;
-    let mut local = node.local.subscribe();
+    let mut local = node.server.watch_summary();
     let known = local.wait_for(|known| known.epoch == Some(epoch));
     let known = tokio::time::timeout(KNOWN_WITHIN, known).await;
     known
@@ -98,7 +98,7 @@ pub(super) async fn confirmed(
 
 /// The name of the slot that a member reads here.
 async fn slot_of(node: &Node, member: (NodeId, DataEpoch)) -> anyhow::Result<String> {
-    let epoch = node.local.borrow().epoch;
+    let epoch = node.server.summary().epoch;
     let me = (node.id(), epoch.context("the database is not prepared")?);
     let subscription = subscription_name(member, me);
     let provider = pglogical_node_name(me.0, me.1);

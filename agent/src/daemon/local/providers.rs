@@ -53,7 +53,7 @@ pub fn edge(node: &Node, target: NodeId) -> anyhow::Result<Edge> {
     let record = roster.records.get(&target);
     let record = record.with_context(|| format!("nothing is known of {name} yet"))?;
     let conninfo = dsn(node, target, record.endpoints.postgres)?;
-    let facts = node.last_facts();
+    let facts = node.server.last_facts();
     let facts = facts.context("PostgreSQL has not answered yet: pgaa-agent status")?;
     let found = facts
         .subscriptions

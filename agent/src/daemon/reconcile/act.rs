@@ -204,8 +204,8 @@ async fn one(node: &Arc<Node>, action: &Action, dsns: &Dsns) -> anyhow::Result<(
         Action::Checkpoint => done(sql.checkpoint().await),
         Action::EnsureLocalNode => {
             let epoch = node
-                .local
-                .borrow()
+                .server
+                .summary()
                 .epoch
                 .context("the database has no epoch yet")?;
             let dsn = node.postgres.local_conninfo()?;
@@ -214,8 +214,8 @@ async fn one(node: &Arc<Node>, action: &Action, dsns: &Dsns) -> anyhow::Result<(
         }
         Action::CreateSlot { subscription, .. } => {
             let epoch = node
-                .local
-                .borrow()
+                .server
+                .summary()
                 .epoch
                 .context("the database has no epoch yet")?;
             let provider = pglogical_node_name(node.id(), epoch);
@@ -258,7 +258,7 @@ async fn one(node: &Arc<Node>, action: &Action, dsns: &Dsns) -> anyhow::Result<(
             send_existing,
         } => {
             // No table enters the set of one member while another copies from it.
-            let _free = node.leases.free().await?;
+            let _free = node.join.lease.free().await?;
             done(sql.add_table(table, *send_existing).await)
         }
         Action::DeclareReady => {
@@ -288,7 +288,7 @@ async fn one(node: &Arc<Node>, action: &Action, dsns: &Dsns) -> anyhow::Result<(
             Ok(())
         }
         Action::CommitJoin => {
-            node.join_linked.notify_one();
+            node.join.notify_linked();
             Ok(())
         }
         Action::AnnounceLeaving { unsettled } => {

@@ -36,7 +36,6 @@ use pgaa_core::time::{Mono, Now, Wall};
 use pgaa_core::upgrade::can_finish;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -195,7 +194,7 @@ impl Reconciler {
         let plan = plan(&inputs);
         let awaits_joiner = awaits_joiner(&inputs);
         if plan.waiting.iter().any(|on| on.kind == "clock") {
-            node.clock_wanted.notify_one();
+            node.skew.request_measurement();
         }
         clock::note_distrust(&node, &mut self.distrust, &inputs);
         let (word, home) = self.homes.turn(&node, &inputs);
@@ -255,7 +254,7 @@ impl Reconciler {
         }
         (self.migrated, self.had_module) = (true, has_module);
         self.publisher.schema = postgres::newest_migration();
-        node.migrated.send_replace(true);
+        node.server.set_migrated(true);
         true
     }
 
@@ -337,7 +336,7 @@ impl Reconciler {
                 exports: join::exports(node),
                 clock: clock::view(node),
                 stuck: apply_failures(node, roster.as_ref()),
-                settled: *node.rows_settled.borrow(),
+                settled: *node.rows.settled(),
             },
             roster,
         }
@@ -350,8 +349,8 @@ impl Reconciler {
         }
         let forming = heartbeat::forming(&self.node, look.life.stage);
         self.node
-            .forming
-            .send_if_modified(|was| std::mem::replace(was, forming) != forming);
+            .server
+            .update_forming(|was| std::mem::replace(was, forming) != forming);
     }
 
     fn note_outcome(&mut self, look: &Look, outcome: &act::PlanOutcome) {
@@ -399,7 +398,7 @@ impl Reconciler {
             endpoints: node.endpoints(),
             backup: node.backups.word.borrow().clone(),
             home,
-            compares_lost: node.rows.borrow().lost,
+            compares_lost: node.rows.view().lost,
             copied_percent: join::progress(node).and_then(|copy| copy.percent().try_into().ok()),
         };
         let inputs = look.inputs(node, &self.memory);
@@ -425,7 +424,7 @@ impl Reconciler {
                 }
                 self.memory.note_published(heartbeat, &look.observed);
                 if let Some(series) = self.memory.series {
-                    node.series.store(series, Ordering::Release);
+                    node.server.set_series(series);
                 }
             }
             Err(error) => warn!("the node record can't be published: {error}"),
@@ -461,7 +460,7 @@ impl Reconciler {
             self.systemd.status(&line);
             self.status_line = line;
         }
-        node.status.send_replace(Arc::new(report));
+        node.set_status(Arc::new(report));
     }
 }
 
@@ -486,10 +485,10 @@ fn next_version(node: &Node, known: Option<u64>) -> Result<u64, DurableError> {
 fn apply_failures(node: &Node, roster: Option<&Roster>) -> BTreeMap<NodeId, ApplyFailure> {
     let names = |other: NodeId| roster.map_or_else(|| other.short(), |r| r.name_of(other));
     let mut failures = node
-        .stuck
-        .borrow()
+        .conflicts
+        .stuck()
         .failures(node.settings.node.name.as_str(), &names);
-    for one in node.undecided.borrow().iter() {
+    for one in node.conflicts.undecided().iter() {
         failures.insert(one.provider, one.failure(&names(one.provider)));
     }
     failures.extend(order::failure(node));

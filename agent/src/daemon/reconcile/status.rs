@@ -24,14 +24,14 @@ pub fn surroundings(node: &Node, now: Now, since: Wall) -> Surroundings {
     let founding = (!member).then(|| founding(node, now, since));
     let mut founding_waiting = match (member, node.endpoints()) {
         (true, _) => Vec::new(),
-        (false, Some(_)) => node.founding().waiting(now.mono),
+        (false, Some(_)) => node.formation.founding().waiting(now.mono),
         (false, None) => vec![WaitingOn::new(
             "address",
             "this node's own address is not known: no route leads to a seed, nor anywhere else; bring the \
              network up, or set network.advertise",
         )],
     };
-    let problem = node.founding_problem.borrow().clone();
+    let problem = node.formation.problem().clone();
     let problem = problem.map(|problem| WaitingOn::new("founding", problem));
     founding_waiting.extend(problem.filter(|_| !member));
     Surroundings {
@@ -54,19 +54,19 @@ pub fn surroundings(node: &Node, now: Now, since: Wall) -> Surroundings {
         founding,
         founding_waiting,
         findings: findings(node),
-        rows: node.rows.borrow().clone(),
+        rows: node.rows.view().clone(),
         progress: join::progress(node),
-        proofs: node.proofs.borrow().clone(),
+        proofs: node.backups.proofs().clone(),
         backup: node.backups.report(),
-        conflicts: node.conflicts.borrow().clone(),
+        conflicts: node.conflicts.report().clone(),
         withheld: home::withheld(node),
         home: HomeReport::default(),
-        durability: node.durability.borrow().clone(),
+        durability: node.failover.durability().clone(),
     }
 }
 
 fn founding(node: &Node, now: Now, since: Wall) -> (FoundingReport, NodeState, String) {
-    let machine = node.founding();
+    let machine = node.formation.founding();
     let mut promised_to = None;
     let (state, because) = match machine.standing(now.mono) {
         FoundingStage::Discovering => (NodeState::Discovering, "looking for peers".to_owned()),
@@ -120,7 +120,7 @@ fn findings(node: &Node) -> Vec<Finding> {
     findings.extend(stuck_edges(node));
     findings.extend(undecided_conflicts(node));
     findings.extend(schema::findings(node));
-    let problems = node.join_problems.borrow();
+    let problems = node.join.problems();
     findings.extend(problems.iter().map(|problem| Finding {
         severity: Health::Degraded,
         code: "join_problem".to_owned(),
@@ -134,7 +134,7 @@ fn findings(node: &Node) -> Vec<Finding> {
 
 /// Rows that can't be compared, or not be repaired.
 fn rows_findings(node: &Node) -> Vec<Finding> {
-    let view = node.rows.borrow();
+    let view = node.rows.view();
     let finding = |code: &str, text: String, command: &str| Finding {
         severity: Health::Degraded,
         code: code.to_owned(),
@@ -149,7 +149,7 @@ fn rows_findings(node: &Node) -> Vec<Finding> {
         );
         findings.push(finding("rows_unchecked", text, "pgaa-agent topology"));
     }
-    let facts = node.last_facts();
+    let facts = node.server.last_facts();
     let tables = facts.iter().flat_map(|facts| &facts.tables);
     findings.extend(
         tables
@@ -180,7 +180,7 @@ fn rows_findings(node: &Node) -> Vec<Finding> {
 
 /// The last attempt to prove the backups has failed.
 fn unproven(node: &Node) -> Option<Finding> {
-    let proofs = node.proofs.borrow();
+    let proofs = node.backups.proofs();
     let (_, why) = proofs.as_ref()?.failed.as_ref()?;
     Some(Finding {
         severity: Health::Critical,
@@ -192,11 +192,11 @@ fn unproven(node: &Node) -> Option<Finding> {
 
 /// Changes of others that can't be applied here.
 fn stuck_edges(node: &Node) -> Vec<Finding> {
-    let stuck = node.stuck.borrow();
+    let stuck = node.conflicts.stuck();
     let Some(roster) = node.knowledge.roster().filter(|_| !stuck.is_empty()) else {
         return Vec::new();
     };
-    let facts = node.last_facts();
+    let facts = node.server.last_facts();
     let applied = |other| providers::applied(facts.as_deref()?, &roster, other);
     let held = |other: NodeId| {
         let wal = roster.records.get(&other)?.wal;
@@ -214,7 +214,7 @@ fn stuck_edges(node: &Node) -> Vec<Finding> {
 
 /// Conflicts that a person decides.
 fn undecided_conflicts(node: &Node) -> Vec<Finding> {
-    let undecided = node.undecided.borrow();
+    let undecided = node.conflicts.undecided();
     let Some(roster) = node.knowledge.roster().filter(|_| !undecided.is_empty()) else {
         return Vec::new();
     };
@@ -224,7 +224,7 @@ fn undecided_conflicts(node: &Node) -> Vec<Finding> {
 
 /// Conflicts that nobody reads, or has read.
 fn unread_conflicts(node: &Node) -> Vec<Finding> {
-    let conflicts = node.conflicts.borrow();
+    let conflicts = node.conflicts.report();
     let finding = |code: &str, text: String, command: &str| Finding {
         severity: Health::Degraded,
         code: code.to_owned(),
@@ -250,10 +250,10 @@ const CREDENTIALS: &str = "/run/credentials";
 
 /// A remark on a token that lies readable, here and in the user-data, and stays valid for long.
 fn long_lived_token(node: &Node) -> Option<Finding> {
-    let (id, path) = node.token_file.as_ref()?;
+    let (id, path) = node.trust.token_file.as_ref()?;
     node.knowledge.with_roster(|_| ())?;
     let now = node.clocks.wall();
-    let listed = node.tokens.list(now).into_iter();
+    let listed = node.trust.tokens.list(now).into_iter();
     let mut usable = listed.filter(|token| token.id == *id && token.refused.is_none());
     let left_ms = usable.next()?.expires_at?.0.saturating_sub(now.0);
     if left_ms < LONG_MS || path.starts_with(CREDENTIALS) {

@@ -13,7 +13,6 @@ use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use pgaa_core::verify::{ComparisonProgress, ComparisonRequest, TableReport};
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -72,7 +71,7 @@ impl<'a> Kept<'a> {
 
     /// One that goes on.
     pub fn go_on(node: &'a Arc<Node>, course: Course) -> Kept<'a> {
-        let number = node.comparisons.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = node.rows.begin_comparison();
         let kept = Kept {
             node,
             number,
@@ -93,7 +92,7 @@ impl<'a> Kept<'a> {
     }
 
     fn write(&self, inner: &mut KeptInner) {
-        if self.node.comparisons.load(Ordering::Relaxed) != self.number {
+        if self.node.rows.newest_comparison() != self.number {
             return;
         }
         inner.course.took_ms = inner.before_ms + self.ran_ms();
@@ -200,7 +199,7 @@ impl<'a> Kept<'a> {
         let mut inner = self.lock();
         if inner.open {
             self.write(&mut inner);
-        } else if self.node.comparisons.load(Ordering::Relaxed) == self.number
+        } else if self.node.rows.newest_comparison() == self.number
             && let Err(error) = self.node.store.set_course(None)
         {
             let why = unreadable(&error);

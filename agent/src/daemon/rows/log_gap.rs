@@ -7,7 +7,7 @@ use std::time::Duration;
 /// named: what a gap in the log has left unnamed before doesn't matter any more.
 pub async fn close_gap(node: &Node, took: Option<Duration>) -> anyhow::Result<()> {
     if node.postgres.close_log_gap(took).await? {
-        node.conflicts.send_modify(|report| report.gap = None);
+        node.conflicts.modify_report(|report| report.gap = None);
     }
     Ok(())
 }

@@ -17,22 +17,22 @@ pub async fn tell(node: &Node, last: &mut Option<i64>) -> Result<(), SqlError> {
         node.event(Severity::Warning, "rows_set_aside", text);
     }
     let waiting = node.postgres.rows_kept_aside().await?;
-    node.rows_aside.send_replace(waiting);
+    node.schema.set_rows_aside(waiting);
     Ok(())
 }
 
 /// Removes from `status` what people have deleted from the list.
 pub async fn look(node: &Node) -> Result<(), SqlError> {
-    if !node.rows_aside.borrow().is_empty() {
+    if !node.schema.rows_aside().is_empty() {
         let waiting = node.postgres.rows_kept_aside().await?;
-        node.rows_aside.send_replace(waiting);
+        node.schema.set_rows_aside(waiting);
     }
     Ok(())
 }
 
 /// What `status` says of them.
 pub fn findings(node: &Node) -> Vec<Finding> {
-    let waiting = node.rows_aside.borrow();
+    let waiting = node.schema.rows_aside();
     let finding = |(table, count): &(String, i64)| Finding {
         severity: Health::Degraded,
         code: "rows_set_aside".to_owned(),

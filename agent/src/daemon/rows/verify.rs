@@ -119,7 +119,7 @@ async fn compare_all(
     );
     // Behind what was repaired.
     let compared: Vec<String> = tables.iter().map(|table| table.table.clone()).collect();
-    let known = circle.node().status.borrow().tables.replicated.clone();
+    let known = circle.node().status().tables.replicated.clone();
     let compared: Vec<String> = compared.into_iter().filter(|t| known.contains(t)).collect();
     let orphans = super::orphans::look(&circle, &compared, wish.eager).await;
     let uncompared = match wish.tables.is_empty() {
@@ -167,7 +167,7 @@ async fn uncompared(circle: &Circle<'_>) -> UncomparedReport {
         Ok(found)
     });
     let mut report = UncomparedReport::of(join_all(asked).await);
-    let status = circle.node().status.borrow().clone();
+    let status = circle.node().status().clone();
     report.waiting.clone_from(&status.tables.waiting);
     report
 }
@@ -232,7 +232,7 @@ async fn one_table(
             .iter_mut()
             .for_each(|row| row.ruling.clone_from(&refusal));
     }
-    node.rows.send_if_modified(|view| match report.finding() {
+    node.rows.update_view(|view| match report.finding() {
         ComparisonResult::Different => !needs_choice && view.differing.insert(name.to_owned()),
         ComparisonResult::Equal => left_out.is_empty() && view.differing.remove(name),
         ComparisonResult::Open => false,
@@ -310,7 +310,7 @@ pub async fn on_its_own(circle: &Circle<'_>, queued: &Named) -> Result<Verdict, 
 
 /// The tables by the names that an operator gave: with or without the schema.
 fn choose(node: &Node, wanted: &[String]) -> Vec<Result<String, (String, String)>> {
-    let replicated = node.status.borrow().tables.replicated.clone();
+    let replicated = node.status().tables.replicated.clone();
     if wanted.is_empty() {
         return replicated.into_iter().map(Ok).collect();
     }

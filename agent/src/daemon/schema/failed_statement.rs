@@ -28,7 +28,7 @@ pub async fn start(node: &Node) -> Result<Option<String>> {
     else {
         return Ok(None);
     };
-    let stuck = node.stuck.borrow().author_of_failed();
+    let stuck = node.conflicts.stuck().author_of_failed();
     let Some(author) = stuck.or(node.postgres.author_of_failed().await?) else {
         return Ok(None);
     };
@@ -81,7 +81,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 async fn resend(node: &Node) -> Result<(), SqlError> {
-    let mut migrated = node.migrated.subscribe();
+    let mut migrated = node.server.watch_migrated();
     let is_migrated = migrated.wait_for(|migrated| *migrated).await.is_ok();
     // An attempt has failed, and the node still has its own rows.
     if !is_migrated || source(node).is_some() {

@@ -19,7 +19,7 @@ pub async fn run(node: Arc<Node>) {
     let mut awaited = None;
     loop {
         sleep(PERIOD).await;
-        let Some(own) = node.last_facts().map(|facts| facts.schema_changes) else {
+        let Some(own) = node.server.last_facts().map(|facts| facts.schema_changes) else {
             continue;
         };
         if restored == Some(own) {

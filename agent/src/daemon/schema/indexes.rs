@@ -19,7 +19,7 @@ const AFTER_FAILURES_MAX: Duration = Duration::from_secs(1800);
 
 /// Works for as long as this node is a member.
 pub async fn run(node: Arc<Node>) {
-    let mut migrated = node.migrated.subscribe();
+    let mut migrated = node.server.watch_migrated();
     if migrated.wait_for(|migrated| *migrated).await.is_err() {
         return;
     }
@@ -75,7 +75,7 @@ async fn create(node: &Node, again: bool) -> Result<Vec<String>, SqlError> {
             problems = &mut work => return problems,
             () = sleep(PERIOD) => {
                 let progress = node.postgres.index_progress().await?;
-                node.index_work.send_modify(|work| work.progress = progress);
+                node.schema.modify_index_work(|work| work.progress = progress);
             }
         }
     }
@@ -84,9 +84,9 @@ async fn create(node: &Node, again: bool) -> Result<Vec<String>, SqlError> {
 fn tell(node: &Node, problems: Vec<String>) {
     let progress = Vec::new();
     let before = node
-        .index_work
-        .send_replace(IndexWork { problems, progress });
-    let now = node.index_work.borrow().problems.clone();
+        .schema
+        .replace_index_work(IndexWork { problems, progress });
+    let now = node.schema.index_work().problems.clone();
     for problem in now.iter().filter(|one| !before.problems.contains(one)) {
         node.event(Severity::Warning, "index_failed", in_words(problem));
     }

@@ -48,7 +48,7 @@ pub fn replicates(stage: Stage) -> bool {
 
 /// Runs for ever.
 pub async fn run(node: Arc<Node>) {
-    let mut migrated = node.migrated.subscribe();
+    let mut migrated = node.server.watch_migrated();
     let mut last = String::new();
     let mut joins = false;
     loop {
@@ -58,8 +58,8 @@ pub async fn run(node: Arc<Node>) {
         let Err(error) = serve(&node, &mut joins).await else {
             continue;
         };
-        node.votes.set_able(false);
-        node.votes.obstacle.send_replace(None);
+        node.schema.votes.set_able(false);
+        node.schema.votes.obstacle.send_replace(None);
         let text = format!("{error:#}");
         if text != last {
             warn!("the schema can't be changed on this node now: {text}");
@@ -80,7 +80,7 @@ async fn serve(node: &Arc<Node>, joins: &mut bool) -> anyhow::Result<()> {
     }
     *joins = !replicated;
     let mut keeper = LeaseKeeper::start(node).await?;
-    node.votes.set_able(keeper.claim.settled());
+    node.schema.votes.set_able(keeper.claim.settled());
     loop {
         tokio::select! {
             turned = keeper.turn(), if replicated => turned?,
@@ -142,7 +142,9 @@ impl<'a> LeaseKeeper<'a> {
     async fn start(node: &'a Arc<Node>) -> anyhow::Result<LeaseKeeper<'a>> {
         let seen = node.postgres.look_at_schema_lease(&[]).await?;
         let now = node.clocks.mono();
-        node.votes.with_voter(|voter| voter.note_last(seen.last));
+        node.schema
+            .votes
+            .with_voter(|voter| voter.note_last(seen.last));
         let open = seen.open_us.map(|left_us| FoundLease {
             term: seen.last,
             until: now.plus(Duration::from_micros(u64::try_from(left_us).unwrap_or(0))),
@@ -168,7 +170,7 @@ impl<'a> LeaseKeeper<'a> {
         let around = ClaimContext::of(self.node);
         self.observe(&around).await?;
         let (me, now) = (self.node.id(), self.node.clocks.mono());
-        let (circle, deeds) = self.node.votes.with_voter(|voter| {
+        let (circle, deeds) = self.node.schema.votes.with_voter(|voter| {
             let circle = around.circle(me, voter, now);
             let deeds = self.claim.step(&self.look, &circle, now);
             voter.note_last(self.claim.last());
@@ -178,7 +180,7 @@ impl<'a> LeaseKeeper<'a> {
         for deed in deeds {
             self.perform(deed, &circle).await?;
         }
-        self.node.votes.set_able(self.claim.settled());
+        self.node.schema.votes.set_able(self.claim.settled());
         self.tell().await?;
         let now = self.node.clocks.mono();
         let wake = self.claim.wake(&self.look, &circle, now);
@@ -227,8 +229,8 @@ impl<'a> LeaseKeeper<'a> {
                 // The whole server may have ended: then load balancers have to hear of it.
                 self.node.knowledge.changed.notify_one();
             }
-            () = self.node.votes.awaited.notified() => {}
-            () = self.node.votes.freed.notified() => self.claim.freed(),
+            () = self.node.schema.votes.awaited.notified() => {}
+            () = self.node.schema.votes.freed.notified() => self.claim.freed(),
             heard = self.answers.1.recv() => {
                 let more = std::iter::from_fn(|| self.answers.1.try_recv().ok());
                 for (from, asked, answer) in heard.into_iter().chain(more) {
@@ -294,13 +296,14 @@ impl<'a> LeaseKeeper<'a> {
     async fn tell(&mut self) -> anyhow::Result<()> {
         let (node, now) = (self.node, self.node.clocks.mono());
         let obstacle = self.claim.obstacle().filter(|_| self.look.waiting);
-        node.votes.obstacle.send_replace(obstacle.cloned());
+        node.schema.votes.obstacle.send_replace(obstacle.cloned());
         if self.told.is_some_and(|told| now.since(told) < TELL) {
             return Ok(());
         }
         if self.claim.held().is_some() {
             self.told = Some(now);
-            node.votes
+            node.schema
+                .votes
                 .set_users(node.postgres.schema_lease_users().await?);
         }
         if let (Some(obstacle), Some(roster)) = (obstacle, node.knowledge.roster()) {
@@ -350,6 +353,7 @@ async fn supply_end_mark(node: &Node, ordinal: Ordinal, joined: bool) -> anyhow:
     let seen = node.postgres.look_at_schema_lease(&[ordinal]).await?;
     let marked = seen.marks.get(&ordinal).copied();
     let granted = node
+        .schema
         .votes
         .with_voter(|voter| voter.granted().leases.get(&node.id()).copied());
     let unused = granted.filter(|term| term.holder() == ordinal && Some(*term) > marked);

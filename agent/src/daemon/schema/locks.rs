@@ -16,7 +16,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 
 /// For as long as the agent runs.
 pub async fn run(node: Arc<Node>) {
-    let mut stuck = node.stuck.subscribe();
+    let mut stuck = node.conflicts.watch_stuck();
     let waits = |edges: &StuckEdges| edges.iter().any(|(_, edge)| edge.waits_for_lock());
     while stuck.wait_for(waits).await.is_ok() {
         if let Err(error) = check(&node).await {
@@ -28,7 +28,7 @@ pub async fn run(node: Arc<Node>) {
 
 async fn check(node: &Node) -> Result<()> {
     let holders = node.postgres.lock_holders().await?;
-    let edges = node.stuck.borrow().clone();
+    let edges = node.conflicts.stuck().clone();
     for (subscription, edge) in edges.iter().filter(|(_, edge)| edge.waits_for_lock()) {
         let of_edge = |holder: &&LockHolder| holder.subscription == subscription;
         let holders: Vec<&LockHolder> = holders.iter().filter(of_edge).collect();
@@ -36,7 +36,7 @@ async fn check(node: &Node) -> Result<()> {
             continue;
         }
         let names = holders.iter().map(|holder| holder.in_words()).collect();
-        node.stuck.send_if_modified(|stuck| {
+        node.conflicts.update_stuck(|stuck| {
             stuck.note_lock_holders(subscription, names);
             false
         });

@@ -77,7 +77,7 @@ pub async fn run(node: Arc<Node>) {
     let mut difference = SchemaDifference::default();
     loop {
         sleep(PERIOD).await;
-        let own = node.last_facts().map(|facts| facts.schema_changes);
+        let own = node.server.last_facts().map(|facts| facts.schema_changes);
         if own == checked || node.knowledge.life().stage != Stage::Ready {
             continue;
         }
@@ -114,8 +114,8 @@ async fn check(node: &Arc<Node>, difference: &mut SchemaDifference) -> Result<bo
     }
     let lasts = !equal && difference.lasts(changes, node.clocks.mono());
     let is_member = node.knowledge.life().stage.took_writes();
-    node.schema_unlike
-        .send_replace((lasts && is_member).then_some(other));
+    node.schema
+        .set_differing_member((lasts && is_member).then_some(other));
     Ok(equal)
 }
 
@@ -137,7 +137,7 @@ fn reference(roster: &Roster, me: NodeId, author: NodeId) -> Option<(NodeId, (u6
 
 /// What the comparison has found, for the plan.
 pub fn failure(node: &Node) -> Option<(NodeId, ApplyFailure)> {
-    let (other, reason) = match (replaced_by(node), *node.schema_unlike.borrow()) {
+    let (other, reason) = match (replaced_by(node), *node.schema.differing_member()) {
         (Some(author), _) => (author, "a schema change can't run here"),
         (None, other) => (
             other?,
@@ -160,7 +160,7 @@ fn replaced_by(node: &Node) -> Option<NodeId> {
 
 /// Has this node found that its own schema has diverged?
 pub fn has_diverged(node: &Node) -> bool {
-    let stuck = node.stuck.borrow();
+    let stuck = node.conflicts.stuck();
     let fails = stuck
         .iter()
         .any(|(_, edge)| edge.diverged() == Some(Diverged::Subscriber));
@@ -169,8 +169,8 @@ pub fn has_diverged(node: &Node) -> bool {
 
 /// This node gets the schema of another one: what was found about its own doesn't count any more.
 pub async fn start_over(node: &Node) -> Result<(), SqlError> {
-    node.stuck.send_replace(StuckEdges::default());
-    node.schema_unlike.send_replace(None);
+    node.conflicts.set_stuck(StuckEdges::default());
+    node.schema.set_differing_member(None);
     node.postgres.clear_awaited_indexes().await?;
     node.postgres.clear_reordered(None).await
 }

@@ -15,7 +15,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 pub async fn run(node: Arc<Node>) {
     loop {
         sleep(PERIOD).await;
-        let Some(facts) = node.last_facts() else {
+        let Some(facts) = node.server.last_facts() else {
             continue;
         };
         if node.knowledge.life().stage != Stage::Ready {

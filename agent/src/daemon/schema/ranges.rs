@@ -55,7 +55,7 @@ fn ordinals(node: &Node) -> Vec<i32> {
 
 /// Sequences of which few values are left.
 fn ending(node: &Node) -> BTreeSet<String> {
-    let facts = node.last_facts();
+    let facts = node.server.last_facts();
     let tables = facts.iter().flat_map(|facts| &facts.tables);
     let few = |one: &&SequenceFacts| one.left.is_some();
     let sequences = tables.flat_map(|table| &table.plain_sequences).filter(few);

@@ -35,7 +35,7 @@ pub fn allow_without(node: &Node, wanted: &str) -> anyhow::Result<ActOutcome> {
     if node.knowledge.reach(now).get(&target) == Some(&Reach::Up) {
         bail!("{name} answers, so that nothing has to be allowed: pgaa-agent status");
     }
-    node.votes.allow_without(target, now.plus(ALLOWED));
+    node.schema.votes.allow_without(target, now.plus(ALLOWED));
     let text = format!(
         "for ten minutes this node can change the schema without {name}. Make sure that no one does the \
          same there"
@@ -78,7 +78,7 @@ pub fn findings(node: &Node) -> Vec<Finding> {
         text,
         command: command.to_owned(),
     };
-    let indexes = node.index_work.borrow();
+    let indexes = node.schema.index_work();
     let failed = indexes.problems.iter().map(|problem| {
         let text = super::indexes::in_words(problem);
         let help = format!(
@@ -104,7 +104,7 @@ pub fn findings(node: &Node) -> Vec<Finding> {
             "pgaa-agent node list",
         ));
     }
-    if let Some(obstacle) = node.votes.obstacle.borrow().as_ref() {
+    if let Some(obstacle) = node.schema.votes.obstacle.borrow().as_ref() {
         let text = format!(
             "a schema change on this node waits: {}",
             in_words(obstacle, &roster)
@@ -116,10 +116,10 @@ pub fn findings(node: &Node) -> Vec<Finding> {
             "pgaa-agent schema log",
         ));
     }
-    if let Some((holder, time)) = node.votes.held(node.clocks.mono())
+    if let Some((holder, time)) = node.schema.votes.held(node.clocks.mono())
         && time >= LONG
     {
-        let users = node.votes.users();
+        let users = node.schema.votes.users();
         let by = match users.is_empty() {
             true => String::new(),
             false => format!(" by {}", users.join(", ")),

@@ -32,7 +32,7 @@ async fn refresh(node: &Node) -> Result<(), SqlError> {
         }
     }
     let problems = node.postgres.refresh_problems().await?;
-    let before = node.stale_views.send_replace(problems.clone());
+    let before = node.schema.replace_stale_views(problems.clone());
     for (view, why) in problems {
         if !before.contains_key(&view) {
             node.event(Severity::Warning, "refresh_failed", in_words(&view, &why));
@@ -55,5 +55,5 @@ pub(super) fn findings(node: &Node) -> Vec<Finding> {
             "correct what the message names, or drop the view; the agent tries again by itself"
                 .to_owned(),
     };
-    node.stale_views.borrow().iter().map(finding).collect()
+    node.schema.stale_views().iter().map(finding).collect()
 }

@@ -4,9 +4,12 @@ use crate::backup::PgBackRest;
 use pgaa_core::backup::BackupKind;
 use pgaa_core::backup::archiving::Archiving;
 use pgaa_core::backup::claim::{BackupRecord, BackupWord, OwnerWish};
+use pgaa_core::restore::proof::Proofs;
 use pgaa_core::status::{BackupReport, Finding};
 use serde::{Deserialize, Serialize};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::futures::Notified;
+use tokio::sync::watch::Ref;
 use tokio::sync::{Notify, watch};
 
 /// What the tasks of one agent share about the backups.
@@ -20,8 +23,9 @@ pub struct Backups {
     shown: Mutex<Shown>,
     /// What an operator has asked for.
     asked: Mutex<Asked>,
-    /// Rings when somebody has asked for something.
-    pub changed: Notify,
+    /// Notified when an operator has asked for something.
+    changed: Notify,
+    proofs: watch::Sender<Option<Proofs>>,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +50,7 @@ impl Backups {
             shown: Mutex::default(),
             asked: Mutex::default(),
             changed: Notify::new(),
+            proofs: watch::Sender::default(),
         }
     }
 
@@ -55,6 +60,23 @@ impl Backups {
 
     pub fn asked(&self) -> MutexGuard<'_, Asked> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What is remembered of proofs of the backups.
+    pub fn proofs(&self) -> Ref<'_, Option<Proofs>> {
+        self.proofs.borrow()
+    }
+
+    pub fn set_proofs(&self, proofs: Option<Proofs>) {
+        self.proofs.send_replace(proofs);
+    }
+
+    pub fn wake(&self) {
+        self.changed.notify_one();
+    }
+
+    pub fn woken(&self) -> Notified<'_> {
+        self.changed.notified()
     }
 
     /// For the status; `None` when backups are off.

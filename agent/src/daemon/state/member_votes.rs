@@ -132,7 +132,7 @@ fn holds(
 /// The members that vote, as far as this node knows: also those whose join it has confirmed.
 #[must_use]
 pub fn members(node: &Node, roster: &Roster) -> BTreeSet<NodeId> {
-    let (_, confirmed) = node.leases.given();
+    let (_, confirmed) = node.join.lease.given();
     let all = roster.members();
     let confirmed = confirmed.into_iter().filter(|joiner| all.contains(joiner));
     voters(roster).into_iter().chain(confirmed).collect()

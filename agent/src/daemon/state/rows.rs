@@ -1,9 +1,14 @@
-//! What the tasks that compare and repair rows share.
+//! The row check and comparisons.
 
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::RowValues;
+use pgaa_core::rows::RowsView;
 use pgaa_core::time::Mono;
 use pgaa_core::verify::Key;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::futures::Notified;
+use tokio::sync::watch::Ref;
+use tokio::sync::{Notify, watch};
 
 /// A large row, as another node has it.
 #[derive(Debug)]
@@ -11,4 +16,57 @@ pub struct LargeRow {
     pub version: (String, NodeId, Key, u32),
     pub values: RowValues,
     pub since: Mono,
+}
+
+#[derive(Default)]
+pub struct RowState {
+    /// How many comparisons operators have started since the agent did.
+    comparisons: AtomicU64,
+    /// The large row that is being repaired here, one at a time.
+    large_row: tokio::sync::Mutex<Option<LargeRow>>,
+    view: watch::Sender<RowsView>,
+    settled: watch::Sender<Option<Mono>>,
+    /// Notified when rows are queued for comparison.
+    queued: Notify,
+}
+
+impl RowState {
+    /// Returns the number of a new comparison.
+    pub fn begin_comparison(&self) -> u64 {
+        self.comparisons.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    pub fn newest_comparison(&self) -> u64 {
+        self.comparisons.load(Ordering::Relaxed)
+    }
+
+    pub async fn lock_large_row(&self) -> tokio::sync::MutexGuard<'_, Option<LargeRow>> {
+        self.large_row.lock().await
+    }
+
+    /// How the row check stands.
+    pub fn view(&self) -> Ref<'_, RowsView> {
+        self.view.borrow()
+    }
+
+    pub fn update_view(&self, update: impl FnOnce(&mut RowsView) -> bool) -> bool {
+        self.view.send_if_modified(update)
+    }
+
+    /// See [`Observed::settled`].
+    pub fn settled(&self) -> Ref<'_, Option<Mono>> {
+        self.settled.borrow()
+    }
+
+    pub fn set_settled(&self, settled: Option<Mono>) {
+        self.settled.send_replace(settled);
+    }
+
+    pub fn notify_queued(&self) {
+        self.queued.notify_one();
+    }
+
+    pub fn queued(&self) -> Notified<'_> {
+        self.queued.notified()
+    }
 }

@@ -1,4 +1,10 @@
-//! What the tasks of schema changes share.
+//! The schema lease, and what other nodes' schema changes have left to do.
+
+use super::schema_votes::Votes;
+use pgaa_core::ids::NodeId;
+use std::collections::BTreeMap;
+use tokio::sync::watch;
+use tokio::sync::watch::Ref;
 
 /// The indexes of other nodes, for people.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -7,4 +13,68 @@ pub struct IndexWork {
     pub problems: Vec<String>,
     /// How far one is.
     pub progress: Vec<String>,
+}
+
+pub struct SchemaState {
+    /// This member's vote on who may change the schema.
+    pub votes: Votes,
+    index_work: watch::Sender<IndexWork>,
+    stale_views: watch::Sender<BTreeMap<String, String>>,
+    rows_aside: watch::Sender<Vec<(String, i64)>>,
+    differing_member: watch::Sender<Option<NodeId>>,
+}
+
+impl SchemaState {
+    pub fn new(votes: Votes) -> Self {
+        Self {
+            votes,
+            index_work: Default::default(),
+            stale_views: Default::default(),
+            rows_aside: Default::default(),
+            differing_member: Default::default(),
+        }
+    }
+
+    /// Indexes of other nodes that are created here.
+    pub fn index_work(&self) -> Ref<'_, IndexWork> {
+        self.index_work.borrow()
+    }
+
+    pub fn replace_index_work(&self, index_work: IndexWork) -> IndexWork {
+        self.index_work.send_replace(index_work)
+    }
+
+    pub fn modify_index_work(&self, modify: impl FnOnce(&mut IndexWork)) {
+        self.index_work.send_modify(modify);
+    }
+
+    /// Materialized views that can't be refreshed here, each with the reason.
+    pub fn stale_views(&self) -> Ref<'_, BTreeMap<String, String>> {
+        self.stale_views.borrow()
+    }
+
+    pub fn replace_stale_views(
+        &self,
+        stale_views: BTreeMap<String, String>,
+    ) -> BTreeMap<String, String> {
+        self.stale_views.send_replace(stale_views)
+    }
+
+    /// Rows that don't fit schema changes of other nodes, and wait for people: how many of which table.
+    pub fn rows_aside(&self) -> Ref<'_, Vec<(String, i64)>> {
+        self.rows_aside.borrow()
+    }
+
+    pub fn set_rows_aside(&self, rows_aside: Vec<(String, i64)>) {
+        self.rows_aside.send_replace(rows_aside);
+    }
+
+    /// The member that has another schema, because it has run the same changes in another order.
+    pub fn differing_member(&self) -> Ref<'_, Option<NodeId>> {
+        self.differing_member.borrow()
+    }
+
+    pub fn set_differing_member(&self, differing_member: Option<NodeId>) {
+        self.differing_member.send_replace(differing_member);
+    }
 }

@@ -161,7 +161,7 @@ impl Votes {
 #[must_use]
 pub fn without(node: &Node) -> BTreeSet<NodeId> {
     let now = node.clocks.mono();
-    let mut without = node.votes.allowed(now);
+    let mut without = node.schema.votes.allowed(now);
     if !without.is_empty() {
         let reach = node.knowledge.reach(now);
         without.retain(|member| reach.get(member) != Some(&Reach::Up));
@@ -173,7 +173,7 @@ pub fn without(node: &Node) -> BTreeSet<NodeId> {
 /// promised a joiner to count.
 #[must_use]
 pub fn members(node: &Node) -> BTreeSet<NodeId> {
-    let (_, promised) = node.leases.given();
+    let (_, promised) = node.join.lease.given();
     let known = node.knowledge.with_roster(|roster| {
         let all = roster.members();
         let promised = promised.into_iter().filter(|joiner| all.contains(joiner));
@@ -190,21 +190,21 @@ pub async fn answer(node: &Arc<Node>, from: NodeId, ask: &Ask) -> Result<Answer,
         .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
     // No join begins while this is held.
     let joins = match ask.kind {
-        AskKind::Take | AskKind::Keep => node.leases.idle().await.map(Some),
+        AskKind::Take | AskKind::Keep => node.join.lease.idle().await.map(Some),
         AskKind::Return { .. } => Ok(None),
     };
     let around = VoterContext {
         joiner: joins.as_ref().err().copied(),
         members: &members(node),
-        able: node.votes.able.load(Ordering::Relaxed),
+        able: node.schema.votes.able.load(Ordering::Relaxed),
     };
     let now = node.clocks.mono();
-    let answer = node.votes.vote(cluster, (from, ask), &around, now)?;
+    let answer = node.schema.votes.vote(cluster, (from, ask), &around, now)?;
     if from != node.id() {
         if matches!(ask.kind, AskKind::Return { .. }) {
-            node.votes.freed.notify_one();
+            node.schema.votes.freed.notify_one();
         } else if answer.denial == Some(Denial::Held(node.id())) {
-            node.votes.awaited.notify_one();
+            node.schema.votes.awaited.notify_one();
         }
     }
     Ok(answer)

@@ -9,6 +9,7 @@ pub use propose::finish;
 
 use crate::daemon::local::providers;
 use crate::daemon::state::agent::Node;
+use crate::daemon::state::trust::known_keys;
 use crate::events::Severity;
 use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion, Refusal, SentKeys};
 use crate::trust::Authority;
@@ -59,7 +60,7 @@ fn carry_out(node: &Node, after: Option<LineageId>, change: &MemberChange) -> an
         follows && roster.apply(change)
     })?;
     if change.keys.is_some() {
-        node.keys_changed.notify_one();
+        node.trust.notify_keys_changed();
     }
     let Some((target, tombstone)) = change.removed.as_ref().filter(|_| applied) else {
         return Ok(());
@@ -82,7 +83,7 @@ fn carry_out(node: &Node, after: Option<LineageId>, change: &MemberChange) -> an
 /// Up to where the commits of a lost member have arrived: whatever it committed later is gone with it.
 fn last_words(node: &Node, lost: NodeId) -> Option<String> {
     let roster = node.knowledge.roster()?;
-    let facts = node.last_facts()?;
+    let facts = node.server.last_facts()?;
     let own = providers::applied(&facts, &roster, lost)?;
     let last = last_received(&roster, lost, (node.id(), own));
     let name = roster.name_of(lost);
@@ -242,7 +243,7 @@ fn new_keys(
     roster: &Roster,
     (except, ca): (Option<NodeId>, Option<Authority>),
 ) -> anyhow::Result<KeyChange> {
-    let mut members = super::keys::known_keys(roster);
+    let mut members = known_keys(roster);
     members.retain(|member, _| Some(*member) != except);
     let mut records = roster.records.values();
     if let Some(old) = records.find(|record| record.key.is_none()) {
@@ -255,7 +256,7 @@ fn new_keys(
         Some(ca) => ca,
         None => Authority::create(roster.decree.cluster, node.clocks.wall())?,
     };
-    let keys = KeySet::create(authority, &node.keys()?)?;
+    let keys = KeySet::create(authority, &node.trust.keys()?)?;
     keys.keep(&node.settings.paths.state_dir)?;
     Ok(KeyChange {
         ca: keys.print()?,

@@ -50,7 +50,7 @@ pub async fn answer(node: &Arc<Node>, from: NodeId, ask: LeaseAsk) -> Result<Lea
         .knowledge
         .roster()
         .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
-    let mut lease = node.leases.lock().await;
+    let mut lease = node.join.lease.lock().await;
     let now = node.clocks.wall();
     let me = (node.id(), node.knowledge.life().stage);
     let heard = Heard::of(from, &roster);
@@ -64,7 +64,7 @@ pub async fn answer(node: &Arc<Node>, from: NodeId, ask: LeaseAsk) -> Result<Lea
     }
     if verdict == LeaseVerdict::Granted
         && begins
-        && let Err(holder) = node.votes.admit_joiner(from, node.clocks.mono())
+        && let Err(holder) = node.schema.votes.admit_joiner(from, node.clocks.mono())
     {
         verdict = LeaseVerdict::Denied {
             holder: None,
@@ -75,7 +75,8 @@ pub async fn answer(node: &Arc<Node>, from: NodeId, ask: LeaseAsk) -> Result<Lea
         let next = lease.after(from, &ask, now);
         let holders = (lease.holder, next.holder);
         // On disk before it is acted on, and the schema guarded before the joiner hears of it.
-        node.leases
+        node.join
+            .lease
             .store(&mut lease, next)
             .map_err(|error| refusal(&error))?;
         guard(node, &lease).await.map_err(|error| refusal(&error))?;
@@ -126,7 +127,7 @@ fn tell(node: &Node, from: NodeId, (before, after): (Option<NodeId>, Option<Node
 /// Does one step for the joiner that holds the lease.
 pub async fn step(node: &Arc<Node>, from: NodeId, ask: StepAsk) -> Result<StepAnswer, Refusal> {
     // Held throughout: the lease can't change hands while a step runs.
-    let mut lease = node.leases.lock().await;
+    let mut lease = node.join.lease.lock().await;
     let fenced = lease.admit(from, &ask, node.clocks.wall());
     fenced.map_err(|why| match why {
         Fenced::Lapsed => Refusal::new("fenced", "this lease has expired; start the join again"),
@@ -141,7 +142,7 @@ pub async fn step(node: &Arc<Node>, from: NodeId, ask: StepAsk) -> Result<StepAn
 pub async fn expire(node: Arc<Node>) {
     loop {
         node.clocks.pulse(EXPIRY_PERIOD).await;
-        let mut lease = node.leases.lock().await;
+        let mut lease = node.join.lease.lock().await;
         let Some(joiner) = lease.expired(node.clocks.wall()) else {
             continue;
         };
@@ -157,7 +158,7 @@ pub async fn expire(node: Arc<Node>) {
             holder: None,
             ..lease.clone()
         };
-        let stored = node.leases.store(&mut lease, next);
+        let stored = node.join.lease.store(&mut lease, next);
         let told = match stored {
             Ok(()) => guard(&node, &lease).await,
             Err(error) => Err(error),

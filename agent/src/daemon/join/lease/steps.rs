@@ -54,7 +54,7 @@ pub(super) async fn carry_out(
         MemberStep::Commit => {
             let mut next = Lease::clone(lease);
             if next.committed.insert(joiner) {
-                let store = || node.leases.store(lease, next);
+                let store = || node.join.lease.store(lease, next);
                 member_votes::confirm_join(node, joiner, store).await?;
             }
             Ok(StepAnswer::Done)
@@ -69,7 +69,7 @@ fn withdraw(
 ) -> anyhow::Result<StepAnswer> {
     let mut next = Lease::clone(lease);
     if next.committed.remove(&joiner) {
-        node.leases.store(lease, next)?;
+        node.join.lease.store(lease, next)?;
     }
     Ok(StepAnswer::Done)
 }
@@ -89,7 +89,7 @@ fn own_name(node: &Node) -> anyhow::Result<String> {
 }
 
 fn own_epoch(node: &Node) -> anyhow::Result<DataEpoch> {
-    let epoch = node.local.borrow().epoch;
+    let epoch = node.server.summary().epoch;
     epoch.ok_or_else(|| anyhow::anyhow!("the database of this member is not prepared"))
 }
 

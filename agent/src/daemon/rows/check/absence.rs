@@ -96,7 +96,7 @@ impl Absences {
         if returned {
             node.postgres.unpark_suspects().await?;
             self.parked_for = Some(BTreeSet::new());
-            node.rows_named.notify_one();
+            node.rows.notify_queued();
         }
         let Some(roster) = node.knowledge.roster().filter(|_| can_decide(circle)) else {
             return Ok(returned);
@@ -137,7 +137,7 @@ async fn relay(circle: &Circle<'_>, peer: NodeId, author: NodeId) -> anyhow::Res
         .postgres
         .queue_missed(&provider(node, peer)?, author)
         .await?;
-    node.rows_named.notify_one();
+    node.rows.notify_queued();
     Ok(complete)
 }
 

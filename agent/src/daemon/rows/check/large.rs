@@ -47,7 +47,7 @@ pub(super) async fn repair(
             continue;
         };
         let max = repair.order_max();
-        let mut held = node.large_row.lock().await;
+        let mut held = node.rows.lock_large_row().await;
         let repair = match fetched(node, table, (&repair, holder), &mut held).await {
             Ok(Some(values)) => with(repair, values),
             Ok(None) => continue,
@@ -133,7 +133,7 @@ async fn ask_holder(
 /// Gives up a large row that nobody has asked for any more.
 pub(super) async fn forget(node: &Node) {
     let now = node.clocks.mono();
-    let mut held = node.large_row.lock().await;
+    let mut held = node.rows.lock_large_row().await;
     if held
         .as_ref()
         .is_some_and(|row| now.since(row.since) > KEPT_FOR)

@@ -38,7 +38,7 @@ pub async fn repair_batch(
 ) -> Result<usize, ComparisonFailure> {
     let asked = BTreeMap::from([(table.to_owned(), keys)]);
     let rounds = check(&MemberRows(circle), &asked, true).await;
-    circle.node().rows_named.notify_one();
+    circle.node().rows.notify_queued();
     Ok(rounds?.values().map(|round| round.repaired.len()).sum())
 }
 
@@ -57,7 +57,7 @@ async fn treat_keys(
             .collect();
         let stored = node.postgres.name_suspects(&named).await;
         stored.map_err(|error| ComparisonFailure(error.to_string()))?;
-        node.rows_named.notify_one();
+        node.rows.notify_queued();
     }
     let mut open = keys;
     let (mut rulings, mut problems) = (BTreeMap::new(), BTreeMap::new());

@@ -79,7 +79,7 @@ pub async fn answer(node: &Node, table: &str, ask: CheckAsk) -> anyhow::Result<C
                 .row_versions(node.id(), table, (&keys, &senders))
                 .await?;
             if named > 0 {
-                node.rows_named.notify_one();
+                node.rows.notify_queued();
             }
             CheckAnswer::Seen(looked, seen)
         }
@@ -123,7 +123,7 @@ pub async fn run(node: Arc<Node>) {
         let pause = match turn(&node, &mut state).await {
             Ok(pause) => {
                 failing = None;
-                node.rows.send_if_modified(|view| view.set_blocked(None));
+                node.rows.update_view(|view| view.set_blocked(None));
                 pause
             }
             Err(error) => {
@@ -131,14 +131,14 @@ pub async fn run(node: Arc<Node>) {
                 let since = *failing.get_or_insert(now);
                 if now.since(since) > FAILING_MAX {
                     let why = Some(format!("{error:#}"));
-                    node.rows.send_if_modified(|view| view.set_blocked(why));
+                    node.rows.update_view(|view| view.set_blocked(why));
                 }
                 AFTER_FAILURE
             }
         };
         tokio::select! {
             () = sleep(pause) => {}
-            () = node.rows_named.notified() => state.look = true,
+            () = node.rows.queued() => state.look = true,
         }
     }
 }
@@ -159,14 +159,14 @@ struct CheckState {
 /// One turn. Returns how long to rest.
 async fn turn(node: &Arc<Node>, state: &mut CheckState) -> anyhow::Result<Duration> {
     let life = node.knowledge.life();
-    let facts = node.last_facts();
+    let facts = node.server.last_facts();
     let schema_changes = facts.as_ref().map_or(0, |facts| facts.schema_changes);
     let prepared = facts.is_some_and(|f| f.pglogical.is_some() && f.epoch.is_some());
     large::forget(node).await;
     if life.stage == Stage::Left || life.quarantined.is_some() {
         return Ok(REST);
     }
-    if !prepared || !*node.migrated.borrow() {
+    if !prepared || !*node.server.migrated() {
         return Ok(BEFORE);
     }
     if !state.remembered {
@@ -230,12 +230,12 @@ async fn check_queue(
     let waiting = waiting(node, named.len()).await?;
     let lost = node.postgres.has_lost_suspects().await?;
     node.rows
-        .send_if_modified(|view| view.set_waiting(waiting, lost));
+        .update_view(|view| view.set_waiting(waiting, lost));
     let settled = named.is_empty() && state.remembered && !state.absences.has_parked();
-    node.rows_settled.send_replace(settled.then_some(begun));
+    node.rows.set_settled(settled.then_some(begun));
     if named.is_empty() {
         state.look = false;
-        if node.conflicts.borrow().gap.is_some() && !state.absences.has_parked() {
+        if node.conflicts.report().gap.is_some() && !state.absences.has_parked() {
             super::log_gap::close_gap(node, None).await?;
         }
         return Ok(idle);
@@ -303,7 +303,7 @@ async fn remember(node: &Node, stage: Stage) -> anyhow::Result<()> {
 /// Has all replicated tables compared as a whole.
 pub async fn name_all(node: &Node, by: NamedBy) -> anyhow::Result<()> {
     node.postgres.name_all_tables(by).await?;
-    node.rows_named.notify_one();
+    node.rows.notify_queued();
     Ok(())
 }
 
@@ -338,7 +338,7 @@ async fn waiting(node: &Node, taken: usize) -> anyhow::Result<u64> {
 /// Is any edge down or far behind? PostgreSQL doesn't count changed keys as deletes, so no WAL may be skipped then: the
 /// conflict that leads to such a change may come much later.
 fn is_late(node: &Node) -> bool {
-    let report = node.status.borrow();
+    let report = node.status();
     report
         .edges
         .iter()
@@ -450,7 +450,7 @@ async fn conclude(
     }
     let repaired: usize = rounds.values().map(|round| round.repaired.len()).sum();
     node.rows
-        .send_if_modified(|view| view.conclude(repaired, problems));
+        .update_view(|view| view.conclude(repaired, problems));
     Ok(())
 }
 

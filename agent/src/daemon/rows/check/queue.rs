@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Those whose tables can be compared now. Of tables that are gone nothing is compared any more; of others,
 /// which are being created or changed, it is later.
 pub(super) async fn comparable_now(node: &Node, named: Vec<Named>) -> anyhow::Result<Vec<Named>> {
-    let report = node.status.borrow().clone();
+    let report = node.status().clone();
     if report.members.is_empty() {
         bail!("the tables have not been checked yet");
     }

@@ -39,7 +39,7 @@ pub async fn run(node: Arc<Node>) {
     let recheck = async {
         loop {
             node.clocks.pulse(RECHECK).await;
-            let due = node.rows.borrow().incidents.orphan > 0;
+            let due = node.rows.view().incidents.orphan > 0;
             if due
                 && is_member(&node)
                 && lacking(&node).is_empty()
@@ -53,7 +53,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 fn is_member(node: &Node) -> bool {
-    *node.migrated.borrow() && matches!(node.knowledge.life().stage, Stage::Ready | Stage::Leaving)
+    *node.server.migrated() && matches!(node.knowledge.life().stage, Stage::Ready | Stage::Leaving)
 }
 
 /// The members whose streams an incident or a decision would stop.
@@ -68,7 +68,7 @@ async fn refresh(node: &Node) -> anyhow::Result<()> {
     let (counts, unpublished) = node.postgres.incident_counts().await?;
     if node
         .rows
-        .send_if_modified(|view| std::mem::replace(&mut view.incidents, counts) != counts)
+        .update_view(|view| std::mem::replace(&mut view.incidents, counts) != counts)
     {
         node.knowledge.changed.notify_one();
     }

@@ -89,7 +89,7 @@ pub(super) async fn close_corrected(node: &Arc<Node>) -> anyhow::Result<()> {
         .fence()
         .await
         .map_err(|failure| anyhow!("{failure}"))?;
-    if !circle.silent().is_empty() || !node.rows.borrow().checked {
+    if !circle.silent().is_empty() || !node.rows.view().checked {
         return Ok(());
     }
     let corrected = corrected(node, candidates).await?;

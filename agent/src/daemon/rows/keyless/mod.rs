@@ -71,10 +71,10 @@ async fn repeat<F: Future<Output = anyhow::Result<()>>>(
     let mut succeeded = node.clocks.mono();
     loop {
         node.clocks.pulse(PERIOD).await;
-        let ready = *node.migrated.borrow() && node.knowledge.life().stage == Stage::Ready;
+        let ready = *node.server.migrated() && node.knowledge.life().stage == Stage::Ready;
         let done = if ready { work().await } else { Ok(()) };
         let now = node.clocks.mono();
-        node.rows.send_if_modified(|view| match done {
+        node.rows.update_view(|view| match done {
             Ok(()) => {
                 succeeded = now;
                 view.delayed.remove(subject).is_some()

@@ -106,7 +106,7 @@ async fn check(node: &Arc<Node>, table: &UnverifiedTable) -> anyhow::Result<()> 
         node.postgres
             .name_suspects(&[Suspect::whole(&table.name, NamedBy::Verify)])
             .await?;
-        node.rows_named.notify_one();
+        node.rows.notify_queued();
         Ok((false, false))
     };
     let (differs, open) = compared.map_err(|failure| anyhow!("{failure}"))?;
@@ -149,7 +149,7 @@ pub async fn publish(node: &Node) -> anyhow::Result<Vec<UnverifiedTable>> {
             .collect()
     };
     let (diverged, unverified) = (names(true), names(false));
-    let changed = node.rows.send_if_modified(|view| {
+    let changed = node.rows.update_view(|view| {
         let changed = (&view.diverged, &view.unverified) != (&diverged, &unverified);
         (view.diverged, view.unverified) = (diverged, unverified);
         changed
@@ -162,7 +162,7 @@ pub async fn publish(node: &Node) -> anyhow::Result<Vec<UnverifiedTable>> {
 
 /// Tables that differ, and work that fails.
 pub fn findings(node: &Node) -> Vec<Finding> {
-    let view = node.rows.borrow();
+    let view = node.rows.view();
     let diverged = view.diverged.iter().map(|table| Finding {
         severity: Health::Degraded,
         code: "table_diverged".to_owned(),

@@ -1,84 +1,36 @@
-//! Opens the durable state and puts the agent together.
+//! What the agent checks and assumes before its first observation.
 
-use super::cluster::keys;
-use super::state::agent::{Node, NodeParts};
-use super::state::backups::Backups;
-use super::state::cluster::Knowledge;
-use super::state::join_lease::Leases;
-use super::state::member_votes::MemberVotes;
-use super::state::misconfigured::Misconfigured;
-use super::state::schema_votes::Votes;
-use super::state::store::Store;
-use crate::backup::PgBackRest;
+use super::misconfigured::Misconfigured;
 use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::durable;
-use crate::events::Events;
-use crate::peer::{PairingClient, Peers};
-use crate::postgres::Postgres;
 use crate::restore::found;
-use crate::trust::keyring::Keyring;
-use crate::trust::{Authority, Credentials, Identity, JoinToken, TokenId, Tokens};
-use anyhow::{Context, bail};
+use crate::trust::{Identity, JoinToken, TokenId, Tokens};
+use anyhow::Context;
+use anyhow::bail;
 use log::warn;
-use pgaa_core::founding::{DataHeld, Founding, Hello};
+use pgaa_core::clock::ClockView;
+use pgaa_core::conflicts::report::ConflictsReport;
+use pgaa_core::founding::{DataHeld, Hello};
 use pgaa_core::ids::DataEpoch;
+use pgaa_core::life::Life;
+use pgaa_core::memory::Memory;
+use pgaa_core::observed::{Fact, Observed};
+use pgaa_core::plan::{Inputs, Plan};
 use pgaa_core::record::Endpoints;
+use pgaa_core::report::{Surroundings, report};
 use pgaa_core::restore::found::Role;
+use pgaa_core::rows::RowsView;
+use pgaa_core::status::{AnsweredBy, HomeReport, StatusReport};
+use pgaa_core::time::Now;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
+use std::path::PathBuf;
 use uuid::Uuid;
 
-/// Opens everything durable and puts the node together.
-pub fn assemble(settings: Settings, clocks: Clocks) -> anyhow::Result<Node> {
-    let directory = settings.paths.state_dir.clone();
-    durable::make_directory(&directory, 0o700)?;
-    not_on_the_way(&directory)?;
-    let identity = Identity::open(&directory)?;
-    let store = Store::new(&directory);
-    let credentials = Arc::new(Credentials::open(&directory, identity.node(), clocks)?);
-    let tokens = Tokens::open(&directory)?;
-    let knowledge = Knowledge::load(identity.node(), store.clone())?;
-    let known = knowledge.with_roster(keys::known_keys);
-    let member = known.is_some();
-    credentials.know(known.unwrap_or_default());
-    let (token, token_file) = join_token(&settings, &tokens, member, clocks)?.unzip();
-    let founding = Founding::restore(
-        first_hello(&settings, &identity),
-        &settings.policy,
-        store.founding()?,
-    );
-    let pairing = PairingClient::new(
-        Arc::clone(&credentials),
-        settings.policy.cluster_name.clone(),
-        token,
-    );
-    Ok(Node::new(NodeParts {
-        token_file,
-        clocks,
-        events: Events::open(&directory),
-        peers: Peers::new(Arc::clone(&credentials)),
-        pairing,
-        postgres: Arc::new(Postgres::new(&settings)),
-        authority: Authority::load(&directory)?,
-        keyring: Keyring::load(&directory)?,
-        leases: Leases::open(&directory)?,
-        votes: Votes::open(&directory, clocks.mono())?,
-        member_votes: MemberVotes::open(&directory)?,
-        backups: Backups::new(PgBackRest::new(&settings)),
-        founding,
-        knowledge,
-        tokens,
-        credentials,
-        store,
-        identity,
-        settings,
-    }))
-}
-
-/// With one half of the old mesh and one of the new a node must not speak.
-fn not_on_the_way(state_dir: &Path) -> anyhow::Result<()> {
+/// Fails while `cluster restore` is unfinished.
+pub(super) fn ensure_no_pending_restore(state_dir: &Path) -> anyhow::Result<()> {
     let Some(journey) = found::under_way(state_dir)? else {
         return Ok(());
     };
@@ -91,7 +43,7 @@ fn not_on_the_way(state_dir: &Path) -> anyhow::Result<()> {
 }
 
 /// The configured join token. A member needs it no more: it goes on without.
-fn join_token(
+pub(super) fn join_token(
     settings: &Settings,
     tokens: &Tokens,
     member: bool,
@@ -135,7 +87,7 @@ fn configured_token(settings: &Settings) -> anyhow::Result<(JoinToken, PathBuf)>
 }
 
 /// What is known of this node before PostgreSQL was looked at.
-fn first_hello(settings: &Settings, identity: &Identity) -> Hello {
+pub(super) fn first_hello(settings: &Settings, identity: &Identity) -> Hello {
     let address = settings
         .network
         .advertise
@@ -160,4 +112,58 @@ fn first_hello(settings: &Settings, identity: &Identity) -> Hello {
         promised: None,
         known: Vec::new(),
     }
+}
+
+/// The report before the first look.
+pub(super) fn first_report(
+    settings: &Settings,
+    identity: &Identity,
+    life: &Life,
+    now: Now,
+) -> StatusReport {
+    let observed = Observed {
+        postgres: Fact::Unknown("it has not been checked yet".to_owned()),
+        peers: BTreeMap::new(),
+        wal_disk: Fact::Unknown("it has not been checked yet".to_owned()),
+        exports: Vec::new(),
+        clock: ClockView::default(),
+        stuck: BTreeMap::new(),
+        settled: None,
+    };
+    let inputs = Inputs {
+        now: now.mono,
+        me: identity.node(),
+        policy: &settings.policy,
+        life,
+        roster: None,
+        observed: &observed,
+        memory: &Memory::default(),
+        catalogs: &BTreeMap::new(),
+        dsns: &BTreeMap::new(),
+    };
+    let around = Surroundings {
+        answered_by: AnsweredBy {
+            node: identity.node(),
+            name: settings.node.name.to_string(),
+            at: now.wall,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            pid: std::process::id(),
+        },
+        generation: identity.generation(),
+        since: now.wall,
+        ages_ms: BTreeMap::new(),
+        certificate_expires: None,
+        founding: None,
+        founding_waiting: Vec::new(),
+        findings: Vec::new(),
+        rows: RowsView::default(),
+        progress: None,
+        proofs: None,
+        backup: None,
+        conflicts: ConflictsReport::default(),
+        withheld: None,
+        home: HomeReport::default(),
+        durability: None,
+    };
+    report(&inputs, &Plan::default(), around)
 }

@@ -1,0 +1,66 @@
+//! Conflicts, and streams that are stuck.
+
+use pgaa_core::conflicts::report::ConflictsReport;
+use pgaa_core::conflicts::stuck::StuckEdges;
+use pgaa_core::conflicts::undecided::Undecided;
+use tokio::sync::futures::Notified;
+use tokio::sync::watch::Ref;
+use tokio::sync::{Notify, watch};
+
+#[derive(Default)]
+pub struct ConflictState {
+    report: watch::Sender<ConflictsReport>,
+    undecided: watch::Sender<Vec<Undecided>>,
+    stuck: watch::Sender<StuckEdges>,
+    /// Notified of a conflict that isn't left to the later commit.
+    found: Notify,
+}
+
+impl ConflictState {
+    /// What is known of conflicts.
+    pub fn report(&self) -> Ref<'_, ConflictsReport> {
+        self.report.borrow()
+    }
+
+    pub fn modify_report(&self, modify: impl FnOnce(&mut ConflictsReport)) {
+        self.report.send_modify(modify);
+    }
+
+    /// Conflicts that a person decides.
+    pub fn undecided(&self) -> Ref<'_, Vec<Undecided>> {
+        self.undecided.borrow()
+    }
+
+    pub fn update_undecided(&self, update: impl FnOnce(&mut Vec<Undecided>) -> bool) -> bool {
+        self.undecided.send_if_modified(update)
+    }
+
+    /// Edges whose apply workers give up again and again.
+    pub fn stuck(&self) -> Ref<'_, StuckEdges> {
+        self.stuck.borrow()
+    }
+
+    pub fn watch_stuck(&self) -> watch::Receiver<StuckEdges> {
+        self.stuck.subscribe()
+    }
+
+    pub fn set_stuck(&self, stuck: StuckEdges) {
+        self.stuck.send_replace(stuck);
+    }
+
+    pub fn modify_stuck(&self, modify: impl FnOnce(&mut StuckEdges)) {
+        self.stuck.send_modify(modify);
+    }
+
+    pub fn update_stuck(&self, update: impl FnOnce(&mut StuckEdges) -> bool) -> bool {
+        self.stuck.send_if_modified(update)
+    }
+
+    pub fn notify_found(&self) {
+        self.found.notify_one();
+    }
+
+    pub fn found(&self) -> Notified<'_> {
+        self.found.notified()
+    }
+}

@@ -1,0 +1,47 @@
+//! Where applications write, and whom commits wait for.
+
+use super::last_answers::Answers;
+use crate::telemetry::Balancers;
+use pgaa_core::durability::DurabilityReport;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::sync::watch::Ref;
+
+#[derive(Default)]
+pub struct FailoverState {
+    /// Who asks whether applications should connect here, and what they are told.
+    pub balancers: Arc<Balancers>,
+    /// Which members answer right now.
+    pub answers: Answers,
+    /// Held while applications are moved to other nodes.
+    drain: tokio::sync::Mutex<()>,
+    durability: watch::Sender<Option<DurabilityReport>>,
+    draining: watch::Sender<Option<&'static str>>,
+}
+
+impl FailoverState {
+    pub async fn lock_drain(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.drain.lock().await
+    }
+
+    /// How many nodes have a commit before it returns, where more than one should.
+    pub fn durability(&self) -> Ref<'_, Option<DurabilityReport>> {
+        self.durability.borrow()
+    }
+
+    pub fn replace_durability(
+        &self,
+        durability: Option<DurabilityReport>,
+    ) -> Option<DurabilityReport> {
+        self.durability.send_replace(durability)
+    }
+
+    /// Why load balancers are told to avoid this node, while it is about to refuse connections.
+    pub fn draining(&self) -> Ref<'_, Option<&'static str>> {
+        self.draining.borrow()
+    }
+
+    pub fn set_draining(&self, draining: Option<&'static str>) {
+        self.draining.send_replace(draining);
+    }
+}

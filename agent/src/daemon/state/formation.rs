@@ -1,0 +1,62 @@
+//! How this node founds a cluster or enrols in one.
+
+use crate::peer::PairingClient;
+use pgaa_core::founding::Founding;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::futures::Notified;
+use tokio::sync::watch::Ref;
+use tokio::sync::{Notify, watch};
+
+pub struct Formation {
+    /// Questions to nodes that share no CA with this one yet.
+    pub pairing: PairingClient,
+    /// The founding machine.
+    founding: Mutex<Founding>,
+    problem: watch::Sender<Option<String>>,
+    /// Notified when a question or an answer has come in.
+    woken: Notify,
+    /// Notified once, when this node becomes a member.
+    enrolled: Notify,
+}
+
+impl Formation {
+    pub fn new(pairing: PairingClient, founding: Founding) -> Self {
+        Self {
+            pairing,
+            founding: Mutex::new(founding),
+            problem: Default::default(),
+            woken: Default::default(),
+            enrolled: Default::default(),
+        }
+    }
+
+    /// The founding machine.
+    pub fn founding(&self) -> MutexGuard<'_, Founding> {
+        self.founding.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Why the last attempt to found or to enrol failed, for people.
+    pub fn problem(&self) -> Ref<'_, Option<String>> {
+        self.problem.borrow()
+    }
+
+    pub fn update_problem(&self, update: impl FnOnce(&mut Option<String>) -> bool) -> bool {
+        self.problem.send_if_modified(update)
+    }
+
+    pub fn wake(&self) {
+        self.woken.notify_one();
+    }
+
+    pub fn woken(&self) -> Notified<'_> {
+        self.woken.notified()
+    }
+
+    pub fn notify_enrolled(&self) {
+        self.enrolled.notify_waiters();
+    }
+
+    pub fn enrolled(&self) -> Notified<'_> {
+        self.enrolled.notified()
+    }
+}

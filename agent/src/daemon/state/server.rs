@@ -1,0 +1,109 @@
+//! What is known of the local server, for tasks that don't query it themselves.
+
+use pgaa_core::founding::DataHeld;
+use pgaa_core::ids::DataEpoch;
+use pgaa_core::observed::PostgresFacts;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::watch;
+use tokio::sync::watch::Ref;
+
+/// What the local server said last, for tasks that don't look themselves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct LocalFacts {
+    /// The epoch of the database, once minted.
+    pub epoch: Option<DataEpoch>,
+    /// PostgreSQL's system identifier.
+    pub system_identifier: u64,
+    /// Does it hold rows?
+    pub data: DataHeld,
+}
+
+#[derive(Default)]
+pub struct ServerState {
+    /// The last look at the local server that succeeded.
+    facts: Mutex<Option<Arc<PostgresFacts>>>,
+    /// The series of this agent's heartbeats; 0 before it has looked at its slots and said so.
+    series: AtomicU64,
+    summary: watch::Sender<LocalFacts>,
+    migrated: watch::Sender<bool>,
+    forming: watch::Sender<bool>,
+}
+
+impl ServerState {
+    /// The last look at the local server that succeeded.
+    #[must_use]
+    pub fn last_facts(&self) -> Option<Arc<PostgresFacts>> {
+        self.facts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// Keeps an observation. Returns whether its summary has changed.
+    pub fn remember(&self, facts: &PostgresFacts) -> bool {
+        let data = if facts.has_rows {
+            DataHeld::Rows
+        } else {
+            DataHeld::Empty
+        };
+        let local = LocalFacts {
+            epoch: facts.epoch,
+            system_identifier: facts.system_identifier,
+            data: if facts.epoch.is_some() {
+                data
+            } else {
+                DataHeld::Unknown
+            },
+        };
+        let changed = self.summary.send_if_modified(|known| {
+            let changed = *known != local;
+            *known = local;
+            changed
+        });
+        let mut kept = self.facts.lock().unwrap_or_else(PoisonError::into_inner);
+        if kept.as_deref() != Some(facts) {
+            *kept = Some(Arc::new(facts.clone()));
+        }
+        changed
+    }
+
+    pub fn series(&self) -> u64 {
+        self.series.load(Ordering::Acquire)
+    }
+
+    pub fn set_series(&self, series: u64) {
+        self.series.store(series, Ordering::Release);
+    }
+
+    /// What the local server said last.
+    pub fn summary(&self) -> Ref<'_, LocalFacts> {
+        self.summary.borrow()
+    }
+
+    pub fn watch_summary(&self) -> watch::Receiver<LocalFacts> {
+        self.summary.subscribe()
+    }
+
+    /// Is the schema pgaa as this agent needs it?
+    pub fn migrated(&self) -> Ref<'_, bool> {
+        self.migrated.borrow()
+    }
+
+    pub fn watch_migrated(&self) -> watch::Receiver<bool> {
+        self.migrated.subscribe()
+    }
+
+    pub fn set_migrated(&self, migrated: bool) {
+        self.migrated.send_replace(migrated);
+    }
+
+    /// Are edges being made, here or elsewhere, so that somebody waits for heartbeats?
+    pub fn watch_forming(&self) -> watch::Receiver<bool> {
+        self.forming.subscribe()
+    }
+
+    pub fn update_forming(&self, update: impl FnOnce(&mut bool) -> bool) -> bool {
+        self.forming.send_if_modified(update)
+    }
+}
