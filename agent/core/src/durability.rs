@@ -10,7 +10,7 @@ use crate::ids::{Lsn, NodeId, subscription_name};
 use crate::record::NodeRecord;
 use crate::roster::Roster;
 use crate::state::NodeState;
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 use crate::time::{Mono, Wall};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -266,7 +266,7 @@ impl DurabilityReport {
                 true => Health::Critical,
                 false => Health::Degraded,
             },
-            code: "copies_missing".to_owned(),
+            code: FindingCode::CopiesMissing.into(),
             text: format!("{what}: {}", self.in_words()),
             command: match self.overridden {
                 Some(_) => "pgaa-agent provision names the file".to_owned(),

@@ -12,7 +12,7 @@ use crate::roster::Roster;
 use crate::rows::RowsView;
 use crate::state::NodeState;
 use crate::status::{
-    AnsweredBy, BackupReport, ClockRow, ClocksReport, ClusterReport, EdgeRow, Finding,
+    AnsweredBy, BackupReport, ClockRow, ClocksReport, ClusterReport, EdgeRow, Finding, FindingCode,
     FoundingReport, Health, HomeReport, LocalReport, MemberReport, Progress, SCHEMA_VERSION,
     StatusReport, WaitingOn, health_of,
 };
@@ -388,7 +388,7 @@ fn state_finding(inputs: &Inputs<'_>, around: &Surroundings) -> Option<Finding> 
     };
     Some(Finding {
         severity,
-        code: "not_ready".to_owned(),
+        code: FindingCode::NotReady.into(),
         text: format!("this node is {}: {}", row.state.word(), row.because),
         command: match row.state {
             NodeState::Quarantined => way_back(inputs, around),

@@ -5,7 +5,7 @@
 use crate::life::Stage;
 use crate::plan::Inputs;
 use crate::state::NodeState;
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 use crate::time::Mono;
 use crate::unreplicated::named;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub fn finding(problems: &[String]) -> Option<Finding> {
     let count = u64::try_from(problems.len()).unwrap_or(u64::MAX);
     (!problems.is_empty()).then(|| Finding {
         severity: Health::Degraded,
-        code: "role_pending".to_owned(),
+        code: FindingCode::RolePending.into(),
         text: format!(
             "changes of roles can't be applied here yet: {}",
             named(problems, count, NAMED_MAX)

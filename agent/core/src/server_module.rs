@@ -1,6 +1,6 @@
 //! What `status` says about the library that pgaa preloads into PostgreSQL.
 
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 
 /// Why the server lacks this agent's module, and would still lack it after a restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl ModuleProblem {
         };
         Finding {
             severity: Health::Degraded,
-            code: "module_missing".to_owned(),
+            code: FindingCode::ModuleMissing.into(),
             text: "PostgreSQL runs without this agent's server module, so a late change can overwrite a newer row".to_owned(),
             command: format!("{remedy}; restart the agent, then pgaa-agent node restart"),
         }

@@ -4,6 +4,10 @@
 //! [`SCHEMA_VERSION`]. Times are Unix milliseconds by the answering node's clock, ages are
 //! milliseconds.
 
+mod code;
+
+pub use code::{FindingCode, ReportedCode};
+
 mod backup;
 
 pub use backup::{BackupOwner, BackupReport, LastBackup, RunningBackup};
@@ -393,8 +397,8 @@ impl WaitingOn {
 pub struct Finding {
     /// How serious; `Health::Ok` is a remark.
     pub severity: Health,
-    /// A stable word for programs: "plain_sequence", "edge_down".
-    pub code: String,
+    /// What it is about.
+    pub code: ReportedCode,
     /// In words.
     pub text: String,
     /// The command that helps; never empty.

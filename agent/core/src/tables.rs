@@ -6,7 +6,7 @@
 use crate::ids::NodeId;
 use crate::observed::{Fact, ReplicaTrigger, TableFacts};
 use crate::roster::Roster;
-use crate::status::{Finding, Health, TableWaiting, TablesReport};
+use crate::status::{Finding, FindingCode, Health, TableWaiting, TablesReport};
 use crate::unreplicated::named;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,7 +83,7 @@ fn inserts_only(tables: &[String]) -> Option<Finding> {
     let first = tables.first()?;
     Some(Finding {
         severity: Health::Degraded,
-        code: "inserts_only".to_owned(),
+        code: FindingCode::InsertsOnly.into(),
         text: format!(
             "updates and deletes of {} tables, such as {first}, stay on their node until all members have loaded the server module",
             tables.len()
@@ -193,7 +193,7 @@ fn note_missing_here(
 fn parted(waiting: &TableWaiting) -> Finding {
     Finding {
         severity: Health::Critical,
-        code: "table_parted".to_owned(),
+        code: FindingCode::TableParted.into(),
         text: format!(
             "table {} is replicated, and {}: its rows can't be applied there",
             waiting.table,
@@ -216,7 +216,7 @@ pub fn judge_triggers(triggers: &[ReplicaTrigger]) -> Option<Finding> {
     let count = u64::try_from(names.len()).unwrap_or(u64::MAX);
     Some(Finding {
         severity: Health::Ok,
-        code: "replica_trigger".to_owned(),
+        code: FindingCode::ReplicaTrigger.into(),
         text: format!(
             "triggers that fire for replicated rows as well: {}. What they write to a replicated table is \
              written by each node for itself, and can differ",
@@ -232,7 +232,7 @@ fn judge_keys(table: &TableFacts, findings: &mut Vec<Finding>) {
         findings.push(match sequence.left {
             None => Finding {
                 severity: Health::Critical,
-                code: "plain_sequence".to_owned(),
+                code: FindingCode::PlainSequence.into(),
                 text: format!(
                     "{column} is unique, and the sequence {} gives it the same values on all nodes: of two rows \
                      with one value, one is lost",
@@ -242,7 +242,7 @@ fn judge_keys(table: &TableFacts, findings: &mut Vec<Finding>) {
             },
             Some(left) => Finding {
                 severity: Health::Degraded,
-                code: "sequence_ends".to_owned(),
+                code: FindingCode::SequenceEnds.into(),
                 text: format!(
                     "the sequence {} of {column} has {left} values left on this node, and INSERT fails \
                      when they are used up, unless the agent can get others",

@@ -9,7 +9,7 @@ use crate::plan::Inputs;
 use crate::record::NodeRecord;
 use crate::roster::Roster;
 use crate::state::NodeState;
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 
 /// The migration from which on a node has the replicated tables for schema changes and roles.
 pub const SHARED_FORMAT: u32 = 21;
@@ -49,7 +49,7 @@ pub fn finding(inputs: &Inputs<'_>) -> Option<Finding> {
     .join(", ");
     (!names.is_empty()).then(|| Finding {
         severity: Health::Degraded,
-        code: "upgrade_pending".to_owned(),
+        code: FindingCode::UpgradePending.into(),
         text: format!(
             "schema changes, roles and joins wait until pgaa-agent is upgraded on {names}"
         ),

@@ -2,13 +2,15 @@
 
 use super::help::program;
 use crate::config::{default_words, keys::KEYS};
+use crate::events::EventKind;
 use crate::renamed::RENAMED;
 use clap::{Arg, Command};
 use pgaa_core::state::TRANSITIONS;
-use std::collections::BTreeMap;
+use pgaa_core::status::FindingCode;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
+use strum::{EnumMessage, IntoEnumIterator};
 
 const HEAD: &str = "\
 # Reference
@@ -17,7 +19,7 @@ Commands, settings, states and events of `pgaa-agent`. This page is generated fr
 them. [Monitoring](monitoring.md#metrics) lists the metrics, [Troubleshooting](troubleshooting.md) the problems that
 `status` reports.
 
-- [Commands](#commands), [settings](#settings), [states](#states), [events](#events), [old names](#old-names)
+- [Commands](#commands), [settings](#settings), [states](#states), [status codes](#status-codes), [events](#events), [old names](#old-names)
 
 ## Commands
 
@@ -109,58 +111,24 @@ fn states(text: &mut String) {
     }
 }
 
-fn programs(directory: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => programs(&path, found),
-            false => found.push(path),
-        }
-    }
-}
-
-/// The words after `before` in the program, as they stand in quotation marks.
-fn named_after(before: &str) -> BTreeMap<String, String> {
-    let mut files = Vec::new();
-    let agent = Path::new(env!("CARGO_MANIFEST_DIR"));
-    programs(&agent.join("src"), &mut files);
-    programs(&agent.join("core/src"), &mut files);
-    files.retain(|file| !file.to_string_lossy().contains("test") && !file.ends_with("fixture.rs"));
-    let mut found = BTreeMap::new();
-    for file in files {
-        let program = fs::read_to_string(&file).unwrap_or_default();
-        let shipped = program
-            .split("#[cfg(test)]\nmod tests")
-            .next()
-            .unwrap_or_default();
-        for part in shipped.split(before).skip(1) {
-            let Some((between, rest)) = part.split_once('"') else {
-                continue;
-            };
-            let word = rest.split('"').next().unwrap_or_default();
-            let is_word = word.chars().all(|c| c.is_ascii_lowercase() || c == '_');
-            let kind = between.trim().trim_end_matches(',').to_owned();
-            if is_word && !word.is_empty() && kind.chars().all(char::is_alphanumeric) {
-                found.insert(word.to_owned(), kind);
-            }
-        }
-    }
-    found
+fn status_codes(text: &mut String) {
+    let codes: Vec<String> = FindingCode::iter()
+        .map(|code| format!("`{code}`"))
+        .collect();
+    let _ = writeln!(
+        text,
+        "\n## Status codes\n\n[Troubleshooting](troubleshooting.md) has the meaning and remedy of each.\n\n{}",
+        codes.join(", ")
+    );
 }
 
 fn events(text: &mut String) {
     *text += "\n## Events\n\n`pgaa-agent events` shows them, and the agent logs them.\n\n\
-              | severity | events |\n|---|---|\n";
-    let all = named_after("Severity::");
-    for severity in ["Critical", "Warning", "Info"] {
-        let of_it = all.iter().filter(|(_, kind)| *kind == severity);
-        let names: Vec<String> = of_it.map(|(name, _)| format!("`{name}`")).collect();
-        let _ = writeln!(
-            text,
-            "| {} | {} |",
-            severity.to_lowercase(),
-            names.join(", ")
-        );
+              | event | severity | meaning |\n|---|---|---|\n";
+    for kind in EventKind::iter() {
+        let severity = format!("{:?}", kind.severity()).to_lowercase();
+        let meaning = cell(kind.get_documentation().unwrap().trim());
+        let _ = writeln!(text, "| `{kind}` | {severity} | {meaning} |");
     }
 }
 
@@ -185,21 +153,24 @@ fn the_reference_is_that_of_this_program() {
     commands(&mut text, &program(), "pgaa-agent");
     settings(&mut text);
     states(&mut text);
+    status_codes(&mut text);
     events(&mut text);
     old_names(&mut text);
     let page = docs("reference.md");
-    if fs::read_to_string(&page).unwrap_or_default() != text {
-        fs::write(&page, text).unwrap();
-        panic!("docs/reference.md was outdated. It is written again: commit it");
+    if std::env::var_os("PGAA_WRITE_REFERENCE").is_some() {
+        fs::write(&page, &text).unwrap();
     }
+    assert!(
+        fs::read_to_string(&page).unwrap() == text,
+        "docs/reference.md is outdated: run this test with PGAA_WRITE_REFERENCE=1"
+    );
 }
 
 #[test]
 fn every_problem_that_status_reports_is_in_the_documentation() {
     let page = fs::read_to_string(docs("troubleshooting.md")).unwrap();
-    let missing: Vec<String> = named_after("code:")
-        .into_keys()
+    let missing: Vec<FindingCode> = FindingCode::iter()
         .filter(|code| !page.contains(&format!("`{code}`")))
         .collect();
-    assert_eq!(missing, [""; 0]);
+    assert_eq!(missing, []);
 }

@@ -3,7 +3,7 @@
 
 use super::state::agent::Node;
 use crate::clock;
-use crate::events::Severity;
+use crate::events::EventKind;
 use log::{debug, warn};
 use pgaa_core::clock::ClockView;
 use pgaa_core::clock::distrust::{Distrust, Pair, TrustChange};
@@ -171,21 +171,21 @@ fn note(node: &Node, jolt: Jolt) {
                  can't be put in order by their times",
                 seconds.abs()
             );
-            ("clock_stepped", text)
+            (EventKind::ClockStepped, text)
         }
         Jolt::Suspended(time) => (
-            "machine_suspended",
+            EventKind::MachineSuspended,
             format!("this machine was suspended for {:.1} s", time.as_secs_f64()),
         ),
         Jolt::StoodStill(time) => (
-            "stood_still",
+            EventKind::StoodStill,
             format!(
                 "this machine, or the agent, stood still for {:.1} s",
                 time.as_secs_f64()
             ),
         ),
     };
-    node.event(Severity::Warning, kind, text);
+    node.event(kind, text);
     match jolt {
         // The raw clock goes on through a step.
         Jolt::Stepped(_) => {}
@@ -207,12 +207,12 @@ pub fn note_distrust(node: &Node, distrust: &mut Distrust, inputs: &Inputs<'_>) 
     }
     node.skew.set_distrust(Arc::new(distrust.clone()));
     for change in changes {
-        let (severity, kind, text) = tell(inputs, change);
-        node.event(severity, kind, text);
+        let (kind, text) = tell(inputs, change);
+        node.event(kind, text);
     }
 }
 
-fn tell(inputs: &Inputs<'_>, change: TrustChange) -> (Severity, &'static str, String) {
+fn tell(inputs: &Inputs<'_>, change: TrustChange) -> (EventKind, String) {
     let name = |node: NodeId| {
         inputs
             .roster
@@ -225,12 +225,12 @@ fn tell(inputs: &Inputs<'_>, change: TrustChange) -> (Severity, &'static str, St
             let way = if offset_us < 0 { "behind" } else { "ahead of" };
             let seconds = (offset_us as f64 / 1e6).abs();
             let text = format!("the clock of {other} is {seconds:.3} s {way} that of {one}");
-            (Severity::Critical, "clocks_apart", text)
+            (EventKind::ClocksApart, text)
         }
         TrustChange::Agree(pair) => {
             let (one, other) = both(pair);
             let text = format!("the clocks of {one} and {other} agree again");
-            (Severity::Info, "clocks_agree", text)
+            (EventKind::ClocksAgree, text)
         }
     }
 }

@@ -20,7 +20,7 @@ mod state;
 
 use crate::clock::Clocks;
 use crate::config::Settings;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::telemetry::{Systemd, http, probes};
 use crate::{control, peer};
 use anyhow::{Context, bail};
@@ -57,7 +57,7 @@ pub async fn run(settings: Settings, systemd: Systemd) -> anyhow::Result<()> {
         node.id(),
         node.identity.generation()
     );
-    node.event(Severity::Info, "started", start);
+    node.event(EventKind::Started, start);
     let (stop, stopped) = watch::channel(false);
     let mut tasks = spawn(&node, &systemd, &stopped).await?;
     let ended = tokio::select! {

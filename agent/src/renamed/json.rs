@@ -148,7 +148,7 @@ mod tests {
     fn the_status_has_old_codes_after_the_current_ones() {
         let mut report = fixture::mesh();
         report.findings.truncate(1);
-        report.findings[0].code = "wal_discarded".to_owned();
+        report.findings[0].code = pgaa_core::status::FindingCode::WalDiscarded.into();
         let groups = json!([
             {"kind": "no_primary_key", "count": 1, "names": ["public.a"]},
             {"kind": "unlogged", "count": 1, "names": ["public.b"]},

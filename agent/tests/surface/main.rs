@@ -7,11 +7,14 @@ mod documents;
 mod program;
 mod source;
 
+use pgaa_agent::events::EventKind;
 use pgaa_agent::renamed::NameKind;
+use pgaa_core::status::FindingCode;
 use program::Program;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use strum::IntoEnumIterator;
 
 /// Lines of the form "kind name".
 type Surface = BTreeSet<String>;
@@ -23,6 +26,8 @@ fn surface(program: &Program, agent_source: &Path) -> Surface {
     let files = source::read(agent_source);
     let mut surface = program.surface();
     surface.extend(source::surface(&files));
+    surface.extend(EventKind::iter().map(|kind| format!("code {kind}")));
+    surface.extend(FindingCode::iter().map(|code| format!("code {code}")));
     surface.extend(documents::surface(&files));
     surface
 }

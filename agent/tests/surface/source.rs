@@ -1,4 +1,4 @@
-//! Finds codes, metrics, routes and exit codes in the source, because no single run shows them all.
+//! Finds the codes of waits, metrics, routes and exit codes in the source, because no single run shows them all.
 //!
 //! Recognises a string literal by the code around it, as rustfmt lays it out.
 
@@ -10,21 +10,8 @@ use std::path::Path;
 /// Rust source without tests and comments, by its path below `agent/`.
 pub type Files = BTreeMap<String, String>;
 
-/// A literal after one of these is the code of an event, of a finding, or of something that is waited for.
-const BEFORE_CODE: [&str; 12] = [
-    "code:",
-    "severity,",
-    "finding(",
-    "critical(",
-    "WaitingOn::new(",
-    "map_or(",
-    "Severity::Info,",
-    "Severity::Warning,",
-    "Severity::Critical,",
-    "Health::Ok,",
-    "Health::Degraded,",
-    "Health::Critical,",
-];
+/// A literal after one of these is the code of something that is waited for.
+const BEFORE_CODE: [&str; 2] = ["WaitingOn::new(", "map_or("];
 
 pub fn read(agent: &Path) -> Files {
     let mut files = Files::new();

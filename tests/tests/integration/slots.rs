@@ -86,7 +86,7 @@ fn write_until_given_up(node: &Node) -> Result<bool> {
         )
         .context("the provider does not go on serving")?;
         let codes = |status: &StatusReport| -> Vec<String> {
-            status.findings.iter().map(|f| f.code.clone()).collect()
+            status.findings.iter().map(|f| f.code.to_string()).collect()
         };
         let codes = codes(&node.status()?);
         warned |= codes

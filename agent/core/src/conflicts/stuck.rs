@@ -5,7 +5,7 @@ use super::way::passes;
 use crate::ids::{Lsn, NodeId};
 use crate::observed::ApplyFailure;
 use crate::schema::order::Diverged;
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 use crate::time::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -185,12 +185,12 @@ impl StuckEdges {
             let name = stuck.provider.map(names);
             let held = stuck.provider.and_then(held);
             let (severity, code) = match stuck.waits_for_lock() {
-                true => (Health::Degraded, "schema_waits"),
-                false => (Health::Critical, "apply_stuck"),
+                true => (Health::Degraded, FindingCode::SchemaWaits),
+                false => (Health::Critical, FindingCode::ApplyStuck),
             };
             Finding {
                 severity,
-                code: code.to_owned(),
+                code: code.into(),
                 text: text(stuck, name.as_deref(), held.as_deref(), now),
                 command: command(stuck, own, name.as_deref()),
             }

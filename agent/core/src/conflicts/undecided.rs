@@ -5,7 +5,7 @@ use super::digest::KeptConflict;
 use crate::ids::{Lsn, NodeId};
 use crate::observed::ApplyFailure;
 use crate::rows::RowValues;
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 use crate::verify::Key;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -100,7 +100,7 @@ impl Undecided {
     pub fn finding(&self, provider: &str) -> Finding {
         Finding {
             severity: Health::Critical,
-            code: "conflict_undecided".to_owned(),
+            code: FindingCode::ConflictUndecided.into(),
             text: format!(
                 "nothing more of {provider} is applied here until you have decided a conflict: {}",
                 self.rows(provider)

@@ -12,7 +12,7 @@ use crate::life::Stage;
 use crate::observed::Reach;
 use crate::record::{JoinPhase, NodeRecord};
 use crate::roster::Roster;
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -268,7 +268,7 @@ fn local(inputs: &Inputs<'_>) -> Option<Finding> {
     };
     Some(Finding {
         severity: Health::Degraded,
-        code: "clock".to_owned(),
+        code: FindingCode::Clock.into(),
         text: format!("{text}; last-update-wins rests on clocks that agree"),
         command: clock.source.command().to_owned(),
     })
@@ -334,7 +334,7 @@ impl ComparedClocks<'_> {
         });
         Some(Finding {
             severity: Health::Critical,
-            code: "clock_odd".to_owned(),
+            code: FindingCode::ClockOdd.into(),
             text: format!(
                 "{} is {} the {} others that agree (give or take {}): {effect}{}",
                 self.whose(node),
@@ -359,7 +359,7 @@ impl ComparedClocks<'_> {
                 let Some(least) = apart(a, b) else { continue };
                 findings.push(Finding {
                     severity: Health::Critical,
-                    code: "clock_apart".to_owned(),
+                    code: FindingCode::ClockApart.into(),
                     text: format!(
                         "{} and {} differ by at least {}, and no majority shows which is wrong",
                         self.whose(**one),
@@ -422,7 +422,7 @@ impl ComparedClocks<'_> {
             };
             findings.push(Finding {
                 severity: Health::Degraded,
-                code: "clock_source".to_owned(),
+                code: FindingCode::ClockSource.into(),
                 text: format!(
                     "{} follows a time source ({}) that is {} those of {} other nodes",
                     self.whose(*node),

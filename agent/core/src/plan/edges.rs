@@ -12,7 +12,7 @@ use crate::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord};
 use crate::roster::{Roster, Tombstone};
 use crate::schema::order::Diverged;
 use crate::state::NodeState;
-use crate::status::{Finding, Health, WaitingOn};
+use crate::status::{Finding, FindingCode, Health, WaitingOn};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -505,7 +505,7 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
 fn distrust(name: &str, because: &str) -> Finding {
     Finding {
         severity: Health::Critical,
-        code: "rolled_back".to_owned(),
+        code: FindingCode::RolledBack.into(),
         text: format!("nothing is taken from {name}: {because}"),
         command: format!(
             "pgaa-agent node reinit {name}, on {name}: it exports its data, is emptied, and joins again"
@@ -537,7 +537,7 @@ fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
     };
     Finding {
         severity: Health::Critical,
-        code: "needs_resync".to_owned(),
+        code: FindingCode::NeedsResync.into(),
         text: match diverged {
             true => format!("the schema here conflicts with a schema change of {name}; {what}"),
             false => format!(
@@ -553,7 +553,7 @@ fn edge_finding(name: &str, state: EdgeState, ready: bool, down: bool) -> Option
     let (severity, code, text) = match state {
         EdgeState::Missing if ready => (
             Health::Critical,
-            "edge_missing",
+            FindingCode::EdgeMissing,
             format!("this node has no subscription to {name}"),
         ),
         EdgeState::Down | EdgeState::Disabled | EdgeState::Connecting if down => {
@@ -565,11 +565,11 @@ fn edge_finding(name: &str, state: EdgeState, ready: bool, down: bool) -> Option
                 "{name} does not answer; replication with it goes on by itself when it is back, and \
                  pgaa-agent verify leaves it out until then"
             );
-            (Health::Degraded, "peer_unreachable", text)
+            (Health::Degraded, FindingCode::PeerUnreachable, text)
         }
         EdgeState::Down | EdgeState::Disabled | EdgeState::Connecting => (
             Health::Degraded,
-            "edge_down",
+            FindingCode::EdgeDown,
             format!("changes from {name} do not arrive ({})", state.word()),
         ),
         EdgeState::Unknown
@@ -579,7 +579,7 @@ fn edge_finding(name: &str, state: EdgeState, ready: bool, down: bool) -> Option
     };
     Some(Finding {
         severity,
-        code: code.to_owned(),
+        code: code.into(),
         text,
         command,
     })

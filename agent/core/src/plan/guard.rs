@@ -8,7 +8,7 @@ use crate::guard::{self, Judged, Level, in_words};
 use crate::ids::{Lsn, NodeId};
 use crate::observed::{DiskFacts, Fact, Reach};
 use crate::roster::Roster;
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 use std::time::Duration;
 
 /// After a slot was given up the next one waits this long: the disk shows late what is free.
@@ -99,7 +99,7 @@ pub(super) fn disk(inputs: &Inputs<'_>, plan: &mut Plan) {
     }
     plan.findings.push(Finding {
         severity: Health::Critical,
-        code: "disk_full".to_owned(),
+        code: FindingCode::DiskFull.into(),
         text: format!(
             "the disk of the WAL has {} of {} left: PostgreSQL stops when that is used up",
             in_words(disk.free_bytes),
@@ -123,7 +123,7 @@ pub(super) fn watch(view: &View<'_>, plan: &mut Plan) {
     match &inputs.observed.wal_disk {
         Fact::Unknown(why) => plan.findings.push(Finding {
             severity: Health::Degraded,
-            code: "wal_disk_unknown".to_owned(),
+            code: FindingCode::WalDiskUnknown.into(),
             text: format!("the disk with the WAL can't be checked, so it may fill up: {why}"),
             command: "df -h on the directory pg_wal".to_owned(),
         }),
@@ -174,8 +174,8 @@ fn backstop(view: &View<'_>, plan: &mut Plan) {
 fn finding(view: &View<'_>, held: &RetainedWal) -> Option<Finding> {
     let (severity, code) = match held.judged.level {
         Level::Fine => return None,
-        Level::Warn => (Health::Degraded, "slot_retains"),
-        Level::Alarm | Level::GiveUp => (Health::Critical, "slot_alarm"),
+        Level::Warn => (Health::Degraded, FindingCode::SlotRetains),
+        Level::Alarm | Level::GiveUp => (Health::Critical, FindingCode::SlotAlarm),
     };
     let name = view.roster.name_of(held.subscriber);
     let full = held.judged.full_within.map_or_else(String::new, |within| {
@@ -187,7 +187,7 @@ fn finding(view: &View<'_>, held: &RetainedWal) -> Option<Finding> {
     let up = view.inputs.observed.peers.get(&held.subscriber) == Some(&Reach::Up);
     Some(Finding {
         severity,
-        code: code.to_owned(),
+        code: code.into(),
         text: format!(
             "WAL is retained for {name}: {} of at most {}{full}; beyond that the agent drops its slot, \
              and {name} lacks changes",

@@ -30,7 +30,7 @@ use crate::observed::{Fact, Observed, PostgresFacts, Reach};
 use crate::policy::Policy;
 use crate::roles;
 use crate::roster::Roster;
-use crate::status::{Finding, Health, TablesReport, WaitingOn};
+use crate::status::{Finding, FindingCode, Health, TablesReport, WaitingOn};
 use crate::tables::{self, Catalog};
 use crate::time::Mono;
 use crate::untrusted;
@@ -138,7 +138,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     {
         plan.findings.push(Finding {
             severity: Health::Degraded,
-            code: "untrusted_code".to_owned(),
+            code: FindingCode::UntrustedCode.into(),
             text: format!(
                 "other nodes run as superuser what ordinary roles have defined: {places}"
             ),
@@ -167,7 +167,7 @@ fn settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
     if postgres.in_recovery {
         plan.findings.push(Finding {
             severity: Health::Critical,
-            code: "standby".to_owned(),
+            code: FindingCode::Standby.into(),
             text: "this server is a standby: a mesh node must take writes".to_owned(),
             command: "SELECT pg_promote()".to_owned(),
         });
@@ -179,7 +179,7 @@ fn settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
             } else {
                 Health::Degraded
             },
-            code: "setting_drift".to_owned(),
+            code: FindingCode::SettingDrift.into(),
             text: format!(
                 "{} is {} and should be {} (set in {})",
                 drift.name, drift.value, drift.needed, drift.source
@@ -198,7 +198,7 @@ fn settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
         if inputs.life.stage.took_writes() || postgres.has_rows {
             plan.findings.push(Finding {
                 severity: Health::Degraded,
-                code: "restart_pending".to_owned(),
+                code: FindingCode::RestartPending.into(),
                 text: format!(
                     "PostgreSQL must be restarted once, for {}",
                     postgres.restart_pending.join(", ")
@@ -217,7 +217,7 @@ fn settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
     for error in &postgres.hba_errors {
         plan.findings.push(Finding {
             severity: Health::Critical,
-            code: "hba_error".to_owned(),
+            code: FindingCode::HbaError.into(),
             text: format!("PostgreSQL can't read its access rules: {error}"),
             command: "SELECT * FROM pg_hba_file_rules WHERE error IS NOT NULL".to_owned(),
         });

@@ -5,7 +5,7 @@ use super::{Plan, View, reach};
 use crate::ids::NodeId;
 use crate::observed::Reach;
 use crate::record::{EdgeReport, EdgeState, NodeRecord};
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 
 /// Findings about members that can't apply the changes of others. What a member said last that doesn't
 /// answer is no news.
@@ -36,7 +36,7 @@ fn subscriber_stuck(
     };
     Finding {
         severity: Health::Critical,
-        code: "subscriber_stuck".to_owned(),
+        code: FindingCode::SubscriberStuck.into(),
         text: format!(
             "{} can't apply the changes of {whose}: {}",
             record.name, edge.detail

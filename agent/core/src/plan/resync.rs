@@ -10,7 +10,7 @@ use crate::life::Stage;
 use crate::observed::Reach;
 use crate::record::{EdgeState, NodeRecord};
 use crate::schema::order::Diverged;
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 use std::collections::BTreeSet;
 
 /// What the edges of this node have lost.
@@ -93,7 +93,7 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
         }
         plan.findings.push(Finding {
             severity: Health::Ok,
-            code: "exported".to_owned(),
+            code: FindingCode::Exported.into(),
             text: format!(
                 "the data of this node from before its resynchronisation is kept in {file}"
             ),
@@ -105,7 +105,7 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
 fn unsent(file: &str) -> Finding {
     Finding {
         severity: Health::Degraded,
-        code: "changes_unsent".to_owned(),
+        code: FindingCode::ChangesUnsent.into(),
         text: format!(
             "a schema change of this node conflicted with one of the others. That change, and what was written \
              here after it, is not in the database any more, but in {file}"

@@ -7,7 +7,7 @@ use crate::ids::{DataEpoch, NodeId, pglogical_node_name, subscription_name};
 use crate::life::Stage;
 use crate::observed::{Reach, SlotFacts};
 use crate::record::{EdgeState, JoinPhase, NodeRecord};
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 use crate::time::Mono;
 use std::time::Duration;
 
@@ -112,7 +112,7 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
             let name = view.roster.name_of(subscriber);
             plan.findings.push(Finding {
                 severity: Health::Critical,
-                code: "slot_made_anew".to_owned(),
+                code: FindingCode::SlotMadeAnew.into(),
                 text: format!(
                     "someone dropped and recreated the slot of {name}: {name} lacks the changes in \
                      between"

@@ -1,7 +1,7 @@
 //! Incidents: outcomes of conflicts that leave all nodes equal, but may be wrong for the application. Only a person can
 //! tell, so `status` names them until somebody decides.
 
-use crate::status::{Finding, Health};
+use crate::status::{Finding, FindingCode, Health};
 use serde::{Deserialize, Serialize};
 
 /// The migration with which a node can receive incidents.
@@ -29,33 +29,33 @@ impl IncidentCounts {
             (
                 self.removed,
                 Health::Degraded,
-                "rows_removed",
+                FindingCode::RowsRemoved,
                 "rows removed because a newer row has their unique value",
             ),
             (
                 self.orphan,
                 Health::Degraded,
-                "rows_orphaned",
+                FindingCode::RowsOrphaned,
                 "rows that refer to a row that doesn't exist",
             ),
             (
                 self.split,
                 Health::Degraded,
-                "rows_split",
+                FindingCode::RowsSplit,
                 "rows that exist under two keys after concurrent changes",
             ),
             (
                 self.undone,
                 Health::Ok,
-                "updates_undone",
+                FindingCode::UpdatesUndone,
                 "updates undone because a newer row has their unique value",
             ),
         ];
         let present = kinds.into_iter().filter(|(count, ..)| *count > 0);
         present
-            .map(|(count, severity, name, what)| Finding {
+            .map(|(count, severity, code, what)| Finding {
                 severity,
-                code: name.to_owned(),
+                code: code.into(),
                 text: format!("{what}: {count}"),
                 command: "pgaa-agent conflict show".to_owned(),
             })

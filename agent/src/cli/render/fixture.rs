@@ -9,6 +9,7 @@ use pgaa_core::observed::{Reach, SettingDrift};
 use pgaa_core::record::{EdgeState, Endpoints, JoinPhase, Versions};
 use pgaa_core::rows::RowsView;
 use pgaa_core::state::NodeState;
+use pgaa_core::status::FindingCode;
 use pgaa_core::status::*;
 use pgaa_core::time::Wall;
 use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind};
@@ -122,14 +123,14 @@ pub fn mesh() -> StatusReport {
         vec![
         Finding {
             severity: Health::Degraded,
-            code: "clock".into(),
+            code: FindingCode::Clock.into(),
             text: "node-3's clock is 1.3 s ahead of this node's; last-update-wins rests on clocks \
                    that agree".into(),
             command: "systemctl status chrony; chronyc sources".into(),
         },
         Finding {
             severity: Health::Critical,
-            code: "plain_sequence".into(),
+            code: FindingCode::PlainSequence.into(),
             text: "key public.orders.id is fed by the plain sequence public.orders_id_seq: two \
                    nodes will give the same value, and one of the two rows is lost".into(),
             command: "pgaa-agent sequences fix".into(),
@@ -285,7 +286,7 @@ pub fn odd_clock() -> StatusReport {
     report.members[2].clock = clock(ClockVerdict::Synchronized, 300, 6_200);
     report.findings[0] = Finding {
         severity: Health::Critical,
-        code: "clock_odd".into(),
+        code: FindingCode::ClockOdd.into(),
         text: "the clock of node-3 is 5.0 s ahead of the 2 others that agree (give or take 0.4 \
                ms): its writes win over newer ones; its own time source (chrony) calls it right \
                within 6.2 ms, and must be wrong"
@@ -470,7 +471,7 @@ pub fn backups_in_trouble() -> StatusReport {
     }
     report.findings = vec![Finding {
         severity: Health::Degraded,
-        code: "archive_failing".into(),
+        code: FindingCode::ArchiveFailing.into(),
         text: "archiving fails since 600 s, 1525 MB of WAL wait, 19073 MB may: pgbackrest \
                archive-push: HTTP request failed with 403 (Forbidden) [39]; see that backup.key_id and \
                backup.key_file are right".into(),

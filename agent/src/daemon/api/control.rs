@@ -9,7 +9,7 @@ use crate::daemon::rows::{incidents, verify};
 use crate::daemon::schema::{self, failed_statement, history};
 use crate::daemon::state::agent::Node;
 use crate::daemon::{backup, join};
-use crate::events::{Events, Severity};
+use crate::events::{EventKind, Events};
 use crate::postgres::{self, Flush, Gate, Restart, SequenceFix};
 use crate::trust::TokenId;
 use crate::trust::tokens::TokenListing;
@@ -173,7 +173,7 @@ fn token_create(node: &Node, ttl: Duration, machines: Option<u32>) -> anyhow::Re
         .create(node.clocks.wall(), ttl, machines)?;
     node.trust.notify_tokens_changed();
     let text = token.reveal();
-    node.event(Severity::Info, "token_created", "a join token was created");
+    node.event(EventKind::TokenCreated, "a join token was created");
     let document = json!({ "token": text.as_str(), "ttl_s": ttl.as_secs(), "machines": machines });
     Ok(ActOutcome::done(text.as_str()).with_json(document))
 }
@@ -218,7 +218,7 @@ fn token_revoke(node: &Node, id: &str) -> anyhow::Result<ActOutcome> {
         "join token {} is revoked; members enrolled with it stay",
         id.as_str()
     );
-    node.event(Severity::Warning, "token_revoked", text.clone());
+    node.event(EventKind::TokenRevoked, text.clone());
     Ok(ActOutcome::done(text))
 }
 
@@ -259,7 +259,7 @@ async fn sequences(node: &Node, names: &[String], dry_run: bool) -> anyhow::Resu
         (_, false) => format!("gave each node its own values of {names}"),
     };
     if !dry_run && !changed.is_empty() {
-        node.event(Severity::Info, "sequences_fixed", text.clone());
+        node.event(EventKind::SequencesFixed, text.clone());
     }
     Ok(ActOutcome::done(text).with_json(sequence_rows(&fixes)))
 }
@@ -338,8 +338,7 @@ async fn leave(node: &Arc<Node>, force: bool) -> anyhow::Result<ActOutcome> {
         life.leave_by_force |= force;
     })?;
     node.event(
-        Severity::Warning,
-        "leaving",
+        EventKind::Leaving,
         "this node leaves the mesh: client connections are blocked",
     );
     drop(drained);
@@ -372,16 +371,19 @@ async fn restart(node: &Arc<Node>) -> anyhow::Result<ActOutcome> {
     let settings = node.settings.clone();
     let restarted = tokio::task::spawn_blocking(move || postgres::restart(&settings));
     let (event, text) = match restarted.await.context("the restart was interrupted")?? {
-        Restart::Done => ("postgres_restarted", "PostgreSQL was restarted by command"),
+        Restart::Done => (
+            EventKind::PostgresRestarted,
+            "PostgreSQL was restarted by command",
+        ),
         Restart::AskedFor => {
             until_restarted(node, drained);
             (
-                "postgres_restart_asked",
+                EventKind::PostgresRestartAsked,
                 "systemd was asked to restart PostgreSQL: pgaa-agent status shows when it is back",
             )
         }
     };
-    node.event(Severity::Warning, event, text);
+    node.event(event, text);
     Ok(ActOutcome::done(text))
 }
 
@@ -396,8 +398,7 @@ fn found_only_me(node: &Node, holder: Option<NodeId>) -> anyhow::Result<ActOutco
     drop(machine);
     node.formation.wake();
     node.event(
-        Severity::Warning,
-        "single_node",
+        EventKind::SingleNode,
         "the operator lets this node form a cluster alone",
     );
     Ok(ActOutcome::done(
@@ -434,7 +435,7 @@ fn promise_release(node: &Node, candidate: NodeId) -> anyhow::Result<ActOutcome>
              then: systemctl restart pgaa-agent"
         ),
     };
-    node.event(Severity::Warning, "vote_released", text.clone());
+    node.event(EventKind::VoteReleased, text.clone());
     Ok(ActOutcome::done(text))
 }
 

@@ -5,7 +5,7 @@ use crate::daemon::cluster::{keys, membership};
 use crate::daemon::rows::{check, verify};
 use crate::daemon::state::agent::Node;
 use crate::daemon::state::schema_votes;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::{
     AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CheckAsk, CompareAnswer, CompareAsk,
     KeysAnswer, MembershipAnswer, MembershipAsk, MeshHost, ProcessClaim, Refusal, SentKeys,
@@ -160,8 +160,7 @@ impl MeshHost for MeshAnswers {
         let (key_pkcs8, ca_der) = parts
             .ok_or_else(|| Refusal::new("no_authority", "this member does not hold the CA"))?;
         self.0.event(
-            Severity::Info,
-            "authority_given",
+            EventKind::AuthorityGiven,
             format!("the CA's key was given to {}", roster.name_of(from)),
         );
         Ok(AuthorityAnswer { key_pkcs8, ca_der })

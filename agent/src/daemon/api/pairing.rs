@@ -1,7 +1,7 @@
 //! Answers nodes that share a join token and, as yet, no CA.
 
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::{Enrolled, PairingHost, Refusal};
 use crate::trust::{TokenId, Tokens};
 use pgaa_core::founding::{Hello, Request, Response};
@@ -86,8 +86,7 @@ impl PairingHost for PairingAnswers {
         node.trust.count_token(token, from);
         node.formation.founding().settled(from);
         node.event(
-            Severity::Info,
-            "enrolled_member",
+            EventKind::EnrolledMember,
             format!(
                 "{} ({from}) was enrolled with token {}",
                 hello.name,

@@ -6,7 +6,7 @@ use crate::daemon::local::server_conf::write_settings;
 use crate::daemon::state::agent::Node;
 use crate::daemon::state::backups::BackupMemory;
 use crate::durable;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres;
 use log::{debug, warn};
 use nix::sys::signal::Signal;
@@ -250,7 +250,7 @@ impl BackupKeeper {
             waiting_bytes >> 20,
             bytes_max >> 20
         );
-        self.node.event(Severity::Critical, "wal_discarded", text);
+        self.node.event(EventKind::WalDiscarded, text);
     }
 
     /// Has the server archive for this stanza, or let its WAL go.
@@ -275,11 +275,11 @@ impl BackupKeeper {
         };
         if began {
             let text = "every segment of the WAL is archived from here on";
-            self.node.event(Severity::Info, "archiving", text);
+            self.node.event(EventKind::Archiving, text);
         }
         if ended {
             let text = "the WAL of this node is not archived any more";
-            self.node.event(Severity::Info, "archiving", text);
+            self.node.event(EventKind::Archiving, text);
         }
         self.hold(held)
     }

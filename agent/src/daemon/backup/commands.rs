@@ -4,7 +4,7 @@ use crate::backup::PgBackRest;
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use anyhow::{Context, bail};
 use pgaa_core::backup::BackupKind;
 use pgaa_core::backup::claim::OwnerWish;
@@ -97,7 +97,7 @@ pub async fn move_to(node: &Arc<Node>, wanted: &str) -> anyhow::Result<ActOutcom
     node.backups.asked().wish = Some(OwnerWish { target, epoch });
     node.backups.wake();
     let text = format!("the backups were moved to {name} by command");
-    node.event(Severity::Info, "backup_move", text);
+    node.event(EventKind::BackupMove, text);
     let moved = async {
         while !owns(node, target) {
             sleep(Duration::from_millis(100)).await;

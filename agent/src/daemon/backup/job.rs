@@ -8,7 +8,7 @@ use crate::backup::{BackupError, CopyProgress as Copied, PgBackRest, PgBackRestV
 use crate::config::Schedules;
 use crate::daemon::state::agent::Node;
 use crate::daemon::state::backups::BackupMemory;
-use crate::events::Severity;
+use crate::events::EventKind;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use log::{debug, info, warn};
@@ -254,16 +254,16 @@ impl BackupKeeper {
     fn say_failed(&self, errand: &Errand, problem: &str) {
         let (kind, text) = match errand {
             Errand::Backup(kind) => (
-                "backup_failed",
+                EventKind::BackupFailed,
                 format!("a {} backup failed: {problem}", kind.word()),
             ),
             Errand::Push(..) | Errand::Prepare(_) => (
-                "archive_failing",
+                EventKind::ArchiveFailing,
                 format!("the repository takes no WAL: {problem}"),
             ),
             Errand::Meet | Errand::List => return,
         };
-        self.node.event(Severity::Warning, kind, text);
+        self.node.event(kind, text);
     }
 
     fn succeeded(&mut self, errand: &Errand, brought: Brought, now: Now) {
@@ -293,7 +293,7 @@ impl BackupKeeper {
             Errand::Backup(kind) => {
                 self.pace.asked = self.pace.asked.filter(|asked| asked > kind);
                 let text = format!("a {} backup was taken", kind.word());
-                self.node.event(Severity::Info, "backup_taken", text);
+                self.node.event(EventKind::BackupTaken, text);
             }
             Errand::Meet | Errand::List => {}
         }
@@ -314,7 +314,7 @@ impl BackupKeeper {
         if self.hold(held) {
             let text =
                 "the repository accepts WAL again: archiving starts over, with a full backup";
-            self.node.event(Severity::Info, "repository_back", text);
+            self.node.event(EventKind::RepositoryBack, text);
         }
     }
 

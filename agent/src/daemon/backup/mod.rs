@@ -17,7 +17,7 @@ pub use commands::{list, move_to, owner, run_now};
 use super::state::agent::Node;
 use super::state::backups::BackupMemory;
 use crate::backup::{PgBackRest, PgBackRestVersion};
-use crate::events::Severity;
+use crate::events::EventKind;
 use archive::ArchiverObservation;
 use backoff::Pace;
 use job::{Doing, Errand};
@@ -273,7 +273,7 @@ impl BackupKeeper {
                 "another node has taken a full backup: this one archives no more".to_owned()
             }
         };
-        self.node.event(Severity::Info, "backup_owner", text);
+        self.node.event(EventKind::BackupOwner, text);
         // A backup that another node takes as well helps nobody.
         let ends = matches!(verdict, ClaimVerdict::Yield { .. } | ClaimVerdict::Resign);
         let taking = |doing: &Doing| matches!(doing.errand, Errand::Backup(_));

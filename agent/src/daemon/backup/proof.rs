@@ -5,7 +5,7 @@
 
 use crate::daemon::state::agent::Node;
 use crate::durable;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::restore::{proof, scratch_root};
 use croner::Cron;
 use jiff::Timestamp;
@@ -84,7 +84,7 @@ async fn prove(node: &Arc<Node>) {
                     proof.backup,
                     proof.rows()
                 );
-                node.event(Severity::Info, "backup_verified", text);
+                node.event(EventKind::BackupVerified, text);
             }
             Some(flaw) => failed(node, &flaw),
         },
@@ -95,5 +95,5 @@ async fn prove(node: &Arc<Node>) {
 
 fn failed(node: &Node, why: &str) {
     let text = format!("the backups could not be verified: {why}; pgaa-agent backup verify");
-    node.event(Severity::Critical, "backup_unproven", text);
+    node.event(EventKind::BackupUnproven, text);
 }

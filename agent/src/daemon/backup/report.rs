@@ -9,7 +9,9 @@ use pgaa_core::backup::claim::{self, BackupCandidate, BackupWord};
 use pgaa_core::backup::repository::{StanzaContents, as_said, gaps, windows};
 use pgaa_core::ids::NodeId;
 use pgaa_core::roster::Roster;
-use pgaa_core::status::{BackupOwner, BackupReport, Finding, Health, LastBackup, RunningBackup};
+use pgaa_core::status::{
+    BackupOwner, BackupReport, Finding, FindingCode, Health, LastBackup, RunningBackup,
+};
 use pgaa_core::time::Now;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -59,7 +61,8 @@ impl BackupKeeper {
     /// What is wrong with archiving or backups here, the worst of it.
     fn problem(&self, now: Now) -> Option<Finding> {
         let archiving = &self.held.archiving;
-        let critical = |code: &str, text: String| finding(Health::Critical, code, text, SHOW);
+        let critical =
+            |code: FindingCode, text: String| finding(Health::Critical, code, text, SHOW);
         let why = self.pace.archive_problem().map(str::to_owned);
         let why = why.or_else(|| self.unanswered(now));
         if archiving.let_go {
@@ -68,14 +71,24 @@ impl BackupKeeper {
                 "the repository takes no WAL, and more waited for it than may: what was changed since can't \
                  be restored until it is back and a full backup is taken, by itself; {why}"
             );
-            return Some(critical("wal_discarded", text));
+            return Some(critical(FindingCode::WalDiscarded, text));
         }
         if let Some(text) = self.failing(now) {
-            return Some(finding(Health::Degraded, "archive_failing", text, SHOW));
+            return Some(finding(
+                Health::Degraded,
+                FindingCode::ArchiveFailing,
+                text,
+                SHOW,
+            ));
         }
         if let (true, None, Some(why)) = (self.held.standing.archives(), archiving.since, why) {
             let text = format!("archiving can't begin: {why}");
-            return Some(finding(Health::Degraded, "archive_failing", text, SHOW));
+            return Some(finding(
+                Health::Degraded,
+                FindingCode::ArchiveFailing,
+                text,
+                SHOW,
+            ));
         }
         let failed = self.pace.backup_problem()?;
         let covered = self.held.standing.claim.is_some_and(|claim| claim.covered);
@@ -88,7 +101,7 @@ impl BackupKeeper {
         };
         Some(finding(
             severity,
-            "backup_failed",
+            FindingCode::BackupFailed,
             format!("{what}: {failed}"),
             SHOW,
         ))
@@ -205,7 +218,12 @@ impl BackupKeeper {
                     "{}, which owns the backups, reports: {}",
                     owner.name, owner.problem
                 );
-                findings.push(finding(Health::Degraded, "backup_problem", text, SHOW));
+                findings.push(finding(
+                    Health::Degraded,
+                    FindingCode::BackupProblem,
+                    text,
+                    SHOW,
+                ));
             }
         }
         findings.extend(self.vacant(roster, report, now));
@@ -219,7 +237,12 @@ impl BackupKeeper {
                 true => Health::Degraded,
                 false => Health::Ok,
             };
-            findings.push(finding(severity, "backup_unable", text, CONFIGURATION));
+            findings.push(finding(
+                severity,
+                FindingCode::BackupUnable,
+                text,
+                CONFIGURATION,
+            ));
         }
         findings
     }
@@ -236,7 +259,7 @@ impl BackupKeeper {
                     command makes a new one, from which what is changed from then on can be restored";
         Some(finding(
             Health::Critical,
-            "backup_lost",
+            FindingCode::BackupLost,
             text.to_owned(),
             ANEW,
         ))
@@ -259,13 +282,23 @@ impl BackupKeeper {
                 age.as_secs(),
                 hand_over.as_secs()
             );
-            return Some(finding(Health::Degraded, "backup_owner_gone", text, MOVE));
+            return Some(finding(
+                Health::Degraded,
+                FindingCode::BackupOwnerGone,
+                text,
+                MOVE,
+            ));
         }
         let late = age > hand_over + VACANT_TOO_LONG;
         late.then(|| {
             let text =
                 "no node owns the backups: none that is ready and not excluded can".to_owned();
-            finding(Health::Critical, "backup_no_owner", text, CONFIGURATION)
+            finding(
+                Health::Critical,
+                FindingCode::BackupNoOwner,
+                text,
+                CONFIGURATION,
+            )
         })
     }
 }
@@ -276,10 +309,10 @@ const MOVE: &str = "pgaa-agent backup owner --move-to NAME, to have it at once";
 const CONFIGURATION: &str =
     "pgaa-agent backup status, and [backup] in pgaa-agent config show --origin";
 
-fn finding(severity: Health, code: &str, text: String, command: &str) -> Finding {
+fn finding(severity: Health, code: FindingCode, text: String, command: &str) -> Finding {
     Finding {
         severity,
-        code: code.to_owned(),
+        code: code.into(),
         text,
         command: command.to_owned(),
     }

@@ -2,7 +2,7 @@
 
 use crate::daemon::state::agent::Node;
 use crate::discovery::own_address;
-use crate::events::Severity;
+use crate::events::EventKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,8 +39,7 @@ fn follow_address(node: &Node) {
     });
     if changed {
         node.event(
-            Severity::Info,
-            "address_changed",
+            EventKind::AddressChanged,
             format!("this node is at {own} now"),
         );
         node.knowledge.changed.notify_one();

@@ -1,7 +1,7 @@
 //! Fetches the CA's key, renews and reloads certificates, and shares the join tokens.
 
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::PairingQuestion;
 use crate::trust::{Authority, names};
 use anyhow::bail;
@@ -72,7 +72,7 @@ async fn fetch_authority(node: &Node) {
                     share_tokens(node, member, address).await;
                     node.trust.set_authority(authority);
                     let text = "this node can enrol others now: it holds the CA's key";
-                    node.event(Severity::Info, "authority", text);
+                    node.event(EventKind::Authority, text);
                     return;
                 }
                 Err(error) => warn!("{} sent a CA that can't be used: {error}", member.short()),
@@ -136,8 +136,7 @@ async fn renew(node: &Node) -> anyhow::Result<()> {
 
 fn renewed(node: &Node) -> anyhow::Result<()> {
     node.event(
-        Severity::Info,
-        "certificate_renewed",
+        EventKind::CertificateRenewed,
         "the node's certificate was renewed",
     );
     Ok(())

@@ -5,7 +5,7 @@
 //! answers, and that another run of the agent answers there.
 
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::{PeerError, ProcessClaim, Refusal};
 use log::{info, warn};
 use pgaa_core::ids::NodeId;
@@ -127,7 +127,7 @@ pub fn set_apart(node: &Node, refusal: &Refusal) {
     if let Err(error) = kept {
         warn!("that this machine is a copy could not be stored: {error}");
     }
-    node.event(Severity::Critical, "copied", reason);
+    node.event(EventKind::Copied, reason);
 }
 
 /// Judges a claim of `from`: is it the run that answers where `from` was last known to be?
@@ -173,7 +173,7 @@ fn refuse(node: &Node, name: &str, known: SocketAddr, at: SocketAddr) -> Refusal
     let text = format!(
         "{name} answers at {known}, and the machine at {at} has its identity: it is a copy"
     );
-    node.event(Severity::Warning, "copy_refused", text.clone());
+    node.event(EventKind::CopyRefused, text.clone());
     Refusal::new(TWIN, &text)
 }
 

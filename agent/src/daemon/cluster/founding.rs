@@ -5,7 +5,7 @@
 
 use crate::daemon::state::agent::Node;
 use crate::discovery::{Resolver, own_address};
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::{Enrolled, PairingAnswer, PairingQuestion};
 use crate::trust::Authority;
 use crate::trust::keyring::Keyring;
@@ -82,7 +82,7 @@ fn note_problem(node: &Node, error: Option<&anyhow::Error>) {
         changed
     });
     if let Some(text) = problem.filter(|_| changed) {
-        node.event(Severity::Warning, "founding_failed", text);
+        node.event(EventKind::FoundingFailed, text);
     }
 }
 
@@ -241,7 +241,7 @@ fn found(node: &Node, decree: Decree) -> anyhow::Result<()> {
     // The stage first: a roster without a stage would look like a member that is ready.
     node.knowledge.enter(stage)?;
     node.knowledge.adopt(Roster::founded(decree), now)?;
-    node.event(Severity::Info, "founded", text);
+    node.event(EventKind::Founded, text);
     node.formation.notify_enrolled();
     Ok(())
 }
@@ -271,7 +271,7 @@ async fn enrol(
             Ok(enrolled) => {
                 let text = format!("enrolled in cluster {cluster} by {}", member.short());
                 install(node, enrolled, cluster)?;
-                node.event(Severity::Info, "enrolled", text);
+                node.event(EventKind::Enrolled, text);
                 return Ok(());
             }
             Err(error) => {

@@ -5,7 +5,7 @@
 
 use crate::daemon::state::agent::Node;
 use crate::daemon::state::trust::known_keys;
-use crate::events::Severity;
+use crate::events::{EventKind, Severity};
 use crate::peer::{KeysAnswer, Refusal, SentKeys};
 use crate::trust::keys::KeySet;
 use crate::trust::{Authority, names};
@@ -149,7 +149,7 @@ fn install(
         true => Severity::Info,
         false => Severity::Warning,
     };
-    node.event(severity, "keys_changed", text);
+    node.event_with(severity, EventKind::KeysChanged, text);
     Ok(())
 }
 
@@ -206,8 +206,7 @@ pub fn answer(node: &Node, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, R
         .map_err(|error| Refusal::new("bad_request", &error.to_string()))?;
     let keyring = node.trust.keys().map_err(|_| later())?;
     node.event(
-        Severity::Info,
-        "keys_given",
+        EventKind::KeysGiven,
         format!("{} got the cluster's new keys", roster.name_of(from)),
     );
     Ok(KeysAnswer {

@@ -7,7 +7,7 @@
 use super::transaction::Contents;
 use crate::daemon::local::providers::Edge;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::Passed;
 use pgaa_core::conflicts::Commit;
 use pgaa_core::rows::{ChangedTable, Changes, NamedBy, ROW_CHANGES, Suspect};
@@ -60,7 +60,7 @@ pub(super) async fn go_past(
     if !passed.emptied.is_empty() {
         let tables = passed.emptied.join(", ");
         let text = format!("applied a TRUNCATE of {tables} from {}", edge.provider);
-        node.event(Severity::Info, "tables_emptied", text);
+        node.event(EventKind::TablesEmptied, text);
     }
     if let Some((rows, without)) = passed.inserted {
         let lost: BTreeSet<String> = without.into_iter().chain(full).collect();

@@ -7,7 +7,7 @@
 use crate::control::ActOutcome;
 use crate::daemon::local::providers::edge;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::CONFLICTS_SLOT;
 use anyhow::{Context, bail};
 use log::warn;
@@ -139,7 +139,7 @@ async fn give_up(node: &Node, one: &Undecided, why: &str) -> anyhow::Result<()> 
         "a conflict was left to the later commit, because the older row can't be had ({why}): {}",
         one.rows(&name(node, one))
     );
-    node.event(Severity::Warning, "conflict_left", text);
+    node.event(EventKind::ConflictLeft, text);
     Ok(())
 }
 
@@ -199,7 +199,7 @@ async fn apply_remote(node: &Arc<Node>, one: &Undecided) -> anyhow::Result<()> {
         "a conflict is decided, {what}: {}",
         one.rows(&name(node, one))
     );
-    node.event(Severity::Info, "conflict_decided", text);
+    node.event(EventKind::ConflictDecided, text);
     Ok(())
 }
 
@@ -254,6 +254,6 @@ pub async fn decide(node: &Arc<Node>, id: i64, apply_remote: bool) -> anyhow::Re
         "conflict {id} is decided, {which}: {}",
         one.rows(&name(node, one))
     );
-    node.event(Severity::Info, "conflict_decided", text.clone());
+    node.event(EventKind::ConflictDecided, text.clone());
     Ok(ActOutcome::done(text))
 }

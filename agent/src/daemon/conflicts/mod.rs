@@ -22,7 +22,7 @@ pub use skip::skip;
 use super::local::origins;
 use super::local::providers::applied;
 use super::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::conflicts::history::{LogBatch, LogPlace, LogState};
 use crate::postgres::instance::log_files::{self, LogSpace, Pulse};
 use anyhow::Context;
@@ -110,7 +110,7 @@ fn tell_gap(node: &Node, why: String) {
     let text = format!(
         "rows may differ unseen: {why}; a comparison of all tables finds them: pgaa-agent verify"
     );
-    node.event(Severity::Warning, "conflict_log_gap", text);
+    node.event(EventKind::ConflictLogGap, text);
     node.conflicts.modify_report(|report| {
         report.gap.get_or_insert(why);
     });
@@ -486,8 +486,7 @@ impl ConflictReader {
             if marked > 0 {
                 let text =
                     format!("{marked} conflicts were decided by clocks that can't be trusted");
-                self.node
-                    .event(Severity::Warning, "conflicts_distrusted", text);
+                self.node.event(EventKind::ConflictsDistrusted, text);
                 self.dirty = true;
             }
             self.marked.insert(mark);

@@ -7,7 +7,7 @@ use super::transaction::read;
 use crate::daemon::local::providers::{Edge, edge};
 use crate::daemon::schema::order::is_absent;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use anyhow::Result;
 use futures_util::future::join_all;
 use log::debug;
@@ -287,7 +287,7 @@ async fn skip_if_allowed(
         commit.lsn,
         stuck.reason()
     );
-    node.event(Severity::Warning, "transaction_skipped", text);
+    node.event(EventKind::TransactionSkipped, text);
     Ok(None)
 }
 
@@ -297,7 +297,7 @@ fn tell_stuck(node: &Node, stuck: &Stuck) {
          status",
         stuck.failure.message
     );
-    node.event(Severity::Critical, "apply_stuck", text);
+    node.event(EventKind::ApplyStuck, text);
 }
 
 #[cfg(test)]

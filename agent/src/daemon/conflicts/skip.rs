@@ -8,7 +8,7 @@ use crate::daemon::cluster::membership;
 use crate::daemon::local::providers::edge;
 use crate::daemon::state::agent::Node;
 use crate::durable;
-use crate::events::Severity;
+use crate::events::{EventKind, Severity};
 use anyhow::{Context, bail, ensure};
 use pgaa_core::conflicts::Commit;
 use pgaa_core::ids::{Lsn, NodeId};
@@ -53,7 +53,11 @@ pub async fn skip(node: &Arc<Node>, provider: &str, which: &str) -> anyhow::Resu
         commit.lsn,
         path.display()
     );
-    node.event(Severity::Critical, "transaction_skipped", text.clone());
+    node.event_with(
+        Severity::Critical,
+        EventKind::TransactionSkipped,
+        text.clone(),
+    );
     let document = json!({
         "node": name, "xid": commit.xid, "commit_lsn": commit.lsn, "end_lsn": end,
         "export": path,

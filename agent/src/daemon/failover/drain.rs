@@ -6,7 +6,7 @@
 
 use crate::control::ActOutcome;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::telemetry::Told;
 use log::debug;
 use pgaa_core::status::StatusReport;
@@ -63,13 +63,13 @@ pub async fn drain(node: &Arc<Node>, because: &'static str) -> Drained {
             "{because}: applications have up to {} s to move to other nodes",
             patience.as_secs()
         );
-        node.event(Severity::Info, "draining", text);
+        node.event(EventKind::Draining, text);
         let left = move_away(node, patience).await;
         if left > 0 {
             let text = format!(
                 "{because}: {left} sessions had a transaction for longer than network.drain_s, and end now"
             );
-            node.event(Severity::Warning, "transactions_cut", text);
+            node.event(EventKind::TransactionsCut, text);
         }
     }
     node.failover.balancers.tell(Told::Avoid);

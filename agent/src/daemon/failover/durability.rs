@@ -8,7 +8,7 @@
 use crate::daemon::local::server_conf::write_settings;
 use crate::daemon::state::agent::Node;
 use crate::durable;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::{self, CommitWaits, Flush, WaitingCommit};
 use log::{debug, warn};
 use pgaa_core::durability::{
@@ -212,8 +212,7 @@ impl DurabilityKeeper {
             (true, Some((since, false))) if now.since(since) >= SHORT_MIN => {
                 self.short = Some((since, true));
                 if let Some(finding) = report.finding() {
-                    self.node
-                        .event(Severity::Warning, "copies_missing", finding.text);
+                    self.node.event(EventKind::CopiesMissing, finding.text);
                 }
             }
             (true, Some(_)) | (false, None) => {}
@@ -225,7 +224,7 @@ impl DurabilityKeeper {
                         report.copies,
                         now.since(since).as_secs().max(1)
                     );
-                    self.node.event(Severity::Info, "copies_restored", text);
+                    self.node.event(EventKind::CopiesRestored, text);
                 }
             }
         }

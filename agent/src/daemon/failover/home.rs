@@ -3,7 +3,7 @@
 
 use super::pings;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use pgaa_core::home::{HomeCandidate, HomeVacancy, HomeWord, Writable, decide};
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::{Inputs, clock, state_of};
@@ -70,7 +70,7 @@ impl Homes {
         if mesh.claim > said.mesh {
             let text =
                 "applications that write to one node at a time write to this one now (/home)";
-            node.event(Severity::Info, "home_taken", text);
+            node.event(EventKind::HomeTaken, text);
         }
         let word = HomeWord {
             able,

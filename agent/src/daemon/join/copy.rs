@@ -2,7 +2,7 @@
 
 use crate::daemon::schema::triggers;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::{CopySession, SnapshotReader, Source, SourceTable};
 use anyhow::Context;
 use log::{debug, info};
@@ -117,7 +117,7 @@ async fn refresh_views(node: &Node, views: &[String]) -> anyhow::Result<()> {
             "materialized view {view} could not be refreshed here ({why}), and can't be queried \
              before it is: REFRESH MATERIALIZED VIEW {view}"
         );
-        node.event(Severity::Warning, "view_empty", text);
+        node.event(EventKind::ViewEmpty, text);
     }
     Ok(())
 }

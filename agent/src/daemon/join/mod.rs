@@ -9,7 +9,7 @@ pub use resync::exports;
 
 use super::schema::{failed_statement, order};
 use super::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::PeerError;
 use crate::postgres::Flush;
 use futures_util::FutureExt;
@@ -125,7 +125,7 @@ fn note(node: &Node, what: &str, failure: &JoinFailure, last: &mut String) {
         untold
     });
     if text != *last {
-        node.event(Severity::Warning, "join_failed", text.clone());
+        node.event(EventKind::JoinFailed, text.clone());
         *last = text;
     }
 }
@@ -220,7 +220,7 @@ impl Host for Joiner<'_> {
 
     fn remark(&self, remark: JoinProblem) {
         let text = format!("{}; {}", remark.text, remark.command);
-        self.0.event(Severity::Warning, "join_remark", text);
+        self.0.event(EventKind::JoinRemark, text);
     }
 
     fn now(&self) -> Mono {
@@ -261,7 +261,7 @@ impl Host for Joiner<'_> {
     async fn forget(&self, member: NodeId) -> Done<()> {
         let forgotten = super::cluster::membership::replace(self.0, member).await;
         let told = forgotten.map_err(failed)?;
-        self.0.event(Severity::Warning, "replaced", told);
+        self.0.event(EventKind::Replaced, told);
         Ok(())
     }
 
@@ -350,7 +350,7 @@ impl Host for Joiner<'_> {
         self.0.knowledge.enter(Stage::Resyncing).map_err(failed)?;
         let text = "this node lacks changes of another one, or its schema has diverged: client connections are \
              blocked, and the node resynchronises as soon as the others have all that they can apply of its changes";
-        self.0.event(Severity::Warning, "resyncing", text);
+        self.0.event(EventKind::Resyncing, text);
         Ok(())
     }
 

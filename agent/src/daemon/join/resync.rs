@@ -3,7 +3,7 @@
 
 use crate::daemon::local::server_conf::set_gate;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::{Flush, Gate, Source};
 use anyhow::{Context, bail};
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name, subscription_name};
@@ -67,7 +67,7 @@ pub(super) async fn give_up(node: &Arc<Node>) -> anyhow::Result<()> {
         life.stage = Stage::Joining(JoinPhase::Leasing);
     })?;
     let text = "the operator replaces the data of this node: it joins again";
-    node.event(Severity::Warning, "reinitialising", text);
+    node.event(EventKind::Reinitialising, text);
     Ok(())
 }
 
@@ -148,7 +148,7 @@ pub(super) async fn export(node: &Arc<Node>) -> anyhow::Result<()> {
         "this node is emptied and resynchronises; its former data is in {} (pg_restore)",
         file.display()
     );
-    node.event(Severity::Warning, "exported", text);
+    node.event(EventKind::Exported, text);
     Ok(())
 }
 
@@ -183,7 +183,7 @@ pub(super) async fn export_unsent(node: &Node, member: (NodeId, DataEpoch)) -> a
         "the changes of this node that the others have refused are in {}",
         file.display()
     );
-    node.event(Severity::Warning, "exported", text);
+    node.event(EventKind::Exported, text);
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use crate::daemon::local::server_conf::{set_gate, write_settings};
 use crate::daemon::rows::check;
 use crate::daemon::schema::lease;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::{EventKind, Severity};
 use crate::postgres::{self, Gate};
 use anyhow::Context;
 use pgaa_core::action::Action;
@@ -150,7 +150,7 @@ fn note(node: &Node, action: &Action, outcome: &mut PlanOutcome) {
     } else {
         Severity::Info
     };
-    node.event(severity, "acted", action.to_string());
+    node.event_with(severity, EventKind::Acted, action.to_string());
 }
 
 /// The one act of this agent that costs somebody data they have to fetch again: it is told apart
@@ -161,8 +161,7 @@ fn gave_up(node: &Node, subscriber: NodeId, because: &str) {
         .with_roster(|roster| roster.name_of(subscriber));
     let name = name.unwrap_or_else(|| subscriber.short());
     node.event(
-        Severity::Critical,
-        "slot_dropped",
+        EventKind::SlotDropped,
         format!("the slot of {name} was dropped, and {name} lacks changes of this node: {because}"),
     );
 }
@@ -191,7 +190,7 @@ async fn one(node: &Arc<Node>, action: &Action, dsns: &Dsns) -> anyhow::Result<(
                     "{gone} was removed, and its last changes may have reached only some members: all \
                      tables are compared"
                 );
-                node.event(Severity::Info, "compared_without", text);
+                node.event(EventKind::ComparedWithout, text);
             }
             done(sql.drop_subscription(subscription).await)
         }
@@ -263,11 +262,7 @@ async fn one(node: &Arc<Node>, action: &Action, dsns: &Dsns) -> anyhow::Result<(
         }
         Action::DeclareReady => {
             node.knowledge.enter(Stage::Ready)?;
-            node.event(
-                Severity::Info,
-                "ready",
-                "this node is ready: it is in the mesh",
-            );
+            node.event(EventKind::Ready, "this node is ready: it is in the mesh");
             Ok(())
         }
         Action::OpenGate => {
@@ -320,8 +315,7 @@ fn quarantine(node: &Node, because: &str) -> anyhow::Result<()> {
     node.knowledge
         .live(|life| life.quarantined = Some(because.to_owned()))?;
     node.event(
-        Severity::Critical,
-        "quarantined",
+        EventKind::Quarantined,
         format!("this node is quarantined until an operator decides: {because}"),
     );
     Ok(())
@@ -356,6 +350,6 @@ async fn leave(node: &Node) -> anyhow::Result<()> {
         }
         Some(true) | None => "this node has left the mesh; its database is kept",
     };
-    node.event(Severity::Warning, "left", text);
+    node.event(EventKind::Left, text);
     Ok(())
 }

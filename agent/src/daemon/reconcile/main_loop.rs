@@ -9,7 +9,7 @@ use crate::daemon::schema::order;
 use crate::daemon::state::agent::Node;
 use crate::daemon::{clock, join};
 use crate::durable::DurableError;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::instance::owner_password::Verifier;
 use crate::postgres::instance::provision::needed_now;
 use crate::postgres::{self, Inspector};
@@ -204,7 +204,7 @@ impl Reconciler {
         self.report(&look, &plan, home);
         if let Err(flaw) = check(&plan, &look.inputs(&node, &self.memory)) {
             error!("a plan was refused, please report this: {flaw}");
-            node.event(Severity::Critical, "plan_refused", flaw.to_string());
+            node.event(EventKind::PlanRefused, flaw.to_string());
             return REST;
         }
         self.carry_roles(&look).await;
@@ -446,7 +446,7 @@ impl Reconciler {
             around.since = look.now.wall;
             let from = self.state.map_or("started", NodeState::word);
             let text = format!("{from} -> {}", state.word());
-            node.event(Severity::Info, "state_changed", text);
+            node.event(EventKind::StateChanged, text);
             self.state = Some(state);
         }
         for failure in self.upgrade_failure.iter().chain(&self.last_failure) {

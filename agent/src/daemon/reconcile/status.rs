@@ -13,7 +13,7 @@ use pgaa_core::life::Stage;
 use pgaa_core::report::Surroundings;
 use pgaa_core::state::NodeState;
 use pgaa_core::status::{
-    AnsweredBy, Finding, FoundingReport, Health, HomeReport, StatusReport, WaitingOn,
+    AnsweredBy, Finding, FindingCode, FoundingReport, Health, HomeReport, StatusReport, WaitingOn,
 };
 use pgaa_core::time::{Now, Wall};
 
@@ -108,7 +108,7 @@ fn findings(node: &Node) -> Vec<Finding> {
     if let Some(reason) = node.knowledge.parted().filter(|_| !left) {
         findings.push(Finding {
             severity: Health::Critical,
-            code: "parted".to_owned(),
+            code: FindingCode::Parted.into(),
             text: reason,
             command: "pgaa-agent node list, on both sides".to_owned(),
         });
@@ -123,7 +123,7 @@ fn findings(node: &Node) -> Vec<Finding> {
     let problems = node.join.problems();
     findings.extend(problems.iter().map(|problem| Finding {
         severity: Health::Degraded,
-        code: "join_problem".to_owned(),
+        code: FindingCode::JoinProblem.into(),
         text: problem.text.clone(),
         command: problem.command.clone(),
     }));
@@ -135,9 +135,9 @@ fn findings(node: &Node) -> Vec<Finding> {
 /// Rows that can't be compared, or not be repaired.
 fn rows_findings(node: &Node) -> Vec<Finding> {
     let view = node.rows.view();
-    let finding = |code: &str, text: String, command: &str| Finding {
+    let finding = |code: FindingCode, text: String, command: &str| Finding {
         severity: Health::Degraded,
-        code: code.to_owned(),
+        code: code.into(),
         text,
         command: command.to_owned(),
     };
@@ -147,7 +147,11 @@ fn rows_findings(node: &Node) -> Vec<Finding> {
             "{} rows or tables wait to be compared with the other nodes: {why}",
             view.waiting
         );
-        findings.push(finding("rows_unchecked", text, "pgaa-agent topology"));
+        findings.push(finding(
+            FindingCode::RowsUnchecked,
+            text,
+            "pgaa-agent topology",
+        ));
     }
     let facts = node.server.last_facts();
     let tables = facts.iter().flat_map(|facts| &facts.tables);
@@ -160,7 +164,7 @@ fn rows_findings(node: &Node) -> Vec<Finding> {
                     table.name
                 );
                 finding(
-                    "rows_differ",
+                    FindingCode::RowsDiffer,
                     text,
                     "pgaa-agent verify --repair, on this node",
                 )
@@ -170,7 +174,7 @@ fn rows_findings(node: &Node) -> Vec<Finding> {
     findings.extend(problems.map(|why| {
         let text = format!("a row is not the same on all nodes and can't be repaired: {why}");
         finding(
-            "row_not_mended",
+            FindingCode::RowNotMended,
             text,
             "pgaa-agent verify --repair --dry-run",
         )
@@ -184,7 +188,7 @@ fn unproven(node: &Node) -> Option<Finding> {
     let (_, why) = proofs.as_ref()?.failed.as_ref()?;
     Some(Finding {
         severity: Health::Critical,
-        code: "backup_unproven".to_owned(),
+        code: FindingCode::BackupUnproven.into(),
         text: format!("the backups of this node could not be verified: {why}"),
         command: "pgaa-agent backup verify".to_owned(),
     })
@@ -225,19 +229,19 @@ fn undecided_conflicts(node: &Node) -> Vec<Finding> {
 /// Conflicts that nobody reads, or has read.
 fn unread_conflicts(node: &Node) -> Vec<Finding> {
     let conflicts = node.conflicts.report();
-    let finding = |code: &str, text: String, command: &str| Finding {
+    let finding = |code: FindingCode, text: String, command: &str| Finding {
         severity: Health::Degraded,
-        code: code.to_owned(),
+        code: code.into(),
         text,
         command: command.to_owned(),
     };
     let off = conflicts.off.as_ref().map(|why| {
         let text = format!("conflicts are not read: {why}");
-        finding("conflict_log_off", text, "pgaa-agent provision")
+        finding(FindingCode::ConflictLogOff, text, "pgaa-agent provision")
     });
     let gap = conflicts.gap.as_ref().map(|why| {
         let text = format!("rows may differ unseen: {why}");
-        finding("conflict_log_gap", text, "pgaa-agent verify")
+        finding(FindingCode::ConflictLogGap, text, "pgaa-agent verify")
     });
     off.into_iter().chain(gap).collect()
 }
@@ -262,7 +266,7 @@ fn long_lived_token(node: &Node) -> Option<Finding> {
     let days = left_ms / (24 * 3600 * 1000);
     Some(Finding {
         severity: Health::Ok,
-        code: "token_long_lived".to_owned(),
+        code: FindingCode::TokenLongLived.into(),
         text: format!(
             "join token {} lies in {}, and in the user-data that wrote it: whoever reads it can \
              join the mesh for {days} days yet",
@@ -281,7 +285,7 @@ fn long_lived_token(node: &Node) -> Option<Finding> {
 pub fn failure_finding(failure: &str) -> Finding {
     Finding {
         severity: Health::Degraded,
-        code: "action_failed".to_owned(),
+        code: FindingCode::ActionFailed.into(),
         text: failure.to_owned(),
         command: "journalctl -u pgaa-agent".to_owned(),
     }

@@ -4,7 +4,7 @@ use crate::config::Settings;
 use crate::daemon::state::agent::Node;
 use crate::daemon::state::misconfigured::Misconfigured;
 use crate::daemon::state::store::Store;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::{self, Postgres, SqlError};
 use pgaa_core::life::Stage;
 use pgaa_core::observed::PostgresFacts;
@@ -47,13 +47,13 @@ pub async fn migrate(node: &Node) -> anyhow::Result<()> {
 pub async fn finish(node: &Node) -> anyhow::Result<()> {
     let keyless = node.postgres.finish_upgrade().await?;
     let text = "all members are upgraded: run each schema change on one node from now on";
-    node.event(Severity::Info, "upgrade_finished", text);
+    node.event(EventKind::UpgradeFinished, text);
     if !keyless.is_empty() {
         let text = format!(
             "these tables have no primary key, and their rows from before the upgrade stay on this node alone: {}",
             keyless.join(", ")
         );
-        node.event(Severity::Warning, "rows_not_sent", text);
+        node.event(EventKind::RowsNotSent, text);
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 //! Nothing is done about it: only people know which is right.
 
 use super::participants::Circle;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::{CompareAnswer, CompareAsk};
 use futures_util::future::try_join_all;
 use pgaa_core::verify::{
@@ -28,7 +28,7 @@ pub async fn look(circle: &Circle<'_>, tables: &[String], eager: bool) -> Orphan
         let text = format!(
             "a comparison of all nodes found rows that violate {keys} foreign keys: pgaa-agent verify"
         );
-        circle.node().event(Severity::Warning, "orphans", text);
+        circle.node().event(EventKind::Orphans, text);
     }
     report
 }

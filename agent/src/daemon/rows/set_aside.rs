@@ -1,9 +1,9 @@
 //! Tells which rows a schema change of another node has taken away here, because its author didn't know them.
 
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::SqlError;
-use pgaa_core::status::{Finding, Health};
+use pgaa_core::status::{Finding, FindingCode, Health};
 
 /// Tells of those behind the last ones. What was there before the agent started is no news.
 pub async fn tell(node: &Node, last: &mut Option<i64>) -> Result<(), SqlError> {
@@ -14,7 +14,7 @@ pub async fn tell(node: &Node, last: &mut Option<i64>) -> Result<(), SqlError> {
             "{count} rows of {table} that this node has written meanwhile don't fit a schema change of another node, \
              or went with their table: select * from pgaa.repairs"
         );
-        node.event(Severity::Warning, "rows_set_aside", text);
+        node.event(EventKind::RowsSetAside, text);
     }
     let waiting = node.postgres.rows_kept_aside().await?;
     node.schema.set_rows_aside(waiting);
@@ -35,7 +35,7 @@ pub fn findings(node: &Node) -> Vec<Finding> {
     let waiting = node.schema.rows_aside();
     let finding = |(table, count): &(String, i64)| Finding {
         severity: Health::Degraded,
-        code: "rows_set_aside".to_owned(),
+        code: FindingCode::RowsSetAside.into(),
         text: format!(
             "rows that were written here to {table} ({count}) don't fit a schema change that another \
              node made meanwhile. They are in no table any more, but in pgaa.repairs of this node"

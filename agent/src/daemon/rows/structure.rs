@@ -2,7 +2,7 @@
 //! `pgaa_core::verify`.
 
 use super::participants::Circle;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::{CompareAnswer, CompareAsk};
 use crate::postgres::rows::deparsed::{has_expressions, normal_hash};
 use pgaa_core::ids::NodeId;
@@ -40,9 +40,7 @@ pub async fn compare(circle: &Circle<'_>, tables: &[String]) -> StructureReport 
         let text = format!(
             "a comparison of all nodes found {count} differences in the schema: pgaa-agent verify"
         );
-        circle
-            .node()
-            .event(Severity::Warning, "structure_differs", text);
+        circle.node().event(EventKind::StructureDiffers, text);
     }
     report
 }

@@ -5,7 +5,7 @@ use super::checkpoint::{Kept, OnItsOwn, broken_off};
 use super::participants::Circle;
 use crate::daemon::state::agent::Node;
 use crate::daemon::state::progress::Course;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::{CompareAnswer, CompareAsk};
 use crate::postgres::{Flush, Named};
 use futures_util::future::join_all;
@@ -141,7 +141,7 @@ async fn compare_all(
         let rows: usize = report.tables.iter().map(|t| t.different.len()).sum();
         let text =
             format!("a comparison of all nodes found {rows} rows that differ: pgaa-agent verify");
-        node.event(Severity::Critical, "rows_differ", text);
+        node.event(EventKind::RowsDiffer, text);
     }
     // One that goes on says nothing of what came apart in its earlier part since.
     let whole = at_once && wish.tables.is_empty() && report.left_out.is_empty();

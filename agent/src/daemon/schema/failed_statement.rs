@@ -4,7 +4,7 @@
 use crate::daemon::local::providers::provider;
 use crate::daemon::rows::set_aside;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::SqlError;
 use anyhow::{Context, Result};
 use log::warn;
@@ -46,7 +46,7 @@ pub async fn start(node: &Node) -> Result<Option<String>> {
     }
     node.knowledge.live(|life| life.copy_from = Some(author))?;
     let text = format!("the operator replaces the data of this node by that of {name}");
-    node.event(Severity::Warning, "reinitialising", text);
+    node.event(EventKind::Reinitialising, text);
     Ok(Some(name))
 }
 

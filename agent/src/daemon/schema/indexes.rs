@@ -2,7 +2,7 @@
 
 use crate::daemon::state::agent::Node;
 use crate::daemon::state::schema::IndexWork;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::SqlError;
 use log::warn;
 use std::pin::pin;
@@ -62,7 +62,7 @@ async fn drop_abandoned(node: &Node) -> Result<(), SqlError> {
             "a CREATE INDEX CONCURRENTLY has failed and left an invalid unique index, which stops replication into \
              its table: {statement}"
         );
-        node.event(Severity::Warning, "index_dropped", text);
+        node.event(EventKind::IndexDropped, text);
     }
     Ok(())
 }
@@ -88,7 +88,7 @@ fn tell(node: &Node, problems: Vec<String>) {
         .replace_index_work(IndexWork { problems, progress });
     let now = node.schema.index_work().problems.clone();
     for problem in now.iter().filter(|one| !before.problems.contains(one)) {
-        node.event(Severity::Warning, "index_failed", in_words(problem));
+        node.event(EventKind::IndexFailed, in_words(problem));
     }
 }
 

@@ -8,7 +8,7 @@ use super::order::{catch_up, is_absent};
 use super::report::in_words;
 use crate::daemon::state::agent::Node;
 use crate::daemon::state::schema_votes::{answer, members, without};
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::Bell;
 use log::{debug, warn};
 use pgaa_core::ids::{NodeId, Ordinal};
@@ -269,7 +269,7 @@ impl<'a> LeaseKeeper<'a> {
                 if lost {
                     let text = "the schema lease ran out, because too few members answered: the \
                                 transactions that changed the schema were ended";
-                    node.event(Severity::Warning, "schema_lease_lost", text);
+                    node.event(EventKind::SchemaLeaseLost, text);
                 }
             }
         }

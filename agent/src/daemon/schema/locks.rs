@@ -2,7 +2,7 @@
 //! that node wait behind it. PostgreSQL does the same on standbys (`max_standby_streaming_delay`).
 
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::ddl::lock_holders::LockHolder;
 use anyhow::Result;
 use log::warn;
@@ -59,7 +59,7 @@ async fn end_holders(node: &Node, edge: &Stuck, holders: &[&LockHolder]) -> Resu
             limit.as_secs(),
             holder.in_words()
         );
-        node.event(Severity::Warning, "transaction_ended", text);
+        node.event(EventKind::TransactionEnded, text);
     }
     Ok(())
 }

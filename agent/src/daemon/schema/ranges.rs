@@ -1,7 +1,7 @@
 //! Gives this node another range of a sequence's values before its own one comes to an end.
 
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use log::warn;
 use pgaa_core::life::Stage;
 use pgaa_core::observed::SequenceFacts;
@@ -32,7 +32,7 @@ pub async fn run(node: Arc<Node>) {
                     let text = format!(
                         "this node has used most of its values of the sequence {name}, and goes on with others"
                     );
-                    node.event(Severity::Info, "sequence_range", text);
+                    node.event(EventKind::SequenceRange, text);
                 }
                 Ok(false) => drop(spent.insert(name.clone())),
                 Err(error) => warn!("the sequence {name} can't get further values now: {error}"),

@@ -6,13 +6,13 @@ use crate::daemon::cluster::membership;
 use crate::daemon::rows::set_aside;
 use crate::daemon::state::agent::Node;
 use crate::daemon::state::schema_votes::{members, without};
-use crate::events::Severity;
+use crate::events::EventKind;
 use anyhow::{Context, bail};
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Reach;
 use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease::claim::LeaseObstacle;
-use pgaa_core::status::{Finding, Health};
+use pgaa_core::status::{Finding, FindingCode, Health};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub fn allow_without(node: &Node, wanted: &str) -> anyhow::Result<ActOutcome> {
         "for ten minutes this node can change the schema without {name}. Make sure that no one does the \
          same there"
     );
-    node.event(Severity::Warning, "schema_without", text.clone());
+    node.event(EventKind::SchemaWithout, text.clone());
     let left = missing(node).map(|obstacle| in_words(&obstacle, &roster));
     let left = left.map_or_else(String::new, |left| format!("\nNot enough yet: {left}"));
     Ok(ActOutcome::done(format!("{text}.{left}")))
@@ -72,9 +72,9 @@ pub fn findings(node: &Node) -> Vec<Finding> {
     if !replicates(node.knowledge.life().stage) {
         return Vec::new();
     }
-    let finding = |severity, code: &str, text: String, command: &str| Finding {
+    let finding = |severity, code: FindingCode, text: String, command: &str| Finding {
         severity,
-        code: code.to_owned(),
+        code: code.into(),
         text,
         command: command.to_owned(),
     };
@@ -86,11 +86,16 @@ pub fn findings(node: &Node) -> Vec<Finding> {
              pgaa-agent node reinit {}",
             node.settings.node.name.as_str()
         );
-        finding(Health::Degraded, "index_failed", text, &help)
+        finding(Health::Degraded, FindingCode::IndexFailed, text, &help)
     });
     let progress = indexes.progress.iter().map(|progress| {
         let text = format!("creating an index that another node has created: {progress}");
-        finding(Health::Ok, "index_progress", text, "pgaa-agent schema log")
+        finding(
+            Health::Ok,
+            FindingCode::IndexProgress,
+            text,
+            "pgaa-agent schema log",
+        )
     });
     let mut findings: Vec<Finding> = failed.chain(progress).collect();
     findings.extend(set_aside::findings(node));
@@ -99,7 +104,7 @@ pub fn findings(node: &Node) -> Vec<Finding> {
         let text = format!("the schema can't change: {}", in_words(&obstacle, &roster));
         findings.push(finding(
             Health::Degraded,
-            "schema_refused",
+            FindingCode::SchemaRefused,
             text,
             "pgaa-agent node list",
         ));
@@ -111,7 +116,7 @@ pub fn findings(node: &Node) -> Vec<Finding> {
         );
         findings.push(finding(
             Health::Ok,
-            "schema_queued",
+            FindingCode::SchemaQueued,
             text,
             "pgaa-agent schema log",
         ));
@@ -131,7 +136,7 @@ pub fn findings(node: &Node) -> Vec<Finding> {
         );
         findings.push(finding(
             Health::Ok,
-            "schema_lease",
+            FindingCode::SchemaLease,
             text,
             "pgaa-agent status, there",
         ));

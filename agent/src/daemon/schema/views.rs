@@ -1,11 +1,11 @@
 //! Refreshes the materialized views that other nodes have refreshed.
 
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::SqlError;
 use log::debug;
 use pgaa_core::life::Stage;
-use pgaa_core::status::{Finding, Health};
+use pgaa_core::status::{Finding, FindingCode, Health};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ async fn refresh(node: &Node) -> Result<(), SqlError> {
     let before = node.schema.replace_stale_views(problems.clone());
     for (view, why) in problems {
         if !before.contains_key(&view) {
-            node.event(Severity::Warning, "refresh_failed", in_words(&view, &why));
+            node.event(EventKind::RefreshFailed, in_words(&view, &why));
         }
     }
     Ok(())
@@ -49,7 +49,7 @@ fn in_words(view: &str, why: &str) -> String {
 pub(super) fn findings(node: &Node) -> Vec<Finding> {
     let finding = |(view, why): (&String, &String)| Finding {
         severity: Health::Degraded,
-        code: "refresh_failed".to_owned(),
+        code: FindingCode::RefreshFailed.into(),
         text: in_words(view, why),
         command:
             "correct what the message names, or drop the view; the agent tries again by itself"

@@ -24,7 +24,7 @@ use crate::backup::PgBackRest;
 use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::durable;
-use crate::events::{Event, Events, Severity};
+use crate::events::{Event, EventKind, Events, Severity};
 use crate::peer::{PairingClient, Peers};
 use crate::postgres::{Flush, Postgres};
 use crate::trust::keyring::Keyring;
@@ -163,13 +163,18 @@ impl Node {
         self.identity.node()
     }
 
-    /// Records an event with the time of now.
-    pub fn event(&self, severity: Severity, kind: &str, text: impl Into<String>) {
+    /// Records an event with its usual severity.
+    pub fn event(&self, kind: EventKind, text: impl Into<String>) {
+        self.event_with(kind.severity(), kind, text);
+    }
+
+    /// Records an event whose severity depends on the case.
+    pub fn event_with(&self, severity: Severity, kind: EventKind, text: impl Into<String>) {
         let at = self.clocks.wall();
         self.events.record(Event {
             at,
             severity,
-            kind: kind.to_owned(),
+            kind: kind.to_string(),
             text: text.into(),
         });
     }

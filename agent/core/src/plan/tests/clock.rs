@@ -50,7 +50,7 @@ fn found(world: &World) -> Vec<Finding> {
 fn codes(world: &World) -> Vec<String> {
     found(world)
         .into_iter()
-        .map(|finding| finding.code)
+        .map(|finding| finding.code.to_string())
         .collect()
 }
 

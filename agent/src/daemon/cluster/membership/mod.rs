@@ -10,7 +10,7 @@ pub use propose::finish;
 use crate::daemon::local::providers;
 use crate::daemon::state::agent::Node;
 use crate::daemon::state::trust::known_keys;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion, Refusal, SentKeys};
 use crate::trust::Authority;
 use crate::trust::keys::KeySet;
@@ -70,12 +70,11 @@ fn carry_out(node: &Node, after: Option<LineageId>, change: &MemberChange) -> an
         false => "was removed",
     };
     node.event(
-        Severity::Warning,
-        "node_removed",
+        EventKind::NodeRemoved,
         format!("{} ({target}) {how}", tombstone.name),
     );
     if let Some(text) = received {
-        node.event(Severity::Warning, "last_received", text);
+        node.event(EventKind::LastReceived, text);
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ mod steps;
 
 use crate::daemon::state::agent::Node;
 use crate::daemon::state::member_votes::UndecidedChange;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::Refusal;
 use log::warn;
 use pgaa_core::ids::NodeId;
@@ -121,7 +121,7 @@ fn tell(node: &Node, from: NodeId, (before, after): (Option<NodeId>, Option<Node
         Some(joiner) => format!("{} joins: no other node can meanwhile", joiner.short()),
         None => format!("the join of {} is over", from.short()),
     };
-    node.event(Severity::Info, "lease", text);
+    node.event(EventKind::Lease, text);
 }
 
 /// Does one step for the joiner that holds the lease.
@@ -166,7 +166,7 @@ pub async fn expire(node: Arc<Node>) {
         match told {
             Ok(()) => {
                 let text = format!("{} did not finish joining in time", joiner.short());
-                node.event(Severity::Warning, "lease_expired", text);
+                node.event(EventKind::LeaseExpired, text);
             }
             Err(error) => warn!("a lease that ran out can't be put away: {error:#}"),
         }

@@ -17,7 +17,7 @@ use super::participants::Circle;
 use super::set_aside;
 use crate::daemon::local::origins;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::peer::{CheckAnswer, CheckAsk};
 use crate::postgres::Named;
 use anyhow::bail;
@@ -185,7 +185,7 @@ async fn turn(node: &Arc<Node>, state: &mut CheckState) -> anyhow::Result<Durati
     state.remembered = !deletes.unknown;
     if node.postgres.take_truncated().await {
         let text = "too many rows were deleted to queue each: their tables are compared instead";
-        node.event(Severity::Warning, "rows_not_named", text);
+        node.event(EventKind::RowsNotNamed, text);
     }
     let rest = if deletes.churn { CHURN } else { REST };
     // One that leaves goes when a look says that nothing is left.
@@ -294,7 +294,7 @@ async fn remember(node: &Node, stage: Stage) -> anyhow::Result<()> {
         .await?;
     if gap {
         let text = "what this node deleted before is not known: all tables are compared";
-        node.event(Severity::Warning, "deletes_unknown", text);
+        node.event(EventKind::DeletesUnknown, text);
         name_all(node, NamedBy::Delete).await?;
     }
     Ok(())
@@ -425,7 +425,7 @@ async fn conclude(
                 "{count} rows of {table} were not the same on all nodes and were made so: \
                  select * from pgaa.repairs"
             );
-            node.event(Severity::Warning, "rows_repaired", text);
+            node.event(EventKind::RowsRepaired, text);
         }
         let one = |(key, why): (&Key, &String)| format!("{table} {}: {why}", key.join(", "));
         problems.extend(round.problems.iter().map(one));
@@ -438,7 +438,7 @@ async fn conclude(
                 stays.join(", "),
                 stays.join(", ")
             );
-            node.event(Severity::Warning, "unique_settled", text);
+            node.event(EventKind::UniqueSettled, text);
         }
         let met = round
             .rivals

@@ -2,7 +2,7 @@
 
 use crate::control::{ActOutcome, IncidentAct};
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::{Incident, Remedy};
 use anyhow::{Context, ensure};
 use pgaa_core::rows::RowValues;
@@ -25,7 +25,7 @@ pub async fn perform(node: &Node, act: IncidentAct) -> anyhow::Result<ActOutcome
         }
         IncidentAct::Merge(id) => merge(node, &find(node, id).await?).await?,
     };
-    node.event(Severity::Info, "incident_decided", text.clone());
+    node.event(EventKind::IncidentDecided, text.clone());
     super::refresh(node).await?;
     Ok(ActOutcome::done(text))
 }

@@ -4,7 +4,7 @@
 use crate::daemon::rows::orphans;
 use crate::daemon::rows::participants::Circle;
 use crate::daemon::state::agent::Node;
-use crate::events::Severity;
+use crate::events::EventKind;
 use crate::postgres::Incident;
 use anyhow::anyhow;
 use log::warn;
@@ -68,7 +68,7 @@ async fn record(node: &Node, orphans: &Orphans) -> anyhow::Result<()> {
             orphans.constraint,
             keys.join("; ")
         );
-        node.event(Severity::Warning, "orphans", text);
+        node.event(EventKind::Orphans, text);
     }
     Ok(())
 }

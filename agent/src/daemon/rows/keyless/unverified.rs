@@ -9,7 +9,7 @@ use crate::postgres::UnverifiedTable;
 use anyhow::{anyhow, ensure};
 use pgaa_core::keyless::compare;
 use pgaa_core::rows::{NamedBy, Suspect};
-use pgaa_core::status::{Finding, Health};
+use pgaa_core::status::{Finding, FindingCode, Health};
 use pgaa_core::time::Mono;
 use pgaa_core::verify::ComparisonFailure;
 use std::collections::{BTreeMap, BTreeSet};
@@ -165,13 +165,13 @@ pub fn findings(node: &Node) -> Vec<Finding> {
     let view = node.rows.view();
     let diverged = view.diverged.iter().map(|table| Finding {
         severity: Health::Degraded,
-        code: "table_diverged".to_owned(),
+        code: FindingCode::TableDiverged.into(),
         text: format!("{table} has different rows on the nodes. See them with pgaa-agent verify, and choose the node that is right"),
         command: format!("pgaa-agent verify --repair --from NODE '{}'", table.replace('\'', r"'\''")),
     });
     let delayed = view.delayed.iter().map(|(subject, why)| Finding {
         severity: Health::Degraded,
-        code: "rows_unchecked".to_owned(),
+        code: FindingCode::RowsUnchecked.into(),
         text: format!("{subject} can't be checked: {why}"),
         command: "pgaa-agent topology".to_owned(),
     });

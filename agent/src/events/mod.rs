@@ -2,6 +2,10 @@
 //!
 //! An event is a fact that was acted on or that an operator should know of; it is not the log.
 
+mod kind;
+
+pub use kind::EventKind;
+
 use crate::durable;
 use crate::renamed::NameKind;
 use log::warn;
@@ -37,7 +41,7 @@ pub struct Event {
     pub at: Wall,
     /// How serious.
     pub severity: Severity,
-    /// A stable word for programs: "state_changed", "edge_kicked".
+    /// The name of an [`EventKind`]. Text, because another version of the agent may have stored it.
     pub kind: String,
     /// A sentence for people.
     pub text: String,

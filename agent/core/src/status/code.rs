@@ -1,0 +1,120 @@
+//! The codes of what `status` reports. Their names in snake case are public.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::ops::Deref;
+use strum::{Display, EnumIter};
+
+/// What a finding is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumIter)]
+#[strum(serialize_all = "snake_case")]
+#[expect(
+    missing_docs,
+    reason = "a test requires each in docs/troubleshooting.md"
+)]
+pub enum FindingCode {
+    ActionFailed,
+    ApplyStuck,
+    ArchiveFailing,
+    BackupFailed,
+    BackupLost,
+    BackupNoOwner,
+    BackupOwnerGone,
+    BackupProblem,
+    BackupUnable,
+    BackupUnproven,
+    ChangesUnsent,
+    Clock,
+    ClockApart,
+    ClockOdd,
+    ClockSource,
+    ConflictLogGap,
+    ConflictLogOff,
+    ConflictUndecided,
+    CopiesMissing,
+    DiskFull,
+    EdgeDown,
+    EdgeMissing,
+    Exported,
+    HbaError,
+    IndexFailed,
+    IndexProgress,
+    InsertsOnly,
+    JoinProblem,
+    ModuleMissing,
+    NeedsResync,
+    NotReady,
+    Parted,
+    PeerUnreachable,
+    PlainSequence,
+    RefreshFailed,
+    ReplicaTrigger,
+    RestartPending,
+    RolePending,
+    RolledBack,
+    RowNotMended,
+    RowsDiffer,
+    RowsOrphaned,
+    RowsRemoved,
+    RowsSetAside,
+    RowsSplit,
+    RowsUnchecked,
+    SchemaLease,
+    SchemaQueued,
+    SchemaRefused,
+    SchemaWaits,
+    SequenceEnds,
+    SettingDrift,
+    SlotAlarm,
+    SlotMadeAnew,
+    SlotRetains,
+    Standby,
+    SubscriberStuck,
+    TableDiverged,
+    TableParted,
+    TokenLongLived,
+    UntrustedCode,
+    UpdatesUndone,
+    UpgradePending,
+    WalDiscarded,
+    WalDiskUnknown,
+}
+
+/// A code in a report. Text, because the report may come from another version of the agent.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ReportedCode(String);
+
+impl From<FindingCode> for ReportedCode {
+    fn from(code: FindingCode) -> Self {
+        Self(code.to_string())
+    }
+}
+
+impl ReportedCode {
+    /// Its name.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Deref for ReportedCode {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl PartialEq<&str> for ReportedCode {
+    fn eq(&self, name: &&str) -> bool {
+        self.0 == *name
+    }
+}
+
+impl fmt::Display for ReportedCode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
