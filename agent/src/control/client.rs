@@ -6,13 +6,13 @@
 use super::{Act, ActOutcome, READERS_GROUP};
 use crate::events::Event;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use pgaa_core::conflicts::report::Query;
 use pgaa_core::verify::{ComparisonRequest, RepairMode};
 use pgaa_proto::v1 as wire;
 use pgaa_proto::v1::control_client::ControlClient;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::net::UnixStream;
@@ -147,7 +147,7 @@ impl Client {
         // `open` found out is not lost in a transport error.
         let once = Mutex::new(Some(TokioIo::new(stream)));
         let connector = tower::service_fn(move |_| {
-            let stream = once.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let stream = once.lock().take();
             async move { stream.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionReset)) }
         });
         let endpoint = Endpoint::from_static("http://agent");

@@ -5,6 +5,7 @@ use super::state::agent::Node;
 use crate::clock;
 use crate::events::EventKind;
 use log::{debug, warn};
+use parking_lot::Mutex;
 use pgaa_core::clock::ClockView;
 use pgaa_core::clock::distrust::{Distrust, Pair, TrustChange};
 use pgaa_core::clock::jolt::{Jolt, Looks};
@@ -13,7 +14,7 @@ use pgaa_core::ids::NodeId;
 use pgaa_core::plan::Inputs;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -115,7 +116,7 @@ impl Bursts {
     /// Begins a measurement, if there is none of the same node.
     fn begin(&mut self, other: NodeId, burst: impl Future<Output = ()> + Send + 'static) {
         while self.running.try_join_next().is_some() {}
-        if !locked(&self.with).insert(other) {
+        if !self.with.lock().insert(other) {
             return;
         }
         let (with, places) = (Arc::clone(&self.with), Arc::clone(&self.places));
@@ -124,13 +125,9 @@ impl Bursts {
             let place = places.acquire().await;
             burst.await;
             drop(place);
-            locked(&with).remove(&other);
+            with.lock().remove(&other);
         });
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Measures one. When the plan waits for it the loop is woken: whom it still lacks is another's

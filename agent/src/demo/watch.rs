@@ -10,12 +10,13 @@ use super::teardown::signs;
 use crate::control::Act;
 use crate::control::client::{Client, Sockets};
 use anyhow::{Context, Result, bail, ensure};
+use parking_lot::Mutex;
 use pgaa_core::record::EdgeState;
 use pgaa_core::state::NodeState;
 use pgaa_core::status::StatusReport;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::task::JoinSet;
@@ -46,15 +47,12 @@ impl LastReport {
     /// "n1 n3 ready, n2 joining (linking)"
     #[must_use]
     pub fn text(&self) -> String {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 
     /// Shows something else.
     pub fn set(&self, text: String) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = text;
+        *self.0.lock() = text;
     }
 }
 

@@ -9,6 +9,7 @@ pub use kind::EventKind;
 use crate::durable;
 use crate::renamed::NameKind;
 use log::warn;
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::time::Wall;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -16,7 +17,6 @@ use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::broadcast;
 
 /// How many events are kept, in memory and on disk.
@@ -80,7 +80,7 @@ impl Events {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Event>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 
     fn compact(&self) {

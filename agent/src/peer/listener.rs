@@ -8,13 +8,14 @@ use super::quiet::Quiet;
 use crate::trust::credentials::Installed;
 use crate::trust::verify::{Proven, Unproven};
 use crate::trust::{Credentials, Fingerprint, fingerprint, names};
+use parking_lot::Mutex;
 use pgaa_core::ids::KeyPrint;
 use rustls_pki_types::CertificateDer;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -59,7 +60,7 @@ impl ConnectionInfo {
     /// that had signed it may have been replaced.
     pub(super) fn proven(&self, credentials: &Credentials) -> Result<Proven, Unproven> {
         let installed = credentials.current();
-        let mut peer = self.peer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peer = self.peer.lock();
         if peer.0 != installed.serial && peer.1.is_ok() {
             let judged = credentials.judge_client(&installed, self.certificate.as_ref());
             *peer = (installed.serial, judged);

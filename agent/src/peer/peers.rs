@@ -15,6 +15,7 @@ use crate::trust::names::DER_BYTES_MAX;
 use crate::trust::verify::{ProvenBy, Unproven};
 use crate::trust::{Credentials, PeerName, TokenEntry, TokenId};
 use hyper_util::rt::TokioIo;
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::clock::pair::{Exchange, Instants};
 use pgaa_core::ids::NodeId;
 use pgaa_core::join::{LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
@@ -25,7 +26,7 @@ use pgaa_proto::v1::mesh_client::MeshClient;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::net::TcpStream;
@@ -130,7 +131,7 @@ impl Peers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Destination, Pooled>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+        self.channels.lock()
     }
 
     /// Closes the channels to all but these.

@@ -5,10 +5,11 @@
 //! member is expected share places with one another: none of them can keep a member out.
 
 use crate::clock::Clocks;
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// For one member. It needs one, and a few more while connections break or its founding ends.
@@ -89,7 +90,7 @@ impl Places {
     }
 
     fn lock(&self) -> MutexGuard<'_, Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.book.lock()
     }
 
     /// A place for one connection, unless the holder has all it may have.

@@ -3,10 +3,10 @@
 
 use crate::clock::Clocks;
 use log::warn;
+use parking_lot::Mutex;
 use pgaa_core::time::Mono;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// How long a line that was written is not repeated.
@@ -36,7 +36,7 @@ impl Quiet {
     }
 
     fn due(&self, address: IpAddr, kind: &str, now: Mono) -> bool {
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = self.said.lock();
         said.retain(|_, at| now.since(*at) < PAUSE);
         let key = (address, kind.to_owned());
         if said.contains_key(&key) || said.len() >= LINES_MAX {

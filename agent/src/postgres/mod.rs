@@ -56,11 +56,12 @@ use crate::config::Settings;
 use client::conninfo;
 use client::purpose::Purpose;
 use client::session::{self, Session, sql};
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::time::Mono;
 use replication::slot_times;
 use rows::deletes;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The replication set of our own tables. Apart from the user's, so that nothing an operator
@@ -158,10 +159,7 @@ impl Postgres {
     }
 
     fn idle(&self) -> MutexGuard<'_, Idle> {
-        self.inner
-            .idle
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.inner.idle.lock()
     }
 
     /// A session in the mesh's database: one that lies idle, or a new one. Whoever is done with
@@ -205,31 +203,32 @@ impl Postgres {
 
     /// Lets the server read its configuration files again.
     pub async fn reload_conf(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        session.row(&sql!("reload"), &[]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Change)
+            .row(&sql!("reload"), &[])
+            .await?;
         self.inner.watch.lock().await.forget();
         Ok(())
     }
 
     /// Writes a checkpoint.
     pub async fn checkpoint(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Long).await?;
         let sql = sql!("checkpoint");
-        session.script(sql.name, sql.text).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Long)
+            .script(sql.name, sql.text)
+            .await?;
         Ok(())
     }
 
     /// Ends the sessions of other members that are older than this. Returns how many were ended.
     pub async fn end_mesh_sessions(&self, older_than: Duration) -> Result<u64, SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("mesh_sessions_end");
         let seconds = older_than.as_secs_f64();
         let role = &self.inner.mesh_role;
-        let row = session.row(&sql, &[role, &seconds]).await?;
+        let row = self
+            .pooled(Purpose::Change)
+            .row(&sql, &[role, &seconds])
+            .await?;
         let ended: i64 = session::column(sql.name, &row, 0)?;
-        self.give_back(session);
         Ok(ended.unsigned_abs())
     }
 
@@ -245,13 +244,12 @@ impl Postgres {
     }
 
     async fn end_sessions(&self, only_idle: bool) -> Result<u64, SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("sessions_end");
-        let row = session
+        let row = self
+            .pooled(Purpose::Change)
             .row(&sql, &[&self.inner.mesh_role, &only_idle])
             .await?;
         let ended: i64 = session::column(sql.name, &row, 0)?;
-        self.give_back(session);
         Ok(ended.unsigned_abs())
     }
 }

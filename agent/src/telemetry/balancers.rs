@@ -1,10 +1,11 @@
 //! What this node knows of the load balancers that ask it, and what they are told while applications move to
 //! other nodes.
 
+use parking_lot::Mutex;
 use pgaa_core::status::StatusReport;
 use pgaa_core::time::Mono;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// What `network.probes` answers from.
@@ -42,15 +43,12 @@ impl Balancers {
 
     /// What they are told from now on.
     pub fn tell(&self, told: Told) {
-        *self.told.lock().unwrap_or_else(PoisonError::into_inner) = told;
+        *self.told.lock() = told;
     }
 
     /// What they are told.
     #[must_use]
     pub fn told(&self) -> Told {
-        self.told
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.told.lock().clone()
     }
 }

@@ -1,9 +1,10 @@
 //! Tells systemd how the service stands (sd_notify(3)). Without systemd it does nothing.
 
 use log::debug;
+use parking_lot::Mutex;
 use sd_notify::NotifyState;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The line to systemd; every copy is the same line.
@@ -51,11 +52,7 @@ impl Systemd {
 
     /// STATUS=, when it differs from the last.
     pub fn status(&self, text: &str) {
-        let mut last = self
-            .told
-            .status
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.told.status.lock();
         if *last != text {
             text.clone_into(&mut last);
             notify(&[NotifyState::Status(&crate::cli::render::clean(text))]);

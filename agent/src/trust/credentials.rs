@@ -12,6 +12,7 @@ use super::verify::{AnyCertificate, Proven, ProvenBy, Unproven, Verifier, unix_t
 use super::{Fingerprint, fingerprint};
 use crate::clock::Clocks;
 use crate::durable::{self, DurableError};
+use parking_lot::RwLock;
 use pgaa_core::ids::{ClusterId, KeyPrint, NodeId};
 use pgaa_core::time::Wall;
 use rcgen::{KeyPair, PublicKeyData};
@@ -23,7 +24,7 @@ use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use thiserror::Error;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -169,7 +170,7 @@ impl Credentials {
 
     /// Takes the keys by which members are known although another CA has signed their certificate.
     pub fn know(&self, keys: BTreeMap<NodeId, KeyPrint>) {
-        *self.known.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        *self.known.write() = keys;
     }
 
     /// Whom a client's certificate speaks for.
@@ -203,7 +204,7 @@ impl Credentials {
         let certificate = certificate.filter(|_| why == Unproven::OtherAuthority);
         let name = certificate.and_then(|der| names::peer_name(&names::parse(der).ok()?).ok());
         let (certificate, name) = certificate.zip(name).ok_or(why)?;
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         let key = known.get(&name.node).copied();
         if key.is_none() || key != names::certified_key(certificate) {
             return Err(why);
@@ -250,10 +251,7 @@ impl Credentials {
     /// The credentials in force.
     #[must_use]
     pub fn current(&self) -> Arc<Installed> {
-        self.installed
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.installed.read().clone()
     }
 
     /// The cluster this node holds a certificate of.
@@ -331,10 +329,7 @@ impl Credentials {
             .enrolment(self.node)
             .filter(|enrolment| enrolment.name == name)
             .ok_or(CredentialsError::Unfit("it names another node or cluster"))?;
-        let mut installed = self
-            .installed
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut installed = self.installed.write();
         let parts = Parts {
             key: &self.key,
             clocks: self.clocks,

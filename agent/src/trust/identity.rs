@@ -3,10 +3,10 @@
 //! Does not know what the identity is used for. The data epoch lives in the database.
 
 use crate::durable::{self, DurableError};
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::ids::NodeId;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use uuid::Uuid;
 
 /// How many record versions are taken from the file at once: one fsync for so many versions,
@@ -86,7 +86,7 @@ impl Identity {
     }
 
     fn lock(&self) -> MutexGuard<'_, RecordVersions> {
-        self.versions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.versions.lock()
     }
 
     /// Goes on as a generation that nobody has seen yet, durably: for a node whose disk was

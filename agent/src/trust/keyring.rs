@@ -3,6 +3,7 @@
 //! Knows nothing of frames. Secrets have no `Debug` and are wiped when they are dropped.
 
 use crate::durable::{self, DurableError};
+use data_encoding::HEXLOWER_PERMISSIVE;
 use ring::rand::SecureRandom;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -173,7 +174,8 @@ impl Keyring {
         let stored: Vec<StoredKey> =
             serde_json::from_slice(bytes).map_err(|_| KeyringError::Format)?;
         let keys = stored.iter().map(|key| {
-            let secret = Zeroizing::new(unhex(&key.secret).ok_or(KeyringError::Format)?);
+            let secret = HEXLOWER_PERMISSIVE.decode(key.secret.as_bytes());
+            let secret = Zeroizing::new(secret.map_err(|_| KeyringError::Format)?);
             GossipKey::new(key.id, &secret)
         });
         Keyring::new(keys.collect::<Result<_, _>>()?)
@@ -183,35 +185,13 @@ impl Keyring {
     pub fn store(&self, state_dir: &Path) -> Result<(), KeyringError> {
         let stored = self.0.iter().map(|key| StoredKey {
             id: key.id,
-            secret: hex(key.secret.as_slice()),
+            secret: HEXLOWER_PERMISSIVE.encode(key.secret.as_slice()),
         });
         let stored: Vec<StoredKey> = stored.collect();
         let bytes = serde_json::to_vec_pretty(&stored).map_err(|_| KeyringError::Format)?;
         let bytes = Zeroizing::new(bytes);
         Ok(durable::write(&state_dir.join(FILE), &bytes, 0o600)?)
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    // One allocation of the right size: a growing one would leave copies of the secret behind.
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        for nibble in [byte >> 4, byte & 15] {
-            text.push(char::from_digit(u32::from(nibble), 16).unwrap_or_default());
-        }
-    }
-    text
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(2) || !text.bytes().all(|c| c.is_ascii_hexdigit()) {
-        return None;
-    }
-    let mut bytes = Vec::with_capacity(text.len() / 2);
-    for at in (0..text.len()).step_by(2) {
-        bytes.push(u8::from_str_radix(text.get(at..at + 2)?, 16).ok()?);
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ pub struct KeySet {
 }
 
 fn place(state_dir: &Path, ca: KeyPrint) -> PathBuf {
-    let name: String = ca.0.iter().map(|byte| format!("{byte:02x}")).collect();
+    let name = data_encoding::HEXLOWER.encode(&ca.0);
     state_dir.join(DIRECTORY).join(name)
 }
 

@@ -3,6 +3,7 @@
 //! Reads and mints tokens; what is known of them (expiry, use) is in `tokens`. The text comes
 //! from outside: every form of damage is an error that says what a token looks like.
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
@@ -124,13 +125,7 @@ impl Secret {
     /// 64 hexadecimal digits.
     #[must_use]
     pub fn to_hex(&self) -> Zeroizing<String> {
-        const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        let mut text = Zeroizing::new(String::with_capacity(64));
-        for byte in self.0 {
-            text.push(char::from(DIGITS[usize::from(byte >> 4)]));
-            text.push(char::from(DIGITS[usize::from(byte & 15)]));
-        }
-        text
+        Zeroizing::new(HEXLOWER_PERMISSIVE.encode(&self.0))
     }
 
     /// Reads 64 hexadecimal digits.
@@ -139,11 +134,9 @@ impl Secret {
         if digits.len() != 64 {
             return Err(BadToken::Secret);
         }
-        let digit = |byte: u8| char::from(byte).to_digit(16).ok_or(BadToken::Secret);
         let mut secret = Secret([0; 32]);
-        for (byte, pair) in secret.0.iter_mut().zip(digits.chunks_exact(2)) {
-            *byte = (digit(pair[0])? * 16 + digit(pair[1])?) as u8;
-        }
+        let decoded = HEXLOWER_PERMISSIVE.decode_mut(digits, &mut secret.0);
+        decoded.map_err(|_| BadToken::Secret)?;
         Ok(secret)
     }
 }

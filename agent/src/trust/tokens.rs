@@ -5,12 +5,12 @@
 
 use super::token::{JoinToken, NoRandomness, Secret, TokenId};
 use crate::durable::{self, DurableError};
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Wall;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use thiserror::Error;
 
@@ -184,7 +184,7 @@ impl Tokens {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TokenId, TokenEntry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 
     /// Applies `change` to a copy, makes it durable, and only then believes it.

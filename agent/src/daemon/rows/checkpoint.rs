@@ -9,11 +9,12 @@ use crate::daemon::state::progress::{Course, TableProgress, Wholes};
 use crate::durable::DurableError;
 use anyhow::Context;
 use log::warn;
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use pgaa_core::verify::{ComparisonProgress, ComparisonRequest, TableReport};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often it is written at most.
@@ -88,7 +89,7 @@ impl<'a> Kept<'a> {
     }
 
     fn lock(&self) -> MutexGuard<'_, KeptInner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     fn write(&self, inner: &mut KeptInner) {
@@ -243,7 +244,7 @@ impl<'a> OnItsOwn<'a> {
     }
 
     fn lock(&self) -> MutexGuard<'_, (Wholes, Option<Mono>)> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 
     /// Where it goes on.

@@ -10,6 +10,7 @@ use crate::peer::{CompareAnswer, CompareAsk};
 use crate::postgres::{Flush, Named};
 use futures_util::future::join_all;
 use log::warn;
+use parking_lot::Mutex;
 use pgaa_core::ids::NodeId;
 use pgaa_core::status::SCHEMA_VERSION;
 use pgaa_core::time::Mono;
@@ -19,8 +20,8 @@ use pgaa_core::verify::{
     rest_after, verify,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -300,7 +301,7 @@ pub async fn on_its_own(circle: &Circle<'_>, queued: &Named) -> Result<Verdict, 
     host.overflow = Overflow::Queue(queued);
     let mut done = own.part().await;
     let compared = verify(&host, table, &mut done).await;
-    match (&compared, *held(&host.shape)) {
+    match (&compared, *host.shape.lock()) {
         (Ok(_), _) => own.close(),
         (Err(_), Some(shape)) => own.note(shape, &done, true),
         (Err(_), None) => {}
@@ -370,10 +371,6 @@ struct MemberTables<'a> {
     note: &'a (dyn Fn(i64, &ComparisonProgress) + Sync),
 }
 
-fn held<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl<'a> MemberTables<'a> {
     /// What is compared is told to `news`, as table `number` of `count`; with `eager` there are no
     /// rests. `note` keeps how far it has come.
@@ -403,7 +400,7 @@ impl<'a> MemberTables<'a> {
 
     fn report_progress(&self, table: &str, suspects: usize) {
         let now = self.node.clocks.mono();
-        let mut told = held(&self.told);
+        let mut told = self.told.lock();
         if told.is_some_and(|told| now.since(told) < TELL_EVERY) {
             return;
         }
@@ -421,7 +418,7 @@ impl<'a> MemberTables<'a> {
 
     /// Do all that are compared have the same columns and key?
     fn fits(&self, of: NodeId, table: &str, shape: i64) -> Result<(), ComparisonFailure> {
-        let mut known = held(&self.shape);
+        let mut known = self.shape.lock();
         if *known.get_or_insert(shape) == shape {
             return Ok(());
         }
@@ -524,7 +521,7 @@ impl Tables for MemberTables<'_> {
         self.drained
             .fetch_add(std::mem::take(suspects).len(), Ordering::Relaxed);
         // Only comparing earns a rest.
-        *held(&self.rested) = self.node.clocks.mono();
+        *self.rested.lock() = self.node.clocks.mono();
         self.report_progress(table, 0);
         Ok(())
     }
@@ -536,15 +533,15 @@ impl Tables for MemberTables<'_> {
     async fn rest(&self) {
         crate::failpoint::reached("range_compared").await;
         let now = self.node.clocks.mono();
-        let worked = now.since(*held(&self.rested));
+        let worked = now.since(*self.rested.lock());
         if !self.eager {
             sleep(rest_after(worked, super::pressure::of_processors())).await;
         }
-        *held(&self.rested) = self.node.clocks.mono();
+        *self.rested.lock() = self.node.clocks.mono();
     }
 
     fn compared(&self, table: &str, done: &ComparisonProgress) {
-        if let Some(shape) = *held(&self.shape) {
+        if let Some(shape) = *self.shape.lock() {
             (self.note)(shape, done);
         }
         self.rows.store(done.rows, Ordering::Relaxed);

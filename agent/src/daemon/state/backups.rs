@@ -1,13 +1,13 @@
 //! What the backup task shares with commands and `status`, and what it stores.
 
 use crate::backup::PgBackRest;
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::backup::BackupKind;
 use pgaa_core::backup::archiving::Archiving;
 use pgaa_core::backup::claim::{BackupRecord, BackupWord, OwnerWish};
 use pgaa_core::restore::proof::Proofs;
 use pgaa_core::status::{BackupReport, Finding};
 use serde::{Deserialize, Serialize};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
 use tokio::sync::{Notify, watch};
@@ -55,11 +55,11 @@ impl Backups {
     }
 
     pub fn shown(&self) -> MutexGuard<'_, Shown> {
-        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shown.lock()
     }
 
     pub fn asked(&self) -> MutexGuard<'_, Asked> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.asked.lock()
     }
 
     /// What is remembered of proofs of the backups.

@@ -1,11 +1,11 @@
 //! The measured offsets of the other members' clocks.
 
 use log::debug;
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::clock::ClockView;
 use pgaa_core::clock::pair::{ClockExchanges, Exchange, Instants, SampleOutcome};
 use pgaa_core::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// What was measured of the others' clocks.
 #[derive(Debug, Default)]
@@ -13,7 +13,7 @@ pub struct ClockPairs(Mutex<BTreeMap<NodeId, ClockExchanges>>);
 
 impl ClockPairs {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, ClockExchanges>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn take(&self, other: NodeId, times: &Exchange) {

@@ -5,6 +5,7 @@
 
 use super::store::Store;
 use crate::durable::DurableError;
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::ids::NodeId;
 use pgaa_core::life::{Life, Stage};
 use pgaa_core::observed::{Fact, Reach};
@@ -15,7 +16,6 @@ use pgaa_core::tables::Catalog;
 use pgaa_core::time::{Mono, Now};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use thiserror::Error;
 use tokio::sync::{Notify, watch};
 
@@ -87,7 +87,7 @@ impl Knowledge {
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// This node's life.

@@ -1,8 +1,8 @@
 //! How this node founds a cluster or enrols in one.
 
 use crate::peer::PairingClient;
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::founding::Founding;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
 use tokio::sync::{Notify, watch};
@@ -32,7 +32,7 @@ impl Formation {
 
     /// The founding machine.
     pub fn founding(&self) -> MutexGuard<'_, Founding> {
-        self.founding.lock().unwrap_or_else(PoisonError::into_inner)
+        self.founding.lock()
     }
 
     /// Why the last attempt to found or to enrol failed, for people.

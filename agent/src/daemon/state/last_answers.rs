@@ -1,9 +1,9 @@
 //! Which members have answered lately.
 
+use parking_lot::Mutex;
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// When each member was asked the last question that it has answered.
@@ -14,13 +14,13 @@ impl Answers {
     /// The members whose last answer is not older than `age_max`.
     #[must_use]
     pub fn recent(&self, now: Mono, age_max: Duration) -> BTreeSet<NodeId> {
-        let answers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let answers = self.0.lock();
         let recent = answers.iter().filter(|(_, at)| now.since(**at) <= age_max);
         recent.map(|(node, _)| *node).collect()
     }
 
     pub fn note(&self, node: NodeId, asked_at: Mono) {
-        let mut answers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut answers = self.0.lock();
         let latest = answers.entry(node).or_insert(asked_at);
         *latest = asked_at.max(*latest);
     }

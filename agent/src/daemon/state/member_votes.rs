@@ -6,6 +6,7 @@ use crate::peer::{Refusal, SentKeys};
 use crate::trust::keys::{KeySet, KeySetError};
 use crate::trust::{Authority, names};
 use anyhow::Context;
+use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::ids::{LineageId, NodeId};
 use pgaa_core::membership::voter::{MemberVoterContext, Vote};
 use pgaa_core::membership::{
@@ -14,7 +15,6 @@ use pgaa_core::membership::{
 use pgaa_core::roster::Roster;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use thiserror::Error;
 
 /// This node's vote.
@@ -41,7 +41,7 @@ impl MemberVotes {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vote> {
-        self.vote.lock().unwrap_or_else(PoisonError::into_inner)
+        self.vote.lock()
     }
 
     /// The latest ballot that this node supports.

@@ -6,6 +6,7 @@
 use super::agent::Node;
 use crate::durable;
 use crate::peer::Refusal;
+use parking_lot::Mutex;
 use pgaa_core::ids::{ClusterId, NodeId};
 use pgaa_core::observed::Reach;
 use pgaa_core::schema::lease::claim::LeaseObstacle;
@@ -15,8 +16,8 @@ use pgaa_core::time::Mono;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -53,10 +54,6 @@ struct VoteFile {
     granted: Granted,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Votes {
     /// Reads what was granted from `state_dir`.
     pub fn open(state_dir: &Path, now: Mono) -> Result<Votes, durable::DurableError> {
@@ -85,12 +82,12 @@ impl Votes {
 
     /// Runs `work` while no vote is given.
     pub fn with_voter<T>(&self, work: impl FnOnce(&mut Voter) -> T) -> T {
-        work(&mut lock(&self.kept).voter)
+        work(&mut self.kept.lock().voter)
     }
 
     /// May a joiner have this member's help? If not, returns who may change the schema.
     pub fn admit_joiner(&self, joiner: NodeId, now: Mono) -> Result<(), NodeId> {
-        let admitted = lock(&self.kept).voter.admit_joiner(joiner, now);
+        let admitted = self.kept.lock().voter.admit_joiner(joiner, now);
         if admitted.is_err() {
             self.awaited.notify_one();
         }
@@ -99,29 +96,29 @@ impl Votes {
 
     /// Lets this node do without a member until a time.
     pub fn allow_without(&self, member: NodeId, until: Mono) {
-        lock(&self.without).insert(member, until);
+        self.without.lock().insert(member, until);
         self.freed.notify_one();
     }
 
     /// Who has the lease, as far as this member knows, and for how long.
     #[must_use]
     pub fn held(&self, now: Mono) -> Option<(NodeId, Duration)> {
-        lock(&self.kept).voter.held(now)
+        self.kept.lock().voter.held(now)
     }
 
     /// Notes who uses the lease on this node.
     pub fn set_users(&self, users: Vec<String>) {
-        *lock(&self.users) = users;
+        *self.users.lock() = users;
     }
 
     /// Who uses the lease on this node.
     #[must_use]
     pub fn users(&self) -> Vec<String> {
-        lock(&self.users).clone()
+        self.users.lock().clone()
     }
 
     fn allowed(&self, now: Mono) -> BTreeSet<NodeId> {
-        let mut without = lock(&self.without);
+        let mut without = self.without.lock();
         without.retain(|_, until| now < *until);
         without.keys().copied().collect()
     }
@@ -134,7 +131,7 @@ impl Votes {
         around: &VoterContext<'_>,
         now: Mono,
     ) -> Result<Answer, Refusal> {
-        let mut kept = lock(&self.kept);
+        let mut kept = self.kept.lock();
         let mut next = match kept.cluster == Some(cluster) {
             true => kept.voter.clone(),
             false => Voter::start(Granted::default(), now),

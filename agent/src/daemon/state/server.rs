@@ -1,10 +1,11 @@
 //! What is known of the local server, for tasks that don't query it themselves.
 
+use parking_lot::Mutex;
 use pgaa_core::founding::DataHeld;
 use pgaa_core::ids::DataEpoch;
 use pgaa_core::observed::PostgresFacts;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 use tokio::sync::watch::Ref;
 
@@ -34,10 +35,7 @@ impl ServerState {
     /// The last look at the local server that succeeded.
     #[must_use]
     pub fn last_facts(&self) -> Option<Arc<PostgresFacts>> {
-        self.facts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.facts.lock().clone()
     }
 
     /// Keeps an observation. Returns whether its summary has changed.
@@ -61,7 +59,7 @@ impl ServerState {
             *known = local;
             changed
         });
-        let mut kept = self.facts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.facts.lock();
         if kept.as_deref() != Some(facts) {
             *kept = Some(Arc::new(facts.clone()));
         }

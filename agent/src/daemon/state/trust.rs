@@ -4,11 +4,11 @@ use crate::trust::keyring::Keyring;
 use crate::trust::{Authority, TokenId, Tokens};
 use anyhow::Context;
 use log::warn;
+use parking_lot::Mutex;
 use pgaa_core::ids::{KeyPrint, NodeId};
 use pgaa_core::roster::Roster;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, watch};
 
@@ -53,19 +53,13 @@ impl TrustState {
 
     /// Uses the CA, where this node holds it.
     pub fn with_authority<T>(&self, work: impl FnOnce(&Authority) -> T) -> Option<T> {
-        let authority = self
-            .authority
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let authority = self.authority.lock();
         authority.as_ref().map(work)
     }
 
     /// Takes the CA.
     pub fn set_authority(&self, authority: Authority) {
-        let mut held = self
-            .authority
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.authority.lock();
         *held = Some(authority);
     }
 

@@ -11,11 +11,12 @@ use crate::peer::{MESSAGE_BYTES_MAX, PROTOCOL};
 use crate::trust::credentials::Installed;
 use crate::trust::{Credentials, Fingerprint, JoinToken};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use pgaa_core::ids::{Name, NodeId};
 use pgaa_proto::v1 as wire;
 use pgaa_proto::v1::pairing_client::PairingClient as Stub;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -179,7 +180,7 @@ async fn single_use(
 ) -> Result<Channel, tonic::transport::Error> {
     let stream = Mutex::new(Some(Metered::new(connection.stream, allowance)));
     let connector = tower::service_fn(move |_: http::Uri| {
-        let taken = stream.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let taken = stream.lock().take();
         async move { once(taken) }
     });
     Endpoint::from_static("http://agent.pgaa")

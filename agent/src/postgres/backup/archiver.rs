@@ -12,9 +12,8 @@ use std::fs;
 impl Postgres {
     /// Looks at the archiver.
     pub async fn archiver(&self) -> Result<ArchiverFacts, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("archiver");
-        let row = session.row(&sql, &[]).await?;
+        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
         let number = |at: usize| column::<Option<i64>>(sql.name, &row, at);
         let facts = ArchiverFacts {
             enabled: column(sql.name, &row, 0)?,
@@ -29,7 +28,6 @@ impl Postgres {
             failed_at: number(9)?.map(Wall),
             failed: column(sql.name, &row, 10)?,
         };
-        self.give_back(session);
         Ok(facts)
     }
 
@@ -37,12 +35,10 @@ impl Postgres {
     /// it, however long it hangs, before it reads another one from its settings. Says how many
     /// processes were told.
     pub async fn end_archive_command(&self, word: &str, how: Signal) -> Result<usize, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("archiver_process");
-        let rows = session.rows(&sql, &[]).await?;
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let archiver = rows.first().map(|row| column::<i32>(sql.name, row, 0));
         let archiver = archiver.transpose()?;
-        self.give_back(session);
         // Only what the archiver has started, and what a shell between them has.
         let mut told = 0;
         let children = archiver.map(children_of).unwrap_or_default();

@@ -55,11 +55,9 @@ impl Postgres {
 
     /// The server's system identifier.
     pub async fn system_identifier(&self) -> Result<u64, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("system_identifier");
-        let row = session.row(&sql, &[]).await?;
+        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
         let text: String = column(sql.name, &row, 0)?;
-        self.give_back(session);
         text.parse().map_err(|_| SqlError::Unexpected {
             what: sql.name,
             found: format!("{text:?} is no system identifier"),
@@ -89,20 +87,20 @@ impl Postgres {
 
     /// Does pgBackRest archive its WAL?
     pub async fn archives(&self) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("archives");
-        let answer = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
-        self.give_back(session);
+        let answer = column(
+            sql.name,
+            &self.pooled(Purpose::Look).row(&sql, &[]).await?,
+            0,
+        )?;
         Ok(answer)
     }
 
     /// The name of what was archived last.
     pub async fn archived(&self) -> Result<Option<String>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("wal_archived");
-        let row = session.row(&sql, &[]).await?;
+        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
         let answer = column(sql.name, &row, 0)?;
-        self.give_back(session);
         Ok(answer)
     }
 

@@ -2,6 +2,7 @@
 
 pub mod conninfo;
 pub mod pinned;
+mod pooled;
 pub(super) mod purpose;
 pub(super) mod session;
 pub(super) mod spool;

@@ -6,9 +6,9 @@
 use super::purpose::Purpose;
 use crate::postgres::rows::queries::LastQueries;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -329,20 +329,14 @@ impl Session {
 
     async fn prepared(&self, sql: &Sql) -> Result<Statement, tokio_postgres::Error> {
         let known = {
-            let statements = self
-                .statements
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let statements = self.statements.lock();
             statements.get(sql.name).cloned()
         };
         if let Some(statement) = known {
             return Ok(statement);
         }
         let statement = self.client.prepare(sql.text).await?;
-        let mut statements = self
-            .statements
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut statements = self.statements.lock();
         statements.insert(sql.name, statement.clone());
         Ok(statement)
     }

@@ -190,10 +190,8 @@ pub(in crate::postgres) fn json<T: Serialize + ?Sized>(
 impl Postgres {
     /// Where the server logs.
     pub async fn log_place(&self) -> Result<LogPlace, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("log_place");
-        let row = session.row(&sql, &[&OUR_FILE]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Look).row(&sql, &[&OUR_FILE]).await?;
         let data: String = column(sql.name, &row, 1)?;
         let directory: String = column(sql.name, &row, 2)?;
         let current: Option<String> = column(sql.name, &row, 3)?;
@@ -263,12 +261,11 @@ impl Postgres {
     /// All tables were compared in the last `within`, or, without it, all rows that were named:
     /// a gap in the log that is older matters no more. Says whether there is none now.
     pub async fn close_log_gap(&self, within: Option<Duration>) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("log_gap_close");
-        let row = session
+        let row = self
+            .pooled(Purpose::Change)
             .row(&sql, &[&within.map(|within| within.as_secs_f64())])
             .await?;
-        self.give_back(session);
         column(sql.name, &row, 0)
     }
 
@@ -281,19 +278,18 @@ impl Postgres {
             .iter()
             .map(|(schema, name)| (schema.as_str(), name.as_str()))
             .unzip();
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("conflict_shapes");
-        let rows = session.rows(&sql, &[&schemas, &names]).await?;
-        self.give_back(session);
+        let rows = self
+            .pooled(Purpose::Look)
+            .rows(&sql, &[&schemas, &names])
+            .await?;
         rows.iter().map(|row| shape(sql.name, row)).collect()
     }
 
     /// Which origins there are.
     pub async fn origins(&self) -> Result<Vec<OriginFacts>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("conflict_origins");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let origin = |row: &Row| {
             Ok(OriginFacts {
                 number: u32::try_from(column::<i64>(sql.name, row, 0)?).unwrap_or_default(),
@@ -306,19 +302,17 @@ impl Postgres {
 
     /// Keeps whose an origin is.
     pub async fn keep_origin(&self, number: u32, node: NodeId) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Record).await?;
         let sql = sql!("conflict_origin_keep");
-        session.rows(&sql, &[&i64::from(number), &node.0]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Record)
+            .rows(&sql, &[&i64::from(number), &node.0])
+            .await?;
         Ok(())
     }
 
     /// How many there were in the last hour, and in the last day.
     pub async fn conflict_counts(&self) -> Result<(Counts, Counts), SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("conflict_counts");
-        let row = session.row(&sql, &[]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
         Ok((
             counts(sql.name, &row, [0, 1, 2, 6])?,
             counts(sql.name, &row, [3, 4, 5, 7])?,
@@ -327,12 +321,11 @@ impl Postgres {
 
     /// Removes old conflicts; returns how many. Some thousand at a time.
     pub async fn prune_conflicts(&self, days: u32, rows_max: u64) -> Result<usize, SqlError> {
-        let session = self.take(Purpose::Record).await?;
         let sql = sql!("conflict_prune");
-        let removed = session
+        let removed = self
+            .pooled(Purpose::Record)
             .rows(&sql, &[&f64::from(days), &int(rows_max)])
             .await?;
-        self.give_back(session);
         Ok(removed.len())
     }
 
@@ -354,10 +347,8 @@ impl Postgres {
 
     /// Is there such a table here, or was there one that had conflicts?
     pub async fn conflict_table_known(&self, table: &str) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Record).await?;
         let sql = sql!("conflict_table_known");
-        let row = session.row(&sql, &[&table]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Record).row(&sql, &[&table]).await?;
         column(sql.name, &row, 0)
     }
 

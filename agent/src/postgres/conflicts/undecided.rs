@@ -45,10 +45,8 @@ fn row_text(columns: &[String], values: &RowValues) -> String {
 impl Postgres {
     /// The conflicts that wait, oldest first.
     pub async fn undecided(&self) -> Result<Vec<Undecided>, SqlError> {
-        let session = self.take(Purpose::Record).await?;
         let sql = sql!("undecided");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Record).rows(&sql, &[]).await?;
         let one = |row| {
             let text: String = column(sql.name, row, 0)?;
             serde_json::from_str(&text).map_err(|error| SqlError::Unexpected {
@@ -61,19 +59,19 @@ impl Postgres {
 
     /// Keeps the older row of one.
     pub async fn keep_older_row(&self, id: i64, row: &RowValues) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("undecided_row");
         let row = json(sql.name, row)?;
-        session.rows(&sql, &[&id, &row]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Change)
+            .rows(&sql, &[&id, &row])
+            .await?;
         Ok(())
     }
 
     /// Forgets one that is decided; without a number all of them.
     pub async fn forget_undecided(&self, id: Option<i64>) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        session.rows(&sql!("undecided_drop"), &[&id]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Change)
+            .rows(&sql!("undecided_drop"), &[&id])
+            .await?;
         Ok(())
     }
 
@@ -141,21 +139,19 @@ impl Postgres {
 
     /// The WAL up to there is not needed any more.
     pub async fn release_wal_of_conflicts(&self, upto: Lsn) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Decode).await?;
         let upto = PgLsn::from(upto.0);
         let sql = sql!(shared "deletes_advance");
-        session.rows(&sql, &[&CONFLICTS_SLOT, &upto]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Decode)
+            .rows(&sql, &[&CONFLICTS_SLOT, &upto])
+            .await?;
         Ok(())
     }
 
     /// Nobody asks for older rows any more.
     pub async fn forget_wal_of_conflicts(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        session
+        self.pooled(Purpose::Change)
             .rows(&sql!(shared "slot_drop"), &[&CONFLICTS_SLOT])
             .await?;
-        self.give_back(session);
         Ok(())
     }
 }

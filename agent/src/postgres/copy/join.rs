@@ -119,20 +119,18 @@ impl Postgres {
 
     /// Refuses schema changes here until a time, because a node joins.
     pub async fn guard_schema(&self, joiner: &str, until: Wall) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let until_s = until.0 as f64 / 1_000.0;
-        session
+        self.pooled(Purpose::Change)
             .rows(&sql!("join_guard_set"), &[&joiner, &until_s])
             .await?;
-        self.give_back(session);
         Ok(())
     }
 
     /// Allows schema changes again.
     pub async fn release_schema(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        session.rows(&sql!("join_guard_clear"), &[]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Change)
+            .rows(&sql!("join_guard_clear"), &[])
+            .await?;
         Ok(())
     }
 
@@ -155,10 +153,12 @@ impl Postgres {
 
     /// Where the next WAL record of this server will begin.
     pub async fn insert_position(&self) -> Result<Lsn, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("insert_position");
-        let position = column::<PgLsn>(sql.name, &session.row(&sql, &[]).await?, 0)?;
-        self.give_back(session);
+        let position = column::<PgLsn>(
+            sql.name,
+            &self.pooled(Purpose::Look).row(&sql, &[]).await?,
+            0,
+        )?;
         Ok(lsn(position))
     }
 
@@ -169,9 +169,9 @@ impl Postgres {
         since: Lsn,
         until: Lsn,
     ) -> Result<BTreeMap<String, Lsn>, SqlError> {
-        let session = self.take(Purpose::Long).await?;
         let sql = sql!("origin_positions");
-        let rows = session
+        let rows = self
+            .pooled(Purpose::Long)
             .rows(&sql, &[&PgLsn::from(since.0), &PgLsn::from(until.0)])
             .await?;
         let mut positions = BTreeMap::new();
@@ -179,17 +179,20 @@ impl Postgres {
             let position: PgLsn = column(sql.name, row, 1)?;
             positions.insert(column(sql.name, row, 0)?, lsn(position));
         }
-        self.give_back(session);
         Ok(positions)
     }
 
     /// How far a subscription of this node has been applied, in its provider's WAL.
     pub async fn origin_progress(&self, subscription: &str) -> Result<Lsn, SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("origin_progress");
-        let progress: Option<PgLsn> =
-            column(sql.name, &session.row(&sql, &[&subscription]).await?, 0)?;
-        self.give_back(session);
+        let progress: Option<PgLsn> = column(
+            sql.name,
+            &self
+                .pooled(Purpose::Change)
+                .row(&sql, &[&subscription])
+                .await?,
+            0,
+        )?;
         progress.map(lsn).ok_or_else(|| SqlError::Unexpected {
             what: sql.name,
             found: format!("nothing has been applied yet by subscription {subscription}"),
@@ -246,9 +249,8 @@ impl Postgres {
 
     /// The newest heartbeat of each node that has arrived: its epoch and number.
     pub async fn heartbeats(&self) -> Result<BTreeMap<NodeId, (DataEpoch, u64)>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!(shared "heartbeats");
-        let rows = session.rows(&sql, &[]).await?;
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let mut heartbeats = BTreeMap::new();
         for row in &rows {
             let node: Uuid = column(sql.name, row, 0)?;
@@ -256,19 +258,16 @@ impl Postgres {
             let number: i64 = column(sql.name, row, 2)?;
             heartbeats.insert(NodeId(node), (DataEpoch(epoch), number.unsigned_abs()));
         }
-        self.give_back(session);
         Ok(heartbeats)
     }
 
     /// Drops every subscription of this node and every slot that others read here. The numbers
     /// of their origins are held, so that nobody gets them.
     pub async fn drop_all_edges(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("own_edges");
-        let row = session.row(&sql, &[]).await?;
+        let row = self.pooled(Purpose::Change).row(&sql, &[]).await?;
         let subscriptions: Vec<String> = column(sql.name, &row, 0)?;
         let slots: Vec<String> = column(sql.name, &row, 1)?;
-        self.give_back(session);
         for subscription in &subscriptions {
             self.drop_subscription(subscription).await?;
         }
@@ -318,9 +317,9 @@ impl Postgres {
 
     /// Drops what a run of pg_repack on the source has brought into the copy.
     pub async fn drop_repack_objects(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Long).await?;
-        session.rows(&sql!("repack_drop"), &[]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Long)
+            .rows(&sql!("repack_drop"), &[])
+            .await?;
         Ok(())
     }
 

@@ -44,14 +44,12 @@ impl Postgres {
     }
 
     async fn empty_views(&self, views: &[String]) -> Result<Vec<(String, String)>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("refresh_ddl");
-        let rows = session.rows(&sql, &[&views]).await?;
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[&views]).await?;
         let rows = rows
             .iter()
             .map(|row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?)));
         let found = rows.collect::<Result<_, SqlError>>()?;
-        self.give_back(session);
         Ok(found)
     }
 

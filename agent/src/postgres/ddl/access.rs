@@ -45,14 +45,13 @@ impl Postgres {
 
     /// Has the server loaded the module, which runs users' functions as their table's owner?
     pub async fn confines_code(&self) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Look).await?;
-        let loaded = session
+        let loaded = self
+            .pooled(Purpose::Look)
             .maybe(
                 &sql!(shared "module_loaded"),
                 &[&crate::postgres::module::VERSION],
             )
             .await?;
-        self.give_back(session);
         Ok(loaded.is_some())
     }
 

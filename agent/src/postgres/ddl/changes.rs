@@ -42,9 +42,11 @@ pub struct PastChange {
 impl Postgres {
     /// The newest schema changes of all nodes.
     pub async fn newest_schema_changes(&self, limit: u32) -> Result<Vec<PastChange>, SqlError> {
-        let session = self.take(Purpose::Long).await?;
         let sql = sql!("schema_log");
-        let rows = session.rows(&sql, &[&i64::from(limit)]).await?;
+        let rows = self
+            .pooled(Purpose::Long)
+            .rows(&sql, &[&i64::from(limit)])
+            .await?;
         let one = |row| {
             Ok(PastChange {
                 at: column(sql.name, row, 0)?,
@@ -54,9 +56,7 @@ impl Postgres {
                 number: column(sql.name, row, 4)?,
             })
         };
-        let changes = rows.iter().map(one).collect();
-        self.give_back(session);
-        changes
+        rows.iter().map(one).collect()
     }
 
     /// What this database has that can't be replicated as well as the rest, each with what helps.
@@ -95,23 +95,19 @@ impl Postgres {
 
     /// Has a schema change of another node left rows that are to be sent or compared?
     pub async fn late_rows_wait(&self) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("late_rows_wait");
-        let row = session.row(&sql, &[]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
         column(sql.name, &row, 0)
     }
 
     /// Writes rows once more that a schema change of another node has made look older than they are.
     /// Returns how many there were.
     pub async fn send_late_rows(&self) -> Result<u64, SqlError> {
-        let session = self.take(Purpose::Long).await?;
         let sql = sql!("late_rows_send");
-        let row = session.maybe(&sql, &[]).await?;
+        let row = self.pooled(Purpose::Long).maybe(&sql, &[]).await?;
         let sent = row
             .map(|row| column::<i64>(sql.name, &row, 0))
             .transpose()?;
-        self.give_back(session);
         Ok(sent.unwrap_or(0).unsigned_abs())
     }
 
@@ -131,21 +127,20 @@ impl Postgres {
 
     /// The rows that don't fit schema changes of other nodes, and wait for people: how many of which table.
     pub async fn rows_kept_aside(&self) -> Result<Vec<(String, i64)>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("rows_kept_aside");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(one).collect()
     }
 
     /// Removes what keeps late rows from crashing pglogical, if there are no more schema changes than these.
     pub async fn restore_generated(&self, changes: u64) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("generated_restore");
-        let row = session.row(&sql, &[&changes.cast_signed()]).await?;
+        let row = self
+            .pooled(Purpose::Change)
+            .row(&sql, &[&changes.cast_signed()])
+            .await?;
         let restored = column(sql.name, &row, 0)?;
-        self.give_back(session);
         Ok(restored)
     }
 

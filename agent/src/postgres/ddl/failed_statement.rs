@@ -8,10 +8,8 @@ use pgaa_core::ids::NodeId;
 impl Postgres {
     /// The author of a statement that has failed here beside the streams.
     pub async fn author_of_failed(&self) -> Result<Option<NodeId>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("index_failed_author");
-        let row = session.maybe(&sql, &[]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Look).maybe(&sql, &[]).await?;
         row.map(|row| column(sql.name, &row, 0).map(NodeId))
             .transpose()
     }
@@ -19,18 +17,16 @@ impl Postgres {
     /// A collation that the author uses, and that this server can't have.
     pub async fn missing_collation(&self, author: &Source) -> anyhow::Result<Option<String>> {
         let needed = author.ask(sql!("collations_needed").text).await?;
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("collation_missing");
-        let row = session.row(&sql, &[&needed]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Change).row(&sql, &[&needed]).await?;
         Ok(column(sql.name, &row, 0)?)
     }
 
     /// Forgets the statements that wait beside the streams.
     pub async fn clear_awaited_indexes(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        session.rows(&sql!("index_clear"), &[]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Change)
+            .rows(&sql!("index_clear"), &[])
+            .await?;
         Ok(())
     }
 

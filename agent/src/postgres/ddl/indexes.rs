@@ -65,21 +65,16 @@ impl Postgres {
 
     /// Is a unique index being created concurrently?
     pub async fn has_unfinished_index(&self) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("index_unfinished");
-        let row = session.row(&sql, &[]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
         column(sql.name, &row, 0)
     }
 
     /// How far the one is that is being created.
     pub async fn index_progress(&self) -> Result<Vec<String>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("index_progress");
-        let rows = session.rows(&sql, &[]).await?;
-        let progress = rows.iter().map(|row| column(sql.name, row, 0)).collect();
-        self.give_back(session);
-        progress
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
     /// The session is not used again: it is somebody else's. PostgreSQL runs code that an index needs as the

@@ -73,19 +73,17 @@ impl Postgres {
 
     /// Notes which changes of other nodes are here, before a new lease is opened.
     pub async fn begin_schema_lease(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Lease).await?;
-        session.rows(&sql!("schema_lease_begin"), &[]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Lease)
+            .rows(&sql!("schema_lease_begin"), &[])
+            .await?;
         Ok(())
     }
 
     /// Lets transactions use a lease until a time, microseconds since 1970.
     pub async fn open_schema_lease(&self, lease: Term, until_us: i64) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Lease).await?;
         let sql = sql!("schema_lease_open");
         let values: crate::postgres::client::session::Params<'_> = &[&number(lease), &until_us];
-        session.rows(&sql, values).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Lease).rows(&sql, values).await?;
         Ok(())
     }
 
@@ -109,9 +107,9 @@ impl Postgres {
 
     /// Ends the sessions that use the lease, because another node may get it.
     pub async fn cut_schema_lease(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Lease).await?;
-        session.rows(&sql!("schema_lease_cut"), &[]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Lease)
+            .rows(&sql!("schema_lease_cut"), &[])
+            .await?;
         Ok(())
     }
 
@@ -140,19 +138,18 @@ impl Postgres {
 
     /// Who uses the lease here, for people.
     pub async fn schema_lease_users(&self) -> Result<Vec<String>, SqlError> {
-        let session = self.take(Purpose::Lease).await?;
-        let users = session.written(&sql!("schema_lease_users"), &[]).await?;
-        self.give_back(session);
+        let users = self
+            .pooled(Purpose::Lease)
+            .written(&sql!("schema_lease_users"), &[])
+            .await?;
         Ok(users)
     }
 
     /// Tells those who wait for the lease why it does not come.
     pub async fn note_schema_obstacle(&self, text: &str) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Lease).await?;
-        session
+        self.pooled(Purpose::Lease)
             .rows(&sql!("schema_lease_obstacle"), &[&text])
             .await?;
-        self.give_back(session);
         Ok(())
     }
 }

@@ -36,9 +36,8 @@ impl LockHolder {
 impl Postgres {
     /// Those that there are now. A change waits for a lock for three seconds at a time, and shows none in between.
     pub async fn lock_holders(&self) -> Result<Vec<LockHolder>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("lock_holders");
-        let rows = session.rows(&sql, &[]).await?;
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let one = |row| {
             Ok(LockHolder {
                 subscription: column(sql.name, row, 0)?,
@@ -49,18 +48,14 @@ impl Postgres {
                 can_end: column(sql.name, row, 5)?,
             })
         };
-        let holders = rows.iter().map(one).collect();
-        self.give_back(session);
-        holders
+        rows.iter().map(one).collect()
     }
 
     /// Has it give its locks back.
     pub async fn end_lock_holder(&self, holder: &LockHolder) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        session
+        self.pooled(Purpose::Change)
             .rows(&sql!("lock_holder_end"), &[&holder.pid])
             .await?;
-        self.give_back(session);
         Ok(())
     }
 }

@@ -29,10 +29,8 @@ impl Source {
 impl Postgres {
     /// Which schema changes this server has run.
     pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("schema_progress");
-        let row = session.row(&sql, &[]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
         progress(&column::<String>(sql.name, &row, 0)?)
     }
 
@@ -74,10 +72,8 @@ impl Postgres {
 
     /// A node whose schema change was run here behind one that it didn't know, and how many such changes there are.
     pub async fn reordered(&self) -> Result<Option<(NodeId, i64)>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("schema_reordered");
-        let row = session.maybe(&sql, &[]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Look).maybe(&sql, &[]).await?;
         row.map(|row| {
             Ok((
                 NodeId(column(sql.name, &row, 0)?),
@@ -89,21 +85,21 @@ impl Postgres {
 
     /// Clears that list if it still has so many changes; with `None` in any case.
     pub async fn clear_reordered(&self, count: Option<i64>) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        session
+        self.pooled(Purpose::Change)
             .rows(&sql!("schema_reordered_clear"), &[&count])
             .await?;
-        self.give_back(session);
         Ok(())
     }
 
     /// Do all tables have their columns in the same order as on another node? `None` while either of them still
     /// creates indexes of other nodes.
     pub async fn has_columns_like(&self, other: &Source) -> anyhow::Result<Option<bool>> {
-        let session = self.take(Purpose::Long).await?;
         let sql = sql!("column_order");
-        let here: String = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
-        self.give_back(session);
+        let here: String = column(
+            sql.name,
+            &self.pooled(Purpose::Long).row(&sql, &[]).await?,
+            0,
+        )?;
         let there = other.ask(sql.text).await?;
         Ok((!here.is_empty() && !there.is_empty()).then(|| here == there))
     }

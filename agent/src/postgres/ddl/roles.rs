@@ -51,19 +51,17 @@ impl Postgres {
 
     /// Tells the other nodes who owns what here. Waits for the schema lease.
     pub async fn publish_owners(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Long).await?;
-        session.rows(&sql!("owners_publish"), &[]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Long)
+            .rows(&sql!("owners_publish"), &[])
+            .await?;
         self.inner.watch.lock().await.forget();
         Ok(())
     }
 
     /// The roles that other nodes have dropped and that still own something here, each with the node that dropped it.
     pub async fn owners_left_behind(&self) -> Result<Vec<(String, NodeId)>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("owners_left_behind");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, NodeId(column(sql.name, row, 1)?)));
         rows.iter().map(one).collect()
     }
@@ -71,19 +69,17 @@ impl Postgres {
     /// Gives what a role owns here the owners that another node has.
     pub async fn take_owners(&self, from: &Source, former: &str) -> anyhow::Result<()> {
         let owners = from.ask("SELECT pgaa.owners_as_json()").await?;
-        let session = self.take(Purpose::Change).await?;
-        session
+        self.pooled(Purpose::Change)
             .rows(&sql!("owners_take"), &[&owners, &former])
             .await?;
-        self.give_back(session);
         Ok(())
     }
 
     /// Notes that the owners here are those of all nodes: this one was copied from another.
     pub async fn note_owners(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        session.rows(&sql!("owners_note"), &[]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Change)
+            .rows(&sql!("owners_note"), &[])
+            .await?;
         Ok(())
     }
 }

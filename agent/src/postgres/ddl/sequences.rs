@@ -176,9 +176,9 @@ impl Postgres {
 
     /// Gives this node ranges of its own: it was copied from another one, with the ranges of that.
     pub async fn take_own_ranges(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        session.rows(&sql!("sequence_own_ranges"), &[]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Change)
+            .rows(&sql!("sequence_own_ranges"), &[])
+            .await?;
         self.inner.watch.lock().await.forget();
         Ok(())
     }

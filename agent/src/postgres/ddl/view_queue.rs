@@ -21,10 +21,8 @@ pub struct DueRefresh {
 impl Postgres {
     /// The refreshes to run now, in their order.
     pub async fn due_refreshes(&self) -> Result<Vec<DueRefresh>, SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("views_due");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Change).rows(&sql, &[]).await?;
         let due = |row| {
             Ok(DueRefresh {
                 requests: column(sql.name, row, 0)?,
@@ -53,9 +51,9 @@ impl Postgres {
     }
 
     async fn yield_refresh(&self, process: i32) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Look).await?;
-        session.rows(&sql!("view_yield"), &[&process]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Look)
+            .rows(&sql!("view_yield"), &[&process])
+            .await?;
         Ok(())
     }
 
@@ -68,19 +66,17 @@ impl Postgres {
     ) -> Result<(), SqlError> {
         let waited = matches!(error, SqlError::TimedOut { .. });
         let problem = (!waited).then(|| chain(error));
-        let session = self.take(Purpose::Change).await?;
         let values: Params<'_> = &[&due.requests, &problem, &took.as_secs_f64()];
-        session.rows(&sql!("view_failed"), values).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Change)
+            .rows(&sql!("view_failed"), values)
+            .await?;
         Ok(())
     }
 
     /// The views whose refresh has failed, each with the reason.
     pub async fn refresh_problems(&self) -> Result<BTreeMap<String, String>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("view_problems");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let problem = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(problem).collect()
     }

@@ -32,15 +32,13 @@ impl Postgres {
     /// Creates or enables the trigger where that is needed, one transaction for each table. A table that stays locked
     /// is left for the next call.
     pub async fn protect_tables(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("tables_unprotected");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
         for row in &rows {
             let table: u32 = column(sql.name, row, 0)?;
-            let session = self.take(Purpose::Long).await?;
-            session.rows(&sql!("table_protect"), &[&table]).await?;
-            self.give_back(session);
+            self.pooled(Purpose::Long)
+                .rows(&sql!("table_protect"), &[&table])
+                .await?;
         }
         if !rows.is_empty() {
             self.inner.watch.lock().await.forget();

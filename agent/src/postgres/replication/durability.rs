@@ -32,10 +32,12 @@ pub struct WaitingCommit {
 impl Postgres {
     /// When the oldest transaction began whose commit waits for other nodes, Unix microseconds.
     pub async fn oldest_commit_wait(&self) -> Result<Option<i64>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("commit_oldest_wait");
-        let began_us = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
-        self.give_back(session);
+        let began_us = column(
+            sql.name,
+            &self.pooled(Purpose::Look).row(&sql, &[]).await?,
+            0,
+        )?;
         Ok(began_us)
     }
 
@@ -61,11 +63,10 @@ impl Postgres {
         commit: &WaitingCommit,
         end_session: bool,
     ) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        let found = session
+        let found = self
+            .pooled(Purpose::Change)
             .maybe(&sql!("commit_release"), &[&commit.pid, &end_session])
             .await?;
-        self.give_back(session);
         Ok(found.is_some())
     }
 }

@@ -103,11 +103,12 @@ impl Postgres {
     /// The name of the slot, on the provider with this pglogical node name, of a subscription:
     /// pglogical's own function says it, because long names are cut and hashed.
     pub async fn slot_name(&self, provider: &str, subscription: &str) -> Result<String, SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("slot_name");
-        let row = session.row(&sql, &[&provider, &subscription]).await?;
+        let row = self
+            .pooled(Purpose::Change)
+            .row(&sql, &[&provider, &subscription])
+            .await?;
         let name = column(sql.name, &row, 0)?;
-        self.give_back(session);
         Ok(name)
     }
 
@@ -154,21 +155,20 @@ impl Postgres {
         if end_sender {
             self.end_sender(name).await?;
         }
-        let session = self.take(Purpose::Change).await?;
-        session.rows(&sql!(shared "slot_drop"), &[&name]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Change)
+            .rows(&sql!(shared "slot_drop"), &[&name])
+            .await?;
         Ok(())
     }
 
     /// Ends the process that reads a slot and waits until it is gone. A subscriber that is alive
     /// connects again. Returns whether there was one.
     pub async fn end_sender(&self, slot: &str) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        let ended = session
+        let ended = self
+            .pooled(Purpose::Change)
             .maybe(&sql!("sender_end"), &[&slot])
             .await?
             .is_some();
-        self.give_back(session);
         Ok(ended)
     }
 

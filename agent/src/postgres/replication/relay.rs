@@ -57,10 +57,11 @@ impl Postgres {
     /// Queues, as skipped here, the changes of `author` that `peer` has and this node may lack. Returns whether the peer
     /// has retained all of them.
     pub async fn queue_missed(&self, peer: &Source, author: NodeId) -> anyhow::Result<bool> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("relay_since");
-        let heartbeat = session.maybe(&sql, &[&author.0]).await?;
-        self.give_back(session);
+        let heartbeat = self
+            .pooled(Purpose::Change)
+            .maybe(&sql, &[&author.0])
+            .await?;
         let arrived_us: i64 = heartbeat.map_or(Ok(0), |row| column(sql.name, &row, 0))?;
         let keys = self.replicated_keys().await?;
         let values = [

@@ -62,20 +62,17 @@ impl Postgres {
 
     /// Does this table refer to others, or do others refer to it?
     pub async fn has_foreign_keys(&self, table: &str) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
-        let rows = session
+        let rows = self
+            .pooled(Purpose::Compare)
             .rows(&sql!("foreign_keys" of columns), &[&table])
             .await?;
-        self.give_back(session);
         Ok(!rows.is_empty())
     }
 
     /// Do rows of this table refer to others at all?
     pub async fn refers(&self, table: &str) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
         let sql = sql!("foreign_keys" of columns);
-        let rows = session.rows(&sql, &[&table]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Compare).rows(&sql, &[&table]).await?;
         let of_it = |row| Ok(column::<Option<String>>(sql.name, row, 4)?.is_some());
         let of_it: Vec<bool> = rows.iter().map(of_it).collect::<Result<_, SqlError>>()?;
         Ok(of_it.contains(&true))

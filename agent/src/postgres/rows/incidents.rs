@@ -48,10 +48,8 @@ type Move = (String, Key, (String, Key), i64);
 impl Postgres {
     /// The undecided incidents, and whether this node has some to publish.
     pub async fn incident_counts(&self) -> Result<(IncidentCounts, bool), SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("incident_counts");
-        let row = session.row(&sql, &[]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Change).row(&sql, &[]).await?;
         let count = |index| column(sql.name, &row, index).map(i64::unsigned_abs);
         let counts = IncidentCounts {
             removed: count(0)?,
@@ -64,9 +62,9 @@ impl Postgres {
 
     /// Sends this node's incidents to all members, which must have the table.
     pub async fn publish_incidents(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Long).await?;
-        session.rows(&sql!("incidents_publish"), &[]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Long)
+            .rows(&sql!("incidents_publish"), &[])
+            .await?;
         Ok(())
     }
 
@@ -77,11 +75,10 @@ impl Postgres {
         kind: Option<&str>,
         limit: i64,
     ) -> anyhow::Result<Vec<Incident>> {
-        let session = self.take(Purpose::Change).await?;
-        let found = session
+        let found = self
+            .pooled(Purpose::Change)
             .written(&sql!("incidents_open"), &[&id, &kind, &limit])
             .await?;
-        self.give_back(session);
         found
             .iter()
             .map(|json| Ok(serde_json::from_str(json)?))
@@ -90,11 +87,9 @@ impl Postgres {
 
     /// Records rows that refer to nothing. Returns the keys of those that were not known.
     pub async fn record_orphans(&self, orphans: &Orphans) -> Result<Vec<Key>, SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("incident_orphans");
         let values: Params<'_> = &[&orphans.table, &as_json(&orphans.keys)?, &orphans.parent];
-        let rows = session.rows(&sql, values).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Change).rows(&sql, values).await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
@@ -106,14 +101,12 @@ impl Postgres {
     ) -> Result<(), SqlError> {
         rows.sort();
         let [(table, key), (other_table, other_key)] = rows;
-        let session = self.take(Purpose::Change).await?;
-        session
+        self.pooled(Purpose::Change)
             .rows(
                 &sql!("incident_split"),
                 &[table, key, other_table, other_key, &at_us],
             )
             .await?;
-        self.give_back(session);
         Ok(())
     }
 
@@ -123,10 +116,11 @@ impl Postgres {
         ids: Option<&[i64]>,
         decision: &str,
     ) -> Result<i64, SqlError> {
-        let session = self.take(Purpose::Long).await?;
         let sql = sql!("incidents_decide");
-        let row = session.row(&sql, &[&ids, &decision]).await?;
-        self.give_back(session);
+        let row = self
+            .pooled(Purpose::Long)
+            .row(&sql, &[&ids, &decision])
+            .await?;
         column(sql.name, &row, 0)
     }
 

@@ -52,9 +52,10 @@ fn number(texts: &Texts, place: usize) -> Option<u64> {
 impl Postgres {
     /// Has this table no key?
     pub async fn is_keyless(&self, table: &str) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
-        let row = session.maybe(&sql!("table_is_keyless"), &[&table]).await?;
-        self.give_back(session);
+        let row = self
+            .pooled(Purpose::Compare)
+            .maybe(&sql!("table_is_keyless"), &[&table])
+            .await?;
         Ok(row.is_some())
     }
 
@@ -190,10 +191,8 @@ impl Postgres {
 
     /// When the last change arrived that has found no row.
     pub async fn newest_unapplied(&self) -> Result<Option<SystemTime>, SqlError> {
-        let session = self.take(Purpose::Queue).await?;
         let sql = sql!("unapplied_newest");
-        let row = session.row(&sql, &[]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Queue).row(&sql, &[]).await?;
         column(sql.name, &row, 0)
     }
 

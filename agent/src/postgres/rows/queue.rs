@@ -111,10 +111,11 @@ impl Postgres {
 
     /// The rows that were named first, whole tables behind them; they stay in the list.
     pub async fn suspects(&self, count_max: i64) -> Result<Vec<Named>, SqlError> {
-        let session = self.take(Purpose::Queue).await?;
         let sql = sql!("suspects_take");
-        let rows = session.rows(&sql, &[&count_max]).await?;
-        self.give_back(session);
+        let rows = self
+            .pooled(Purpose::Queue)
+            .rows(&sql, &[&count_max])
+            .await?;
         let one = |row| {
             Ok(Named {
                 table: column(sql.name, row, 0)?,
@@ -136,19 +137,15 @@ impl Postgres {
 
     /// Are there any that a removed member may have written last?
     pub async fn has_lost_suspects(&self) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Queue).await?;
         let sql = sql!("suspects_lost");
-        let row = session.row(&sql, &[]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Queue).row(&sql, &[]).await?;
         column(sql.name, &row, 0)
     }
 
     /// How many rows are in the list, counted up to `count_max`.
     pub async fn suspects_count(&self, count_max: i64) -> Result<u64, SqlError> {
-        let session = self.take(Purpose::Queue).await?;
         let sql = sql!("suspects_count");
-        let row = session.row(&sql, &[&count_max]).await?;
-        self.give_back(session);
+        let row = self.pooled(Purpose::Queue).row(&sql, &[&count_max]).await?;
         Ok(column::<i64>(sql.name, &row, 0)?.unsigned_abs())
     }
 
@@ -172,9 +169,9 @@ impl Postgres {
     async fn close_suspects(&self, how: &Sql, settled: &[Named]) -> Result<(), SqlError> {
         let times: Vec<i64> = settled.iter().map(|named| named.named_us).collect();
         let (tables, digests) = columns(settled);
-        let session = self.take(Purpose::Queue).await?;
-        session.rows(how, &[&tables, &digests, &times]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Queue)
+            .rows(how, &[&tables, &digests, &times])
+            .await?;
         Ok(())
     }
 
@@ -188,31 +185,27 @@ impl Postgres {
         let sql = sql!("suspects_order");
         let keys = as_json(keys)?;
         let longer = valid.saturating_sub(ORDER_MAX).as_secs_f64();
-        let session = self.take(Purpose::Queue).await?;
-        session.rows(&sql, &[&table, &keys, &longer]).await?;
-        self.give_back(session);
+        self.pooled(Purpose::Queue)
+            .rows(&sql, &[&table, &keys, &longer])
+            .await?;
         Ok(())
     }
 
     /// Nobody waits any more for repairs of these.
     pub async fn end_orders(&self, over: &[Named]) -> Result<(), SqlError> {
         let (tables, digests) = columns(over);
-        let session = self.take(Purpose::Queue).await?;
-        session
+        self.pooled(Purpose::Queue)
             .rows(&sql!("suspects_orders_over"), &[&tables, &digests])
             .await?;
-        self.give_back(session);
         Ok(())
     }
 
     /// These are looked at again, after all others.
     pub async fn put_off_suspects(&self, open: &[Named]) -> Result<(), SqlError> {
         let (tables, digests) = columns(open);
-        let session = self.take(Purpose::Queue).await?;
-        session
+        self.pooled(Purpose::Queue)
             .rows(&sql!("suspects_put_off"), &[&tables, &digests])
             .await?;
-        self.give_back(session);
         Ok(())
     }
 }

@@ -21,10 +21,8 @@ pub struct UnverifiedTable {
 impl Postgres {
     /// The list, small tables first.
     pub async fn unverified_tables(&self) -> Result<Vec<UnverifiedTable>, SqlError> {
-        let session = self.take(Purpose::Change).await?;
         let sql = sql!("unverified");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Change).rows(&sql, &[]).await?;
         let one = |row| {
             let state: &str = column(sql.name, row, 1)?;
             Ok(UnverifiedTable {
@@ -48,21 +46,17 @@ impl Postgres {
 
     /// Queues a table.
     pub async fn mark_unverified(&self, table: &str, differs: bool) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        session
+        self.pooled(Purpose::Change)
             .rows(&sql!("unverified_mark"), &[&table, &differs])
             .await?;
-        self.give_back(session);
         Ok(())
     }
 
     /// Removes a table that was found equal, unless it was queued again.
     pub async fn clear_unverified(&self, table: &UnverifiedTable) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
-        session
+        self.pooled(Purpose::Change)
             .rows(&sql!("unverified_clear"), &[&table.name, &table.queued_at])
             .await?;
-        self.give_back(session);
         Ok(())
     }
 }

@@ -138,20 +138,16 @@ impl Postgres {
 
     /// The tables that are compared, each with the columns of its primary key.
     pub async fn replicated_keys(&self) -> Result<BTreeMap<String, Vec<String>>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
         let sql = sql!("replicated_keys");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Compare).rows(&sql, &[]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(one).collect()
     }
 
     /// Tables that were renamed: their names before and now.
     pub async fn former_tables(&self) -> Result<BTreeMap<String, String>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("former_tables");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(one).collect()
     }

@@ -69,19 +69,15 @@ async fn write(
 impl Postgres {
     /// The replicated tables.
     pub async fn user_tables(&self) -> Result<Vec<String>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("user_tables");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
     /// Which table refers to which: child, parent.
     pub async fn references(&self) -> Result<Vec<(String, String)>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
         let sql = sql!("references");
-        let rows = session.rows(&sql, &[]).await?;
-        self.give_back(session);
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let pair = |row: &Row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(pair).collect()
     }

@@ -4,7 +4,7 @@
 //! TLS is always `verify-full`: the certificate must be signed by one of `sslrootcert` and name the
 //! host. The files are read anew for each connection, as libpq does.
 
-use super::{WireError, Words, message::WANT_TLS};
+use super::{WireError, Words};
 use nix::sys::socket::{setsockopt, sockopt};
 use rustls::crypto::ring as ring_provider;
 use rustls::{ClientConfig, RootCertStore};
@@ -65,7 +65,9 @@ pub(super) async fn open(words: &Words, place: &str) -> Result<Box<dyn Link>, Wi
     let stream = async {
         let mut stream = TcpStream::connect(address).await?;
         tend(&stream, words)?;
-        stream.write_all(&WANT_TLS).await?;
+        let mut request = bytes::BytesMut::new();
+        postgres_protocol::message::frontend::ssl_request(&mut request);
+        stream.write_all(&request).await?;
         if stream.read_u8().await? != b'S' {
             return Err(io::Error::other("it does not speak TLS"));
         }

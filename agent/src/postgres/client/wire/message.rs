@@ -1,16 +1,10 @@
-//! The messages of the protocol: how those are written that are sent, and how those are read that
-//! come ("Message Formats" in PostgreSQL's manual).
+//! The messages that the copy of a join receives ("Message Formats" in PostgreSQL's manual). `postgres-protocol` writes
+//! those that it sends; its reader buffers a message of any size whole, so rows could not be passed on in pieces.
 //!
 //! Pure: bytes come in, and go out.
 
 use bytes::{Buf, Bytes, BytesMut};
 use std::fmt;
-
-/// The version of the protocol, 3.0.
-const PROTOCOL: i32 = 0x0003_0000;
-
-/// Asks for TLS, before anything else is said.
-pub(super) const WANT_TLS: [u8; 8] = [0, 0, 0, 8, 0x04, 0xD2, 0x16, 0x2F];
 
 /// The largest message that is taken, but for rows of a copy, which are passed on in pieces. Ours
 /// are rows of names.
@@ -61,33 +55,6 @@ impl fmt::Display for ServerRefusal {
         }
         Ok(())
     }
-}
-
-fn with_length(text: &[u8]) -> Vec<u8> {
-    let length = i32::try_from(text.len() + 4).unwrap_or(i32::MAX);
-    [&length.to_be_bytes(), text].concat()
-}
-
-/// The first message: who asks for what.
-pub(super) fn start_up(words: &[(&str, &str)]) -> Vec<u8> {
-    let mut text = PROTOCOL.to_be_bytes().to_vec();
-    for (word, value) in words {
-        for part in [word, value] {
-            text.extend(part.bytes().filter(|byte| *byte != 0));
-            text.push(0);
-        }
-    }
-    text.push(0);
-    with_length(&text)
-}
-
-/// Statements; `None` when they can't be sent.
-pub(super) fn query(text: &str) -> Option<Vec<u8>> {
-    if text.contains('\0') {
-        return None;
-    }
-    let body = [text.as_bytes(), b"\0"].concat();
-    Some([b"Q".as_slice(), &with_length(&body)].concat())
 }
 
 /// Takes one message off what has come; `None` while it is not all there.
@@ -204,7 +171,8 @@ mod tests {
     use super::*;
 
     fn message(tag: u8, body: &[u8]) -> Vec<u8> {
-        [&[tag], with_length(body).as_slice()].concat()
+        let length = u32::try_from(body.len() + 4).unwrap();
+        [&[tag], length.to_be_bytes().as_slice(), body].concat()
     }
 
     fn copied(pieces: &[&[u8]], most: usize) -> (Vec<u8>, BytesMut) {

@@ -13,6 +13,7 @@ use bytes::{Bytes, BytesMut};
 use link::Link;
 pub use message::ServerRefusal;
 use message::{MessageKind, RowMessages};
+use postgres_protocol::message::frontend;
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
@@ -35,7 +36,7 @@ pub enum WireError {
     #[error("the connection string's {0} is of no use")]
     Unfit(&'static str),
     /// A statement can't be sent.
-    #[error("a statement holds a zero byte")]
+    #[error("a statement or a setting holds a zero byte")]
     ZeroByte,
     /// No connection could be made.
     #[error("no connection to {place}")]
@@ -123,7 +124,9 @@ impl Wire {
             said.push((theirs, value.as_str()));
         }
         said.extend_from_slice(more);
-        self.send(&message::start_up(&said)).await?;
+        let mut startup = BytesMut::new();
+        frontend::startup_message(said, &mut startup).map_err(|_| WireError::ZeroByte)?;
+        self.send(&startup).await?;
         loop {
             match self.next().await? {
                 (MessageKind::Authentication, body) if message::is_let_in(&body) => {}
@@ -162,7 +165,8 @@ impl Wire {
     /// Sends statements, whose answers are read later. Several may be on their way: the server
     /// answers them one after the other.
     pub(in crate::postgres) async fn ask(&mut self, text: &str) -> Result<(), WireError> {
-        let query = message::query(text).ok_or(WireError::ZeroByte)?;
+        let mut query = BytesMut::new();
+        frontend::query(text, &mut query).map_err(|_| WireError::ZeroByte)?;
         self.send(&query).await
     }
 

@@ -52,7 +52,7 @@ async fn server(
     let acceptor = TlsAcceptor::from(credentials.current().server.clone());
     let played = async move {
         let (mut tcp, _) = listener.accept().await.unwrap();
-        assert_eq!(one(&mut tcp).await, message::WANT_TLS[4..]);
+        assert_eq!(one(&mut tcp).await, 80_877_103_u32.to_be_bytes());
         tcp.write_all(b"S").await.unwrap();
         let Ok(mut tls) = acceptor.accept(tcp).await else {
             return Vec::new();
