@@ -55,11 +55,34 @@ fn await_clean(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
     cluster.eventually(EQUAL_MAX, "all rows are equal, untouched by hand", |_| {
         clean(nodes)
     })?;
-    let repaired = nodes[0].sql("select count(*) from pgaa.repairs")?;
-    eprintln!(
-        "          {repaired} rows were repaired on {}",
-        nodes[0].name()
-    );
+    Ok(())
+}
+
+/// Makes two nodes differ in a way that no stream cures: one deletes a row that the other updates later.
+fn diverge(cluster: &Cluster, [deleter, updater]: [&Node; 2]) -> Result<()> {
+    deleter.application_sql("insert into public.crossed values (-1, 0, 0, '2000-01-01')")?;
+    cluster.eventually(RECOVERY_MAX, "the row has arrived", |_| {
+        ensure!(updater.sql(DIVERGED)? == "0");
+        Ok(())
+    })?;
+    cluster.net.cut(deleter.name(), updater.name())?;
+    deleter.application_sql("delete from public.crossed where id = -1")?;
+    updater.application_sql("update public.crossed set value = 7 where id = -1")?;
+    cluster.net.heal()
+}
+
+const DIVERGED: &str = "select value from public.crossed where id = -1";
+
+/// All rows are equal, and the row of [`diverge`] was repaired to its last write on the first node, which had deleted it.
+fn await_repaired(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
+    await_clean(cluster, nodes)?;
+    for node in nodes {
+        let value = node.sql(DIVERGED)?;
+        ensure!(value == "7", "{}: {value:?}", node.name());
+    }
+    let repairs =
+        "select count(*) from pgaa.repairs where relation = 'public.crossed' and key = '{-1}'";
+    ensure!(nodes[0].sql(repairs)? != "0", "no repair is on record");
     Ok(())
 }
 
@@ -90,9 +113,10 @@ fn rows_that_a_cut_has_set_apart_are_repaired() -> Result<()> {
         cluster.net.cut(a.name(), b.name())?;
         sleep(seconds(10));
         cluster.net.heal()?;
+        diverge(cluster, [a, b])?;
         sleep(seconds(5));
         stop(load)?;
-        await_clean(cluster, &nodes)
+        await_repaired(cluster, &nodes)
     })
 }
 
@@ -107,12 +131,13 @@ fn rows_that_a_minute_apart_has_changed_twice_are_repaired() -> Result<()> {
         add_load(&mut load, &nodes, 100)?;
         load.push(Load::start(&nodes, Workload::Own, Rate::PerSecond(20))?);
         sleep(seconds(3));
+        diverge(cluster, [nodes[0], nodes[2]])?;
         cluster.net.isolate("c")?;
         sleep(seconds(60));
         cluster.net.heal()?;
         sleep(seconds(5));
         stop(load)?;
-        await_clean(cluster, &nodes)?;
+        await_repaired(cluster, &nodes)?;
         await_equality(cluster, &nodes).map(drop)
     })
 }
@@ -284,6 +309,7 @@ fn rows_that_restarts_and_crashes_have_set_apart_are_repaired() -> Result<()> {
         let mut on_c = Vec::new();
         add_load(&mut on_c, &[c], 100)?;
         sleep(seconds(2));
+        diverge(cluster, [a, c])?;
         c.stop_postgres()?;
         sleep(seconds(2));
         c.start_postgres()?;
@@ -298,7 +324,7 @@ fn rows_that_restarts_and_crashes_have_set_apart_are_repaired() -> Result<()> {
         sleep(seconds(3));
         stop(load)?;
         stop(on_c)?;
-        await_clean(cluster, &nodes)
+        await_repaired(cluster, &nodes)
     })
 }
 
@@ -319,13 +345,14 @@ fn rows_that_a_join_has_set_apart_are_repaired() -> Result<()> {
         add_load(&mut load, &founders, 40)?;
         load.push(Load::start(&founders, Workload::Own, Rate::PerSecond(30))?);
         sleep(seconds(4));
+        diverge(cluster, [a, b])?;
         cluster.boot(&[d])?;
         let all = [a, b, c, d];
         cluster.eventually(JOIN_MAX, "d has joined", |cl| cl.assembled_among(&all))?;
         add_load(&mut load, &[d], 40)?;
         sleep(seconds(4));
         stop(load)?;
-        await_clean(cluster, &all)?;
+        await_repaired(cluster, &all)?;
         await_equality(cluster, &all).map(drop)
     })
 }

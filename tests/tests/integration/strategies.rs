@@ -2,7 +2,7 @@
 //! each other's rows are no conflicts.
 
 use crate::{ASSEMBLY_MAX, seconds};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::server_file;
 use pgaa_tests::node::Node;
@@ -117,9 +117,18 @@ fn under_apply_remote_the_older_row_wins() -> Result<()> {
     })
 }
 
+/// The setting is an alias: pglogical's own `keep_local` would leave each node its row.
 #[test]
 fn under_keep_local_the_later_row_wins() -> Result<()> {
     with("keep_local", |cluster, [a, b, _]| {
+        let configured = a
+            .status()?
+            .cluster
+            .context("no cluster")?
+            .conflict_resolution;
+        ensure!(configured == "keep_local", "{configured}");
+        let applied = a.sql("show pglogical.conflict_resolution")?;
+        ensure!(applied == "last_update_wins", "{applied}");
         collide(cluster, [a, b], 1)?;
         all_have(cluster, "late0", STATES)
     })
