@@ -1,9 +1,8 @@
 //! The local PostgreSQL: the only place that contains SQL.
 //!
 //! Each folder has its statements in `sql/`, one a file; those that several share lie in the `sql/` beside this file.
-//! Names that SQL can't bind are quoted by the server's own
-//! `format('%I')`. Speaks over the Unix socket, and to another node's server only to copy from it
-//! (`source`): every node makes its own slots and subscriptions. Decides nothing.
+//! Names that SQL can't bind are quoted by the server's own `format('%I')`. Speaks over the Unix socket, and to another
+//! node's server only to read from it (`copy::source`): every node makes its own slots and subscriptions. Decides nothing.
 
 mod backup;
 pub mod client;

@@ -4,14 +4,15 @@
 //!
 //! Must not know the join protocol: `daemon::join` does.
 
+mod restore;
+
 use crate::config::Settings;
 use crate::postgres::client::conninfo;
-use crate::postgres::client::pinned::{self, VIEWS_TOO};
-use crate::postgres::client::session::{APPLICATION_NAME, sql};
+use crate::postgres::client::pinned;
+use crate::postgres::client::session::APPLICATION_NAME;
 use crate::postgres::client::wire::{Wire, WireError};
 use bytes::Bytes;
 use pgaa_core::ids::Lsn;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -19,27 +20,11 @@ use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 
-/// Indexes and constraints that are made side by side at most.
-const RESTORE_JOBS_MAX: usize = 4;
-
 /// How much of a program's complaints is kept, bytes.
 const COMPLAINT_MAX: u64 = 8 * 1024;
 
 /// A copy takes as long as it takes.
 const LOCK_TIMEOUT: (&str, &str) = ("lock_timeout", "30s");
-
-/// How many foreign keys are added by one run of `psql`.
-const AT_ONCE: usize = 100;
-
-/// How many objects are restored side by side, and the memory of each index build: a sixteenth of
-/// the machine's for all of them, since the server has its own already.
-fn index_builds() -> (usize, String) {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let jobs = cores.min(RESTORE_JOBS_MAX);
-    let total_mb = nix::sys::sysinfo::sysinfo().map_or(0, |info| info.ram_total() >> 20);
-    let share_mb = (total_mb / 16 / jobs as u64).clamp(64, 1024);
-    (jobs, format!("{share_mb}MB"))
-}
 
 /// The server did not do what it was asked, or a client program failed.
 #[derive(Debug, Error)]
@@ -293,90 +278,6 @@ impl Source {
         Ok(child)
     }
 
-    /// Restores one section of a dumped structure here: "pre-data" or "post-data".
-    pub async fn restore_structure(&self, section: &str, from: &Path) -> Result<(), SourceError> {
-        let apart = match section {
-            "post-data" => self.foreign_keys().await?,
-            _ => BTreeMap::new(),
-        };
-        let mut list = self.command("pg_restore");
-        list.arg(format!("--section={section}"))
-            .arg("--list")
-            .arg(from);
-        list.stdout(Stdio::piped());
-        let listed = without(&self.finish("pg_restore", list).await?, &apart);
-        if !lists_nothing(&listed) {
-            self.restore_listed(section, from, &listed).await?;
-        }
-        let statements: Vec<&str> = apart.values().map(String::as_str).collect();
-        for some in statements.chunks(AT_ONCE) {
-            let mut command = self.psql(&self.local);
-            command.arg("-c").arg(some.join(" "));
-            self.finish("psql", command).await?;
-        }
-        Ok(())
-    }
-
-    async fn restore_listed(
-        &self,
-        section: &str,
-        from: &Path,
-        listed: &str,
-    ) -> Result<(), SourceError> {
-        let wanted = from.with_extension(format!("{section}.list"));
-        let written = std::fs::write(&wanted, listed);
-        written.map_err(|source| SourceError::Run {
-            program: wanted.clone(),
-            source,
-        })?;
-        let mut command = self.command("pg_restore");
-        let (jobs, memory) = index_builds();
-        let own = [
-            LOCK_TIMEOUT,
-            VIEWS_TOO,
-            ("maintenance_work_mem", memory.as_str()),
-            // A crash of this server starts the join over, so nothing waits for the disk.
-            ("synchronous_commit", "off"),
-        ];
-        let local = conninfo::with_settings(&self.local, &own);
-        command.args(["--exit-on-error", "--use-list"]).arg(&wanted);
-        if self.lacks_tablespaces().await? {
-            command.arg("--no-tablespaces");
-        }
-        // What comes before the rows is made one after the other anyhow.
-        if section == "post-data" {
-            command.arg(format!("--jobs={jobs}"));
-        }
-        command.arg(format!("--dbname={local}")).arg(from);
-        self.finish("pg_restore", command).await?;
-        let _ = std::fs::remove_file(&wanted);
-        Ok(())
-    }
-
-    /// Has the source a tablespace that is missing here? Then everything goes to the default one.
-    async fn lacks_tablespaces(&self) -> Result<bool, SourceError> {
-        let query = sql!("tablespaces").text;
-        let mut command = self.psql(&self.local);
-        command.args(["-c", query]).stdout(Stdio::piped());
-        let here = self.finish("psql", command).await?;
-        let here = String::from_utf8_lossy(&here);
-        let there = self.ask(query).await?;
-        Ok(there
-            .lines()
-            .any(|name| !here.lines().any(|own| own == name)))
-    }
-
-    /// Foreign keys that `pg_restore` is not to add, by their OIDs, and what adds them.
-    async fn foreign_keys(&self) -> Result<BTreeMap<String, String>, SourceError> {
-        let sql = sql!("source_foreign_keys" of columns);
-        let rows = self.connect(&[]).await?.query(sql.text).await?;
-        let pair = |row: &Vec<String>| match row.as_slice() {
-            [oid, statement] => Ok((oid.clone(), statement.clone())),
-            _ => Err(unexpected(row)),
-        };
-        rows.iter().map(pair).collect()
-    }
-
     /// Makes the source's roles here, with their passwords. Roles that exist stay as they are
     /// but for what the source says of them.
     pub async fn copy_roles(&self) -> Result<(), SourceError> {
@@ -551,34 +452,6 @@ pub(in crate::postgres) fn told(line: &str) -> Option<DecodedTransaction> {
         at: at.parse().ok()?,
         committed_us: committed.parse().ok(),
     })
-}
-
-/// The table of contents of a dump without our own event triggers, which belong to no schema and
-/// are here already, and without these constraints. A line begins "3347; 2606 16401 FK CONSTRAINT":
-/// the OIDs of pg_constraint and of the constraint follow its number.
-fn without(listed: &[u8], constraints: &BTreeMap<String, String>) -> String {
-    let text = String::from_utf8_lossy(listed);
-    let left_out = |line: &str| {
-        let mut words = line.split(' ').skip(1);
-        let is_constraint = words.next() == Some("2606");
-        let named = words
-            .next()
-            .is_some_and(|oid| constraints.contains_key(oid));
-        (is_constraint && named) || line.contains(" EVENT TRIGGER - pgaa_")
-    };
-    let mut kept = String::with_capacity(text.len());
-    for line in text.lines().filter(|line| !left_out(line)) {
-        kept.push_str(line);
-        kept.push('\n');
-    }
-    kept
-}
-
-/// Is a table of contents empty, but for its comments?
-fn lists_nothing(listed: &str) -> bool {
-    listed
-        .lines()
-        .all(|line| line.trim().is_empty() || line.starts_with(';'))
 }
 
 /// The name of a snapshot comes from the source; nothing but its own alphabet is let through.
