@@ -51,7 +51,7 @@ endif
 .PHONY: help test test-all packages scenario-packages module build releases format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test deb demo bench sim fuzz
 
 help:
-	@echo "make test         what every change has to pass: build, format, lints, tests, a dozen scenarios on real servers (root)"
+	@echo "make test         what every change has to pass: build, format, lints, tests, the essential scenarios on real servers (root)"
 	@echo "make test-all     all tests there are; PART=3/8 is the third of eight parts; it continues after an interruption"
 	@echo "make boot-test    whole machines with systemd and cloud-init, from one image to a mesh (root)"
 	@echo "make boot-soak    twenty such boots in a row"

@@ -486,7 +486,7 @@ pub enum SchemaCommand {
         #[command(flatten)]
         output: OutputArg,
     },
-    /// List what the schema has that can't be replicated, with what helps
+    /// List what the schema has that can't be replicated, with the remedies
     Check(OutputArg),
     /// Let this node change the schema without a member that is down, for ten minutes
     ///

@@ -200,7 +200,7 @@ const GENERAL: &[ConfigKey] = &[
         },
         Default::Integer(16),
         "16",
-        "How many nodes slots, senders and workers are sized for. A change restarts PostgreSQL.",
+        "How many nodes slots, senders and workers are sized for. A change needs `pgaa-agent node restart`.",
     ),
     key(
         "cluster.founding_wait_s",
@@ -232,7 +232,8 @@ const GENERAL: &[ConfigKey] = &[
         KeyKind::Text,
         Default::Text(""),
         "\"eu-west\"",
-        "Where this node stands, for people.",
+        "This node's site. Nodes of one site share a home (/home/site). backup.prefer_sites and \
+         backup.exclude_sites refer to it.",
     ),
     key(
         "node.replaces",
@@ -465,7 +466,7 @@ const GENERAL: &[ConfigKey] = &[
         KeyKind::Word(&["lan", "wan"]),
         Default::Text("lan"),
         "\"lan\"",
-        "How patient gossip is: within a site, or between sites.",
+        "Timeouts of gossip and failover: within a site, or between sites.",
     ),
     key(
         "durability.copies",

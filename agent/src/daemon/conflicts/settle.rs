@@ -293,7 +293,7 @@ async fn skip_if_allowed(
 
 fn tell_stuck(node: &Node, stuck: &Stuck) {
     let text = format!(
-        "changes of another node can't be applied: {}; for the transaction and what helps see pgaa-agent \
+        "changes of another node can't be applied: {}; for the transaction and the remedy see pgaa-agent \
          status",
         stuck.failure.message
     );
