@@ -27,6 +27,7 @@ pub mod observed;
 pub mod plan;
 pub mod policy;
 pub mod publish;
+pub mod reconcile;
 pub mod record;
 pub mod report;
 pub mod restore;

@@ -6,6 +6,7 @@ use crate::action::Action;
 use crate::beats;
 use crate::guard::Growth;
 use crate::ids::{DataEpoch, NodeId, pglogical_node_name};
+use crate::life::Stage;
 use crate::observed::{Observed, PostgresFacts, Reach};
 use crate::record::EdgeState;
 use crate::roster::Roster;
@@ -53,6 +54,8 @@ pub struct Memory {
     pub checkpointed: Option<Mono>,
     /// When the settings were last written because the disk had changed.
     pub settings_written: Option<Mono>,
+    /// The stage of this node at the last observation.
+    pub stage: Option<Stage>,
     /// Since when this node has been in its stage with a roster: bounds the founding.
     pub stage_since: Option<Mono>,
 }

@@ -4,6 +4,10 @@
 //! a tombstone covers its UUID for ever, and two rosters merge only when one's lineage continues
 //! the other's. [Two halves of a partition that forgot one another would otherwise both obey.]
 
+mod merge;
+
+pub use merge::RosterUpdate;
+
 use crate::history::History;
 use crate::ids::{ClusterId, DataEpoch, LineageId, Name, NodeId, Ordinal};
 use crate::membership::{KeyChange, MemberChange};
@@ -354,11 +358,11 @@ mod tests {
     use std::net::SocketAddr;
     use uuid::Uuid;
 
-    fn node(n: u128) -> NodeId {
+    pub(super) fn node(n: u128) -> NodeId {
         NodeId(Uuid::from_u128(n))
     }
 
-    fn link(n: u128) -> LineageId {
+    pub(super) fn link(n: u128) -> LineageId {
         LineageId(Uuid::from_u128(n))
     }
 
@@ -366,7 +370,7 @@ mod tests {
         Name::new(&format!("n{n}")).unwrap()
     }
 
-    fn record(n: u128, version: u64) -> NodeRecord {
+    pub(super) fn record(n: u128, version: u64) -> NodeRecord {
         let at: SocketAddr = format!("10.0.0.{n}:7432").parse().unwrap();
         NodeRecord {
             node: node(n),
@@ -404,7 +408,7 @@ mod tests {
         }
     }
 
-    fn tombstone(n: u128) -> Tombstone {
+    pub(super) fn tombstone(n: u128) -> Tombstone {
         Tombstone {
             name: name(n),
             epoch: DataEpoch(Uuid::from_u128(n)),
@@ -414,7 +418,7 @@ mod tests {
         }
     }
 
-    fn roster(records: &[(u128, u64)]) -> Roster {
+    pub(super) fn roster(records: &[(u128, u64)]) -> Roster {
         let member = |n: u128| FoundingMember {
             node: node(n),
             name: name(n),

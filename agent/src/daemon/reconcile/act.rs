@@ -16,27 +16,11 @@ use pgaa_core::action::Action;
 use pgaa_core::ids::{NodeId, pglogical_node_name};
 use pgaa_core::join::Forward;
 use pgaa_core::life::Stage;
+use pgaa_core::reconcile::PlanOutcome;
 use pgaa_core::rows::NamedBy;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
-
-/// What became of a plan.
-#[derive(Debug, Default)]
-pub struct PlanOutcome {
-    /// How many actions were carried out.
-    pub done: usize,
-    /// Subscriptions that were enabled or kicked: their workers should start now.
-    pub started: Vec<String>,
-    /// The first failure, for people.
-    pub failure: Option<String>,
-    /// Was something kicked?
-    pub kicked: Vec<String>,
-    /// For which subscribers were stale senders ended?
-    pub senders_ended: Vec<NodeId>,
-    /// What was done for the slot guard.
-    pub guarded: Vec<Action>,
-}
 
 /// The DSNs by which servers reach one another.
 pub type Dsns = BTreeMap<NodeId, String>;
@@ -96,14 +80,10 @@ fn side_by_side(a: &Action, b: &Action) -> bool {
 }
 
 fn note(node: &Node, action: &Action, outcome: &mut PlanOutcome) {
-    // It is wanted again at every look until the join is over, and tells its own story.
-    if matches!(
-        action,
-        Action::StartJoin | Action::StartResync | Action::CommitJoin
-    ) {
+    // The join task emits its own events.
+    if !outcome.note_done(action) {
         return;
     }
-    outcome.done += 1;
     if let Action::GiveUpSlot {
         subscriber,
         because,
@@ -111,39 +91,6 @@ fn note(node: &Node, action: &Action, outcome: &mut PlanOutcome) {
     } = action
     {
         gave_up(node, *subscriber, because);
-    }
-    match action {
-        Action::EnableSubscription { subscription, .. } => {
-            outcome.started.push(subscription.clone());
-        }
-        Action::KickSubscription { subscription, .. } => {
-            outcome.kicked.push(subscription.clone());
-        }
-        Action::EndStaleSender { subscriber, .. } => outcome.senders_ended.push(*subscriber),
-        Action::GiveUpSlot { .. } | Action::Checkpoint | Action::WriteSettings => {
-            outcome.guarded.push(action.clone());
-        }
-        Action::Prepare
-        | Action::RestartPostgres { .. }
-        | Action::AdmitMembers { .. }
-        | Action::DropSubscription { .. }
-        | Action::DropSlot { .. }
-        | Action::EnsureLocalNode
-        | Action::CreateSlot { .. }
-        | Action::CreateSubscription { .. }
-        | Action::RedirectSubscription { .. }
-        | Action::DisableSubscription { .. }
-        | Action::Quarantine { .. }
-        | Action::AddTable { .. }
-        | Action::DeclareReady
-        | Action::OpenGate
-        | Action::ShutGate
-        | Action::StartJoin
-        | Action::StartResync
-        | Action::CommitJoin
-        | Action::AnnounceLeaving { .. }
-        | Action::FinishLeaving
-        | Action::TakeOrdinal { .. } => {}
     }
     let severity = if action.destructive() {
         Severity::Warning

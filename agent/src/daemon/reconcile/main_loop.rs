@@ -20,11 +20,12 @@ use pgaa_core::check::check;
 use pgaa_core::clock::distrust::Distrust;
 use pgaa_core::home::HomeWord;
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::{Life, Stage};
+use pgaa_core::life::Life;
 use pgaa_core::memory::Memory;
 use pgaa_core::observed::{ApplyFailure, DiskFacts, Fact, Observed, PostgresFacts};
-use pgaa_core::plan::{Inputs, Plan, awaits_joiner, plan, state_of};
-use pgaa_core::publish::{Publication, PublishedFacts, Publisher, publish};
+use pgaa_core::plan::{Inputs, Plan, plan, state_of};
+use pgaa_core::publish::{PublishedFacts, Publisher};
+use pgaa_core::reconcile::{self, IDLE_INTERVAL, PlanOutcome};
 use pgaa_core::record::{JoinPhase, NodeRecord};
 use pgaa_core::report::report;
 use pgaa_core::roles;
@@ -39,16 +40,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two looks of a mesh at rest.
-const REST: Duration = Duration::from_millis(1000);
-
-/// Between two looks while something is under way that nothing else wakes the loop for.
-const BUSY: Duration = Duration::from_millis(50);
-
-/// Between two looks while a join does what there is to do, and wakes the loop when it has come
-/// further: for its progress alone.
-const JOINING: Duration = Duration::from_millis(250);
-
 /// Between two wakes of pglogical's manager.
 const WAKE_PERIOD: Duration = Duration::from_millis(10);
 
@@ -62,7 +53,6 @@ pub struct Reconciler {
     memory: Memory,
     inspector: Inspector,
     publisher: Publisher,
-    stage: Option<Stage>,
     state: Option<NodeState>,
     since: Wall,
     last_failure: Option<String>,
@@ -130,7 +120,6 @@ impl Reconciler {
             memory: Memory::default(),
             inspector: Inspector::default(),
             publisher,
-            stage: None,
             state: None,
             since,
             last_failure: None,
@@ -170,8 +159,8 @@ impl Reconciler {
 
     /// At rest all that is periodic turns together.
     async fn rest(&self, pause: Duration) {
-        if pause == REST {
-            self.node.clocks.pulse(REST).await;
+        if pause == IDLE_INTERVAL {
+            self.node.clocks.pulse(IDLE_INTERVAL).await;
         } else {
             sleep(pause).await;
         }
@@ -183,16 +172,10 @@ impl Reconciler {
         if self.upgrade(&look).await {
             look = self.look().await;
         }
-        self.note_stage(&look);
-        self.memory.note(&look.observed, look.now.mono);
-        if let Some(roster) = &look.roster {
-            self.memory
-                .note_roster(self.node.id(), roster, look.now.mono);
-        }
+        self.note_observation(&look);
         let node = Arc::clone(&self.node);
         let inputs = look.inputs(&node, &self.memory);
         let plan = plan(&inputs);
-        let awaits_joiner = awaits_joiner(&inputs);
         if plan.waiting.iter().any(|on| on.kind == "clock") {
             node.skew.request_measurement();
         }
@@ -205,30 +188,24 @@ impl Reconciler {
         if let Err(flaw) = check(&plan, &look.inputs(&node, &self.memory)) {
             error!("a plan was refused, please report this: {flaw}");
             node.event(EventKind::PlanRefused, flaw.to_string());
-            return REST;
+            return IDLE_INTERVAL;
         }
         self.carry_roles(&look).await;
         let outcome = self.carry_out(&plan, &look.dsns).await;
         self.note_outcome(&look, &outcome);
-        if !outcome.started.is_empty() {
-            self.start_workers(&outcome.started).await;
+        let started = enabled_subscriptions(&outcome.done);
+        if !started.is_empty() {
+            self.start_workers(&started).await;
         }
-        let settled = plan.actions.is_empty() && plan.waiting.is_empty();
         debug!(
             "a turn of {:?}: {} of {} actions done, {} waits",
             node.clocks.mono().since(look.now.mono),
-            outcome.done,
+            outcome.done.len(),
             plan.actions.len(),
             plan.waiting.len()
         );
-        match (settled, outcome.failure) {
-            (true, _) if awaits_joiner || takes_over => BUSY,
-            (true, _) => REST,
-            (false, Some(_)) => BUSY * 4,
-            (false, None) if outcome.done > 0 => Duration::ZERO,
-            (false, None) if copies(look.life.stage) => JOINING,
-            (false, None) => BUSY,
-        }
+        let inputs = look.inputs(&node, &self.memory);
+        reconcile::requeue_after(&inputs, &plan, &outcome, takes_over)
     }
 
     /// Takes the step of an upgrade that is due, and returns whether it has. A new agent may bring migrations and
@@ -282,19 +259,12 @@ impl Reconciler {
     /// Carries the plan out. pglogical's manager sleeps for up to a second, with its node locked,
     /// when it has looked too early for a worker that it started; enabling the next subscription
     /// would wait for that. So it is woken all the while.
-    async fn carry_out(&self, plan: &Plan, dsns: &Dsns) -> act::PlanOutcome {
-        let enabled = |action: &Action| {
-            let Action::EnableSubscription { subscription, .. } = action else {
-                return None;
-            };
-            Some(subscription.clone())
-        };
-        let names: Vec<String> = plan.actions.iter().filter_map(enabled).collect();
+    async fn carry_out(&self, plan: &Plan, dsns: &Dsns) -> PlanOutcome {
+        let names = enabled_subscriptions(&plan.actions);
         let acting = act::act(&self.node, &plan.actions, dsns);
         if names.is_empty() {
             return acting.await;
         }
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let waking = async {
             loop {
                 sleep(WAKE_PERIOD).await;
@@ -304,7 +274,7 @@ impl Reconciler {
         };
         tokio::select! {
             outcome = acting => outcome,
-            () = waking => act::PlanOutcome::default(),
+            () = waking => PlanOutcome::default(),
         }
     }
 
@@ -342,29 +312,24 @@ impl Reconciler {
         }
     }
 
-    fn note_stage(&mut self, look: &Look) {
-        if self.stage != Some(look.life.stage) {
-            self.stage = Some(look.life.stage);
-            self.memory.stage_since = Some(look.now.mono);
-        }
+    fn note_observation(&mut self, look: &Look) {
+        reconcile::note_observation(
+            &mut self.memory,
+            self.node.id(),
+            look.life.stage,
+            look.roster.as_ref(),
+            &look.observed,
+            look.now.mono,
+        );
         let forming = heartbeat::forming(&self.node, look.life.stage);
         self.node
             .server
             .update_forming(|was| std::mem::replace(was, forming) != forming);
     }
 
-    fn note_outcome(&mut self, look: &Look, outcome: &act::PlanOutcome) {
+    fn note_outcome(&mut self, look: &Look, outcome: &PlanOutcome) {
         let now = self.node.clocks.mono();
-        for subscription in &outcome.kicked {
-            self.memory.note_kick(subscription, now);
-        }
-        for subscriber in &outcome.senders_ended {
-            self.memory
-                .note_sender_ended(*subscriber, look.roster.as_ref(), now);
-        }
-        for action in &outcome.guarded {
-            self.memory.note_guarded(action, now);
-        }
+        reconcile::note_outcome(&mut self.memory, outcome, look.roster.as_ref(), now);
         if outcome.failure != self.last_failure {
             if let Some(failure) = &outcome.failure {
                 warn!("{failure}");
@@ -375,14 +340,8 @@ impl Reconciler {
 
     /// pglogical's manager sleeps a second between two workers; it is woken until every
     /// subscription that was just enabled has one.
-    async fn start_workers(&self, subscriptions: &[String]) {
-        let names: Vec<&str> = subscriptions.iter().map(String::as_str).collect();
-        match self
-            .node
-            .postgres
-            .start_workers(&names, WORKERS_START)
-            .await
-        {
+    async fn start_workers(&self, names: &[&str]) {
+        match self.node.postgres.start_workers(names, WORKERS_START).await {
             Ok(missing) if missing.is_empty() => {}
             Ok(missing) => debug!("no apply worker yet for {}", missing.join(", ")),
             Err(error) => debug!("pglogical's manager could not be woken: {error}"),
@@ -392,7 +351,6 @@ impl Reconciler {
     fn publish(&mut self, look: &Look, home: HomeWord) {
         let node = &self.node;
         self.publisher.generation = node.identity.generation();
-        let previous = look.roster.as_ref().and_then(|r| r.records.get(&node.id()));
         let seen = PublishedFacts {
             now: look.now,
             endpoints: node.endpoints(),
@@ -402,22 +360,19 @@ impl Reconciler {
             copied_percent: join::progress(node).and_then(|copy| copy.percent().try_into().ok()),
         };
         let inputs = look.inputs(node, &self.memory);
-        let publication = publish(&self.publisher, &inputs, seen, previous);
-        let (mut record, matters): (NodeRecord, bool) = match publication {
-            Some(Publication::Changed(record)) => (record, true),
-            Some(Publication::Refreshed(record)) => (record, false),
-            Some(Publication::Unchanged) | None => return,
+        let Some(update) = reconcile::record_update(&self.publisher, &inputs, seen) else {
+            return;
         };
-        let vouched = look.roster.as_ref().and_then(|r| r.history.vouched);
-        let known = previous.map(|record| record.version);
-        match next_version(node, known.max(vouched.map(|vouched| vouched.version))) {
+        match next_version(node, update.version_floor) {
             Ok(version) => {
-                record.version = version;
+                let record = NodeRecord {
+                    version,
+                    ..update.record
+                };
                 let heartbeat = record.heartbeat;
-                node.knowledge.publish(record, matters, look.now.mono);
-                let claims = |word: &HomeWord| (word.mesh, word.site);
-                // A claim that a restart forgets would move the home for nothing.
-                if previous.map(|record| claims(&record.home)) != Some(claims(&home))
+                node.knowledge
+                    .publish(record, update.announce, look.now.mono);
+                if update.persist
                     && let Err(error) = node.knowledge.store_roster()
                 {
                     warn!("the roster could not be stored: {error}");
@@ -464,20 +419,20 @@ impl Reconciler {
     }
 }
 
-/// Is it the join that goes on now, and not the loop?
-fn copies(stage: Stage) -> bool {
-    match stage {
-        Stage::Joining(phase) => phase < JoinPhase::Linking,
-        Stage::Resyncing => true,
-        Stage::Single | Stage::Founding | Stage::Ready | Stage::Leaving | Stage::Left => false,
-    }
+/// The names of the subscriptions that `actions` enable.
+fn enabled_subscriptions(actions: &[Action]) -> Vec<&str> {
+    let names = actions.iter().filter_map(|action| {
+        let Action::EnableSubscription { subscription, .. } = action else {
+            return None;
+        };
+        Some(subscription.as_str())
+    });
+    names.collect()
 }
 
 /// The next version of our own record: above every one that was ever sent.
-fn next_version(node: &Node, known: Option<u64>) -> Result<u64, DurableError> {
-    if let Some(known) = known {
-        node.identity.raise_record_version(known)?;
-    }
+fn next_version(node: &Node, floor: u64) -> Result<u64, DurableError> {
+    node.identity.raise_record_version(floor)?;
     node.identity.next_record_version()
 }
 

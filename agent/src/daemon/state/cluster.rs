@@ -9,7 +9,6 @@ use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::ids::NodeId;
 use pgaa_core::life::{Life, Stage};
 use pgaa_core::observed::{Fact, Reach};
-use pgaa_core::publish::says_the_same;
 use pgaa_core::record::NodeRecord;
 use pgaa_core::roster::{MergeOutcome, MergeRefused, Roster};
 use pgaa_core::tables::Catalog;
@@ -163,70 +162,35 @@ impl Knowledge {
         Ok(())
     }
 
-    /// Joins another roster into ours. Only what can't be learned again from its owner is
-    /// stored at once: members that are new, and tombstones.
+    /// Merges a peer's roster into ours, and performs the side effects that the merge asks for.
     pub fn merge(&self, other: &Roster, now: Now) -> Result<MergeOutcome, LearnError> {
         let mut known = self.lock();
-        let Some(mut roster) = known.roster.clone() else {
+        let Some(roster) = &known.roster else {
             return Err(LearnError::NoCluster);
         };
-        let before: BTreeSet<NodeId> = roster.records.keys().copied().collect();
-        let mut other = other.clone();
-        // Nobody but this node speaks for this node; but others are witnesses of what it was.
-        let own = other.records.remove(&self.me);
-        let vouched = own.is_some_and(|record| roster.history.vouch(&record));
-        let before_history = roster.history.rolled_back.len();
-        let merged = match roster.merge(&other) {
-            Ok(merged) => merged,
+        let update = match roster.merge_from_peer(self.me, other, &known.catalogs) {
+            Ok(Some(update)) => update,
+            Ok(None) => return Ok(MergeOutcome::default()),
             Err(refused) => {
                 known.parted = Some(refused.to_string());
                 return Err(refused.into());
             }
         };
-        if merged.is_empty() && !vouched {
-            return Ok(merged);
+        if update.persist {
+            self.store.set_roster(&update.roster)?;
         }
-        let newcomers = merged.updated.iter().any(|node| !before.contains(node));
-        let history = vouched || roster.history.rolled_back.len() != before_history;
-        let news = history
-            || !merged.removed.is_empty()
-            || merged.updated.iter().any(|node| {
-                let old = known.roster.as_ref().and_then(|r| r.records.get(node));
-                match (old, roster.records.get(node)) {
-                    (Some(old), Some(new)) => !says_the_same(old, new),
-                    _ => true,
-                }
-            });
-        // Whose tables have changed and aren't known is asked at once: a record may come by way
-        // of its owner's call, and the next own exchange with that node is a matter of chance.
-        let own = roster.records.get(&self.me).map(|record| record.catalog);
-        let tables_unknown = merged.updated.iter().any(|node| {
-            let old = known.roster.as_ref().and_then(|r| r.records.get(node));
-            roster.records.get(node).is_some_and(|new| {
-                old.is_none_or(|old| old.catalog != new.catalog)
-                    && own != Some(new.catalog)
-                    && known
-                        .catalogs
-                        .get(node)
-                        .is_none_or(|catalog| catalog.digest != new.catalog)
-            })
-        });
-        if newcomers || history || !merged.removed.is_empty() {
-            self.store.set_roster(&roster)?;
-        }
-        for node in &merged.updated {
+        for node in &update.outcome.updated {
             known.arrived.insert(*node, now.mono);
         }
-        known.roster = Some(roster);
+        known.roster = Some(update.roster);
         drop(known);
-        if tables_unknown {
+        if update.fetch_catalogs {
             self.record_changed.notify_one();
         }
-        // Numbers that were only refreshed can wait for the next look.
-        if news {
+        if update.replan {
             self.changed.notify_one();
         }
-        Ok(merged)
+        Ok(update.outcome)
     }
 
     /// Publishes this node's own record. `matters` says whether others should hear of it now.

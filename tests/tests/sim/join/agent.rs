@@ -10,10 +10,11 @@ use pgaa_core::join::{Forward, Lease};
 use pgaa_core::life::{Life, Stage};
 use pgaa_core::memory::Memory;
 use pgaa_core::observed::{Fact, Observed, Reach};
-use pgaa_core::plan::{Inputs, Plan, awaits_joiner, plan};
+use pgaa_core::plan::{Inputs, Plan, plan};
 use pgaa_core::policy::{ConflictResolution, FoundingSet, Policy};
-use pgaa_core::publish::{Publication, PublishedFacts, Publisher, publish};
-use pgaa_core::record::{Endpoints, NodeRecord};
+use pgaa_core::publish::{PublishedFacts, Publisher};
+use pgaa_core::reconcile::{self, IDLE_INTERVAL, PlanOutcome, RecordUpdate};
+use pgaa_core::record::Endpoints;
 use pgaa_core::roster::Roster;
 use pgaa_core::state::NodeState;
 use pgaa_core::tables::Catalog;
@@ -24,10 +25,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pauses of the loop, ms: after something was done, while something is waited for, at rest.
-const SOON: u64 = 10;
-const BUSY: u64 = 250;
-const REST: u64 = 1_000;
+/// From an event until the reconciler that it wakes has observed the server, ms.
+const WAKE_LATENCY: u64 = 10;
+/// The shortest round, ms, so that virtual time advances when the reconciler does not pause.
+const ROUND_MIN: u64 = 1;
 /// How long a round takes that takes long, ms: a look at a server that is busy.
 const SLOW: (u64, u64) = (500, 3_000);
 /// Between two heartbeats, ms.
@@ -56,8 +57,6 @@ pub struct Agent {
     pub lease: Lease,
     pub births: Births,
     pub memory: Memory,
-    /// The stage that it has seen last.
-    pub stage: Option<Stage>,
     /// Until when a step runs, and the lease can't change hands.
     pub busy_until: u64,
     /// The plan has said that every edge is alive.
@@ -130,7 +129,7 @@ pub fn policy() -> Policy {
 impl World {
     /// Has the loop of an agent run within a moment.
     pub fn tick_soon(&mut self, node: usize) {
-        self.tick_at(node, self.now + SOON);
+        self.tick_at(node, self.now + WAKE_LATENCY);
     }
 
     fn tick_at(&mut self, node: usize, at: u64) {
@@ -168,7 +167,8 @@ impl World {
             self.nodes[node].agent.tells_at = self.now + TELL;
             self.tell(node);
         }
-        let mut pause = self.reconcile(node);
+        let pause = self.reconcile(node).as_millis();
+        let mut pause = u64::try_from(pause).unwrap().max(ROUND_MIN);
         if self.slow(self.story.slow_rounds) {
             self.count("slow rounds");
             pause = self.rng.random_range(SLOW.0..=SLOW.1);
@@ -217,33 +217,26 @@ impl World {
         }
     }
 
-    /// Everything another node knows arrives.
+    /// Merges a peer's roster. This model stores every roster and has no catalogs to fetch.
     pub fn merge(&mut self, node: usize, theirs: &Roster) {
-        if !self.nodes[node].agent.up {
-            return;
-        }
-        let Some(roster) = &mut self.nodes[node].agent.roster else {
+        let (me, agent) = (self.nodes[node].id, &mut self.nodes[node].agent);
+        let Some(roster) = agent.roster.as_mut().filter(|_| agent.up) else {
             return;
         };
-        match roster.merge(theirs) {
-            Ok(merged) if merged.is_empty() => {}
-            Ok(_) => self.tick_soon(node),
+        match roster.merge_from_peer(me, theirs, &BTreeMap::new()) {
+            Ok(None) => {}
+            Ok(Some(update)) => {
+                *roster = update.roster;
+                if update.replan {
+                    self.tick_soon(node);
+                }
+            }
             Err(refused) => self.accuse(format!("{node} merges nothing: {refused}")),
         }
     }
 
-    pub fn hear(&mut self, node: usize, record: &NodeRecord) {
-        if !self.nodes[node].agent.up {
-            return;
-        }
-        let roster = self.nodes[node].agent.roster.as_mut();
-        if roster.is_some_and(|roster| roster.learn(record)) {
-            self.tick_soon(node);
-        }
-    }
-
     /// Observe, plan, publish, check, act. Returns how long to rest.
-    fn reconcile(&mut self, node: usize) -> u64 {
+    fn reconcile(&mut self, node: usize) -> Duration {
         let now = Mono(self.now);
         let observed = Observed {
             postgres: self.look(node),
@@ -257,15 +250,18 @@ impl World {
         let id = self.nodes[node].id;
         let agent = &mut self.nodes[node].agent;
         let Some(roster) = agent.roster.clone() else {
-            return REST;
+            return IDLE_INTERVAL;
         };
-        if agent.stage != Some(agent.life.stage) {
-            agent.stage = Some(agent.life.stage);
-            agent.memory.stage_since = Some(now);
-        }
-        agent.memory.note(&observed, now);
-        agent.memory.note_roster(id, &roster, now);
-        let (life, memory) = (agent.life.clone(), std::mem::take(&mut agent.memory));
+        let life = agent.life.clone();
+        reconcile::note_observation(
+            &mut agent.memory,
+            id,
+            life.stage,
+            Some(&roster),
+            &observed,
+            now,
+        );
+        let memory = agent.memory.clone();
         let (catalogs, dsns) = (catalogs(id, &roster), self.dsns());
         let policy = policy();
         let inputs = Inputs {
@@ -280,21 +276,19 @@ impl World {
             dsns: &dsns,
         };
         let made = plan(&inputs);
-        let awaits_joiner = awaits_joiner(&inputs);
         if let Err(flaw) = check(&made, &inputs) {
             self.accuse(format!("{node}: {flaw}"));
         }
-        let publication = self.publication(node, &inputs);
-        self.nodes[node].agent.memory = memory;
-        if let Some(heartbeat) = self.publish(node, publication) {
+        if let Some(update) = self.record_update(node, &inputs) {
             let memory = &mut self.nodes[node].agent.memory;
-            memory.note_published(heartbeat, &observed);
+            memory.note_published(update.record.heartbeat, &observed);
+            self.publish(node, update);
         }
         self.no_gap_is_called_replicating(node);
-        match self.act(node, &made) {
-            REST if awaits_joiner => BUSY,
-            pause => pause,
-        }
+        let outcome = self.act(node, &made);
+        let memory = &mut self.nodes[node].agent.memory;
+        reconcile::note_outcome(memory, &outcome, Some(&roster), now);
+        reconcile::requeue_after(&inputs, &made, &outcome, false)
     }
 
     fn dsns(&self) -> BTreeMap<NodeId, String> {
@@ -303,7 +297,7 @@ impl World {
             .collect()
     }
 
-    fn publication(&self, node: usize, inputs: &Inputs<'_>) -> Option<Publication> {
+    fn record_update(&self, node: usize, inputs: &Inputs<'_>) -> Option<RecordUpdate> {
         let publisher = Publisher {
             node: inputs.me,
             name: name(node),
@@ -324,65 +318,49 @@ impl World {
             compares_lost: false,
             copied_percent: None,
         };
-        let roster = inputs.roster;
-        let previous = roster.and_then(|roster| roster.records.get(&inputs.me));
-        publish(&publisher, inputs, seen, previous)
+        reconcile::record_update(&publisher, inputs, seen)
     }
 
-    /// Returns the heartbeat in the record that was published.
-    fn publish(&mut self, node: usize, publication: Option<Publication>) -> Option<u64> {
-        let (mut record, matters) = match publication {
-            Some(Publication::Changed(record)) => (record, true),
-            Some(Publication::Refreshed(record)) => (record, false),
-            Some(Publication::Unchanged) | None => return None,
-        };
-        let heartbeat = record.heartbeat;
+    fn publish(&mut self, node: usize, update: RecordUpdate) {
         let agent = &mut self.nodes[node].agent;
-        agent.version = agent.version.max(record.version) + 1;
+        let Some(roster) = &mut agent.roster else {
+            return;
+        };
+        let mut record = update.record;
+        agent.version = agent.version.max(update.version_floor) + 1;
         record.version = agent.version;
-        if let Some(roster) = &mut agent.roster {
-            roster.learn(&record);
+        roster.learn(&record);
+        if !update.announce {
+            return;
         }
-        if !matters {
-            return Some(heartbeat);
-        }
-        let record = Arc::new(record);
+        let mut offer = roster.clone();
+        offer.records.retain(|id, _| *id == record.node);
+        let offer = Arc::new(offer);
         for other in 0..self.nodes.len() {
             if other != node && self.answers(node, other) {
-                let record = Arc::clone(&record);
-                let heard = Event::Heard {
+                let told = Event::Told {
                     node: other,
-                    record,
+                    roster: Arc::clone(&offer),
                 };
-                self.within(SPREAD, heard);
+                self.within(SPREAD, told);
             }
         }
-        Some(heartbeat)
     }
 
     /// Carries out a plan, up to the first failure.
-    fn act(&mut self, node: usize, plan: &Plan) -> u64 {
-        let mut done = 0;
+    fn act(&mut self, node: usize, plan: &Plan) -> PlanOutcome {
+        let mut outcome = PlanOutcome::default();
         for action in &plan.actions {
-            let quiet = matches!(
-                action,
-                Action::StartJoin | Action::StartResync | Action::CommitJoin
-            );
-            if !quiet {
-                self.note(|| format!("{node} acts: {action}"));
-            }
-            let outcome = self.one(node, action);
-            if let Err(why) = outcome {
-                self.note(|| format!("{node} fails: {why}"));
+            if let Err(why) = self.one(node, action) {
+                self.note(|| format!("{node} fails to {action}: {why}"));
+                outcome.failure = Some(why);
                 break;
             }
-            done += u32::from(!quiet);
+            if outcome.note_done(action) {
+                self.note(|| format!("{node} acts: {action}"));
+            }
         }
-        match (plan.actions.is_empty() && plan.waiting.is_empty(), done) {
-            (true, _) => REST,
-            (false, 0) => BUSY,
-            (false, _) => SOON,
-        }
+        outcome
     }
 
     fn one(&mut self, node: usize, action: &Action) -> Result<(), String> {
@@ -412,21 +390,11 @@ impl World {
             Action::EnableSubscription { provider, .. } => {
                 self.enable(node, number(self, provider), true);
             }
-            Action::KickSubscription {
-                provider,
-                subscription,
-                ..
-            } => {
-                let now = Mono(self.now);
-                self.nodes[node].agent.memory.note_kick(subscription, now);
+            Action::KickSubscription { provider, .. } => {
                 self.restart_worker(node, number(self, provider), true);
             }
             Action::EndStaleSender { subscriber, .. } => {
                 self.cast_off(node, number(self, subscriber));
-                let now = Mono(self.now);
-                let agent = &mut self.nodes[node].agent;
-                let roster = agent.roster.as_ref();
-                agent.memory.note_sender_ended(*subscriber, roster, now);
             }
             Action::OpenGate => self.nodes[node].server.gate_open = true,
             Action::ShutGate => self.nodes[node].server.gate_open = false,

@@ -320,7 +320,6 @@ impl World {
                 provider,
                 connection,
             } => self.notice((subscriber, provider), connection),
-            Event::Heard { node, record } => self.hear(node, &record),
             Event::Told { node, roster } => self.merge(node, &roster),
             Event::Flush { node } => self.flush(node),
             Event::Write { node } => self.load(node),

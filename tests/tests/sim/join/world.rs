@@ -7,7 +7,6 @@ use super::story::Story;
 use super::wire::Wires;
 use crate::seeds::Tally;
 use pgaa_core::ids::{DataEpoch, NodeId, pglogical_node_name, subscription_name};
-use pgaa_core::record::NodeRecord;
 use pgaa_core::roster::Roster;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -48,12 +47,7 @@ pub enum Event {
         provider: usize,
         connection: u64,
     },
-    /// A node's record arrives.
-    Heard {
-        node: usize,
-        record: Arc<NodeRecord>,
-    },
-    /// Everything a node knows arrives.
+    /// A peer's roster arrives, with all records or only the peer's own.
     Told { node: usize, roster: Arc<Roster> },
     /// What was applied is put on disk.
     Flush { node: usize },

@@ -286,11 +286,19 @@ impl Machine {
         }
     }
 
-    fn merge(&mut self, turn: Now<'_, '_>, mut theirs: Roster) -> bool {
-        theirs.records.remove(&id(turn.machine));
-        let merged = self.disk.roster.merge(&theirs);
-        turn.persist(self.disk.clone());
-        merged.is_ok()
+    /// Returns false if the peer's roster is refused.
+    fn merge(&mut self, turn: Now<'_, '_>, theirs: &Roster) -> bool {
+        let (me, ours) = (id(turn.machine), &self.disk.roster);
+        let Ok(update) = ours.merge_from_peer(me, theirs, &BTreeMap::new()) else {
+            return false;
+        };
+        if let Some(update) = update {
+            self.disk.roster = update.roster;
+            if update.persist {
+                turn.persist(self.disk.clone());
+            }
+        }
+        true
     }
 
     fn go(&mut self, turn: Now<'_, '_>) {
@@ -461,14 +469,14 @@ impl Program for Machine {
             Message::Exchange(roster) => {
                 let longer = self.disk.roster.lineage.len() > roster.lineage.len();
                 let news = roster.versions() != self.disk.roster.versions();
-                self.merge(turn, roster);
+                self.merge(turn, &roster);
                 if longer || news {
                     let answer = Message::Exchanged(self.disk.roster.clone());
                     turn.send(from, answer);
                 }
             }
             Message::Exchanged(roster) => {
-                self.merge(turn, roster);
+                self.merge(turn, &roster);
             }
             Message::Lease(join) => turn.send(from, Message::Leased(join)),
             Message::Leased(join) if join == self.join => {
@@ -481,7 +489,7 @@ impl Program for Machine {
             }
             Message::Told(join, roster) => {
                 let told = roster.lineage.last().copied();
-                if self.merge(turn, roster) && join == self.join {
+                if self.merge(turn, &roster) && join == self.join {
                     turn.send(from, Message::Heard(join, told));
                 }
             }

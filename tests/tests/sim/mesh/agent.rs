@@ -18,8 +18,9 @@ use pgaa_core::memory::Memory;
 use pgaa_core::observed::{Fact, Observed, Reach};
 use pgaa_core::plan::{Inputs, Plan, plan};
 use pgaa_core::policy::Policy;
-use pgaa_core::publish::{Publication, PublishedFacts, Publisher, publish};
-use pgaa_core::record::{Endpoints, NodeRecord};
+use pgaa_core::publish::{PublishedFacts, Publisher};
+use pgaa_core::reconcile::{self, RecordUpdate};
+use pgaa_core::record::Endpoints;
 use pgaa_core::roster::Roster;
 use pgaa_core::state::NodeState;
 use pgaa_core::tables::Catalog;
@@ -32,9 +33,8 @@ use std::time::Duration;
 
 const FOUNDING_TICK: Duration = Duration::from_millis(200);
 const FOUNDING_TICK_OF_A_MEMBER: Duration = Duration::from_secs(5);
-const REST: Duration = Duration::from_secs(1);
-const BUSY: Duration = Duration::from_millis(100);
-pub(super) const SOON: Duration = Duration::from_millis(10);
+/// From an event until the reconciler that it wakes has observed the server.
+const WAKE_LATENCY: Duration = Duration::from_millis(10);
 const BEAT: Duration = Duration::from_secs(1);
 const BEAT_FORMING: Duration = Duration::from_millis(200);
 const EXCHANGE_PERIOD: Duration = Duration::from_secs(5);
@@ -124,7 +124,6 @@ pub struct Agent {
     pub(super) answered: BTreeMap<NodeId, Mono>,
     pub(super) asked: Vec<(FoundingQuestion, Option<Mono>)>,
     pub(super) enrolled_at: Option<Mono>,
-    pub(super) stage: Option<Stage>,
     pub(super) local: DataHeld,
     pub(super) due: Due,
     pub(super) wake_at: Option<Mono>,
@@ -190,7 +189,7 @@ impl Agent {
     }
 
     pub(super) fn wake_loop(&mut self, now: Mono) {
-        self.due.reconcile = self.due.reconcile.min(now.plus(SOON));
+        self.due.reconcile = self.due.reconcile.min(now.plus(WAKE_LATENCY));
     }
 
     pub fn reach(&self, now: Mono) -> BTreeMap<NodeId, Reach> {
@@ -232,26 +231,28 @@ impl Agent {
             stuck: BTreeMap::new(),
             settled: Some(turn.now),
         };
-        if self.stage != Some(self.disk.life.stage) {
-            self.stage = Some(self.disk.life.stage);
-            self.memory.stage_since = Some(turn.now);
-        }
-        self.memory.note(&observed, turn.now);
-        if let Some(roster) = &self.roster {
-            self.memory
-                .note_roster(self.disk.setup.node, roster, turn.now);
-        }
+        let (disk, roster) = (self.disk.clone(), self.roster.clone());
+        let (me, roster) = (self.id(), roster.as_ref());
+        // The inputs borrow it while the agent changes.
+        let mut memory = std::mem::take(&mut self.memory);
+        reconcile::note_observation(
+            &mut memory,
+            me,
+            disk.life.stage,
+            roster,
+            &observed,
+            turn.now,
+        );
         let catalogs = self.catalogs();
         let dsns = self.dsns(turn.address);
-        let disk = self.disk.clone();
         let inputs = Inputs {
             now: turn.now,
-            me: disk.setup.node,
+            me,
             policy: &disk.setup.policy,
             life: &disk.life,
-            roster: self.roster.as_ref(),
+            roster,
             observed: &observed,
-            memory: &self.memory,
+            memory: &memory,
             catalogs: &catalogs,
             dsns: &dsns,
         };
@@ -261,35 +262,22 @@ impl Agent {
                 .wrong
                 .get_or_insert(format!("{}: {flaw}", disk.setup.name));
         }
-        let publication = self.publication(turn, &inputs);
+        let update = self.record_update(turn, &inputs);
         if self.plan.actions != made.actions {
             let actions: Vec<String> = made.actions.iter().map(Action::to_string).collect();
             turn.note(|| format!("plans {}", actions.join(", ")));
         }
         self.plan = made;
         self.has_planned = true;
-        if let Some(heartbeat) = self.publish(turn, publication) {
-            self.memory.note_published(heartbeat, &observed);
-        }
+        let published = update.and_then(|update| self.publish(turn, update));
         let outcome = act(self, turn, &dsns);
-        for subscription in outcome.kicked {
-            self.memory.note_kick(&subscription, turn.now);
+        let pause = reconcile::requeue_after(&inputs, &self.plan, &outcome, false);
+        if let Some(heartbeat) = published {
+            memory.note_published(heartbeat, &observed);
         }
-        for action in &outcome.guarded {
-            self.memory.note_guarded(action, turn.now);
-        }
-        for node in outcome.senders_ended {
-            self.memory
-                .note_sender_ended(node, self.roster.as_ref(), turn.now);
-        }
-        match (
-            self.plan.actions.is_empty() && self.plan.waiting.is_empty(),
-            outcome.done,
-        ) {
-            (true, _) => REST,
-            (false, 0) => BUSY,
-            (false, _) => SOON,
-        }
+        reconcile::note_outcome(&mut memory, &outcome, roster, turn.now);
+        self.memory = memory;
+        pause
     }
 
     pub(super) fn catalogs(&self) -> BTreeMap<NodeId, Fact<Catalog>> {
@@ -319,11 +307,7 @@ impl Agent {
         dsns
     }
 
-    pub(super) fn publication(
-        &self,
-        turn: &Turn<'_, Agent>,
-        inputs: &Inputs<'_>,
-    ) -> Option<Publication> {
+    fn record_update(&self, turn: &Turn<'_, Agent>, inputs: &Inputs<'_>) -> Option<RecordUpdate> {
         let publisher = Publisher {
             node: self.id(),
             name: self.disk.setup.name.clone(),
@@ -344,32 +328,22 @@ impl Agent {
             compares_lost: false,
             copied_percent: None,
         };
-        let previous = self.roster.as_ref().and_then(|r| r.records.get(&self.id()));
-        publish(&publisher, inputs, seen, previous)
+        reconcile::record_update(&publisher, inputs, seen)
     }
 
     /// Returns the heartbeat in the record that was published.
-    pub(super) fn publish(
-        &mut self,
-        turn: &mut Turn<'_, Agent>,
-        publication: Option<Publication>,
-    ) -> Option<u64> {
-        let (mut record, matters): (NodeRecord, bool) = match publication {
-            Some(Publication::Changed(record)) => (record, true),
-            Some(Publication::Refreshed(record)) => (record, false),
-            Some(Publication::Unchanged) | None => return None,
-        };
+    fn publish(&mut self, turn: &mut Turn<'_, Agent>, update: RecordUpdate) -> Option<u64> {
+        let roster = self.roster.as_mut()?;
+        let mut record = update.record;
         let heartbeat = record.heartbeat;
-        self.roster.as_ref()?;
-        let vouched = self.roster.iter().filter_map(|r| r.history.vouched);
-        let known = vouched.map(|vouched| vouched.version).max().unwrap_or(0);
-        self.disk.version = self.disk.version.max(record.version).max(known) + 1;
+        self.disk.version = self.disk.version.max(update.version_floor) + 1;
         record.version = self.disk.version;
-        self.persist(turn);
-        if let Some(roster) = &mut self.roster {
-            roster.learn(&record);
+        roster.learn(&record);
+        if update.persist {
+            self.disk.roster = Some(Rc::new(roster.clone()));
         }
-        if !matters {
+        self.persist(turn);
+        if !update.announce {
             return Some(heartbeat);
         }
         if let Some(engine) = &mut self.engine {
@@ -516,7 +490,6 @@ impl Program for Agent {
             answered: BTreeMap::new(),
             asked: Vec::new(),
             enrolled_at: None,
-            stage: None,
             local: DataHeld::Unknown,
             due,
             wake_at: None,

@@ -6,21 +6,13 @@ use crate::world::Turn;
 use pgaa_core::action::Action;
 use pgaa_core::ids::{NodeId, pglogical_node_name, subscription_name};
 use pgaa_core::life::Stage;
+use pgaa_core::reconcile::PlanOutcome;
 use pgaa_core::record::JoinPhase;
 use rand::RngExt;
 use std::collections::BTreeMap;
 
 /// How often a statement fails for a reason of its own: a lock, a time-out, a lost session.
 const STATEMENT_FAILS: f64 = 0.03;
-
-/// What became of a plan.
-#[derive(Debug, Default)]
-pub struct Outcome {
-    pub done: usize,
-    pub kicked: Vec<String>,
-    pub senders_ended: Vec<NodeId>,
-    pub guarded: Vec<Action>,
-}
 
 /// What one action did.
 enum Deed {
@@ -35,20 +27,28 @@ pub fn act(
     agent: &mut Agent,
     turn: &mut Turn<'_, Agent>,
     dsns: &BTreeMap<NodeId, String>,
-) -> Outcome {
-    let mut outcome = Outcome::default();
+) -> PlanOutcome {
+    let mut outcome = PlanOutcome::default();
     for action in agent.plan.actions.clone() {
-        if turn.shared.rough && turn.rng.random_bool(STATEMENT_FAILS) {
-            break;
-        }
-        turn.shared.acts += 1;
-        match one(agent, turn, dsns, &action, &mut outcome) {
-            Deed::Done => outcome.done += 1,
+        let result = if turn.shared.rough && turn.rng.random_bool(STATEMENT_FAILS) {
+            Deed::Failed
+        } else {
+            turn.shared.acts += 1;
+            one(agent, turn, dsns, &action)
+        };
+        match result {
+            Deed::Done => {
+                outcome.note_done(&action);
+            }
             Deed::Changed => {
-                outcome.done += 1;
+                outcome.note_done(&action);
+                agent.wake_loop(turn.now);
                 break;
             }
-            Deed::Failed => break,
+            Deed::Failed => {
+                outcome.failure = Some(action.to_string());
+                break;
+            }
         }
     }
     outcome
@@ -59,7 +59,6 @@ fn one(
     turn: &mut Turn<'_, Agent>,
     dsns: &BTreeMap<NodeId, String>,
     action: &Action,
-    outcome: &mut Outcome,
 ) -> Deed {
     let (machine, now) = (turn.machine, turn.now);
     let me = agent.id();
@@ -77,14 +76,8 @@ fn one(
         }
         Action::GiveUpSlot {
             slot, subscriber, ..
-        } => {
-            servers.give_up(machine, slot, *subscriber);
-            outcome.guarded.push(action.clone());
-        }
-        Action::Checkpoint => {
-            servers.checkpoint(machine);
-            outcome.guarded.push(action.clone());
-        }
+        } => servers.give_up(machine, slot, *subscriber),
+        Action::Checkpoint => servers.checkpoint(machine),
         Action::EnsureLocalNode => {
             let name = pglogical_node_name(me, agent.disk.setup.epoch);
             servers.ensure_local_node(machine, name, turn.address.to_string());
@@ -129,12 +122,10 @@ fn one(
         Action::KickSubscription { subscription, .. } => {
             turn.shared.kicks += 1;
             servers.restart_worker(machine, subscription, now, turn.links);
-            outcome.kicked.push(subscription.clone());
         }
-        Action::EndStaleSender { subscriber, slot } => {
+        Action::EndStaleSender { slot, .. } => {
             turn.shared.stale_senders += 1;
             servers.end_sender(machine, slot);
-            outcome.senders_ended.push(*subscriber);
         }
         Action::AddTable { .. } => servers.add_table(machine),
         Action::OpenGate => servers.all[machine].gate_open = true,

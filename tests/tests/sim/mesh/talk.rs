@@ -225,30 +225,27 @@ impl Agent {
         self.exchange_with(turn, &all.into_iter().collect());
     }
 
-    /// Joins what another member knows into ours.
+    /// Merges a peer's roster into ours. Returns false if there is none, or the peer's is refused.
     pub(super) fn merge(&mut self, turn: &mut Turn<'_, Agent>, theirs: &Roster) -> bool {
-        let Some(roster) = &mut self.roster else {
+        let Some(roster) = &self.roster else {
             return false;
         };
-        let before = roster.members();
-        let known: BTreeSet<NodeId> = roster.records.keys().copied().collect();
-        let mut theirs = theirs.clone();
-        let own = theirs.records.remove(&self.disk.setup.node);
-        let vouched = own.is_some_and(|record| roster.history.vouch(&record));
-        let rolled_back = roster.history.rolled_back.len();
-        let Ok(merged) = roster.merge(&theirs) else {
-            return false;
+        let update = match roster.merge_from_peer(self.id(), theirs, &BTreeMap::new()) {
+            Ok(Some(update)) => update,
+            Ok(None) => return true,
+            Err(_) => return false,
         };
-        if merged.is_empty() && !vouched {
-            return true;
-        }
-        let newcomers = merged.updated.iter().any(|node| !known.contains(node));
-        let history = vouched || rolled_back != roster.history.rolled_back.len();
-        if newcomers || history || before != roster.members() {
-            self.disk.roster = Some(Rc::new(roster.clone()));
+        if update.persist {
+            self.disk.roster = Some(Rc::new(update.roster.clone()));
             self.persist(turn);
         }
-        self.wake_loop(turn.now);
+        self.roster = Some(update.roster);
+        if update.fetch_catalogs {
+            self.exchange_with(turn, &self.addresses().into_keys().collect());
+        }
+        if update.replan {
+            self.wake_loop(turn.now);
+        }
         true
     }
 
