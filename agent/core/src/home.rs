@@ -59,7 +59,7 @@ impl HomePace {
 
 /// What a node says of it in its record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HomeWord {
+pub struct HomeAnnouncement {
     /// Should applications write here now? Says nothing of older agents: they never are the home.
     pub able: bool,
     /// Its claim to be the home of the mesh; 0: none.

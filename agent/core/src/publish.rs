@@ -1,9 +1,9 @@
 //! This node's own record: made from what was just seen, and given a new version when it says
 //! something new.
 
-use crate::backup::claim::BackupWord;
+use crate::backup::claim::BackupAnnouncement;
 use crate::beats;
-use crate::home::HomeWord;
+use crate::home::HomeAnnouncement;
 use crate::ids::{KeyPrint, Lsn, Name, NodeId};
 use crate::observed::PostgresFacts;
 use crate::plan::{Inputs, recorded_edges, slots_for, state_of};
@@ -77,9 +77,9 @@ pub struct PublishedFacts {
     /// Where this node is reached; `None` while its own address isn't known.
     pub endpoints: Option<Endpoints>,
     /// What this node says of the backups.
-    pub backup: BackupWord,
+    pub backup: BackupAnnouncement,
     /// What this node says of the home.
-    pub home: HomeWord,
+    pub home: HomeAnnouncement,
     /// See [`NodeRecord::compares_lost`].
     pub compares_lost: bool,
     /// See [`NodeRecord::copied_percent`].

@@ -9,7 +9,7 @@
 //! 4. [`note_outcome`], then [`requeue_after`].
 
 use crate::action::Action;
-use crate::home::HomeWord;
+use crate::home::HomeAnnouncement;
 use crate::ids::NodeId;
 use crate::life::Stage;
 use crate::memory::Memory;
@@ -83,7 +83,7 @@ pub fn record_update(
     };
     let vouched = inputs.roster.and_then(|roster| roster.history.vouched);
     let vouched_version = vouched.map_or(0, |vouched| vouched.version);
-    let claims = |home: &HomeWord| (home.mesh, home.site);
+    let claims = |home: &HomeAnnouncement| (home.mesh, home.site);
     Some(RecordUpdate {
         version_floor: previous.map_or(0, |r| r.version).max(vouched_version),
         announce,

@@ -3,9 +3,9 @@
 //! A record is written by its owner alone and versioned by a counter the owner persists; a reader
 //! keeps the highest version it has seen, so the order of arrival does not matter.
 
-use crate::backup::claim::BackupWord;
+use crate::backup::claim::BackupAnnouncement;
 use crate::clock::{ClockReading, PairReading};
-use crate::home::HomeWord;
+use crate::home::HomeAnnouncement;
 use crate::ids::{DataEpoch, KeyPrint, Lsn, Name, NodeId, Ordinal};
 use crate::state::NodeState;
 use crate::time::Wall;
@@ -188,10 +188,10 @@ pub struct NodeRecord {
     pub clock_pairs: BTreeMap<NodeId, PairReading>,
     /// What it says of the backups.
     #[serde(default)]
-    pub backup: BackupWord,
+    pub backup: BackupAnnouncement,
     /// Whether it is the node that applications write to when they write to one node at a time.
     #[serde(default)]
-    pub home: HomeWord,
+    pub home: HomeAnnouncement,
     /// Has it ever finished joining?
     #[serde(default)]
     pub joined: bool,

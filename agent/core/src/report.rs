@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// What the report needs beside the plan and its inputs.
 #[derive(Debug, Clone)]
-pub struct Surroundings {
+pub struct StatusInputs {
     /// Who answers.
     pub answered_by: AnsweredBy,
     /// How often the agent has started.
@@ -59,7 +59,7 @@ pub struct Surroundings {
 
 /// Makes the report.
 #[must_use]
-pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: Surroundings) -> StatusReport {
+pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> StatusReport {
     let postgres = inputs.observed.postgres.known();
     let awaits_restart = postgres.is_some_and(PostgresFacts::awaits_first_restart);
     if awaits_restart {
@@ -110,7 +110,7 @@ pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: Surroundings) -> Sta
     }
 }
 
-fn local_row(inputs: &Inputs<'_>, around: &Surroundings) -> LocalReport {
+fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
     let (mut state, phase, mut because) = state_of(inputs);
     if let (Some((_, founding, why)), NodeState::Discovering) = (&around.founding, state) {
         state = *founding;
@@ -181,7 +181,7 @@ fn cluster_row(inputs: &Inputs<'_>, roster: &Roster, members: &[MemberReport]) -
     }
 }
 
-fn member_rows(inputs: &Inputs<'_>, roster: &Roster, around: &Surroundings) -> Vec<MemberReport> {
+fn member_rows(inputs: &Inputs<'_>, roster: &Roster, around: &StatusInputs) -> Vec<MemberReport> {
     let mut rows: Vec<MemberReport> = roster
         .members()
         .into_iter()
@@ -194,7 +194,7 @@ fn member_rows(inputs: &Inputs<'_>, roster: &Roster, around: &Surroundings) -> V
 fn member_row(
     inputs: &Inputs<'_>,
     roster: &Roster,
-    around: &Surroundings,
+    around: &StatusInputs,
     node: NodeId,
 ) -> MemberReport {
     let record = roster.records.get(&node);
@@ -247,7 +247,7 @@ fn member_row(
     }
 }
 
-fn edge_rows(inputs: &Inputs<'_>, roster: &Roster, around: &Surroundings) -> Vec<EdgeRow> {
+fn edge_rows(inputs: &Inputs<'_>, roster: &Roster, around: &StatusInputs) -> Vec<EdgeRow> {
     let members = roster.members();
     let mut rows = Vec::new();
     for subscriber in &members {
@@ -271,7 +271,7 @@ fn edge_rows(inputs: &Inputs<'_>, roster: &Roster, around: &Surroundings) -> Vec
 fn edge_row(
     inputs: &Inputs<'_>,
     roster: &Roster,
-    around: &Surroundings,
+    around: &StatusInputs,
     (subscriber, provider): (NodeId, NodeId),
 ) -> EdgeRow {
     let own = (subscriber == inputs.me).then(|| crate::plan::edge_reports(inputs));
@@ -334,7 +334,7 @@ fn desired(
 }
 
 /// The matrix of clocks: this node's row as just measured, the others' by their records.
-fn clock_report(inputs: &Inputs<'_>, around: &Surroundings) -> ClocksReport {
+fn clock_report(inputs: &Inputs<'_>, around: &StatusInputs) -> ClocksReport {
     let policy = &inputs.policy.clock;
     let mut rows = Vec::new();
     if let Some(roster) = inputs.roster {
@@ -369,7 +369,7 @@ fn clock_report(inputs: &Inputs<'_>, around: &Surroundings) -> ClocksReport {
 }
 
 /// A node that isn't ready is at least degraded, and a server that doesn't answer critical.
-fn state_finding(inputs: &Inputs<'_>, around: &Surroundings) -> Option<Finding> {
+fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> {
     let row = local_row(inputs, around);
     let severity = match row.state {
         NodeState::Ready => return None,
@@ -411,7 +411,7 @@ fn state_finding(inputs: &Inputs<'_>, around: &Surroundings) -> Option<Finding> 
 }
 
 /// How a machine that is set apart becomes a node again: a new one.
-fn way_back(inputs: &Inputs<'_>, around: &Surroundings) -> String {
+fn way_back(inputs: &Inputs<'_>, around: &StatusInputs) -> String {
     // The member itself is well, and must not be forgotten.
     if inputs.life.copied {
         return "systemctl stop pgaa-agent && pgaa-agent image prepare && pg_dropcluster --stop 15 main && \

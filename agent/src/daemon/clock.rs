@@ -1,14 +1,14 @@
 //! Keeps an eye on the clock: what its source says, how far the others' are from it, and whether
 //! it was set or stood still. What that means is the plan's to say.
 
-use super::state::agent::Node;
+use super::state::agent::AgentState;
 use crate::clock;
 use crate::events::EventKind;
 use log::{debug, warn};
 use parking_lot::Mutex;
 use pgaa_core::clock::ClockView;
 use pgaa_core::clock::distrust::{Distrust, Pair, TrustChange};
-use pgaa_core::clock::jolt::{Jolt, Looks};
+use pgaa_core::clock::jolt::{ClockJump, Looks};
 use pgaa_core::clock::verdict::Settling;
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::Inputs;
@@ -44,7 +44,7 @@ const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 /// What is known of the clock now.
 #[must_use]
-pub fn view(node: &Node) -> ClockView {
+pub fn view(node: &AgentState) -> ClockView {
     ClockView {
         local: *node.skew.reading(),
         ..node.skew.pairs.read(node.clocks.instants())
@@ -52,7 +52,7 @@ pub fn view(node: &Node) -> ClockView {
 }
 
 /// Asks the own source.
-pub async fn watch_source(node: Arc<Node>) {
+pub async fn watch_source(node: Arc<AgentState>) {
     let mut settling = Settling::default();
     let error_us_max = node.settings.policy.clock.error_us_max();
     loop {
@@ -66,7 +66,7 @@ pub async fn watch_source(node: Arc<Node>) {
 
 /// Measures the others, at a steady pace, and sooner while the plan waits for it. Nobody waits for
 /// another's answer, and nobody is asked twice at once.
-pub async fn measure(node: Arc<Node>) {
+pub async fn measure(node: Arc<AgentState>) {
     let mut last = node.clocks.mono();
     let mut bursts = Bursts::default();
     loop {
@@ -75,7 +75,7 @@ pub async fn measure(node: Arc<Node>) {
             () = node.skew.measurement_requested() => true,
         };
         let everybody = !wanted || node.clocks.mono().since(last) >= WAITING_PERIOD;
-        let others = node.knowledge.others();
+        let others = node.cluster.others();
         node.skew
             .pairs
             .retain(&others.iter().map(|(other, _)| *other).collect());
@@ -132,7 +132,7 @@ impl Bursts {
 
 /// Measures one. When the plan waits for it the loop is woken: whom it still lacks is another's
 /// question.
-async fn burst(node: Arc<Node>, (other, address): (NodeId, SocketAddr), wanted: bool) {
+async fn burst(node: Arc<AgentState>, (other, address): (NodeId, SocketAddr), wanted: bool) {
     for _ in 0..BURST {
         match node.peers.measure_clock(other, address).await {
             Ok(times) => node.skew.pairs.take(other, &times),
@@ -143,24 +143,24 @@ async fn burst(node: Arc<Node>, (other, address): (NodeId, SocketAddr), wanted: 
         }
     }
     if wanted {
-        node.knowledge.changed.notify_one();
+        node.cluster.changed.notify_one();
     }
 }
 
 /// Looks for steps and pauses.
-pub async fn watch_jolts(node: Arc<Node>) {
+pub async fn watch_jumps(node: Arc<AgentState>) {
     let mut looks = Looks::default();
     loop {
-        for jolt in looks.note(node.clocks.ticks(), LOOK_PERIOD) {
-            note(&node, jolt);
+        for jump in looks.note(node.clocks.ticks(), LOOK_PERIOD) {
+            note(&node, jump);
         }
         node.clocks.pulse(LOOK_PERIOD).await;
     }
 }
 
-fn note(node: &Node, jolt: Jolt) {
-    let (kind, text) = match jolt {
-        Jolt::Stepped(us) => {
+fn note(node: &AgentState, jump: ClockJump) {
+    let (kind, text) = match jump {
+        ClockJump::Stepped(us) => {
             let way = if us < 0 { "back" } else { "forward" };
             let seconds = us as f64 / 1e6;
             let text = format!(
@@ -170,11 +170,11 @@ fn note(node: &Node, jolt: Jolt) {
             );
             (EventKind::ClockStepped, text)
         }
-        Jolt::Suspended(time) => (
+        ClockJump::Suspended(time) => (
             EventKind::MachineSuspended,
             format!("this machine was suspended for {:.1} s", time.as_secs_f64()),
         ),
-        Jolt::StoodStill(time) => (
+        ClockJump::StoodStill(time) => (
             EventKind::StoodStill,
             format!(
                 "this machine, or the agent, stood still for {:.1} s",
@@ -183,17 +183,17 @@ fn note(node: &Node, jolt: Jolt) {
         ),
     };
     node.event(kind, text);
-    match jolt {
+    match jump {
         // The raw clock goes on through a step.
-        Jolt::Stepped(_) => {}
-        Jolt::Suspended(_) | Jolt::StoodStill(_) => node.skew.pairs.clear(),
+        ClockJump::Stepped(_) => {}
+        ClockJump::Suspended(_) | ClockJump::StoodStill(_) => node.skew.pairs.clear(),
     }
     node.skew.request_measurement();
-    node.knowledge.changed.notify_one();
+    node.cluster.changed.notify_one();
 }
 
 /// Notes which clocks are too far apart, durably, and tells of it once.
-pub fn note_distrust(node: &Node, distrust: &mut Distrust, inputs: &Inputs<'_>) {
+pub fn note_distrust(node: &AgentState, distrust: &mut Distrust, inputs: &Inputs<'_>) {
     let seen = pgaa_core::plan::clock::pairs(inputs);
     let changes = distrust.note(&seen, node.clocks.wall());
     if changes.is_empty() {

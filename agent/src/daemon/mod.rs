@@ -31,7 +31,7 @@ use pgaa_core::ids::NodeId;
 use reconcile::main_loop::Reconciler;
 use reconcile::upgrade;
 use rows::{check, incidents, keyless};
-use state::agent::Node;
+use state::agent::AgentState;
 pub use state::misconfigured::Misconfigured;
 use std::future::Future;
 use std::pin::Pin;
@@ -49,7 +49,7 @@ const HINTS_MAX: usize = 1024;
 pub async fn run(settings: Settings, systemd: Systemd) -> anyhow::Result<()> {
     let clocks = Clocks::start();
     upgrade::refuse_downgrade(&settings).await?;
-    let node = Arc::new(Node::open(settings, clocks)?);
+    let node = Arc::new(AgentState::open(settings, clocks)?);
     let start = format!(
         "agent {} of node {} ({}) started, generation {}",
         env!("CARGO_PKG_VERSION"),
@@ -66,7 +66,7 @@ pub async fn run(settings: Settings, systemd: Systemd) -> anyhow::Result<()> {
     };
     systemd.stopping();
     stop.send_replace(true);
-    if let Err(error) = node.knowledge.store_roster() {
+    if let Err(error) = node.cluster.store_roster() {
         warn!("the roster could not be stored: {error}");
     }
     match ended {
@@ -101,7 +101,7 @@ type Tasks = JoinSet<(&'static str, anyhow::Result<()>)>;
 
 /// Starts every task.
 async fn spawn(
-    node: &Arc<Node>,
+    node: &Arc<AgentState>,
     systemd: &Systemd,
     stopped: &watch::Receiver<bool>,
 ) -> anyhow::Result<Tasks> {
@@ -117,13 +117,13 @@ async fn spawn(
     let served = peer::serve(
         listener,
         Arc::clone(&node.credentials),
-        Arc::new(api::pairing::PairingAnswers(Arc::clone(node))),
-        Arc::new(api::mesh::MeshAnswers(Arc::clone(node))),
+        Arc::new(api::pairing::PairingService(Arc::clone(node))),
+        Arc::new(api::mesh::MeshService(Arc::clone(node))),
         stop_rings(stopped.clone()),
     );
     tasks.spawn(async move { ("peers", served.await.map_err(Into::into)) });
     let (paths, stop) = (node.settings.paths.clone(), stopped.clone());
-    let acts = Arc::new(api::control::Acts(Arc::clone(node)));
+    let acts = Arc::new(api::control::ControlService(Arc::clone(node)));
     tasks.spawn(async move { ("control", control::serve(&paths, acts, stop).await) });
     if let Some(address) = network.http {
         let listener = TcpListener::bind(address)
@@ -153,7 +153,7 @@ async fn spawn(
         "decisions",
         conflicts::decide_all(Arc::clone(node)),
     );
-    endless(&mut tasks, "jolts", clock::watch_jolts(Arc::clone(node)));
+    endless(&mut tasks, "jolts", clock::watch_jumps(Arc::clone(node)));
     endless(
         &mut tasks,
         "roster",
@@ -179,7 +179,7 @@ async fn spawn(
 }
 
 /// What speaks in this node's name: not before a member has vouched for it.
-fn spawn_speakers(tasks: &mut Tasks, node: &Arc<Node>) {
+fn spawn_speakers(tasks: &mut Tasks, node: &Arc<AgentState>) {
     let (hints, hinted) = mpsc::channel::<NodeId>(HINTS_MAX);
     let mut speaker = |name, task: Pin<Box<dyn Future<Output = ()> + Send>>| {
         endless(tasks, name, clones::while_vouched(Arc::clone(node), task));

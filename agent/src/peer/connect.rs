@@ -116,8 +116,8 @@ pub(super) fn tune(tcp: &TcpStream) -> io::Result<()> {
 }
 
 /// Bytes that only the two ends of this very connection know.
-pub(super) fn exporter<Side>(
-    tls: &rustls::ConnectionCommon<Side>,
+pub(super) fn exporter<RestoredInstance>(
+    tls: &rustls::ConnectionCommon<RestoredInstance>,
 ) -> Result<[u8; 32], rustls::Error> {
     tls.export_keying_material([0; 32], EXPORTER_LABEL, None)
 }

@@ -3,7 +3,7 @@
 
 use super::allowance::{Allowance, Metered};
 use super::connect::{exporter, tune};
-use super::places::{ConnectionPlace, Holder, Places};
+use super::places::{ConnectionLimiter, ConnectionPlace, Holder};
 use super::quiet::Quiet;
 use crate::trust::credentials::Installed;
 use crate::trust::verify::{Proven, Unproven};
@@ -142,24 +142,24 @@ impl AsyncWrite for Connection {
 }
 
 /// Accepts, with the bounds that hold for all connections together.
-pub(super) struct Door {
+pub(super) struct Acceptor {
     credentials: Arc<Credentials>,
     quiet: Arc<Quiet>,
-    places: Arc<Places>,
+    places: Arc<ConnectionLimiter>,
     expects: Expects,
 }
 
 /// Is a member expected at this address?
 pub(super) type Expects = Box<dyn Fn(IpAddr) -> bool + Send + Sync>;
 
-impl Door {
+impl Acceptor {
     pub(super) fn new(
         credentials: Arc<Credentials>,
         quiet: Arc<Quiet>,
         expects: Expects,
-    ) -> Arc<Door> {
-        let places = Places::new(credentials.clocks());
-        Arc::new(Door {
+    ) -> Arc<Acceptor> {
+        let places = ConnectionLimiter::new(credentials.clocks());
+        Arc::new(Acceptor {
             credentials,
             quiet,
             places,

@@ -78,15 +78,15 @@ struct Book {
 }
 
 /// All places.
-pub(super) struct Places {
+pub(super) struct ConnectionLimiter {
     clocks: Clocks,
     book: Mutex<Book>,
 }
 
-impl Places {
-    pub(super) fn new(clocks: Clocks) -> Arc<Places> {
+impl ConnectionLimiter {
+    pub(super) fn new(clocks: Clocks) -> Arc<ConnectionLimiter> {
         let book = Mutex::default();
-        Arc::new(Places { clocks, book })
+        Arc::new(ConnectionLimiter { clocks, book })
     }
 
     fn lock(&self) -> MutexGuard<'_, Book> {
@@ -94,7 +94,7 @@ impl Places {
     }
 
     /// A place for one connection, unless the holder has all it may have.
-    pub(super) fn take(self: &Arc<Places>, holder: Holder) -> Option<ConnectionPlace> {
+    pub(super) fn take(self: &Arc<ConnectionLimiter>, holder: Holder) -> Option<ConnectionPlace> {
         let number = self.lock().take(holder, self.clocks.mono())?;
         let places = Arc::clone(self);
         Some(ConnectionPlace { places, number })
@@ -133,7 +133,7 @@ impl Book {
 
 /// One place, given back when it is dropped.
 pub(super) struct ConnectionPlace {
-    places: Arc<Places>,
+    places: Arc<ConnectionLimiter>,
     number: u64,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Ties the listener to the services; judges nobody.
 
-use super::listener::Door;
+use super::listener::Acceptor;
 use super::mesh::{Guard, MeshService};
 use super::pairing::Pairing;
 use super::quiet::Quiet;
@@ -81,7 +81,7 @@ pub async fn serve(
         .serve_with_incoming_shutdown(services, ReceiverStream::new(connections), told(stopped));
     let mut served = pin!(served);
     let expects = Box::new(move |address| mesh_host.expects(address));
-    let accepting = Door::new(credentials, quiet, expects).accept(listener, taken);
+    let accepting = Acceptor::new(credentials, quiet, expects).accept(listener, taken);
     tokio::select! {
         result = &mut served => return Ok(result?),
         () = accepting => {}

@@ -23,14 +23,14 @@ pub use backup::recovery::{RecoveryProgress, recovery};
 pub use client::session::{ServerPlace, SqlError};
 pub use client::spool::Spool;
 pub use client::wire::{ServerRefusal, WireError};
-pub use conflicts::skip::Passed;
+pub use conflicts::skip::SkippedTransaction;
 pub use conflicts::undecided::CONFLICTS_SLOT;
 pub use copy::join::{CopyInto, CopySession};
 pub use copy::source::{
     DecodedTransaction, Snapshot, SnapshotReader, Source, SourceError, SourceTable,
 };
 pub use ddl::changes::PastChange;
-pub use ddl::lease::{Bell, LeaseLook};
+pub use ddl::lease::{LeaseListener, LeaseObservation};
 pub use ddl::sequences::SequenceFix;
 pub use instance::gate::{admit, refresh_access, set_gate};
 pub use instance::hba::Gate;
@@ -46,7 +46,7 @@ pub use rows::compare::ComparedTable;
 pub use rows::deletes::Deletes;
 pub use rows::incidents::{Incident, Remedy};
 pub use rows::keyless::TablePart;
-pub use rows::queue::Named;
+pub use rows::queue::QueuedRow;
 pub use rows::unverified::UnverifiedTable;
 pub use rows::write_back::WholeRow;
 pub use schema::newest_migration;
@@ -97,10 +97,10 @@ struct Inner {
     /// Were all migrations made since the agent started?
     migrated: AtomicBool,
     idle: Mutex<Idle>,
-    watch: tokio::sync::Mutex<observe::Watch>,
+    watch: tokio::sync::Mutex<observe::ObservationCache>,
     beat: tokio::sync::Mutex<Option<Session>>,
-    cradle: tokio::sync::Mutex<slot_times::Cradle>,
-    calm: tokio::sync::Mutex<deletes::Calm>,
+    slot_times: tokio::sync::Mutex<slot_times::SlotCreationTimes>,
+    delete_counters: tokio::sync::Mutex<deletes::DeleteCounters>,
     /// How many readings of the own deletes have begun.
     delete_readings: AtomicU64,
     /// How many had at the last fence.
@@ -138,8 +138,8 @@ impl Postgres {
                 idle: Mutex::default(),
                 watch: tokio::sync::Mutex::default(),
                 beat: tokio::sync::Mutex::default(),
-                cradle: tokio::sync::Mutex::new(slot_times::Cradle::new(settings)),
-                calm: tokio::sync::Mutex::default(),
+                slot_times: tokio::sync::Mutex::new(slot_times::SlotCreationTimes::new(settings)),
+                delete_counters: tokio::sync::Mutex::default(),
                 delete_readings: AtomicU64::default(),
                 readings_at_fence: AtomicU64::default(),
                 repairing: tokio::sync::Mutex::default(),

@@ -7,7 +7,7 @@
 use super::client::purpose::Purpose;
 use super::client::session::{Session, SqlError, chain, column, sql};
 use super::instance::audit::{self, Audit, FileRow, SettingRow};
-use super::instance::required::Needed;
+use super::instance::required::RequiredSettings;
 use super::replication::tables::{self, Structure};
 use super::{Postgres, ServerPlace, schema};
 use crate::clock::Clocks;
@@ -37,15 +37,15 @@ const REREAD_CODE: Duration = Duration::from_secs(60);
 
 /// What is kept between two looks.
 #[derive(Default)]
-pub(super) struct Watch {
+pub(super) struct ObservationCache {
     untrusted_code: Option<(Mono, Vec<String>)>,
-    session: Option<Looking>,
+    session: Option<ObservationSession>,
     heard: BTreeMap<NodeId, (u64, Mono)>,
-    needed: Option<Needed>,
-    slow: Option<Slow>,
+    needed: Option<RequiredSettings>,
+    slow: Option<SlowFacts>,
 }
 
-struct Looking {
+struct ObservationSession {
     session: Session,
     /// Connected to the mesh's database, which exists?
     in_mesh: bool,
@@ -53,7 +53,7 @@ struct Looking {
     prepared: bool,
 }
 
-struct Slow {
+struct SlowFacts {
     fingerprint: String,
     /// As it was at the last look.
     newest: String,
@@ -69,14 +69,14 @@ struct Slow {
 
 /// What one look is made with.
 #[derive(Clone, Copy)]
-struct Glance {
+struct ObservationContext {
     clocks: Clocks,
     now: Mono,
     /// Are pglogical and our schema there?
     prepared: bool,
 }
 
-impl Watch {
+impl ObservationCache {
     /// Makes the next look read everything.
     pub(super) fn forget(&mut self) {
         self.slow = None;
@@ -88,7 +88,7 @@ impl Watch {
 
 impl Postgres {
     /// From the next look on, settings are compared with what is needed.
-    pub async fn compare_settings_with(&self, needed: Needed) {
+    pub async fn compare_settings_with(&self, needed: RequiredSettings) {
         let mut watch = self.inner.watch.lock().await;
         watch.needed = Some(needed);
         watch.forget();
@@ -103,7 +103,7 @@ impl Postgres {
             Some(looking) => Ok(looking),
             None => connect(&self.inner.place, &self.inner.database).await,
         };
-        let glance = Glance {
+        let glance = ObservationContext {
             clocks,
             now,
             prepared: false,
@@ -125,9 +125,9 @@ impl Postgres {
 
     async fn look(
         &self,
-        watch: &mut Watch,
-        looking: &mut Looking,
-        mut glance: Glance,
+        watch: &mut ObservationCache,
+        looking: &mut ObservationSession,
+        mut glance: ObservationContext,
     ) -> Result<PostgresFacts, SqlError> {
         let session = &looking.session;
         if !looking.prepared {
@@ -174,12 +174,12 @@ impl Postgres {
     /// The slow part: from the last look where nothing says that it has changed.
     async fn structure(
         &self,
-        watch: &mut Watch,
+        watch: &mut ObservationCache,
         (session, fingerprint): (&Session, String),
-        glance: Glance,
+        glance: ObservationContext,
         facts: &mut PostgresFacts,
     ) -> Result<(), SqlError> {
-        let Glance { now, prepared, .. } = glance;
+        let ObservationContext { now, prepared, .. } = glance;
         let fresh = watch.slow.as_mut().is_some_and(|slow| {
             let age = now.since(slow.read_at);
             let rest = match slow.fingerprint == fingerprint {
@@ -204,7 +204,7 @@ impl Postgres {
                 Vec::new()
             };
             let took = glance.clocks.mono().since(begun);
-            let slow = Slow {
+            let slow = SlowFacts {
                 newest: fingerprint.clone(),
                 fingerprint,
                 read_at: now,
@@ -246,7 +246,7 @@ impl Postgres {
     /// The list of untrusted code, from the last look for a while.
     async fn code(
         &self,
-        watch: &mut Watch,
+        watch: &mut ObservationCache,
         session: &Session,
         now: Mono,
     ) -> Result<Vec<String>, SqlError> {
@@ -263,16 +263,16 @@ impl Postgres {
 }
 
 /// Connects to the mesh's database, or to `postgres` while that one isn't there.
-async fn connect(place: &ServerPlace, database: &str) -> Result<Looking, SqlError> {
+async fn connect(place: &ServerPlace, database: &str) -> Result<ObservationSession, SqlError> {
     match Session::open(place, database, Purpose::Look).await {
-        Ok(session) => Ok(Looking {
+        Ok(session) => Ok(ObservationSession {
             session,
             in_mesh: true,
             prepared: false,
         }),
         Err(error) if error.no_such_database() => {
             let session = Session::open(place, "postgres", Purpose::Look).await?;
-            Ok(Looking {
+            Ok(ObservationSession {
                 session,
                 in_mesh: false,
                 prepared: false,
@@ -400,7 +400,7 @@ async fn fingerprint(session: &Session, prepared: bool) -> Result<String, SqlErr
 /// With it comes the limit that our file sets for what slots hold back, bytes.
 async fn audited(
     session: &Session,
-    needed: Option<&Needed>,
+    needed: Option<&RequiredSettings>,
 ) -> Result<(Audit, Option<u64>), SqlError> {
     let Some(needed) = needed else {
         return Ok((Audit::default(), None));

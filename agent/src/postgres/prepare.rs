@@ -30,10 +30,10 @@ impl Postgres {
         self.prepare_cluster().await?;
         let session = self.take(Purpose::Long).await?;
         session
-            .run_written(&sql!("extension_ddl"), &[&"pglogical"])
+            .execute_generated(&sql!("extension_ddl"), &[&"pglogical"])
             .await?;
         session
-            .run_written(&sql!("extension_ddl"), &[&"pg_walinspect"])
+            .execute_generated(&sql!("extension_ddl"), &[&"pg_walinspect"])
             .await?;
         session.begin().await?;
         schema::upgrade(&session).await?;
@@ -80,13 +80,13 @@ impl Postgres {
         let inner = &self.inner;
         let session = Session::open(&inner.place, "postgres", Purpose::Long).await?;
         session
-            .run_written(&sql!("role_ddl"), &[&inner.mesh_role])
+            .execute_generated(&sql!("role_ddl"), &[&inner.mesh_role])
             .await?;
         session
-            .run_written(&sql!("owner_ddl"), &[&inner.owner])
+            .execute_generated(&sql!("owner_ddl"), &[&inner.owner])
             .await?;
         session
-            .run_written(&sql!("database_ddl"), &[&inner.database, &inner.owner])
+            .execute_generated(&sql!("database_ddl"), &[&inner.database, &inner.owner])
             .await?;
         Ok(())
     }

@@ -3,7 +3,7 @@
 
 use super::programs;
 use super::scratch::{RestorePurpose, RestoreStage, Scratch, ScratchError};
-use super::side::{Lasting, Side};
+use super::side::{Lasting, RestoredInstance};
 use crate::backup::PgBackRest;
 use crate::cli::render::words;
 use crate::clock::Clocks;
@@ -49,11 +49,11 @@ pub async fn bring(
     settings: &Settings,
     wish: &RestoreRequest,
     told: &mut (dyn FnMut(&str) + Send),
-) -> anyhow::Result<Side> {
+) -> anyhow::Result<RestoredInstance> {
     let program = program_of(settings)?;
     let mut side = match Scratch::open(&wish.directory)? {
-        Some(scratch) => Side::new(same(scratch, wish)?, settings),
-        None => Side::new(begin(settings, &program, wish, told).await?, settings),
+        Some(scratch) => RestoredInstance::new(same(scratch, wish)?, settings),
+        None => RestoredInstance::new(begin(settings, &program, wish, told).await?, settings),
     };
     let stanza = side.scratch().manifest().stanza.clone();
     if side.scratch().manifest().stage == RestoreStage::Restoring {
@@ -88,7 +88,7 @@ pub fn program_of(settings: &Settings) -> anyhow::Result<PgBackRest> {
 
 /// pgBackRest knows where this node's own cluster lies, and no other; and it must not fetch WAL
 /// ahead into a directory that several restores would share.
-fn restore_command(program: &PgBackRest, side: &Side, stanza: &Stanza) -> String {
+fn restore_command(program: &PgBackRest, side: &RestoredInstance, stanza: &Stanza) -> String {
     let data = side.scratch().path("data");
     format!(
         "{} --pg1-path={} --no-archive-async",
@@ -266,7 +266,7 @@ async fn archive_now(live: &Postgres) -> anyhow::Result<()> {
 /// list of files.
 async fn copy(
     program: &PgBackRest,
-    side: &Side,
+    side: &RestoredInstance,
     stanza: &Stanza,
     told: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<()> {

@@ -5,7 +5,7 @@
 
 use super::bring::{RestoreRequest, bring, in_words};
 use super::scratch::{RestorePurpose, Scratch};
-use super::side::Side;
+use super::side::RestoredInstance;
 use crate::config::Settings;
 use crate::durable;
 use crate::failpoint;
@@ -13,7 +13,7 @@ use crate::postgres::instance::server::{Server, Status};
 use crate::trust::{JoinToken, Tokens};
 use anyhow::{Context, bail};
 use pgaa_core::restore::Target;
-use pgaa_core::restore::found::{Journey, RestoreStep, Role};
+use pgaa_core::restore::found::{MeshRestoreState, RestoreStep, Role};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
@@ -35,7 +35,7 @@ const SETTINGS: [&str; 5] = [
 
 /// Is it under way in this state directory? Then no agent may start: it would take part with half
 /// of each mesh.
-pub fn under_way(state_dir: &Path) -> anyhow::Result<Option<Journey>> {
+pub fn under_way(state_dir: &Path) -> anyhow::Result<Option<MeshRestoreState>> {
     Ok(durable::read_json(&state_dir.join(FILE))?)
 }
 
@@ -45,7 +45,7 @@ pub struct MeshRestore {
     settings: Settings,
     target: Target,
     stanza: Option<String>,
-    journey: Journey,
+    journey: MeshRestoreState,
 }
 
 impl MeshRestore {
@@ -59,7 +59,7 @@ impl MeshRestore {
     ) -> anyhow::Result<MeshRestore> {
         let journey = under_way(&settings.paths.state_dir)?;
         let begun = journey.is_some();
-        let journey = journey.unwrap_or(Journey {
+        let journey = journey.unwrap_or(MeshRestoreState {
             role,
             stamp,
             done: Vec::new(),
@@ -272,7 +272,7 @@ impl MeshRestore {
             rename(&restored.join("data"), data)?;
         }
         if let Some(scratch) = Scratch::open(&restored)? {
-            drop(Side::new(scratch, &self.settings).discard()?);
+            drop(RestoredInstance::new(scratch, &self.settings).discard()?);
         }
         Ok(())
     }

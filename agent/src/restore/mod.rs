@@ -15,7 +15,7 @@ mod side;
 
 pub use bring::{RestoreRequest, bring};
 pub use scratch::{RestorePurpose, Scratch};
-pub use side::Side;
+pub use side::RestoredInstance;
 
 use crate::config::Settings;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,7 @@ pub async fn discard_left(settings: &Settings, above: &Path) {
     let work = move || {
         for scratch in Scratch::left_behind(&above) {
             let directory = scratch.directory().display().to_string();
-            match Side::new(scratch, &settings).discard() {
+            match RestoredInstance::new(scratch, &settings).discard() {
                 Ok(None) => {}
                 Ok(Some(left)) => log::warn!("{left}"),
                 Err(error) => log::warn!("{directory} can't be removed: {error:#}"),

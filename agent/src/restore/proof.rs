@@ -9,7 +9,7 @@
 use super::bring::{RestoreRequest, bring, program_of};
 use super::discard_left;
 use super::scratch::RestorePurpose;
-use super::side::Side;
+use super::side::RestoredInstance;
 use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::durable;
@@ -201,7 +201,7 @@ async fn mark(settings: &Settings, live: &Postgres, clocks: Clocks) -> anyhow::R
 
 /// What pg_amcheck has to say; nothing when all is sound. It needs the extension, which is made in
 /// the copy, whose triggers stay asleep.
-async fn damage(settings: &Settings, side: &Side) -> anyhow::Result<Option<String>> {
+async fn damage(settings: &Settings, side: &RestoredInstance) -> anyhow::Result<Option<String>> {
     let place = side.place();
     // The option takes a pattern, in which double quotes keep capitals and wildcards as they are.
     let literal = settings.policy.database.replace('"', "\"\"");

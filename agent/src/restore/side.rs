@@ -39,7 +39,7 @@ const LAST_COMMIT: &str = "last completed transaction was at log time ";
 
 /// A restored database.
 #[derive(Debug)]
-pub struct Side {
+pub struct RestoredInstance {
     scratch: Scratch,
     settings: Settings,
     copy_ms: u64,
@@ -55,11 +55,11 @@ pub enum Lasting {
     No,
 }
 
-impl Side {
+impl RestoredInstance {
     /// The one in `scratch`; `settings` are those of the live server beside it.
     #[must_use]
-    pub fn new(scratch: Scratch, settings: &Settings) -> Side {
-        Side {
+    pub fn new(scratch: Scratch, settings: &Settings) -> RestoredInstance {
+        RestoredInstance {
             scratch,
             settings: settings.clone(),
             copy_ms: 0,

@@ -44,7 +44,7 @@ pub struct OwnerWish {
 
 /// What a node says of the backups in its record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BackupWord {
+pub struct BackupAnnouncement {
     /// Could it own them?
     pub able: bool,
     /// Does it?

@@ -3,7 +3,7 @@
 //! The repository describes itself: everything here is read from it, so that each node sees the
 //! same, whoever owned the backups and whether it still lives.
 
-use super::claim::BackupWord;
+use super::claim::BackupAnnouncement;
 use super::{BackupKind, Stanza};
 use crate::ids::{Lsn, NodeId};
 use crate::time::Wall;
@@ -85,7 +85,7 @@ pub struct Gap {
 #[must_use]
 pub fn as_said(
     mut contents: Vec<StanzaContents>,
-    word_of: &dyn Fn(NodeId) -> Option<BackupWord>,
+    word_of: &dyn Fn(NodeId) -> Option<BackupAnnouncement>,
 ) -> Vec<StanzaContents> {
     for contents in &mut contents {
         let word = contents.stanza.parts().and_then(|(node, _)| word_of(node));
@@ -247,10 +247,10 @@ mod tests {
         let node = NodeId(Uuid::from_u128(1));
         let said = |gap_since: Option<i64>| {
             let own = stanza(1, vec![backup(10, 20, None)], Some(100));
-            let word = BackupWord {
+            let word = BackupAnnouncement {
                 archived_until: Some(Wall(90)),
                 gap_since: gap_since.map(Wall),
-                ..BackupWord::default()
+                ..BackupAnnouncement::default()
             };
             let said = as_said(vec![own], &|of| (of == node).then(|| word.clone()));
             spans(&windows(&said))

@@ -29,7 +29,7 @@ pub struct Ticks {
 
 /// What has happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Jolt {
+pub enum ClockJump {
     /// The wall clock was set by so much.
     Stepped(i64),
     /// The machine was suspended for so long.
@@ -46,7 +46,7 @@ pub struct Looks {
 
 impl Looks {
     /// Compares with the last look, which was to be `period` ago.
-    pub fn note(&mut self, now: Ticks, period: Duration) -> Vec<Jolt> {
+    pub fn note(&mut self, now: Ticks, period: Duration) -> Vec<ClockJump> {
         let Some(last) = self.last.replace(now) else {
             return Vec::new();
         };
@@ -56,15 +56,15 @@ impl Looks {
         let mut jolts = Vec::new();
         let asleep = positive(boot.saturating_sub(monotonic));
         if asleep > Duration::from_micros(STEP_MIN_US) {
-            jolts.push(Jolt::Suspended(asleep));
+            jolts.push(ClockJump::Suspended(asleep));
         }
         let late = positive(monotonic).saturating_sub(period);
         if late > LATE_MAX {
-            jolts.push(Jolt::StoodStill(late));
+            jolts.push(ClockJump::StoodStill(late));
         }
         let step = wall.saturating_sub(boot);
         if step.unsigned_abs() > STEP_MIN_US {
-            jolts.push(Jolt::Stepped(step));
+            jolts.push(ClockJump::Stepped(step));
         }
         jolts
     }
@@ -88,7 +88,7 @@ mod tests {
         }
     }
 
-    fn seen(now: Ticks) -> Vec<Jolt> {
+    fn seen(now: Ticks) -> Vec<ClockJump> {
         let mut looks = Looks::default();
         assert_eq!(looks.note(ticks(0, 0, 0), SECOND), []);
         looks.note(now, SECOND)
@@ -109,14 +109,14 @@ mod tests {
 
     #[test]
     fn steps_sleep_and_stillness_are_told_apart() {
-        let step = Jolt::Stepped(-5_000_000);
+        let step = ClockJump::Stepped(-5_000_000);
         assert_eq!(seen(ticks(-4_000, 1_000, 1_000)), [step]);
-        let asleep = Jolt::Suspended(Duration::from_secs(60));
+        let asleep = ClockJump::Suspended(Duration::from_secs(60));
         assert_eq!(seen(ticks(61_000, 1_000, 61_000)), [asleep]);
-        let still = Jolt::StoodStill(Duration::from_secs(9));
+        let still = ClockJump::StoodStill(Duration::from_secs(9));
         assert_eq!(seen(ticks(10_000, 10_000, 10_000)), [still]);
         // Clocks that stopped with the machine, until NTP set the time right.
-        let step = Jolt::Stepped(60_000_000);
+        let step = ClockJump::Stepped(60_000_000);
         assert_eq!(seen(ticks(61_000, 1_000, 1_000)), [step]);
     }
 

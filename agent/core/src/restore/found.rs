@@ -54,7 +54,7 @@ impl Role {
 /// How far it has come on this node; kept in a file until it is done. While it is there no agent
 /// starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Journey {
+pub struct MeshRestoreState {
     /// What becomes of this node.
     pub role: Role,
     /// Part of the names under which things are set aside: when it began.
@@ -66,7 +66,7 @@ pub struct Journey {
     pub past: Option<(Target, Option<String>)>,
 }
 
-impl Journey {
+impl MeshRestoreState {
     /// The steps that are left.
     #[must_use]
     pub fn left(&self) -> Vec<RestoreStep> {
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn a_journey_goes_on_where_it_was() {
-        let mut journey = Journey {
+        let mut journey = MeshRestoreState {
             role: Role::Founder,
             stamp: "x".to_owned(),
             done: Vec::new(),

@@ -18,7 +18,7 @@ use crate::postgres::Postgres;
 use crate::postgres::instance::owner::Owner;
 use crate::restore::diff::{Sides, TableDifferences};
 use crate::restore::{
-    RestorePurpose, RestoreRequest, Scratch, Side, bring, discard_left, scratch_root,
+    RestorePurpose, RestoreRequest, RestoredInstance, Scratch, bring, discard_left, scratch_root,
 };
 use anyhow::{Context, anyhow};
 use args::DiffArgs;
@@ -205,7 +205,7 @@ fn remove_copy(settings: &Settings, directory: &Path) -> Result<Exit, CommandFai
             directory.display()
         )
     })?;
-    match Side::new(scratch, settings).discard()? {
+    match RestoredInstance::new(scratch, settings).discard()? {
         None => print("it is stopped and removed\n")?,
         Some(left) => print(&format!("it is stopped and removed; {left}\n"))?,
     }
@@ -227,7 +227,7 @@ async fn diff(
                 from.display()
             )
         })?;
-        let mut side = Side::new(scratch, settings);
+        let mut side = RestoredInstance::new(scratch, settings);
         side.start().await?;
         return compare(settings, &side, arguments, recovery).await;
     }
@@ -257,7 +257,7 @@ async fn diff(
 
 async fn compare(
     settings: &Settings,
-    side: &Side,
+    side: &RestoredInstance,
     arguments: &DiffArgs,
     recovery: Option<Recovery>,
 ) -> Result<Exit, CommandFailure> {
@@ -344,7 +344,7 @@ async fn tables(
     Ok(parents_first(&chosen, &references))
 }
 
-fn report(side: &Side, compared: &[TableDifferences]) -> LostReport {
+fn report(side: &RestoredInstance, compared: &[TableDifferences]) -> LostReport {
     let manifest = side.scratch().manifest();
     LostReport {
         schema_version: SCHEMA_VERSION,

@@ -7,7 +7,7 @@ use crate::daemon::failover::drain::{self, drain, until_restarted};
 use crate::daemon::local::server_conf;
 use crate::daemon::rows::{incidents, verify};
 use crate::daemon::schema::{self, failed_statement, history};
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::{backup, join};
 use crate::events::{EventKind, Events};
 use crate::postgres::{self, Flush, Gate, Restart, SequenceFix};
@@ -40,10 +40,10 @@ const TTL_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(60)..=Duration::from_secs(365 * 24 * 3600);
 
 /// The acts of one agent.
-pub struct Acts(pub Arc<Node>);
+pub struct ControlService(pub Arc<AgentState>);
 
 #[tonic::async_trait]
-impl ControlHost for Acts {
+impl ControlHost for ControlService {
     fn status(&self) -> watch::Receiver<Arc<StatusReport>> {
         self.0.watch_status()
     }
@@ -97,8 +97,8 @@ fn speaks(act: &Act) -> bool {
     }
 }
 
-async fn perform(node: &Arc<Node>, act: Act) -> anyhow::Result<ActOutcome> {
-    if node.knowledge.life().copied && speaks(&act) {
+async fn perform(node: &Arc<AgentState>, act: Act) -> anyhow::Result<ActOutcome> {
+    if node.cluster.life().copied && speaks(&act) {
         bail!("this machine is a copy of a member and can't speak for it: pgaa-agent status");
     }
     match act {
@@ -122,7 +122,7 @@ async fn perform(node: &Arc<Node>, act: Act) -> anyhow::Result<ActOutcome> {
             compromised,
         } => {
             let roster = node
-                .knowledge
+                .cluster
                 .roster()
                 .context("this node is in no cluster")?;
             let target = membership::find(&roster, &wanted)?;
@@ -160,11 +160,15 @@ async fn perform(node: &Arc<Node>, act: Act) -> anyhow::Result<ActOutcome> {
     }
 }
 
-fn token_create(node: &Node, ttl: Duration, machines: Option<u32>) -> anyhow::Result<ActOutcome> {
+fn token_create(
+    node: &AgentState,
+    ttl: Duration,
+    machines: Option<u32>,
+) -> anyhow::Result<ActOutcome> {
     if !TTL_RANGE.contains(&ttl) {
         bail!("a token can be valid for one minute (1m) to 365 days (365d)");
     }
-    if node.knowledge.roster().is_none() {
+    if node.cluster.roster().is_none() {
         bail!("this node is in no cluster yet; its token is the one in its configuration");
     }
     let token = node
@@ -178,7 +182,7 @@ fn token_create(node: &Node, ttl: Duration, machines: Option<u32>) -> anyhow::Re
     Ok(ActOutcome::done(text.as_str()).with_json(document))
 }
 
-fn token_list(node: &Node) -> anyhow::Result<ActOutcome> {
+fn token_list(node: &AgentState) -> anyhow::Result<ActOutcome> {
     let now = node.clocks.wall();
     let listing = node.trust.tokens.list(now);
     let document = serde_json::to_value(&listing)?;
@@ -210,7 +214,7 @@ fn token_line(token: &TokenListing, now: Wall) -> String {
     format!("{}  {until}  used by {machines}", token.id.as_str())
 }
 
-fn token_revoke(node: &Node, id: &str) -> anyhow::Result<ActOutcome> {
+fn token_revoke(node: &AgentState, id: &str) -> anyhow::Result<ActOutcome> {
     let id = TokenId::new(id)?;
     node.trust.tokens.revoke(&id)?;
     node.trust.notify_tokens_changed();
@@ -244,7 +248,11 @@ fn full_names(names: &[String], known: &[SequenceFix]) -> anyhow::Result<Vec<Str
     names.iter().map(full).collect()
 }
 
-async fn sequences(node: &Node, names: &[String], dry_run: bool) -> anyhow::Result<ActOutcome> {
+async fn sequences(
+    node: &AgentState,
+    names: &[String],
+    dry_run: bool,
+) -> anyhow::Result<ActOutcome> {
     let names = match names {
         [] => Vec::new(),
         names => full_names(names, &node.postgres.fix_sequences(&[], true).await?)?,
@@ -264,7 +272,7 @@ async fn sequences(node: &Node, names: &[String], dry_run: bool) -> anyhow::Resu
     Ok(ActOutcome::done(text).with_json(sequence_rows(&fixes)))
 }
 
-async fn sequences_list(node: &Node) -> anyhow::Result<ActOutcome> {
+async fn sequences_list(node: &AgentState) -> anyhow::Result<ActOutcome> {
     let known = node.postgres.fix_sequences(&[], true).await?;
     let line = |one: &SequenceFix| {
         let values = match one.ranged {
@@ -297,8 +305,8 @@ fn sequence_rows(fixes: &[SequenceFix]) -> Value {
 }
 
 /// Shuts the gate, notes the heartbeat that closes the stream, and lets the plan do the rest.
-async fn leave(node: &Arc<Node>, force: bool) -> anyhow::Result<ActOutcome> {
-    match node.knowledge.life().stage {
+async fn leave(node: &Arc<AgentState>, force: bool) -> anyhow::Result<ActOutcome> {
+    match node.cluster.life().stage {
         Stage::Ready | Stage::Leaving => {}
         Stage::Left => return Ok(ActOutcome::done("this node has left already")),
         Stage::Single | Stage::Founding | Stage::Joining(_) => {
@@ -308,7 +316,7 @@ async fn leave(node: &Arc<Node>, force: bool) -> anyhow::Result<ActOutcome> {
             bail!("this node is resynchronising: wait with pgaa-agent wait --for=ready")
         }
     }
-    if node.knowledge.with_roster(|roster| roster.records.len()) == Some(1) {
+    if node.cluster.with_roster(|roster| roster.records.len()) == Some(1) {
         bail!(
             "this is the last node, and applications would lose their database. The page Uninstall of the \
              documentation describes how to return to plain PostgreSQL"
@@ -327,12 +335,12 @@ async fn leave(node: &Arc<Node>, force: bool) -> anyhow::Result<ActOutcome> {
         );
     }
     let mut drained = None;
-    if node.knowledge.life().stage == Stage::Ready {
+    if node.cluster.life().stage == Stage::Ready {
         drained = Some(drain(node, "this node leaves the mesh").await);
     }
     server_conf::set_gate(node, Gate::Shut).await?;
     let last = node.beat(Flush::Now).await?;
-    node.knowledge.live(|life| {
+    node.cluster.update_lifecycle(|life| {
         life.stage = Stage::Leaving;
         life.leave_after.get_or_insert(last);
         life.leave_by_force |= force;
@@ -348,21 +356,21 @@ async fn leave(node: &Arc<Node>, force: bool) -> anyhow::Result<ActOutcome> {
 }
 
 /// The ready members that have lost what they need next from this node.
-fn lacking(node: &Node) -> Vec<String> {
+fn lacking(node: &AgentState) -> Vec<String> {
     let me = node.id();
     let lacks = |record: &NodeRecord| {
         let edge = record.edges.get(&me);
         let lost = edge.is_some_and(|edge| edge.state == EdgeState::NeedsResync);
         record.state == NodeState::Ready && lost
     };
-    let names = node.knowledge.with_roster(|roster| {
+    let names = node.cluster.with_roster(|roster| {
         let lacking = roster.records.values().filter(|record| lacks(record));
         lacking.map(|record| record.name.to_string()).collect()
     });
     names.unwrap_or_default()
 }
 
-async fn restart(node: &Arc<Node>) -> anyhow::Result<ActOutcome> {
+async fn restart(node: &Arc<AgentState>) -> anyhow::Result<ActOutcome> {
     // The server writes one while it ends, too, and refuses connections meanwhile: it has less to write then.
     if let Err(error) = node.postgres.checkpoint().await {
         debug!("no checkpoint before the restart: {error}");
@@ -387,7 +395,7 @@ async fn restart(node: &Arc<Node>) -> anyhow::Result<ActOutcome> {
     Ok(ActOutcome::done(text))
 }
 
-fn found_only_me(node: &Node, holder: Option<NodeId>) -> anyhow::Result<ActOutcome> {
+fn found_only_me(node: &AgentState, holder: Option<NodeId>) -> anyhow::Result<ActOutcome> {
     let now = node.clocks.mono();
     let mut machine = node.formation.founding();
     let step = machine.found_only_me(now, holder, &mut Uuid::new_v4)?;
@@ -406,7 +414,7 @@ fn found_only_me(node: &Node, holder: Option<NodeId>) -> anyhow::Result<ActOutco
     ))
 }
 
-fn promise_show(node: &Node) -> anyhow::Result<ActOutcome> {
+fn promise_show(node: &AgentState) -> anyhow::Result<ActOutcome> {
     let promise = node.formation.founding().durable().promise.clone();
     let text = promise.as_ref().map_or_else(
         || "this node has not voted".to_owned(),
@@ -420,7 +428,7 @@ fn promise_show(node: &Node) -> anyhow::Result<ActOutcome> {
     Ok(ActOutcome::done(text).with_json(serde_json::to_value(&promise)?))
 }
 
-fn promise_release(node: &Node, candidate: NodeId) -> anyhow::Result<ActOutcome> {
+fn promise_release(node: &AgentState, candidate: NodeId) -> anyhow::Result<ActOutcome> {
     let now = node.clocks.mono();
     let mut machine = node.formation.founding();
     let released = machine.release_promise(now, candidate)?;
@@ -439,10 +447,10 @@ fn promise_release(node: &Node, candidate: NodeId) -> anyhow::Result<ActOutcome>
     Ok(ActOutcome::done(text))
 }
 
-async fn rejoin(node: &Node, named: &str) -> anyhow::Result<ActOutcome> {
+async fn rejoin(node: &AgentState, named: &str) -> anyhow::Result<ActOutcome> {
     let name = node.settings.node.name.as_str();
     if named == name
-        && node.knowledge.life().quarantined.is_none()
+        && node.cluster.life().quarantined.is_none()
         && let Some(author) = failed_statement::start(node).await?
     {
         return Ok(ActOutcome::done(format!(
@@ -450,8 +458,8 @@ async fn rejoin(node: &Node, named: &str) -> anyhow::Result<ActOutcome> {
              {author}: pgaa-agent status shows the progress and the file"
         )));
     }
-    let in_cluster = node.knowledge.roster().is_some();
-    if let Some(refusal) = keeps(&node.knowledge.life(), in_cluster, (name, named)) {
+    let in_cluster = node.cluster.roster().is_some();
+    if let Some(refusal) = keeps(&node.cluster.life(), in_cluster, (name, named)) {
         bail!(refusal);
     }
     join::start_over(node);

@@ -3,7 +3,7 @@
 use crate::daemon::cluster::clones;
 use crate::daemon::cluster::{keys, membership};
 use crate::daemon::rows::{check, verify};
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::schema_votes;
 use crate::events::EventKind;
 use crate::peer::{
@@ -21,23 +21,23 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The answers of one agent.
-pub struct MeshAnswers(pub Arc<Node>);
+pub struct MeshService(pub Arc<AgentState>);
 
-impl MeshAnswers {
+impl MeshService {
     fn roster(&self) -> Result<Roster, Refusal> {
         let text = "this node is in no cluster yet";
         self.0
-            .knowledge
+            .cluster
             .roster()
             .ok_or_else(|| Refusal::new("not_a_member", text))
     }
 }
 
 #[tonic::async_trait]
-impl MeshHost for MeshAnswers {
+impl MeshHost for MeshService {
     fn admits(&self, from: NodeId, key: Option<KeyPrint>) -> Result<(), Refusal> {
         let roster = self.roster()?;
-        if self.0.knowledge.life().copied {
+        if self.0.cluster.life().copied {
             let text = "this machine is a copy of the node that was meant, and stays apart";
             return Err(Refusal::new("apart", text));
         }
@@ -50,12 +50,12 @@ impl MeshHost for MeshAnswers {
             let text = "another machine with another key has joined as this node";
             return Err(Refusal::new("other_key", text));
         }
-        self.0.knowledge.note_answer(from, self.0.clocks.mono());
+        self.0.cluster.note_answer(from, self.0.clocks.mono());
         Ok(())
     }
 
     fn expects(&self, address: IpAddr) -> bool {
-        let member = self.0.knowledge.with_roster(|roster| {
+        let member = self.0.cluster.with_roster(|roster| {
             let mut records = roster.records.values();
             records.any(|record| record.endpoints.grpc.ip().to_canonical() == address)
         });
@@ -71,7 +71,7 @@ impl MeshHost for MeshAnswers {
         clones::sift(&self.0, from, &mut offer).await?;
         let now = self.0.clocks.now();
         self.0
-            .knowledge
+            .cluster
             .merge(&offer, now)
             .map_err(|error| Refusal::new("parted", &error.to_string()))?;
         let mut roster = self.roster()?;

@@ -1,6 +1,6 @@
 //! Answers nodes that share a join token and, as yet, no CA.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::peer::{Enrolled, PairingHost, Refusal};
 use crate::trust::{TokenId, Tokens};
@@ -10,10 +10,10 @@ use pgaa_core::roster::Roster;
 use std::sync::Arc;
 
 /// The answers of one agent.
-pub struct PairingAnswers(pub Arc<Node>);
+pub struct PairingService(pub Arc<AgentState>);
 
 #[tonic::async_trait]
-impl PairingHost for PairingAnswers {
+impl PairingHost for PairingService {
     fn tokens(&self) -> &Tokens {
         &self.0.trust.tokens
     }
@@ -24,7 +24,7 @@ impl PairingHost for PairingAnswers {
 
     fn known_key(&self, node: NodeId) -> Option<KeyPrint> {
         let key = |roster: &Roster| roster.records.get(&node)?.key;
-        self.0.knowledge.with_roster(key).flatten()
+        self.0.cluster.with_roster(key).flatten()
     }
 
     async fn founding(&self, from: NodeId, request: Request) -> Response {
@@ -62,7 +62,7 @@ impl PairingHost for PairingAnswers {
     ) -> Result<Enrolled, Refusal> {
         let node = &self.0;
         let roster = node
-            .knowledge
+            .cluster
             .roster()
             .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
         acceptable(&roster, from, &hello)?;

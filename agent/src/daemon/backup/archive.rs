@@ -3,7 +3,7 @@
 use super::BackupKeeper;
 use crate::backup::PgBackRest;
 use crate::daemon::local::server_conf::write_settings;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::backups::BackupMemory;
 use crate::durable;
 use crate::events::EventKind;
@@ -159,7 +159,7 @@ impl BackupKeeper {
         )
     }
 
-    /// Does what needs only the server; the rest is an errand.
+    /// Does what needs only the server; the rest is a job.
     pub(super) async fn archive(&mut self, now: Now) {
         self.keep_until();
         let (step, Some(own)) = (self.step(), self.own.clone()) else {
@@ -202,7 +202,7 @@ impl BackupKeeper {
                         };
                         self.end_what_hangs(&facts, now).await;
                     }
-                    self.say_let_go(waiting_bytes, bytes_max);
+                    self.report_wal_discarded(waiting_bytes, bytes_max);
                 }
             }
         }
@@ -242,7 +242,7 @@ impl BackupKeeper {
         contents.archived_at.or(Some(newest.stopped_at))
     }
 
-    fn say_let_go(&self, waiting_bytes: u64, bytes_max: u64) {
+    fn report_wal_discarded(&self, waiting_bytes: u64, bytes_max: u64) {
         let text = format!(
             "{} MB of WAL waited for the repository, and the limit is {} MB: it was discarded, so that \
              the disk doesn't fill up. Changes from now on can't be restored until the repository is \
@@ -312,7 +312,7 @@ fn newest_done(wal: &std::path::Path) -> Option<PathBuf> {
 
 /// Writes down what archives, for the server's settings to be made from, and has them read.
 async fn set_command(
-    node: &std::sync::Arc<Node>,
+    node: &std::sync::Arc<AgentState>,
     tool: &PgBackRest,
     stanza: Option<&Stanza>,
 ) -> anyhow::Result<()> {

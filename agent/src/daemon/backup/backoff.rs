@@ -1,7 +1,7 @@
-//! When which errand may be tried next, and why the last one failed. It must not know what an errand
+//! When which job may be tried next, and why the last one failed. It must not know what a job
 //! does.
 
-use super::job::Errand;
+use super::job::BackupJob;
 use pgaa_core::backup::BackupKind;
 use pgaa_core::time::Mono;
 use std::time::Duration;
@@ -10,9 +10,9 @@ use std::time::Duration;
 const AGAIN_MIN: Duration = Duration::from_secs(10);
 pub(super) const AGAIN_MAX: Duration = Duration::from_secs(600);
 
-/// What is known of all kinds of errands.
+/// What is known of all kinds of jobs.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct Backoff {
     /// Is the stanza there?
     pub prepared: bool,
     /// The backup that an operator has asked for, until it was taken.
@@ -26,7 +26,7 @@ pub(super) struct Pace {
     list: Attempt,
 }
 
-/// One kind of errand.
+/// One kind of job.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Attempt {
     not_before: Option<Mono>,
@@ -76,7 +76,7 @@ impl Attempt {
     }
 }
 
-impl Pace {
+impl Backoff {
     /// Why archiving fails, as pgBackRest says it.
     pub fn archive_problem(&self) -> Option<&str> {
         self.push.problem().or(self.prepare.problem())
@@ -117,13 +117,13 @@ impl Pace {
         }
     }
 
-    pub fn of(&mut self, errand: &Errand) -> &mut Attempt {
-        match errand {
-            Errand::Meet => &mut self.meet,
-            Errand::Prepare(_) => &mut self.prepare,
-            Errand::Push(..) => &mut self.push,
-            Errand::Backup(_) => &mut self.backup,
-            Errand::List => &mut self.list,
+    pub fn of(&mut self, job: &BackupJob) -> &mut Attempt {
+        match job {
+            BackupJob::Meet => &mut self.meet,
+            BackupJob::Prepare(_) => &mut self.prepare,
+            BackupJob::Push(..) => &mut self.push,
+            BackupJob::Backup(_) => &mut self.backup,
+            BackupJob::List => &mut self.list,
         }
     }
 }
@@ -138,8 +138,8 @@ mod tests {
 
     #[test]
     fn pauses_grow_and_end_when_the_repository_is_back() {
-        let mut pace = Pace::default();
-        let backup = Errand::Backup(BackupKind::Full);
+        let mut pace = Backoff::default();
+        let backup = BackupJob::Backup(BackupKind::Full);
         for _ in 0..20 {
             pace.of(&backup)
                 .failed(at(100), "full".to_owned(), AGAIN_MAX);
@@ -161,9 +161,9 @@ mod tests {
 
     #[test]
     fn the_larger_of_two_wishes_stays_until_it_is_met() {
-        let mut pace = Pace {
+        let mut pace = Backoff {
             prepared: true,
-            ..Pace::default()
+            ..Backoff::default()
         };
         pace.ask(BackupKind::Full);
         pace.ask(BackupKind::Incremental);

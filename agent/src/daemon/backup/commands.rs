@@ -3,7 +3,7 @@
 use crate::backup::PgBackRest;
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use anyhow::{Context, bail};
 use pgaa_core::backup::BackupKind;
@@ -21,21 +21,19 @@ use tokio::time::{sleep, timeout};
 /// How long a move is watched before the operator is told to look for it.
 const MOVED_WITHIN: Duration = Duration::from_secs(8);
 
-fn tool(node: &Node) -> anyhow::Result<&PgBackRest> {
+fn tool(node: &AgentState) -> anyhow::Result<&PgBackRest> {
     node.backups.tool.as_ref().context(
         "backups are off: set backup.repository (pgaa-agent config sample shows how), then: systemctl \
          restart pgaa-agent",
     )
 }
 
-fn roster(node: &Node) -> anyhow::Result<Roster> {
-    node.knowledge
-        .roster()
-        .context("this node is in no cluster")
+fn roster(node: &AgentState) -> anyhow::Result<Roster> {
+    node.cluster.roster().context("this node is in no cluster")
 }
 
 /// Who owns the backups, as this node knows it.
-pub fn owner(node: &Node) -> anyhow::Result<ActOutcome> {
+pub fn owner(node: &AgentState) -> anyhow::Result<ActOutcome> {
     tool(node)?;
     let report = node
         .backups
@@ -66,7 +64,7 @@ pub fn owner(node: &Node) -> anyhow::Result<ActOutcome> {
 
 /// Has another node own the backups. The wish is in this node's record; the one that is named
 /// takes over when it reads it.
-pub async fn move_to(node: &Arc<Node>, wanted: &str) -> anyhow::Result<ActOutcome> {
+pub async fn move_to(node: &Arc<AgentState>, wanted: &str) -> anyhow::Result<ActOutcome> {
     tool(node)?;
     let roster = roster(node)?;
     let target = membership::find(&roster, wanted)?;
@@ -113,7 +111,7 @@ pub async fn move_to(node: &Arc<Node>, wanted: &str) -> anyhow::Result<ActOutcom
     Ok(ActOutcome::done(text))
 }
 
-fn owns(node: &Node, target: NodeId) -> bool {
+fn owns(node: &AgentState, target: NodeId) -> bool {
     let report = node.backups.report().unwrap_or_default();
     report
         .owners
@@ -122,7 +120,7 @@ fn owns(node: &Node, target: NodeId) -> bool {
 }
 
 /// Can it own them?
-fn fit(node: &Node, roster: &Roster, target: NodeId) -> anyhow::Result<()> {
+fn fit(node: &AgentState, roster: &Roster, target: NodeId) -> anyhow::Result<()> {
     let name = roster.name_of(target);
     if target == node.id() {
         if let Some(why) = node.backups.report().and_then(|report| report.unable) {
@@ -130,7 +128,7 @@ fn fit(node: &Node, roster: &Roster, target: NodeId) -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    let reach = node.knowledge.reach(node.clocks.mono());
+    let reach = node.cluster.reach(node.clocks.mono());
     if reach.get(&target) != Some(&Reach::Up) {
         bail!("{name} does not answer: pgaa-agent node list");
     }
@@ -147,9 +145,9 @@ fn fit(node: &Node, roster: &Roster, target: NodeId) -> anyhow::Result<()> {
 }
 
 /// What all nodes have in the repository, looked up now, and what they say of it.
-pub async fn contents(node: &Node) -> anyhow::Result<Vec<StanzaContents>> {
+pub async fn contents(node: &AgentState) -> anyhow::Result<Vec<StanzaContents>> {
     let contents = tool(node)?.contents().await?;
-    let roster = node.knowledge.roster();
+    let roster = node.cluster.roster();
     let word_of = |of: NodeId| {
         if of == node.id() {
             return Some(node.backups.word.borrow().clone());
@@ -160,7 +158,7 @@ pub async fn contents(node: &Node) -> anyhow::Result<Vec<StanzaContents>> {
 }
 
 /// What the repository holds, looked up now.
-pub async fn list(node: &Arc<Node>) -> anyhow::Result<ActOutcome> {
+pub async fn list(node: &Arc<AgentState>) -> anyhow::Result<ActOutcome> {
     let contents = contents(node).await?;
     let windows = windows(&contents);
     let text = match contents
@@ -176,7 +174,7 @@ pub async fn list(node: &Arc<Node>) -> anyhow::Result<ActOutcome> {
 }
 
 /// A backup outside the schedule.
-pub fn run_now(node: &Arc<Node>, kind: BackupKind) -> anyhow::Result<ActOutcome> {
+pub fn run_now(node: &Arc<AgentState>, kind: BackupKind) -> anyhow::Result<ActOutcome> {
     tool(node)?;
     let report = node.backups.report().unwrap_or_default();
     let own = report.owners.first();

@@ -6,7 +6,7 @@ use super::backoff::AGAIN_MAX;
 use super::retention::{expire, former, kept_from};
 use crate::backup::{BackupError, CopyProgress as Copied, PgBackRest, PgBackRestVersion};
 use crate::config::Schedules;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::backups::BackupMemory;
 use crate::events::EventKind;
 use jiff::Timestamp;
@@ -36,7 +36,7 @@ const LIST: Duration = Duration::from_secs(3_600);
 
 /// Something that is asked of the repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Errand {
+pub(super) enum BackupJob {
     /// Which pgBackRest is this, and what does the repository hold?
     Meet,
     /// Make this node's stanza.
@@ -50,31 +50,31 @@ pub(super) enum Errand {
 }
 
 /// How it came out.
-pub(super) type ErrandOutcome = Result<Brought, String>;
+pub(super) type JobOutcome = Result<JobResult, String>;
 
-/// What an errand has brought.
+/// What a job has brought.
 #[derive(Debug, Default)]
-pub(super) struct Brought {
+pub(super) struct JobResult {
     version: Option<PgBackRestVersion>,
     contents: Option<Vec<StanzaContents>>,
 }
 
-/// An errand under way. Dropping it ends it.
-pub(super) struct Doing {
-    pub errand: Errand,
+/// A job under way. Dropping it ends it.
+pub(super) struct RunningJob {
+    pub job: BackupJob,
     pub since: Now,
     /// Hundredths of a percent.
     pub done: Arc<AtomicU32>,
-    pub work: Pin<Box<dyn Future<Output = ErrandOutcome> + Send>>,
+    pub work: Pin<Box<dyn Future<Output = JobOutcome> + Send>>,
 }
 
 impl BackupKeeper {
     /// Begins what is most urgent, when nothing is under way.
-    pub(super) fn errands(&mut self, now: Now) {
+    pub(super) fn jobs(&mut self, now: Now) {
         if self.doing.is_some() {
             return;
         }
-        let Some(errand) = self.next(now) else {
+        let Some(job) = self.next(now) else {
             return;
         };
         let (config, tool) = (self.tool.write_config(self.own.as_ref()), self.tool.clone());
@@ -82,31 +82,31 @@ impl BackupKeeper {
             let text = format!("{:#}", anyhow::Error::from(error));
             self.fitness = Some(Err(text.clone()));
             self.pace
-                .of(&Errand::Meet)
+                .of(&BackupJob::Meet)
                 .failed(now.mono, text, AGAIN_MAX);
             return;
         }
-        debug!("backups: {errand:?}");
+        debug!("backups: {job:?}");
         let done = Arc::new(AtomicU32::new(0));
-        let work: Pin<Box<dyn Future<Output = ErrandOutcome> + Send>> = match errand.clone() {
-            Errand::Meet => Box::pin(meet(tool)),
-            Errand::Prepare(own) => Box::pin(prepare(tool, own)),
-            Errand::Push(own, segment) => Box::pin(push(tool, own, segment)),
-            Errand::List => Box::pin(list(tool)),
-            Errand::Backup(kind) => Box::pin(self.backup(tool, kind, Arc::clone(&done))),
+        let work: Pin<Box<dyn Future<Output = JobOutcome> + Send>> = match job.clone() {
+            BackupJob::Meet => Box::pin(meet(tool)),
+            BackupJob::Prepare(own) => Box::pin(prepare(tool, own)),
+            BackupJob::Push(own, segment) => Box::pin(push(tool, own, segment)),
+            BackupJob::List => Box::pin(list(tool)),
+            BackupJob::Backup(kind) => Box::pin(self.backup(tool, kind, Arc::clone(&done))),
         };
-        self.doing = Some(Doing {
-            errand,
+        self.doing = Some(RunningJob {
+            job,
             since: now,
             done,
             work,
         });
     }
 
-    fn next(&mut self, now: Now) -> Option<Errand> {
+    fn next(&mut self, now: Now) -> Option<BackupJob> {
         let own = self.own.clone()?;
         if !matches!(self.fitness, Some(Ok(_))) {
-            return self.may(Errand::Meet, now);
+            return self.may(BackupJob::Meet, now);
         }
         self.take_wish();
         let step = self.step();
@@ -116,9 +116,9 @@ impl BackupKeeper {
         if !self.pace.prepared
             && (step == ArchivingStep::Begin || (trouble && self.pace.asked.is_some()))
         {
-            let errand = self.may(Errand::Prepare(own.clone()), now);
-            if errand.is_some() || step == ArchivingStep::Begin {
-                return errand;
+            let job = self.may(BackupJob::Prepare(own.clone()), now);
+            if job.is_some() || step == ArchivingStep::Begin {
+                return job;
             }
         }
         if trouble {
@@ -128,12 +128,12 @@ impl BackupKeeper {
         if self.pace.archives_again() {
             self.repository_answers();
         }
-        let backup = self.wanted(now).map(Errand::Backup);
+        let backup = self.wanted(now).map(BackupJob::Backup);
         backup.or_else(|| self.look_up(now))
     }
 
-    fn may(&mut self, errand: Errand, now: Now) -> Option<Errand> {
-        self.pace.of(&errand).may(now.mono).then_some(errand)
+    fn may(&mut self, job: BackupJob, now: Now) -> Option<BackupJob> {
+        self.pace.of(&job).may(now.mono).then_some(job)
     }
 
     /// What an operator has asked for is done by whoever owns the backups.
@@ -146,16 +146,16 @@ impl BackupKeeper {
         }
     }
 
-    fn try_a_segment(&mut self, own: Stanza, step: ArchivingStep, now: Now) -> Option<Errand> {
+    fn try_a_segment(&mut self, own: Stanza, step: ArchivingStep, now: Now) -> Option<BackupJob> {
         let segment = self.segment();
         if segment.is_none() && step == ArchivingStep::Probe {
             // There is nothing to try it with: archiving itself will tell.
             self.repository_is_back();
         }
-        self.may(Errand::Push(own, segment?), now)
+        self.may(BackupJob::Push(own, segment?), now)
     }
 
-    fn look_up(&mut self, now: Now) -> Option<Errand> {
+    fn look_up(&mut self, now: Now) -> Option<BackupJob> {
         let period = if self.held.standing.claim.is_some() {
             LIST_OWNER
         } else {
@@ -163,7 +163,7 @@ impl BackupKeeper {
         };
         let fresh = |at: Mono| now.mono.since(at) < period && self.listed_for == self.claims();
         let old = !self.contents_at.is_some_and(fresh);
-        old.then(|| self.may(Errand::List, now)).flatten()
+        old.then(|| self.may(BackupJob::List, now)).flatten()
     }
 
     fn claims(&self) -> Vec<(u64, bool)> {
@@ -175,7 +175,7 @@ impl BackupKeeper {
     fn wanted(&mut self, now: Now) -> Option<BackupKind> {
         self.held.standing.claim?;
         let since = self.held.archiving.since?;
-        self.may(Errand::Backup(BackupKind::Full), now)?;
+        self.may(BackupJob::Backup(BackupKind::Full), now)?;
         let own = self.own.as_ref()?;
         // What the repository holds isn't known: a full backup might be there.
         self.contents_at?;
@@ -194,7 +194,7 @@ impl BackupKeeper {
         tool: PgBackRest,
         kind: BackupKind,
         done: Arc<AtomicU32>,
-    ) -> impl Future<Output = ErrandOutcome> + Send + 'static {
+    ) -> impl Future<Output = JobOutcome> + Send + 'static {
         let own = self.own.clone();
         let mut notes = vec![("node", self.node.settings.node.name.to_string())];
         let gap = self
@@ -215,63 +215,66 @@ impl BackupKeeper {
             let keep = node.settings.backup.keep;
             let from = kept_from(&contents, &own, keep, node.clocks.wall());
             expire(&tool, &contents, &former, from).await;
-            Ok(Brought {
+            Ok(JobResult {
                 contents: Some(tool.contents().await.map_err(words)?),
-                ..Brought::default()
+                ..JobResult::default()
             })
         }
     }
 
-    /// Takes in how an errand came out.
-    pub(super) fn came_back(&mut self, errand: Errand, outcome: ErrandOutcome) {
+    /// Takes in how a job came out.
+    pub(super) fn came_back(&mut self, job: BackupJob, outcome: JobOutcome) {
         let now = self.node.clocks.now();
         match outcome {
-            Ok(brought) => self.succeeded(&errand, brought, now),
-            Err(_) if gone(&errand) => self.pace.of(&errand).postpone(now.mono),
+            Ok(brought) => self.succeeded(&job, brought, now),
+            Err(_) if gone(&job) => self.pace.of(&job).postpone(now.mono),
             Err(problem) => {
-                if self.pace.of(&errand).problem() != Some(problem.as_str()) {
+                if self.pace.of(&job).problem() != Some(problem.as_str()) {
                     warn!("backups: {problem}");
-                    self.say_failed(&errand, &problem);
-                    if matches!(errand, Errand::Push(..)) {
+                    self.report_failure(&job, &problem);
+                    if matches!(job, BackupJob::Push(..)) {
                         // What it holds may not be there any more.
                         self.contents_at = None;
                     }
                 }
-                if errand == Errand::Meet {
+                if job == BackupJob::Meet {
                     self.fitness = Some(Err(problem.clone()));
                 }
-                let pause_max = match errand {
-                    Errand::Push(..) => PROBE,
-                    Errand::Meet | Errand::Prepare(_) | Errand::Backup(_) | Errand::List => {
-                        AGAIN_MAX
-                    }
+                let pause_max = match job {
+                    BackupJob::Push(..) => PROBE,
+                    BackupJob::Meet
+                    | BackupJob::Prepare(_)
+                    | BackupJob::Backup(_)
+                    | BackupJob::List => AGAIN_MAX,
                 };
-                self.pace.of(&errand).failed(now.mono, problem, pause_max);
+                self.pace.of(&job).failed(now.mono, problem, pause_max);
             }
         }
     }
 
-    fn say_failed(&self, errand: &Errand, problem: &str) {
-        let (kind, text) = match errand {
-            Errand::Backup(kind) => (
+    fn report_failure(&self, job: &BackupJob, problem: &str) {
+        let (kind, text) = match job {
+            BackupJob::Backup(kind) => (
                 EventKind::BackupFailed,
                 format!("a {} backup failed: {problem}", kind.word()),
             ),
-            Errand::Push(..) | Errand::Prepare(_) => (
+            BackupJob::Push(..) | BackupJob::Prepare(_) => (
                 EventKind::ArchiveFailing,
                 format!("the repository takes no WAL: {problem}"),
             ),
-            Errand::Meet | Errand::List => return,
+            BackupJob::Meet | BackupJob::List => return,
         };
         self.node.event(kind, text);
     }
 
-    fn succeeded(&mut self, errand: &Errand, brought: Brought, now: Now) {
-        let pause = match errand {
-            Errand::Push(..) => PROBE,
-            Errand::Meet | Errand::Prepare(_) | Errand::Backup(_) | Errand::List => Duration::ZERO,
+    fn succeeded(&mut self, job: &BackupJob, brought: JobResult, now: Now) {
+        let pause = match job {
+            BackupJob::Push(..) => PROBE,
+            BackupJob::Meet | BackupJob::Prepare(_) | BackupJob::Backup(_) | BackupJob::List => {
+                Duration::ZERO
+            }
         };
-        let failed = self.pace.of(errand).succeeded(now.mono, pause);
+        let failed = self.pace.of(job).succeeded(now.mono, pause);
         if let Some(version) = brought.version {
             self.fitness = Some(Ok(version));
         }
@@ -280,9 +283,9 @@ impl BackupKeeper {
             self.contents_at = Some(now.mono);
             self.listed_for = self.claims();
         }
-        match errand {
-            Errand::Prepare(_) => self.pace.prepared = true,
-            Errand::Push(..) => {
+        match job {
+            BackupJob::Prepare(_) => self.pace.prepared = true,
+            BackupJob::Push(..) => {
                 if self.held.archiving.let_go {
                     self.repository_is_back();
                 }
@@ -290,12 +293,12 @@ impl BackupKeeper {
                     self.repository_answers();
                 }
             }
-            Errand::Backup(kind) => {
+            BackupJob::Backup(kind) => {
                 self.pace.asked = self.pace.asked.filter(|asked| asked > kind);
                 let text = format!("a {} backup was taken", kind.word());
                 self.node.event(EventKind::BackupTaken, text);
             }
-            Errand::Meet | Errand::List => {}
+            BackupJob::Meet | BackupJob::List => {}
         }
     }
 
@@ -347,10 +350,10 @@ impl BackupKeeper {
 
 /// Was it about a segment that the server has removed meanwhile, as it does with WAL that is let go? Then
 /// its failure says nothing of the repository.
-fn gone(errand: &Errand) -> bool {
-    match errand {
-        Errand::Push(_, segment) => !segment.exists(),
-        Errand::Meet | Errand::Prepare(_) | Errand::Backup(_) | Errand::List => false,
+fn gone(job: &BackupJob) -> bool {
+    match job {
+        BackupJob::Push(_, segment) => !segment.exists(),
+        BackupJob::Meet | BackupJob::Prepare(_) | BackupJob::Backup(_) | BackupJob::List => false,
     }
 }
 
@@ -367,41 +370,41 @@ fn words(error: BackupError) -> String {
     format!("{:#}", anyhow::Error::from(error))
 }
 
-async fn meet(tool: PgBackRest) -> ErrandOutcome {
+async fn meet(tool: PgBackRest) -> JobOutcome {
     let version = tool.version().await.map_err(words)?;
     info!("pgBackRest {version}");
-    Ok(Brought {
+    Ok(JobResult {
         version: Some(version),
-        ..Brought::default()
+        ..JobResult::default()
     })
 }
 
-async fn prepare(tool: PgBackRest, own: Stanza) -> ErrandOutcome {
+async fn prepare(tool: PgBackRest, own: Stanza) -> JobOutcome {
     tool.make_stanza(&own).await.map_err(words)?;
     list(tool).await
 }
 
-async fn push(tool: PgBackRest, own: Stanza, segment: PathBuf) -> ErrandOutcome {
+async fn push(tool: PgBackRest, own: Stanza, segment: PathBuf) -> JobOutcome {
     tool.push(&own, &segment).await.map_err(words)?;
-    Ok(Brought::default())
+    Ok(JobResult::default())
 }
 
-async fn list(tool: PgBackRest) -> ErrandOutcome {
-    Ok(Brought {
+async fn list(tool: PgBackRest) -> JobOutcome {
+    Ok(JobResult {
         contents: Some(tool.contents().await.map_err(words)?),
-        ..Brought::default()
+        ..JobResult::default()
     })
 }
 
 /// Members that may be archiving.
-fn archiving_nodes(node: &Node) -> Vec<NodeId> {
+fn archiving_nodes(node: &AgentState) -> Vec<NodeId> {
     let said = |roster: &Roster| {
         let records = roster.records.values();
         let archive =
             records.filter(|r| r.backup.claim.is_some() || r.backup.archived_until.is_some());
         archive.map(|record| record.node).collect()
     };
-    node.knowledge.with_roster(said).unwrap_or_default()
+    node.cluster.with_roster(said).unwrap_or_default()
 }
 
 #[cfg(test)]

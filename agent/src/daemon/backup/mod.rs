@@ -14,13 +14,13 @@ mod retention;
 
 pub use commands::{list, move_to, owner, run_now};
 
-use super::state::agent::Node;
+use super::state::agent::AgentState;
 use super::state::backups::BackupMemory;
 use crate::backup::{PgBackRest, PgBackRestVersion};
 use crate::events::EventKind;
 use archive::ArchiverObservation;
-use backoff::Pace;
-use job::{Doing, Errand};
+use backoff::Backoff;
+use job::{BackupJob, RunningJob};
 use log::warn;
 use pgaa_core::backup::Stanza;
 use pgaa_core::backup::claim::{self, BackupCandidate, ClaimVerdict, Vacancy, highest};
@@ -40,7 +40,7 @@ const TURN: Duration = Duration::from_secs(1);
 
 /// Keeps the backups of one node.
 struct BackupKeeper {
-    node: Arc<Node>,
+    node: Arc<AgentState>,
     tool: PgBackRest,
     held: BackupMemory,
     vacancy: Vacancy,
@@ -59,14 +59,14 @@ struct BackupKeeper {
     /// Epochs of all claims and whether they are covered, when the repository was last listed: a
     /// change says that there is something new in it.
     listed_for: Vec<(u64, bool)>,
-    doing: Option<Doing>,
-    /// When which errand may be tried next, and why the last one failed.
-    pace: Pace,
+    doing: Option<RunningJob>,
+    /// When which job may be tried next, and why the last one failed.
+    pace: Backoff,
     members: Vec<BackupCandidate>,
 }
 
 /// Keeps the backups for as long as the task lives.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let Some(tool) = node.backups.tool.clone() else {
         return std::future::pending().await;
     };
@@ -88,7 +88,7 @@ pub async fn run(node: Arc<Node>) {
         contents_at: None,
         listed_for: Vec::new(),
         doing: None,
-        pace: Pace::default(),
+        pace: Backoff::default(),
         members: Vec::new(),
         node,
     };
@@ -115,9 +115,9 @@ impl BackupKeeper {
             () = node.backups.woken() => None,
         };
         if let Some(outcome) = outcome {
-            let errand = doing.errand.clone();
+            let job = doing.job.clone();
             self.doing = None;
-            self.came_back(errand, outcome);
+            self.came_back(job, outcome);
         }
     }
 
@@ -125,7 +125,7 @@ impl BackupKeeper {
         let now = self.node.clocks.now();
         self.own = self.stanza().or(self.own.take());
         self.look(now).await;
-        let roster = self.node.knowledge.roster();
+        let roster = self.node.cluster.roster();
         if let Some(roster) = &roster {
             self.members = self.members_of(roster, now);
             if self.claim(roster, now) {
@@ -134,8 +134,8 @@ impl BackupKeeper {
             self.note_covered();
         }
         self.archive(now).await;
-        self.errands(now);
-        self.tell(roster.as_ref(), now);
+        self.jobs(now);
+        self.publish(roster.as_ref(), now);
     }
 
     fn stanza(&self) -> Option<Stanza> {
@@ -145,7 +145,7 @@ impl BackupKeeper {
 
     /// Why this node can't own the backups; `None` when it could.
     fn unable(&self) -> Option<String> {
-        let life = self.node.knowledge.life();
+        let life = self.node.cluster.life();
         if life.stage != Stage::Ready || life.quarantined.is_some() {
             return Some("this node is not ready".to_owned());
         }
@@ -166,7 +166,7 @@ impl BackupKeeper {
     fn members_of(&self, roster: &Roster, now: Now) -> Vec<BackupCandidate> {
         let me = self.node.id();
         let policy = &self.node.settings.policy.backup;
-        let reach = self.node.knowledge.reach(now.mono);
+        let reach = self.node.cluster.reach(now.mono);
         let able = self.unable().is_none();
         let wish = self.node.backups.asked().wish;
         let view = |node: NodeId| {
@@ -208,7 +208,7 @@ impl BackupKeeper {
     fn claim(&mut self, roster: &Roster, now: Now) -> bool {
         // One that is set apart, or gone, speaks for nobody. Others that aren't ready are not able,
         // but hear of higher claims.
-        let life = self.node.knowledge.life();
+        let life = self.node.cluster.life();
         if life.quarantined.is_some() || matches!(life.stage, Stage::Single | Stage::Left) {
             return false;
         }
@@ -276,7 +276,7 @@ impl BackupKeeper {
         self.node.event(EventKind::BackupOwner, text);
         // A backup that another node takes as well helps nobody.
         let ends = matches!(verdict, ClaimVerdict::Yield { .. } | ClaimVerdict::Resign);
-        let taking = |doing: &Doing| matches!(doing.errand, Errand::Backup(_));
+        let taking = |doing: &RunningJob| matches!(doing.job, BackupJob::Backup(_));
         if ends && self.doing.as_ref().is_some_and(taking) {
             self.doing = None;
         }

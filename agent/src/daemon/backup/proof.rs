@@ -3,7 +3,7 @@
 //!
 //! What a proof is, and where it is made, is `restore`'s business.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::durable;
 use crate::events::EventKind;
 use crate::restore::{proof, scratch_root};
@@ -27,7 +27,7 @@ const PROVE_AGAIN: Duration = Duration::from_secs(600);
 const ASK_AGAIN: Duration = Duration::from_secs(30);
 
 /// Keeps at it for as long as the task lives.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let schedules = &node.settings.backup.schedules;
     let enabled = node.settings.backup.repository.is_some();
     let file = proof::file(&node.settings);
@@ -52,7 +52,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Reads the file when it isn't the one that was seen.
-fn look(node: &Node, file: &Path, seen: Option<SystemTime>) -> Option<SystemTime> {
+fn look(node: &AgentState, file: &Path, seen: Option<SystemTime>) -> Option<SystemTime> {
     let changed = std::fs::metadata(file)
         .and_then(|found| found.modified())
         .ok();
@@ -73,7 +73,7 @@ fn next(schedule: &Cron, after: Wall) -> Option<Wall> {
     Some(Wall(next.timestamp().as_millisecond()))
 }
 
-async fn prove(node: &Arc<Node>) {
+async fn prove(node: &Arc<AgentState>) {
     let above = scratch_root(&node.settings);
     let mut told = |text: &str| info!("proving the backups: {text}");
     match proof::prove(&node.settings, &above, &mut told).await {
@@ -93,7 +93,7 @@ async fn prove(node: &Arc<Node>) {
     }
 }
 
-fn failed(node: &Node, why: &str) {
+fn failed(node: &AgentState, why: &str) {
     let text = format!("the backups could not be verified: {why}; pgaa-agent backup verify");
     node.event(EventKind::BackupUnproven, text);
 }

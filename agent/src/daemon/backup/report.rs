@@ -2,10 +2,10 @@
 
 use super::BackupKeeper;
 use super::archive::of;
-use super::job::{Doing, Errand};
+use super::job::{BackupJob, RunningJob};
 use crate::backup::Cause;
 use pgaa_core::backup::archiving::ArchiverFacts;
-use pgaa_core::backup::claim::{self, BackupCandidate, BackupWord};
+use pgaa_core::backup::claim::{self, BackupAnnouncement, BackupCandidate};
 use pgaa_core::backup::repository::{StanzaContents, as_said, gaps, windows};
 use pgaa_core::ids::NodeId;
 use pgaa_core::roster::Roster;
@@ -27,9 +27,9 @@ const UNANSWERED_TOO_LONG: Duration = Duration::from_secs(10);
 const FAILING_TOO_LONG_MS: i64 = 15_000;
 
 impl BackupKeeper {
-    pub(super) fn tell(&mut self, roster: Option<&Roster>, now: Now) {
+    pub(super) fn publish(&mut self, roster: Option<&Roster>, now: Now) {
         let problem = self.problem(now);
-        let word = BackupWord {
+        let word = BackupAnnouncement {
             able: self.unable().is_none(),
             claim: self.held.standing.claim,
             wish: self.open_wish(),
@@ -139,7 +139,7 @@ impl BackupKeeper {
     /// What is asked of the repository hangs, and has not failed yet.
     fn unanswered(&self, now: Now) -> Option<String> {
         let doing = self.doing.as_ref()?;
-        let asks = !matches!(doing.errand, Errand::Backup(_));
+        let asks = !matches!(doing.job, BackupJob::Backup(_));
         let late = now.mono.since(doing.since.mono) > UNANSWERED_TOO_LONG;
         (asks && late).then(|| format!("it does not answer; {}", Cause::Unreachable.remedy()))
     }
@@ -193,7 +193,7 @@ impl BackupKeeper {
         }
     }
 
-    fn word_of(&self, roster: Option<&Roster>, node: NodeId) -> Option<BackupWord> {
+    fn word_of(&self, roster: Option<&Roster>, node: NodeId) -> Option<BackupAnnouncement> {
         if node == self.node.id() {
             return Some(self.node.backups.word.borrow().clone());
         }
@@ -266,7 +266,7 @@ impl BackupKeeper {
     }
 
     fn ready(&self) -> bool {
-        self.node.knowledge.life().stage == pgaa_core::life::Stage::Ready
+        self.node.cluster.life().stage == pgaa_core::life::Stage::Ready
     }
 
     fn vacant(&self, roster: Option<&Roster>, report: &BackupReport, now: Now) -> Option<Finding> {
@@ -324,8 +324,8 @@ fn owners(members: &[BackupCandidate]) -> Vec<(u64, BackupCandidate)> {
     claimed.collect()
 }
 
-fn running(doing: &Doing) -> Option<RunningBackup> {
-    let Errand::Backup(kind) = &doing.errand else {
+fn running(doing: &RunningJob) -> Option<RunningBackup> {
+    let BackupJob::Backup(kind) = &doing.job else {
         return None;
     };
     Some(RunningBackup {

@@ -1,6 +1,6 @@
 //! Follows this node's own address.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::discovery::own_address;
 use crate::events::EventKind;
 use std::net::SocketAddr;
@@ -12,12 +12,12 @@ const ADDRESS_PERIOD: Duration = Duration::from_secs(1);
 
 /// Follows the own address, where it is not configured. Once a cluster is known the members'
 /// addresses are the targets: the route to them is what counts.
-pub async fn watch_address(node: Arc<Node>) {
+pub async fn watch_address(node: Arc<AgentState>) {
     if node.settings.network.advertise.is_some() {
         return;
     }
     // Without a cluster the seeds say first which way counts.
-    if node.knowledge.with_roster(|_| ()).is_none() {
+    if node.cluster.with_roster(|_| ()).is_none() {
         node.clocks.pulse(ADDRESS_PERIOD).await;
     }
     loop {
@@ -26,8 +26,8 @@ pub async fn watch_address(node: Arc<Node>) {
     }
 }
 
-fn follow_address(node: &Node) {
-    let others = node.knowledge.others().into_iter();
+fn follow_address(node: &AgentState) {
+    let others = node.cluster.others().into_iter();
     let targets: Vec<SocketAddr> = others.map(|(_, address)| address).collect();
     let Some(own) = own_address(&targets) else {
         return;
@@ -42,6 +42,6 @@ fn follow_address(node: &Node) {
             EventKind::AddressChanged,
             format!("this node is at {own} now"),
         );
-        node.knowledge.changed.notify_one();
+        node.cluster.changed.notify_one();
     }
 }

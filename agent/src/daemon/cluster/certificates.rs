@@ -1,6 +1,6 @@
 //! Fetches the CA's key, renews and reloads certificates, and shares the join tokens.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::peer::PairingQuestion;
 use crate::trust::{Authority, names};
@@ -25,7 +25,7 @@ const AUTHORITY_SOON: Duration = Duration::from_millis(250);
 
 /// Fetches the CA's key as soon as this node may hold it, renews its certificate at two thirds of
 /// its life, and shares what is known of tokens whenever that changes here.
-pub async fn keep_trust(node: Arc<Node>) {
+pub async fn keep_trust(node: Arc<AgentState>) {
     let mut pause = AUTHORITY_SOON;
     loop {
         let changed = tokio::select! {
@@ -33,11 +33,11 @@ pub async fn keep_trust(node: Arc<Node>) {
             () = node.clocks.pulse(pause) => false,
         };
         if changed {
-            for (member, address) in node.knowledge.others() {
+            for (member, address) in node.cluster.others() {
                 share_tokens(&node, member, address).await;
             }
         }
-        let stage = node.knowledge.life().stage;
+        let stage = node.cluster.life().stage;
         if node.trust.holds_authority() {
             pause = TRUST_PERIOD;
         } else if matches!(stage, Stage::Founding | Stage::Ready) {
@@ -59,8 +59,8 @@ pub async fn keep_trust(node: Arc<Node>) {
     }
 }
 
-async fn fetch_authority(node: &Node) {
-    for (member, address) in node.knowledge.others() {
+async fn fetch_authority(node: &AgentState) {
+    for (member, address) in node.cluster.others() {
         match node.peers.authority(member, address).await {
             Ok(answer) => match Authority::from_parts(&answer.key_pkcs8, &answer.ca_der) {
                 Ok(authority) => {
@@ -83,7 +83,7 @@ async fn fetch_authority(node: &Node) {
 }
 
 /// Whoever enrols others must know which tokens are valid.
-async fn share_tokens(node: &Node, member: NodeId, address: SocketAddr) {
+async fn share_tokens(node: &AgentState, member: NodeId, address: SocketAddr) {
     match node
         .peers
         .exchange_tokens(member, address, &node.trust.tokens.share())
@@ -99,7 +99,7 @@ async fn share_tokens(node: &Node, member: NodeId, address: SocketAddr) {
 }
 
 /// A new certificate for the same key: from the CA here, or by enrolling again.
-async fn renew(node: &Node) -> anyhow::Result<()> {
+async fn renew(node: &AgentState) -> anyhow::Result<()> {
     let Some(cluster) = node.credentials.cluster() else {
         bail!("there is none to renew")
     };
@@ -117,7 +117,7 @@ async fn renew(node: &Node) -> anyhow::Result<()> {
     let Some(hello) = node.hello() else {
         bail!("the database is not prepared")
     };
-    for (_, address) in node.knowledge.others() {
+    for (_, address) in node.cluster.others() {
         let ask = PairingQuestion::Enrol {
             hello: hello.clone(),
             csr_der: csr.clone(),
@@ -134,7 +134,7 @@ async fn renew(node: &Node) -> anyhow::Result<()> {
     bail!("no member could be asked")
 }
 
-fn renewed(node: &Node) -> anyhow::Result<()> {
+fn renewed(node: &AgentState) -> anyhow::Result<()> {
     node.event(
         EventKind::CertificateRenewed,
         "the node's certificate was renewed",
@@ -143,7 +143,7 @@ fn renewed(node: &Node) -> anyhow::Result<()> {
 }
 
 /// Has PostgreSQL read certificate and CA again whenever they were replaced.
-pub async fn reload_certificates(node: Arc<Node>) {
+pub async fn reload_certificates(node: Arc<AgentState>) {
     let mut installed = node.credentials.follow();
     loop {
         if installed.changed().await.is_err() {

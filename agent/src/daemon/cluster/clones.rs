@@ -4,7 +4,7 @@
 //! An address may change. What tells a copy from a move is that the address known before still
 //! answers, and that another run of the agent answers there.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::peer::{PeerError, ProcessClaim, Refusal};
 use log::{info, warn};
@@ -31,7 +31,7 @@ const VOUCH_MAX: Duration = Duration::from_secs(2);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Does `work` while this node may speak for its identity, and never again once it may not.
-pub async fn while_vouched(node: Arc<Node>, work: impl Future<Output = ()>) {
+pub async fn while_vouched(node: Arc<AgentState>, work: impl Future<Output = ()>) {
     let mut vouched = node.trust.watch_vouched();
     if vouched.wait_for(|vouched| *vouched).await.is_ok() {
         tokio::select! {
@@ -44,12 +44,12 @@ pub async fn while_vouched(node: Arc<Node>, work: impl Future<Output = ()>) {
 
 /// Asks the members whether this identity answers anywhere else. A node that is in no mesh has
 /// nobody to ask; founding finds copies among those by itself.
-pub async fn prove(node: Arc<Node>) {
-    if node.knowledge.life().copied {
+pub async fn prove(node: Arc<AgentState>) {
+    if node.cluster.life().copied {
         warn!("this machine is a copy of another member and stays apart; see pgaa-agent status");
         std::future::pending::<()>().await;
     }
-    let others = node.knowledge.others();
+    let others = node.cluster.others();
     if others.is_empty() || ask_until_vouched(&node, &others).await {
         node.trust.set_vouched(true);
     }
@@ -57,7 +57,7 @@ pub async fn prove(node: Arc<Node>) {
 }
 
 /// Returns whether this node may go on.
-async fn ask_until_vouched(node: &Arc<Node>, others: &[(NodeId, SocketAddr)]) -> bool {
+async fn ask_until_vouched(node: &Arc<AgentState>, others: &[(NodeId, SocketAddr)]) -> bool {
     let mut address = node.watch_address();
     // Without an address there is no network, and nobody who could be disturbed.
     if address.wait_for(Option::is_some).await.is_err() {
@@ -66,7 +66,7 @@ async fn ask_until_vouched(node: &Arc<Node>, others: &[(NodeId, SocketAddr)]) ->
     match timeout(VOUCH_MAX, first_answer(node, others)).await {
         Ok(Ok(())) => true,
         Ok(Err(refusal)) => {
-            set_apart(node, &refusal);
+            quarantine(node, &refusal);
             false
         }
         Err(_) => {
@@ -77,7 +77,10 @@ async fn ask_until_vouched(node: &Arc<Node>, others: &[(NodeId, SocketAddr)]) ->
 }
 
 /// Asks until somebody answers.
-async fn first_answer(node: &Arc<Node>, others: &[(NodeId, SocketAddr)]) -> Result<(), Refusal> {
+async fn first_answer(
+    node: &Arc<AgentState>,
+    others: &[(NodeId, SocketAddr)],
+) -> Result<(), Refusal> {
     loop {
         if let Some(endpoints) = node.endpoints() {
             let at = endpoints.grpc;
@@ -92,7 +95,7 @@ async fn first_answer(node: &Arc<Node>, others: &[(NodeId, SocketAddr)]) -> Resu
 
 /// The first answer of any member: it vouches, or it knows a twin. `None` when none answers.
 async fn ask_all(
-    node: &Arc<Node>,
+    node: &Arc<AgentState>,
     others: &[(NodeId, SocketAddr)],
     claim: ProcessClaim,
 ) -> Option<Result<(), Refusal>> {
@@ -117,10 +120,10 @@ async fn ask_all(
 
 /// Keeps this machine out of the mesh, for good: what it holds is what another node held when it
 /// was copied.
-pub fn set_apart(node: &Node, refusal: &Refusal) {
+pub fn quarantine(node: &AgentState, refusal: &Refusal) {
     node.trust.set_vouched(false);
     let reason = refusal.message.clone();
-    let kept = node.knowledge.live(|life| {
+    let kept = node.cluster.update_lifecycle(|life| {
         life.quarantined = Some(reason.clone());
         life.copied = true;
     });
@@ -131,7 +134,7 @@ pub fn set_apart(node: &Node, refusal: &Refusal) {
 }
 
 /// Judges a claim of `from`: is it the run that answers where `from` was last known to be?
-pub async fn judge(node: &Node, from: NodeId, claim: ProcessClaim) -> Result<(), Refusal> {
+pub async fn judge(node: &AgentState, from: NodeId, claim: ProcessClaim) -> Result<(), Refusal> {
     let Some((known, name)) = known(node, from).filter(|(known, _)| *known != claim.at) else {
         return Ok(());
     };
@@ -143,7 +146,7 @@ pub async fn judge(node: &Node, from: NodeId, claim: ProcessClaim) -> Result<(),
 
 /// Takes the records out of an offer that would move a member away from where it still answers.
 /// Refuses the offer when its sender is the copy.
-pub async fn sift(node: &Node, from: NodeId, offer: &mut Roster) -> Result<(), Refusal> {
+pub async fn sift(node: &AgentState, from: NodeId, offer: &mut Roster) -> Result<(), Refusal> {
     let offered = offer.records.values();
     let moved: Vec<(NodeId, SocketAddr)> = offered
         .map(|record| (record.node, record.endpoints.grpc))
@@ -168,7 +171,7 @@ pub async fn sift(node: &Node, from: NodeId, offer: &mut Roster) -> Result<(), R
     Ok(())
 }
 
-fn refuse(node: &Node, name: &str, known: SocketAddr, at: SocketAddr) -> Refusal {
+fn refuse(node: &AgentState, name: &str, known: SocketAddr, at: SocketAddr) -> Refusal {
     let (known, at) = (known.ip(), at.ip());
     let text = format!(
         "{name} answers at {known}, and the machine at {at} has its identity: it is a copy"
@@ -178,11 +181,11 @@ fn refuse(node: &Node, name: &str, known: SocketAddr, at: SocketAddr) -> Refusal
 }
 
 /// Where a member is by its record here, and what it is called.
-fn known(node: &Node, member: NodeId) -> Option<(SocketAddr, String)> {
+fn known(node: &AgentState, member: NodeId) -> Option<(SocketAddr, String)> {
     if member == node.id() {
         return None;
     }
-    let known = node.knowledge.with_roster(|roster| {
+    let known = node.cluster.with_roster(|roster| {
         let record = roster.records.get(&member)?;
         Some((record.endpoints.grpc, record.name.to_string()))
     });
@@ -190,7 +193,7 @@ fn known(node: &Node, member: NodeId) -> Option<(SocketAddr, String)> {
 }
 
 /// Which run of an agent answers as `member` at an address, if any does.
-async fn run_at(node: &Node, member: NodeId, address: SocketAddr) -> Option<u64> {
+async fn run_at(node: &AgentState, member: NodeId, address: SocketAddr) -> Option<u64> {
     let asked = timeout(ANSWER_MAX, node.peers.vouch(member, address, None));
     asked.await.ok()?.ok()
 }

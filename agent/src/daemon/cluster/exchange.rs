@@ -5,7 +5,7 @@
 //! Must not decide what a record means.
 
 use super::clones;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::peer::{PeerError, Refusal};
 use log::debug;
 use pgaa_core::ids::NodeId;
@@ -34,7 +34,7 @@ const RETRIES_MAX: u32 = 20;
 
 /// Runs until the task is dropped. `hints` carries nodes whose record is said to be newer than
 /// what we have, and nodes that came back.
-pub async fn run(node: Arc<Node>, mut hints: mpsc::Receiver<NodeId>) {
+pub async fn run(node: Arc<AgentState>, mut hints: mpsc::Receiver<NodeId>) {
     let mut periodic = tokio::time::interval(PERIOD);
     // The first tick is due at once: after a start everybody is asked.
     let mut running: JoinSet<(NodeId, bool)> = JoinSet::new();
@@ -43,7 +43,7 @@ pub async fn run(node: Arc<Node>, mut hints: mpsc::Receiver<NodeId>) {
     loop {
         let targets: Vec<(NodeId, SocketAddr)> = tokio::select! {
             () = node.formation.enrolled() => everybody(&node),
-            () = node.knowledge.record_changed.notified() => {
+            () = node.cluster.record_changed.notified() => {
                 tokio::time::sleep(BUNDLE).await;
                 everybody(&node)
             }
@@ -94,9 +94,9 @@ fn count(failures: &mut BTreeMap<NodeId, u32>, peer: NodeId, done: bool) -> bool
 
 /// Every other member and where it is, as far as known: by its record, or, while it has none, by
 /// what the founding has seen.
-fn everybody(node: &Node) -> Vec<(NodeId, SocketAddr)> {
+fn everybody(node: &AgentState) -> Vec<(NodeId, SocketAddr)> {
     let members = node
-        .knowledge
+        .cluster
         .with_roster(Roster::members)
         .unwrap_or_default();
     members
@@ -107,14 +107,14 @@ fn everybody(node: &Node) -> Vec<(NodeId, SocketAddr)> {
 
 /// The addresses in `cluster.seeds`. TLS makes sure that the right node answers. Nodes that gossip sees but that are no
 /// members are called there as well: they may have removed this node, and then say so.
-fn seeds(node: &Node) -> impl Iterator<Item = SocketAddr> {
+fn seeds(node: &AgentState) -> impl Iterator<Item = SocketAddr> {
     node.formation.founding().resolved().to_vec().into_iter()
 }
 
 /// When nobody answers where he was: all members may have other addresses now, as machines that were switched off
 /// together can have. So each member is looked for at the seeds.
-fn at_seeds(node: &Node) -> Vec<(NodeId, SocketAddr)> {
-    let reach = node.knowledge.reach(node.clocks.mono());
+fn at_seeds(node: &AgentState) -> Vec<(NodeId, SocketAddr)> {
+    let reach = node.cluster.reach(node.clocks.mono());
     if reach.is_empty() || reach.values().any(|reach| *reach != Reach::Down) {
         return Vec::new();
     }
@@ -122,11 +122,11 @@ fn at_seeds(node: &Node) -> Vec<(NodeId, SocketAddr)> {
     pairs.collect()
 }
 
-fn address_of(node: &Node, member: NodeId) -> Option<(NodeId, SocketAddr)> {
+fn address_of(node: &AgentState, member: NodeId) -> Option<(NodeId, SocketAddr)> {
     if member == node.id() {
         return None;
     }
-    let record = node.knowledge.with_roster(|roster| {
+    let record = node.cluster.with_roster(|roster| {
         roster
             .records
             .get(&member)
@@ -140,8 +140,8 @@ fn address_of(node: &Node, member: NodeId) -> Option<(NodeId, SocketAddr)> {
 
 /// One exchange: offers what the other may lack, takes what we lack, and answers what it wants.
 /// Returns whether the member answered.
-pub async fn exchange(node: Arc<Node>, peer: NodeId, address: SocketAddr) -> bool {
-    let Some(roster) = node.knowledge.roster() else {
+pub async fn exchange(node: Arc<AgentState>, peer: NodeId, address: SocketAddr) -> bool {
+    let Some(roster) = node.cluster.roster() else {
         return true;
     };
     let have = roster.versions();
@@ -158,20 +158,20 @@ pub async fn exchange(node: Arc<Node>, peer: NodeId, address: SocketAddr) -> boo
             return false;
         }
     };
-    node.knowledge.note_answer(peer, node.clocks.mono());
+    node.cluster.note_answer(peer, node.clocks.mono());
     if let Err(refusal) = clones::sift(&node, peer, &mut theirs).await {
         debug!("{} is not believed: {refusal}", peer.short());
         return true;
     }
     let now = node.clocks.now();
-    if let Err(error) = node.knowledge.merge(&theirs, now) {
+    if let Err(error) = node.cluster.merge(&theirs, now) {
         debug!("what {} knows was not taken: {error}", peer.short());
         return true;
     }
-    node.knowledge.note_exchanged(peer);
+    node.cluster.note_exchanged(peer);
     let wanted: BTreeSet<NodeId> = want.into_iter().collect();
     if !wanted.is_empty() {
-        let roster = node.knowledge.roster().unwrap_or(roster);
+        let roster = node.cluster.roster().unwrap_or(roster);
         let offer = only(&roster, &wanted);
         if let Err(error) = node
             .peers
@@ -186,14 +186,14 @@ pub async fn exchange(node: Arc<Node>, peer: NodeId, address: SocketAddr) -> boo
 }
 
 /// A member that answers and refuses says something about this node's place in the mesh.
-fn note_refusal(node: &Node, (peer, address): (NodeId, SocketAddr), refusal: &Refusal) {
+fn note_refusal(node: &AgentState, (peer, address): (NodeId, SocketAddr), refusal: &Refusal) {
     match refusal.code.as_str() {
         // The first release says "buried".
         "removed" | "buried" | "parted" => {
             let text = format!("{} at {address} refuses this node: {refusal}", peer.short());
-            node.knowledge.note_parted(text);
+            node.cluster.note_parted(text);
         }
-        clones::TWIN => clones::set_apart(node, refusal),
+        clones::TWIN => clones::quarantine(node, refusal),
         _ => debug!("{} refuses an exchange: {refusal}", peer.short()),
     }
 }
@@ -206,16 +206,16 @@ fn only(roster: &Roster, nodes: &BTreeSet<NodeId>) -> Roster {
 }
 
 /// Fetches a member's tables when its digest is neither ours nor the one we have.
-async fn fetch_tables(node: &Node, peer: NodeId, address: SocketAddr) {
+async fn fetch_tables(node: &AgentState, peer: NodeId, address: SocketAddr) {
     let digest_of = |member: NodeId| {
-        node.knowledge
+        node.cluster
             .with_roster(|r| r.records.get(&member).map(|r| r.catalog))
             .flatten()
     };
     let (Some(theirs), own) = (digest_of(peer), digest_of(node.id())) else {
         return;
     };
-    if own == Some(theirs) || node.knowledge.has_catalog(peer, theirs) {
+    if own == Some(theirs) || node.cluster.has_catalog(peer, theirs) {
         return;
     }
     match node.peers.catalog(peer, address).await {
@@ -225,7 +225,7 @@ async fn fetch_tables(node: &Node, peer: NodeId, address: SocketAddr) {
                 .into_iter()
                 .map(|table| (table.name, (table.structure, table.primary_key)))
                 .collect();
-            node.knowledge.set_catalog(
+            node.cluster.set_catalog(
                 peer,
                 Catalog {
                     digest: catalog.digest,

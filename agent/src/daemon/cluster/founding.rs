@@ -3,7 +3,7 @@
 //!
 //! Must not decide who founds: `pgaa_core::founding` does.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::discovery::{Resolver, own_address};
 use crate::events::EventKind;
 use crate::peer::{Enrolled, PairingAnswer, PairingQuestion};
@@ -44,7 +44,7 @@ type Reply = (
 );
 
 /// Runs until the task is dropped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let network = &node.settings.network;
     let mut resolver = Resolver::new(node.settings.seeds.clone(), network.grpc_port);
     let mut asking: JoinSet<Reply> = JoinSet::new();
@@ -74,7 +74,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Keeps what stands in the way for status, and tells it once.
-fn note_problem(node: &Node, error: Option<&anyhow::Error>) {
+fn note_problem(node: &AgentState, error: Option<&anyhow::Error>) {
     let problem = error.map(|error| format!("{error:#}"));
     let changed = node.formation.update_problem(|known| {
         let changed = *known != problem;
@@ -87,7 +87,7 @@ fn note_problem(node: &Node, error: Option<&anyhow::Error>) {
 }
 
 /// Finds the seeds' addresses, and this node's own.
-async fn resolve(node: &Node, resolver: &mut Resolver) {
+async fn resolve(node: &AgentState, resolver: &mut Resolver) {
     let (addresses, errors) = resolver.resolve().await;
     for error in errors {
         warn!("{error}");
@@ -106,13 +106,13 @@ async fn resolve(node: &Node, resolver: &mut Resolver) {
 }
 
 /// One tick. True when there is nothing left to do.
-async fn tick(node: &Arc<Node>, asking: &mut JoinSet<Reply>) -> anyhow::Result<bool> {
+async fn tick(node: &Arc<AgentState>, asking: &mut JoinSet<Reply>) -> anyhow::Result<bool> {
     let Some(hello) = node.hello() else {
         return Ok(false);
     };
     let now = node.clocks.mono();
     let (step, standing) = {
-        let answering = node.knowledge.answering(now);
+        let answering = node.cluster.answering(now);
         let mut machine = node.formation.founding();
         machine.set_me(hello.clone());
         machine.set_answering(answering);
@@ -131,8 +131,8 @@ async fn tick(node: &Arc<Node>, asking: &mut JoinSet<Reply>) -> anyhow::Result<b
 }
 
 /// Turns a standing into membership. True when the founding is over for this node.
-async fn settle(node: &Arc<Node>, standing: FoundingStage) -> anyhow::Result<bool> {
-    let member = node.knowledge.with_roster(|_| ()).is_some();
+async fn settle(node: &Arc<AgentState>, standing: FoundingStage) -> anyhow::Result<bool> {
+    let member = node.cluster.with_roster(|_| ()).is_some();
     match standing {
         FoundingStage::Founder(decree) => {
             if !member {
@@ -163,7 +163,7 @@ async fn settle(node: &Arc<Node>, standing: FoundingStage) -> anyhow::Result<boo
 }
 
 /// Members named by the decree, the founder first: it holds the CA.
-fn addresses_of(node: &Node, decree: &Decree) -> Vec<(NodeId, SocketAddr)> {
+fn addresses_of(node: &AgentState, decree: &Decree) -> Vec<(NodeId, SocketAddr)> {
     let machine = node.formation.founding();
     let others = decree
         .members
@@ -176,7 +176,7 @@ fn addresses_of(node: &Node, decree: &Decree) -> Vec<(NodeId, SocketAddr)> {
         .collect()
 }
 
-async fn carry(node: Arc<Node>, ask: founding::FoundingQuestion) -> Reply {
+async fn carry(node: Arc<AgentState>, ask: founding::FoundingQuestion) -> Reply {
     let answer = node
         .formation
         .pairing
@@ -190,7 +190,7 @@ async fn carry(node: Arc<Node>, ask: founding::FoundingQuestion) -> Reply {
     (ask, result)
 }
 
-fn take(node: &Node, (ask, result): Reply) {
+fn take(node: &AgentState, (ask, result): Reply) {
     let now = node.clocks.mono();
     let mut machine = node.formation.founding();
     match (&ask.request, result) {
@@ -203,12 +203,12 @@ fn take(node: &Node, (ask, result): Reply) {
     }
     drop(machine);
     // What is waited for has changed, and status says what that is.
-    node.knowledge.changed.notify_one();
+    node.cluster.changed.notify_one();
 }
 
 /// The decree is on disk: makes the CA, our own certificate and the gossip key, and becomes the
 /// first member. Each part is kept if an earlier attempt made it.
-fn found(node: &Node, decree: Decree) -> anyhow::Result<()> {
+fn found(node: &AgentState, decree: Decree) -> anyhow::Result<()> {
     let now = node.clocks.now();
     let directory = &node.settings.paths.state_dir;
     let authority = match Authority::load(directory)? {
@@ -239,8 +239,8 @@ fn found(node: &Node, decree: Decree) -> anyhow::Result<()> {
         decree.members.len()
     );
     // The stage first: a roster without a stage would look like a member that is ready.
-    node.knowledge.enter(stage)?;
-    node.knowledge.adopt(Roster::founded(decree), now)?;
+    node.cluster.enter(stage)?;
+    node.cluster.adopt(Roster::founded(decree), now)?;
     node.event(EventKind::Founded, text);
     node.formation.notify_enrolled();
     Ok(())
@@ -248,7 +248,7 @@ fn found(node: &Node, decree: Decree) -> anyhow::Result<()> {
 
 /// Who may join with the token of the token file: the founding members, machines that take the place
 /// of missing ones, and others only where the configuration says so.
-fn expected(node: &Node, decree: &Decree) -> Expected {
+fn expected(node: &AgentState, decree: &Decree) -> Expected {
     let late_joins = node.settings.late_joins;
     let machines = u32::from(node.settings.policy.expect);
     Expected {
@@ -260,7 +260,7 @@ fn expected(node: &Node, decree: &Decree) -> Expected {
 
 /// Fetches certificate, gossip keys and roster from the first member that gives them.
 async fn enrol(
-    node: &Arc<Node>,
+    node: &Arc<AgentState>,
     via: &[(NodeId, SocketAddr)],
     cluster: ClusterId,
 ) -> anyhow::Result<()> {
@@ -283,7 +283,11 @@ async fn enrol(
     Err(refusal.unwrap_or_else(|| anyhow::anyhow!("no member that can enrol answers yet")))
 }
 
-async fn enrol_with(node: &Node, address: SocketAddr, hello: &Hello) -> anyhow::Result<Enrolled> {
+async fn enrol_with(
+    node: &AgentState,
+    address: SocketAddr,
+    hello: &Hello,
+) -> anyhow::Result<Enrolled> {
     let csr_der = node.credentials.csr()?;
     let ask = PairingQuestion::Enrol {
         hello: hello.clone(),
@@ -298,7 +302,7 @@ async fn enrol_with(node: &Node, address: SocketAddr, hello: &Hello) -> anyhow::
     }
 }
 
-fn install(node: &Node, enrolled: Enrolled, cluster: ClusterId) -> anyhow::Result<()> {
+fn install(node: &AgentState, enrolled: Enrolled, cluster: ClusterId) -> anyhow::Result<()> {
     let now = node.clocks.now();
     if enrolled.roster.decree.cluster != cluster {
         bail!(
@@ -319,8 +323,8 @@ fn install(node: &Node, enrolled: Enrolled, cluster: ClusterId) -> anyhow::Resul
     node.trust.set_keyring(Some(enrolled.keyring));
     // The stage first: a roster without a stage would look like a member that is ready.
     let stage = Stage::enrolled(&enrolled.roster.decree, node.id());
-    node.knowledge.enter(stage)?;
-    node.knowledge.adopt(enrolled.roster, now)?;
+    node.cluster.enter(stage)?;
+    node.cluster.adopt(enrolled.roster, now)?;
     node.formation.notify_enrolled();
     Ok(())
 }

@@ -3,7 +3,7 @@
 //!
 //! When this node's address changes, gossip is started anew under the new one.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::gossip::engine::Engine;
 use crate::gossip::frame::{SALT_BYTES, Sealer};
 use crate::gossip::member::{GossipMember, MemberView};
@@ -31,7 +31,7 @@ const KNOWN_PERIOD: Duration = Duration::from_secs(2);
 const HINTS_MAX: usize = 1024;
 
 /// Runs gossip until the task is dropped.
-pub async fn run(node: Arc<Node>, hints: mpsc::Sender<NodeId>) {
+pub async fn run(node: Arc<AgentState>, hints: mpsc::Sender<NodeId>) {
     let mut generation = node.identity.generation();
     let mut seals = seals(&node).await;
     loop {
@@ -53,7 +53,7 @@ pub async fn run(node: Arc<Node>, hints: mpsc::Sender<NodeId>) {
 }
 
 /// What seals this start of the agent's frames.
-async fn seals(node: &Node) -> Seals {
+async fn seals(node: &AgentState) -> Seals {
     loop {
         match rng_salt() {
             Ok(salt) => {
@@ -65,7 +65,7 @@ async fn seals(node: &Node) -> Seals {
     }
 }
 
-async fn wait_for_membership(node: &Node) -> Option<(Keyring, SocketAddr)> {
+async fn wait_for_membership(node: &AgentState) -> Option<(Keyring, SocketAddr)> {
     let mut keyring = node.trust.watch_keyring();
     let keys = keyring.wait_for(Option::is_some).await.ok()?.clone()?;
     let mut address = node.watch_address();
@@ -75,7 +75,7 @@ async fn wait_for_membership(node: &Node) -> Option<(Keyring, SocketAddr)> {
 
 /// One life of gossip, under one address.
 async fn once(
-    node: &Arc<Node>,
+    node: &Arc<AgentState>,
     keyring: Keyring,
     address: SocketAddr,
     seals: &mut Seals,
@@ -103,7 +103,7 @@ async fn once(
     tokio::pin!(gossip);
     let mut ring = node.trust.watch_keyring();
     let mut own_address = node.watch_address();
-    let mut published = node.knowledge.published.subscribe();
+    let mut published = node.cluster.published.subscribe();
     tell(node, &commands).await;
     loop {
         tokio::select! {
@@ -147,8 +147,8 @@ fn rng_salt() -> anyhow::Result<[u8; SALT_BYTES]> {
 }
 
 /// Tells gossip who should be there, and where.
-async fn tell(node: &Node, commands: &mpsc::Sender<GossipCommand>) {
-    let members = node.knowledge.with_roster(|roster| {
+async fn tell(node: &AgentState, commands: &mpsc::Sender<GossipCommand>) {
+    let members = node.cluster.with_roster(|roster| {
         let others = roster
             .records
             .values()
@@ -163,7 +163,7 @@ async fn tell(node: &Node, commands: &mpsc::Sender<GossipCommand>) {
         .await;
 }
 
-fn take_view(node: &Node, view: &GossipView, hints: &mpsc::Sender<NodeId>) {
+fn take_view(node: &AgentState, view: &GossipView, hints: &mpsc::Sender<NodeId>) {
     let reach = |member: &MemberView| match member.liveness.is_active() {
         true => Reach::Up,
         false => Reach::Down,
@@ -173,14 +173,14 @@ fn take_view(node: &Node, view: &GossipView, hints: &mpsc::Sender<NodeId>) {
         .iter()
         .map(|(id, member)| (*id, reach(member)))
         .collect();
-    for returned in node.knowledge.set_gossip(seen) {
+    for returned in node.cluster.set_gossip(seen) {
         // Whoever comes back may have said something meanwhile.
         let _ = hints.try_send(returned);
     }
 }
 
-fn take_hint(node: &Node, about: NodeId, version: u64, hints: &mpsc::Sender<NodeId>) {
-    let known = node.knowledge.with_roster(|roster| {
+fn take_hint(node: &AgentState, about: NodeId, version: u64, hints: &mpsc::Sender<NodeId>) {
+    let known = node.cluster.with_roster(|roster| {
         roster
             .records
             .get(&about)

@@ -1,6 +1,6 @@
 //! Writes this node's heartbeat.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::postgres::Flush;
 use log::warn;
 use pgaa_core::life::Stage;
@@ -17,11 +17,11 @@ const BEAT: Duration = Duration::from_secs(1);
 const BEAT_FORMING: Duration = Duration::from_millis(50);
 
 /// Writes heartbeats for as long as this node is a member.
-pub async fn beat(node: Arc<Node>) {
+pub async fn beat(node: Arc<AgentState>) {
     let mut last_error = String::new();
     let mut forming = node.server.watch_forming();
     loop {
-        let life = node.knowledge.life();
+        let life = node.cluster.life();
         let stage = life.stage;
         // One that is set apart writes nothing any more.
         let apart = life.quarantined.is_some();
@@ -54,7 +54,7 @@ pub async fn beat(node: Arc<Node>) {
 
 /// Are edges being made, here or elsewhere, so that somebody waits for heartbeats? Not while a
 /// joiner copies, which may take hours.
-pub fn forming(node: &Node, stage: Stage) -> bool {
+pub fn forming(node: &AgentState, stage: Stage) -> bool {
     let links = |phase: Option<JoinPhase>| match phase {
         Some(JoinPhase::Leasing | JoinPhase::Copying | JoinPhase::CatchingUp) => false,
         Some(JoinPhase::Founding | JoinPhase::Linking | JoinPhase::Checking) | None => true,
@@ -64,7 +64,7 @@ pub fn forming(node: &Node, stage: Stage) -> bool {
         Stage::Founding => node.status().node.state != NodeState::WaitingForClock,
         Stage::Joining(phase) => links(Some(phase)),
         Stage::Single | Stage::Ready | Stage::Resyncing | Stage::Leaving | Stage::Left => {
-            let others = node.knowledge.with_roster(|roster| {
+            let others = node.cluster.with_roster(|roster| {
                 let mut records = roster.records.values();
                 records.any(|r| r.state == NodeState::Joining && links(r.phase))
             });

@@ -3,7 +3,7 @@
 //!
 //! A member that was away gets them from the others, who know it by its own key.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::trust::known_keys;
 use crate::events::{EventKind, Severity};
 use crate::peer::{KeysAnswer, Refusal, SentKeys};
@@ -29,14 +29,14 @@ const SWITCH_MAX: Duration = Duration::from_secs(15);
 const RELOAD: Duration = Duration::from_secs(1);
 
 /// Runs until the task is dropped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let mut told = String::new();
     loop {
         tokio::select! {
             () = node.trust.keys_changed() => {}
             () = node.clocks.pulse(PERIOD) => {}
         }
-        if let Some(known) = node.knowledge.with_roster(known_keys) {
+        if let Some(known) = node.cluster.with_roster(known_keys) {
             node.credentials.know(known);
         }
         if let Err(error) = take_decided(&node).await {
@@ -50,8 +50,8 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// The CA that was decided on, if this node was not removed, and the one before it if that change is routine.
-fn decided(node: &Node) -> Option<(KeyPrint, Option<KeyPrint>)> {
-    let decided = node.knowledge.with_roster(|roster| {
+fn decided(node: &AgentState) -> Option<(KeyPrint, Option<KeyPrint>)> {
+    let decided = node.cluster.with_roster(|roster| {
         let member = !roster.tombstones.contains_key(&node.id());
         let keys = roster.keys.as_ref().filter(|_| member);
         keys.map(|keys| (keys.ca, keys.routine_after))
@@ -67,7 +67,7 @@ pub fn fate_of_tokens(routine: bool) -> &'static str {
     }
 }
 
-async fn take_decided(node: &Arc<Node>) -> anyhow::Result<()> {
+async fn take_decided(node: &Arc<AgentState>) -> anyhow::Result<()> {
     let Some((ca, routine_after)) = decided(node) else {
         return Ok(());
     };
@@ -92,7 +92,7 @@ async fn take_decided(node: &Arc<Node>) -> anyhow::Result<()> {
 }
 
 /// This node's certificate by a CA that it holds.
-pub fn issue(node: &Node, authority: &Authority) -> anyhow::Result<Vec<u8>> {
+pub fn issue(node: &AgentState, authority: &Authority) -> anyhow::Result<Vec<u8>> {
     let cluster = node.credentials.cluster();
     let cluster = cluster.context("this node has no certificate yet")?;
     let csr = node.credentials.csr()?;
@@ -102,9 +102,9 @@ pub fn issue(node: &Node, authority: &Authority) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Asks the members that have them.
-async fn fetch(node: &Node, ca: KeyPrint) -> anyhow::Result<(Vec<u8>, SentKeys)> {
+async fn fetch(node: &AgentState, ca: KeyPrint) -> anyhow::Result<(Vec<u8>, SentKeys)> {
     let csr = node.credentials.csr()?;
-    for (member, address) in node.knowledge.others() {
+    for (member, address) in node.cluster.others() {
         match node.peers.fetch_keys(member, address, &csr).await {
             Ok(answer) if names::certified_key(&answer.keys.ca_der) == Some(ca) => {
                 return Ok((answer.certificate_der, answer.keys));
@@ -118,7 +118,7 @@ async fn fetch(node: &Node, ca: KeyPrint) -> anyhow::Result<(Vec<u8>, SentKeys)>
 
 /// The certificate last: until it is there, all of this is done again.
 fn install(
-    node: &Node,
+    node: &AgentState,
     (certificate_der, keys): (Vec<u8>, SentKeys),
     routine: bool,
 ) -> anyhow::Result<()> {
@@ -155,7 +155,7 @@ fn install(
 
 /// Whoever has logged in to PostgreSQL with an old certificate is logged out, as soon as the members can
 /// log in with new ones.
-async fn end_old_sessions(node: &Arc<Node>) -> anyhow::Result<()> {
+async fn end_old_sessions(node: &Arc<AgentState>) -> anyhow::Result<()> {
     node.postgres.reload_conf().await?;
     let reloaded = node.clocks.mono();
     sleep(RELOAD).await;
@@ -169,9 +169,9 @@ async fn end_old_sessions(node: &Arc<Node>) -> anyhow::Result<()> {
 }
 
 /// Do all members that can be reached prove themselves by the new CA?
-async fn all_switched(node: &Arc<Node>) -> bool {
-    let reach = node.knowledge.reach(node.clocks.mono());
-    for (member, address) in node.knowledge.others() {
+async fn all_switched(node: &Arc<AgentState>) -> bool {
+    let reach = node.cluster.reach(node.clocks.mono());
+    for (member, address) in node.cluster.others() {
         let up = reach.get(&member) == Some(&Reach::Up);
         let generation = node.identity.generation();
         if up && node.peers.ping(member, address, generation).await.is_err() {
@@ -183,9 +183,9 @@ async fn all_switched(node: &Arc<Node>) -> bool {
 
 /// Gives a member that is known by its own key a certificate and the keys that belong to it: the CA's own
 /// key only if it is ready.
-pub fn answer(node: &Node, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, Refusal> {
+pub fn answer(node: &AgentState, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, Refusal> {
     let later = || Refusal::new("later", "this member doesn't have the new keys yet");
-    let roster = node.knowledge.roster().ok_or_else(later)?;
+    let roster = node.cluster.roster().ok_or_else(later)?;
     let decided = roster.keys.as_ref().map(|keys| keys.ca);
     if decided.is_some() && node.credentials.authority() != decided {
         return Err(later());

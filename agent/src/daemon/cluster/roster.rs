@@ -1,6 +1,6 @@
 //! Stores the roster periodically.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use log::warn;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ const ROSTER_PERIOD: Duration = Duration::from_secs(60);
 
 /// Stores what was seen of every member, so that a database that goes back is noticed by an agent
 /// that was restarted meanwhile as well.
-pub async fn keep_roster(node: Arc<Node>) {
+pub async fn keep_roster(node: Arc<AgentState>) {
     loop {
         sleep(ROSTER_PERIOD).await;
-        if let Err(error) = node.knowledge.store_roster() {
+        if let Err(error) = node.cluster.store_roster() {
             warn!("the roster could not be stored: {error}");
         }
     }

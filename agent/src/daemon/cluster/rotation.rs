@@ -3,7 +3,7 @@
 //! One member does it. Must not know how keys are changed: `membership` and `keys` do.
 
 use super::membership::{Rotation, rotate_keys};
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use anyhow::Context;
 use log::{info, warn};
 use pgaa_core::observed::Reach;
@@ -22,7 +22,7 @@ const PERIOD: Duration = Duration::from_secs(30);
 const PATIENCE: Duration = Duration::from_secs(7 * 86_400);
 
 /// Runs until the task is dropped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let Some(every) = node.settings.rotate_keys else {
         return std::future::pending().await;
     };
@@ -43,9 +43,9 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-fn is_due(node: &Node, every: Duration) -> anyhow::Result<bool> {
-    let reach = node.knowledge.reach(node.clocks.mono());
-    let state = node.knowledge.with_roster(|roster: &Roster| {
+fn is_due(node: &AgentState, every: Duration) -> anyhow::Result<bool> {
+    let reach = node.cluster.reach(node.clocks.mono());
+    let state = node.cluster.with_roster(|roster: &Roster| {
         let there = |record: &&NodeRecord| {
             let answers = record.node == node.id() || reach.get(&record.node) == Some(&Reach::Up);
             answers && record.state == NodeState::Ready

@@ -6,17 +6,17 @@
 
 use super::transaction::Contents;
 use crate::daemon::local::providers::Edge;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
-use crate::postgres::Passed;
+use crate::postgres::SkippedTransaction;
 use pgaa_core::conflicts::Commit;
 use pgaa_core::rows::{ChangedTable, Changes, NamedBy, ROW_CHANGES, Suspect};
 use pgaa_core::verify::Key;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Leaves it behind. Returns what was queued, in words.
-pub(super) async fn go_past(
-    node: &Node,
+pub(super) async fn bypass(
+    node: &AgentState,
     (edge, commit): (&Edge, Commit),
     contents: Contents,
 ) -> anyhow::Result<String> {
@@ -34,7 +34,7 @@ pub(super) async fn go_past(
     }
     let mut changed = changes.suspects(commit.at.0);
     changed.extend(later);
-    let mut passed = Passed {
+    let mut passed = SkippedTransaction {
         commit: commit.lsn,
         end,
         at_us: commit.at.0,
@@ -45,7 +45,7 @@ pub(super) async fn go_past(
     let is_compared =
         |table: &String| changes.tables.contains_key(table) || changes.emptied.contains(table);
     // What this server refuses is left to the comparison, and what can't be compared to people.
-    let steps: [&(dyn Fn(&mut Passed) -> bool + Sync); 3] = [
+    let steps: [&(dyn Fn(&mut SkippedTransaction) -> bool + Sync); 3] = [
         &|passed| leave_rows(passed, &is_compared),
         &leave_emptied,
         &|passed| leave_rows(passed, &|_| true),
@@ -81,7 +81,7 @@ pub(super) async fn go_past(
 }
 
 /// Inserts nothing into these tables. Says whether that is news.
-fn leave_rows(passed: &mut Passed, which: &dyn Fn(&String) -> bool) -> bool {
+fn leave_rows(passed: &mut SkippedTransaction, which: &dyn Fn(&String) -> bool) -> bool {
     let Some((rows, without)) = &mut passed.inserted else {
         return false;
     };
@@ -91,7 +91,7 @@ fn leave_rows(passed: &mut Passed, which: &dyn Fn(&String) -> bool) -> bool {
 }
 
 /// Empties no table: the comparison deletes the rows. Says whether that is news.
-fn leave_emptied(passed: &mut Passed) -> bool {
+fn leave_emptied(passed: &mut SkippedTransaction) -> bool {
     let emptied = std::mem::take(&mut passed.emptied);
     let news = !emptied.is_empty();
     passed.changed.extend(emptied.iter().map(|table| Suspect {
@@ -132,7 +132,7 @@ fn told(changes: &Changes) -> String {
 
 /// The same with the keys as this server writes them. A table that reads them in another way has another
 /// structure here: it is compared as a whole, once it is the same everywhere.
-async fn canonical(node: &Node, suspects: Vec<Suspect>) -> anyhow::Result<Vec<Suspect>> {
+async fn canonical(node: &AgentState, suspects: Vec<Suspect>) -> anyhow::Result<Vec<Suspect>> {
     let mut by_table: BTreeMap<String, Vec<Suspect>> = BTreeMap::new();
     for suspect in suspects {
         let list = by_table.entry(suspect.table.clone()).or_default();

@@ -6,7 +6,7 @@
 
 use crate::control::ActOutcome;
 use crate::daemon::local::providers::edge;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::postgres::CONFLICTS_SLOT;
 use anyhow::{Context, bail};
@@ -31,7 +31,7 @@ const WAL_KEPT: Duration = Duration::from_secs(60);
 const TRIES: u32 = 5;
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let mut state = DecisionState::default();
     loop {
         let ready = *node.server.migrated() && node.server.summary().epoch.is_some();
@@ -60,7 +60,7 @@ struct DecisionState {
 }
 
 impl DecisionState {
-    async fn turn(&mut self, node: &Arc<Node>) -> anyhow::Result<()> {
+    async fn turn(&mut self, node: &Arc<AgentState>) -> anyhow::Result<()> {
         let policy = node.settings.policy.conflict_resolution;
         if !policy.needs_older_row() {
             if !self.cleared {
@@ -84,7 +84,7 @@ impl DecisionState {
         Ok(())
     }
 
-    async fn keep_wal(&mut self, node: &Node) -> anyhow::Result<()> {
+    async fn keep_wal(&mut self, node: &AgentState) -> anyhow::Result<()> {
         let now = node.clocks.mono();
         if self
             .confirmed
@@ -109,7 +109,7 @@ impl DecisionState {
     }
 
     /// Asks the author of the older row for it. Says whether it is known now.
-    async fn ask(&mut self, node: &Arc<Node>, one: &mut Undecided) -> anyhow::Result<bool> {
+    async fn ask(&mut self, node: &Arc<AgentState>, one: &mut Undecided) -> anyhow::Result<bool> {
         let row = match older_row(node, one).await {
             Ok(Some(row)) => row,
             Ok(None) => {
@@ -133,7 +133,7 @@ impl DecisionState {
 }
 
 /// Without the older row there is nothing to decide: a person can still write it.
-async fn give_up(node: &Node, one: &Undecided, why: &str) -> anyhow::Result<()> {
+async fn give_up(node: &AgentState, one: &Undecided, why: &str) -> anyhow::Result<()> {
     node.postgres.forget_undecided(Some(one.id)).await?;
     let text = format!(
         "a conflict was left to the later commit, because the older row can't be had ({why}): {}",
@@ -143,13 +143,13 @@ async fn give_up(node: &Node, one: &Undecided, why: &str) -> anyhow::Result<()> 
     Ok(())
 }
 
-fn name(node: &Node, one: &Undecided) -> String {
-    let roster = node.knowledge.roster();
+fn name(node: &AgentState, one: &Undecided) -> String {
+    let roster = node.cluster.roster();
     roster.map_or_else(|| one.provider.short(), |r| r.name_of(one.provider))
 }
 
 /// The older row, as its author's WAL tells it.
-async fn older_row(node: &Arc<Node>, one: &Undecided) -> anyhow::Result<Option<RowValues>> {
+async fn older_row(node: &Arc<AgentState>, one: &Undecided) -> anyhow::Result<Option<RowValues>> {
     let keys = node.postgres.replicated_keys().await?;
     let Some(names) = keys.get(&one.quoted) else {
         return Ok(None);
@@ -188,7 +188,7 @@ fn is_meant(key: &Key, logged: &Key, cut: bool) -> bool {
 }
 
 /// Writes the older row, unless somebody has changed the later one since: he knew that one.
-async fn apply_remote(node: &Arc<Node>, one: &Undecided) -> anyhow::Result<()> {
+async fn apply_remote(node: &Arc<AgentState>, one: &Undecided) -> anyhow::Result<()> {
     let written = write(node, one, true).await?;
     node.postgres.forget_undecided(Some(one.id)).await?;
     let what = match written {
@@ -203,7 +203,7 @@ async fn apply_remote(node: &Arc<Node>, one: &Undecided) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn write(node: &Node, one: &Undecided, unless_changed: bool) -> anyhow::Result<bool> {
+async fn write(node: &AgentState, one: &Undecided, unless_changed: bool) -> anyhow::Result<bool> {
     let row = one
         .row
         .as_ref()
@@ -218,7 +218,7 @@ async fn write(node: &Node, one: &Undecided, unless_changed: bool) -> anyhow::Re
 }
 
 /// Has status name those that a person decides, and their streams stopped.
-async fn show(node: &Node) -> anyhow::Result<()> {
+async fn show(node: &AgentState) -> anyhow::Result<()> {
     let asks = node.settings.policy.conflict_resolution == ConflictResolution::Error;
     let waiting = match asks {
         true => node.postgres.undecided().await?,
@@ -230,13 +230,17 @@ async fn show(node: &Node) -> anyhow::Result<()> {
         changed
     });
     if changed {
-        node.knowledge.changed.notify_one();
+        node.cluster.changed.notify_one();
     }
     Ok(())
 }
 
 /// `conflict decide`: a person decides.
-pub async fn decide(node: &Arc<Node>, id: i64, apply_remote: bool) -> anyhow::Result<ActOutcome> {
+pub async fn decide(
+    node: &Arc<AgentState>,
+    id: i64,
+    apply_remote: bool,
+) -> anyhow::Result<ActOutcome> {
     let waiting = node.postgres.undecided().await?;
     let Some(one) = waiting.iter().find(|one| one.id == id) else {
         bail!("no conflict {id} waits for a decision on this node: pgaa-agent status");

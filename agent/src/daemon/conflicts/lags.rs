@@ -1,6 +1,6 @@
 //! How long changes take on each edge, sampled once a second: by it conflicts are judged.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use pgaa_core::conflicts::judge::Lags;
 use pgaa_core::ids::NodeId;
 use pgaa_core::record::EdgeState;
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const HEARTBEAT_MS: i64 = 1_500;
 
 /// Notes the lags of now: of this node's own edges as they are, of the others' as reported.
-pub fn note(node: &Node, lags: &mut Lags, now: Now) {
+pub fn note(node: &AgentState, lags: &mut Lags, now: Now) {
     let report = node.status().clone();
     let overdue = overdue(node, now);
     for edge in &report.edges {
@@ -34,7 +34,7 @@ pub fn note(node: &Node, lags: &mut Lags, now: Now) {
 }
 
 /// How long nothing has come from nodes whose next heartbeat is late, milliseconds.
-fn overdue(node: &Node, now: Now) -> BTreeMap<NodeId, i64> {
+fn overdue(node: &AgentState, now: Now) -> BTreeMap<NodeId, i64> {
     let Some(facts) = node.server.last_facts() else {
         return BTreeMap::new();
     };

@@ -21,10 +21,10 @@ pub use skip::skip;
 
 use super::local::origins;
 use super::local::providers::applied;
-use super::state::agent::Node;
+use super::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::postgres::conflicts::history::{LogBatch, LogPlace, LogState};
-use crate::postgres::instance::log_files::{self, LogSpace, Pulse};
+use crate::postgres::instance::log_files::{self, DirectoryStamp, LogSpace};
 use anyhow::Context;
 use log::{debug, info, warn};
 use pgaa_core::clock::distrust::Pair;
@@ -77,7 +77,7 @@ const KEPT_MAX: u64 = 200_000;
 const MARK_MS: i64 = 3_600_000;
 
 /// Reads until the task is dropped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let mut reader = ConflictReader::new(node);
     let mut told = String::new();
     loop {
@@ -106,7 +106,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Rows may differ that nobody has named: only a comparison of all tables finds them.
-fn tell_gap(node: &Node, why: String) {
+fn report_gap(node: &AgentState, why: String) {
     let text = format!(
         "rows may differ unseen: {why}; a comparison of all tables finds them: pgaa-agent verify"
     );
@@ -118,14 +118,14 @@ fn tell_gap(node: &Node, why: String) {
 
 /// The reader and what it remembers.
 struct ConflictReader {
-    node: Arc<Node>,
+    node: Arc<AgentState>,
     place: Option<LogPlace>,
     state: Option<LogState>,
     known: LogContext,
     shapes: Shapes,
     asked: Option<Mono>,
     newest: Option<String>,
-    pulse: Option<Pulse>,
+    pulse: Option<DirectoryStamp>,
     counted: Option<Mono>,
     pruned: Option<Mono>,
     /// Has anything been read since the counts were looked at?
@@ -137,7 +137,7 @@ struct ConflictReader {
 }
 
 impl ConflictReader {
-    fn new(node: Arc<Node>) -> ConflictReader {
+    fn new(node: Arc<AgentState>) -> ConflictReader {
         let known = LogContext {
             database: 0,
             me: node.id(),
@@ -333,7 +333,7 @@ impl ConflictReader {
             self.note_failure(failure);
         }
         if let Some(why) = batch.gap {
-            tell_gap(&self.node, why);
+            report_gap(&self.node, why);
         }
         Ok(())
     }
@@ -356,7 +356,7 @@ impl ConflictReader {
         if self.node.conflicts.stuck().is_empty() {
             return;
         }
-        let (facts, roster) = (self.node.server.last_facts(), self.node.knowledge.roster());
+        let (facts, roster) = (self.node.server.last_facts(), self.node.cluster.roster());
         let applied = |other| applied(facts.as_deref()?, roster.as_ref()?, other);
         let now = self.node.clocks.mono();
         self.node
@@ -389,7 +389,7 @@ impl ConflictReader {
     }
 
     fn batch(&mut self, digest: &LogDigest) -> LogBatch {
-        let roster = self.node.knowledge.roster();
+        let roster = self.node.cluster.roster();
         let names = |node: NodeId| {
             roster
                 .as_ref()

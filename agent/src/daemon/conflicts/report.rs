@@ -1,8 +1,8 @@
 //! Answers `pgaa-agent conflict list`.
 
 use crate::daemon::cluster::membership;
-use crate::daemon::state::agent::Node;
-use crate::postgres::conflicts::history::Wanted;
+use crate::daemon::state::agent::AgentState;
+use crate::postgres::conflicts::history::ConflictFilter;
 use anyhow::{Context, bail};
 use pgaa_core::conflicts::report::{ConflictReport, Hot, Query, SCHEMA_VERSION, advice};
 use pgaa_core::ids::NodeId;
@@ -12,7 +12,7 @@ use pgaa_core::ids::NodeId;
 const SINGLE_MAX: u32 = 1_000;
 
 /// What this node has met.
-pub async fn report(node: &Node, query: Query) -> anyhow::Result<ConflictReport> {
+pub async fn report(node: &AgentState, query: Query) -> anyhow::Result<ConflictReport> {
     let pair = pair(node, query.pair.as_ref())?;
     if let Some(table) = &query.table
         && !node.postgres.conflict_table_known(table).await?
@@ -21,7 +21,7 @@ pub async fn report(node: &Node, query: Query) -> anyhow::Result<ConflictReport>
             "there is no table {table} on this node; write SCHEMA.TABLE, or only TABLE, without quotes"
         );
     }
-    let wanted = Wanted {
+    let wanted = ConflictFilter {
         since: query.since,
         table: query.table.clone(),
         pair,
@@ -50,11 +50,14 @@ pub async fn report(node: &Node, query: Query) -> anyhow::Result<ConflictReport>
     Ok(report)
 }
 
-fn pair(node: &Node, names: Option<&(String, String)>) -> anyhow::Result<Option<(NodeId, NodeId)>> {
+fn pair(
+    node: &AgentState,
+    names: Option<&(String, String)>,
+) -> anyhow::Result<Option<(NodeId, NodeId)>> {
     let Some((one, other)) = names else {
         return Ok(None);
     };
-    let roster = node.knowledge.roster();
+    let roster = node.cluster.roster();
     let roster = roster.context("this node is in no cluster: there are no pairs of nodes")?;
     let pair = (
         membership::find(&roster, one)?,

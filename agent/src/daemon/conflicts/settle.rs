@@ -2,11 +2,11 @@
 //!
 //! Must not know how a transaction is left behind; `pgaa_core::conflicts::way` decides whether it is.
 
-use super::bypass::go_past;
+use super::bypass::bypass;
 use super::transaction::read;
 use crate::daemon::local::providers::{Edge, edge};
 use crate::daemon::schema::order::is_absent;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use anyhow::Result;
 use futures_util::future::join_all;
@@ -30,7 +30,7 @@ const AWAITING: Duration = Duration::from_millis(100);
 const LATE_BYTES_MAX: u64 = 64 << 20;
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let mut stuck = node.conflicts.watch_stuck();
     let mut streams: BTreeMap<u32, StoppedStream> = BTreeMap::new();
     loop {
@@ -54,23 +54,23 @@ pub async fn run(node: Arc<Node>) {
 /// What was done about the transactions that have stopped one stream.
 #[derive(Debug, Default)]
 struct StoppedStream {
-    tries: Tries,
-    row: Row,
+    tries: SkipAttempts,
+    row: SkipStreak,
     /// The changes of third nodes that the provider has run, while some of them are missing here.
     awaited: Option<SchemaProgress>,
 }
 
 impl StoppedStream {
-    async fn turn(&mut self, node: &Arc<Node>, subscription: u32, stuck: Option<&Stuck>) {
+    async fn turn(&mut self, node: &Arc<AgentState>, subscription: u32, stuck: Option<&Stuck>) {
         let at = stuck.and_then(|stuck| Some((stuck, stuck.provider?, stuck.failure.commit?)));
         let Some((stuck, provider, commit)) = at else {
-            (self.tries, self.awaited) = (Tries::default(), None);
+            (self.tries, self.awaited) = (SkipAttempts::default(), None);
             return;
         };
         if self.tries.commit != commit.lsn {
-            self.tries = Tries {
+            self.tries = SkipAttempts {
                 commit: commit.lsn,
-                ..Tries::default()
+                ..SkipAttempts::default()
             };
         }
         if !self.tries.is_due(stuck.times) {
@@ -87,7 +87,7 @@ impl StoppedStream {
         }
     }
 
-    fn conclude(&mut self, node: &Node, stuck: &Stuck, outcome: Result<Option<Unsettled>>) {
+    fn conclude(&mut self, node: &AgentState, stuck: &Stuck, outcome: Result<Option<Unsettled>>) {
         let subscription = stuck.failure.subscription;
         let failed = |error| {
             Some(Unsettled {
@@ -106,7 +106,7 @@ impl StoppedStream {
             && stuck.times > 1
             && !std::mem::replace(&mut self.tries.told, true)
         {
-            tell_stuck(node, stuck);
+            report_stuck(node, stuck);
         }
         node.conflicts.update_stuck(|edges| {
             edges.note_unsettled(subscription, unsettled);
@@ -116,7 +116,7 @@ impl StoppedStream {
 
     /// Restarts the stream as soon as the schema changes are here that it waits for. Those of a node that is down
     /// come from the provider.
-    async fn resume(&mut self, node: &Node, provider: NodeId) -> Result<()> {
+    async fn resume(&mut self, node: &AgentState, provider: NodeId) -> Result<()> {
         let Some(awaited) = self.awaited.take() else {
             return Ok(());
         };
@@ -135,7 +135,7 @@ impl StoppedStream {
     /// Goes past the transaction, or returns why not.
     async fn settle(
         &mut self,
-        node: &Arc<Node>,
+        node: &Arc<AgentState>,
         (provider, commit): (NodeId, Commit),
         stuck: &Stuck,
     ) -> Result<Option<Unsettled>> {
@@ -181,7 +181,7 @@ impl StoppedStream {
 
 /// How often it was tried to go past a transaction, and how often that had failed to be applied then.
 #[derive(Debug, Default)]
-struct Tries {
+struct SkipAttempts {
     commit: Lsn,
     /// Has an event named it?
     told: bool,
@@ -192,7 +192,7 @@ struct Tries {
 /// Transactions of one edge that were skipped one after the other.
 /// Ever more are skipped at once, so that the stream catches up.
 #[derive(Debug, Default)]
-struct Row {
+struct SkipStreak {
     length: u32,
     last: Option<Mono>,
 }
@@ -200,7 +200,7 @@ struct Row {
 /// Transactions that are skipped at longer intervals have nothing to do with one another.
 const ROW_PAUSE: Duration = Duration::from_secs(5);
 
-impl Row {
+impl SkipStreak {
     /// In how many bytes of WAL behind the next one others are skipped as well.
     fn later(&mut self, now: Mono) -> u64 {
         if self.last.is_none_or(|last| now.since(last) > ROW_PAUSE) {
@@ -218,7 +218,7 @@ impl Row {
     }
 }
 
-impl Tries {
+impl SkipAttempts {
     /// After some tries it is one for ever more failures: to read a large transaction is work for both servers.
     fn is_due(&mut self, failures: u32) -> bool {
         let wait = match self.count {
@@ -239,7 +239,7 @@ fn all(stuck: &mut watch::Receiver<StuckEdges>) -> BTreeMap<u32, Stuck> {
     all.collect()
 }
 
-fn is_stuck_at(node: &Node, subscription: u32, commit: Commit) -> bool {
+fn is_stuck_at(node: &AgentState, subscription: u32, commit: Commit) -> bool {
     let stuck = node.conflicts.stuck();
     let mut edges = stuck.iter();
     edges.any(|(number, stuck)| {
@@ -262,7 +262,7 @@ fn why_not(obstacle: &StuckTransaction<'_>) -> Option<Unsettled> {
 
 /// Skips the transaction, with those that change the same tables in the `later` bytes behind it; or returns why not.
 async fn skip_if_allowed(
-    node: &Node,
+    node: &AgentState,
     (edge, commit, later): (&Edge, Commit, u64),
     stuck: &Stuck,
     mut obstacle: StuckTransaction<'_>,
@@ -279,7 +279,7 @@ async fn skip_if_allowed(
     if let Some(unsettled) = why_not(&obstacle) {
         return Ok(Some(unsettled));
     }
-    let queued = go_past(node, (edge, commit), contents).await?;
+    let queued = bypass(node, (edge, commit), contents).await?;
     let text = format!(
         "transaction {} of {} (commit {}) can't be applied here: {}; {queued}",
         commit.xid,
@@ -291,7 +291,7 @@ async fn skip_if_allowed(
     Ok(None)
 }
 
-fn tell_stuck(node: &Node, stuck: &Stuck) {
+fn report_stuck(node: &AgentState, stuck: &Stuck) {
     let text = format!(
         "changes of another node can't be applied: {}; for the transaction and the remedy see pgaa-agent \
          status",
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn ever_more_transactions_are_skipped_at_once_while_they_fail_in_a_row() {
-        let mut row = Row::default();
+        let mut row = SkipStreak::default();
         let sizes: Vec<u64> = (0..7)
             .map(|number| {
                 let now = Mono(number * 300);
@@ -321,12 +321,12 @@ mod tests {
 
     #[test]
     fn a_transaction_that_stays_is_tried_ever_more_rarely() {
-        let mut tries = Tries::default();
+        let mut tries = SkipAttempts::default();
         let due: Vec<u32> = (1..=40)
             .filter(|failures| tries.is_due(*failures))
             .collect();
         assert_eq!(due, [1, 2, 3, 4, 6, 10, 18, 34]);
         // An agent that was away reads of many failures at once.
-        assert!(Tries::default().is_due(1_000));
+        assert!(SkipAttempts::default().is_due(1_000));
     }
 }

@@ -1,12 +1,12 @@
 //! `skip-transaction`: the way past a transaction that can't be applied here, by hand. What it has changed is
 //! exported before.
 
-use super::bypass::go_past;
+use super::bypass::bypass;
 use super::transaction::read;
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::local::providers::edge;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::durable;
 use crate::events::{EventKind, Severity};
 use anyhow::{Context, bail, ensure};
@@ -20,8 +20,12 @@ use std::sync::Arc;
 
 /// Skips the transaction of `provider` that `which` names by its commit's LSN or its number, if it
 /// is the one that stops the apply worker here.
-pub async fn skip(node: &Arc<Node>, provider: &str, which: &str) -> anyhow::Result<ActOutcome> {
-    let roster = node.knowledge.roster();
+pub async fn skip(
+    node: &Arc<AgentState>,
+    provider: &str,
+    which: &str,
+) -> anyhow::Result<ActOutcome> {
+    let roster = node.cluster.roster();
     let roster = roster.context("this node is in no cluster: nothing is applied here")?;
     let target = membership::find(&roster, provider)?;
     let name = roster.name_of(target);
@@ -44,7 +48,7 @@ pub async fn skip(node: &Arc<Node>, provider: &str, which: &str) -> anyhow::Resu
         commit.xid
     );
     let end = contents.end;
-    let queued = go_past(node, (&edge, commit), contents).await?;
+    let queued = bypass(node, (&edge, commit), contents).await?;
     node.conflicts
         .modify_stuck(|stuck| stuck.passed(subscription, commit.lsn));
     let text = format!(
@@ -67,7 +71,12 @@ pub async fn skip(node: &Arc<Node>, provider: &str, which: &str) -> anyhow::Resu
 
 /// pglogical's number of the subscription and the transaction that stops its worker, if it is the one that
 /// was named: no other may be skipped.
-fn stuck_at(node: &Node, target: NodeId, name: &str, which: &str) -> anyhow::Result<(u32, Commit)> {
+fn stuck_at(
+    node: &AgentState,
+    target: NodeId,
+    name: &str,
+    which: &str,
+) -> anyhow::Result<(u32, Commit)> {
     let stuck = node.conflicts.stuck();
     let failure = stuck.of(target).map(|stuck| &stuck.failure);
     let found = failure.and_then(|failure| Some((failure.subscription, failure.commit?)));
@@ -89,7 +98,7 @@ fn stuck_at(node: &Node, target: NodeId, name: &str, which: &str) -> anyhow::Res
     Ok((subscription, commit))
 }
 
-fn export_file(node: &Node, name: &str, commit: Commit) -> anyhow::Result<PathBuf> {
+fn export_file(node: &AgentState, name: &str, commit: Commit) -> anyhow::Result<PathBuf> {
     let directory = node.settings.paths.state_dir.join("skipped");
     durable::make_directory(&directory, 0o700)?;
     let position = commit.lsn.to_string().replace('/', "-");

@@ -4,7 +4,7 @@
 //! Must not know what is done about it.
 
 use crate::daemon::local::providers::Edge;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::durable;
 use crate::postgres::{DecodedTransaction, Spool};
 use anyhow::{Context, ensure};
@@ -32,7 +32,7 @@ pub(super) struct Contents {
 /// Has the provider tell it, with transactions that have changed the same tables in the `later` bytes of WAL
 /// behind it. `keep` gets each line as well.
 pub(super) async fn read(
-    node: &Node,
+    node: &AgentState,
     (edge, commit): (&Edge, Commit),
     later: u64,
     mut keep: impl FnMut(&str) -> std::io::Result<()> + Send,

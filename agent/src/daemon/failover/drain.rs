@@ -5,7 +5,7 @@
 //! that are left end, each after its transaction.
 
 use crate::control::ActOutcome;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::telemetry::Told;
 use log::debug;
@@ -28,18 +28,18 @@ const RESTART_MAX: Duration = Duration::from_secs(15);
 
 /// While this exists, the node says no to load balancers.
 #[must_use]
-pub struct Drained(Arc<Node>);
+pub struct Drained(Arc<AgentState>);
 
 impl Drop for Drained {
     fn drop(&mut self) {
         self.0.failover.set_draining(None);
         self.0.failover.balancers.tell(Told::Now);
-        self.0.knowledge.changed.notify_one();
+        self.0.cluster.changed.notify_one();
     }
 }
 
 /// Returns when the applications are gone, or have had their time.
-pub async fn drain(node: &Arc<Node>, because: &'static str) -> Drained {
+pub async fn drain(node: &Arc<AgentState>, because: &'static str) -> Drained {
     let _one_at_a_time = node.failover.lock_drain().await;
     let drained = Drained(Arc::clone(node));
     if node.failover.draining().is_some() {
@@ -57,7 +57,7 @@ pub async fn drain(node: &Arc<Node>, because: &'static str) -> Drained {
         node.failover.balancers.tell(Told::Before(before));
     }
     node.failover.set_draining(Some(because));
-    node.knowledge.changed.notify_one();
+    node.cluster.changed.notify_one();
     if waits {
         let text = format!(
             "{because}: applications have up to {} s to move to other nodes",
@@ -77,7 +77,7 @@ pub async fn drain(node: &Arc<Node>, because: &'static str) -> Drained {
 }
 
 /// Returns how many sessions are left.
-async fn move_away(node: &Arc<Node>, patience: Duration) -> u64 {
+async fn move_away(node: &Arc<AgentState>, patience: Duration) -> u64 {
     let begun = node.clocks.mono();
     let passed = || node.clocks.mono().since(begun);
     let me = node.id();
@@ -106,7 +106,7 @@ async fn move_away(node: &Arc<Node>, patience: Duration) -> u64 {
 }
 
 /// `pgaa-agent node drain`: the server stops next, and may start again.
-pub async fn before_stop(node: &Arc<Node>) -> ActOutcome {
+pub async fn before_stop(node: &Arc<AgentState>) -> ActOutcome {
     until_restarted(node, drain(node, "PostgreSQL stops").await);
     let seconds = RESTART_MAX.as_secs();
     ActOutcome::done(format!(
@@ -115,7 +115,7 @@ pub async fn before_stop(node: &Arc<Node>) -> ActOutcome {
 }
 
 /// Goes on saying no until a server that is restarted by somebody else is back.
-pub fn until_restarted(node: &Arc<Node>, drained: Drained) {
+pub fn until_restarted(node: &Arc<AgentState>, drained: Drained) {
     let mut status = node.watch_status();
     tokio::spawn(async move {
         let down = |report: &Arc<StatusReport>| report.node.postgres_error.is_some();

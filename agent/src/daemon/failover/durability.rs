@@ -6,7 +6,7 @@
 //! replication waits for is released after a moment.
 
 use crate::daemon::local::server_conf::write_settings;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::durable;
 use crate::events::EventKind;
 use crate::postgres::{self, CommitWaits, Flush, WaitingCommit};
@@ -42,7 +42,7 @@ const RELOAD_MAX: Duration = Duration::from_secs(2);
 const SHORT_MIN: Duration = Duration::from_secs(1);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let policy = node.settings.policy.durability;
     let mut keeper = DurabilityKeeper::new(node, policy);
     loop {
@@ -58,7 +58,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Sets whom commits wait for before the first application may write.
-pub async fn begin(node: &Arc<Node>) -> anyhow::Result<()> {
+pub async fn begin(node: &Arc<AgentState>) -> anyhow::Result<()> {
     let policy = node.settings.policy.durability;
     let subscribers = subscribers_of(node);
     let all = subscribers.keys().copied().collect();
@@ -70,7 +70,7 @@ pub async fn begin(node: &Arc<Node>) -> anyhow::Result<()> {
 }
 
 struct DurabilityKeeper {
-    node: Arc<Node>,
+    node: Arc<AgentState>,
     policy: DurabilityPolicy,
     confirmations: Confirmations,
     /// Commits that block an apply worker, and since when.
@@ -85,7 +85,7 @@ struct DurabilityKeeper {
 }
 
 impl DurabilityKeeper {
-    fn new(node: Arc<Node>, policy: DurabilityPolicy) -> DurabilityKeeper {
+    fn new(node: Arc<AgentState>, policy: DurabilityPolicy) -> DurabilityKeeper {
         DurabilityKeeper {
             node,
             policy,
@@ -170,7 +170,7 @@ impl DurabilityKeeper {
         let before = self.node.failover.replace_durability(Some(report));
         if before.is_some_and(|before| before.blocks()) != blocks {
             // Load balancers are told by the loop.
-            self.node.knowledge.changed.notify_one();
+            self.node.cluster.changed.notify_one();
         }
     }
 
@@ -182,7 +182,7 @@ impl DurabilityKeeper {
     ) -> DurabilityReport {
         let confirming = self.confirmations.confirming();
         let silent = subscribers.keys().filter(|node| !confirming.contains(node));
-        let names = self.node.knowledge.with_roster(|roster| {
+        let names = self.node.cluster.with_roster(|roster| {
             silent
                 .map(|node| roster.name_of(*node))
                 .collect::<BTreeSet<_>>()
@@ -254,20 +254,20 @@ impl DurabilityKeeper {
 }
 
 /// May applications write here?
-fn serves(node: &Node) -> bool {
-    node.knowledge.life().stage == Stage::Ready
+fn serves(node: &AgentState) -> bool {
+    node.cluster.life().stage == Stage::Ready
 }
 
-fn subscribers_of(node: &Node) -> BTreeMap<NodeId, String> {
+fn subscribers_of(node: &AgentState) -> BTreeMap<NodeId, String> {
     let found = node
-        .knowledge
+        .cluster
         .with_roster(|roster| subscribers(roster, node.id()));
     found.unwrap_or_default()
 }
 
 /// The value of `synchronous_standby_names`.
 fn standbys(
-    node: &Node,
+    node: &AgentState,
     policy: &DurabilityPolicy,
     subscribers: &BTreeMap<NodeId, String>,
     confirming: &BTreeSet<NodeId>,
@@ -288,13 +288,13 @@ fn progress(waits: &CommitWaits, subscribers: &BTreeMap<NodeId, String>) -> Subs
     }
 }
 
-fn written(node: &Node) -> anyhow::Result<String> {
+fn written(node: &AgentState) -> anyhow::Result<String> {
     let bytes = durable::read(&postgres::standbys_file(&node.settings))?;
     Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())
 }
 
 /// Writes down whom commits wait for, for the server's settings to be made from, and has them read.
-async fn write(node: &Arc<Node>, standbys: &str) -> anyhow::Result<()> {
+async fn write(node: &Arc<AgentState>, standbys: &str) -> anyhow::Result<()> {
     let file = postgres::standbys_file(&node.settings);
     match standbys {
         "" => durable::remove(&file)?,

@@ -2,9 +2,9 @@
 //! decides.
 
 use super::pings;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
-use pgaa_core::home::{HomeCandidate, HomeVacancy, HomeWord, Writable, decide};
+use pgaa_core::home::{HomeAnnouncement, HomeCandidate, HomeVacancy, Writable, decide};
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::{Inputs, clock, state_of};
 use pgaa_core::record::NodeRecord;
@@ -13,12 +13,12 @@ use pgaa_core::status::HomeReport;
 
 /// What is remembered from one turn of the loop to the next.
 #[derive(Debug, Default)]
-pub struct Homes {
+pub struct HomeElection {
     mesh: HomeVacancy,
     site: HomeVacancy,
 }
 
-impl Homes {
+impl HomeElection {
     /// Is this node about to take over, if nothing changes?
     #[must_use]
     pub fn wait(&self) -> bool {
@@ -26,20 +26,24 @@ impl Homes {
     }
 
     /// Decides, and returns what this node says of it to others and to people.
-    pub fn turn(&mut self, node: &Node, inputs: &Inputs<'_>) -> (HomeWord, HomeReport) {
+    pub fn turn(
+        &mut self,
+        node: &AgentState,
+        inputs: &Inputs<'_>,
+    ) -> (HomeAnnouncement, HomeReport) {
         let Some(roster) = inputs.roster else {
             return Default::default();
         };
         let own = roster.records.get(&inputs.me);
         let said = own.map(|record| record.home).unwrap_or_default();
         let able = is_able(node, inputs);
-        let heard = node.knowledge.exchanged();
+        let heard = node.cluster.exchanged();
         let pace = pings::pace(node);
         let answering = node
             .failover
             .answers
             .recent(node.clocks.mono(), pace.answer_age_max);
-        let member = |id: NodeId, claim: fn(&HomeWord) -> u64| {
+        let member = |id: NodeId, claim: fn(&HomeAnnouncement) -> u64| {
             let record = roster.records.get(&id);
             let reachable = id == inputs.me || (answering.contains(&id) && heard.contains(&id));
             HomeCandidate {
@@ -72,7 +76,7 @@ impl Homes {
                 "applications that write to one node at a time write to this one now (/home)";
             node.event(EventKind::HomeTaken, text);
         }
-        let word = HomeWord {
+        let word = HomeAnnouncement {
             able,
             mesh: mesh.claim,
             site: site.claim,
@@ -87,7 +91,7 @@ impl Homes {
 
 /// Why load balancers should avoid this node, although it takes writes.
 #[must_use]
-pub fn withheld(node: &Node) -> Option<String> {
+pub fn withheld(node: &AgentState) -> Option<String> {
     let draining = node.failover.draining().map(str::to_owned);
     let blocked = || {
         let durability = node.failover.durability();
@@ -97,7 +101,7 @@ pub fn withheld(node: &Node) -> Option<String> {
     draining.or_else(blocked)
 }
 
-fn is_able(node: &Node, inputs: &Inputs<'_>) -> bool {
+fn is_able(node: &AgentState, inputs: &Inputs<'_>) -> bool {
     let postgres = inputs.observed.postgres.known();
     state_of(inputs).0 == NodeState::Ready
         && postgres.is_some_and(|postgres| postgres.gate_open)

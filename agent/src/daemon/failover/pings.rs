@@ -5,7 +5,7 @@
 //! Must not decide who is the home.
 
 use crate::config::NetworkProfile;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use pgaa_core::home::HomePace;
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 /// How fast the home moves. Asking often costs a node at rest as much as everything else that its agent does.
 #[must_use]
-pub fn pace(node: &Node) -> HomePace {
+pub fn pace(node: &AgentState) -> HomePace {
     let network = &node.settings.network;
     match (network.profile, network.probes) {
         (NetworkProfile::Lan, Some(_)) => HomePace::FAST,
@@ -25,7 +25,7 @@ pub fn pace(node: &Node) -> HomePace {
 }
 
 /// Asks until the task is dropped, and wakes the loop when somebody begins or ceases to answer.
-pub async fn ask_all(node: Arc<Node>) {
+pub async fn ask_all(node: Arc<AgentState>) {
     let pace = pace(&node);
     let mut questions = JoinSet::new();
     let mut before = BTreeSet::new();
@@ -33,7 +33,7 @@ pub async fn ask_all(node: Arc<Node>) {
         node.clocks.pulse(pace.ask_period).await;
         // None takes longer than an answer counts, so they don't pile up.
         while questions.try_join_next().is_some() {}
-        for (member, address) in node.knowledge.others() {
+        for (member, address) in node.cluster.others() {
             let question = ask(Arc::clone(&node), member, address);
             questions.spawn(timeout(pace.answer_age_max, question));
         }
@@ -43,12 +43,12 @@ pub async fn ask_all(node: Arc<Node>) {
             .recent(node.clocks.mono(), pace.answer_age_max);
         if answering != before {
             before = answering;
-            node.knowledge.changed.notify_one();
+            node.cluster.changed.notify_one();
         }
     }
 }
 
-async fn ask(node: Arc<Node>, member: NodeId, address: SocketAddr) {
+async fn ask(node: Arc<AgentState>, member: NodeId, address: SocketAddr) {
     let asked_at = node.clocks.mono();
     let generation = node.identity.generation();
     if node.peers.ping(member, address, generation).await.is_ok() {

@@ -1,7 +1,7 @@
 //! Structure and rows, from the source's snapshot. Step 1 of the protocol.
 
 use crate::daemon::schema::triggers;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::postgres::{CopySession, SnapshotReader, Source, SourceTable};
 use anyhow::Context;
@@ -20,14 +20,14 @@ const TELL_EVERY: Duration = Duration::from_millis(100);
 /// How long to wait for definitions that are as they were written.
 const DEFINITIONS_MAX: Duration = Duration::from_secs(15);
 
-fn source_server(node: &Node, dsn: String) -> anyhow::Result<Source> {
+fn source_server(node: &AgentState, dsn: String) -> anyhow::Result<Source> {
     let local = node.postgres.local_conninfo()?;
     Ok(Source::new(&node.settings, dsn, local))
 }
 
 /// After a schema change generated columns have another expression on the source, for some seconds. For longer, if a
 /// member is away: then this node gets that one, which gives the same values.
-async fn await_definitions(node: &Node, server: &Source) {
+async fn await_definitions(node: &AgentState, server: &Source) {
     let changed = "SELECT pg_catalog.count(*) FROM pgaa.schema_generated";
     let begun = node.clocks.mono();
     let in_time = || node.clocks.mono().since(begun) < DEFINITIONS_MAX;
@@ -38,7 +38,7 @@ async fn await_definitions(node: &Node, server: &Source) {
 }
 
 /// Without the server module this node would run users' functions as superuser.
-async fn refuse_unconfined_code(node: &Node, server: &Source) -> anyhow::Result<()> {
+async fn refuse_unconfined_code(node: &AgentState, server: &Source) -> anyhow::Result<()> {
     if node.settings.trust_table_owners || node.postgres.confines_code().await? {
         return Ok(());
     }
@@ -48,7 +48,11 @@ async fn refuse_unconfined_code(node: &Node, server: &Source) -> anyhow::Result<
 }
 
 /// Copies everything. Returns the position in the source's WAL from which changes go on.
-pub async fn copy(node: &Arc<Node>, source: &OtherMember, dsn: String) -> anyhow::Result<Lsn> {
+pub async fn copy(
+    node: &Arc<AgentState>,
+    source: &OtherMember,
+    dsn: String,
+) -> anyhow::Result<Lsn> {
     let epoch = node
         .server
         .summary()
@@ -107,7 +111,7 @@ pub async fn copy(node: &Arc<Node>, source: &OtherMember, dsn: String) -> anyhow
 }
 
 /// One that can't be refreshed keeps nobody from joining; an event names it.
-async fn refresh_views(node: &Node, views: &[String]) -> anyhow::Result<()> {
+async fn refresh_views(node: &AgentState, views: &[String]) -> anyhow::Result<()> {
     let failed = node
         .postgres
         .refresh_views(views, || node.clocks.mono())
@@ -123,13 +127,13 @@ async fn refresh_views(node: &Node, views: &[String]) -> anyhow::Result<()> {
 }
 
 async fn copy_tables(
-    node: &Arc<Node>,
+    node: &Arc<AgentState>,
     reader: &mut SnapshotReader,
     tables: &[SourceTable],
 ) -> anyhow::Result<()> {
     let origin = format!("pgaa_copy_{}", node.id().0.simple());
     let session = node.postgres.copy_session(&origin).await?;
-    let mut meter = Meter::new(node.clocks.mono(), tables);
+    let mut meter = CopyProgress::new(node.clocks.mono(), tables);
     if let Some(first) = tables.first() {
         reader.ask(first).await?;
     }
@@ -152,20 +156,20 @@ async fn copy_tables(
 }
 
 /// What has been copied so far.
-struct Meter {
+struct CopyProgress {
     started: Mono,
     parts: Vec<ProgressPart>,
 }
 
-impl Meter {
-    fn new(started: Mono, tables: &[SourceTable]) -> Meter {
+impl CopyProgress {
+    fn new(started: Mono, tables: &[SourceTable]) -> CopyProgress {
         let part = |table: &SourceTable| ProgressPart {
             name: table.name.clone(),
             bytes_done: 0,
             bytes_total: table.bytes,
             done: false,
         };
-        Meter {
+        CopyProgress {
             started,
             parts: tables.iter().map(part).collect(),
         }
@@ -179,7 +183,7 @@ impl Meter {
 
     /// A table's size on disk is not that of its rows on their way: what is finished counts as
     /// it was, the rest as estimated.
-    fn report(&self, node: &Node, number: usize) {
+    fn report(&self, node: &AgentState, number: usize) {
         let elapsed_ms = node.clocks.mono().since(self.started).as_millis().max(1);
         let bytes_done: u64 = self.parts.iter().map(|part| part.bytes_done).sum();
         let expected = |part: &ProgressPart| match part.done {
@@ -198,7 +202,7 @@ impl Meter {
 }
 
 async fn copy_table(
-    node: &Arc<Node>,
+    node: &Arc<AgentState>,
     reader: &mut SnapshotReader,
     (table, session): (&SourceTable, &CopySession),
     mut copied: impl FnMut(usize),

@@ -8,7 +8,7 @@ mod resync;
 pub use resync::exports;
 
 use super::schema::{failed_statement, order};
-use super::state::agent::Node;
+use super::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::peer::PeerError;
 use crate::postgres::Flush;
@@ -42,28 +42,28 @@ const PAUSE_ANEW: Duration = Duration::from_secs(20);
 const STARTED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Says that the plan wants this node to join.
-pub fn start(node: &Node) {
+pub fn start(node: &AgentState) {
     node.join.request();
 }
 
 /// Says that the plan wants this node, a member, to be synchronised anew.
-pub fn start_anew(node: &Node) {
+pub fn start_resync(node: &AgentState) {
     node.join.request_resync();
 }
 
 /// Says that the operator of this node, which is set apart, has given its contents up.
-pub fn start_over(node: &Node) {
+pub fn start_over(node: &AgentState) {
     node.join.request_reinit();
 }
 
 /// How far the join has come, while there is one.
 #[must_use]
-pub fn progress(node: &Node) -> Option<Progress> {
+pub fn progress(node: &AgentState) -> Option<Progress> {
     node.join.progress().clone()
 }
 
 /// Joins whenever it is wanted. Runs until the task is dropped.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let mut last = String::new();
     loop {
         node.join.requested().await;
@@ -75,14 +75,14 @@ pub async fn run(node: Arc<Node>) {
                 continue;
             }
         }
-        match node.knowledge.life().stage {
+        match node.cluster.life().stage {
             Stage::Founding | Stage::Joining(_) | Stage::Resyncing => {}
             // What the plan wanted while this node joined does not count.
             Stage::Ready if node.join.take_resync_request() => {}
             Stage::Single | Stage::Ready | Stage::Leaving | Stage::Left => continue,
         }
         let outdated = node
-            .knowledge
+            .cluster
             .with_roster(|roster| join_obstacle(roster, node.id()));
         let ended = match outdated.flatten() {
             Some(obstacle) => Err(JoinFailure(obstacle)),
@@ -97,7 +97,7 @@ pub async fn run(node: Arc<Node>) {
             Err(failure) => {
                 // A member that can't be synchronised anew serves meanwhile: its gate must not be
                 // shut again and again.
-                if node.knowledge.life().stage == Stage::Ready {
+                if node.cluster.life().stage == Stage::Ready {
                     let what = "this node can't resynchronise now, and still accepts clients";
                     note(&node, what, &failure, &mut last);
                     sleep(PAUSE_ANEW).await;
@@ -112,7 +112,7 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Tells of a failed attempt: once in the events, and in `status` for as long as it stays so.
-fn note(node: &Node, what: &str, failure: &JoinFailure, last: &mut String) {
+fn note(node: &AgentState, what: &str, failure: &JoinFailure, last: &mut String) {
     let text = format!("{what}: {failure}");
     node.join.update_problems(|problems| {
         let untold = problems.is_empty();
@@ -131,7 +131,7 @@ fn note(node: &Node, what: &str, failure: &JoinFailure, last: &mut String) {
 }
 
 /// What the own server is like, as a joiner's or a member's.
-pub async fn facts(node: &Node, joins: bool) -> anyhow::Result<ServerFacts> {
+pub async fn facts(node: &AgentState, joins: bool) -> anyhow::Result<ServerFacts> {
     let mut facts = node.postgres.join_facts(joins).await?;
     let data_dir = &node.settings.postgres.data_dir;
     // A number that can't be had is no reason against a join.
@@ -142,7 +142,7 @@ pub async fn facts(node: &Node, joins: bool) -> anyhow::Result<ServerFacts> {
 }
 
 /// One node that joins.
-struct Joiner<'a>(&'a Arc<Node>);
+struct Joiner<'a>(&'a Arc<AgentState>);
 
 fn failed(error: impl Into<anyhow::Error>) -> JoinFailure {
     JoinFailure(format!("{:#}", error.into()))
@@ -175,12 +175,12 @@ impl Host for Joiner<'_> {
     }
 
     fn stage(&self) -> Stage {
-        self.0.knowledge.life().stage
+        self.0.cluster.life().stage
     }
 
     fn enter(&self, phase: JoinPhase) -> Done<()> {
         self.0
-            .knowledge
+            .cluster
             .enter(Stage::Joining(phase))
             .map_err(failed)?;
         info!("joining: {}", phase.word());
@@ -188,26 +188,29 @@ impl Host for Joiner<'_> {
     }
 
     fn roster(&self) -> Done<Roster> {
-        let roster = self.0.knowledge.roster();
+        let roster = self.0.cluster.roster();
         roster.ok_or_else(|| JoinFailure::new("this node is in no cluster"))
     }
 
     fn merge(&self, theirs: &Roster) -> Done<()> {
-        let merged = self.0.knowledge.merge(theirs, self.0.clocks.now());
+        let merged = self.0.cluster.merge(theirs, self.0.clocks.now());
         merged.map(|_| ()).map_err(failed)
     }
 
     fn take_ordinal(&self, free: Ordinal) -> Done<()> {
-        let taken = self.0.knowledge.live(|life| life.ordinal = Some(free));
+        let taken = self
+            .0
+            .cluster
+            .update_lifecycle(|life| life.ordinal = Some(free));
         taken.map(|_| ()).map_err(failed)
     }
 
     fn ordinal(&self) -> Option<Ordinal> {
-        self.0.knowledge.life().ordinal
+        self.0.cluster.life().ordinal
     }
 
     fn reach(&self) -> BTreeMap<NodeId, Reach> {
-        self.0.knowledge.reach(self.0.clocks.mono())
+        self.0.cluster.reach(self.0.clocks.mono())
     }
 
     fn replaces(&self) -> Option<String> {
@@ -275,7 +278,7 @@ impl Host for Joiner<'_> {
     }
 
     fn given_up(&self) -> bool {
-        self.0.knowledge.life().renew
+        self.0.cluster.life().renew
     }
 
     async fn renew(&self) -> Done<()> {
@@ -347,7 +350,7 @@ impl Host for Joiner<'_> {
     }
 
     fn resync(&self) -> Done<()> {
-        self.0.knowledge.enter(Stage::Resyncing).map_err(failed)?;
+        self.0.cluster.enter(Stage::Resyncing).map_err(failed)?;
         let text = "this node lacks changes of another one, or its schema has diverged: client connections are \
              blocked, and the node resynchronises as soon as the others have all that they can apply of its changes";
         self.0.event(EventKind::Resyncing, text);
@@ -355,7 +358,7 @@ impl Host for Joiner<'_> {
     }
 
     fn reopen(&self) -> Done<()> {
-        let ready = self.0.knowledge.enter(Stage::Ready);
+        let ready = self.0.cluster.enter(Stage::Ready);
         ready.map(|_| ()).map_err(failed)
     }
 

@@ -2,7 +2,7 @@
 //! others have its changes, and to keep what it held.
 
 use crate::daemon::local::server_conf::set_gate;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::postgres::{Flush, Gate, Source};
 use anyhow::{Context, bail};
@@ -33,7 +33,7 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(50);
 
 /// Shuts the gate, and returns when no session of an application is left.
-pub(super) async fn shut(node: &Arc<Node>) -> anyhow::Result<()> {
+pub(super) async fn shut(node: &Arc<AgentState>) -> anyhow::Result<()> {
     set_gate(node, Gate::Shut).await?;
     let began = node.clocks.mono();
     while node.postgres.end_application_sessions().await? > 0 {
@@ -51,17 +51,17 @@ pub(super) async fn shut(node: &Arc<Node>) -> anyhow::Result<()> {
 
 /// Makes a node that is set apart a joiner, by its operator's wish: its contents don't go to the
 /// others any more, so they are exported, and it joins as another database.
-pub(super) async fn give_up(node: &Arc<Node>) -> anyhow::Result<()> {
-    if node.knowledge.life().quarantined.is_none() {
+pub(super) async fn give_up(node: &Arc<AgentState>) -> anyhow::Result<()> {
+    if node.cluster.life().quarantined.is_none() {
         return Ok(());
     }
     shut(node).await?;
     export(node).await?;
     // Its state was put back as well, and others take no frame of a generation that they know.
     let seen = |roster: &Roster| roster.history.generation;
-    let seen = node.knowledge.with_roster(seen).unwrap_or_default();
+    let seen = node.cluster.with_roster(seen).unwrap_or_default();
     node.identity.raise_generation(seen)?;
-    node.knowledge.live(|life| {
+    node.cluster.update_lifecycle(|life| {
         life.quarantined = None;
         life.renew = true;
         life.stage = Stage::Joining(JoinPhase::Leasing);
@@ -73,7 +73,7 @@ pub(super) async fn give_up(node: &Arc<Node>) -> anyhow::Result<()> {
 
 /// Makes this database another one, of which nobody has seen anything. Returns when this node
 /// speaks of it as that.
-pub(super) async fn renew(node: &Node) -> anyhow::Result<()> {
+pub(super) async fn renew(node: &AgentState) -> anyhow::Result<()> {
     let epoch = node.postgres.renew_epoch().await?;
     let mut local = node.server.watch_summary();
     let known = local.wait_for(|known| known.epoch == Some(epoch));
@@ -81,13 +81,13 @@ pub(super) async fn renew(node: &Node) -> anyhow::Result<()> {
     known
         .context("the new epoch of the database is not known yet")?
         .context("the agent ends")?;
-    node.knowledge.live(|life| life.renew = false)?;
+    node.cluster.update_lifecycle(|life| life.renew = false)?;
     Ok(())
 }
 
 /// Up to where a member has this node's WAL on disk, if its slot here is still whole.
 pub(super) async fn confirmed(
-    node: &Node,
+    node: &AgentState,
     member: (NodeId, DataEpoch),
 ) -> anyhow::Result<Option<Lsn>> {
     Ok(node
@@ -97,7 +97,7 @@ pub(super) async fn confirmed(
 }
 
 /// The name of the slot that a member reads here.
-async fn slot_of(node: &Node, member: (NodeId, DataEpoch)) -> anyhow::Result<String> {
+async fn slot_of(node: &AgentState, member: (NodeId, DataEpoch)) -> anyhow::Result<String> {
     let epoch = node.server.summary().epoch;
     let me = (node.id(), epoch.context("the database is not prepared")?);
     let subscription = subscription_name(member, me);
@@ -107,7 +107,7 @@ async fn slot_of(node: &Node, member: (NodeId, DataEpoch)) -> anyhow::Result<Str
 
 /// The exports that nobody has removed yet.
 #[must_use]
-pub fn exports(node: &Node) -> Vec<String> {
+pub fn exports(node: &AgentState) -> Vec<String> {
     let directory = node.settings.paths.state_dir.join(EXPORTS);
     // There is none on a node that was never emptied.
     let Ok(entries) = std::fs::read_dir(directory) else {
@@ -123,7 +123,7 @@ pub fn exports(node: &Node) -> Vec<String> {
 }
 
 /// Writes everything this database holds to a file that stays until somebody removes it.
-pub(super) async fn export(node: &Arc<Node>) -> anyhow::Result<()> {
+pub(super) async fn export(node: &Arc<AgentState>) -> anyhow::Result<()> {
     let directory = node.settings.paths.state_dir.join(EXPORTS);
     let file = directory.join(format!("{}.dump", node.clocks.wall().0));
     let needed = node.postgres.join_facts(true).await?.database_bytes;
@@ -153,7 +153,10 @@ pub(super) async fn export(node: &Arc<Node>) -> anyhow::Result<()> {
 }
 
 /// Writes the changes of this node that a member has not applied to a file beside the export.
-pub(super) async fn export_unsent(node: &Node, member: (NodeId, DataEpoch)) -> anyhow::Result<()> {
+pub(super) async fn export_unsent(
+    node: &AgentState,
+    member: (NodeId, DataEpoch),
+) -> anyhow::Result<()> {
     let directory = node.settings.paths.state_dir.join(EXPORTS);
     let file = directory.join(format!("{}{UNSENT}", node.clocks.wall().0));
     let applied = |roster: &Roster| {
@@ -167,7 +170,7 @@ pub(super) async fn export_unsent(node: &Node, member: (NodeId, DataEpoch)) -> a
         )
     };
     let applied = node
-        .knowledge
+        .cluster
         .with_roster(applied)
         .flatten()
         .unwrap_or_default();
@@ -187,7 +190,7 @@ pub(super) async fn export_unsent(node: &Node, member: (NodeId, DataEpoch)) -> a
     Ok(())
 }
 
-fn own_server(node: &Node) -> anyhow::Result<Source> {
+fn own_server(node: &AgentState) -> anyhow::Result<Source> {
     let local = node.postgres.local_conninfo()?;
     Ok(Source::new(&node.settings, local.clone(), local))
 }

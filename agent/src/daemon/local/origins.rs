@@ -1,15 +1,15 @@
 //! Whose changes come under which origin. Numbers of origins are each server's own, and never given
 //! to another node: whose one was is kept when the node has gone, because its rows are still here.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::postgres::SqlError;
 use pgaa_core::ids::{NodeId, pglogical_node_name};
 use pgaa_core::roster::Roster;
 use std::collections::BTreeMap;
 
 /// Reads them, and keeps what is new.
-pub async fn read(node: &Node) -> Result<BTreeMap<u32, NodeId>, SqlError> {
-    let by_name = node.knowledge.with_roster(by_name).unwrap_or_default();
+pub async fn read(node: &AgentState) -> Result<BTreeMap<u32, NodeId>, SqlError> {
+    let by_name = node.cluster.with_roster(by_name).unwrap_or_default();
     let mut origins = BTreeMap::new();
     for origin in node.postgres.origins().await? {
         let now = origin.pglogical_node.as_ref();

@@ -1,6 +1,6 @@
 //! The servers of other members, which this node subscribes to.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::postgres::Source;
 use crate::postgres::client::conninfo::{BadConninfo, Remote};
 use anyhow::Context;
@@ -11,7 +11,7 @@ use pgaa_core::roster::Roster;
 use std::net::SocketAddr;
 
 /// How the server of one member is reached from here.
-pub fn dsn(node: &Node, member: NodeId, address: SocketAddr) -> Result<String, BadConninfo> {
+pub fn dsn(node: &AgentState, member: NodeId, address: SocketAddr) -> Result<String, BadConninfo> {
     let files = node.credentials.files();
     let remote = Remote {
         node: member,
@@ -38,13 +38,13 @@ pub struct Edge {
 }
 
 /// The server of a node that this one subscribes to.
-pub fn provider(node: &Node, target: NodeId) -> anyhow::Result<Source> {
+pub fn provider(node: &AgentState, target: NodeId) -> anyhow::Result<Source> {
     Ok(edge(node, target)?.source)
 }
 
 /// The edge from a node to this one.
-pub fn edge(node: &Node, target: NodeId) -> anyhow::Result<Edge> {
-    let roster = node.knowledge.roster();
+pub fn edge(node: &AgentState, target: NodeId) -> anyhow::Result<Edge> {
+    let roster = node.cluster.roster();
     let roster = roster.context("this node is in no cluster: nothing is applied here")?;
     let name = roster.name_of(target);
     let epoch = roster.epoch(target);

@@ -8,7 +8,7 @@ use crate::daemon::local::origins;
 use crate::daemon::local::server_conf::{set_gate, write_settings};
 use crate::daemon::rows::check;
 use crate::daemon::schema::lease;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::{EventKind, Severity};
 use crate::postgres::{self, Gate};
 use anyhow::Context;
@@ -27,7 +27,7 @@ pub type Dsns = BTreeMap<NodeId, String>;
 
 /// Carries out `actions` in order; neighbours of the same kind side by side. Stops at the first
 /// failure: what comes later may rest on it.
-pub async fn act(node: &Arc<Node>, actions: &[Action], dsns: &Dsns) -> PlanOutcome {
+pub async fn act(node: &Arc<AgentState>, actions: &[Action], dsns: &Dsns) -> PlanOutcome {
     let mut outcome = PlanOutcome::default();
     for group in actions.chunk_by(side_by_side) {
         let mut running = JoinSet::new();
@@ -79,7 +79,7 @@ fn side_by_side(a: &Action, b: &Action) -> bool {
     )
 }
 
-fn note(node: &Node, action: &Action, outcome: &mut PlanOutcome) {
+fn note(node: &AgentState, action: &Action, outcome: &mut PlanOutcome) {
     // The join task emits its own events.
     if !outcome.note_done(action) {
         return;
@@ -102,9 +102,9 @@ fn note(node: &Node, action: &Action, outcome: &mut PlanOutcome) {
 
 /// The one act of this agent that costs somebody data they have to fetch again: it is told apart
 /// from all others, and with what led to it.
-fn gave_up(node: &Node, subscriber: NodeId, because: &str) {
+fn gave_up(node: &AgentState, subscriber: NodeId, because: &str) {
     let name = node
-        .knowledge
+        .cluster
         .with_roster(|roster| roster.name_of(subscriber));
     let name = name.unwrap_or_else(|| subscriber.short());
     node.event(
@@ -113,7 +113,7 @@ fn gave_up(node: &Node, subscriber: NodeId, because: &str) {
     );
 }
 
-async fn one(node: &Arc<Node>, action: &Action, dsns: &Dsns) -> anyhow::Result<()> {
+async fn one(node: &Arc<AgentState>, action: &Action, dsns: &Dsns) -> anyhow::Result<()> {
     let sql = &node.postgres;
     match action {
         Action::Prepare => done(sql.prepare(node.id()).await),
@@ -208,13 +208,13 @@ async fn one(node: &Arc<Node>, action: &Action, dsns: &Dsns) -> anyhow::Result<(
             done(sql.add_table(table, *send_existing).await)
         }
         Action::DeclareReady => {
-            node.knowledge.enter(Stage::Ready)?;
+            node.cluster.enter(Stage::Ready)?;
             node.event(EventKind::Ready, "this node is ready: it is in the mesh");
             Ok(())
         }
         Action::OpenGate => {
             // Before anybody can change the schema here.
-            let life = node.knowledge.life();
+            let life = node.cluster.life();
             let replicated = lease::replicates(life.stage);
             sql.replicate_schema(replicated, life.ordinal).await?;
             durability::begin(node).await?;
@@ -226,7 +226,7 @@ async fn one(node: &Arc<Node>, action: &Action, dsns: &Dsns) -> anyhow::Result<(
             Ok(())
         }
         Action::StartResync => {
-            join::start_anew(node);
+            join::start_resync(node);
             Ok(())
         }
         Action::CommitJoin => {
@@ -239,9 +239,10 @@ async fn one(node: &Arc<Node>, action: &Action, dsns: &Dsns) -> anyhow::Result<(
         Action::FinishLeaving => leave(node).await,
         Action::TakeOrdinal { ordinal } => {
             // Event triggers need it as soon as the schema can change.
-            let replicated = lease::replicates(node.knowledge.life().stage);
+            let replicated = lease::replicates(node.cluster.life().stage);
             sql.replicate_schema(replicated, Some(*ordinal)).await?;
-            node.knowledge.live(|life| life.ordinal = Some(*ordinal))?;
+            node.cluster
+                .update_lifecycle(|life| life.ordinal = Some(*ordinal))?;
             Ok(())
         }
     }
@@ -252,15 +253,15 @@ fn done<T, E: Into<anyhow::Error>>(result: Result<T, E>) -> anyhow::Result<()> {
 }
 
 /// pg_ctl waits for the server; the loop must not.
-async fn restart(node: &Arc<Node>) -> anyhow::Result<()> {
+async fn restart(node: &Arc<AgentState>) -> anyhow::Result<()> {
     let settings = node.settings.clone();
     let restarted = tokio::task::spawn_blocking(move || postgres::restart(&settings));
     done(restarted.await.context("the restart was interrupted")?)
 }
 
-fn quarantine(node: &Node, because: &str) -> anyhow::Result<()> {
-    node.knowledge
-        .live(|life| life.quarantined = Some(because.to_owned()))?;
+fn quarantine(node: &AgentState, because: &str) -> anyhow::Result<()> {
+    node.cluster
+        .update_lifecycle(|life| life.quarantined = Some(because.to_owned()))?;
     node.event(
         EventKind::Quarantined,
         format!("this node is quarantined until an operator decides: {because}"),
@@ -269,7 +270,7 @@ fn quarantine(node: &Node, because: &str) -> anyhow::Result<()> {
 }
 
 /// Has the server load this agent's module at its next start.
-pub async fn upgrade_module(node: &Node) -> anyhow::Result<()> {
+pub async fn upgrade_module(node: &AgentState) -> anyhow::Result<()> {
     let settings = node.settings.clone();
     let changed = tokio::task::spawn_blocking(move || {
         postgres::instance::provision::upgrade_module(&settings)
@@ -282,11 +283,11 @@ pub async fn upgrade_module(node: &Node) -> anyhow::Result<()> {
 }
 
 /// Drops every edge of ours. Origins stay, so that their numbers are never given to another.
-async fn leave(node: &Node) -> anyhow::Result<()> {
+async fn leave(node: &AgentState) -> anyhow::Result<()> {
     node.postgres.drop_all_edges().await?;
     node.postgres.drop_code_guard().await?;
-    node.knowledge.enter(Stage::Left)?;
-    let own_wish = node.knowledge.with_roster(|roster| {
+    node.cluster.enter(Stage::Left)?;
+    let own_wish = node.cluster.with_roster(|roster| {
         let tombstone = roster.tombstones.get(&node.id())?;
         Some(tombstone.left)
     });

@@ -3,10 +3,10 @@
 use super::act::{self, Dsns};
 use super::upgrade;
 use crate::daemon::cluster::heartbeat;
-use crate::daemon::failover::home::Homes;
+use crate::daemon::failover::home::HomeElection;
 use crate::daemon::local::providers::dsn;
 use crate::daemon::schema::order;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::{clock, join};
 use crate::durable::DurableError;
 use crate::events::EventKind;
@@ -18,7 +18,7 @@ use log::{debug, error, warn};
 use pgaa_core::action::Action;
 use pgaa_core::check::check;
 use pgaa_core::clock::distrust::Distrust;
-use pgaa_core::home::HomeWord;
+use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::ids::NodeId;
 use pgaa_core::life::Life;
 use pgaa_core::memory::Memory;
@@ -48,7 +48,7 @@ const WORKERS_START: Duration = Duration::from_millis(1500);
 
 /// The loop and what it remembers.
 pub struct Reconciler {
-    node: Arc<Node>,
+    node: Arc<AgentState>,
     systemd: Systemd,
     memory: Memory,
     inspector: Inspector,
@@ -66,11 +66,11 @@ pub struct Reconciler {
     had_module: bool,
     /// When roles were published and applied last.
     roles_carried: Option<Mono>,
-    homes: Homes,
+    homes: HomeElection,
 }
 
 /// What one turn has looked at.
-struct Look {
+struct Observation {
     now: Now,
     life: Life,
     roster: Option<Roster>,
@@ -79,8 +79,8 @@ struct Look {
     dsns: Dsns,
 }
 
-impl Look {
-    fn inputs<'a>(&'a self, node: &'a Node, memory: &'a Memory) -> Inputs<'a> {
+impl Observation {
+    fn inputs<'a>(&'a self, node: &'a AgentState, memory: &'a Memory) -> Inputs<'a> {
         Inputs {
             now: self.now.mono,
             me: node.id(),
@@ -98,7 +98,7 @@ impl Look {
 impl Reconciler {
     /// A loop that has not turned yet.
     #[must_use]
-    pub fn new(node: Arc<Node>, systemd: Systemd) -> Reconciler {
+    pub fn new(node: Arc<AgentState>, systemd: Systemd) -> Reconciler {
         let publisher = Publisher {
             node: node.id(),
             name: node.settings.node.name.clone(),
@@ -128,7 +128,7 @@ impl Reconciler {
             migrated: false,
             had_module: false,
             roles_carried: None,
-            homes: Homes::default(),
+            homes: HomeElection::default(),
         }
     }
 
@@ -151,7 +151,7 @@ impl Reconciler {
             self.systemd.ready();
             self.systemd.watchdog();
             tokio::select! {
-                () = node.knowledge.changed.notified() => {}
+                () = node.cluster.changed.notified() => {}
                 () = self.rest(pause) => {}
             }
         }
@@ -168,13 +168,13 @@ impl Reconciler {
 
     /// One turn. Returns how long the next may wait when nothing wakes it.
     async fn turn(&mut self) -> Duration {
-        let mut look = self.look().await;
-        if self.upgrade(&look).await {
-            look = self.look().await;
+        let mut observation = self.observe().await;
+        if self.upgrade(&observation).await {
+            observation = self.observe().await;
         }
-        self.note_observation(&look);
+        self.note_observation(&observation);
         let node = Arc::clone(&self.node);
-        let inputs = look.inputs(&node, &self.memory);
+        let inputs = observation.inputs(&node, &self.memory);
         let plan = plan(&inputs);
         if plan.waiting.iter().any(|on| on.kind == "clock") {
             node.skew.request_measurement();
@@ -183,41 +183,41 @@ impl Reconciler {
         let (word, home) = self.homes.turn(&node, &inputs);
         // One that can't be the home would wait for ever.
         let takes_over = word.able && self.homes.wait();
-        self.publish(&look, word);
-        self.report(&look, &plan, home);
-        if let Err(flaw) = check(&plan, &look.inputs(&node, &self.memory)) {
+        self.publish(&observation, word);
+        self.report(&observation, &plan, home);
+        if let Err(flaw) = check(&plan, &observation.inputs(&node, &self.memory)) {
             error!("a plan was refused, please report this: {flaw}");
             node.event(EventKind::PlanRefused, flaw.to_string());
             return IDLE_INTERVAL;
         }
-        self.carry_roles(&look).await;
-        let outcome = self.carry_out(&plan, &look.dsns).await;
-        self.note_outcome(&look, &outcome);
+        self.carry_roles(&observation).await;
+        let outcome = self.carry_out(&plan, &observation.dsns).await;
+        self.note_outcome(&observation, &outcome);
         let started = enabled_subscriptions(&outcome.done);
         if !started.is_empty() {
             self.start_workers(&started).await;
         }
         debug!(
             "a turn of {:?}: {} of {} actions done, {} waits",
-            node.clocks.mono().since(look.now.mono),
+            node.clocks.mono().since(observation.now.mono),
             outcome.done.len(),
             plan.actions.len(),
             plan.waiting.len()
         );
-        let inputs = look.inputs(&node, &self.memory);
+        let inputs = observation.inputs(&node, &self.memory);
         reconcile::requeue_after(&inputs, &plan, &outcome, takes_over)
     }
 
     /// Takes the step of an upgrade that is due, and returns whether it has. A new agent may bring migrations and
     /// functions, so the database is prepared again once after each start, and when the server has loaded the module.
-    async fn upgrade(&mut self, look: &Look) -> bool {
+    async fn upgrade(&mut self, observation: &Observation) -> bool {
         let node = Arc::clone(&self.node);
-        let facts = look.observed.postgres.known();
+        let facts = observation.observed.postgres.known();
         let has_module = facts.is_some_and(upgrade::has_module);
         let due = !self.migrated || has_module && !self.had_module;
         let done = if due && facts.is_some_and(|facts| facts.epoch.is_some()) {
             upgrade::migrate(&node).await
-        } else if can_finish(&look.inputs(&node, &self.memory)) {
+        } else if can_finish(&observation.inputs(&node, &self.memory)) {
             upgrade::finish(&node).await
         } else {
             return false;
@@ -236,14 +236,15 @@ impl Reconciler {
     }
 
     /// Publishes and applies roles, before the plan lets applications in.
-    async fn carry_roles(&mut self, look: &Look) {
+    async fn carry_roles(&mut self, observation: &Observation) {
         let node = Arc::clone(&self.node);
-        if !self.migrated || !roles::are_due(&look.inputs(&node, &self.memory), self.roles_carried)
+        if !self.migrated
+            || !roles::are_due(&observation.inputs(&node, &self.memory), self.roles_carried)
         {
             return;
         }
-        self.roles_carried = Some(look.now.mono);
-        let postgres = look.observed.postgres.known();
+        self.roles_carried = Some(observation.now.mono);
+        let postgres = observation.observed.postgres.known();
         let password = match postgres.is_some_and(|postgres| postgres.roles.travel) {
             true => None,
             false => Verifier::configured(&node.settings.postgres).unwrap_or_else(|error| {
@@ -278,12 +279,12 @@ impl Reconciler {
         }
     }
 
-    async fn look(&mut self) -> Look {
+    async fn observe(&mut self) -> Observation {
         let node = &self.node;
         let now = node.clocks.now();
-        let life = node.knowledge.life();
+        let life = node.cluster.life();
         // Before the server is looked at: what a member says it has applied was there before.
-        let roster = node.knowledge.roster();
+        let roster = node.cluster.roster();
         let mut postgres = node.postgres.observe(node.clocks).await;
         if let Fact::Known(facts) = &mut postgres {
             self.inspector.inspect(&node.settings, now.mono, facts);
@@ -294,15 +295,15 @@ impl Reconciler {
             .as_ref()
             .map(|r| ready_digests(r, node.id()))
             .unwrap_or_default();
-        Look {
+        Observation {
             now,
             life,
             dsns: roster.as_ref().map(|r| dsns(node, r)).unwrap_or_default(),
-            catalogs: node.knowledge.catalogs(&catalogs, &own),
+            catalogs: node.cluster.catalogs(&catalogs, &own),
             observed: Observed {
                 postgres,
                 wal_disk: wal_disk(node),
-                peers: node.knowledge.reach(now.mono),
+                peers: node.cluster.reach(now.mono),
                 exports: join::exports(node),
                 clock: clock::view(node),
                 stuck: apply_failures(node, roster.as_ref()),
@@ -312,24 +313,24 @@ impl Reconciler {
         }
     }
 
-    fn note_observation(&mut self, look: &Look) {
+    fn note_observation(&mut self, observation: &Observation) {
         reconcile::note_observation(
             &mut self.memory,
             self.node.id(),
-            look.life.stage,
-            look.roster.as_ref(),
-            &look.observed,
-            look.now.mono,
+            observation.life.stage,
+            observation.roster.as_ref(),
+            &observation.observed,
+            observation.now.mono,
         );
-        let forming = heartbeat::forming(&self.node, look.life.stage);
+        let forming = heartbeat::forming(&self.node, observation.life.stage);
         self.node
             .server
             .update_forming(|was| std::mem::replace(was, forming) != forming);
     }
 
-    fn note_outcome(&mut self, look: &Look, outcome: &PlanOutcome) {
+    fn note_outcome(&mut self, observation: &Observation, outcome: &PlanOutcome) {
         let now = self.node.clocks.mono();
-        reconcile::note_outcome(&mut self.memory, outcome, look.roster.as_ref(), now);
+        reconcile::note_outcome(&mut self.memory, outcome, observation.roster.as_ref(), now);
         if outcome.failure != self.last_failure {
             if let Some(failure) = &outcome.failure {
                 warn!("{failure}");
@@ -348,18 +349,18 @@ impl Reconciler {
         }
     }
 
-    fn publish(&mut self, look: &Look, home: HomeWord) {
+    fn publish(&mut self, observation: &Observation, home: HomeAnnouncement) {
         let node = &self.node;
         self.publisher.generation = node.identity.generation();
         let seen = PublishedFacts {
-            now: look.now,
+            now: observation.now,
             endpoints: node.endpoints(),
             backup: node.backups.word.borrow().clone(),
             home,
             compares_lost: node.rows.view().lost,
             copied_percent: join::progress(node).and_then(|copy| copy.percent().try_into().ok()),
         };
-        let inputs = look.inputs(node, &self.memory);
+        let inputs = observation.inputs(node, &self.memory);
         let Some(update) = reconcile::record_update(&self.publisher, &inputs, seen) else {
             return;
         };
@@ -370,14 +371,14 @@ impl Reconciler {
                     ..update.record
                 };
                 let heartbeat = record.heartbeat;
-                node.knowledge
-                    .publish(record, update.announce, look.now.mono);
+                node.cluster
+                    .publish(record, update.announce, observation.now.mono);
                 if update.persist
-                    && let Err(error) = node.knowledge.store_roster()
+                    && let Err(error) = node.cluster.store_roster()
                 {
                     warn!("the roster could not be stored: {error}");
                 }
-                self.memory.note_published(heartbeat, &look.observed);
+                self.memory.note_published(heartbeat, &observation.observed);
                 if let Some(series) = self.memory.series {
                     node.server.set_series(series);
                 }
@@ -386,19 +387,19 @@ impl Reconciler {
         }
     }
 
-    fn report(&mut self, look: &Look, plan: &Plan, home: HomeReport) {
+    fn report(&mut self, observation: &Observation, plan: &Plan, home: HomeReport) {
         let node = Arc::clone(&self.node);
-        let inputs = look.inputs(&node, &self.memory);
+        let inputs = observation.inputs(&node, &self.memory);
         let (mut state, _, _) = state_of(&inputs);
-        let around = super::status::surroundings(&node, look.now, self.since);
+        let around = super::status::status_inputs(&node, observation.now, self.since);
         if let (Some((_, founding, _)), NodeState::Discovering) = (&around.founding, state) {
             state = *founding;
         }
         let mut around = around;
         around.home = home;
         if self.state != Some(state) {
-            self.since = look.now.wall;
-            around.since = look.now.wall;
+            self.since = observation.now.wall;
+            around.since = observation.now.wall;
             let from = self.state.map_or("started", NodeState::word);
             let text = format!("{from} -> {}", state.word());
             node.event(EventKind::StateChanged, text);
@@ -431,13 +432,13 @@ fn enabled_subscriptions(actions: &[Action]) -> Vec<&str> {
 }
 
 /// The next version of our own record: above every one that was ever sent.
-fn next_version(node: &Node, floor: u64) -> Result<u64, DurableError> {
+fn next_version(node: &AgentState, floor: u64) -> Result<u64, DurableError> {
     node.identity.raise_record_version(floor)?;
     node.identity.next_record_version()
 }
 
 /// Why the changes of members can't be applied here.
-fn apply_failures(node: &Node, roster: Option<&Roster>) -> BTreeMap<NodeId, ApplyFailure> {
+fn apply_failures(node: &AgentState, roster: Option<&Roster>) -> BTreeMap<NodeId, ApplyFailure> {
     let names = |other: NodeId| roster.map_or_else(|| other.short(), |r| r.name_of(other));
     let mut failures = node
         .conflicts
@@ -490,7 +491,7 @@ fn ready_digests(roster: &Roster, me: NodeId) -> BTreeMap<NodeId, u64> {
 }
 
 /// How each member's server is reached from here, by its newest record; and the local one.
-fn dsns(node: &Node, roster: &Roster) -> Dsns {
+fn dsns(node: &AgentState, roster: &Roster) -> Dsns {
     let others = roster
         .records
         .values()
@@ -512,7 +513,7 @@ fn dsns(node: &Node, roster: &Roster) -> Dsns {
 }
 
 /// A call that may block for a moment; a look waits for the server's disk anyway.
-fn wal_disk(node: &Node) -> Fact<DiskFacts> {
+fn wal_disk(node: &AgentState) -> Fact<DiskFacts> {
     match postgres::wal_disk(&node.settings.postgres.data_dir) {
         Ok(disk) => Fact::Known(disk),
         Err(error) => Fact::Unknown(format!("{:#}", anyhow::Error::from(error))),

@@ -3,14 +3,14 @@
 use crate::daemon::failover::home;
 use crate::daemon::local::providers;
 use crate::daemon::rows::keyless;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::{join, schema};
 use pgaa_core::conflicts::undecided::Undecided;
 use pgaa_core::founding::FoundingStage;
 use pgaa_core::guard::in_words;
 use pgaa_core::ids::NodeId;
 use pgaa_core::life::Stage;
-use pgaa_core::report::Surroundings;
+use pgaa_core::report::StatusInputs;
 use pgaa_core::state::NodeState;
 use pgaa_core::status::{
     AnsweredBy, Finding, FindingCode, FoundingReport, Health, HomeReport, StatusReport, WaitingOn,
@@ -19,8 +19,8 @@ use pgaa_core::time::{Now, Wall};
 
 /// Collects it.
 #[must_use]
-pub fn surroundings(node: &Node, now: Now, since: Wall) -> Surroundings {
-    let member = node.knowledge.with_roster(|_| ()).is_some();
+pub fn status_inputs(node: &AgentState, now: Now, since: Wall) -> StatusInputs {
+    let member = node.cluster.with_roster(|_| ()).is_some();
     let founding = (!member).then(|| founding(node, now, since));
     let mut founding_waiting = match (member, node.endpoints()) {
         (true, _) => Vec::new(),
@@ -34,7 +34,7 @@ pub fn surroundings(node: &Node, now: Now, since: Wall) -> Surroundings {
     let problem = node.formation.problem().clone();
     let problem = problem.map(|problem| WaitingOn::new("founding", problem));
     founding_waiting.extend(problem.filter(|_| !member));
-    Surroundings {
+    StatusInputs {
         answered_by: AnsweredBy {
             node: node.id(),
             name: node.settings.node.name.to_string(),
@@ -44,7 +44,7 @@ pub fn surroundings(node: &Node, now: Now, since: Wall) -> Surroundings {
         },
         generation: node.identity.generation(),
         since,
-        ages_ms: node.knowledge.ages(now.mono),
+        ages_ms: node.cluster.ages(now.mono),
         certificate_expires: node
             .credentials
             .current()
@@ -65,7 +65,7 @@ pub fn surroundings(node: &Node, now: Now, since: Wall) -> Surroundings {
     }
 }
 
-fn founding(node: &Node, now: Now, since: Wall) -> (FoundingReport, NodeState, String) {
+fn founding(node: &AgentState, now: Now, since: Wall) -> (FoundingReport, NodeState, String) {
     let machine = node.formation.founding();
     let mut promised_to = None;
     let (state, because) = match machine.standing(now.mono) {
@@ -101,11 +101,11 @@ fn founding(node: &Node, now: Now, since: Wall) -> (FoundingReport, NodeState, S
     (report, state, because)
 }
 
-fn findings(node: &Node) -> Vec<Finding> {
+fn findings(node: &AgentState) -> Vec<Finding> {
     let mut findings = Vec::new();
     // A node that has left is refused by all members, as it should be.
-    let left = node.knowledge.life().stage == Stage::Left;
-    if let Some(reason) = node.knowledge.parted().filter(|_| !left) {
+    let left = node.cluster.life().stage == Stage::Left;
+    if let Some(reason) = node.cluster.parted().filter(|_| !left) {
         findings.push(Finding {
             severity: Health::Critical,
             code: FindingCode::Parted.into(),
@@ -133,7 +133,7 @@ fn findings(node: &Node) -> Vec<Finding> {
 }
 
 /// Rows that can't be compared, or not be repaired.
-fn rows_findings(node: &Node) -> Vec<Finding> {
+fn rows_findings(node: &AgentState) -> Vec<Finding> {
     let view = node.rows.view();
     let finding = |code: FindingCode, text: String, command: &str| Finding {
         severity: Health::Degraded,
@@ -183,7 +183,7 @@ fn rows_findings(node: &Node) -> Vec<Finding> {
 }
 
 /// The last attempt to prove the backups has failed.
-fn unproven(node: &Node) -> Option<Finding> {
+fn unproven(node: &AgentState) -> Option<Finding> {
     let proofs = node.backups.proofs();
     let (_, why) = proofs.as_ref()?.failed.as_ref()?;
     Some(Finding {
@@ -195,9 +195,9 @@ fn unproven(node: &Node) -> Option<Finding> {
 }
 
 /// Changes of others that can't be applied here.
-fn stuck_edges(node: &Node) -> Vec<Finding> {
+fn stuck_edges(node: &AgentState) -> Vec<Finding> {
     let stuck = node.conflicts.stuck();
-    let Some(roster) = node.knowledge.roster().filter(|_| !stuck.is_empty()) else {
+    let Some(roster) = node.cluster.roster().filter(|_| !stuck.is_empty()) else {
         return Vec::new();
     };
     let facts = node.server.last_facts();
@@ -217,9 +217,9 @@ fn stuck_edges(node: &Node) -> Vec<Finding> {
 }
 
 /// Conflicts that a person decides.
-fn undecided_conflicts(node: &Node) -> Vec<Finding> {
+fn undecided_conflicts(node: &AgentState) -> Vec<Finding> {
     let undecided = node.conflicts.undecided();
-    let Some(roster) = node.knowledge.roster().filter(|_| !undecided.is_empty()) else {
+    let Some(roster) = node.cluster.roster().filter(|_| !undecided.is_empty()) else {
         return Vec::new();
     };
     let finding = |one: &Undecided| one.finding(&roster.name_of(one.provider));
@@ -227,7 +227,7 @@ fn undecided_conflicts(node: &Node) -> Vec<Finding> {
 }
 
 /// Conflicts that nobody reads, or has read.
-fn unread_conflicts(node: &Node) -> Vec<Finding> {
+fn unread_conflicts(node: &AgentState) -> Vec<Finding> {
     let conflicts = node.conflicts.report();
     let finding = |code: FindingCode, text: String, command: &str| Finding {
         severity: Health::Degraded,
@@ -253,9 +253,9 @@ const LONG_MS: i64 = 48 * 3600 * 1000;
 const CREDENTIALS: &str = "/run/credentials";
 
 /// A remark on a token that lies readable, here and in the user-data, and stays valid for long.
-fn long_lived_token(node: &Node) -> Option<Finding> {
+fn long_lived_token(node: &AgentState) -> Option<Finding> {
     let (id, path) = node.trust.token_file.as_ref()?;
-    node.knowledge.with_roster(|_| ())?;
+    node.cluster.with_roster(|_| ())?;
     let now = node.clocks.wall();
     let listed = node.trust.tokens.list(now).into_iter();
     let mut usable = listed.filter(|token| token.id == *id && token.refused.is_none());

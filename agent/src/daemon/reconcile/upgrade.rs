@@ -1,7 +1,7 @@
 //! The steps of an upgrade: refusing what a newer agent has stored, migrating, and ending the wait for the members.
 
 use crate::config::Settings;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::misconfigured::Misconfigured;
 use crate::daemon::state::store::Store;
 use crate::events::EventKind;
@@ -28,12 +28,12 @@ pub fn has_module(facts: &PostgresFacts) -> bool {
 }
 
 /// Brings the schema to this agent's version, and the lines in pg_hba.conf to its settings.
-pub async fn migrate(node: &Node) -> anyhow::Result<()> {
+pub async fn migrate(node: &AgentState) -> anyhow::Result<()> {
     node.postgres.prepare(node.id()).await?;
     if node.store.format()? != postgres::newest_migration() {
         node.store.set_format(postgres::newest_migration())?;
     }
-    if node.knowledge.life().stage == Stage::Left {
+    if node.cluster.life().stage == Stage::Left {
         // Migrations create event triggers.
         node.postgres.drop_code_guard().await?;
     }
@@ -44,7 +44,7 @@ pub async fn migrate(node: &Node) -> anyhow::Result<()> {
 }
 
 /// Begins to replicate schema changes and roles: all members are upgraded.
-pub async fn finish(node: &Node) -> anyhow::Result<()> {
+pub async fn finish(node: &AgentState) -> anyhow::Result<()> {
     let keyless = node.postgres.finish_upgrade().await?;
     let text = "all members are upgraded: run each schema change on one node from now on";
     node.event(EventKind::UpgradeFinished, text);

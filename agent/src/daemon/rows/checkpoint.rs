@@ -3,9 +3,9 @@
 //!
 //! Must not compare anything. What can't be kept is compared again, and that is all.
 
-use super::participants::Circle;
-use crate::daemon::state::agent::Node;
-use crate::daemon::state::progress::{Course, TableProgress, Wholes};
+use super::participants::Participants;
+use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::progress::{BackgroundCheckpoints, TableProgress, VerifyCheckpoint};
 use crate::durable::DurableError;
 use anyhow::Context;
 use log::warn;
@@ -21,16 +21,16 @@ use std::time::Duration;
 const WRITE_EVERY: Duration = Duration::from_secs(2);
 
 /// An operator's comparison that is running.
-pub struct Kept<'a> {
-    node: &'a Arc<Node>,
+pub struct Checkpointer<'a> {
+    node: &'a Arc<AgentState>,
     /// Its number in this run of the agent: only the newest one is kept.
     number: u64,
     began: Mono,
-    inner: Mutex<KeptInner>,
+    inner: Mutex<CheckpointerInner>,
 }
 
-struct KeptInner {
-    course: Course,
+struct CheckpointerInner {
+    checkpoint: VerifyCheckpoint,
     /// What it took before.
     before_ms: u64,
     written: Option<Mono>,
@@ -39,12 +39,13 @@ struct KeptInner {
 }
 
 /// The comparison that was broken off here last.
-pub fn broken_off(node: &Node) -> anyhow::Result<Course> {
-    let course = node.store.course().map_err(|error| {
+pub fn interrupted(node: &AgentState) -> anyhow::Result<VerifyCheckpoint> {
+    let checkpoint = node.store.checkpoint().map_err(|error| {
         let text = format!("{}; to start over: pgaa-agent verify", unreadable(&error));
         anyhow::Error::msg(text)
     })?;
-    course.context("no comparison was interrupted on this node; to start one: pgaa-agent verify")
+    checkpoint
+        .context("no comparison was interrupted on this node; to start one: pgaa-agent verify")
 }
 
 /// Nothing is lost with these files but time: nobody has to bring them back.
@@ -57,29 +58,33 @@ fn unreadable(error: &DurableError) -> String {
     }
 }
 
-impl<'a> Kept<'a> {
+impl<'a> Checkpointer<'a> {
     /// A comparison that begins, in the place of any before.
-    pub fn begin(node: &'a Arc<Node>, wish: ComparisonRequest, nodes: Vec<NodeId>) -> Kept<'a> {
-        let course = Course {
+    pub fn begin(
+        node: &'a Arc<AgentState>,
+        wish: ComparisonRequest,
+        nodes: Vec<NodeId>,
+    ) -> Checkpointer<'a> {
+        let checkpoint = VerifyCheckpoint {
             wish,
             nodes,
             finished: Vec::new(),
             begun: BTreeMap::new(),
             took_ms: 0,
         };
-        Kept::go_on(node, course)
+        Checkpointer::go_on(node, checkpoint)
     }
 
     /// One that goes on.
-    pub fn go_on(node: &'a Arc<Node>, course: Course) -> Kept<'a> {
+    pub fn go_on(node: &'a Arc<AgentState>, checkpoint: VerifyCheckpoint) -> Checkpointer<'a> {
         let number = node.rows.begin_comparison();
-        let kept = Kept {
+        let kept = Checkpointer {
             node,
             number,
             began: node.clocks.mono(),
-            inner: Mutex::new(KeptInner {
-                before_ms: course.took_ms,
-                course,
+            inner: Mutex::new(CheckpointerInner {
+                before_ms: checkpoint.took_ms,
+                checkpoint,
                 written: None,
                 open: false,
             }),
@@ -88,16 +93,16 @@ impl<'a> Kept<'a> {
         kept
     }
 
-    fn lock(&self) -> MutexGuard<'_, KeptInner> {
+    fn lock(&self) -> MutexGuard<'_, CheckpointerInner> {
         self.inner.lock()
     }
 
-    fn write(&self, inner: &mut KeptInner) {
+    fn write(&self, inner: &mut CheckpointerInner) {
         if self.node.rows.newest_comparison() != self.number {
             return;
         }
-        inner.course.took_ms = inner.before_ms + self.ran_ms();
-        if let Err(error) = self.node.store.set_course(Some(&inner.course)) {
+        inner.checkpoint.took_ms = inner.before_ms + self.ran_ms();
+        if let Err(error) = self.node.store.set_checkpoint(Some(&inner.checkpoint)) {
             let why = unreadable(&error);
             warn!("how far a comparison has come is not kept: {why}");
         }
@@ -108,7 +113,7 @@ impl<'a> Kept<'a> {
         u64::try_from(ran).unwrap_or(u64::MAX)
     }
 
-    fn write_at_times(&self, inner: &mut KeptInner) {
+    fn write_at_times(&self, inner: &mut CheckpointerInner) {
         let now = self.node.clocks.mono();
         if inner
             .written
@@ -127,21 +132,21 @@ impl<'a> Kept<'a> {
     /// The report of a table that was compared before it was broken off.
     pub fn finished(&self, table: &str) -> Option<TableReport> {
         let inner = self.lock();
-        let mut finished = inner.course.finished.iter();
+        let mut finished = inner.checkpoint.finished.iter();
         finished.find(|report| report.table == table).cloned()
     }
 
     /// Why it can't go on among those who are there now, if it can't.
-    pub fn parted(&self, circle: &Circle<'_>) -> Option<String> {
+    pub fn parted(&self, participants: &Participants<'_>) -> Option<String> {
         let inner = self.lock();
-        let (then, now) = (&inner.course.nodes, circle.nodes());
+        let (then, now) = (&inner.checkpoint.nodes, participants.nodes());
         let missing: Vec<String> = then
             .iter()
             .filter(|node| !now.contains(node))
             .map(|node| {
                 let known = self
                     .node
-                    .knowledge
+                    .cluster
                     .with_roster(|r| r.name_of(*node).to_string());
                 known.unwrap_or_else(|| node.short())
             })
@@ -163,7 +168,7 @@ impl<'a> Kept<'a> {
 
     /// Where the comparison of a table goes on.
     pub async fn part(&self, table: &str) -> ComparisonProgress {
-        let part = self.lock().course.begun.get(table).cloned();
+        let part = self.lock().checkpoint.begun.get(table).cloned();
         match part {
             Some(part) if same_shape(self.node, table, part.shape).await => part.done,
             Some(_) | None => ComparisonProgress::default(),
@@ -174,12 +179,12 @@ impl<'a> Kept<'a> {
     pub fn note(&self, table: &str, shape: i64, done: &ComparisonProgress) {
         let mut inner = self.lock();
         let part = TableProgress {
-            nodes: inner.course.nodes.clone(),
+            nodes: inner.checkpoint.nodes.clone(),
             shape,
             naming: 0,
             done: done.clone(),
         };
-        inner.course.begun.insert(table.to_owned(), part);
+        inner.checkpoint.begun.insert(table.to_owned(), part);
         self.write_at_times(&mut inner);
     }
 
@@ -190,8 +195,8 @@ impl<'a> Kept<'a> {
             inner.open = true;
             return;
         }
-        inner.course.begun.remove(&report.table);
-        inner.course.finished.push(report.clone());
+        inner.checkpoint.begun.remove(&report.table);
+        inner.checkpoint.finished.push(report.clone());
         self.write_at_times(&mut inner);
     }
 
@@ -201,7 +206,7 @@ impl<'a> Kept<'a> {
         if inner.open {
             self.write(&mut inner);
         } else if self.node.rows.newest_comparison() == self.number
-            && let Err(error) = self.node.store.set_course(None)
+            && let Err(error) = self.node.store.set_checkpoint(None)
         {
             let why = unreadable(&error);
             warn!("a comparison that has ended is still kept: {why}");
@@ -210,40 +215,44 @@ impl<'a> Kept<'a> {
     }
 }
 
-async fn same_shape(node: &Node, table: &str, shape: i64) -> bool {
+async fn same_shape(node: &AgentState, table: &str, shape: i64) -> bool {
     let now = node.postgres.shape(table).await;
     now.is_ok_and(|now| now == shape)
 }
 
 /// The comparison of a whole table of this node's own accord.
-pub struct OnItsOwn<'a> {
-    node: &'a Arc<Node>,
+pub struct BackgroundComparison<'a> {
+    node: &'a Arc<AgentState>,
     table: &'a str,
     naming: i64,
     nodes: Vec<NodeId>,
     /// What was written last, and when.
-    kept: Mutex<(Wholes, Option<Mono>)>,
+    kept: Mutex<(BackgroundCheckpoints, Option<Mono>)>,
 }
 
-impl<'a> OnItsOwn<'a> {
+impl<'a> BackgroundComparison<'a> {
     /// Of this table, for this naming of it.
-    pub fn new(circle: &Circle<'a>, table: &'a str, naming: i64) -> OnItsOwn<'a> {
-        let node = circle.node();
-        let wholes = node.store.wholes().unwrap_or_else(|error| {
+    pub fn new(
+        participants: &Participants<'a>,
+        table: &'a str,
+        naming: i64,
+    ) -> BackgroundComparison<'a> {
+        let node = participants.node();
+        let background_checkpoints = node.store.background_checkpoints().unwrap_or_else(|error| {
             let why = unreadable(&error);
             warn!("whole tables are compared from their beginning: {why}");
-            Wholes::new()
+            BackgroundCheckpoints::new()
         });
-        OnItsOwn {
+        BackgroundComparison {
             node,
             table,
             naming,
-            nodes: circle.nodes(),
-            kept: Mutex::new((wholes, None)),
+            nodes: participants.nodes(),
+            kept: Mutex::new((background_checkpoints, None)),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, (Wholes, Option<Mono>)> {
+    fn lock(&self) -> MutexGuard<'_, (BackgroundCheckpoints, Option<Mono>)> {
         self.kept.lock()
     }
 
@@ -282,8 +291,12 @@ impl<'a> OnItsOwn<'a> {
         }
     }
 
-    fn write(&self, wholes: &Wholes) {
-        if let Err(error) = self.node.store.set_wholes(wholes) {
+    fn write(&self, background_checkpoints: &BackgroundCheckpoints) {
+        if let Err(error) = self
+            .node
+            .store
+            .set_background_checkpoints(background_checkpoints)
+        {
             let why = unreadable(&error);
             warn!("how far whole tables were compared is not kept: {why}");
         }

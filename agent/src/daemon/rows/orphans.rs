@@ -2,7 +2,7 @@
 //! the primary key, with rests between them. What is found is looked at again behind a fence.
 //! Nothing is done about it: only people know which is right.
 
-use super::participants::Circle;
+use super::participants::Participants;
 use crate::events::EventKind;
 use crate::peer::{CompareAnswer, CompareAsk};
 use futures_util::future::try_join_all;
@@ -15,11 +15,15 @@ use tokio::time::sleep;
 const BATCH: usize = 500;
 
 /// Looks through these tables; with `eager` there are no rests.
-pub async fn look(circle: &Circle<'_>, tables: &[String], eager: bool) -> OrphansReport {
+pub async fn look(
+    participants: &Participants<'_>,
+    tables: &[String],
+    eager: bool,
+) -> OrphansReport {
     let mut report = OrphansReport::default();
     for table in tables {
-        match in_table(circle, table, eager).await {
-            Ok(found) => report.found.extend(found.told(circle.nodes().len())),
+        match in_table(participants, table, eager).await {
+            Ok(found) => report.found.extend(found.told(participants.nodes().len())),
             Err(failure) => report.left_out.push(format!("{table}: {failure}")),
         }
     }
@@ -28,28 +32,28 @@ pub async fn look(circle: &Circle<'_>, tables: &[String], eager: bool) -> Orphan
         let text = format!(
             "a comparison of all nodes found rows that violate {keys} foreign keys: pgaa-agent verify"
         );
-        circle.node().event(EventKind::Orphans, text);
+        participants.node().event(EventKind::Orphans, text);
     }
     report
 }
 
 async fn in_table(
-    circle: &Circle<'_>,
+    participants: &Participants<'_>,
     table: &str,
     eager: bool,
 ) -> Result<OrphansFound, ComparisonFailure> {
-    let refers = circle.node().postgres.refers(table).await;
+    let refers = participants.node().postgres.refers(table).await;
     if !refers.map_err(|error| ComparisonFailure(error.to_string()))? {
         return Ok(OrphansFound::default());
     }
     let mut found = OrphansFound::default();
     let mut range = Range::default();
     loop {
-        let began = circle.node().clocks.mono();
-        range.upto = bound(circle, table, &range).await?;
-        let asked = circle.nodes().into_iter().map(|of| {
+        let began = participants.node().clocks.mono();
+        range.upto = bound(participants, table, &range).await?;
+        let asked = participants.nodes().into_iter().map(|of| {
             let ask = CompareAsk::Orphans(range.clone());
-            ask_one(circle, of, (table, ask))
+            ask_one(participants, of, (table, ask))
         });
         for (place, told) in try_join_all(asked).await?.into_iter().enumerate() {
             found.take(place, told);
@@ -58,7 +62,7 @@ async fn in_table(
             break;
         };
         range.after = Some(upto);
-        let worked = circle.node().clocks.mono().since(began);
+        let worked = participants.node().clocks.mono().since(began);
         if !eager {
             sleep(rest_after(worked, super::pressure::of_processors())).await;
         }
@@ -66,15 +70,15 @@ async fn in_table(
     if found.is_empty() {
         return Ok(found);
     }
-    circle.fence().await?;
+    participants.fence().await?;
     let mut again = OrphansFound::default();
-    for (place, of) in circle.nodes().into_iter().enumerate() {
+    for (place, of) in participants.nodes().into_iter().enumerate() {
         let keys: Vec<Key> = found.keys(place).into_iter().collect();
         for batch in keys.chunks(BATCH) {
             let ask = CompareAsk::OrphansAmong(batch.to_vec());
-            let confirmed = ask_one(circle, of, (table, ask)).await?;
-            for orphans in confirmed.iter().filter(|_| of == circle.me()) {
-                let recorded = circle.node().postgres.record_orphans(orphans).await;
+            let confirmed = ask_one(participants, of, (table, ask)).await?;
+            for orphans in confirmed.iter().filter(|_| of == participants.me()) {
+                let recorded = participants.node().postgres.record_orphans(orphans).await;
                 recorded.map_err(|error| ComparisonFailure(error.to_string()))?;
             }
             again.take(place, confirmed);
@@ -84,25 +88,25 @@ async fn in_table(
 }
 
 async fn bound(
-    circle: &Circle<'_>,
+    participants: &Participants<'_>,
     table: &str,
     range: &Range,
 ) -> Result<Option<Key>, ComparisonFailure> {
-    let me = circle.me();
+    let me = participants.me();
     let ask = CompareAsk::Bound(range.clone(), RANGE_ROWS);
-    let CompareAnswer::Bound(bound) = circle.compare(me, table, ask).await? else {
-        return Err(circle.unfit(me));
+    let CompareAnswer::Bound(bound) = participants.compare(me, table, ask).await? else {
+        return Err(participants.unfit(me));
     };
     Ok(bound)
 }
 
 async fn ask_one(
-    circle: &Circle<'_>,
+    participants: &Participants<'_>,
     of: pgaa_core::ids::NodeId,
     (table, ask): (&str, CompareAsk),
 ) -> Result<Vec<Orphans>, ComparisonFailure> {
-    let CompareAnswer::Orphans(found) = circle.compare(of, table, ask).await? else {
-        return Err(circle.unfit(of));
+    let CompareAnswer::Orphans(found) = participants.compare(of, table, ask).await? else {
+        return Err(participants.unfit(of));
     };
     Ok(found)
 }

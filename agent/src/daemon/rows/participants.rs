@@ -3,7 +3,7 @@
 //!
 //! Must not know what the answers are for.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::peer::{CheckAnswer, CheckAsk, CompareAnswer, CompareAsk};
 use futures_util::future::try_join_all;
 use pgaa_core::ids::NodeId;
@@ -30,21 +30,21 @@ struct Member {
 }
 
 /// Members that are ready, or leave, and answer; this node first.
-pub struct Circle<'a> {
-    node: &'a Arc<Node>,
+pub struct Participants<'a> {
+    node: &'a Arc<AgentState>,
     members: Vec<Member>,
     silent: BTreeSet<NodeId>,
     chosen: Option<usize>,
 }
 
-impl<'a> Circle<'a> {
+impl<'a> Participants<'a> {
     /// Who can be asked, and which members can't, and why.
-    pub fn gather(node: &'a Arc<Node>) -> (Circle<'a>, Vec<String>) {
+    pub fn gather(node: &'a Arc<AgentState>) -> (Participants<'a>, Vec<String>) {
         let (mut members, mut left_out) = (Vec::new(), Vec::new());
-        let Some(roster) = node.knowledge.roster() else {
+        let Some(roster) = node.cluster.roster() else {
             left_out.push("this node is in no cluster yet".to_owned());
             return (
-                Circle {
+                Participants {
                     node,
                     members,
                     silent: BTreeSet::new(),
@@ -53,7 +53,7 @@ impl<'a> Circle<'a> {
                 left_out,
             );
         };
-        let reach = node.knowledge.reach(node.clocks.mono());
+        let reach = node.cluster.reach(node.clocks.mono());
         for record in roster.records.values() {
             let name = record.name.to_string();
             let up = record.node == node.id() || reach.get(&record.node) == Some(&Reach::Up);
@@ -86,7 +86,7 @@ impl<'a> Circle<'a> {
             .filter(|other| members.iter().all(|member| member.node != *other))
             .collect();
         (
-            Circle {
+            Participants {
                 node,
                 members,
                 silent,
@@ -101,7 +101,7 @@ impl<'a> Circle<'a> {
         self.chosen = self.members.iter().position(|member| member.name == name);
     }
 
-    /// Its place among [`Circle::nodes`].
+    /// Its place among [`Participants::nodes`].
     pub fn chosen(&self) -> Option<usize> {
         self.chosen
     }
@@ -112,7 +112,7 @@ impl<'a> Circle<'a> {
     }
 
     /// The node that asks.
-    pub fn node(&self) -> &'a Arc<Node> {
+    pub fn node(&self) -> &'a Arc<AgentState> {
         self.node
     }
 
@@ -126,7 +126,7 @@ impl<'a> Circle<'a> {
         if self.silent.contains(&other) || self.members.iter().any(|member| member.node == other) {
             return false;
         }
-        let members = self.node.knowledge.with_roster(|roster| roster.members());
+        let members = self.node.cluster.with_roster(|roster| roster.members());
         members.is_some_and(|members| members.contains(&other))
     }
 
@@ -252,7 +252,7 @@ impl<'a> Circle<'a> {
                     self.name(at)
                 )));
             }
-            if Circle::gather(self.node)
+            if Participants::gather(self.node)
                 .0
                 .silent
                 .iter()

@@ -1,12 +1,12 @@
 //! Tells which rows a schema change of another node has taken away here, because its author didn't know them.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
 use pgaa_core::status::{Finding, FindingCode, Health};
 
 /// Tells of those behind the last ones. What was there before the agent started is no news.
-pub async fn tell(node: &Node, last: &mut Option<i64>) -> Result<(), SqlError> {
+pub async fn report(node: &AgentState, last: &mut Option<i64>) -> Result<(), SqlError> {
     let (tables, newest) = node.postgres.rows_taken_away(last.unwrap_or(0)).await?;
     let news = last.replace(newest).is_some();
     for (table, count) in tables.into_iter().filter(|_| news) {
@@ -22,7 +22,7 @@ pub async fn tell(node: &Node, last: &mut Option<i64>) -> Result<(), SqlError> {
 }
 
 /// Removes from `status` what people have deleted from the list.
-pub async fn look(node: &Node) -> Result<(), SqlError> {
+pub async fn look(node: &AgentState) -> Result<(), SqlError> {
     if !node.schema.rows_aside().is_empty() {
         let waiting = node.postgres.rows_kept_aside().await?;
         node.schema.set_rows_aside(waiting);
@@ -31,7 +31,7 @@ pub async fn look(node: &Node) -> Result<(), SqlError> {
 }
 
 /// What `status` says of them.
-pub fn findings(node: &Node) -> Vec<Finding> {
+pub fn findings(node: &AgentState) -> Vec<Finding> {
     let waiting = node.schema.rows_aside();
     let finding = |(table, count): &(String, i64)| Finding {
         severity: Health::Degraded,

@@ -1,7 +1,7 @@
 //! Comparing what the members' databases are made of, for an operator. The choices are made in
 //! `pgaa_core::verify`.
 
-use super::participants::Circle;
+use super::participants::Participants;
 use crate::events::EventKind;
 use crate::peer::{CompareAnswer, CompareAsk};
 use crate::postgres::rows::deparsed::{has_expressions, normal_hash};
@@ -25,31 +25,31 @@ const WHOLE_CHARACTERS: u32 = 500_000;
 const OLD_CHARACTERS: u32 = 10_000;
 
 /// Compares the structure of these tables or, where none is named, of everything.
-pub async fn compare(circle: &Circle<'_>, tables: &[String]) -> StructureReport {
-    let nodes = circle.nodes();
+pub async fn compare(participants: &Participants<'_>, tables: &[String]) -> StructureReport {
+    let nodes = participants.nodes();
     let outcome = structure(&Members {
-        circle,
+        participants,
         nodes,
         tables,
         normal: Mutex::default(),
     })
     .await;
-    let report = StructureReport::compared(outcome, |node| circle.name(node));
+    let report = StructureReport::compared(outcome, |node| participants.name(node));
     let count = report.different.len() + report.more;
     if count > 0 {
         let text = format!(
             "a comparison of all nodes found {count} differences in the schema: pgaa-agent verify"
         );
-        circle.node().event(EventKind::StructureDiffers, text);
+        participants.node().event(EventKind::StructureDiffers, text);
     }
     report
 }
 
 /// Has a member the same structure as this node? `None` where one of them doesn't answer.
-pub async fn is_like(circle: &Circle<'_>, other: NodeId) -> Option<bool> {
-    let nodes = vec![circle.me(), other];
+pub async fn is_like(participants: &Participants<'_>, other: NodeId) -> Option<bool> {
+    let nodes = vec![participants.me(), other];
     let outcome = structure(&Members {
-        circle,
+        participants,
         nodes,
         tables: &[],
         normal: Mutex::default(),
@@ -63,7 +63,7 @@ pub async fn is_like(circle: &Circle<'_>, other: NodeId) -> Option<bool> {
 
 /// The members, as a comparison of their structures sees them.
 struct Members<'a> {
-    circle: &'a Circle<'a>,
+    participants: &'a Participants<'a>,
     nodes: Vec<NodeId>,
     tables: &'a [String],
     /// For the hash of a definition as a node prints it, the hash that a join doesn't change.
@@ -78,8 +78,9 @@ impl Members<'_> {
         characters: u32,
     ) -> Result<BTreeMap<PieceName, Definition>, ComparisonFailure> {
         let ask = CompareAsk::Definitions(pieces.to_vec(), characters);
-        let CompareAnswer::Definitions(defined) = self.circle.compare(of, "", ask).await? else {
-            return Err(self.circle.unfit(of));
+        let CompareAnswer::Definitions(defined) = self.participants.compare(of, "", ask).await?
+        else {
+            return Err(self.participants.unfit(of));
         };
         Ok(defined)
     }
@@ -118,8 +119,8 @@ impl Structures for Members<'_> {
         after: Option<&PieceName>,
     ) -> Result<Pieces, ComparisonFailure> {
         let ask = CompareAsk::Pieces(self.tables.to_vec(), after.cloned());
-        let CompareAnswer::Pieces(pieces) = self.circle.compare(of, "", ask).await? else {
-            return Err(self.circle.unfit(of));
+        let CompareAnswer::Pieces(pieces) = self.participants.compare(of, "", ask).await? else {
+            return Err(self.participants.unfit(of));
         };
         Ok(pieces)
     }

@@ -1,13 +1,13 @@
 //! Comparing tables on all members, for an operator, and this node's part of another's
 //! comparison. The choices are made in `pgaa_core::verify`.
 
-use super::checkpoint::{Kept, OnItsOwn, broken_off};
-use super::participants::Circle;
-use crate::daemon::state::agent::Node;
-use crate::daemon::state::progress::Course;
+use super::checkpoint::{BackgroundComparison, Checkpointer, interrupted};
+use super::participants::Participants;
+use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::progress::VerifyCheckpoint;
 use crate::events::EventKind;
 use crate::peer::{CompareAnswer, CompareAsk};
-use crate::postgres::{Flush, Named};
+use crate::postgres::{Flush, QueuedRow};
 use futures_util::future::join_all;
 use log::warn;
 use parking_lot::Mutex;
@@ -33,7 +33,11 @@ const NEWS_MAX: usize = 64;
 const TELL_EVERY: Duration = Duration::from_millis(200);
 
 /// This node's part of a comparison.
-pub async fn answer(node: &Node, table: &str, ask: CompareAsk) -> anyhow::Result<CompareAnswer> {
+pub async fn answer(
+    node: &AgentState,
+    table: &str,
+    ask: CompareAsk,
+) -> anyhow::Result<CompareAnswer> {
     let sql = &node.postgres;
     Ok(match ask {
         CompareAsk::Digest(range) => {
@@ -72,10 +76,13 @@ pub async fn answer(node: &Node, table: &str, ask: CompareAsk) -> anyhow::Result
 
 /// Compares tables, and repairs them where that is wished. Ends when nobody reads the news any more,
 /// and can be gone on with then.
-pub fn start(node: &Arc<Node>, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<News>> {
-    let before = wish.resume.then(|| broken_off(node)).transpose()?;
+pub fn start(
+    node: &Arc<AgentState>,
+    wish: ComparisonRequest,
+) -> anyhow::Result<mpsc::Receiver<News>> {
+    let before = wish.resume.then(|| interrupted(node)).transpose()?;
     if let Some(name) = &wish.from {
-        let named = Circle::gather(node)
+        let named = Participants::gather(node)
             .0
             .names()
             .iter()
@@ -99,32 +106,32 @@ pub fn start(node: &Arc<Node>, wish: ComparisonRequest) -> anyhow::Result<mpsc::
 }
 
 async fn compare_all(
-    node: &Arc<Node>,
-    (wish, before): (ComparisonRequest, Option<Course>),
+    node: &Arc<AgentState>,
+    (wish, before): (ComparisonRequest, Option<VerifyCheckpoint>),
     news: &mpsc::Sender<News>,
 ) {
-    let (mut circle, left_out) = Circle::gather(node);
+    let (mut participants, left_out) = Participants::gather(node);
     let at_once = before.is_none();
     let wish = before.as_ref().map_or(wish, |before| before.wish.clone());
     if let Some(name) = &wish.from {
-        circle.choose(name);
+        participants.choose(name);
     }
     let kept = match before {
-        Some(course) => Kept::go_on(node, course),
-        None => Kept::begin(node, wish.clone(), circle.nodes()),
+        Some(checkpoint) => Checkpointer::go_on(node, checkpoint),
+        None => Checkpointer::begin(node, wish.clone(), participants.nodes()),
     };
-    let names = circle.names();
+    let names = participants.names();
     let (structure, tables) = tokio::join!(
-        super::structure::compare(&circle, &wish.tables),
-        each_table((&circle, &left_out), (&kept, &wish), news)
+        super::structure::compare(&participants, &wish.tables),
+        each_table((&participants, &left_out), (&kept, &wish), news)
     );
     // Behind what was repaired.
     let compared: Vec<String> = tables.iter().map(|table| table.table.clone()).collect();
-    let known = circle.node().status().tables.replicated.clone();
+    let known = participants.node().status().tables.replicated.clone();
     let compared: Vec<String> = compared.into_iter().filter(|t| known.contains(t)).collect();
-    let orphans = super::orphans::look(&circle, &compared, wish.eager).await;
+    let orphans = super::orphans::look(&participants, &compared, wish.eager).await;
     let uncompared = match wish.tables.is_empty() {
-        true => Some(uncompared(&circle).await),
+        true => Some(uncompared(&participants).await),
         false => None,
     };
     let report = ComparisonReport {
@@ -158,34 +165,34 @@ async fn compare_all(
 }
 
 /// What a comparison of everything leaves out, because it isn't replicated.
-async fn uncompared(circle: &Circle<'_>) -> UncomparedReport {
-    let asked = circle.nodes().into_iter().map(async |of| {
-        let answer = circle.compare(of, "", CompareAsk::Unreplicated).await;
+async fn uncompared(participants: &Participants<'_>) -> UncomparedReport {
+    let asked = participants.nodes().into_iter().map(async |of| {
+        let answer = participants.compare(of, "", CompareAsk::Unreplicated).await;
         let answer = answer.map_err(|failure| failure.to_string())?;
         let CompareAnswer::Unreplicated(found) = answer else {
-            return Err(circle.unfit(of).to_string());
+            return Err(participants.unfit(of).to_string());
         };
         Ok(found)
     });
     let mut report = UncomparedReport::of(join_all(asked).await);
-    let status = circle.node().status().clone();
+    let status = participants.node().status().clone();
     report.waiting.clone_from(&status.tables.waiting);
     report
 }
 
 async fn each_table(
-    (circle, left_out): (&Circle<'_>, &[String]),
-    (kept, wish): (&Kept<'_>, &ComparisonRequest),
+    (participants, left_out): (&Participants<'_>, &[String]),
+    (kept, wish): (&Checkpointer<'_>, &ComparisonRequest),
     news: &mpsc::Sender<News>,
 ) -> Vec<TableReport> {
-    let chosen = choose(circle.node(), &wish.tables);
+    let chosen = choose(participants.node(), &wish.tables);
     let count = chosen.len();
     let mut tables = Vec::with_capacity(count);
     for (place, table) in chosen.into_iter().enumerate() {
         let report = match table {
             Ok(name) => {
                 let place = (place + 1, count, news);
-                one_table((circle, left_out), (kept, wish), &name, place).await
+                one_table((participants, left_out), (kept, wish), &name, place).await
             }
             Err((name, why)) => TableReport::failed(&name, why),
         };
@@ -196,15 +203,15 @@ async fn each_table(
 
 /// Compares one table, from where it was broken off.
 async fn one_table(
-    (circle, left_out): (&Circle<'_>, &[String]),
-    (kept, wish): (&Kept<'_>, &ComparisonRequest),
+    (participants, left_out): (&Participants<'_>, &[String]),
+    (kept, wish): (&Checkpointer<'_>, &ComparisonRequest),
     name: &str,
     place: (usize, usize, &mpsc::Sender<News>),
 ) -> TableReport {
     if let Some(report) = kept.finished(name) {
         return report;
     }
-    let node = circle.node();
+    let node = participants.node();
     let kind = tokio::try_join!(
         node.postgres.is_keyless(name),
         node.postgres.needs_choice(name)
@@ -213,7 +220,7 @@ async fn one_table(
         Ok(kind) => kind,
         Err(error) => return TableReport::failed(name, error.to_string()),
     };
-    let refusal = match (&wish.from, circle.chosen()) {
+    let refusal = match (&wish.from, participants.chosen()) {
         (Some(from), None) => Some(format!("{from} is no member that answers")),
         (None, _) if needs_choice => Some("choose the node that is right with --from".to_owned()),
         _ => (keyless && !left_out.is_empty()).then(|| left_out.join("; ")),
@@ -222,10 +229,10 @@ async fn one_table(
         .as_ref()
         .map_or(wish.repair_mode, |_| RepairMode::Off);
     let mut report = match keyless {
-        true => super::keyless::verify(circle, name, wish.eager, mode)
+        true => super::keyless::verify(participants, name, wish.eager, mode)
             .await
             .unwrap_or_else(|failure| TableReport::failed(name, failure.to_string())),
-        false => keyed_table((circle, left_out), (kept, wish), (name, mode), place).await,
+        false => keyed_table((participants, left_out), (kept, wish), (name, mode), place).await,
     };
     if mode != wish.repair_mode {
         report
@@ -240,7 +247,7 @@ async fn one_table(
     });
     if needs_choice
         && report.finding() == ComparisonResult::Equal
-        && let Err(failure) = super::keyless::announce(circle, name, false).await
+        && let Err(failure) = super::keyless::announce(participants, name, false).await
     {
         warn!("some members notice later that {name} is equal: {failure}");
     }
@@ -249,18 +256,18 @@ async fn one_table(
 }
 
 async fn keyed_table(
-    (circle, left_out): (&Circle<'_>, &[String]),
-    (kept, wish): (&Kept<'_>, &ComparisonRequest),
+    (participants, left_out): (&Participants<'_>, &[String]),
+    (kept, wish): (&Checkpointer<'_>, &ComparisonRequest),
     (name, mode): (&str, RepairMode),
     place: (usize, usize, &mpsc::Sender<News>),
 ) -> TableReport {
     let repaired = AtomicUsize::new(0);
-    let compared = match kept.parted(circle) {
+    let compared = match kept.parted(participants) {
         Some(why) => Err(ComparisonFailure(why)),
         None => {
             let note = |shape, done: &ComparisonProgress| kept.note(name, shape, done);
-            let mut host = MemberTables::new(circle, wish.eager, place, &note);
-            if mode == RepairMode::On && circle.silent().is_empty() {
+            let mut host = MemberTables::new(participants, wish.eager, place, &note);
+            if mode == RepairMode::On && participants.silent().is_empty() {
                 host.overflow = Overflow::Repair(&repaired);
             }
             let first = verify(&host, name, &mut kept.part(name).await).await;
@@ -278,26 +285,38 @@ async fn keyed_table(
         Err(failure) => TableReport::failed(name, failure.to_string()),
     };
     report.repaired_unlisted = repaired.into_inner() as u64;
-    super::check::treat(circle.node(), (circle, left_out), &mut report, mode).await;
+    super::check::treat(
+        participants.node(),
+        (participants, left_out),
+        &mut report,
+        mode,
+    )
+    .await;
     report
 }
 
 /// Compares a table that has a key, and queues no row.
-pub async fn only_compare(circle: &Circle<'_>, table: &str) -> Result<Verdict, ComparisonFailure> {
+pub async fn only_compare(
+    participants: &Participants<'_>,
+    table: &str,
+) -> Result<Verdict, ComparisonFailure> {
     let (news, _) = mpsc::channel(1);
-    let host = MemberTables::new(circle, false, (1, 1, &news), &|_, _| ());
-    circle.fence().await?;
+    let host = MemberTables::new(participants, false, (1, 1, &news), &|_, _| ());
+    participants.fence().await?;
     verify(&host, table, &mut ComparisonProgress::default()).await
 }
 
 /// Compares a table as a whole, of this node's own accord, from where it was broken off.
-pub async fn on_its_own(circle: &Circle<'_>, queued: &Named) -> Result<Verdict, ComparisonFailure> {
+pub async fn in_background(
+    participants: &Participants<'_>,
+    queued: &QueuedRow,
+) -> Result<Verdict, ComparisonFailure> {
     // Nobody reads the news.
     let (news, _) = mpsc::channel(1);
     let table = &queued.table;
-    let own = OnItsOwn::new(circle, table, queued.named_us());
+    let own = BackgroundComparison::new(participants, table, queued.named_us());
     let note = |shape, done: &ComparisonProgress| own.note(shape, done, false);
-    let mut host = MemberTables::new(circle, false, (1, 1, &news), &note);
+    let mut host = MemberTables::new(participants, false, (1, 1, &news), &note);
     host.overflow = Overflow::Queue(queued);
     let mut done = own.part().await;
     let compared = verify(&host, table, &mut done).await;
@@ -310,7 +329,7 @@ pub async fn on_its_own(circle: &Circle<'_>, queued: &Named) -> Result<Verdict, 
 }
 
 /// The tables by the names that an operator gave: with or without the schema.
-fn choose(node: &Node, wanted: &[String]) -> Vec<Result<String, (String, String)>> {
+fn choose(node: &AgentState, wanted: &[String]) -> Vec<Result<String, (String, String)>> {
     let replicated = node.status().tables.replicated.clone();
     if wanted.is_empty() {
         return replicated.into_iter().map(Ok).collect();
@@ -347,13 +366,13 @@ enum Overflow<'a> {
     /// They are repaired at once, and counted.
     Repair(&'a AtomicUsize),
     /// They are queued, in the place of this table.
-    Queue(&'a Named),
+    Queue(&'a QueuedRow),
 }
 
 /// The members, as a comparison of one table sees them.
 struct MemberTables<'a> {
-    node: &'a Arc<Node>,
-    circle: &'a Circle<'a>,
+    node: &'a Arc<AgentState>,
+    participants: &'a Participants<'a>,
     eager: bool,
     overflow: Overflow<'a>,
     /// How many rows have overflowed.
@@ -375,15 +394,15 @@ impl<'a> MemberTables<'a> {
     /// What is compared is told to `news`, as table `number` of `count`; with `eager` there are no
     /// rests. `note` keeps how far it has come.
     fn new(
-        circle: &'a Circle<'a>,
+        participants: &'a Participants<'a>,
         eager: bool,
         (number, count, news): (usize, usize, &'a mpsc::Sender<News>),
         note: &'a (dyn Fn(i64, &ComparisonProgress) + Sync),
     ) -> MemberTables<'a> {
-        let node = circle.node();
+        let node = participants.node();
         MemberTables {
             node,
-            circle,
+            participants,
             eager,
             overflow: Overflow::Stop,
             drained: AtomicUsize::new(0),
@@ -424,7 +443,7 @@ impl<'a> MemberTables<'a> {
         }
         Err(ComparisonFailure(format!(
             "{table} has other columns, or another key, on {}; which: pgaa-agent status",
-            self.circle.name(of)
+            self.participants.name(of)
         )))
     }
 }
@@ -435,7 +454,7 @@ impl Tables for MemberTables<'_> {
     }
 
     fn nodes(&self) -> Vec<NodeId> {
-        self.circle.nodes()
+        self.participants.nodes()
     }
 
     async fn digest(
@@ -445,11 +464,11 @@ impl Tables for MemberTables<'_> {
         range: &Range,
     ) -> Result<Digest, ComparisonFailure> {
         let CompareAnswer::Digest(shape, digest) = self
-            .circle
+            .participants
             .compare(of, table, CompareAsk::Digest(range.clone()))
             .await?
         else {
-            return Err(self.circle.unfit(of));
+            return Err(self.participants.unfit(of));
         };
         self.fits(of, table, shape)?;
         Ok(digest)
@@ -463,8 +482,8 @@ impl Tables for MemberTables<'_> {
         step: u64,
     ) -> Result<Option<Key>, ComparisonFailure> {
         let ask = CompareAsk::Bound(range.clone(), step);
-        let CompareAnswer::Bound(bound) = self.circle.compare(of, table, ask).await? else {
-            return Err(self.circle.unfit(of));
+        let CompareAnswer::Bound(bound) = self.participants.compare(of, table, ask).await? else {
+            return Err(self.participants.unfit(of));
         };
         Ok(bound)
     }
@@ -476,11 +495,11 @@ impl Tables for MemberTables<'_> {
         range: &Range,
     ) -> Result<BTreeMap<Key, RowHash>, ComparisonFailure> {
         let CompareAnswer::Rows(rows) = self
-            .circle
+            .participants
             .compare(of, table, CompareAsk::Rows(range.clone()))
             .await?
         else {
-            return Err(self.circle.unfit(of));
+            return Err(self.participants.unfit(of));
         };
         Ok(rows)
     }
@@ -492,11 +511,11 @@ impl Tables for MemberTables<'_> {
         keys: &[Key],
     ) -> Result<BTreeMap<Key, RowHash>, ComparisonFailure> {
         let CompareAnswer::Rows(rows) = self
-            .circle
+            .participants
             .compare(of, table, CompareAsk::Look(keys.to_vec()))
             .await?
         else {
-            return Err(self.circle.unfit(of));
+            return Err(self.participants.unfit(of));
         };
         Ok(rows)
     }
@@ -510,7 +529,7 @@ impl Tables for MemberTables<'_> {
         match self.overflow {
             Overflow::Stop => return Ok(()),
             Overflow::Repair(repaired) => {
-                let count = super::check::repair_batch(self.circle, table, keys).await?;
+                let count = super::check::repair_batch(self.participants, table, keys).await?;
                 repaired.fetch_add(count, Ordering::Relaxed);
             }
             Overflow::Queue(whole) => {
@@ -527,7 +546,7 @@ impl Tables for MemberTables<'_> {
     }
 
     async fn fence(&self) -> Result<(), ComparisonFailure> {
-        self.circle.fence().await
+        self.participants.fence().await
     }
 
     async fn rest(&self) {

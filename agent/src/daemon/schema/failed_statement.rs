@@ -3,7 +3,7 @@
 
 use crate::daemon::local::providers::provider;
 use crate::daemon::rows::set_aside;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
 use anyhow::{Context, Result};
@@ -19,13 +19,9 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Has this node resynchronised from the author of a statement that fails here. Returns the author's name; `None` if no
 /// statement fails.
-pub async fn start(node: &Node) -> Result<Option<String>> {
-    let life = node.knowledge.life();
-    let Some(roster) = node
-        .knowledge
-        .roster()
-        .filter(|_| life.stage == Stage::Ready)
-    else {
+pub async fn start(node: &AgentState) -> Result<Option<String>> {
+    let life = node.cluster.life();
+    let Some(roster) = node.cluster.roster().filter(|_| life.stage == Stage::Ready) else {
         return Ok(None);
     };
     let stuck = node.conflicts.stuck().author_of_failed();
@@ -44,22 +40,23 @@ pub async fn start(node: &Node) -> Result<Option<String>> {
              PostgreSQL, and as a superuser SELECT pg_import_system_collations('pg_catalog'). The statement may run then"
         );
     }
-    node.knowledge.live(|life| life.copy_from = Some(author))?;
+    node.cluster
+        .update_lifecycle(|life| life.copy_from = Some(author))?;
     let text = format!("the operator replaces the data of this node by that of {name}");
     node.event(EventKind::Reinitialising, text);
     Ok(Some(name))
 }
 
 /// The member that this node is to be copied from, unless it was removed meanwhile.
-pub fn source(node: &Node) -> Option<NodeId> {
-    let author = node.knowledge.life().copy_from?;
-    node.knowledge
+pub fn source(node: &AgentState) -> Option<NodeId> {
+    let author = node.cluster.life().copy_from?;
+    node.cluster
         .with_roster(|roster| roster.records.contains_key(&author))?
         .then_some(author)
 }
 
 /// Before this node is emptied, when the source has received all its changes.
-pub async fn keep_discarded(node: &Node) -> Result<()> {
+pub async fn keep_discarded(node: &AgentState) -> Result<()> {
     let Some(author) = source(node) else {
         return Ok(());
     };
@@ -68,8 +65,8 @@ pub async fn keep_discarded(node: &Node) -> Result<()> {
 }
 
 /// Writes the kept changes again whenever this node has become ready. For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
-    let mut stage = node.knowledge.stage.subscribe();
+pub async fn run(node: Arc<AgentState>) {
+    let mut stage = node.cluster.stage.subscribe();
     while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
         if let Err(error) = resend(&node).await {
             warn!("changes from before a resynchronisation are written later: {error}");
@@ -80,7 +77,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn resend(node: &Node) -> Result<(), SqlError> {
+async fn resend(node: &AgentState) -> Result<(), SqlError> {
     let mut migrated = node.server.watch_migrated();
     let is_migrated = migrated.wait_for(|migrated| *migrated).await.is_ok();
     // An attempt has failed, and the node still has its own rows.
@@ -88,5 +85,5 @@ async fn resend(node: &Node) -> Result<(), SqlError> {
         return Ok(());
     }
     node.postgres.resend_discarded().await?;
-    set_aside::tell(node, &mut None).await
+    set_aside::report(node, &mut None).await
 }

@@ -1,7 +1,7 @@
 //! Removes what keeps late rows from crashing pglogical, when no such row can arrive any more: generated columns get
 //! their own expressions back, and views lose a trigger. See `postgres/schema/functions/apply/generated_columns.sql`.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use log::debug;
 use pgaa_core::ids::NodeId;
 use pgaa_core::record::NodeRecord;
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let mut restored = None;
     let mut awaited = None;
     loop {
@@ -46,9 +46,9 @@ pub async fn run(node: Arc<Node>) {
 
 /// The newest heartbeat of each other node, if all of them have run the same schema changes. One that joins has
 /// written nothing.
-fn all_have(node: &Node, changes: u64) -> Option<BTreeMap<NodeId, u64>> {
+fn all_have(node: &AgentState, changes: u64) -> Option<BTreeMap<NodeId, u64>> {
     let me = node.id();
-    let found = node.knowledge.with_roster(|roster| {
+    let found = node.cluster.with_roster(|roster| {
         let members = roster.members();
         let others = members.iter().filter(|id| **id != me);
         let records = others.filter_map(|id| roster.records.get(id));
@@ -65,9 +65,9 @@ fn all_have(node: &Node, changes: u64) -> Option<BTreeMap<NodeId, u64>> {
 }
 
 /// Has each of these nodes sent a later one?
-fn have_arrived(node: &Node, heartbeats: &BTreeMap<NodeId, u64>) -> bool {
+fn have_arrived(node: &AgentState, heartbeats: &BTreeMap<NodeId, u64>) -> bool {
     let me = node.id();
-    let arrived = node.knowledge.with_roster(|roster| {
+    let arrived = node.cluster.with_roster(|roster| {
         let own = roster.records.get(&me)?;
         let later = |(provider, number): (&NodeId, &u64)| {
             let gone = !roster.members().contains(provider);

@@ -2,7 +2,7 @@
 
 use crate::control::ActOutcome;
 use crate::daemon::local::providers::provider;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::postgres::PastChange;
 use futures_util::future::join_all;
 use pgaa_core::ids::NodeId;
@@ -19,7 +19,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 type NewestChanges = BTreeMap<String, Option<SchemaProgress>>;
 
 /// `schema log`
-pub async fn log(node: &Node, limit: u32) -> anyhow::Result<ActOutcome> {
+pub async fn log(node: &AgentState, limit: u32) -> anyhow::Result<ActOutcome> {
     let changes = node.postgres.newest_schema_changes(limit).await?;
     let others = ask_others(node).await;
     let mut lines: Vec<String> = Vec::new();
@@ -57,18 +57,18 @@ pub async fn log(node: &Node, limit: u32) -> anyhow::Result<ActOutcome> {
     Ok(ActOutcome::done(lines.join("\n")).with_json(Value::Array(rows)))
 }
 
-fn name(node: &Node, of: NodeId) -> String {
-    let known = node.knowledge.with_roster(|roster| roster.name_of(of));
+fn name(node: &AgentState, of: NodeId) -> String {
+    let known = node.cluster.with_roster(|roster| roster.name_of(of));
     known.unwrap_or_else(|| of.to_string())
 }
 
-async fn ask_others(node: &Node) -> NewestChanges {
+async fn ask_others(node: &AgentState) -> NewestChanges {
     let ask = |(member, _)| async move {
         let asked = async { provider(node, member)?.schema_progress().await };
         let answer = timeout(ANSWER_MAX, asked).await;
         (name(node, member), answer.ok().and_then(Result::ok))
     };
-    join_all(node.knowledge.others().into_iter().map(ask))
+    join_all(node.cluster.others().into_iter().map(ask))
         .await
         .into_iter()
         .collect()
@@ -84,7 +84,7 @@ fn members(others: &NewestChanges, change: &PastChange, has: Option<bool>) -> Ve
 }
 
 /// `schema check`
-pub async fn check(node: &Node) -> anyhow::Result<ActOutcome> {
+pub async fn check(node: &AgentState) -> anyhow::Result<ActOutcome> {
     let found = node.postgres.check_schema().await?;
     let one = |(what, help): &(String, String)| format!("{what}\n  -> {help}");
     let lines: Vec<String> = found.iter().map(one).collect();

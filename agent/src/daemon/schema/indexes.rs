@@ -1,6 +1,6 @@
 //! Creates the indexes that other nodes have created with CONCURRENTLY.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::schema::IndexWork;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
@@ -18,7 +18,7 @@ const AFTER_FAILURE: Duration = Duration::from_secs(30);
 const AFTER_FAILURES_MAX: Duration = Duration::from_secs(1800);
 
 /// Works for as long as this node is a member.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let mut migrated = node.server.watch_migrated();
     if migrated.wait_for(|migrated| *migrated).await.is_err() {
         return;
@@ -56,7 +56,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn drop_abandoned(node: &Node) -> Result<(), SqlError> {
+async fn drop_abandoned(node: &AgentState) -> Result<(), SqlError> {
     for statement in node.postgres.drop_abandoned_indexes().await? {
         let text = format!(
             "a CREATE INDEX CONCURRENTLY has failed and left an invalid unique index, which stops replication into \
@@ -68,7 +68,7 @@ async fn drop_abandoned(node: &Node) -> Result<(), SqlError> {
 }
 
 /// Creates those that wait, and says meanwhile how far it is. Returns what went wrong.
-async fn create(node: &Node, again: bool) -> Result<Vec<String>, SqlError> {
+async fn create(node: &AgentState, again: bool) -> Result<Vec<String>, SqlError> {
     let mut work = pin!(node.postgres.create_awaited_indexes(again));
     loop {
         tokio::select! {
@@ -81,7 +81,7 @@ async fn create(node: &Node, again: bool) -> Result<Vec<String>, SqlError> {
     }
 }
 
-fn tell(node: &Node, problems: Vec<String>) {
+fn tell(node: &AgentState, problems: Vec<String>) {
     let progress = Vec::new();
     let before = node
         .schema

@@ -6,17 +6,17 @@
 
 use super::order::{catch_up, is_absent};
 use super::report::in_words;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::schema_votes::{answer, members, without};
 use crate::events::EventKind;
-use crate::postgres::Bell;
+use crate::postgres::LeaseListener;
 use log::{debug, warn};
 use pgaa_core::ids::{NodeId, Ordinal};
 use pgaa_core::life::Stage;
 use pgaa_core::record::NodeRecord;
 use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease::claim::{
-    Deed, FoundLease, LeaseClaim, LeaseObservation, LeaseVoters,
+    FoundLease, LeaseAction, LeaseClaim, LeaseObservation, LeaseVoters,
 };
 use pgaa_core::schema::lease::voter::Voter;
 use pgaa_core::schema::lease::{Answer, Ask, AskKind, Term};
@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const TELL: Duration = Duration::from_secs(3);
 
 /// An answer that has arrived: of whom, to the question for which lease, and when that was asked.
-type Heard = (NodeId, (Term, Mono), Answer);
+type VoteReply = (NodeId, (Term, Mono), Answer);
 
 /// Are schema changes of a node in this stage replicated?
 #[must_use]
@@ -47,7 +47,7 @@ pub fn replicates(stage: Stage) -> bool {
 }
 
 /// Runs for ever.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let mut migrated = node.server.watch_migrated();
     let mut last = String::new();
     let mut joins = false;
@@ -70,10 +70,10 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Ends when the stage of this node has changed. `joins` is set from the beginning of a join until its end is handled.
-async fn serve(node: &Arc<Node>, joins: &mut bool) -> anyhow::Result<()> {
-    let mut stage = node.knowledge.stage.subscribe();
+async fn serve(node: &Arc<AgentState>, joins: &mut bool) -> anyhow::Result<()> {
+    let mut stage = node.cluster.stage.subscribe();
     let replicated = replicates(*stage.borrow_and_update());
-    let ordinal = node.knowledge.life().ordinal;
+    let ordinal = node.cluster.life().ordinal;
     node.postgres.replicate_schema(replicated, ordinal).await?;
     if replicated && let Some(ordinal) = ordinal {
         supply_end_mark(node, ordinal, *joins).await?;
@@ -90,15 +90,15 @@ async fn serve(node: &Arc<Node>, joins: &mut bool) -> anyhow::Result<()> {
 }
 
 struct LeaseKeeper<'a> {
-    node: &'a Arc<Node>,
+    node: &'a Arc<AgentState>,
     claim: LeaseClaim,
     look: LeaseObservation,
     uses: i64,
     /// The last lease that transactions could use.
     opened: Term,
-    bell: Option<Bell>,
+    bell: Option<LeaseListener>,
     told: Option<Mono>,
-    answers: (mpsc::Sender<Heard>, mpsc::Receiver<Heard>),
+    answers: (mpsc::Sender<VoteReply>, mpsc::Receiver<VoteReply>),
 }
 
 /// What the claim needs to know of the members.
@@ -110,23 +110,23 @@ struct ClaimContext {
 }
 
 impl ClaimContext {
-    fn of(node: &Node) -> ClaimContext {
+    fn of(node: &AgentState) -> ClaimContext {
         let mut members = members(node);
         members.insert(node.id());
         let ordinals = node
-            .knowledge
+            .cluster
             .with_roster(|roster| followed(roster, node.id()));
         let mut reachable = ordinals.unwrap_or_default();
         reachable.retain(|member, _| !is_absent(node, *member));
         ClaimContext {
-            ordinal: node.knowledge.life().ordinal.unwrap_or(Ordinal(0)),
+            ordinal: node.cluster.life().ordinal.unwrap_or(Ordinal(0)),
             members,
             without: without(node),
             reachable,
         }
     }
 
-    fn circle(&self, me: NodeId, voter: &Voter, now: Mono) -> LeaseVoters<'_> {
+    fn participants(&self, me: NodeId, voter: &Voter, now: Mono) -> LeaseVoters<'_> {
         LeaseVoters {
             ordinal: self.ordinal,
             members: &self.members,
@@ -139,7 +139,7 @@ impl ClaimContext {
 }
 
 impl<'a> LeaseKeeper<'a> {
-    async fn start(node: &'a Arc<Node>) -> anyhow::Result<LeaseKeeper<'a>> {
+    async fn start(node: &'a Arc<AgentState>) -> anyhow::Result<LeaseKeeper<'a>> {
         let seen = node.postgres.look_at_schema_lease(&[]).await?;
         let now = node.clocks.mono();
         node.schema
@@ -170,20 +170,22 @@ impl<'a> LeaseKeeper<'a> {
         let around = ClaimContext::of(self.node);
         self.observe(&around).await?;
         let (me, now) = (self.node.id(), self.node.clocks.mono());
-        let (circle, deeds) = self.node.schema.votes.with_voter(|voter| {
-            let circle = around.circle(me, voter, now);
-            let deeds = self.claim.step(&self.look, &circle, now);
+        let (participants, deeds) = self.node.schema.votes.with_voter(|voter| {
+            let participants = around.participants(me, voter, now);
+            let deeds = self.claim.step(&self.look, &participants, now);
             voter.note_last(self.claim.last());
-            (circle, deeds)
+            (participants, deeds)
         });
-        let ended = deeds.iter().any(|deed| matches!(deed, Deed::End { .. }));
+        let ended = deeds
+            .iter()
+            .any(|deed| matches!(deed, LeaseAction::End { .. }));
         for deed in deeds {
-            self.perform(deed, &circle).await?;
+            self.perform(deed, &participants).await?;
         }
         self.node.schema.votes.set_able(self.claim.settled());
         self.tell().await?;
         let now = self.node.clocks.mono();
-        let wake = self.claim.wake(&self.look, &circle, now);
+        let wake = self.claim.wake(&self.look, &participants, now);
         if ended {
             return Ok(());
         }
@@ -227,7 +229,7 @@ impl<'a> LeaseKeeper<'a> {
             () = rung => {
                 self.bell = None;
                 // The whole server may have ended: then load balancers have to hear of it.
-                self.node.knowledge.changed.notify_one();
+                self.node.cluster.changed.notify_one();
             }
             () = self.node.schema.votes.awaited.notified() => {}
             () = self.node.schema.votes.freed.notified() => self.claim.freed(),
@@ -240,11 +242,15 @@ impl<'a> LeaseKeeper<'a> {
         }
     }
 
-    async fn perform(&mut self, deed: Deed, circle: &LeaseVoters<'_>) -> anyhow::Result<()> {
+    async fn perform(
+        &mut self,
+        deed: LeaseAction,
+        participants: &LeaseVoters<'_>,
+    ) -> anyhow::Result<()> {
         let (node, sql) = (self.node, &self.node.postgres);
         match deed {
-            Deed::Ask(ask) => self.ask(&ask),
-            Deed::Open { term, until } => {
+            LeaseAction::Ask(ask) => self.ask(&ask),
+            LeaseAction::Open { term, until } => {
                 if std::mem::replace(&mut self.opened, term) != term {
                     catch_up(node).await?;
                     sql.begin_schema_lease().await?;
@@ -254,13 +260,13 @@ impl<'a> LeaseKeeper<'a> {
                 let until_us = node.clocks.wall_us().saturating_add(left_us);
                 sql.open_schema_lease(term, until_us).await?;
             }
-            Deed::End { term, lost } => {
+            LeaseAction::End { term, lost } => {
                 if lost {
                     sql.cut_schema_lease().await?;
                 }
                 if sql.end_schema_lease(node.id(), term).await? {
-                    let given_back = self.claim.ended(term, circle, node.clocks.mono());
-                    if let Deed::Ask(ask) = given_back {
+                    let given_back = self.claim.ended(term, participants, node.clocks.mono());
+                    if let LeaseAction::Ask(ask) = given_back {
                         self.ask(&ask);
                     }
                 } else {
@@ -306,7 +312,7 @@ impl<'a> LeaseKeeper<'a> {
                 .votes
                 .set_users(node.postgres.schema_lease_users().await?);
         }
-        if let (Some(obstacle), Some(roster)) = (obstacle, node.knowledge.roster()) {
+        if let (Some(obstacle), Some(roster)) = (obstacle, node.cluster.roster()) {
             self.told = Some(now);
             let text = in_words(obstacle, &roster);
             node.postgres.note_schema_obstacle(&text).await?;
@@ -315,14 +321,14 @@ impl<'a> LeaseKeeper<'a> {
     }
 }
 
-async fn vote_of(node: &Arc<Node>, member: NodeId, ask: &Ask) -> Option<Answer> {
+async fn vote_of(node: &Arc<AgentState>, member: NodeId, ask: &Ask) -> Option<Answer> {
     if member == node.id() {
         let answer = answer(node, member, ask).await;
         return answer
             .inspect_err(|error| warn!("this node can't vote on schema changes: {error}"))
             .ok();
     }
-    let address = node.knowledge.with_roster(|roster| {
+    let address = node.cluster.with_roster(|roster| {
         let record = roster.records.get(&member);
         record.map(|record| record.endpoints.grpc)
     });
@@ -349,7 +355,7 @@ fn followed(roster: &Roster, me: NodeId) -> BTreeMap<NodeId, Ordinal> {
 
 /// Ends an empty lease where others would wait for an end mark that never comes: the agent has stopped between a grant
 /// and its use, or the node has `joined` again, and its new streams begin behind its last mark.
-async fn supply_end_mark(node: &Node, ordinal: Ordinal, joined: bool) -> anyhow::Result<()> {
+async fn supply_end_mark(node: &AgentState, ordinal: Ordinal, joined: bool) -> anyhow::Result<()> {
     let seen = node.postgres.look_at_schema_lease(&[ordinal]).await?;
     let marked = seen.marks.get(&ordinal).copied();
     let granted = node

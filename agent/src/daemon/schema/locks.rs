@@ -1,7 +1,7 @@
 //! Ends sessions on this node that hold up a schema change of another node for too long. All later changes of
 //! that node wait behind it. PostgreSQL does the same on standbys (`max_standby_streaming_delay`).
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::postgres::ddl::lock_holders::LockHolder;
 use anyhow::Result;
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 const PERIOD: Duration = Duration::from_millis(500);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let mut stuck = node.conflicts.watch_stuck();
     let waits = |edges: &StuckEdges| edges.iter().any(|(_, edge)| edge.waits_for_lock());
     while stuck.wait_for(waits).await.is_ok() {
@@ -26,7 +26,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn check(node: &Node) -> Result<()> {
+async fn check(node: &AgentState) -> Result<()> {
     let holders = node.postgres.lock_holders().await?;
     let edges = node.conflicts.stuck().clone();
     for (subscription, edge) in edges.iter().filter(|(_, edge)| edge.waits_for_lock()) {
@@ -45,7 +45,7 @@ async fn check(node: &Node) -> Result<()> {
     Ok(())
 }
 
-async fn end_holders(node: &Node, edge: &Stuck, holders: &[&LockHolder]) -> Result<()> {
+async fn end_holders(node: &AgentState, edge: &Stuck, holders: &[&LockHolder]) -> Result<()> {
     let Some(limit) = node.settings.schema_wait else {
         return Ok(());
     };

@@ -2,9 +2,9 @@
 //! the schema where changes were run in another order. `pgaa_core::schema::order` decides.
 
 use crate::daemon::local::providers::provider;
-use crate::daemon::rows::participants::Circle;
+use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::structure;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::postgres::SqlError;
 use anyhow::{Context, Result};
 use log::{debug, warn};
@@ -24,8 +24,8 @@ use tokio::time::sleep;
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// The members that answer, and have run more schema changes than `own`.
-fn members_ahead(node: &Node, own: u64) -> Vec<NodeId> {
-    let reach = node.knowledge.reach(node.clocks.mono());
+fn members_ahead(node: &AgentState, own: u64) -> Vec<NodeId> {
+    let reach = node.cluster.reach(node.clocks.mono());
     let ahead = |r: &&NodeRecord| r.schema_changes > own && reach.get(&r.node) == Some(&Reach::Up);
     let found = |roster: &Roster| {
         roster
@@ -35,12 +35,12 @@ fn members_ahead(node: &Node, own: u64) -> Vec<NodeId> {
             .map(|r| r.node)
             .collect()
     };
-    node.knowledge.with_roster(found).unwrap_or_default()
+    node.cluster.with_roster(found).unwrap_or_default()
 }
 
 /// Can't a node send its changes, because it is down or was removed?
-pub fn is_absent(node: &Node, author: NodeId) -> bool {
-    let down = node.knowledge.reach(node.clocks.mono()).get(&author) == Some(&Reach::Down);
+pub fn is_absent(node: &AgentState, author: NodeId) -> bool {
+    let down = node.cluster.reach(node.clocks.mono()).get(&author) == Some(&Reach::Down);
     // A record has no position while its server doesn't answer.
     let serves = |roster: &Roster| {
         roster
@@ -48,12 +48,12 @@ pub fn is_absent(node: &Node, author: NodeId) -> bool {
             .get(&author)
             .is_some_and(|record| record.wal.0 > 0)
     };
-    down || node.knowledge.with_roster(serves) != Some(true)
+    down || node.cluster.with_roster(serves) != Some(true)
 }
 
 /// Before this node changes the schema: runs the last changes of a node that is down, if they have reached another
 /// member. Where that fails they count as late.
-pub async fn catch_up(node: &Node) -> Result<()> {
+pub async fn catch_up(node: &AgentState) -> Result<()> {
     let own: i64 = node.postgres.schema_progress().await?.newest.values().sum();
     for member in members_ahead(node, own.unsigned_abs()) {
         let run = async {
@@ -72,13 +72,13 @@ pub async fn catch_up(node: &Node) -> Result<()> {
 }
 
 /// For as long as the agent runs. It asks the server only after schema changes.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let mut checked = None;
     let mut difference = SchemaDifference::default();
     loop {
         sleep(PERIOD).await;
         let own = node.server.last_facts().map(|facts| facts.schema_changes);
-        if own == checked || node.knowledge.life().stage != Stage::Ready {
+        if own == checked || node.cluster.life().stage != Stage::Ready {
             continue;
         }
         match check(&node, &mut difference).await {
@@ -93,12 +93,12 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// Returns whether nothing is left to compare.
-async fn check(node: &Arc<Node>, difference: &mut SchemaDifference) -> Result<bool> {
+async fn check(node: &Arc<AgentState>, difference: &mut SchemaDifference) -> Result<bool> {
     let Some((author, count)) = node.postgres.reordered().await? else {
         return Ok(true);
     };
     let found = node
-        .knowledge
+        .cluster
         .with_roster(|roster| reference(roster, node.id(), author));
     let (other, changes) = found.flatten().context("schema changes may still arrive")?;
     let columns = node
@@ -106,14 +106,14 @@ async fn check(node: &Arc<Node>, difference: &mut SchemaDifference) -> Result<bo
         .has_columns_like(&provider(node, other)?)
         .await?;
     let equal = columns.context("indexes are being created")?
-        && structure::is_like(&Circle::gather(node).0, other)
+        && structure::is_like(&Participants::gather(node).0, other)
             .await
             .context("no answer")?;
     if equal {
         node.postgres.clear_reordered(Some(count)).await?;
     }
     let lasts = !equal && difference.lasts(changes, node.clocks.mono());
-    let is_member = node.knowledge.life().stage.took_writes();
+    let is_member = node.cluster.life().stage.took_writes();
     node.schema
         .set_differing_member((lasts && is_member).then_some(other));
     Ok(equal)
@@ -136,7 +136,7 @@ fn reference(roster: &Roster, me: NodeId, author: NodeId) -> Option<(NodeId, (u6
 }
 
 /// What the comparison has found, for the plan.
-pub fn failure(node: &Node) -> Option<(NodeId, ApplyFailure)> {
+pub fn failure(node: &AgentState) -> Option<(NodeId, ApplyFailure)> {
     let (other, reason) = match (replaced_by(node), *node.schema.differing_member()) {
         (Some(author), _) => (author, "a schema change can't run here"),
         (None, other) => (
@@ -154,12 +154,12 @@ pub fn failure(node: &Node) -> Option<(NodeId, ApplyFailure)> {
 }
 
 /// The member whose data the operator wants this node to get, until it is emptied.
-fn replaced_by(node: &Node) -> Option<NodeId> {
-    super::failed_statement::source(node).filter(|_| node.knowledge.life().stage.took_writes())
+fn replaced_by(node: &AgentState) -> Option<NodeId> {
+    super::failed_statement::source(node).filter(|_| node.cluster.life().stage.took_writes())
 }
 
 /// Has this node found that its own schema has diverged?
-pub fn has_diverged(node: &Node) -> bool {
+pub fn has_diverged(node: &AgentState) -> bool {
     let stuck = node.conflicts.stuck();
     let fails = stuck
         .iter()
@@ -168,7 +168,7 @@ pub fn has_diverged(node: &Node) -> bool {
 }
 
 /// This node gets the schema of another one: what was found about its own doesn't count any more.
-pub async fn start_over(node: &Node) -> Result<(), SqlError> {
+pub async fn start_over(node: &AgentState) -> Result<(), SqlError> {
     node.conflicts.set_stuck(StuckEdges::default());
     node.schema.set_differing_member(None);
     node.postgres.clear_awaited_indexes().await?;

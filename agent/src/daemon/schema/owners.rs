@@ -1,7 +1,7 @@
 //! `REASSIGN OWNED` gives objects other owners on one node. Tells the others, and asks them.
 
 use crate::daemon::local::providers::provider;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use log::warn;
 use pgaa_core::life::Stage;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use tokio::time::sleep;
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     loop {
         sleep(PERIOD).await;
         let Some(facts) = node.server.last_facts() else {
             continue;
         };
-        if node.knowledge.life().stage != Stage::Ready {
+        if node.cluster.life().stage != Stage::Ready {
             continue;
         }
         if facts.new_owners
@@ -36,7 +36,7 @@ pub async fn run(node: Arc<Node>) {
 
 /// A role that was dropped elsewhere can't own anything there any more. What it owns here has another owner there, or is
 /// gone.
-async fn take_what_is_left_behind(node: &Node) -> anyhow::Result<()> {
+async fn take_what_is_left_behind(node: &AgentState) -> anyhow::Result<()> {
     for (role, dropped_by) in node.postgres.owners_left_behind().await? {
         let source = provider(node, dropped_by)?;
         node.postgres.take_owners(&source, &role).await?;

@@ -1,6 +1,6 @@
 //! Gives this node another range of a sequence's values before its own one comes to an end.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use log::warn;
 use pgaa_core::life::Stage;
@@ -14,12 +14,12 @@ use tokio::time::sleep;
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     // Nothing is left of these: status says what helps.
     let mut spent = BTreeSet::new();
     loop {
         sleep(PERIOD).await;
-        if node.knowledge.life().stage != Stage::Ready {
+        if node.cluster.life().stage != Stage::Ready {
             continue;
         }
         for name in ending(&node).difference(&spent.clone()) {
@@ -42,9 +42,9 @@ pub async fn run(node: Arc<Node>) {
 }
 
 /// The ordinals of the members.
-fn ordinals(node: &Node) -> Vec<i32> {
+fn ordinals(node: &AgentState) -> Vec<i32> {
     let records = node
-        .knowledge
+        .cluster
         .roster()
         .into_iter()
         .flat_map(|roster| roster.records.into_values());
@@ -54,7 +54,7 @@ fn ordinals(node: &Node) -> Vec<i32> {
 }
 
 /// Sequences of which few values are left.
-fn ending(node: &Node) -> BTreeSet<String> {
+fn ending(node: &AgentState) -> BTreeSet<String> {
     let facts = node.server.last_facts();
     let tables = facts.iter().flat_map(|facts| &facts.tables);
     let few = |one: &&SequenceFacts| one.left.is_some();

@@ -4,7 +4,7 @@ use super::lease::replicates;
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::rows::set_aside;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::schema_votes::{members, without};
 use crate::events::EventKind;
 use anyhow::{Context, bail};
@@ -23,8 +23,8 @@ const ALLOWED: Duration = Duration::from_secs(600);
 const LONG: Duration = Duration::from_secs(30);
 
 /// Lets this node change the schema without a member that is down.
-pub fn allow_without(node: &Node, wanted: &str) -> anyhow::Result<ActOutcome> {
-    let roster = node.knowledge.roster();
+pub fn allow_without(node: &AgentState, wanted: &str) -> anyhow::Result<ActOutcome> {
+    let roster = node.cluster.roster();
     let roster = roster.context("this node is in no cluster")?;
     let target = membership::find(&roster, wanted)?;
     let name = roster.name_of(target);
@@ -32,7 +32,7 @@ pub fn allow_without(node: &Node, wanted: &str) -> anyhow::Result<ActOutcome> {
         bail!("{name} is this node itself: name the one that is down");
     }
     let now = node.clocks.mono();
-    if node.knowledge.reach(now).get(&target) == Some(&Reach::Up) {
+    if node.cluster.reach(now).get(&target) == Some(&Reach::Up) {
         bail!("{name} answers, so that nothing has to be allowed: pgaa-agent status");
     }
     node.schema.votes.allow_without(target, now.plus(ALLOWED));
@@ -47,8 +47,8 @@ pub fn allow_without(node: &Node, wanted: &str) -> anyhow::Result<ActOutcome> {
 }
 
 /// The members that don't answer, where those that do are no majority.
-fn missing(node: &Node) -> Option<LeaseObstacle> {
-    let reach = node.knowledge.reach(node.clocks.mono());
+fn missing(node: &AgentState) -> Option<LeaseObstacle> {
+    let reach = node.cluster.reach(node.clocks.mono());
     let without = without(node);
     let mut counted = members(node);
     counted.insert(node.id());
@@ -65,11 +65,11 @@ fn missing(node: &Node) -> Option<LeaseObstacle> {
 
 /// What `status` says of it.
 #[must_use]
-pub fn findings(node: &Node) -> Vec<Finding> {
-    let Some(roster) = node.knowledge.roster() else {
+pub fn findings(node: &AgentState) -> Vec<Finding> {
+    let Some(roster) = node.cluster.roster() else {
         return Vec::new();
     };
-    if !replicates(node.knowledge.life().stage) {
+    if !replicates(node.cluster.life().stage) {
         return Vec::new();
     }
     let finding = |severity, code: FindingCode, text: String, command: &str| Finding {

@@ -1,7 +1,7 @@
 //! Tells the other nodes what is installed here, so that they refuse schema changes which this server can't run.
 //! See `postgres/schema/functions/capture/servers.sql`.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use log::debug;
 use pgaa_core::life::Stage;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
-    let mut stage = node.knowledge.stage.subscribe();
+pub async fn run(node: Arc<AgentState>) {
+    let mut stage = node.cluster.stage.subscribe();
     while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
         let known = node
-            .knowledge
+            .cluster
             .with_roster(|roster| (roster.name_of(node.id()), roster.members()));
         if let Some((name, members)) = known
             && let Err(error) = node.postgres.publish_server(&name, &members).await

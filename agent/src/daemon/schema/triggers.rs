@@ -1,7 +1,7 @@
 //! Keeps the server module's triggers on all tables, also those that are older than the module or were changed on this
 //! node alone.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::postgres::SqlError;
 use log::debug;
 use pgaa_core::life::Stage;
@@ -12,16 +12,16 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// Gives the tables the triggers that all members can work with.
-pub async fn protect_tables(node: &Node) -> Result<(), SqlError> {
-    if let Some(members) = node.knowledge.with_roster(|roster| roster.members()) {
+pub async fn protect_tables(node: &AgentState) -> Result<(), SqlError> {
+    if let Some(members) = node.cluster.with_roster(|roster| roster.members()) {
         node.postgres.follow_modules(&members).await?;
     }
     node.postgres.protect_tables().await
 }
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
-    let mut stage = node.knowledge.stage.subscribe();
+pub async fn run(node: Arc<AgentState>) {
+    let mut stage = node.cluster.stage.subscribe();
     while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
         if let Err(error) = protect_tables(&node).await {
             debug!("the server module's triggers are checked later: {error}");

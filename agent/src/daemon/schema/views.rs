@@ -1,6 +1,6 @@
 //! Refreshes the materialized views that other nodes have refreshed.
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
 use log::debug;
@@ -13,8 +13,8 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
-    let mut stage = node.knowledge.stage.subscribe();
+pub async fn run(node: Arc<AgentState>) {
+    let mut stage = node.cluster.stage.subscribe();
     while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
         if let Err(error) = refresh(&node).await {
             debug!("materialized views are refreshed later: {error}");
@@ -23,7 +23,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-async fn refresh(node: &Node) -> Result<(), SqlError> {
+async fn refresh(node: &AgentState) -> Result<(), SqlError> {
     for due in node.postgres.due_refreshes().await? {
         let began = node.clocks.mono();
         if let Err(error) = node.postgres.refresh_view(&due).await {
@@ -46,7 +46,7 @@ fn in_words(view: &str, why: &str) -> String {
 }
 
 /// What `status` says of them.
-pub(super) fn findings(node: &Node) -> Vec<Finding> {
+pub(super) fn findings(node: &AgentState) -> Vec<Finding> {
     let finding = |(view, why): (&String, &String)| Finding {
         severity: Health::Degraded,
         code: FindingCode::RefreshFailed.into(),

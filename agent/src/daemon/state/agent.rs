@@ -4,16 +4,16 @@
 //! `set_x()`, `replace_x()` and `modify_x()` notify the subscribers; `update_x()` does so if its closure returns true.
 
 use super::backups::Backups;
-use super::cluster::Knowledge;
+use super::cluster::ClusterState;
 use super::conflicts::ConflictState;
 use super::failover::FailoverState;
 use super::formation::Formation;
 use super::join::JoinState;
-use super::join_lease::Leases;
+use super::join_lease::JoinLease;
 use super::member_votes::MemberVotes;
 use super::rows::RowState;
 use super::schema::SchemaState;
-use super::schema_votes::Votes;
+use super::schema_votes::SchemaVotes;
 use super::server::ServerState;
 use super::skew::ClockState;
 use super::startup;
@@ -43,7 +43,7 @@ use tokio::sync::watch;
 use tokio::sync::watch::Ref;
 
 /// One agent.
-pub struct Node {
+pub struct AgentState {
     /// The configuration.
     pub settings: Settings,
     /// The time.
@@ -57,7 +57,7 @@ pub struct Node {
     /// Its durable files.
     pub store: Store,
     /// What it knows of the cluster.
-    pub knowledge: Knowledge,
+    pub cluster: ClusterState,
     /// Its key and certificate.
     pub credentials: Arc<Credentials>,
     /// The channels to other members.
@@ -81,9 +81,9 @@ pub struct Node {
     address: watch::Sender<Option<IpAddr>>,
 }
 
-impl Node {
+impl AgentState {
     /// Opens everything durable. Returns the state that the tasks start from.
-    pub fn open(settings: Settings, clocks: Clocks) -> anyhow::Result<Node> {
+    pub fn open(settings: Settings, clocks: Clocks) -> anyhow::Result<AgentState> {
         let directory = settings.paths.state_dir.clone();
         durable::make_directory(&directory, 0o700)?;
         startup::ensure_no_pending_restore(&directory)?;
@@ -91,8 +91,8 @@ impl Node {
         let store = Store::new(&directory);
         let credentials = Arc::new(Credentials::open(&directory, identity.node(), clocks)?);
         let tokens = Tokens::open(&directory)?;
-        let knowledge = Knowledge::load(identity.node(), store.clone())?;
-        let known = knowledge.with_roster(known_keys);
+        let cluster = ClusterState::load(identity.node(), store.clone())?;
+        let known = cluster.with_roster(known_keys);
         let member = known.is_some();
         credentials.know(known.unwrap_or_default());
         let (token, token_file) = startup::join_token(&settings, &tokens, member, clocks)?.unzip();
@@ -100,10 +100,10 @@ impl Node {
         let founding = Founding::restore(hello, &settings.policy, store.founding()?);
         let cluster_name = settings.policy.cluster_name.clone();
         let pairing = PairingClient::new(Arc::clone(&credentials), cluster_name, token);
-        let report = startup::first_report(&settings, &identity, &knowledge.life(), clocks.now());
+        let report = startup::first_report(&settings, &identity, &cluster.life(), clocks.now());
         let events = Events::open(&directory);
         let (authority, keyring) = (Authority::load(&directory)?, Keyring::load(&directory)?);
-        Ok(Node {
+        Ok(AgentState {
             run: rand::rng().random(),
             peers: Peers::new(Arc::clone(&credentials)),
             postgres: Arc::new(Postgres::new(&settings)),
@@ -112,8 +112,8 @@ impl Node {
             server: ServerState::default(),
             skew: ClockState::new(store.distrust().unwrap_or_default()),
             conflicts: ConflictState::default(),
-            join: JoinState::new(Leases::open(&directory)?),
-            schema: SchemaState::new(Votes::open(&directory, clocks.mono())?),
+            join: JoinState::new(JoinLease::open(&directory)?),
+            schema: SchemaState::new(SchemaVotes::open(&directory, clocks.mono())?),
             member_votes: MemberVotes::open(&directory)?,
             rows: RowState::default(),
             failover: FailoverState::default(),
@@ -125,7 +125,7 @@ impl Node {
             events,
             identity,
             store,
-            knowledge,
+            cluster,
             credentials,
         })
     }
@@ -136,7 +136,7 @@ impl Node {
     #[must_use]
     pub fn beat_floor(&self) -> Option<u64> {
         let series = self.server.series();
-        let seen = self.knowledge.with_roster(|roster| {
+        let seen = self.cluster.with_roster(|roster| {
             let own = roster.records.get(&self.id());
             own.map(|record| record.heartbeat)
         });
@@ -196,7 +196,7 @@ impl Node {
     #[must_use]
     pub fn hello(&self) -> Option<Hello> {
         let local = *self.server.summary();
-        let cluster = self.knowledge.with_roster(|roster| roster.decree.cluster);
+        let cluster = self.cluster.with_roster(|roster| roster.decree.cluster);
         Some(Hello {
             node: self.id(),
             name: self.settings.node.name.clone(),
@@ -248,7 +248,7 @@ impl Node {
     }
 
     fn known_addresses(&self) -> Vec<(NodeId, SocketAddr)> {
-        let members = self.knowledge.with_roster(|roster| {
+        let members = self.cluster.with_roster(|roster| {
             let records = roster.records.values();
             records
                 .map(|record| (record.node, record.endpoints.grpc))

@@ -4,7 +4,7 @@ use crate::backup::PgBackRest;
 use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::backup::BackupKind;
 use pgaa_core::backup::archiving::Archiving;
-use pgaa_core::backup::claim::{BackupRecord, BackupWord, OwnerWish};
+use pgaa_core::backup::claim::{BackupAnnouncement, BackupRecord, OwnerWish};
 use pgaa_core::restore::proof::Proofs;
 use pgaa_core::status::{BackupReport, Finding};
 use serde::{Deserialize, Serialize};
@@ -18,24 +18,24 @@ pub struct Backups {
     /// pgBackRest; `None` when backups are off.
     pub tool: Option<PgBackRest>,
     /// What this node says of the backups.
-    pub word: watch::Sender<BackupWord>,
+    pub word: watch::Sender<BackupAnnouncement>,
     /// For the report.
-    shown: Mutex<Shown>,
+    shown: Mutex<BackupStatus>,
     /// What an operator has asked for.
-    asked: Mutex<Asked>,
+    asked: Mutex<BackupRequests>,
     /// Notified when an operator has asked for something.
     changed: Notify,
     proofs: watch::Sender<Option<Proofs>>,
 }
 
 #[derive(Debug, Default)]
-pub struct Shown {
+pub struct BackupStatus {
     pub report: Option<BackupReport>,
     pub findings: Vec<Finding>,
 }
 
 #[derive(Debug, Default)]
-pub struct Asked {
+pub struct BackupRequests {
     pub wish: Option<OwnerWish>,
     pub backup: Option<BackupKind>,
 }
@@ -46,7 +46,7 @@ impl Backups {
     pub fn new(tool: Option<PgBackRest>) -> Backups {
         Backups {
             tool,
-            word: watch::channel(BackupWord::default()).0,
+            word: watch::channel(BackupAnnouncement::default()).0,
             shown: Mutex::default(),
             asked: Mutex::default(),
             changed: Notify::new(),
@@ -54,11 +54,11 @@ impl Backups {
         }
     }
 
-    pub fn shown(&self) -> MutexGuard<'_, Shown> {
+    pub fn shown(&self) -> MutexGuard<'_, BackupStatus> {
         self.shown.lock()
     }
 
-    pub fn asked(&self) -> MutexGuard<'_, Asked> {
+    pub fn asked(&self) -> MutexGuard<'_, BackupRequests> {
         self.asked.lock()
     }
 

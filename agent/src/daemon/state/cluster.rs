@@ -33,7 +33,7 @@ pub enum LearnError {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct Inner {
     life: Life,
     roster: Option<Roster>,
     /// When each record arrived here.
@@ -51,11 +51,11 @@ struct Known {
 
 /// The shared knowledge.
 #[derive(Debug)]
-pub struct Knowledge {
+pub struct ClusterState {
     /// This node.
     pub me: NodeId,
     store: Store,
-    known: Mutex<Known>,
+    known: Mutex<Inner>,
     /// Wakes the reconciler: something it plans by has changed.
     pub changed: Notify,
     /// Wakes the exchange: our own record has a new version that matters to others.
@@ -66,15 +66,15 @@ pub struct Knowledge {
     pub stage: watch::Sender<Stage>,
 }
 
-impl Knowledge {
+impl ClusterState {
     /// Loads what earlier runs have stored.
-    pub fn load(me: NodeId, store: Store) -> Result<Knowledge, DurableError> {
-        let known = Known {
+    pub fn load(me: NodeId, store: Store) -> Result<ClusterState, DurableError> {
+        let known = Inner {
             life: store.life()?,
             roster: store.roster()?,
-            ..Known::default()
+            ..Inner::default()
         };
-        Ok(Knowledge {
+        Ok(ClusterState {
             me,
             store,
             stage: watch::channel(known.life.stage).0,
@@ -85,7 +85,7 @@ impl Knowledge {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
         self.known.lock()
     }
 
@@ -96,7 +96,7 @@ impl Knowledge {
     }
 
     /// Changes this node's life, durably, and returns the new one.
-    pub fn live(&self, change: impl FnOnce(&mut Life)) -> Result<Life, DurableError> {
+    pub fn update_lifecycle(&self, change: impl FnOnce(&mut Life)) -> Result<Life, DurableError> {
         let mut known = self.lock();
         let mut life = known.life.clone();
         change(&mut life);
@@ -120,7 +120,7 @@ impl Knowledge {
 
     /// Enters a stage, durably.
     pub fn enter(&self, stage: Stage) -> Result<Life, DurableError> {
-        self.live(|life| life.stage = stage)
+        self.update_lifecycle(|life| life.stage = stage)
     }
 
     /// The roster, once there is one.

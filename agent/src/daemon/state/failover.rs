@@ -1,6 +1,6 @@
 //! Where applications write, and whom commits wait for.
 
-use super::last_answers::Answers;
+use super::last_answers::LastAnswers;
 use crate::telemetry::Balancers;
 use pgaa_core::durability::DurabilityReport;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ pub struct FailoverState {
     /// Who asks whether applications should connect here, and what they are told.
     pub balancers: Arc<Balancers>,
     /// Which members answer right now.
-    pub answers: Answers,
+    pub answers: LastAnswers,
     /// Held while applications are moved to other nodes.
     drain: tokio::sync::Mutex<()>,
     durability: watch::Sender<Option<DurabilityReport>>,

@@ -1,6 +1,6 @@
 //! This node's own join, and the lease that it has given to another node's.
 
-use super::join_lease::Leases;
+use super::join_lease::JoinLease;
 use pgaa_core::join::JoinProblem;
 use pgaa_core::status::Progress;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use tokio::sync::{Notify, watch};
 
 pub struct JoinState {
     /// This member's lease for joiners.
-    pub lease: Leases,
+    pub lease: JoinLease,
     /// Set when the plan wants this member to be resynchronised.
     resync_requested: AtomicBool,
     /// Set when `node reinit` is requested.
@@ -24,7 +24,7 @@ pub struct JoinState {
 }
 
 impl JoinState {
-    pub fn new(lease: Leases) -> Self {
+    pub fn new(lease: JoinLease) -> Self {
         Self {
             lease,
             resync_requested: AtomicBool::new(false),

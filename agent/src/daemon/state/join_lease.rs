@@ -10,19 +10,19 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 
 /// This member's lease.
 #[derive(Debug)]
-pub struct Leases {
+pub struct JoinLease {
     path: PathBuf,
     lease: Mutex<Lease>,
     /// Who has it, and whom it keeps slots for: what can be read while a step runs.
     given: watch::Sender<(Option<NodeId>, BTreeSet<NodeId>)>,
 }
 
-impl Leases {
+impl JoinLease {
     /// Reads the lease in `state_dir`.
-    pub fn open(state_dir: &std::path::Path) -> Result<Leases, durable::DurableError> {
+    pub fn open(state_dir: &std::path::Path) -> Result<JoinLease, durable::DurableError> {
         let path = state_dir.join("lease.json");
         let lease: Lease = durable::read_json(&path)?.unwrap_or_default();
-        Ok(Leases {
+        Ok(JoinLease {
             path,
             given: watch::channel((lease.holder, lease.committed.clone())).0,
             lease: Mutex::new(lease),

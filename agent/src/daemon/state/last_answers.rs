@@ -8,9 +8,9 @@ use std::time::Duration;
 
 /// When each member was asked the last question that it has answered.
 #[derive(Debug, Default)]
-pub struct Answers(Mutex<BTreeMap<NodeId, Mono>>);
+pub struct LastAnswers(Mutex<BTreeMap<NodeId, Mono>>);
 
-impl Answers {
+impl LastAnswers {
     /// The members whose last answer is not older than `age_max`.
     #[must_use]
     pub fn recent(&self, now: Mono, age_max: Duration) -> BTreeSet<NodeId> {
@@ -33,7 +33,7 @@ mod tests {
 
     #[test]
     fn only_the_latest_question_counts() {
-        let (answers, node) = (Answers::default(), NodeId(Uuid::from_u128(1)));
+        let (answers, node) = (LastAnswers::default(), NodeId(Uuid::from_u128(1)));
         answers.note(node, Mono(1_000));
         answers.note(node, Mono(400));
         let recent = |now| answers.recent(Mono(now), Duration::from_secs(1));

@@ -1,6 +1,6 @@
 //! This node's vote on who belongs to the cluster (see `pgaa_core::membership`), kept durably.
 
-use super::agent::Node;
+use super::agent::AgentState;
 use crate::durable::{self, DurableError};
 use crate::peer::{Refusal, SentKeys};
 use crate::trust::keys::{KeySet, KeySetError};
@@ -59,7 +59,7 @@ impl MemberVotes {
     /// Votes. The vote is on disk before this returns.
     pub fn answer(
         &self,
-        node: &Node,
+        node: &AgentState,
         ask: &MemberAsk,
         keys: Option<SentKeys>,
     ) -> Result<MemberVerdict, Refusal> {
@@ -72,14 +72,14 @@ impl MemberVotes {
         }
         // Under this lock the lineage only grows: a vote is never taken back by an older roster.
         let mut kept = self.lock();
-        let roster = node.knowledge.roster();
+        let roster = node.cluster.roster();
         let roster =
             roster.ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
         let around = MemberVoterContext {
             me: node.id(),
             roster: &roster,
             members: &members(node, &roster),
-            able: node.knowledge.life().quarantined.is_none(),
+            able: node.cluster.life().quarantined.is_none(),
         };
         let (verdict, vote) = kept.answer(ask, &around);
         if vote != *kept {
@@ -94,13 +94,13 @@ impl MemberVotes {
     /// accepts afterwards counts it.
     fn count(
         &self,
-        node: &Node,
+        node: &AgentState,
         told: Option<LineageId>,
         store: impl FnOnce() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let kept = self.lock();
         let roster = node
-            .knowledge
+            .cluster
             .roster()
             .context("this node is in no cluster")?;
         if !kept.confirms(&roster, told) {
@@ -131,7 +131,7 @@ fn holds(
 
 /// The members that vote, as far as this node knows: also those whose join it has confirmed.
 #[must_use]
-pub fn members(node: &Node, roster: &Roster) -> BTreeSet<NodeId> {
+pub fn members(node: &AgentState, roster: &Roster) -> BTreeSet<NodeId> {
     let (_, confirmed) = node.join.lease.given();
     let all = roster.members();
     let confirmed = confirmed.into_iter().filter(|joiner| all.contains(joiner));
@@ -140,12 +140,12 @@ pub fn members(node: &Node, roster: &Roster) -> BTreeSet<NodeId> {
 
 /// Confirms a join by `store`, when the joiner knows what was decided until now.
 pub async fn confirm_join(
-    node: &Node,
+    node: &AgentState,
     joiner: NodeId,
     store: impl FnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let roster = node
-        .knowledge
+        .cluster
         .roster()
         .context("this node is in no cluster")?;
     let told = roster.lineage.last().copied();

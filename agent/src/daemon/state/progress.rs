@@ -19,11 +19,11 @@ pub struct TableProgress {
 }
 
 /// Tables that this node compares of its own accord.
-pub type Wholes = BTreeMap<String, TableProgress>;
+pub type BackgroundCheckpoints = BTreeMap<String, TableProgress>;
 
 /// An operator's comparison.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Course {
+pub struct VerifyCheckpoint {
     /// What was wished.
     pub wish: ComparisonRequest,
     /// Who is compared, in the order of the reports' letters.

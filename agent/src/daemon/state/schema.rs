@@ -1,6 +1,6 @@
 //! The schema lease, and what other nodes' schema changes have left to do.
 
-use super::schema_votes::Votes;
+use super::schema_votes::SchemaVotes;
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
@@ -17,7 +17,7 @@ pub struct IndexWork {
 
 pub struct SchemaState {
     /// This member's vote on who may change the schema.
-    pub votes: Votes,
+    pub votes: SchemaVotes,
     index_work: watch::Sender<IndexWork>,
     stale_views: watch::Sender<BTreeMap<String, String>>,
     rows_aside: watch::Sender<Vec<(String, i64)>>,
@@ -25,7 +25,7 @@ pub struct SchemaState {
 }
 
 impl SchemaState {
-    pub fn new(votes: Votes) -> Self {
+    pub fn new(votes: SchemaVotes) -> Self {
         Self {
             votes,
             index_work: Default::default(),

@@ -3,7 +3,7 @@
 //! A member either helps a node to join or lets the schema change. Whoever needs both locks takes that of
 //! the joiners' lease first.
 
-use super::agent::Node;
+use super::agent::AgentState;
 use crate::durable;
 use crate::peer::Refusal;
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ use tokio::sync::{Notify, watch};
 
 /// This node's vote, and what its own claim shares with it.
 #[derive(Debug)]
-pub struct Votes {
+pub struct SchemaVotes {
     path: PathBuf,
     kept: Mutex<StoredVote>,
     /// Does the own server answer, and has every earlier lease of this node ended?
@@ -54,16 +54,16 @@ struct VoteFile {
     granted: Granted,
 }
 
-impl Votes {
+impl SchemaVotes {
     /// Reads what was granted from `state_dir`.
-    pub fn open(state_dir: &Path, now: Mono) -> Result<Votes, durable::DurableError> {
+    pub fn open(state_dir: &Path, now: Mono) -> Result<SchemaVotes, durable::DurableError> {
         let path = state_dir.join("schema-lease.json");
         let stored: VoteFile = durable::read_json(&path)?.unwrap_or_default();
         let kept = StoredVote {
             cluster: stored.cluster,
             voter: Voter::start(stored.granted, now),
         };
-        Ok(Votes {
+        Ok(SchemaVotes {
             path,
             kept: Mutex::new(kept),
             able: AtomicBool::new(false),
@@ -156,11 +156,11 @@ impl Votes {
 /// The members that this node does without, because its operator says so. One that answers again is
 /// counted.
 #[must_use]
-pub fn without(node: &Node) -> BTreeSet<NodeId> {
+pub fn without(node: &AgentState) -> BTreeSet<NodeId> {
     let now = node.clocks.mono();
     let mut without = node.schema.votes.allowed(now);
     if !without.is_empty() {
-        let reach = node.knowledge.reach(now);
+        let reach = node.cluster.reach(now);
         without.retain(|member| reach.get(member) != Some(&Reach::Up));
     }
     without
@@ -169,9 +169,9 @@ pub fn without(node: &Node) -> BTreeSet<NodeId> {
 /// The members whose majority gives the lease, as far as this node knows: also those that it has
 /// promised a joiner to count.
 #[must_use]
-pub fn members(node: &Node) -> BTreeSet<NodeId> {
+pub fn members(node: &AgentState) -> BTreeSet<NodeId> {
     let (_, promised) = node.join.lease.given();
-    let known = node.knowledge.with_roster(|roster| {
+    let known = node.cluster.with_roster(|roster| {
         let all = roster.members();
         let promised = promised.into_iter().filter(|joiner| all.contains(joiner));
         voters(roster).into_iter().chain(promised).collect()
@@ -180,9 +180,9 @@ pub fn members(node: &Node) -> BTreeSet<NodeId> {
 }
 
 /// Answers a member, or this node itself.
-pub async fn answer(node: &Arc<Node>, from: NodeId, ask: &Ask) -> Result<Answer, Refusal> {
+pub async fn answer(node: &Arc<AgentState>, from: NodeId, ask: &Ask) -> Result<Answer, Refusal> {
     let cluster = node
-        .knowledge
+        .cluster
         .with_roster(|roster| roster.decree.cluster)
         .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
     // No join begins while this is held.

@@ -18,7 +18,7 @@ use pgaa_core::memory::Memory;
 use pgaa_core::observed::{Fact, Observed};
 use pgaa_core::plan::{Inputs, Plan};
 use pgaa_core::record::Endpoints;
-use pgaa_core::report::{Surroundings, report};
+use pgaa_core::report::{StatusInputs, report};
 use pgaa_core::restore::found::Role;
 use pgaa_core::rows::RowsView;
 use pgaa_core::status::{AnsweredBy, HomeReport, StatusReport};
@@ -141,7 +141,7 @@ pub(super) fn first_report(
         catalogs: &BTreeMap::new(),
         dsns: &BTreeMap::new(),
     };
-    let around = Surroundings {
+    let around = StatusInputs {
         answered_by: AnsweredBy {
             node: identity.node(),
             name: settings.node.name.to_string(),

@@ -4,7 +4,7 @@
 //! Must not decide anything; certificates and tokens are `trust`'s.
 
 use super::backups::BackupMemory;
-use super::progress::{Course, Wholes};
+use super::progress::{BackgroundCheckpoints, VerifyCheckpoint};
 use crate::durable::{self, DurableError};
 use pgaa_core::clock::distrust::Distrust;
 use pgaa_core::founding::Durable;
@@ -83,27 +83,33 @@ impl Store {
     }
 
     /// The operator's comparison that has not ended.
-    pub fn course(&self) -> Result<Option<Course>, DurableError> {
+    pub fn checkpoint(&self) -> Result<Option<VerifyCheckpoint>, DurableError> {
         durable::read_json(&self.file("verify.json"))
     }
 
     /// Stores it; it has ended where there is none.
-    pub fn set_course(&self, course: Option<&Course>) -> Result<(), DurableError> {
-        match course {
-            Some(course) => durable::write_json(&self.file("verify.json"), course),
+    pub fn set_checkpoint(
+        &self,
+        checkpoint: Option<&VerifyCheckpoint>,
+    ) -> Result<(), DurableError> {
+        match checkpoint {
+            Some(checkpoint) => durable::write_json(&self.file("verify.json"), checkpoint),
             None => durable::remove(&self.file("verify.json")),
         }
     }
 
     /// How far whole tables were compared of this node's own accord.
-    pub fn wholes(&self) -> Result<Wholes, DurableError> {
+    pub fn background_checkpoints(&self) -> Result<BackgroundCheckpoints, DurableError> {
         Ok(durable::read_json(&self.file("wholes.json"))?.unwrap_or_default())
     }
 
     /// Stores it.
-    pub fn set_wholes(&self, wholes: &Wholes) -> Result<(), DurableError> {
-        match wholes.is_empty() {
-            false => durable::write_json(&self.file("wholes.json"), wholes),
+    pub fn set_background_checkpoints(
+        &self,
+        background_checkpoints: &BackgroundCheckpoints,
+    ) -> Result<(), DurableError> {
+        match background_checkpoints.is_empty() {
+            false => durable::write_json(&self.file("wholes.json"), background_checkpoints),
             true => durable::remove(&self.file("wholes.json")),
         }
     }

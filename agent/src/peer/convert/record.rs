@@ -5,8 +5,8 @@ use super::{
     SHORT_BYTES_MAX, TEXT_BYTES_MAX, Taken, bad, counted, endpoints, endpoints_out, name, node,
     node_out, optional_ordinal, text, text_out, uuid, uuid_out, word,
 };
-use pgaa_core::backup::claim::{BackupClaim, BackupWord, OwnerWish};
-use pgaa_core::home::HomeWord;
+use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerWish};
+use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::ids::{DataEpoch, KeyPrint, Lsn, NodeId};
 use pgaa_core::record::{EdgeReport, NodeRecord, Versions};
 use pgaa_core::time::Wall;
@@ -139,8 +139,8 @@ pub(super) fn record_out(record: &NodeRecord) -> wire::NodeRecord {
 }
 
 /// A node whose agent is older says nothing of it.
-fn home(word: Option<wire::HomeWord>) -> HomeWord {
-    word.map_or_else(HomeWord::default, |word| HomeWord {
+fn home(word: Option<wire::HomeWord>) -> HomeAnnouncement {
+    word.map_or_else(HomeAnnouncement::default, |word| HomeAnnouncement {
         able: word.able,
         mesh: word.mesh,
         site: word.site,
@@ -148,9 +148,9 @@ fn home(word: Option<wire::HomeWord>) -> HomeWord {
 }
 
 /// A node whose agent is older says nothing of them.
-fn backup(word: Option<wire::BackupWord>) -> Taken<BackupWord> {
+fn backup(word: Option<wire::BackupWord>) -> Taken<BackupAnnouncement> {
     let Some(word) = word else {
-        return Ok(BackupWord::default());
+        return Ok(BackupAnnouncement::default());
     };
     let wish = |wish: wire::BackupWish| {
         Ok(OwnerWish {
@@ -163,7 +163,7 @@ fn backup(word: Option<wire::BackupWord>) -> Taken<BackupWord> {
         since: Wall(claim.since_ms),
         covered: claim.covered,
     };
-    Ok(BackupWord {
+    Ok(BackupAnnouncement {
         able: word.able,
         claim: word.claim.map(claim),
         wish: word.wish.map(wish).transpose()?,
@@ -173,7 +173,7 @@ fn backup(word: Option<wire::BackupWord>) -> Taken<BackupWord> {
     })
 }
 
-fn backup_out(word: &BackupWord) -> wire::BackupWord {
+fn backup_out(word: &BackupAnnouncement) -> wire::BackupWord {
     wire::BackupWord {
         able: word.able,
         claim: word.claim.map(|claim| wire::BackupClaim {

@@ -6,11 +6,11 @@ use super::*;
 use crate::peer::{
     MembershipAnswer, MembershipAsk, MembershipQuestion, PairingAnswer, PairingQuestion,
 };
-use pgaa_core::backup::claim::{BackupClaim, BackupWord, OwnerWish};
+use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerWish};
 use pgaa_core::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};
 use pgaa_core::founding::{Ballot, DataHeld, Hello, Request, Response};
 use pgaa_core::history::History;
-use pgaa_core::home::HomeWord;
+use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::ids::{ClusterId, DataEpoch, KeyPrint, LineageId, Lsn};
 use pgaa_core::membership::{self, KeyChange, MemberChange, MemberVerdict};
 use pgaa_core::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord, Versions};
@@ -173,7 +173,7 @@ impl Maker {
             catalog: self.0.random(),
             heartbeat: self.0.random(),
             wal: Lsn(self.0.random()),
-            backup: BackupWord {
+            backup: BackupAnnouncement {
                 able: self.0.random(),
                 claim: self.maybe(|make| BackupClaim {
                     epoch: make.0.random(),
@@ -188,7 +188,7 @@ impl Maker {
                 gap_since: self.maybe(|make| Wall(make.0.random())),
                 problem: self.of(&["", "the repository is full"]).to_owned(),
             },
-            home: HomeWord {
+            home: HomeAnnouncement {
                 able: self.0.random(),
                 mesh: self.0.random(),
                 site: self.0.random(),

@@ -443,7 +443,7 @@ async fn a_server_must_prove_the_token_too() {
     let address = listener.local_addr().unwrap();
     let (taken, connections) = mpsc::channel(1);
     let quiet = Arc::new(crate::peer::quiet::Quiet::new(two.clocks));
-    let door = crate::peer::listener::Door::new(evil, quiet, Box::new(|_| false));
+    let door = crate::peer::listener::Acceptor::new(evil, quiet, Box::new(|_| false));
     tokio::spawn(door.accept(listener, taken));
     let mirror = wire::pairing_server::PairingServer::new(Mirror(id(3)));
     let server = tonic::transport::Server::builder();

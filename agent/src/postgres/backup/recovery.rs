@@ -39,7 +39,9 @@ impl Postgres {
     /// read without them. Takes back what the mesh's apply workers needed.
     pub async fn complete_schema(&self) -> Result<(), SqlError> {
         let session = self.open(Purpose::Change).await?;
-        session.run_written(&sql!("workers_undo_ddl"), &[]).await?;
+        session
+            .execute_generated(&sql!("workers_undo_ddl"), &[])
+            .await?;
         let missing = sql!("function_missing");
         for file in crate::postgres::schema::ROW_FUNCTIONS {
             if column(

@@ -443,7 +443,7 @@ impl Session {
     }
 
     /// Has the server write statements and runs them.
-    pub(in crate::postgres) async fn run_written(
+    pub(in crate::postgres) async fn execute_generated(
         &self,
         sql: &Sql,
         params: Params<'_>,

@@ -149,7 +149,7 @@ pub struct OriginFacts {
 
 /// Which conflicts are asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wanted {
+pub struct ConflictFilter {
     /// Since then.
     pub since: Wall,
     /// Of this table.
@@ -353,7 +353,7 @@ impl Postgres {
     }
 
     /// What there is to tell.
-    pub async fn conflicts(&self, wanted: &Wanted) -> Result<ConflictSummary, SqlError> {
+    pub async fn conflicts(&self, wanted: &ConflictFilter) -> Result<ConflictSummary, SqlError> {
         let session = self.take(Purpose::Record).await?;
         let (one, other) = wanted.pair.map(|(one, other)| (one.0, other.0)).unzip();
         let (since, table) = (wanted.since.0, &wanted.table);

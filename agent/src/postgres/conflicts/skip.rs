@@ -30,7 +30,7 @@ const BATCH_BYTES: usize = 1 << 20;
 
 /// A transaction of a provider that a subscription is to leave behind.
 #[derive(Debug)]
-pub struct Passed {
+pub struct SkippedTransaction {
     /// Its commit, there.
     pub commit: Lsn,
     /// Its end, there.
@@ -55,7 +55,11 @@ impl Postgres {
     /// Has a subscription continue behind a transaction that it can't apply. What that has changed is queued
     /// for comparison. Returns the tables that could not take all rows, because they have others that these
     /// can't exist beside. Fails when it was applied meanwhile.
-    pub async fn pass(&self, name: &str, passed: &Passed) -> Result<BTreeSet<String>, SqlError> {
+    pub async fn pass(
+        &self,
+        name: &str,
+        passed: &SkippedTransaction,
+    ) -> Result<BTreeSet<String>, SqlError> {
         let mut done = Err(SqlError::Unexpected {
             what: WHAT,
             found: format!(
@@ -90,7 +94,7 @@ impl Postgres {
     async fn pass_at_rest(
         &self,
         name: &str,
-        passed: &Passed,
+        passed: &SkippedTransaction,
     ) -> Result<BTreeSet<String>, SqlError> {
         // Code of users may run in it: it ends here.
         let session = self.open(Purpose::Apply).await?;
@@ -109,7 +113,7 @@ const WHAT: &str = "passing a transaction";
 async fn pass_in(
     session: &Session,
     name: &str,
-    passed: &Passed,
+    passed: &SkippedTransaction,
 ) -> Result<BTreeSet<String>, SqlError> {
     session.begin().await?;
     session.row(&sql!("applying_session"), &[&name]).await?;

@@ -292,7 +292,7 @@ impl Postgres {
     /// gone. Not idempotent: each call mints another.
     pub async fn renew_epoch(&self) -> Result<DataEpoch, SqlError> {
         // What it has deleted while it was set apart must be nobody's word about a row.
-        let _nobody_reads = self.inner.calm.lock().await;
+        let _nobody_reads = self.inner.delete_counters.lock().await;
         let session = self.take(Purpose::Long).await?;
         session.begin().await?;
         session.rows(&sql!("node_drop"), &[]).await?;
@@ -310,7 +310,7 @@ impl Postgres {
     /// Gathers the planner's statistics of the user's tables.
     pub async fn analyze(&self) -> Result<(), SqlError> {
         let session = self.take(Purpose::Copy).await?;
-        session.run_written(&sql!("analyze_ddl"), &[]).await?;
+        session.execute_generated(&sql!("analyze_ddl"), &[]).await?;
         self.give_back(session);
         Ok(())
     }
@@ -328,7 +328,7 @@ impl Postgres {
         let session = self.take(Purpose::Long).await?;
         session.begin().await?;
         session
-            .run_written(&sql!("user_objects_drop_ddl"), &[])
+            .execute_generated(&sql!("user_objects_drop_ddl"), &[])
             .await?;
         let roles = sql!("roles_forget");
         session.script(roles.name, roles.text).await?;

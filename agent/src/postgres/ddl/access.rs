@@ -28,7 +28,7 @@ impl Postgres {
         let unfired = sql!(shared "event_triggers_off");
         session.script(unfired.name, unfired.text).await?;
         session
-            .run_written(&sql!("access_ddl"), &[&self.inner.trust_table_owners])
+            .execute_generated(&sql!("access_ddl"), &[&self.inner.trust_table_owners])
             .await?;
         Ok(())
     }
@@ -37,7 +37,7 @@ impl Postgres {
     pub async fn drop_code_guard(&self) -> Result<(), SqlError> {
         let session = self.take(Purpose::Change).await?;
         session
-            .run_written(&sql!("code_guard_drop_ddl"), &[])
+            .execute_generated(&sql!("code_guard_drop_ddl"), &[])
             .await?;
         self.give_back(session);
         Ok(())

@@ -58,7 +58,9 @@ impl Postgres {
     /// be applied to their tables. Returns the statements.
     pub async fn drop_abandoned_indexes(&self) -> Result<Vec<String>, SqlError> {
         let session = self.take(Purpose::Long).await?;
-        let dropped = session.run_written(&sql!("index_abandoned"), &[]).await?;
+        let dropped = session
+            .execute_generated(&sql!("index_abandoned"), &[])
+            .await?;
         self.give_back(session);
         Ok(dropped)
     }
@@ -100,7 +102,9 @@ impl Postgres {
 async fn clean_up(session: &Session, index: &AwaitedIndex) -> Result<(), SqlError> {
     let values: crate::postgres::client::session::Params<'_> = &[&index.node, &index.number];
     session.rows(&sql!("index_begun"), values).await?;
-    session.run_written(&sql!("index_invalid"), values).await?;
+    session
+        .execute_generated(&sql!("index_invalid"), values)
+        .await?;
     Ok(())
 }
 

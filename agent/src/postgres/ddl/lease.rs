@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// What the database shows of the lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaseLook {
+pub struct LeaseObservation {
     /// Does a transaction wait for it?
     pub waiting: bool,
     /// Does a transaction use it?
@@ -27,9 +27,9 @@ pub struct LeaseLook {
 }
 
 /// An idle session that ends when a transaction needs the lease.
-pub struct Bell(Session);
+pub struct LeaseListener(Session);
 
-impl Bell {
+impl LeaseListener {
     /// Returns when a transaction needs the lease, or the server has stopped.
     pub async fn rung(&self) {
         self.0.ended().await;
@@ -45,21 +45,24 @@ fn term(number: i64) -> Term {
 }
 
 impl Postgres {
-    /// Opens the session that [`Bell::rung`] waits for. Transactions that needed the lease before are
+    /// Opens the session that [`LeaseListener::rung`] waits for. Transactions that needed the lease before are
     /// seen by [`Postgres::look_at_schema_lease`] after this.
-    pub async fn schema_bell(&self) -> Result<Bell, SqlError> {
-        Ok(Bell(self.open(Purpose::Bell).await?))
+    pub async fn schema_bell(&self) -> Result<LeaseListener, SqlError> {
+        Ok(LeaseListener(self.open(Purpose::Bell).await?))
     }
 
     /// Who uses the lease, or needs it, and which end marks of `holders` are here.
-    pub async fn look_at_schema_lease(&self, holders: &[Ordinal]) -> Result<LeaseLook, SqlError> {
+    pub async fn look_at_schema_lease(
+        &self,
+        holders: &[Ordinal],
+    ) -> Result<LeaseObservation, SqlError> {
         let session = self.take(Purpose::Lease).await?;
         let sql = sql!("schema_lease_look");
         let holders: Vec<i32> = holders.iter().map(|ordinal| i32::from(ordinal.0)).collect();
         let row = session.row(&sql, &[&holders]).await?;
         let marks: Vec<i64> = column(sql.name, &row, 3)?;
         let marks = marks.into_iter().map(term);
-        let look = LeaseLook {
+        let look = LeaseObservation {
             waiting: column(sql.name, &row, 0)?,
             used: column(sql.name, &row, 1)?,
             uses: column(sql.name, &row, 2)?,

@@ -41,7 +41,7 @@ impl Postgres {
             session.rows(&carry, &[]).await?;
             let set = sql!("owner_password_ddl");
             let (owner, verifier) = (&self.inner.owner, password.reveal());
-            session.run_written(&set, &[owner, &verifier]).await?;
+            session.execute_generated(&set, &[owner, &verifier]).await?;
             session.commit().await?;
         }
         session.rows(&carry, &[]).await?;

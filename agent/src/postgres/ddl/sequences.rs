@@ -13,7 +13,7 @@ const FEW: i64 = 8;
 
 /// A sequence and the key column it feeds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::postgres) struct Feeding {
+pub(in crate::postgres) struct KeySequence {
     pub(in crate::postgres) table_oid: u32,
     sequence_oid: u32,
     table: String,
@@ -27,7 +27,7 @@ pub(in crate::postgres) struct Feeding {
     given: i64,
 }
 
-impl Feeding {
+impl KeySequence {
     /// What is wrong with it: two nodes would give the same value, or few are left.
     pub(in crate::postgres) fn trouble(&self) -> Option<SequenceFacts> {
         let left = self.last.saturating_sub(self.given);
@@ -46,12 +46,12 @@ pub(in crate::postgres) async fn list(
     session: &Session,
     excluded: &Vec<String>,
     migrated: bool,
-) -> Result<Vec<Feeding>, SqlError> {
+) -> Result<Vec<KeySequence>, SqlError> {
     let sql = sql!("sequences");
     let rows = session.rows(&sql, &[excluded]).await?;
     let mut found = Vec::with_capacity(rows.len());
     for row in &rows {
-        found.push(Feeding {
+        found.push(KeySequence {
             table_oid: column(sql.name, row, 0)?,
             sequence_oid: column(sql.name, row, 1)?,
             table: column(sql.name, row, 2)?,
@@ -76,7 +76,7 @@ pub(in crate::postgres) async fn list(
 }
 
 /// A stepped sequence is as safe as a range while it gives this node's values.
-async fn mark_stepped(session: &Session, found: &mut [Feeding]) -> Result<(), SqlError> {
+async fn mark_stepped(session: &Session, found: &mut [KeySequence]) -> Result<(), SqlError> {
     let sql = sql!("sequences_stepped");
     let mut stepped: BTreeMap<u32, (i64, Option<i64>)> = BTreeMap::new();
     for row in &session.rows(&sql, &[]).await? {

@@ -5,7 +5,7 @@
 
 use super::conf::split_list;
 use super::provision::OUR_FILE;
-use super::required::{Item, Needed, Rule};
+use super::required::{Item, RequiredSettings, Rule};
 use crate::postgres::module;
 use pgaa_core::observed::SettingDrift;
 use pgaa_core::server_module::ModuleProblem;
@@ -63,7 +63,7 @@ pub struct Audit {
 
 /// Compares. `files` may be left empty: sources are less exact then.
 #[must_use]
-pub fn audit(settings: &[SettingRow], files: &[FileRow], needed: &Needed) -> Audit {
+pub fn audit(settings: &[SettingRow], files: &[FileRow], needed: &RequiredSettings) -> Audit {
     let row = |name: &str| {
         settings
             .iter()
@@ -98,7 +98,7 @@ pub fn audit(settings: &[SettingRow], files: &[FileRow], needed: &Needed) -> Aud
 fn module_awaits_restart(
     settings: &[SettingRow],
     files: &[FileRow],
-    needed: &Needed,
+    needed: &RequiredSettings,
 ) -> Result<bool, ModuleProblem> {
     let row = |name| settings.iter().find(|row| row.name == name);
     let loaded = row("pgaa.module_version").is_some_and(|row| row.setting == module::VERSION);
@@ -268,9 +268,9 @@ mod tests {
 
     #[test]
     fn another_version_of_the_module_needs_a_restart() {
-        let needed = Needed {
+        let needed = RequiredSettings {
             module: Some(Ok("/s/pgaa.so".to_owned())),
-            ..Needed::default()
+            ..RequiredSettings::default()
         };
         let files = [FileRow {
             name: Some(LIBRARIES.to_owned()),
@@ -302,7 +302,7 @@ mod tests {
         let mut size = item("max_slot_wal_keep_size", Rule::AtLeastOrZero(500));
         size.value = Some("900MB".to_owned());
         let rule = Rule::OneOf(vec!["error".to_owned()]);
-        let needed = Needed {
+        let needed = RequiredSettings {
             module: None,
             items: vec![size, item("pglogical.conflict_resolution", rule)],
             notes: Vec::new(),
@@ -331,7 +331,7 @@ mod tests {
 
     #[test]
     fn each_difference_names_its_source() {
-        let needed = Needed {
+        let needed = RequiredSettings {
             module: None,
             items: vec![
                 item("wal_level", Rule::OneOf(vec!["logical".to_owned()])),

@@ -37,17 +37,17 @@ pub struct LogFile {
 
 /// What tells whether anything has happened in the directory, at the cost of two questions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pulse {
+pub struct DirectoryStamp {
     directory: (i64, i64),
     size: u64,
 }
 
 /// Looks whether anything has happened. `newest` is the file that is being written.
 #[must_use]
-pub fn pulse(directory: &Path, newest: Option<&str>) -> Option<Pulse> {
+pub fn pulse(directory: &Path, newest: Option<&str>) -> Option<DirectoryStamp> {
     let of = fs::metadata(directory).ok()?;
     let newest = fs::metadata(directory.join(newest?)).ok()?;
-    Some(Pulse {
+    Some(DirectoryStamp {
         directory: (of.mtime(), of.mtime_nsec()),
         size: newest.size(),
     })

@@ -10,7 +10,7 @@ use super::gate::{self, AccessFiles, GateError, replace};
 use super::hba::Gate;
 use super::layout::LayoutKind;
 use super::owner::{Owner, OwnerError};
-use super::required::{Needed, Note, SettingInputs, needed};
+use super::required::{Note, RequiredSettings, SettingInputs, needed};
 use super::server::{InitFlush, Server, ServerError, is_instance};
 use crate::clock::Clocks;
 use crate::config::Settings;
@@ -158,7 +158,7 @@ pub fn provision(settings: &Settings) -> Result<ProvisionReport, ProvisionError>
 /// Writes our configuration file and whatever makes PostgreSQL read it; returns what is needed,
 /// and what was changed. Also the probe before each start of the server: it keeps
 /// `output_plugin_libraries` right when the minor version changes.
-pub fn write_conf(settings: &Settings) -> Result<(Needed, Vec<String>), ProvisionError> {
+pub fn write_conf(settings: &Settings) -> Result<(RequiredSettings, Vec<String>), ProvisionError> {
     let server = Server::new(&settings.postgres)?;
     let needed = needed_now(settings)?;
     let header = match server.kind() {
@@ -241,7 +241,7 @@ pub fn standbys_file(settings: &Settings) -> PathBuf {
 }
 
 /// What is needed on this server now; for the comparison with what it runs with.
-pub fn needed_now(settings: &Settings) -> Result<Needed, ProvisionError> {
+pub fn needed_now(settings: &Settings) -> Result<RequiredSettings, ProvisionError> {
     let server = Server::new(&settings.postgres)?;
     let defaults = server.defaults()?;
     let config_dir = &settings.postgres.config_dir;
@@ -289,7 +289,7 @@ const BARE_HEADER: &str = "\
 # end of postgresql.conf overrides it; `pgaa-agent status` shows what is overridden.
 ";
 
-fn render(needed: &Needed, header: &str) -> String {
+fn render(needed: &RequiredSettings, header: &str) -> String {
     let mut text = header.to_owned();
     for item in &needed.items {
         if let Some(value) = &item.value {

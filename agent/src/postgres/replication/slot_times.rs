@@ -14,20 +14,20 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 /// What is known of the slots' births, and where it is kept.
-pub(in crate::postgres) struct Cradle {
+pub(in crate::postgres) struct SlotCreationTimes {
     data_dir: PathBuf,
     file: PathBuf,
     births: Births,
 }
 
-impl Cradle {
-    pub(in crate::postgres) fn new(settings: &Settings) -> Cradle {
+impl SlotCreationTimes {
+    pub(in crate::postgres) fn new(settings: &Settings) -> SlotCreationTimes {
         let file = settings.paths.state_dir.join("slots.json");
         let births = durable::read_json(&file).unwrap_or_else(|error| {
             warn!("slots that were recreated meanwhile can't be recognised: {error}");
             None
         });
-        Cradle {
+        SlotCreationTimes {
             data_dir: settings.postgres.data_dir.clone(),
             file,
             births: births.unwrap_or_default(),
@@ -78,7 +78,7 @@ impl Postgres {
         &self,
         slots: &mut BTreeMap<String, SlotFacts>,
     ) {
-        let anew = self.inner.cradle.lock().await.made_anew(slots.keys());
+        let anew = self.inner.slot_times.lock().await.made_anew(slots.keys());
         for (name, slot) in slots {
             slot.made_anew = anew.contains(name);
         }
@@ -87,17 +87,17 @@ impl Postgres {
     /// Was this slot dropped and made anew by somebody else?
     pub(in crate::postgres) async fn is_made_anew(&self, slot: &str) -> bool {
         let name = slot.to_owned();
-        let mut cradle = self.inner.cradle.lock().await;
-        !cradle.made_anew(std::iter::once(&name)).is_empty()
+        let mut slot_times = self.inner.slot_times.lock().await;
+        !slot_times.made_anew(std::iter::once(&name)).is_empty()
     }
 
     /// Drops a slot that nobody relies on; no error when there is none. A slot that is read is
     /// refused, unless `end_sender` says that its reader is to be ended first.
     pub async fn drop_slot(&self, name: &str, end_sender: bool) -> Result<(), SqlError> {
         // Held throughout: a look in between must not take the old one for the next.
-        let mut cradle = self.inner.cradle.lock().await;
+        let mut slot_times = self.inner.slot_times.lock().await;
         self.remove_slot(name, end_sender).await?;
-        cradle.forget(name);
+        slot_times.forget(name);
         Ok(())
     }
 

@@ -207,12 +207,16 @@ impl Postgres {
             let values: crate::postgres::client::session::Params<'_> = &[&oid];
             let separate = session.maybe(&sql!("upgrade_keyless"), values).await?;
             if send_existing && separate.is_none() {
-                session.run_written(&sql!("table_lock"), &[&oid]).await?;
                 session
-                    .run_written(&sql!("rows_set_aside"), &[&oid])
+                    .execute_generated(&sql!("table_lock"), &[&oid])
+                    .await?;
+                session
+                    .execute_generated(&sql!("rows_set_aside"), &[&oid])
                     .await?;
                 session.rows(&enter, values).await?;
-                session.run_written(&sql!("rows_put_back"), &[&oid]).await?;
+                session
+                    .execute_generated(&sql!("rows_put_back"), &[&oid])
+                    .await?;
             } else {
                 session.rows(&enter, values).await?;
             }

@@ -61,7 +61,7 @@ pub struct Deletes {
 
 /// What the counters said when, to leave alone WAL in which nothing is deleted.
 #[derive(Debug, Default)]
-pub(in crate::postgres) struct Calm {
+pub(in crate::postgres) struct DeleteCounters {
     /// Rows that were deleted, and where the tables' files are.
     counted: Option<(i64, i64)>,
     /// Relations that were dropped, and when they were many.
@@ -110,7 +110,7 @@ impl Postgres {
 
     /// Drops what own deletes and older rows of conflicts are read from, with the WAL that it holds back.
     pub async fn forget_deletes(&self) -> Result<(), SqlError> {
-        let _nobody_reads = self.inner.calm.lock().await;
+        let _nobody_reads = self.inner.delete_counters.lock().await;
         let session = self.take(Purpose::Change).await?;
         for slot in [DELETES_SLOT, CONFLICTS_SLOT] {
             session.rows(&sql!(shared "slot_drop"), &[&slot]).await?;
@@ -121,7 +121,7 @@ impl Postgres {
 
     /// Were whole tables queued since the last call, because too many rows were deleted?
     pub async fn take_truncated(&self) -> bool {
-        std::mem::take(&mut self.inner.calm.lock().await.truncated)
+        std::mem::take(&mut self.inner.delete_counters.lock().await.truncated)
     }
 
     /// Notes that a fence of the row check passes this node.
@@ -135,15 +135,16 @@ impl Postgres {
     /// Has a reading begun and finished since the last fence?
     pub(in crate::postgres) async fn has_read_since_fence(&self) -> bool {
         let fenced = self.inner.readings_at_fence.load(Ordering::SeqCst);
-        let calm = self.inner.calm.lock().await;
-        calm.finished
+        let delete_counters = self.inner.delete_counters.lock().await;
+        delete_counters
+            .finished
             .as_ref()
             .is_some_and(|(reading, _)| *reading > fenced)
     }
 
     /// Is an application dropping many relations?
     pub async fn catalog_churns(&self, now: Mono) -> bool {
-        let churned = self.inner.calm.lock().await.churned;
+        let churned = self.inner.delete_counters.lock().await.churned;
         churned.is_some_and(|at| now.since(at) < CHURNS)
     }
 
@@ -154,10 +155,13 @@ impl Postgres {
         let readings = &self.inner.delete_readings;
         let before = readings.load(Ordering::SeqCst);
         // One at a time: two would name everything twice.
-        let mut calm = self.inner.calm.lock().await;
+        let mut delete_counters = self.inner.delete_counters.lock().await;
         // All members ask at the same moment, and a reading may take half a second.
         if at_rest.is_none()
-            && let Some((_, deletes)) = calm.finished.as_ref().filter(|(n, _)| *n > before)
+            && let Some((_, deletes)) = delete_counters
+                .finished
+                .as_ref()
+                .filter(|(n, _)| *n > before)
         {
             return Ok(deletes.clone());
         }
@@ -168,8 +172,8 @@ impl Postgres {
         // Before the position: what is counted here must not lie behind it.
         let calms = match at_rest {
             Some(now) => {
-                deletes.churn = calm.churns(&session, now).await?;
-                calm.counts(&session, now).await? && !deletes.churn
+                deletes.churn = delete_counters.churns(&session, now).await?;
+                delete_counters.counts(&session, now).await? && !deletes.churn
             }
             None => false,
         };
@@ -186,7 +190,7 @@ impl Postgres {
         let mut read: PgLsn = column(slot.name, &row, 1)?;
         let end: PgLsn = column(slot.name, &row, 2)?;
         if let (Some(now), true) = (at_rest, calms) {
-            let unread = calm.rest((now, end));
+            let unread = delete_counters.rest((now, end));
             if unread > read {
                 advance(&session, unread).await?;
             }
@@ -205,7 +209,7 @@ impl Postgres {
             if part.is_truncated() {
                 // A row that is gone at its author then counts as deleted.
                 session.rows(&sql!("deletes_known_set"), &[&false]).await?;
-                calm.truncated = true;
+                delete_counters.truncated = true;
             }
             session.commit().await?;
             deletes.named += named.len();
@@ -217,14 +221,14 @@ impl Postgres {
         }
         self.give_back(session);
         if let Some(begun) = at_rest {
-            calm.read(begun);
+            delete_counters.read(begun);
         }
-        calm.finished = Some((reading, deletes.clone()));
+        delete_counters.finished = Some((reading, deletes.clone()));
         Ok(deletes)
     }
 }
 
-impl Calm {
+impl DeleteCounters {
     /// Is an application dropping many relations? If so, has the server note which transactions run.
     async fn churns(&mut self, session: &Session, now: Mono) -> Result<bool, SqlError> {
         let sql = sql!("relations_dropped");
@@ -276,7 +280,7 @@ impl Calm {
 /// notes that every 15 s: too seldom where an application creates and drops temporary tables all the time. Each
 /// statement visits all old versions of a table's name.
 async fn note_running(session: &Session) -> Result<(), SqlError> {
-    match session.run_written(&sql!("running_ddl"), &[]).await {
+    match session.execute_generated(&sql!("running_ddl"), &[]).await {
         // Without a note the application is slower, and nothing else.
         Ok(_) | Err(SqlError::Refused { .. }) => Ok(()),
         Err(error) => Err(error),
@@ -394,15 +398,15 @@ mod tests {
 
     #[test]
     fn nothing_is_calm_before_all_was_read_that_was_counted() {
-        let mut calm = Calm {
+        let mut delete_counters = DeleteCounters {
             changed: Some(Mono(1_000)),
-            ..Calm::default()
+            ..DeleteCounters::default()
         };
         // It may not have been on disk yet.
-        calm.read(Mono(2_000));
-        assert_eq!(calm.changed, Some(Mono(1_000)));
+        delete_counters.read(Mono(2_000));
+        assert_eq!(delete_counters.changed, Some(Mono(1_000)));
         // However long that takes: reading may fail.
-        calm.read(Mono(60_000));
-        assert_eq!(calm.changed, None);
+        delete_counters.read(Mono(60_000));
+        assert_eq!(delete_counters.changed, None);
     }
 }

@@ -5,7 +5,7 @@
 use super::queue::as_json;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, SqlError, column, sql};
-use crate::postgres::{Named, Postgres, Source};
+use crate::postgres::{Postgres, QueuedRow, Source};
 use pgaa_core::rows::RowValues;
 use pgaa_core::rows::incident::IncidentCounts;
 use pgaa_core::verify::{Key, Orphans};
@@ -175,7 +175,7 @@ impl Postgres {
 
 impl Source {
     /// Which of these queued rows the other member has moved.
-    pub async fn moves(&self, rows: &[&Named]) -> anyhow::Result<Vec<Move>> {
+    pub async fn moves(&self, rows: &[&QueuedRow]) -> anyhow::Result<Vec<Move>> {
         // This connection can't bind values; these are UUIDs.
         let digests: Vec<String> = rows.iter().map(|row| row.digest.to_string()).collect();
         let query = include_str!("sql/source_moves.sql")

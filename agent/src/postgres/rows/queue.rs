@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 /// A row of the list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Named {
+pub struct QueuedRow {
     /// schema.table, quoted where needed.
     pub table: String,
     /// See [`Suspect::key`].
@@ -33,7 +33,7 @@ pub struct Named {
     pub deleted_us: Option<i64>,
 }
 
-impl Named {
+impl QueuedRow {
     /// When it was named last, microseconds of the server's clock: stands for this naming.
     #[must_use]
     pub fn named_us(&self) -> i64 {
@@ -110,14 +110,14 @@ impl Postgres {
     }
 
     /// The rows that were named first, whole tables behind them; they stay in the list.
-    pub async fn suspects(&self, count_max: i64) -> Result<Vec<Named>, SqlError> {
+    pub async fn suspects(&self, count_max: i64) -> Result<Vec<QueuedRow>, SqlError> {
         let sql = sql!("suspects_take");
         let rows = self
             .pooled(Purpose::Queue)
             .rows(&sql, &[&count_max])
             .await?;
         let one = |row| {
-            Ok(Named {
+            Ok(QueuedRow {
                 table: column(sql.name, row, 0)?,
                 key: column(sql.name, row, 1)?,
                 cut: column(sql.name, row, 2)?,
@@ -150,12 +150,12 @@ impl Postgres {
     }
 
     /// These are the same on all nodes.
-    pub async fn settle_suspects(&self, settled: &[Named]) -> Result<(), SqlError> {
+    pub async fn settle_suspects(&self, settled: &[QueuedRow]) -> Result<(), SqlError> {
         self.close_suspects(&sql!("suspects_settle"), settled).await
     }
 
     /// These are the same on the nodes that answer.
-    pub async fn park_suspects(&self, settled: &[Named]) -> Result<(), SqlError> {
+    pub async fn park_suspects(&self, settled: &[QueuedRow]) -> Result<(), SqlError> {
         self.close_suspects(&sql!("suspects_park"), settled).await
     }
 
@@ -166,7 +166,7 @@ impl Postgres {
         session.rows(&sql!("suspects_unpark"), &[]).await.map(drop)
     }
 
-    async fn close_suspects(&self, how: &Sql, settled: &[Named]) -> Result<(), SqlError> {
+    async fn close_suspects(&self, how: &Sql, settled: &[QueuedRow]) -> Result<(), SqlError> {
         let times: Vec<i64> = settled.iter().map(|named| named.named_us).collect();
         let (tables, digests) = columns(settled);
         self.pooled(Purpose::Queue)
@@ -192,7 +192,7 @@ impl Postgres {
     }
 
     /// Nobody waits any more for repairs of these.
-    pub async fn end_orders(&self, over: &[Named]) -> Result<(), SqlError> {
+    pub async fn end_orders(&self, over: &[QueuedRow]) -> Result<(), SqlError> {
         let (tables, digests) = columns(over);
         self.pooled(Purpose::Queue)
             .rows(&sql!("suspects_orders_over"), &[&tables, &digests])
@@ -201,7 +201,7 @@ impl Postgres {
     }
 
     /// These are looked at again, after all others.
-    pub async fn put_off_suspects(&self, open: &[Named]) -> Result<(), SqlError> {
+    pub async fn put_off_suspects(&self, open: &[QueuedRow]) -> Result<(), SqlError> {
         let (tables, digests) = columns(open);
         self.pooled(Purpose::Queue)
             .rows(&sql!("suspects_put_off"), &[&tables, &digests])
@@ -218,7 +218,7 @@ pub(in crate::postgres) fn as_json<T: Serialize + ?Sized>(list: &T) -> Result<St
     })
 }
 
-fn columns(named: &[Named]) -> (Vec<&str>, Vec<Uuid>) {
+fn columns(named: &[QueuedRow]) -> (Vec<&str>, Vec<Uuid>) {
     let columns = named.iter().map(|one| (one.table.as_str(), one.digest));
     columns.unzip()
 }

@@ -160,7 +160,7 @@ struct Repairs {
 }
 
 /// A repair with its place in the list, and what has become of it.
-type Tried<'a> = (usize, &'a Repair, Result<RepairOutcome, SqlError>);
+type RepairAttempt<'a> = (usize, &'a Repair, Result<RepairOutcome, SqlError>);
 
 impl Repairs {
     /// How many rows are repaired without waiting for the answer to each. After an error in code of
@@ -252,7 +252,7 @@ impl Repairs {
         repairs: &'a [Repair],
         part: &[usize],
         valid: impl Fn(&Repair) -> Option<Duration>,
-    ) -> Result<Vec<Tried<'a>>, SqlError> {
+    ) -> Result<Vec<RepairAttempt<'a>>, SqlError> {
         let due = self.server_clock_us().await?;
         let in_time = |place: &usize| {
             let repair = repairs.get(*place)?;

@@ -7,7 +7,7 @@ use super::oracle::{Oracle, Valid};
 use crate::world::{Program, Turn};
 use pgaa_core::ids::{NodeId, Ordinal};
 use pgaa_core::schema::lease::claim::{
-    Deed, FoundLease, LeaseClaim, LeaseObservation, LeaseVoters,
+    FoundLease, LeaseAction, LeaseClaim, LeaseObservation, LeaseVoters,
 };
 use pgaa_core::schema::lease::voter::{Granted, Voter, VoterContext};
 use pgaa_core::schema::lease::{Answer, Ask, AskKind, Term};
@@ -366,13 +366,13 @@ impl Machine {
         }
     }
 
-    fn perform(&mut self, turn: &mut Turn<'_, Machine>, deed: Deed) {
+    fn perform(&mut self, turn: &mut Turn<'_, Machine>, deed: LeaseAction) {
         let name = turn_name(turn.machine);
         turn.note(|| format!("{name}: {deed:?}"));
         match deed {
-            Deed::Ask(ask) => self.ask(turn, &ask),
-            Deed::Open { term, until } => self.open(turn, term, until),
-            Deed::End { term, lost } => {
+            LeaseAction::Ask(ask) => self.ask(turn, &ask),
+            LeaseAction::Open { term, until } => self.open(turn, term, until),
+            LeaseAction::End { term, lost } => {
                 if lost {
                     self.disk.until = Mono(0);
                     turn.shared.valid.remove(&turn.machine);

@@ -5,14 +5,14 @@ use crate::conflicts::report::ConflictsReport;
 use crate::observed::{ApplyFailure, Reach};
 use crate::plan::{edge_reports, plan};
 use crate::record::EdgeState;
-use crate::report::{Surroundings, report};
+use crate::report::{StatusInputs, report};
 use crate::rows::RowsView;
 use crate::status::{AnsweredBy, StatusReport};
 use crate::time::Wall;
 use std::collections::BTreeMap;
 
 fn status(world: &World) -> StatusReport {
-    let around = Surroundings {
+    let around = StatusInputs {
         answered_by: AnsweredBy {
             node: node(1),
             name: "n1".to_owned(),

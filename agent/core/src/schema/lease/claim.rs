@@ -1,6 +1,6 @@
 //! When a node asks for the lease, keeps it and gives it back.
 //!
-//! The shell tells what it observes, carries out each [`Deed`], and calls again at [`LeaseClaim::wake`].
+//! The shell tells what it observes, carries out each [`LeaseAction`], and calls again at [`LeaseClaim::wake`].
 
 use super::{Answer, Ask, AskKind, Denial, HOLD, Term};
 use crate::ids::{NodeId, Ordinal};
@@ -75,7 +75,7 @@ impl LeaseVoters<'_> {
 
 /// What the shell has to do, in this order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Deed {
+pub enum LeaseAction {
     /// Ask all members, this node among them.
     Ask(Ask),
     /// Let transactions use the lease until then. Repeated for each renewal.
@@ -257,7 +257,7 @@ impl LeaseClaim {
         look: &LeaseObservation,
         circle: &LeaseVoters<'_>,
         now: Mono,
-    ) -> Vec<Deed> {
+    ) -> Vec<LeaseAction> {
         self.newest = self.newest.max(circle.newest);
         match &mut self.phase {
             Phase::Rest { retry } if look.waiting && *retry <= now => self.ask(circle, now),
@@ -273,7 +273,7 @@ impl LeaseClaim {
                 }
                 deeds
             }
-            Phase::Lost(term) => vec![Deed::End {
+            Phase::Lost(term) => vec![LeaseAction::End {
                 term: *term,
                 lost: true,
             }],
@@ -302,7 +302,7 @@ impl LeaseClaim {
         }
     }
 
-    fn ask(&mut self, circle: &LeaseVoters<'_>, now: Mono) -> Vec<Deed> {
+    fn ask(&mut self, circle: &LeaseVoters<'_>, now: Mono) -> Vec<LeaseAction> {
         let term = self.newest.next(circle.ordinal);
         self.newest = term;
         self.phase = Phase::Asking(Asking {
@@ -313,7 +313,7 @@ impl LeaseClaim {
         vec![self.question(AskKind::Take, term, circle)]
     }
 
-    fn question(&self, kind: AskKind, term: Term, circle: &LeaseVoters<'_>) -> Deed {
+    fn question(&self, kind: AskKind, term: Term, circle: &LeaseVoters<'_>) -> LeaseAction {
         question(kind, term, self.last, circle)
     }
 
@@ -342,7 +342,7 @@ impl LeaseClaim {
         look: &LeaseObservation,
         circle: &LeaseVoters<'_>,
         now: Mono,
-    ) -> Vec<Deed> {
+    ) -> Vec<LeaseAction> {
         let late = now.since(asking.asked);
         if !look.waiting {
             return self.give_up(asking, circle, Mono(0));
@@ -384,7 +384,7 @@ impl LeaseClaim {
         look: &LeaseObservation,
         now: Mono,
         circle: &LeaseVoters<'_>,
-    ) -> Vec<Deed> {
+    ) -> Vec<LeaseAction> {
         let granting = asking.answers.iter().filter(|(_, a)| a.denial.is_none());
         let held = Held {
             term: asking.term,
@@ -406,13 +406,18 @@ impl LeaseClaim {
         self.step(look, circle, now)
     }
 
-    fn give_up(&mut self, asking: &Asking, circle: &LeaseVoters<'_>, retry: Mono) -> Vec<Deed> {
+    fn give_up(
+        &mut self,
+        asking: &Asking,
+        circle: &LeaseVoters<'_>,
+        retry: Mono,
+    ) -> Vec<LeaseAction> {
         self.phase = Phase::Rest { retry };
         vec![self.question(AskKind::Return { ended: false }, asking.term, circle)]
     }
 
     /// The end mark is written, and no transaction uses the lease any more.
-    pub fn ended(&mut self, term: Term, circle: &LeaseVoters<'_>, now: Mono) -> Deed {
+    pub fn ended(&mut self, term: Term, circle: &LeaseVoters<'_>, now: Mono) -> LeaseAction {
         self.phase = Phase::Rest { retry: now };
         self.question(AskKind::Return { ended: true }, term, circle)
     }
@@ -428,8 +433,8 @@ impl LeaseClaim {
     }
 }
 
-fn question(kind: AskKind, term: Term, last: Term, circle: &LeaseVoters<'_>) -> Deed {
-    Deed::Ask(Ask {
+fn question(kind: AskKind, term: Term, last: Term, circle: &LeaseVoters<'_>) -> LeaseAction {
+    LeaseAction::Ask(Ask {
         kind,
         term,
         last,
@@ -478,12 +483,12 @@ fn keep(
     look: &LeaseObservation,
     circle: &LeaseVoters<'_>,
     now: Mono,
-) -> (Vec<Deed>, bool) {
+) -> (Vec<LeaseAction>, bool) {
     let term = held.term;
     let until = held.until(circle);
     if until.max(held.patience) <= now {
         let lost = true;
-        return (vec![Deed::End { term, lost }], true);
+        return (vec![LeaseAction::End { term, lost }], true);
     }
     let mut deeds = Vec::new();
     if held.renewed.is_none_or(|at| now.since(at) >= RENEWAL) {
@@ -493,7 +498,7 @@ fn keep(
     if until > held.published.max(now) {
         held.published = until;
         held.least = until;
-        deeds.push(Deed::Open { term, until });
+        deeds.push(LeaseAction::Open { term, until });
     }
     if look.used {
         held.used = now;
@@ -502,7 +507,7 @@ fn keep(
     let wanted = (held.awaited || circle.awaited) && served;
     if wanted || now.since(held.used) >= KEPT {
         let lost = false;
-        deeds.push(Deed::End { term, lost });
+        deeds.push(LeaseAction::End { term, lost });
     }
     (deeds, false)
 }

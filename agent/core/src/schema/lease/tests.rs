@@ -1,4 +1,4 @@
-use super::claim::{Deed, LeaseClaim, LeaseObservation, LeaseObstacle, LeaseVoters};
+use super::claim::{LeaseAction, LeaseClaim, LeaseObservation, LeaseObstacle, LeaseVoters};
 use super::voter::{Granted, Voter, VoterContext};
 use super::*;
 use crate::time::Mono;
@@ -33,7 +33,7 @@ impl Mesh {
         claim: &mut LeaseClaim,
         look: &LeaseObservation,
         who: &[u128],
-    ) -> Vec<Deed> {
+    ) -> Vec<LeaseAction> {
         let members: BTreeSet<NodeId> = (1..=3).map(id).collect();
         let me = id(u128::from(number));
         let none = BTreeSet::new();
@@ -48,7 +48,7 @@ impl Mesh {
         let deeds = claim.step(look, &circle, self.now);
         self.voters.get_mut(&me).unwrap().note_last(claim.last());
         for deed in &deeds {
-            if let Deed::Ask(ask) = deed {
+            if let LeaseAction::Ask(ask) = deed {
                 self.ask(me, claim, ask, who);
             }
         }
@@ -76,8 +76,10 @@ const WAITING: LeaseObservation = LeaseObservation {
     marks: BTreeMap::new(),
 };
 
-fn opened(deeds: &[Deed]) -> bool {
-    deeds.iter().any(|deed| matches!(deed, Deed::Open { .. }))
+fn opened(deeds: &[LeaseAction]) -> bool {
+    deeds
+        .iter()
+        .any(|deed| matches!(deed, LeaseAction::Open { .. }))
 }
 
 #[test]

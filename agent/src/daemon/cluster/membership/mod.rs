@@ -8,7 +8,7 @@ mod propose;
 pub use propose::finish;
 
 use crate::daemon::local::providers;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::trust::known_keys;
 use crate::events::EventKind;
 use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion, Refusal, SentKeys};
@@ -27,11 +27,11 @@ use uuid::Uuid;
 
 /// Votes on a change of the membership, or takes over what was decided.
 pub fn answer(
-    node: &Node,
+    node: &AgentState,
     ask: &MembershipAsk,
     keys: Option<SentKeys>,
 ) -> Result<MembershipAnswer, Refusal> {
-    let reach = node.knowledge.reach(node.clocks.mono());
+    let reach = node.cluster.reach(node.clocks.mono());
     let answers = ask
         .about
         .is_some_and(|about| reach.get(&about) == Some(&Reach::Up));
@@ -41,7 +41,7 @@ pub fn answer(
             let carried_out = carry_out(node, *after, change);
             carried_out.map_err(|error| Refusal::new("store", &format!("{error:#}")))?;
             let known = |roster: &Roster| roster.lineage.contains(&change.link);
-            match node.knowledge.with_roster(known) {
+            match node.cluster.with_roster(known) {
                 Some(true) => MemberVerdict::Yes(None),
                 Some(false) | None => MemberVerdict::OtherLink,
             }
@@ -52,10 +52,14 @@ pub fn answer(
 
 /// Carries out a change that was decided, where this node's lineage ends at `after`. Otherwise it learns
 /// of it with the next exchange of records.
-fn carry_out(node: &Node, after: Option<LineageId>, change: &MemberChange) -> anyhow::Result<()> {
+fn carry_out(
+    node: &AgentState,
+    after: Option<LineageId>,
+    change: &MemberChange,
+) -> anyhow::Result<()> {
     let lost = change.removed.as_ref().filter(|(_, of)| !of.left);
     let received = lost.and_then(|(lost, _)| last_words(node, *lost));
-    let applied = node.knowledge.amend(|roster| {
+    let applied = node.cluster.amend(|roster| {
         let follows = roster.lineage.last().copied() == after;
         follows && roster.apply(change)
     })?;
@@ -80,8 +84,8 @@ fn carry_out(node: &Node, after: Option<LineageId>, change: &MemberChange) -> an
 }
 
 /// Up to where the commits of a lost member have arrived: whatever it committed later is gone with it.
-fn last_words(node: &Node, lost: NodeId) -> Option<String> {
-    let roster = node.knowledge.roster()?;
+fn last_words(node: &AgentState, lost: NodeId) -> Option<String> {
+    let roster = node.cluster.roster()?;
     let facts = node.server.last_facts()?;
     let own = providers::applied(&facts, &roster, lost)?;
     let last = last_received(&roster, lost, (node.id(), own));
@@ -139,9 +143,13 @@ pub struct Removal {
 }
 
 /// Removes a member, from here, everywhere.
-pub async fn remove(node: &Arc<Node>, target: NodeId, how: Removal) -> anyhow::Result<String> {
+pub async fn remove(
+    node: &Arc<AgentState>,
+    target: NodeId,
+    how: Removal,
+) -> anyhow::Result<String> {
     let roster = node
-        .knowledge
+        .cluster
         .roster()
         .context("this node is in no cluster")?;
     if target == node.id() {
@@ -152,7 +160,7 @@ pub async fn remove(node: &Arc<Node>, target: NodeId, how: Removal) -> anyhow::R
     if how.compromised {
         wish.keys = Some(new_keys(node, &roster, (Some(target), None))?);
     }
-    let up = node.knowledge.reach(node.clocks.mono()).get(&target) == Some(&Reach::Up);
+    let up = node.cluster.reach(node.clocks.mono()).get(&target) == Some(&Reach::Up);
     if up && !how.compromised {
         bail!(answers(&name));
     }
@@ -204,9 +212,9 @@ pub struct Rotation<'a> {
 }
 
 /// Gives the cluster new keys without removing anybody.
-pub async fn rotate_keys(node: &Arc<Node>, how: Rotation<'_>) -> anyhow::Result<String> {
+pub async fn rotate_keys(node: &Arc<AgentState>, how: Rotation<'_>) -> anyhow::Result<String> {
     let roster = node
-        .knowledge
+        .cluster
         .roster()
         .context("this node is in no cluster")?;
     let ca = how
@@ -238,7 +246,7 @@ pub async fn rotate_keys(node: &Arc<Node>, how: Rotation<'_>) -> anyhow::Result<
 
 /// Makes new keys, where they aren't given, and says who keeps its place.
 fn new_keys(
-    node: &Node,
+    node: &AgentState,
     roster: &Roster,
     (except, ca): (Option<NodeId>, Option<Authority>),
 ) -> anyhow::Result<KeyChange> {
@@ -264,16 +272,16 @@ fn new_keys(
     })
 }
 
-fn member_names(node: &Node) -> String {
+fn member_names(node: &AgentState) -> String {
     let names = |roster: &Roster| {
         let members = roster.members().into_iter();
         let names: Vec<String> = members.map(|member| roster.name_of(member)).collect();
         names.join(", ")
     };
-    node.knowledge.with_roster(names).unwrap_or_default()
+    node.cluster.with_roster(names).unwrap_or_default()
 }
 
-fn expelled(node: &Node, name: &str) -> String {
+fn expelled(node: &AgentState, name: &str) -> String {
     format!(
         "{name} is removed, the other members have new keys, and all join tokens are revoked. Members: {}. \
          Remove every one that you don't know in the same way. Change what {name} knew besides: passwords of \
@@ -284,10 +292,8 @@ fn expelled(node: &Node, name: &str) -> String {
 
 /// Removes a member that this node replaces. Of two members one is no majority, but the operator has named
 /// it in the configuration.
-pub async fn replace(node: &Arc<Node>, dead: NodeId) -> anyhow::Result<String> {
-    let pair = node
-        .knowledge
-        .with_roster(|roster| voters(roster).len() <= 2);
+pub async fn replace(node: &Arc<AgentState>, dead: NodeId) -> anyhow::Result<String> {
+    let pair = node.cluster.with_roster(|roster| voters(roster).len() <= 2);
     let how = Removal {
         force: pair == Some(true),
         compromised: false,
@@ -297,9 +303,9 @@ pub async fn replace(node: &Arc<Node>, dead: NodeId) -> anyhow::Result<String> {
 
 /// Leaves the mesh: the members remove this node. Client connections are blocked and everything is
 /// drained before (see `leave`).
-pub async fn announce_leaving(node: &Arc<Node>, unsettled: bool) -> anyhow::Result<()> {
+pub async fn announce_leaving(node: &Arc<AgentState>, unsettled: bool) -> anyhow::Result<()> {
     let roster = node
-        .knowledge
+        .cluster
         .roster()
         .context("this node is in no cluster")?;
     let alone = voters(&roster) == [node.id()].into();
@@ -312,7 +318,7 @@ pub async fn announce_leaving(node: &Arc<Node>, unsettled: bool) -> anyhow::Resu
     if let Some((_, tombstone)) = &mut wish.removed {
         tombstone.unsettled = unsettled;
     }
-    let force = node.knowledge.life().leave_by_force;
+    let force = node.cluster.life().leave_by_force;
     let proposer = Proposer::new(node.id(), Some(wish.clone()), force);
     let own = RemovalTarget {
         node: node.id(),

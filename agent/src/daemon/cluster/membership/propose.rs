@@ -4,7 +4,7 @@
 
 use super::carry_out;
 use crate::daemon::cluster::exchange;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::member_votes::members;
 use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion, PeerError, SentKeys};
 use crate::trust::keys::KeySet;
@@ -63,7 +63,7 @@ struct MemberAnswers {
 
 /// Tries until it is decided, or can't be.
 pub(super) async fn propose(
-    node: &Arc<Node>,
+    node: &Arc<AgentState>,
     mut proposer: Proposer,
     target: Option<RemovalTarget>,
 ) -> anyhow::Result<Outcome> {
@@ -92,19 +92,19 @@ pub(super) async fn propose(
             }
         }
     }
-    match node.knowledge.parted() {
+    match node.cluster.parted() {
         Some(parted) => bail!("{parted}"),
         None => bail!("other changes of the membership are being decided; try again in a moment"),
     }
 }
 
-fn roster(node: &Node) -> anyhow::Result<Roster> {
-    let roster = node.knowledge.roster();
+fn roster(node: &AgentState) -> anyhow::Result<Roster> {
+    let roster = node.cluster.roster();
     roster.context("this node is in no cluster")
 }
 
 /// Members whose lineage is another one learn ours, or we learn theirs.
-async fn compare(node: &Arc<Node>, roster: &Roster, with: &BTreeSet<NodeId>) {
+async fn compare(node: &Arc<AgentState>, roster: &Roster, with: &BTreeSet<NodeId>) {
     for member in with.iter().filter(|member| **member != node.id()) {
         if let Some(record) = roster.records.get(member) {
             exchange::exchange(Arc::clone(node), *member, record.endpoints.grpc).await;
@@ -113,7 +113,7 @@ async fn compare(node: &Arc<Node>, roster: &Roster, with: &BTreeSet<NodeId>) {
 }
 
 async fn ask_all(
-    node: &Arc<Node>,
+    node: &Arc<AgentState>,
     roster: &Roster,
     ask: &MemberAsk,
     target: Option<RemovalTarget>,
@@ -149,7 +149,7 @@ async fn ask_all(
 }
 
 /// The keys that a change brings go with it, so that most members have them when it is decided.
-fn kept_keys(node: &Node, ask: &MemberAsk) -> Option<SentKeys> {
+fn kept_keys(node: &AgentState, ask: &MemberAsk) -> Option<SentKeys> {
     let wanted = ask.change.as_ref()?.keys.as_ref()?;
     let kept = KeySet::load(&node.settings.paths.state_dir, wanted.ca);
     Some(SentKeys::of(&kept.ok()??))
@@ -158,7 +158,7 @@ fn kept_keys(node: &Node, ask: &MemberAsk) -> Option<SentKeys> {
 type Answered = (NodeId, Result<MembershipAnswer, PeerError>);
 
 async fn call_all(
-    node: &Arc<Node>,
+    node: &Arc<AgentState>,
     roster: &Roster,
     asked: BTreeSet<NodeId>,
     question: (MembershipAsk, Option<SentKeys>),
@@ -185,11 +185,15 @@ async fn call_all(
 
 /// Carries out what was decided, here and on all members that answer. The others learn of it with the
 /// next exchange of records.
-async fn decided(node: &Arc<Node>, roster: &Roster, change: &MemberChange) -> anyhow::Result<()> {
+async fn decided(
+    node: &Arc<AgentState>,
+    roster: &Roster,
+    change: &MemberChange,
+) -> anyhow::Result<()> {
     let after = roster.lineage.last().copied();
     let removed = change.removed.as_ref().map(|(node, _)| *node);
     if removed == Some(node.id()) {
-        return leave_word(node, roster, change).await;
+        return announce_leave(node, roster, change).await;
     }
     // With the new keys in use this node would not be understood by those who haven't heard of them.
     if change.keys.is_some() {
@@ -202,21 +206,21 @@ async fn decided(node: &Arc<Node>, roster: &Roster, change: &MemberChange) -> an
 }
 
 /// A node that leaves speaks to nobody afterwards. So most of the others must know before.
-async fn leave_word(
-    node: &Arc<Node>,
+async fn announce_leave(
+    node: &Arc<AgentState>,
     roster: &Roster,
     change: &MemberChange,
 ) -> anyhow::Result<()> {
     let told = tell(node, roster, change).await;
     let others = members(node, roster).len().saturating_sub(1);
-    if others > 0 && 2 * told <= others && !node.knowledge.life().leave_by_force {
+    if others > 0 && 2 * told <= others && !node.cluster.life().leave_by_force {
         bail!("only {told} of {others} members know that this node leaves; it tries again");
     }
     carry_out(node, roster.lineage.last().copied(), change)
 }
 
 /// Tells the members, and returns how many know it now.
-async fn tell(node: &Arc<Node>, roster: &Roster, change: &MemberChange) -> usize {
+async fn tell(node: &Arc<AgentState>, roster: &Roster, change: &MemberChange) -> usize {
     let removed = change.removed.as_ref().map(|(node, _)| *node);
     let others = roster.members().into_iter();
     let others = others.filter(|member| Some(*member) != removed && *member != node.id());
@@ -238,7 +242,7 @@ async fn tell(node: &Arc<Node>, roster: &Roster, change: &MemberChange) -> usize
 }
 
 /// Finishes changes whose proposer is gone: until then their voters confirm no join.
-pub async fn finish(node: Arc<Node>) {
+pub async fn finish(node: Arc<AgentState>) {
     let mut seen: Option<LineageId> = None;
     loop {
         let jitter = rand::rng().random_range(0..1_000);
@@ -246,7 +250,7 @@ pub async fn finish(node: Arc<Node>) {
             .pulse(FINISH_PERIOD + Duration::from_millis(jitter))
             .await;
         let undecided = node
-            .knowledge
+            .cluster
             .with_roster(|roster| node.member_votes.undecided(roster));
         let link = undecided.flatten().map(|change| change.link);
         // One that was there at the last look as well is nobody's any more.

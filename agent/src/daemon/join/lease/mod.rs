@@ -3,7 +3,7 @@
 
 mod steps;
 
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::member_votes::UndecidedChange;
 use crate::events::EventKind;
 use crate::peer::Refusal;
@@ -36,7 +36,11 @@ fn refusal(error: &anyhow::Error) -> Refusal {
 }
 
 /// Answers a joiner that asks for the lease, renews it or gives it back.
-pub async fn answer(node: &Arc<Node>, from: NodeId, ask: LeaseAsk) -> Result<LeaseAnswer, Refusal> {
+pub async fn answer(
+    node: &Arc<AgentState>,
+    from: NodeId,
+    ask: LeaseAsk,
+) -> Result<LeaseAnswer, Refusal> {
     if ask.joiner != from {
         return Err(Refusal::new(
             "not_yours",
@@ -47,12 +51,12 @@ pub async fn answer(node: &Arc<Node>, from: NodeId, ask: LeaseAsk) -> Result<Lea
         await_record(node, from).await;
     }
     let roster = node
-        .knowledge
+        .cluster
         .roster()
         .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
     let mut lease = node.join.lease.lock().await;
     let now = node.clocks.wall();
-    let me = (node.id(), node.knowledge.life().stage);
+    let me = (node.id(), node.cluster.life().stage);
     let heard = Heard::of(from, &roster);
     let mut verdict = lease.judge(me, (from, heard), &ask, now);
     let begins = matches!(ask.kind, LeaseKind::Acquire | LeaseKind::AcquireAnew);
@@ -90,10 +94,10 @@ pub async fn answer(node: &Arc<Node>, from: NodeId, ask: LeaseAsk) -> Result<Lea
 }
 
 /// Waits a moment for the record of the node that asks, which is on its way beside the question.
-async fn await_record(node: &Node, from: NodeId) {
+async fn await_record(node: &AgentState, from: NodeId) {
     let unheard = |roster: &Roster| Heard::of(from, roster) == Heard::Nothing;
     for _ in 0..HEARD_LOOKS {
-        if node.knowledge.with_roster(unheard) != Some(true) {
+        if node.cluster.with_roster(unheard) != Some(true) {
             break;
         }
         sleep(HEARD_LOOK).await;
@@ -101,10 +105,10 @@ async fn await_record(node: &Node, from: NodeId) {
 }
 
 /// Refuses schema changes here for as long as the lease lasts, or no longer.
-async fn guard(node: &Node, lease: &Lease) -> anyhow::Result<()> {
+async fn guard(node: &AgentState, lease: &Lease) -> anyhow::Result<()> {
     match lease.holder {
         Some(joiner) => {
-            let name = node.knowledge.with_roster(|roster| roster.name_of(joiner));
+            let name = node.cluster.with_roster(|roster| roster.name_of(joiner));
             let name = name.unwrap_or_else(|| joiner.short());
             node.postgres.guard_schema(&name, lease.expires).await?;
         }
@@ -113,7 +117,7 @@ async fn guard(node: &Node, lease: &Lease) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn tell(node: &Node, from: NodeId, (before, after): (Option<NodeId>, Option<NodeId>)) {
+fn tell(node: &AgentState, from: NodeId, (before, after): (Option<NodeId>, Option<NodeId>)) {
     if before == after {
         return;
     }
@@ -125,7 +129,11 @@ fn tell(node: &Node, from: NodeId, (before, after): (Option<NodeId>, Option<Node
 }
 
 /// Does one step for the joiner that holds the lease.
-pub async fn step(node: &Arc<Node>, from: NodeId, ask: StepAsk) -> Result<StepAnswer, Refusal> {
+pub async fn step(
+    node: &Arc<AgentState>,
+    from: NodeId,
+    ask: StepAsk,
+) -> Result<StepAnswer, Refusal> {
     // Held throughout: the lease can't change hands while a step runs.
     let mut lease = node.join.lease.lock().await;
     let fenced = lease.admit(from, &ask, node.clocks.wall());
@@ -139,7 +147,7 @@ pub async fn step(node: &Arc<Node>, from: NodeId, ask: StepAsk) -> Result<StepAn
 }
 
 /// Gives up joiners whose lease has run out.
-pub async fn expire(node: Arc<Node>) {
+pub async fn expire(node: Arc<AgentState>) {
     loop {
         node.clocks.pulse(EXPIRY_PERIOD).await;
         let mut lease = node.join.lease.lock().await;
@@ -147,7 +155,7 @@ pub async fn expire(node: Arc<Node>) {
             continue;
         };
         let ready = node
-            .knowledge
+            .cluster
             .with_roster(|roster| roster.records.get(&joiner).is_some_and(relied_on));
         let kept = lease.keeps(joiner, ready == Some(true));
         if !kept && let Err(error) = steps::drop_slots(&node, joiner).await {

@@ -1,7 +1,7 @@
 //! What a member does for the joiner that holds its lease. Each step may come twice.
 
 use crate::daemon::join;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::member_votes;
 use crate::postgres::Flush;
 use pgaa_core::ids::{DataEpoch, NodeId, pglogical_node_name, subscription_name};
@@ -16,7 +16,7 @@ use tokio::sync::MutexGuard;
 pub(super) struct InUse(String);
 
 pub(super) async fn carry_out(
-    node: &Arc<Node>,
+    node: &Arc<AgentState>,
     lease: &mut MutexGuard<'_, Lease>,
     joiner: NodeId,
     step: MemberStep,
@@ -63,7 +63,7 @@ pub(super) async fn carry_out(
 }
 
 fn withdraw(
-    node: &Node,
+    node: &AgentState,
     lease: &mut MutexGuard<'_, Lease>,
     joiner: NodeId,
 ) -> anyhow::Result<StepAnswer> {
@@ -75,8 +75,8 @@ fn withdraw(
 }
 
 /// The newest heartbeat of a joiner that has arrived here, of the contents that it has now.
-async fn arrived(node: &Node, joiner: NodeId) -> anyhow::Result<u64> {
-    let epoch = node.knowledge.with_roster(|roster| roster.epoch(joiner));
+async fn arrived(node: &AgentState, joiner: NodeId) -> anyhow::Result<u64> {
+    let epoch = node.cluster.with_roster(|roster| roster.epoch(joiner));
     let heartbeats = node.postgres.heartbeats().await?;
     let newest = heartbeats
         .get(&joiner)
@@ -84,18 +84,18 @@ async fn arrived(node: &Node, joiner: NodeId) -> anyhow::Result<u64> {
     Ok(newest.map_or(0, |(_, number)| *number))
 }
 
-fn own_name(node: &Node) -> anyhow::Result<String> {
+fn own_name(node: &AgentState) -> anyhow::Result<String> {
     Ok(pglogical_node_name(node.id(), own_epoch(node)?))
 }
 
-fn own_epoch(node: &Node) -> anyhow::Result<DataEpoch> {
+fn own_epoch(node: &AgentState) -> anyhow::Result<DataEpoch> {
     let epoch = node.server.summary().epoch;
     epoch.ok_or_else(|| anyhow::anyhow!("the database of this member is not prepared"))
 }
 
-async fn drop_subscription(node: &Arc<Node>, joiner: NodeId) -> anyhow::Result<()> {
+async fn drop_subscription(node: &Arc<AgentState>, joiner: NodeId) -> anyhow::Result<()> {
     let record = node
-        .knowledge
+        .cluster
         .with_roster(|roster| roster.records.get(&joiner).cloned());
     if let Some(record) = record.flatten() {
         let me = (node.id(), own_epoch(node)?);
@@ -107,9 +107,9 @@ async fn drop_subscription(node: &Arc<Node>, joiner: NodeId) -> anyhow::Result<(
 
 /// Drops what was made here for a joiner. Safe until it is ready: it holds nothing yet that
 /// anybody could miss.
-pub(super) async fn drop_slots(node: &Arc<Node>, joiner: NodeId) -> anyhow::Result<()> {
+pub(super) async fn drop_slots(node: &Arc<AgentState>, joiner: NodeId) -> anyhow::Result<()> {
     let record = node
-        .knowledge
+        .cluster
         .with_roster(|roster| roster.records.get(&joiner).cloned());
     let Some(record) = record.flatten() else {
         return Ok(());

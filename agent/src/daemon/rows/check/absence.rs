@@ -3,8 +3,8 @@
 
 use crate::daemon::local::origins;
 use crate::daemon::local::providers::provider;
-use crate::daemon::rows::participants::Circle;
-use crate::daemon::state::agent::Node;
+use crate::daemon::rows::participants::Participants;
+use crate::daemon::state::agent::AgentState;
 use crate::peer::CompareAsk;
 use log::debug;
 use pgaa_core::ids::{Lsn, NodeId};
@@ -38,9 +38,9 @@ fn edge(roster: &Roster, subscriber: NodeId, provider: NodeId) -> Option<&EdgeRe
 
 /// Can the members that answer decide about rows? Not while the changes of another one still reach any of them: no
 /// fence covers those.
-pub(super) fn can_decide(circle: &Circle<'_>) -> bool {
-    let (node, nodes) = (circle.node(), circle.nodes());
-    let reach = node.knowledge.reach(node.clocks.mono());
+pub(super) fn can_decide(participants: &Participants<'_>) -> bool {
+    let (node, nodes) = (participants.node(), participants.nodes());
+    let reach = node.cluster.reach(node.clocks.mono());
     let is_down = |roster: &Roster, silent: &NodeId| {
         let no_server = roster
             .records
@@ -52,12 +52,15 @@ pub(super) fn can_decide(circle: &Circle<'_>) -> bool {
         (no_server || reach.get(silent) != Some(&Reach::Up))
             && edges.all(|edge| edge.state != EdgeState::Replicating)
     };
-    let all_down = node
-        .knowledge
-        .with_roster(|roster| circle.silent().iter().all(|silent| is_down(roster, silent)));
+    let all_down = node.cluster.with_roster(|roster| {
+        participants
+            .silent()
+            .iter()
+            .all(|silent| is_down(roster, silent))
+    });
     all_down == Some(true)
         && nodes.contains(&node.id())
-        && (nodes.len() > 1 || circle.silent().is_empty())
+        && (nodes.len() > 1 || participants.silent().is_empty())
 }
 
 /// What this node has done about members that are down.
@@ -80,39 +83,43 @@ impl Absences {
     }
 
     /// Notes that rows may be parked for the members that this circle lacks.
-    pub(super) fn note_parking(&mut self, circle: &Circle<'_>) {
+    pub(super) fn note_parking(&mut self, participants: &Participants<'_>) {
         self.parked_for
             .get_or_insert_default()
-            .extend(circle.silent());
+            .extend(participants.silent());
     }
 
     /// Queues the rows that a member's return, absence or removal calls for. Returns whether there may be any.
-    pub(super) async fn follow(&mut self, circle: &Circle<'_>) -> anyhow::Result<bool> {
-        let node = circle.node();
+    pub(super) async fn follow(&mut self, participants: &Participants<'_>) -> anyhow::Result<bool> {
+        let node = participants.node();
         let returned = self
             .parked_for
             .as_ref()
-            .is_none_or(|silent| !silent.is_subset(circle.silent()));
+            .is_none_or(|silent| !silent.is_subset(participants.silent()));
         if returned {
             node.postgres.unpark_suspects().await?;
             self.parked_for = Some(BTreeSet::new());
             node.rows.notify_queued();
         }
-        let Some(roster) = node.knowledge.roster().filter(|_| can_decide(circle)) else {
+        let Some(roster) = node.cluster.roster().filter(|_| can_decide(participants)) else {
             return Ok(returned);
         };
         let mut queued = returned;
         let members: BTreeSet<NodeId> = roster.members().into_iter().collect();
-        for peer in circle.nodes().into_iter().filter(|peer| *peer != node.id()) {
+        for peer in participants
+            .nodes()
+            .into_iter()
+            .filter(|peer| *peer != node.id())
+        {
             for removed in self.members.difference(&members) {
-                relay(circle, peer, *removed).await?;
+                relay(participants, peer, *removed).await?;
                 queued = true;
             }
-            for author in circle.silent().iter().copied() {
+            for author in participants.silent().iter().copied() {
                 let position = |of| edge(&roster, of, author).map(|edge| edge.position);
                 let known = position(node.id()).max(self.relayed.get(&(author, peer)).copied());
                 if let Some(ahead) = position(peer).filter(|theirs| Some(*theirs) > known) {
-                    if !relay(circle, peer, author).await? {
+                    if !relay(participants, peer, author).await? {
                         super::name_all(node, NamedBy::Verify).await?;
                     }
                     self.relayed.insert((author, peer), ahead);
@@ -126,13 +133,17 @@ impl Absences {
 }
 
 /// Queues the changes of `author` that `peer` has. Returns whether it has retained all that this node lacks.
-async fn relay(circle: &Circle<'_>, peer: NodeId, author: NodeId) -> anyhow::Result<bool> {
+async fn relay(
+    participants: &Participants<'_>,
+    peer: NodeId,
+    author: NodeId,
+) -> anyhow::Result<bool> {
     // Only WAL that is on disk is decoded, and a heartbeat flushes it.
-    circle
+    participants
         .compare(peer, "", CompareAsk::Beat)
         .await
         .map_err(super::told)?;
-    let node = circle.node();
+    let node = participants.node();
     let complete = node
         .postgres
         .queue_missed(&provider(node, peer)?, author)
@@ -142,8 +153,8 @@ async fn relay(circle: &Circle<'_>, peer: NodeId, author: NodeId) -> anyhow::Res
 }
 
 /// Retains the changes that this node has applied until all members have them. For as long as the agent runs.
-pub async fn retain_changes(node: Arc<Node>) {
-    let mut stage = node.knowledge.stage.subscribe();
+pub async fn retain_changes(node: Arc<AgentState>) {
+    let mut stage = node.cluster.stage.subscribe();
     while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
         if let Err(error) = retain(&node).await {
             debug!("the changes of other nodes are not retained now: {error:#}");
@@ -152,24 +163,24 @@ pub async fn retain_changes(node: Arc<Node>) {
     }
 }
 
-async fn retain(node: &Arc<Node>) -> anyhow::Result<()> {
-    let members = || node.knowledge.with_roster(|roster| roster.records.len());
+async fn retain(node: &Arc<AgentState>) -> anyhow::Result<()> {
+    let members = || node.cluster.with_roster(|roster| roster.records.len());
     // With two members nobody is left to ask.
     if members() < Some(3) {
         return Ok(());
     }
     let slot = node.postgres.relay_slot().await?;
     let mut advanced = node.clocks.mono();
-    while node.knowledge.life().stage == Stage::Ready {
+    while node.cluster.life().stage == Stage::Ready {
         // Readers find an author's changes by its origin.
         origins::read(node).await?;
         let (now, (bytes, end)) = (node.clocks.mono(), slot.retained().await?);
         let churns = node.postgres.catalog_churns(now).await;
         if churns || bytes > ADVANCE_BYTES || now.since(advanced) > ADVANCE_EVERY {
-            let (circle, _) = Circle::gather(node);
-            let everywhere = circle.silent().is_empty()
+            let (participants, _) = Participants::gather(node);
+            let everywhere = participants.silent().is_empty()
                 && super::trailing(node).is_none()
-                && matches!(timeout(PERIOD, circle.fence()).await, Ok(Ok(())));
+                && matches!(timeout(PERIOD, participants.fence()).await, Ok(Ok(())));
             if everywhere || bytes > RETAINED_BYTES_MAX {
                 slot.advance(end).await?;
                 advanced = now;

@@ -3,7 +3,7 @@
 //! than an order is valid: so the values are kept for the order that follows.
 
 use super::moment;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::rows::LargeRow;
 use crate::peer::{CheckAnswer, CheckAsk};
 use anyhow::{Context, bail};
@@ -23,7 +23,7 @@ type Pending<'a> = (Repair, &'a mut RepairOutcome);
 
 /// Repairs rows of this node; the outcomes in the same order.
 pub(super) async fn repair(
-    node: &Node,
+    node: &AgentState,
     table: &str,
     repairs: Vec<Repair>,
 ) -> anyhow::Result<Vec<RepairOutcome>> {
@@ -72,7 +72,7 @@ pub(super) async fn repair(
 
 /// Fetches and repairs `size` rows at a time. Returns those that are too large for that.
 async fn repair_in_groups<'a>(
-    node: &Node,
+    node: &AgentState,
     table: &str,
     pending: Vec<Pending<'a>>,
     size: usize,
@@ -116,13 +116,13 @@ async fn repair_in_groups<'a>(
 }
 
 async fn ask_holder(
-    node: &Node,
+    node: &AgentState,
     holder: NodeId,
     table: &str,
     ask: CheckAsk,
 ) -> anyhow::Result<CheckAnswer> {
     let address = node
-        .knowledge
+        .cluster
         .with_roster(|roster| Some(roster.records.get(&holder)?.endpoints.grpc));
     let address = address
         .flatten()
@@ -131,7 +131,7 @@ async fn ask_holder(
 }
 
 /// Gives up a large row that nobody has asked for any more.
-pub(super) async fn forget(node: &Node) {
+pub(super) async fn forget(node: &AgentState) {
     let now = node.clocks.mono();
     let mut held = node.rows.lock_large_row().await;
     if held
@@ -166,7 +166,7 @@ fn values(repair: Repair) -> Option<RowValues> {
 
 /// The values that a repair needs, taken out of `held`. `None`: the version is gone.
 async fn fetched(
-    node: &Node,
+    node: &AgentState,
     table: &str,
     (repair, (holder, token)): (&Repair, (NodeId, u32)),
     held: &mut Option<LargeRow>,
@@ -189,7 +189,7 @@ async fn fetched(
 }
 
 async fn fetch(
-    node: &Node,
+    node: &AgentState,
     table: &str,
     (holder, version): (NodeId, (Key, u32)),
 ) -> anyhow::Result<Option<RowValues>> {

@@ -1,7 +1,7 @@
 //! Repairing rows that an operator has had compared.
 
-use super::{Circle, MemberRows};
-use crate::daemon::state::agent::Node;
+use super::{MemberRows, Participants};
+use crate::daemon::state::agent::AgentState;
 use pgaa_core::rows::{NamedBy, Ruling, Suspect, check};
 use pgaa_core::verify::{ComparisonFailure, Key, RepairMode, TableReport};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,16 +12,16 @@ const ROUNDS: u32 = 8;
 
 /// Tells of every row in the report what the rule says, and repairs them where that is wished.
 pub async fn treat(
-    node: &Arc<Node>,
-    (circle, left_out): (&Circle<'_>, &[String]),
+    node: &Arc<AgentState>,
+    (participants, left_out): (&Participants<'_>, &[String]),
     report: &mut TableReport,
     repair_mode: RepairMode,
 ) {
     if repair_mode == RepairMode::Off || report.different.is_empty() {
         return;
     }
-    let treated = match circle.silent().is_empty() {
-        true => treat_keys(node, circle, report, repair_mode).await,
+    let treated = match participants.silent().is_empty() {
+        true => treat_keys(node, participants, report, repair_mode).await,
         false => Err(ComparisonFailure(left_out.join("; "))),
     };
     if let Err(failure) = treated {
@@ -32,24 +32,24 @@ pub async fn treat(
 
 /// Repairs those of these rows that differ, and returns how many they were. They stay queued until they are equal.
 pub async fn repair_batch(
-    circle: &Circle<'_>,
+    participants: &Participants<'_>,
     table: &str,
     keys: Vec<Key>,
 ) -> Result<usize, ComparisonFailure> {
     let asked = BTreeMap::from([(table.to_owned(), keys)]);
-    let rounds = check(&MemberRows(circle), &asked, true).await;
-    circle.node().rows.notify_queued();
+    let rounds = check(&MemberRows(participants), &asked, true).await;
+    participants.node().rows.notify_queued();
     Ok(rounds?.values().map(|round| round.repaired.len()).sum())
 }
 
 async fn treat_keys(
-    node: &Arc<Node>,
-    circle: &Circle<'_>,
+    node: &Arc<AgentState>,
+    participants: &Participants<'_>,
     report: &mut TableReport,
     repair_mode: RepairMode,
 ) -> Result<(), ComparisonFailure> {
     let keys: BTreeSet<Key> = report.different.iter().map(|row| row.key.clone()).collect();
-    if repair_mode == RepairMode::On && circle.chosen().is_none() {
+    if repair_mode == RepairMode::On && participants.chosen().is_none() {
         // Whatever becomes of this command, the node goes on with them, by the usual rule.
         let named: Vec<Suspect> = keys
             .iter()
@@ -65,7 +65,7 @@ async fn treat_keys(
         let asked: Vec<Key> = open.iter().cloned().collect();
         let asked = BTreeMap::from([(report.table.clone(), asked)]);
         let repairs = repair_mode == RepairMode::On;
-        let Some(round) = check(&MemberRows(circle), &asked, repairs)
+        let Some(round) = check(&MemberRows(participants), &asked, repairs)
             .await?
             .remove(&report.table)
         else {
@@ -79,18 +79,20 @@ async fn treat_keys(
         }
     }
     for row in &mut report.different {
-        let ruling = rulings.get(&row.key).map(|ruling| words(circle, *ruling));
+        let ruling = rulings
+            .get(&row.key)
+            .map(|ruling| words(participants, *ruling));
         row.ruling = problems.remove(&row.key).or(ruling);
         row.repaired = !open.contains(&row.key);
     }
     Ok(())
 }
 
-fn words(circle: &Circle<'_>, ruling: Ruling) -> String {
+fn words(participants: &Participants<'_>, ruling: Ruling) -> String {
     match ruling {
         Ruling::Equal => "the same everywhere".to_owned(),
         Ruling::Stays(place, reason) => {
-            let names = circle.names();
+            let names = participants.names();
             let name = names.get(place).map_or("?", String::as_str);
             format!("as on {name}: {reason}")
         }

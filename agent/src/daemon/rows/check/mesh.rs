@@ -1,6 +1,6 @@
 //! The members, as the row check sees them.
 
-use crate::daemon::rows::participants::Circle;
+use crate::daemon::rows::participants::Participants;
 use crate::peer::{CheckAnswer, CheckAsk, CompareAsk};
 use futures_util::future::try_join_all;
 use pgaa_core::ids::NodeId;
@@ -9,7 +9,7 @@ use pgaa_core::verify::{ComparisonFailure, Key, Range};
 use std::time::Duration;
 
 /// All members, by their agents.
-pub struct MemberRows<'a>(pub &'a Circle<'a>);
+pub struct MemberRows<'a>(pub &'a Participants<'a>);
 
 impl MemberRows<'_> {
     /// Nodes create an index `CONCURRENTLY` at different times, and a key would then mean another row on each.

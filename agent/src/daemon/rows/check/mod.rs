@@ -13,13 +13,13 @@ pub use absence::retain_changes;
 pub use manual::{repair_batch, treat};
 pub use queue::queue_differing;
 
-use super::participants::Circle;
+use super::participants::Participants;
 use super::set_aside;
 use crate::daemon::local::origins;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::peer::{CheckAnswer, CheckAsk};
-use crate::postgres::Named;
+use crate::postgres::QueuedRow;
 use anyhow::bail;
 use log::debug;
 use mesh::MemberRows;
@@ -69,7 +69,7 @@ const COUNTED_MAX: i64 = 1_000_000;
 const LATE_MS: i64 = 3_000;
 
 /// This node's part of another's check.
-pub async fn answer(node: &Node, table: &str, ask: CheckAsk) -> anyhow::Result<CheckAnswer> {
+pub async fn answer(node: &AgentState, table: &str, ask: CheckAsk) -> anyhow::Result<CheckAnswer> {
     let sql = &node.postgres;
     Ok(match ask {
         CheckAsk::Look(keys) => {
@@ -102,7 +102,7 @@ pub async fn answer(node: &Node, table: &str, ask: CheckAsk) -> anyhow::Result<C
     })
 }
 
-fn moment(node: &Node) -> Moment {
+fn moment(node: &AgentState) -> Moment {
     Moment {
         run: node.run,
         at_ms: node.clocks.mono().0,
@@ -110,7 +110,7 @@ fn moment(node: &Node) -> Moment {
 }
 
 /// Checks for as long as this node is a member.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let mut state = CheckState {
         remembered: false,
         look: true,
@@ -157,8 +157,8 @@ struct CheckState {
 }
 
 /// One turn. Returns how long to rest.
-async fn turn(node: &Arc<Node>, state: &mut CheckState) -> anyhow::Result<Duration> {
-    let life = node.knowledge.life();
+async fn turn(node: &Arc<AgentState>, state: &mut CheckState) -> anyhow::Result<Duration> {
+    let life = node.cluster.life();
     let facts = node.server.last_facts();
     let schema_changes = facts.as_ref().map_or(0, |facts| facts.schema_changes);
     let prepared = facts.is_some_and(|f| f.pglogical.is_some() && f.epoch.is_some());
@@ -173,7 +173,7 @@ async fn turn(node: &Arc<Node>, state: &mut CheckState) -> anyhow::Result<Durati
         remember(node, life.stage).await?;
         (state.remembered, state.look) = (true, true);
         if state.set_aside.is_none() {
-            set_aside::tell(node, &mut state.set_aside).await?;
+            set_aside::report(node, &mut state.set_aside).await?;
         }
     }
     let begun = node.clocks.mono();
@@ -193,7 +193,7 @@ async fn turn(node: &Arc<Node>, state: &mut CheckState) -> anyhow::Result<Durati
     // The number may be some seconds old: with many tables it takes long to read them.
     if state.schema_changes != schema_changes || node.postgres.late_rows_wait().await? {
         node.postgres.send_late_rows().await?;
-        set_aside::tell(node, &mut state.set_aside).await?;
+        set_aside::report(node, &mut state.set_aside).await?;
         let more = node.postgres.name_rows_of_changed_tables().await?;
         // The schema change may have named some by itself.
         state.look = true;
@@ -206,13 +206,13 @@ async fn turn(node: &Arc<Node>, state: &mut CheckState) -> anyhow::Result<Durati
     if !(life.stage == Stage::Ready || leaves) {
         return Ok(rest);
     }
-    let (circle, left_out) = Circle::gather(node);
-    state.look |= state.absences.follow(&circle).await?;
+    let (participants, left_out) = Participants::gather(node);
+    state.look |= state.absences.follow(&participants).await?;
     if !state.look {
         return Ok(rest);
     }
     check_queue(
-        (&circle, &left_out),
+        (&participants, &left_out),
         state,
         (begun, if leaves { SOON } else { rest }),
     )
@@ -221,11 +221,11 @@ async fn turn(node: &Arc<Node>, state: &mut CheckState) -> anyhow::Result<Durati
 
 /// Compares a part of the queue, which has all that was deleted before `begun`. Returns how long to rest; `idle` if it is empty.
 async fn check_queue(
-    (circle, left_out): (&Circle<'_>, &[String]),
+    (participants, left_out): (&Participants<'_>, &[String]),
     state: &mut CheckState,
     (begun, idle): (Mono, Duration),
 ) -> anyhow::Result<Duration> {
-    let node = circle.node();
+    let node = participants.node();
     let mut named = node.postgres.suspects(ROUND_MAX).await?;
     let waiting = waiting(node, named.len()).await?;
     let lost = node.postgres.has_lost_suspects().await?;
@@ -240,16 +240,16 @@ async fn check_queue(
         }
         return Ok(idle);
     }
-    if !absence::can_decide(circle) {
+    if !absence::can_decide(participants) {
         bail!("{}", left_out.join("; "));
     }
     if let Some(why) = trailing(node) {
         bail!("{why}");
     }
-    state.absences.note_parking(circle);
+    state.absences.note_parking(participants);
     let backlog = waiting > ROUND_MAX.unsigned_abs();
     // These would stay in the queue whatever a round finds.
-    let is_pending = |one: &Named| one.ordered.is_some_and(|age| age < ORDERED_FOR);
+    let is_pending = |one: &QueuedRow| one.ordered.is_some_and(|age| age < ORDERED_FOR);
     let pending = named
         .extract_if(.., |one| backlog && is_pending(one))
         .count();
@@ -257,26 +257,27 @@ async fn check_queue(
         return Ok(REST);
     }
     let named = comparable_now(node, named).await?;
-    let (wholes, rows): (Vec<Named>, Vec<Named>) = named.into_iter().partition(Named::is_whole);
+    let (background_checkpoints, rows): (Vec<QueuedRow>, Vec<QueuedRow>) =
+        named.into_iter().partition(QueuedRow::is_whole);
     let left = match rows.is_empty() {
-        true => Left::ForPeople,
-        false => round(node, circle, rows).await?,
+        true => Remaining::ForPeople,
+        false => round(node, participants, rows).await?,
     };
-    if left != Left::Open && !wholes.is_empty() {
-        whole_table(node, circle, wholes).await?;
+    if left != Remaining::Open && !background_checkpoints.is_empty() {
+        whole_table(node, participants, background_checkpoints).await?;
         return Ok(SOON);
     }
     Ok(match left {
-        Left::ForPeople => FOR_PEOPLE,
-        Left::Open | Left::Equal if pending > 0 => REST,
-        Left::Open | Left::Equal if backlog => Duration::ZERO,
-        Left::Open | Left::Equal => SOON,
+        Remaining::ForPeople => FOR_PEOPLE,
+        Remaining::Open | Remaining::Equal if pending > 0 => REST,
+        Remaining::Open | Remaining::Equal if backlog => Duration::ZERO,
+        Remaining::Open | Remaining::Equal => SOON,
     })
 }
 
 /// What a round leaves in the list. Only open rows keep whole tables waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Left {
+enum Remaining {
     /// Rows that are not the same yet.
     Open,
     /// Those alone that wait for people.
@@ -286,7 +287,7 @@ enum Left {
 }
 
 /// Makes sure that own deletes are remembered.
-async fn remember(node: &Node, stage: Stage) -> anyhow::Result<()> {
+async fn remember(node: &AgentState, stage: Stage) -> anyhow::Result<()> {
     // Nobody writes here before the node is ready; what a founder held before is nobody else's.
     let gap = node
         .postgres
@@ -301,16 +302,16 @@ async fn remember(node: &Node, stage: Stage) -> anyhow::Result<()> {
 }
 
 /// Has all replicated tables compared as a whole.
-pub async fn name_all(node: &Node, by: NamedBy) -> anyhow::Result<()> {
+pub async fn name_all(node: &AgentState, by: NamedBy) -> anyhow::Result<()> {
     node.postgres.name_all_tables(by).await?;
     node.rows.notify_queued();
     Ok(())
 }
 
 /// Has all tables compared as a whole when it is time, on one node of the mesh.
-async fn by_schedule(node: &Node) -> anyhow::Result<bool> {
+async fn by_schedule(node: &AgentState) -> anyhow::Result<bool> {
     let every_ms = i64::try_from(node.settings.compare_every.as_millis())?;
-    let first = node.knowledge.with_roster(Roster::first_ready);
+    let first = node.cluster.with_roster(Roster::first_ready);
     if every_ms == 0 || first.flatten() != Some(node.id()) {
         return Ok(false);
     }
@@ -328,7 +329,7 @@ async fn by_schedule(node: &Node) -> anyhow::Result<bool> {
 }
 
 /// How many rows are queued.
-async fn waiting(node: &Node, taken: usize) -> anyhow::Result<u64> {
+async fn waiting(node: &AgentState, taken: usize) -> anyhow::Result<u64> {
     if i64::try_from(taken).is_ok_and(|taken| taken < ROUND_MAX) {
         return Ok(u64::try_from(taken)?);
     }
@@ -337,7 +338,7 @@ async fn waiting(node: &Node, taken: usize) -> anyhow::Result<u64> {
 
 /// Is any edge down or far behind? PostgreSQL doesn't count changed keys as deletes, so no WAL may be skipped then: the
 /// conflict that leads to such a change may come much later.
-fn is_late(node: &Node) -> bool {
+fn is_late(node: &AgentState) -> bool {
     let report = node.status();
     report
         .edges
@@ -346,9 +347,9 @@ fn is_late(node: &Node) -> bool {
 }
 
 /// Takes rows out of the queue that are equal on all nodes of the circle.
-async fn settle(circle: &Circle<'_>, equal: &[Named]) -> anyhow::Result<()> {
-    let postgres = &circle.node().postgres;
-    match circle.silent().is_empty() {
+async fn settle(participants: &Participants<'_>, equal: &[QueuedRow]) -> anyhow::Result<()> {
+    let postgres = &participants.node().postgres;
+    match participants.silent().is_empty() {
         true => postgres.settle_suspects(equal).await?,
         false => postgres.park_suspects(equal).await?,
     }
@@ -357,7 +358,7 @@ async fn settle(circle: &Circle<'_>, equal: &[Named]) -> anyhow::Result<()> {
 
 /// What a node that is gone has sent may still be applied somewhere, behind no fence: a row that is the
 /// same everywhere now needn't be so then, and what was known of it would be gone.
-fn trailing(node: &Node) -> Option<String> {
+fn trailing(node: &AgentState) -> Option<String> {
     let trails = |roster: &Roster| {
         let (follower, gone) = follower_of_the_gone(roster)?;
         let follower = roster.name_of(follower);
@@ -366,27 +367,31 @@ fn trailing(node: &Node) -> Option<String> {
             roster.name_of(gone)
         ))
     };
-    node.knowledge.with_roster(trails).flatten()
+    node.cluster.with_roster(trails).flatten()
 }
 
 /// Checks rows that were named.
-async fn round(node: &Arc<Node>, circle: &Circle<'_>, named: Vec<Named>) -> anyhow::Result<Left> {
+async fn round(
+    node: &Arc<AgentState>,
+    participants: &Participants<'_>,
+    named: Vec<QueuedRow>,
+) -> anyhow::Result<Remaining> {
     let named = with_present_keys(node, named).await?;
-    let (cut, exact): (Vec<Named>, Vec<Named>) = named.into_iter().partition(|one| one.cut);
-    name_beginnings(node, circle, &cut).await?;
+    let (cut, exact): (Vec<QueuedRow>, Vec<QueuedRow>) = named.into_iter().partition(|one| one.cut);
+    name_beginnings(node, participants, &cut).await?;
     let exact = canonical(node, exact).await?;
     let (suspects, began) = (by_table(&exact), node.clocks.mono());
-    let rounds = check(&MemberRows(circle), &suspects, true)
+    let rounds = check(&MemberRows(participants), &suspects, true)
         .await
         .map_err(told)?;
     let took = node.clocks.mono().since(began);
     debug!("{} queued rows were compared in {took:?}", exact.len());
-    super::incidents::find(circle, &exact, &rounds).await?;
-    conclude(circle, exact, &rounds).await?;
+    super::incidents::find(participants, &exact, &rounds).await?;
+    conclude(participants, exact, &rounds).await?;
     Ok(match rounds.values().all(CheckedTable::stands) {
-        false => Left::Open,
-        true if rounds.values().any(CheckedTable::has_problems) => Left::ForPeople,
-        true => Left::Equal,
+        false => Remaining::Open,
+        true if rounds.values().any(CheckedTable::has_problems) => Remaining::ForPeople,
+        true => Remaining::Equal,
     })
 }
 
@@ -396,11 +401,11 @@ fn told(failure: ComparisonFailure) -> anyhow::Error {
 
 /// Takes what is equal from the list, and tells what was repaired.
 async fn conclude(
-    circle: &Circle<'_>,
-    checked: Vec<Named>,
+    participants: &Participants<'_>,
+    checked: Vec<QueuedRow>,
     rounds: &BTreeMap<String, CheckedTable>,
 ) -> anyhow::Result<()> {
-    let node = circle.node();
+    let node = participants.node();
     let (mut settled, mut over, mut open) = (Vec::new(), Vec::new(), Vec::new());
     for one in checked {
         let round = rounds.get(&one.table);
@@ -414,7 +419,7 @@ async fn conclude(
             Some(Fate::Stays) | None => open.push(one),
         }
     }
-    settle(circle, &settled).await?;
+    settle(participants, &settled).await?;
     node.postgres.end_orders(&over).await?;
     node.postgres.put_off_suspects(&open).await?;
     let mut problems = Vec::new();
@@ -456,14 +461,14 @@ async fn conclude(
 
 /// Compares a table as a whole, and names the rows that differ.
 async fn whole_table(
-    node: &Arc<Node>,
-    circle: &Circle<'_>,
-    wholes: Vec<Named>,
+    node: &Arc<AgentState>,
+    participants: &Participants<'_>,
+    background_checkpoints: Vec<QueuedRow>,
 ) -> anyhow::Result<()> {
-    let Some(one) = wholes.into_iter().next() else {
+    let Some(one) = background_checkpoints.into_iter().next() else {
         return Ok(());
     };
-    if circle.nodes().len() < 2 {
+    if participants.nodes().len() < 2 {
         return Ok(node.postgres.settle_suspects(&[one]).await?);
     }
     if node.postgres.is_keyless(&one.table).await? || node.postgres.needs_choice(&one.table).await?
@@ -473,8 +478,8 @@ async fn whole_table(
     }
     // What was written before it was named may still be on its way to a node that holds nothing of it:
     // until it arrives there all look the same.
-    circle.fence().await.map_err(told)?;
-    let compared = super::verify::on_its_own(circle, &one).await;
+    participants.fence().await.map_err(told)?;
+    let compared = super::verify::in_background(participants, &one).await;
     let verdict = match compared {
         Ok(verdict) => verdict,
         Err(failure) => {
@@ -487,7 +492,7 @@ async fn whole_table(
     queue_differing(node, &one, different.chain(verdict.undecided).collect()).await?;
     match verdict.cut_short {
         true => node.postgres.put_off_suspects(&[one]).await?,
-        false => settle(circle, &[one]).await?,
+        false => settle(participants, &[one]).await?,
     }
     Ok(())
 }

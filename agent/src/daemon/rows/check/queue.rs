@@ -1,10 +1,10 @@
 //! Turns the entries of the queue into exact keys of tables that can be compared now.
 
 use super::{settle, told};
-use crate::daemon::rows::participants::Circle;
-use crate::daemon::state::agent::Node;
+use crate::daemon::rows::participants::Participants;
+use crate::daemon::state::agent::AgentState;
 use crate::peer::{CheckAnswer, CheckAsk};
-use crate::postgres::{Named, SqlError};
+use crate::postgres::{QueuedRow, SqlError};
 use anyhow::bail;
 use log::warn;
 use pgaa_core::rows::{Comparable, NamedBy, Suspect, comparable};
@@ -13,7 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Those whose tables can be compared now. Of tables that are gone nothing is compared any more; of others,
 /// which are being created or changed, it is later.
-pub(super) async fn comparable_now(node: &Node, named: Vec<Named>) -> anyhow::Result<Vec<Named>> {
+pub(super) async fn comparable_now(
+    node: &AgentState,
+    named: Vec<QueuedRow>,
+) -> anyhow::Result<Vec<QueuedRow>> {
     let report = node.status().clone();
     if report.members.is_empty() {
         bail!("the tables have not been checked yet");
@@ -45,7 +48,7 @@ pub(super) async fn comparable_now(node: &Node, named: Vec<Named>) -> anyhow::Re
     Ok(now)
 }
 
-pub(super) fn by_table(named: &[Named]) -> BTreeMap<String, Vec<Key>> {
+pub(super) fn by_table(named: &[QueuedRow]) -> BTreeMap<String, Vec<Key>> {
     let mut tables: BTreeMap<String, Vec<Key>> = BTreeMap::new();
     for one in named {
         tables
@@ -59,29 +62,32 @@ pub(super) fn by_table(named: &[Named]) -> BTreeMap<String, Vec<Key>> {
 /// Those whose keys have as many columns as the primary keys of their tables. Of others the tables have got other
 /// primary keys since.
 pub(super) async fn with_present_keys(
-    node: &Node,
-    named: Vec<Named>,
-) -> anyhow::Result<Vec<Named>> {
+    node: &AgentState,
+    named: Vec<QueuedRow>,
+) -> anyhow::Result<Vec<QueuedRow>> {
     let keys = node.postgres.replicated_keys().await?;
-    let fits = |one: &Named| {
+    let fits = |one: &QueuedRow| {
         let columns = keys.get(&one.table);
         columns.is_none_or(|columns| columns.len() == one.key.len())
     };
-    let (fitting, old): (Vec<Named>, Vec<Named>) = named.into_iter().partition(fits);
+    let (fitting, old): (Vec<QueuedRow>, Vec<QueuedRow>) = named.into_iter().partition(fits);
     compare_tables_of(node, &old).await?;
     Ok(fitting)
 }
 
 /// Has the tables of these rows compared as a whole instead of them.
-async fn compare_tables_of(node: &Node, rows: &[Named]) -> anyhow::Result<()> {
-    let tables: Vec<Suspect> = rows.iter().map(Named::table_of_it).collect();
+async fn compare_tables_of(node: &AgentState, rows: &[QueuedRow]) -> anyhow::Result<()> {
+    let tables: Vec<Suspect> = rows.iter().map(QueuedRow::table_of_it).collect();
     node.postgres.name_suspects(&tables).await?;
     Ok(node.postgres.settle_suspects(rows).await?)
 }
 
 /// Those whose keys are written as the server writes them. The others are named anew, so that each
 /// row is in the list but once.
-pub(super) async fn canonical(node: &Node, named: Vec<Named>) -> anyhow::Result<Vec<Named>> {
+pub(super) async fn canonical(
+    node: &AgentState,
+    named: Vec<QueuedRow>,
+) -> anyhow::Result<Vec<QueuedRow>> {
     let mut right: BTreeMap<(String, Key), Key> = BTreeMap::new();
     let mut unreadable = BTreeSet::new();
     for (table, keys) in by_table(&named) {
@@ -95,11 +101,11 @@ pub(super) async fn canonical(node: &Node, named: Vec<Named>) -> anyhow::Result<
             Err(_) => drop(unreadable.insert(table)),
         }
     }
-    let is_unreadable = |one: &Named| unreadable.contains(&one.table);
-    let (old, named): (Vec<Named>, Vec<Named>) = named.into_iter().partition(is_unreadable);
+    let is_unreadable = |one: &QueuedRow| unreadable.contains(&one.table);
+    let (old, named): (Vec<QueuedRow>, Vec<QueuedRow>) = named.into_iter().partition(is_unreadable);
     compare_tables_of(node, &old).await?;
-    let is_right = |one: &Named| right.get(&(one.table.clone(), one.key.clone()));
-    let (kept, odd): (Vec<Named>, Vec<Named>) = named
+    let is_right = |one: &QueuedRow| right.get(&(one.table.clone(), one.key.clone()));
+    let (kept, odd): (Vec<QueuedRow>, Vec<QueuedRow>) = named
         .into_iter()
         .partition(|one| is_right(one) == Some(&one.key));
     let anew: Vec<Suspect> = odd
@@ -113,16 +119,17 @@ pub(super) async fn canonical(node: &Node, named: Vec<Named>) -> anyhow::Result<
 
 /// Names all rows, on any member, whose keys begin like these, instead of them.
 pub(super) async fn name_beginnings(
-    node: &Node,
-    circle: &Circle<'_>,
-    cut: &[Named],
+    node: &AgentState,
+    participants: &Participants<'_>,
+    cut: &[QueuedRow],
 ) -> anyhow::Result<()> {
     let mut found = BTreeSet::new();
     for (table, beginnings) in &by_table(cut) {
-        for of in circle.nodes() {
+        for of in participants.nodes() {
             let ask = CheckAsk::Begins(beginnings.clone());
-            let CheckAnswer::Keys(keys) = circle.check(of, table, ask).await.map_err(told)? else {
-                return Err(told(circle.unfit(of)));
+            let CheckAnswer::Keys(keys) = participants.check(of, table, ask).await.map_err(told)?
+            else {
+                return Err(told(participants.unfit(of)));
             };
             found.extend(
                 keys.iter()
@@ -132,11 +139,15 @@ pub(super) async fn name_beginnings(
     }
     let found: Vec<Suspect> = found.into_iter().collect();
     node.postgres.name_suspects(&found).await?;
-    settle(circle, cut).await
+    settle(participants, cut).await
 }
 
 /// Queues rows that the comparison of a whole table has found.
-pub async fn queue_differing(node: &Node, table: &Named, keys: Vec<Key>) -> Result<(), SqlError> {
+pub async fn queue_differing(
+    node: &AgentState,
+    table: &QueuedRow,
+    keys: Vec<Key>,
+) -> Result<(), SqlError> {
     let by = match table.lost {
         true => NamedBy::Lost,
         false => NamedBy::Verify,

@@ -1,7 +1,7 @@
 //! `conflict show`, `restore`, `merge` and `accept`.
 
 use crate::control::{ActOutcome, IncidentAct};
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::postgres::{Incident, Remedy};
 use anyhow::{Context, ensure};
@@ -15,7 +15,7 @@ const LISTED_MAX: i64 = 200;
 const SHOWN_BYTES_MAX: usize = 1 << 20;
 
 /// Shows or decides incidents.
-pub async fn perform(node: &Node, act: IncidentAct) -> anyhow::Result<ActOutcome> {
+pub async fn perform(node: &AgentState, act: IncidentAct) -> anyhow::Result<ActOutcome> {
     let text = match act {
         IncidentAct::Show(None) => return list(node).await,
         IncidentAct::Show(Some(id)) => return show(node, &find(node, id).await?).await,
@@ -30,13 +30,13 @@ pub async fn perform(node: &Node, act: IncidentAct) -> anyhow::Result<ActOutcome
     Ok(ActOutcome::done(text))
 }
 
-async fn find(node: &Node, id: i64) -> anyhow::Result<Incident> {
+async fn find(node: &AgentState, id: i64) -> anyhow::Result<Incident> {
     let found = node.postgres.open_incidents(Some(id), None, 1).await?.pop();
     found.with_context(|| format!("there is no undecided incident {id}: pgaa-agent conflict show"))
 }
 
 /// Fails unless a decision can reach all members.
-async fn prepare_decision(node: &Node) -> anyhow::Result<()> {
+async fn prepare_decision(node: &AgentState) -> anyhow::Result<()> {
     ensure!(
         super::is_member(node),
         "this node is not ready: decide on another one"
@@ -71,7 +71,7 @@ fn summary(incident: &Incident) -> String {
     format!("{id}  {table} ({key}) {what}")
 }
 
-async fn list(node: &Node) -> anyhow::Result<ActOutcome> {
+async fn list(node: &AgentState) -> anyhow::Result<ActOutcome> {
     let open = node.postgres.open_incidents(None, None, LISTED_MAX).await?;
     let mut lines: Vec<String> = open.iter().map(summary).collect();
     if i64::try_from(open.len()) == Ok(LISTED_MAX) {
@@ -86,14 +86,14 @@ async fn list(node: &Node) -> anyhow::Result<ActOutcome> {
     Ok(ActOutcome::done(lines.join("\n")).with_json(json!({ "incidents": open })))
 }
 
-async fn other_row(node: &Node, incident: &Incident) -> anyhow::Result<Option<RowValues>> {
+async fn other_row(node: &AgentState, incident: &Incident) -> anyhow::Result<Option<RowValues>> {
     match &incident.other_key {
         Some(key) => node.postgres.current_row(&incident.other_table, key).await,
         None => Ok(None),
     }
 }
 
-async fn show(node: &Node, incident: &Incident) -> anyhow::Result<ActOutcome> {
+async fn show(node: &AgentState, incident: &Incident) -> anyhow::Result<ActOutcome> {
     let row = node
         .postgres
         .current_row(&incident.table, &incident.key)
@@ -136,7 +136,7 @@ async fn show(node: &Node, incident: &Incident) -> anyhow::Result<ActOutcome> {
         .with_json(json!({ "incident": incident, "row": row, "other_row": other })))
 }
 
-async fn accept(node: &Node, id: Option<i64>) -> anyhow::Result<String> {
+async fn accept(node: &AgentState, id: Option<i64>) -> anyhow::Result<String> {
     prepare_decision(node).await?;
     if let Some(id) = id {
         find(node, id).await?;
@@ -150,7 +150,11 @@ async fn accept(node: &Node, id: Option<i64>) -> anyhow::Result<String> {
     ))
 }
 
-async fn restore(node: &Node, incident: &Incident, changes: &RowValues) -> anyhow::Result<String> {
+async fn restore(
+    node: &AgentState,
+    incident: &Incident,
+    changes: &RowValues,
+) -> anyhow::Result<String> {
     let id = incident.id;
     prepare_decision(node).await?;
     ensure!(
@@ -176,7 +180,7 @@ async fn restore(node: &Node, incident: &Incident, changes: &RowValues) -> anyho
     Ok(format!("the lost version of incident {id} is restored"))
 }
 
-async fn merge(node: &Node, incident: &Incident) -> anyhow::Result<String> {
+async fn merge(node: &AgentState, incident: &Incident) -> anyhow::Result<String> {
     let id = incident.id;
     prepare_decision(node).await?;
     ensure!(

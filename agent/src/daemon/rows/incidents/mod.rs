@@ -6,9 +6,9 @@ mod splits;
 
 pub use commands::perform;
 
-use super::participants::Circle;
-use crate::daemon::state::agent::Node;
-use crate::postgres::Named;
+use super::participants::Participants;
+use crate::daemon::state::agent::AgentState;
+use crate::postgres::QueuedRow;
 use log::debug;
 use pgaa_core::life::Stage;
 use pgaa_core::rows::CheckedTable;
@@ -25,7 +25,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 const RECHECK: Duration = Duration::from_secs(5);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let count = async {
         loop {
             if is_member(&node)
@@ -52,25 +52,25 @@ pub async fn run(node: Arc<Node>) {
     tokio::join!(count, recheck);
 }
 
-fn is_member(node: &Node) -> bool {
-    *node.server.migrated() && matches!(node.knowledge.life().stage, Stage::Ready | Stage::Leaving)
+fn is_member(node: &AgentState) -> bool {
+    *node.server.migrated() && matches!(node.cluster.life().stage, Stage::Ready | Stage::Leaving)
 }
 
 /// The members whose streams an incident or a decision would stop.
-fn lacking(node: &Node) -> Vec<String> {
+fn lacking(node: &AgentState) -> Vec<String> {
     let names = node
-        .knowledge
+        .cluster
         .with_roster(|roster| outdated(roster, node.id(), SINCE));
     names.unwrap_or_default()
 }
 
-async fn refresh(node: &Node) -> anyhow::Result<()> {
+async fn refresh(node: &AgentState) -> anyhow::Result<()> {
     let (counts, unpublished) = node.postgres.incident_counts().await?;
     if node
         .rows
         .update_view(|view| std::mem::replace(&mut view.incidents, counts) != counts)
     {
-        node.knowledge.changed.notify_one();
+        node.cluster.changed.notify_one();
     }
     if unpublished && lacking(node).is_empty() {
         node.postgres.publish_incidents().await?;
@@ -80,11 +80,11 @@ async fn refresh(node: &Node) -> anyhow::Result<()> {
 
 /// Records the incidents among rows that a round has found equal. They must stay queued until this has succeeded.
 pub async fn find(
-    circle: &Circle<'_>,
-    checked: &[Named],
+    participants: &Participants<'_>,
+    checked: &[QueuedRow],
     rounds: &BTreeMap<String, CheckedTable>,
 ) -> anyhow::Result<()> {
-    orphans::find(circle, rounds).await?;
-    splits::find(circle, checked, rounds).await?;
-    refresh(circle.node()).await
+    orphans::find(participants, rounds).await?;
+    splits::find(participants, checked, rounds).await?;
+    refresh(participants.node()).await
 }

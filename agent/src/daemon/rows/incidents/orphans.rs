@@ -2,8 +2,8 @@
 //! which of the two was right.
 
 use crate::daemon::rows::orphans;
-use crate::daemon::rows::participants::Circle;
-use crate::daemon::state::agent::Node;
+use crate::daemon::rows::participants::Participants;
+use crate::daemon::state::agent::AgentState;
 use crate::events::EventKind;
 use crate::postgres::Incident;
 use anyhow::anyhow;
@@ -21,17 +21,17 @@ const RECHECKED_MAX: i64 = 1_000;
 
 /// Checks the foreign keys of and to rows that are equal everywhere, and so on this node alone.
 pub(super) async fn find(
-    circle: &Circle<'_>,
+    participants: &Participants<'_>,
     rounds: &BTreeMap<String, CheckedTable>,
 ) -> anyhow::Result<()> {
-    let (node, mut fenced) = (circle.node(), false);
+    let (node, mut fenced) = (participants.node(), false);
     for (table, round) in rounds {
         if round.equal.is_empty() || !node.postgres.has_foreign_keys(table).await? {
             continue;
         }
         // Others could refer to a deleted row until the round's own fence had passed.
         if !std::mem::replace(&mut fenced, true) {
-            circle
+            participants
                 .fence()
                 .await
                 .map_err(|failure| anyhow!("{failure}"))?;
@@ -50,7 +50,7 @@ pub(super) async fn find(
     Ok(())
 }
 
-async fn record(node: &Node, orphans: &Orphans) -> anyhow::Result<()> {
+async fn record(node: &AgentState, orphans: &Orphans) -> anyhow::Result<()> {
     let new = node.postgres.record_orphans(orphans).await?;
     if !new.is_empty() {
         let keys: Vec<String> = new
@@ -74,7 +74,7 @@ async fn record(node: &Node, orphans: &Orphans) -> anyhow::Result<()> {
 }
 
 /// Closes the incidents of rows that are no orphans any more.
-pub(super) async fn close_corrected(node: &Arc<Node>) -> anyhow::Result<()> {
+pub(super) async fn close_corrected(node: &Arc<AgentState>) -> anyhow::Result<()> {
     let open = node
         .postgres
         .open_incidents(None, Some("orphan"), RECHECKED_MAX)
@@ -84,19 +84,19 @@ pub(super) async fn close_corrected(node: &Arc<Node>) -> anyhow::Result<()> {
         return Ok(());
     }
     // An incident can arrive before the changes that have caused it.
-    let (circle, _) = Circle::gather(node);
-    circle
+    let (participants, _) = Participants::gather(node);
+    participants
         .fence()
         .await
         .map_err(|failure| anyhow!("{failure}"))?;
-    if !circle.silent().is_empty() || !node.rows.view().checked {
+    if !participants.silent().is_empty() || !node.rows.view().checked {
         return Ok(());
     }
     let corrected = corrected(node, candidates).await?;
     if i64::try_from(open.len()) == Ok(RECHECKED_MAX) {
         // Those beyond the limit of a query are not recorded yet.
         let tables: BTreeSet<String> = corrected.iter().map(|one| one.table.clone()).collect();
-        orphans::look(&circle, &Vec::from_iter(tables), false).await;
+        orphans::look(&participants, &Vec::from_iter(tables), false).await;
     }
     let ids: Vec<i64> = corrected.iter().map(|one| one.id).collect();
     node.postgres
@@ -105,7 +105,7 @@ pub(super) async fn close_corrected(node: &Arc<Node>) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn corrected(node: &Node, mut open: Vec<Incident>) -> anyhow::Result<Vec<Incident>> {
+async fn corrected(node: &AgentState, mut open: Vec<Incident>) -> anyhow::Result<Vec<Incident>> {
     let mut by_table: BTreeMap<String, Vec<Key>> = BTreeMap::new();
     for one in &open {
         by_table

@@ -2,20 +2,20 @@
 //! updated it later. Rows are matched by their keys, so both stay.
 
 use crate::daemon::local::providers::provider;
-use crate::daemon::rows::participants::Circle;
-use crate::postgres::Named;
+use crate::daemon::rows::participants::Participants;
+use crate::postgres::QueuedRow;
 use pgaa_core::rows::CheckedTable;
 use pgaa_core::verify::Key;
 use std::collections::BTreeMap;
 
 /// Records those among the rows that a round has checked.
 pub(super) async fn find(
-    circle: &Circle<'_>,
-    checked: &[Named],
+    participants: &Participants<'_>,
+    checked: &[QueuedRow],
     rounds: &BTreeMap<String, CheckedTable>,
 ) -> anyhow::Result<()> {
-    let node = circle.node();
-    let mut deleted: BTreeMap<(String, Key), &Named> = BTreeMap::new();
+    let node = participants.node();
+    let mut deleted: BTreeMap<(String, Key), &QueuedRow> = BTreeMap::new();
     for row in checked {
         let (Some(here), Some(round)) = (&row.moved_to, rounds.get(&row.table)) else {
             continue;
@@ -33,8 +33,12 @@ pub(super) async fn find(
     if deleted.is_empty() || !super::lacking(node).is_empty() {
         return Ok(());
     }
-    let rows: Vec<&Named> = deleted.values().copied().collect();
-    for peer in circle.nodes().into_iter().filter(|peer| *peer != node.id()) {
+    let rows: Vec<&QueuedRow> = deleted.values().copied().collect();
+    for peer in participants
+        .nodes()
+        .into_iter()
+        .filter(|peer| *peer != node.id())
+    {
         for (table, key, there, at_us) in provider(node, peer)?.moves(&rows).await? {
             if let Some(row) = deleted.get(&(table, key))
                 && let Some(here) = row.moved_to.as_ref().filter(|here| **here != there)

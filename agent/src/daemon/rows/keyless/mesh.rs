@@ -1,6 +1,6 @@
 //! A table without a key on all members, through their agents.
 
-use crate::daemon::rows::participants::Circle;
+use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::pressure;
 use crate::peer::{CheckAnswer, CheckAsk, KeylessAnswer, KeylessAsk};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair, KeylessTable};
@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 const ORDER_BYTES: usize = 2 << 20;
 
 pub struct MemberTable<'a> {
-    circle: &'a Circle<'a>,
+    participants: &'a Participants<'a>,
     name: &'a str,
     /// Without rests.
     eager: bool,
@@ -21,9 +21,9 @@ pub struct MemberTable<'a> {
 }
 
 impl<'a> MemberTable<'a> {
-    pub fn new(circle: &'a Circle<'a>, name: &'a str, eager: bool) -> MemberTable<'a> {
+    pub fn new(participants: &'a Participants<'a>, name: &'a str, eager: bool) -> MemberTable<'a> {
         MemberTable {
-            circle,
+            participants,
             name,
             eager,
             shape: OnceLock::new(),
@@ -32,7 +32,7 @@ impl<'a> MemberTable<'a> {
 
     /// What decides a repair.
     pub fn reason(&self) -> Reason {
-        self.circle
+        self.participants
             .chosen()
             .map_or(Reason::Majority, |_| Reason::Chosen)
     }
@@ -42,20 +42,20 @@ impl<'a> MemberTable<'a> {
         node: usize,
         ask: KeylessAsk,
     ) -> Result<KeylessAnswer, ComparisonFailure> {
-        let of = self.circle.nodes().get(node).copied();
+        let of = self.participants.nodes().get(node).copied();
         let of = of.ok_or_else(|| ComparisonFailure("a node is no member".to_owned()))?;
         let CheckAnswer::Keyless(answer) = self
-            .circle
+            .participants
             .check(of, self.name, CheckAsk::Keyless(ask))
             .await?
         else {
-            return Err(self.circle.unfit(of));
+            return Err(self.participants.unfit(of));
         };
         Ok(answer)
     }
 
     async fn read(&self, node: usize, ask: KeylessAsk) -> Result<KeylessAnswer, ComparisonFailure> {
-        let clocks = &self.circle.node().clocks;
+        let clocks = &self.participants.node().clocks;
         let began = clocks.mono();
         let answer = self.ask(node, ask).await?;
         if *self.shape.get_or_init(|| answer.shape) != answer.shape {
@@ -77,7 +77,7 @@ impl<'a> MemberTable<'a> {
 
 impl KeylessTable for MemberTable<'_> {
     fn nodes(&self) -> usize {
-        self.circle.nodes().len()
+        self.participants.nodes().len()
     }
 
     async fn buckets(
@@ -134,7 +134,7 @@ impl KeylessTable for MemberTable<'_> {
     }
 
     async fn fence(&self) -> Result<(), ComparisonFailure> {
-        self.circle.fence().await
+        self.participants.fence().await
     }
 }
 

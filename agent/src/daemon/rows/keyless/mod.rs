@@ -7,8 +7,8 @@ mod unverified;
 pub use report::verify;
 pub use unverified::{announce, findings, queue};
 
-use super::participants::Circle;
-use crate::daemon::state::agent::Node;
+use super::participants::Participants;
+use crate::daemon::state::agent::AgentState;
 use crate::peer::{KeylessAnswer, KeylessAsk};
 use anyhow::anyhow;
 use pgaa_core::life::Stage;
@@ -22,7 +22,11 @@ const PERIOD: Duration = Duration::from_secs(1);
 const FAILING_MAX: Duration = Duration::from_secs(30);
 
 /// This node's part of another's comparison or repair.
-pub async fn answer(node: &Node, table: &str, ask: KeylessAsk) -> anyhow::Result<KeylessAnswer> {
+pub async fn answer(
+    node: &AgentState,
+    table: &str,
+    ask: KeylessAsk,
+) -> anyhow::Result<KeylessAnswer> {
     let sql = &node.postgres;
     let mut answer = KeylessAnswer::default();
     match ask {
@@ -52,7 +56,7 @@ pub async fn answer(node: &Node, table: &str, ask: KeylessAsk) -> anyhow::Result
 }
 
 /// For as long as the agent runs. A long comparison delays no change.
-pub async fn run(node: Arc<Node>) {
+pub async fn run(node: Arc<AgentState>) {
     let schedule = unverified::Schedule::default();
     tokio::join!(
         repeat(&node, "changes that found no row", || settle_unapplied(
@@ -64,14 +68,14 @@ pub async fn run(node: Arc<Node>) {
 }
 
 async fn repeat<F: Future<Output = anyhow::Result<()>>>(
-    node: &Node,
+    node: &AgentState,
     subject: &str,
     work: impl Fn() -> F,
 ) {
     let mut succeeded = node.clocks.mono();
     loop {
         node.clocks.pulse(PERIOD).await;
-        let ready = *node.server.migrated() && node.knowledge.life().stage == Stage::Ready;
+        let ready = *node.server.migrated() && node.cluster.life().stage == Stage::Ready;
         let done = if ready { work().await } else { Ok(()) };
         let now = node.clocks.mono();
         node.rows.update_view(|view| match done {
@@ -91,14 +95,15 @@ async fn repeat<F: Future<Output = anyhow::Result<()>>>(
 }
 
 /// Behind a fence of all members, every row has arrived that an earlier change can have meant.
-async fn settle_unapplied(node: &Arc<Node>) -> anyhow::Result<()> {
+async fn settle_unapplied(node: &Arc<AgentState>) -> anyhow::Result<()> {
     let Some(newest) = node.postgres.newest_unapplied().await? else {
         return Ok(());
     };
-    let (circle, _) = Circle::gather(node);
-    let fenced = circle.fence().await;
-    let complete =
-        fenced.is_ok() && circle.nodes().contains(&node.id()) && circle.silent().is_empty();
+    let (participants, _) = Participants::gather(node);
+    let fenced = participants.fence().await;
+    let complete = fenced.is_ok()
+        && participants.nodes().contains(&node.id())
+        && participants.silent().is_empty();
     let began = node.clocks.mono();
     node.postgres
         .settle_unapplied(complete.then_some(newest))

@@ -1,7 +1,7 @@
 //! `verify` of a table without a key.
 
 use super::mesh::MemberTable;
-use crate::daemon::rows::participants::Circle;
+use crate::daemon::rows::participants::Participants;
 use pgaa_core::keyless::{CountedRows, compare, contents, repair, right_count};
 use pgaa_core::rows::RowValues;
 use pgaa_core::verify::{
@@ -14,12 +14,12 @@ const SHOWN_MAX: usize = 40;
 
 /// Compares the table, and repairs it for as long as that makes progress.
 pub async fn verify(
-    circle: &Circle<'_>,
+    participants: &Participants<'_>,
     name: &str,
     eager: bool,
     mode: RepairMode,
 ) -> Result<TableReport, ComparisonFailure> {
-    let table = MemberTable::new(circle, name, eager);
+    let table = MemberTable::new(participants, name, eager);
     let mut counted = compare(&table).await?;
     let listed: BTreeMap<_, _> = counted
         .different
@@ -30,7 +30,7 @@ pub async fn verify(
     let mut report = describe(name, &counted, &listed, &contents(&table, &listed).await?);
     let mut repaired = 0;
     while mode == RepairMode::On && !counted.different.is_empty() {
-        repair(&table, &counted.different, circle.chosen()).await?;
+        repair(&table, &counted.different, participants.chosen()).await?;
         let before = std::mem::replace(&mut counted, compare(&table).await?);
         let progress = before
             .different
@@ -46,7 +46,7 @@ pub async fn verify(
         row.repaired = !counted.different.contains_key(hash);
         repaired = repaired.saturating_sub(row.repaired.into());
         row.ruling =
-            (mode != RepairMode::Off).then(|| match right_count(counts, circle.chosen()) {
+            (mode != RepairMode::Off).then(|| match right_count(counts, participants.chosen()) {
                 Some(count) => format!("{count} of this row: {}", table.reason()),
                 None => "no majority: choose a node with --from".to_owned(),
             });

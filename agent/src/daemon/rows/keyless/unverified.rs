@@ -1,9 +1,9 @@
 //! Compares the tables of `pgaa.unverified_table` until they are equal, and reports those that differ. Repairs none.
 
 use super::mesh::MemberTable;
-use crate::daemon::rows::participants::Circle;
+use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::verify;
-use crate::daemon::state::agent::Node;
+use crate::daemon::state::agent::AgentState;
 use crate::peer::KeylessAsk;
 use crate::postgres::UnverifiedTable;
 use anyhow::{anyhow, ensure};
@@ -46,7 +46,7 @@ impl LastComparison {
 
 impl Schedule {
     /// Fails if the last comparison of any table has.
-    pub async fn compare_due(&self, node: &Arc<Node>) -> anyhow::Result<()> {
+    pub async fn compare_due(&self, node: &Arc<AgentState>) -> anyhow::Result<()> {
         let (mut last, tables) = (self.0.lock().await, publish(node).await?);
         last.retain(|name, _| tables.iter().any(|table| table.name == *name));
         for table in tables {
@@ -78,15 +78,15 @@ impl Schedule {
     }
 }
 
-async fn check(node: &Arc<Node>, table: &UnverifiedTable) -> anyhow::Result<()> {
-    let (circle, left_out) = Circle::gather(node);
+async fn check(node: &Arc<AgentState>, table: &UnverifiedTable) -> anyhow::Result<()> {
+    let (participants, left_out) = Participants::gather(node);
     ensure!(
-        circle.silent().is_empty() && circle.nodes().contains(&node.id()),
+        participants.silent().is_empty() && participants.nodes().contains(&node.id()),
         "{}",
         left_out.join("; ")
     );
     let compared = if node.postgres.is_keyless(&table.name).await? {
-        let counted = compare(&MemberTable::new(&circle, &table.name, false)).await;
+        let counted = compare(&MemberTable::new(&participants, &table.name, false)).await;
         counted.map(|found| {
             (
                 !found.different.is_empty(),
@@ -94,7 +94,7 @@ async fn check(node: &Arc<Node>, table: &UnverifiedTable) -> anyhow::Result<()> 
             )
         })
     } else if table.needs_choice {
-        let verdict = verify::only_compare(&circle, &table.name).await;
+        let verdict = verify::only_compare(&participants, &table.name).await;
         verdict.map(|found| {
             (
                 !found.different.is_empty(),
@@ -111,7 +111,7 @@ async fn check(node: &Arc<Node>, table: &UnverifiedTable) -> anyhow::Result<()> 
     };
     let (differs, open) = compared.map_err(|failure| anyhow!("{failure}"))?;
     if differs {
-        return announce(&circle, &table.name, true)
+        return announce(&participants, &table.name, true)
             .await
             .map_err(|failure| anyhow!("{failure}"));
     }
@@ -121,25 +121,25 @@ async fn check(node: &Arc<Node>, table: &UnverifiedTable) -> anyhow::Result<()> 
 
 /// Tells all members that a table differs, or that those which believe so should compare it again.
 pub async fn announce(
-    circle: &Circle<'_>,
+    participants: &Participants<'_>,
     name: &str,
     differs: bool,
 ) -> Result<(), ComparisonFailure> {
-    let table = MemberTable::new(circle, name, true);
-    for node in 0..circle.nodes().len() {
+    let table = MemberTable::new(participants, name, true);
+    for node in 0..participants.nodes().len() {
         table.ask(node, KeylessAsk::Differs(differs)).await?;
     }
     Ok(())
 }
 
 /// Adds a table to the list.
-pub async fn queue(node: &Node, table: &str) -> anyhow::Result<()> {
+pub async fn queue(node: &AgentState, table: &str) -> anyhow::Result<()> {
     node.postgres.mark_unverified(table, false).await?;
     publish(node).await.map(drop)
 }
 
 /// Reads the list, and shows it in `status`.
-pub async fn publish(node: &Node) -> anyhow::Result<Vec<UnverifiedTable>> {
+pub async fn publish(node: &AgentState) -> anyhow::Result<Vec<UnverifiedTable>> {
     let tables = node.postgres.unverified_tables().await?;
     let names = |differs| -> BTreeSet<String> {
         tables
@@ -155,13 +155,13 @@ pub async fn publish(node: &Node) -> anyhow::Result<Vec<UnverifiedTable>> {
         changed
     });
     if changed {
-        node.knowledge.changed.notify_one();
+        node.cluster.changed.notify_one();
     }
     Ok(tables)
 }
 
 /// Tables that differ, and work that fails.
-pub fn findings(node: &Node) -> Vec<Finding> {
+pub fn findings(node: &AgentState) -> Vec<Finding> {
     let view = node.rows.view();
     let diverged = view.diverged.iter().map(|table| Finding {
         severity: Health::Degraded,

@@ -4,7 +4,7 @@
 //! TLS is always `verify-full`: the certificate must be signed by one of `sslrootcert` and name the
 //! host. The files are read anew for each connection, as libpq does.
 
-use super::{WireError, Words};
+use super::{ConnectionOptions, WireError};
 use nix::sys::socket::{setsockopt, sockopt};
 use rustls::crypto::ring as ring_provider;
 use rustls::{ClientConfig, RootCertStore};
@@ -26,13 +26,13 @@ pub(super) trait Link: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Link for T {}
 
-fn word<'a>(words: &'a Words, name: &'static str) -> Result<&'a str, WireError> {
+fn word<'a>(words: &'a ConnectionOptions, name: &'static str) -> Result<&'a str, WireError> {
     let found = words.get(name).map(String::as_str);
     found.ok_or(WireError::Unfit(name))
 }
 
 /// Which server that is, for people.
-pub(super) fn place(words: &Words) -> String {
+pub(super) fn place(words: &ConnectionOptions) -> String {
     let word = |name: &str| words.get(name).map(String::as_str);
     let host = word("hostaddr").or(word("host")).unwrap_or_default();
     match (host.starts_with('/'), word("port").unwrap_or_default()) {
@@ -43,7 +43,10 @@ pub(super) fn place(words: &Words) -> String {
 }
 
 /// Opens it.
-pub(super) async fn open(words: &Words, place: &str) -> Result<Box<dyn Link>, WireError> {
+pub(super) async fn open(
+    words: &ConnectionOptions,
+    place: &str,
+) -> Result<Box<dyn Link>, WireError> {
     let (host, port) = (word(words, "host")?, word(words, "port")?);
     let unreachable = |source| WireError::Unreachable {
         place: place.to_owned(),
@@ -78,13 +81,16 @@ pub(super) async fn open(words: &Words, place: &str) -> Result<Box<dyn Link>, Wi
     Ok(Box::new(stream.await.map_err(unreachable)?))
 }
 
-fn number<T: std::str::FromStr>(words: &Words, name: &'static str) -> Result<T, WireError> {
+fn number<T: std::str::FromStr>(
+    words: &ConnectionOptions,
+    name: &'static str,
+) -> Result<T, WireError> {
     let parsed = word(words, name)?.parse();
     parsed.map_err(|_| WireError::Unfit(name))
 }
 
 /// Small messages leave at once, and a server that vanished is noticed.
-fn tend(tcp: &TcpStream, words: &Words) -> io::Result<()> {
+fn tend(tcp: &TcpStream, words: &ConnectionOptions) -> io::Result<()> {
     let number = |name: &str| words.get(name).and_then(|value| value.parse::<u32>().ok());
     tcp.set_nodelay(true)?;
     setsockopt(tcp, sockopt::KeepAlive, &true)?;
@@ -104,7 +110,7 @@ fn tend(tcp: &TcpStream, words: &Words) -> io::Result<()> {
 }
 
 /// Whom to believe, and what to show.
-fn security(words: &Words) -> io::Result<ClientConfig> {
+fn security(words: &ConnectionOptions) -> io::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(words, "sslrootcert")? {
         roots.add(certificate).map_err(io::Error::other)?;
@@ -122,13 +128,13 @@ fn security(words: &Words) -> io::Result<ClientConfig> {
     config.map_err(io::Error::other)
 }
 
-fn file(words: &Words, name: &str) -> io::Result<Vec<u8>> {
+fn file(words: &ConnectionOptions, name: &str) -> io::Result<Vec<u8>> {
     let path = words.get(name).map(Path::new).unwrap_or(Path::new(""));
     let text = std::fs::read(path);
     text.map_err(|error| io::Error::other(format!("{name} {}: {error}", path.display())))
 }
 
-fn certificates(words: &Words, name: &str) -> io::Result<Vec<CertificateDer<'static>>> {
+fn certificates(words: &ConnectionOptions, name: &str) -> io::Result<Vec<CertificateDer<'static>>> {
     let blocks = pem::parse_many(file(words, name)?).map_err(io::Error::other)?;
     let blocks = blocks.into_iter();
     Ok(blocks

@@ -91,13 +91,13 @@ pub(in crate::postgres) struct Wire {
 }
 
 /// What a connection string says.
-pub(in crate::postgres) type Words = BTreeMap<String, String>;
+pub(in crate::postgres) type ConnectionOptions = BTreeMap<String, String>;
 
 impl Wire {
     /// Connects as libpq would by this connection string, and with these words of the protocol's
     /// first message besides.
     pub(in crate::postgres) async fn connect(
-        words: &Words,
+        words: &ConnectionOptions,
         more: &[(&str, &str)],
     ) -> Result<Wire, WireError> {
         let place = link::place(words);
@@ -117,7 +117,11 @@ impl Wire {
         opened.unwrap_or(Err(WireError::TimedOut { place, within }))
     }
 
-    async fn log_in(&mut self, words: &Words, more: &[(&str, &str)]) -> Result<(), WireError> {
+    async fn log_in(
+        &mut self,
+        words: &ConnectionOptions,
+        more: &[(&str, &str)],
+    ) -> Result<(), WireError> {
         let mut said = Vec::new();
         for (theirs, ours) in [("user", "user"), ("database", "dbname")] {
             let value = words.get(ours).ok_or(WireError::Unfit(ours))?;

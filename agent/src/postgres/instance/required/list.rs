@@ -1,6 +1,6 @@
 //! How each setting is decided on.
 
-use super::{Item, Needed, Note, Rule, SettingInputs};
+use super::{Item, Note, RequiredSettings, Rule, SettingInputs};
 use crate::postgres::instance::conf::{Assigned, split_list};
 use crate::postgres::instance::layout::LayoutKind;
 use pgaa_core::backup::archiving::LETS_GO;
@@ -10,7 +10,7 @@ use std::path::Path;
 /// The list while it is made.
 pub struct List<'a> {
     inputs: SettingInputs<'a>,
-    needed: Needed,
+    needed: RequiredSettings,
 }
 
 impl<'a> List<'a> {
@@ -18,12 +18,12 @@ impl<'a> List<'a> {
     pub fn new(inputs: SettingInputs<'a>) -> List<'a> {
         List {
             inputs,
-            needed: Needed::default(),
+            needed: RequiredSettings::default(),
         }
     }
 
     /// With everything that is needed.
-    pub fn complete(mut self) -> Needed {
+    pub fn complete(mut self) -> RequiredSettings {
         self.replication();
         self.module();
         self.sizes();

@@ -57,7 +57,7 @@ pub struct Note {
 
 /// The whole list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Needed {
+pub struct RequiredSettings {
     /// What is needed.
     pub items: Vec<Item>,
     /// What is off.
@@ -66,7 +66,7 @@ pub struct Needed {
     pub module: Option<Preload>,
 }
 
-impl Needed {
+impl RequiredSettings {
     /// The item for a setting.
     #[must_use]
     pub fn item(&self, name: &str) -> Option<&Item> {
@@ -102,6 +102,6 @@ pub struct SettingInputs<'a> {
 
 /// Lists what is needed.
 #[must_use]
-pub fn needed(inputs: SettingInputs<'_>) -> Needed {
+pub fn needed(inputs: SettingInputs<'_>) -> RequiredSettings {
     list::List::new(inputs).complete()
 }

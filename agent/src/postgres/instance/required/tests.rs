@@ -32,15 +32,19 @@ fn settings(text: &str) -> Settings {
 }
 
 /// What is needed where the operator's file says `foreign`.
-fn with(foreign: &str) -> Needed {
+fn with(foreign: &str) -> RequiredSettings {
     with_plugins(foreign, Some("pgoutput, test_decoding"))
 }
 
-fn with_plugins(foreign: &str, output_plugins: Option<&str>) -> Needed {
+fn with_plugins(foreign: &str, output_plugins: Option<&str>) -> RequiredSettings {
     with_all(foreign, output_plugins, None)
 }
 
-fn with_all(foreign: &str, output_plugins: Option<&str>, backstop_bytes: Option<u64>) -> Needed {
+fn with_all(
+    foreign: &str,
+    output_plugins: Option<&str>,
+    backstop_bytes: Option<u64>,
+) -> RequiredSettings {
     let lines = super::super::conf::parse(foreign)
         .into_iter()
         .map(|(line, name, value)| {
@@ -77,11 +81,11 @@ fn with_all(foreign: &str, output_plugins: Option<&str>, backstop_bytes: Option<
     })
 }
 
-fn value<'a>(needed: &'a Needed, name: &str) -> Option<&'a str> {
+fn value<'a>(needed: &'a RequiredSettings, name: &str) -> Option<&'a str> {
     needed.item(name).and_then(|item| item.value.as_deref())
 }
 
-fn features(needed: &Needed) -> Vec<&'static str> {
+fn features(needed: &RequiredSettings) -> Vec<&'static str> {
     needed.notes.iter().map(|note| note.feature).collect()
 }
 
