@@ -144,7 +144,7 @@ deb:
 
 install-test: deb
 	for release in bookworm trixie; do for way in package image; do \
-	    .ci/install-test $$way $$release $(TARGET)/debian/pgaa-agent_*.deb; \
+	    .ci/install-test $$way $$release target/debian/pgaa-agent_*.deb; \
 	done; done
 	.ci/install-test cargo
 
