@@ -82,10 +82,10 @@ impl Machine {
         machine.write(&format!("{seed}/user-data"), user_data)?;
         let meta = format!("instance-id: i-{name}\nlocal-hostname: {name}\n");
         machine.write(&format!("{seed}/meta-data"), &meta)?;
-        // The test is the DHCP server: the address is there before the machine boots.
+        // The test is the DHCP server: the address is there before the machine boots. The image can't generate SSH keys.
         machine.write(
             "etc/cloud/cloud.cfg.d/90-test.cfg",
-            "datasource_list: [NoCloud]\nnetwork: {config: disabled}\n",
+            "datasource_list: [NoCloud]\nnetwork: {config: disabled}\nssh_keys: {}\n",
         )?;
         Ok(machine)
     }

@@ -121,9 +121,10 @@ fn grow(workload: Workload, rate: Rate) -> Result<()> {
     })
 }
 
+/// The rate is each node's, and five servers share one machine: at 50, four of them saturate two cores.
 #[test]
 fn a_mesh_grows_from_two_to_five_under_a_low_load() -> Result<()> {
-    grow(Workload::Own, Rate::PerSecond(50))
+    grow(Workload::Own, Rate::PerSecond(25))
 }
 
 /// At saturation a stream is behind for as long as it lasts, and a joiner never catches up; so
