@@ -2,7 +2,7 @@
 
 pub mod audit;
 pub mod block;
-pub(super) mod conf;
+pub mod conf;
 pub mod gate;
 pub mod hba;
 pub mod ident;

@@ -28,7 +28,7 @@ const VALUES_BYTES: usize = 2 * 1024 * 1024;
 const PART_CHARACTERS: usize = 16 * 1024 * 1024;
 
 /// Commit times of rows that a join has copied, and of rows whose time nobody knows: older than
-/// all others (see `sql/copy_stamp.sql`). Microseconds; 2000-01-02.
+/// all others (see `postgres/sql/copy_stamp.sql`). Microseconds; 2000-01-02.
 pub(in crate::postgres) const OLD_US: i64 = 946_771_200_000_000;
 
 /// Whose rows carry an origin's number, and whether a repair wrote them.

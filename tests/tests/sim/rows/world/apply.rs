@@ -91,7 +91,7 @@ impl World {
         Ok(())
     }
 
-    /// The agent at the end of a stream goes past the next change, as `daemon::conflicts::past` does: the
+    /// The agent at the end of a stream goes past the next change, as `daemon::conflicts::bypass` does: the
     /// change stops the stream, or stands in one transaction with one that does.
     pub fn go_past(&mut self, (from, to): (usize, usize)) {
         let next = self.arrived(from, to);
