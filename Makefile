@@ -1,4 +1,4 @@
-# `make test` and `make demo` work on a fresh Debian 12 with Rust: each says what it installs.
+# `make test` and `make demo` work on a fresh Debian 12 or 13 with Rust: each says what it installs.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
