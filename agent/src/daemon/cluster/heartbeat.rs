@@ -23,7 +23,7 @@ pub async fn beat(node: Arc<AgentState>) {
     loop {
         let life = node.cluster.life();
         let stage = life.stage;
-        // One that is set apart writes nothing any more.
+        // A quarantined node writes no heartbeats.
         let apart = life.quarantined.is_some();
         let looked = node.beat_floor().is_some();
         if stage == Stage::Single || stage == Stage::Left || apart || !looked {

@@ -54,7 +54,7 @@ impl JoinState {
         self.reinit_requested.swap(false, Ordering::Relaxed)
     }
 
-    /// What is in the way of the join.
+    /// What blocks the join.
     pub fn problems(&self) -> Ref<'_, Vec<JoinProblem>> {
         self.problems.borrow()
     }

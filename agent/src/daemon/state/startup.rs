@@ -42,7 +42,7 @@ pub(super) fn ensure_no_pending_restore(state_dir: &Path) -> anyhow::Result<()> 
     Err(Misconfigured(anyhow::anyhow!(text)).into())
 }
 
-/// The configured join token. A member needs it no more: it goes on without.
+/// The configured join token. A member starts without one.
 pub(super) fn join_token(
     settings: &Settings,
     tokens: &Tokens,
