@@ -14,7 +14,7 @@ pub use keeper::unkept;
 use crate::config::ClockSettings;
 use log::debug;
 use nix::time::{ClockId, clock_gettime};
-use pgaa_core::clock::jolt::Ticks;
+use pgaa_core::clock::jump::Ticks;
 use pgaa_core::clock::pair::Instants;
 use pgaa_core::clock::{ClockReading, SourceReport, judge};
 use pgaa_core::time::{Mono, Now, Wall};

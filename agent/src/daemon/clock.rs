@@ -1,14 +1,14 @@
 //! Keeps an eye on the clock: what its source says, how far the others' are from it, and whether
 //! it was set or stood still. What that means is the plan's to say.
 
-use super::state::agent::AgentState;
+use super::state::context::ClockContext;
 use crate::clock;
 use crate::events::EventKind;
 use log::{debug, warn};
 use parking_lot::Mutex;
 use pgaa_core::clock::ClockView;
 use pgaa_core::clock::distrust::{Distrust, Pair, TrustChange};
-use pgaa_core::clock::jolt::{ClockJump, Looks};
+use pgaa_core::clock::jump::{ClockJump, Looks};
 use pgaa_core::clock::verdict::Settling;
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::Inputs;
@@ -44,7 +44,7 @@ const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 /// What is known of the clock now.
 #[must_use]
-pub fn view(node: &AgentState) -> ClockView {
+pub fn view(node: &ClockContext) -> ClockView {
     ClockView {
         local: *node.skew.reading(),
         ..node.skew.pairs.read(node.clocks.instants())
@@ -52,7 +52,7 @@ pub fn view(node: &AgentState) -> ClockView {
 }
 
 /// Asks the own source.
-pub async fn watch_source(node: Arc<AgentState>) {
+pub async fn watch_source(node: Arc<ClockContext>) {
     let mut settling = Settling::default();
     let error_us_max = node.settings.policy.clock.error_us_max();
     loop {
@@ -66,7 +66,7 @@ pub async fn watch_source(node: Arc<AgentState>) {
 
 /// Measures the others, at a steady pace, and sooner while the plan waits for it. Nobody waits for
 /// another's answer, and nobody is asked twice at once.
-pub async fn measure(node: Arc<AgentState>) {
+pub async fn measure(node: Arc<ClockContext>) {
     let mut last = node.clocks.mono();
     let mut bursts = Bursts::default();
     loop {
@@ -132,7 +132,7 @@ impl Bursts {
 
 /// Measures one. When the plan waits for it the loop is woken: whom it still lacks is another's
 /// question.
-async fn burst(node: Arc<AgentState>, (other, address): (NodeId, SocketAddr), wanted: bool) {
+async fn burst(node: Arc<ClockContext>, (other, address): (NodeId, SocketAddr), wanted: bool) {
     for _ in 0..BURST {
         match node.peers.measure_clock(other, address).await {
             Ok(times) => node.skew.pairs.take(other, &times),
@@ -148,7 +148,7 @@ async fn burst(node: Arc<AgentState>, (other, address): (NodeId, SocketAddr), wa
 }
 
 /// Looks for steps and pauses.
-pub async fn watch_jumps(node: Arc<AgentState>) {
+pub async fn watch_jumps(node: Arc<ClockContext>) {
     let mut looks = Looks::default();
     loop {
         for jump in looks.note(node.clocks.ticks(), LOOK_PERIOD) {
@@ -158,7 +158,7 @@ pub async fn watch_jumps(node: Arc<AgentState>) {
     }
 }
 
-fn note(node: &AgentState, jump: ClockJump) {
+fn note(node: &ClockContext, jump: ClockJump) {
     let (kind, text) = match jump {
         ClockJump::Stepped(us) => {
             let way = if us < 0 { "back" } else { "forward" };
@@ -193,7 +193,7 @@ fn note(node: &AgentState, jump: ClockJump) {
 }
 
 /// Notes which clocks are too far apart, durably, and tells of it once.
-pub fn note_distrust(node: &AgentState, distrust: &mut Distrust, inputs: &Inputs<'_>) {
+pub fn note_distrust(node: &ClockContext, distrust: &mut Distrust, inputs: &Inputs<'_>) {
     let seen = pgaa_core::plan::clock::pairs(inputs);
     let changes = distrust.note(&seen, node.clocks.wall());
     if changes.is_empty() {

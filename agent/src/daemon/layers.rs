@@ -1,29 +1,22 @@
-//! Holds the structure of `daemon/`: which folder may import which, and which shared state each may use.
+//! Holds the structure of `daemon/`: which folder may import which.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The subjects of the shared state. The other fields of `AgentState` are for every task.
-const SUBJECTS: &str =
-    "trust formation member_votes server skew conflicts join schema rows failover backups";
-
-/// From the top: a layer imports only those below it, and uses only these subjects.
-const LAYERS: [(&str, &str); 12] = [
-    ("api", "trust formation server"),
-    (
-        "reconcile",
-        "trust formation server skew conflicts join rows failover backups",
-    ),
-    ("join", "server join schema"),
-    ("conflicts", "server skew conflicts rows"),
-    ("schema", "server conflicts schema"),
-    ("rows", "server conflicts schema rows"),
-    ("backup", "server backups"),
-    ("failover", "failover"),
-    ("cluster", "trust formation member_votes server"),
-    ("clock", "skew"),
-    ("local", "server"),
-    ("state", SUBJECTS),
+/// From the top: a layer imports only those below it.
+const LAYERS: [&str; 12] = [
+    "api",
+    "reconcile",
+    "join",
+    "conflicts",
+    "schema",
+    "rows",
+    "backup",
+    "failover",
+    "cluster",
+    "clock",
+    "local",
+    "state",
 ];
 
 fn root() -> PathBuf {
@@ -68,7 +61,7 @@ fn every_folder_is_a_layer() {
     for entry in fs::read_dir(root()).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
-        let is_layer = LAYERS.iter().any(|(layer, _)| *layer == name);
+        let is_layer = LAYERS.contains(&name);
         assert!(
             is_layer || ["mod", "layers"].contains(&name),
             "add {name} to LAYERS"
@@ -78,12 +71,12 @@ fn every_folder_is_a_layer() {
 
 #[test]
 fn a_layer_imports_only_those_below_it() {
-    for (index, (layer, _)) in LAYERS.iter().enumerate() {
+    for (index, layer) in LAYERS.iter().enumerate() {
         for (path, code) in sources(layer) {
             let depth = path.components().count() - usize::from(path.ends_with("mod.rs"));
             let relative = "super::".repeat(depth);
             for imported in after(&code, "crate::daemon::").chain(after(&code, &relative)) {
-                let is_below = LAYERS[index..].iter().any(|(below, _)| *below == imported);
+                let is_below = LAYERS[index..].contains(&imported);
                 assert!(
                     is_below,
                     "{} imports {imported:?}: name one lower layer in each path",
@@ -91,20 +84,5 @@ fn a_layer_imports_only_those_below_it() {
                 );
             }
         }
-    }
-}
-
-#[test]
-fn a_layer_uses_only_its_share_of_the_state() {
-    for (layer, allowed) in &LAYERS[..LAYERS.len() - 1] {
-        let sources = sources(layer);
-        let is_used = |subject: &&str| {
-            let accesses = ["node", "node()", "self.0"].map(|state| format!("{state}.{subject}."));
-            sources
-                .iter()
-                .any(|(_, code)| accesses.iter().any(|access| code.contains(access)))
-        };
-        let used: Vec<&str> = SUBJECTS.split(' ').filter(is_used).collect();
-        assert_eq!(used.join(" "), *allowed, "the state that {layer} uses");
     }
 }

@@ -24,14 +24,16 @@ use crate::events::EventKind;
 use crate::telemetry::{Systemd, http, probes};
 use crate::{control, peer};
 use anyhow::{Context, bail};
-use cluster::{certificates, clones, exchange, founding, gossip, keys, membership, rotation};
+use cluster::{
+    address, certificates, clones, exchange, founding, gossip, keys, membership, roster, rotation,
+};
 use failover::{durability, pings};
 use log::{info, warn};
 use pgaa_core::ids::NodeId;
 use reconcile::main_loop::Reconciler;
 use reconcile::upgrade;
 use rows::{check, incidents, keyless};
-use state::agent::AgentState;
+use state::context::DaemonContext;
 pub use state::misconfigured::Misconfigured;
 use std::future::Future;
 use std::pin::Pin;
@@ -49,7 +51,7 @@ const HINTS_MAX: usize = 1024;
 pub async fn run(settings: Settings, systemd: Systemd) -> anyhow::Result<()> {
     let clocks = Clocks::start();
     upgrade::refuse_downgrade(&settings).await?;
-    let node = Arc::new(AgentState::open(settings, clocks)?);
+    let node = Arc::new(DaemonContext::open(settings, clocks)?);
     let start = format!(
         "agent {} of node {} ({}) started, generation {}",
         env!("CARGO_PKG_VERSION"),
@@ -101,7 +103,7 @@ type Tasks = JoinSet<(&'static str, anyhow::Result<()>)>;
 
 /// Starts every task.
 async fn spawn(
-    node: &Arc<AgentState>,
+    node: &Arc<DaemonContext>,
     systemd: &Systemd,
     stopped: &watch::Receiver<bool>,
 ) -> anyhow::Result<Tasks> {
@@ -130,7 +132,10 @@ async fn spawn(
             .await
             .with_context(|| format!("the health port {address} can't be bound"))?;
         let status = node.watch_status();
-        let (clocks, balancers) = (node.clocks, Arc::clone(&node.failover.balancers));
+        let (clocks, balancers) = (
+            node.clocks,
+            Arc::clone(&node.for_failover.failover.balancers),
+        );
         let served = http::run(listener, status, clocks, balancers, network.http_status);
         tasks.spawn(async move { ("http", served.await) });
     }
@@ -139,81 +144,99 @@ async fn spawn(
             .await
             .with_context(|| format!("network.probes: {address} can't be bound"))?;
         let status = node.watch_status();
-        let (clocks, balancers) = (node.clocks, Arc::clone(&node.failover.balancers));
+        let (clocks, balancers) = (
+            node.clocks,
+            Arc::clone(&node.for_failover.failover.balancers),
+        );
         let served = probes::run(listener, status, clocks, balancers);
         tasks.spawn(async move { ("probes", served.await) });
     }
     let reconciler = Reconciler::new(Arc::clone(node), systemd.clone());
     endless(&mut tasks, "loop", reconciler.run());
-    endless(&mut tasks, "clock", clock::watch_source(Arc::clone(node)));
-    endless(&mut tasks, "conflicts", conflicts::run(Arc::clone(node)));
-    endless(&mut tasks, "stuck", conflicts::settle(Arc::clone(node)));
-    endless(
-        &mut tasks,
-        "decisions",
-        conflicts::decide_all(Arc::clone(node)),
-    );
-    endless(&mut tasks, "jolts", clock::watch_jumps(Arc::clone(node)));
-    endless(
-        &mut tasks,
-        "roster",
-        cluster::roster::keep_roster(Arc::clone(node)),
-    );
-    endless(
-        &mut tasks,
-        "certificate",
-        certificates::reload_certificates(Arc::clone(node)),
-    );
-    endless(&mut tasks, "proof", backup::proof::run(Arc::clone(node)));
-    endless(&mut tasks, "answers", pings::ask_all(Arc::clone(node)));
-    endless(&mut tasks, "leases", join::lease::expire(Arc::clone(node)));
-    endless(&mut tasks, "vouch", clones::prove(Arc::clone(node)));
-    endless(&mut tasks, "durability", durability::run(Arc::clone(node)));
+    spawn_workers(&mut tasks, node);
     spawn_speakers(&mut tasks, node);
-    let addresses = Arc::clone(node);
-    endless(&mut tasks, "address", async move {
-        cluster::address::watch_address(addresses).await;
-        std::future::pending().await
-    });
     Ok(tasks)
 }
 
-/// What speaks in this node's name: not before a member has vouched for it.
-fn spawn_speakers(tasks: &mut Tasks, node: &Arc<AgentState>) {
-    let (hints, hinted) = mpsc::channel::<NodeId>(HINTS_MAX);
-    let mut speaker = |name, task: Pin<Box<dyn Future<Output = ()> + Send>>| {
-        endless(tasks, name, clones::while_vouched(Arc::clone(node), task));
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// A task that has only this share of the state.
+fn with<S, F>(share: &Arc<S>, run: impl FnOnce(Arc<S>) -> F) -> Task
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    Box::pin(run(Arc::clone(share)))
+}
+
+fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
+    let watch_address = |agent| async move {
+        address::watch_address(agent).await;
+        std::future::pending().await
     };
-    let shared = || Arc::clone(node);
-    speaker("exchange", Box::pin(exchange::run(shared(), hinted)));
-    speaker("gossip", Box::pin(gossip::run(shared(), hints)));
-    speaker("heartbeat", Box::pin(cluster::heartbeat::beat(shared())));
-    speaker("clocks", Box::pin(clock::measure(shared())));
-    speaker("trust", Box::pin(certificates::keep_trust(shared())));
-    speaker("keys", Box::pin(keys::run(shared())));
-    speaker("rotation", Box::pin(rotation::run(shared())));
-    speaker("membership", Box::pin(membership::finish(shared())));
-    speaker("join", Box::pin(join::run(shared())));
-    speaker("rows", Box::pin(check::run(shared())));
-    speaker("keyless", Box::pin(keyless::run(shared())));
-    speaker("relay", Box::pin(check::retain_changes(shared())));
-    speaker("incidents", Box::pin(incidents::run(shared())));
-    speaker("schema lease", Box::pin(schema::lease::run(shared())));
-    speaker("schema order", Box::pin(schema::order::run(shared())));
-    speaker("servers", Box::pin(schema::servers::run(shared())));
-    speaker("triggers", Box::pin(schema::triggers::run(shared())));
-    speaker("indexes", Box::pin(schema::indexes::run(shared())));
-    speaker("views", Box::pin(schema::views::run(shared())));
-    speaker(
-        "discarded",
-        Box::pin(schema::failed_statement::run(shared())),
-    );
-    speaker("schema locks", Box::pin(schema::locks::run(shared())));
-    speaker("sequences", Box::pin(schema::ranges::run(shared())));
-    speaker("owners", Box::pin(schema::owners::run(shared())));
-    speaker("generated", Box::pin(schema::generated::run(shared())));
-    speaker("backup", Box::pin(backup::run(shared())));
-    speaker("founding", Box::pin(founding::run(shared())));
+    for (name, task) in [
+        ("clock", with(&node.for_clock, clock::watch_source)),
+        ("jumps", with(&node.for_clock, clock::watch_jumps)),
+        ("conflicts", with(&node.for_conflicts, conflicts::run)),
+        ("stuck", with(&node.for_conflicts, conflicts::settle)),
+        (
+            "decisions",
+            with(&node.for_conflicts, conflicts::decide_all),
+        ),
+        ("roster", with(&node.agent, roster::keep_roster)),
+        (
+            "certificate",
+            with(&node.agent, certificates::reload_certificates),
+        ),
+        ("proof", with(&node.for_backup, backup::proof::run)),
+        ("answers", with(&node.for_failover, pings::ask_all)),
+        ("durability", with(&node.for_failover, durability::run)),
+        ("leases", with(&node.for_join, join::lease::expire)),
+        ("vouch", with(&node.for_cluster, clones::prove)),
+        ("address", with(&node.agent, watch_address)),
+    ] {
+        endless(tasks, name, task);
+    }
+}
+
+/// What speaks in this node's name: not before a member has vouched for it.
+fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
+    let (hints, hinted) = mpsc::channel::<NodeId>(HINTS_MAX);
+    let (agent, for_cluster) = (&node.agent, &node.for_cluster);
+    let (for_rows, for_schema) = (&node.for_rows, &node.for_schema);
+    for (name, task) in [
+        (
+            "exchange",
+            with(for_cluster, |it| exchange::run(it, hinted)),
+        ),
+        ("gossip", with(for_cluster, |it| gossip::run(it, hints))),
+        ("heartbeat", with(agent, cluster::heartbeat::beat)),
+        ("clocks", with(&node.for_clock, clock::measure)),
+        ("trust", with(for_cluster, certificates::keep_trust)),
+        ("keys", with(for_cluster, keys::run)),
+        ("rotation", with(for_cluster, rotation::run)),
+        ("membership", with(for_cluster, membership::finish)),
+        ("join", with(&node.for_join, join::run)),
+        ("rows", with(for_rows, check::run)),
+        ("keyless", with(for_rows, keyless::run)),
+        ("relay", with(for_rows, check::retain_changes)),
+        ("incidents", with(for_rows, incidents::run)),
+        ("schema lease", with(for_schema, schema::lease::run)),
+        ("schema order", with(for_schema, schema::order::run)),
+        ("servers", with(agent, schema::servers::run)),
+        ("triggers", with(agent, schema::triggers::run)),
+        ("indexes", with(for_schema, schema::indexes::run)),
+        ("views", with(for_schema, schema::views::run)),
+        ("discarded", with(for_schema, schema::failed_statement::run)),
+        ("schema locks", with(for_schema, schema::locks::run)),
+        ("sequences", with(agent, schema::ranges::run)),
+        ("owners", with(agent, schema::owners::run)),
+        ("generated", with(agent, schema::generated::run)),
+        ("backup", with(&node.for_backup, backup::run)),
+        ("founding", with(for_cluster, founding::run)),
+    ] {
+        let vouched = clones::while_vouched(Arc::clone(for_cluster), task);
+        endless(tasks, name, vouched);
+    }
 }
 
 async fn stop_rings(mut stopped: watch::Receiver<bool>) {

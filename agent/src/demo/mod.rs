@@ -38,9 +38,7 @@ use std::process::Command;
 use std::time::Duration;
 use watch::{DemoGoal, LastReport, table_is_replicated, until};
 
-/// How many nodes a demo starts with when nobody says.
-pub const NODES_DEFAULT: u16 = 3;
-/// How many it can start with.
+/// How many nodes a demo can start with.
 pub const NODES: RangeInclusive<u16> = 1..=9;
 /// How long a table may take into the replication set, on all nodes.
 const TABLE_MAX: Duration = Duration::from_secs(60);

@@ -68,14 +68,6 @@ impl Resolver {
         }
     }
 
-    /// Do all seeds stand in the configuration as addresses? Then they never change.
-    #[must_use]
-    pub fn is_static(&self) -> bool {
-        self.seeds
-            .iter()
-            .all(|seed| matches!(seed, Seed::Address(_)))
-    }
-
     /// The addresses now, without repetition, and what went wrong on the way.
     pub async fn resolve(&mut self) -> (Vec<SocketAddr>, Vec<ResolveError>) {
         let mut addresses = BTreeSet::new();

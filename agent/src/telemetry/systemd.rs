@@ -5,7 +5,6 @@ use parking_lot::Mutex;
 use sd_notify::NotifyState;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 /// The line to systemd; every copy is the same line.
 #[derive(Debug, Clone, Default)]
@@ -44,12 +43,6 @@ impl Systemd {
         notify(&[NotifyState::Watchdog]);
     }
 
-    /// How often systemd wants to hear from the loop; `None` when it doesn't watch.
-    #[must_use]
-    pub fn watchdog_period(&self) -> Option<Duration> {
-        sd_notify::watchdog_enabled()
-    }
-
     /// STATUS=, when it differs from the last.
     pub fn status(&self, text: &str) {
         let mut last = self.told.status.lock();
@@ -57,19 +50,6 @@ impl Systemd {
             text.clone_into(&mut last);
             notify(&[NotifyState::Status(&crate::cli::render::clean(text))]);
         }
-    }
-
-    /// RELOADING=1, until `ready` is said anew by [`Systemd::reloaded`].
-    pub fn reloading(&self) {
-        match NotifyState::monotonic_usec_now() {
-            Ok(at) => notify(&[NotifyState::Reloading, at]),
-            Err(error) => debug!("systemd can't be notified of the reload: {error}"),
-        }
-    }
-
-    /// READY=1 after a reload.
-    pub fn reloaded(&self) {
-        notify(&[NotifyState::Ready]);
     }
 
     /// STOPPING=1.

@@ -8,7 +8,7 @@
 pub mod consensus;
 pub mod distrust;
 pub mod interval;
-pub mod jolt;
+pub mod jump;
 pub mod pair;
 pub mod verdict;
 

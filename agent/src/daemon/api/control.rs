@@ -8,6 +8,7 @@ use crate::daemon::local::server_conf;
 use crate::daemon::rows::{incidents, verify};
 use crate::daemon::schema::{self, failed_statement, history};
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::DaemonContext;
 use crate::daemon::{backup, join};
 use crate::events::{EventKind, Events};
 use crate::postgres::{self, Flush, Gate, Restart, SequenceFix};
@@ -40,7 +41,7 @@ const TTL_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(60)..=Duration::from_secs(365 * 24 * 3600);
 
 /// The acts of one agent.
-pub struct ControlService(pub Arc<AgentState>);
+pub struct ControlService(pub Arc<DaemonContext>);
 
 #[tonic::async_trait]
 impl ControlHost for ControlService {
@@ -60,11 +61,11 @@ impl ControlHost for ControlService {
     }
 
     fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<News>> {
-        verify::start(&self.0, wish)
+        verify::start(&self.0.for_rows, wish)
     }
 
     async fn conflicts(&self, query: Query) -> anyhow::Result<ConflictReport> {
-        conflicts::report(&self.0, query).await
+        conflicts::report(&self.0.for_conflicts, query).await
     }
 }
 
@@ -97,7 +98,7 @@ fn speaks(act: &Act) -> bool {
     }
 }
 
-async fn perform(node: &Arc<AgentState>, act: Act) -> anyhow::Result<ActOutcome> {
+async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutcome> {
     if node.cluster.life().copied && speaks(&act) {
         bail!("this machine is a copy of a member and can't speak for it: pgaa-agent status");
     }
@@ -114,7 +115,9 @@ async fn perform(node: &Arc<AgentState>, act: Act) -> anyhow::Result<ActOutcome>
         } => sequences(node, &names, dry_run).await,
         Act::SchemaLog { limit } => history::log(node, limit).await,
         Act::SchemaCheck => history::check(node).await,
-        Act::SchemaAllowWithout { node: wanted } => schema::allow_without(node, &wanted),
+        Act::SchemaAllowWithout { node: wanted } => {
+            schema::allow_without(&node.for_schema, &wanted)
+        }
         Act::Leave { force } => leave(node, force).await,
         Act::Forget {
             node: wanted,
@@ -127,41 +130,41 @@ async fn perform(node: &Arc<AgentState>, act: Act) -> anyhow::Result<ActOutcome>
                 .context("this node is in no cluster")?;
             let target = membership::find(&roster, &wanted)?;
             let how = Removal { force, compromised };
-            let removed = membership::remove(node, target, how).await;
+            let removed = membership::remove(&node.for_cluster, target, how).await;
             removed.map(ActOutcome::done)
         }
         Act::RotateKeys { force, routine, ca } => {
             let ca = ca.as_ref().map(|ca| ca.0.as_bytes());
             let how = Rotation { force, routine, ca };
-            let rotated = membership::rotate_keys(node, how).await;
+            let rotated = membership::rotate_keys(&node.for_cluster, how).await;
             rotated.map(ActOutcome::done)
         }
         Act::RestartPostgres => restart(node).await,
-        Act::Drain => Ok(drain::before_stop(node).await),
+        Act::Drain => Ok(drain::before_stop(&node.for_failover).await),
         Act::FoundOnlyMe { promise_holder } => found_only_me(node, promise_holder),
         Act::PromiseShow => promise_show(node),
         Act::SkipTransaction {
             node: provider,
             transaction,
-        } => conflicts::skip(node, &provider, &transaction).await,
+        } => conflicts::skip(&node.for_conflicts, &provider, &transaction).await,
         Act::DecideConflict {
             conflict,
             apply_remote,
-        } => conflicts::decide(node, conflict, apply_remote).await,
-        Act::Incident(act) => incidents::perform(node, act).await,
+        } => conflicts::decide(&node.for_conflicts, conflict, apply_remote).await,
+        Act::Incident(act) => incidents::perform(&node.for_rows, act).await,
         Act::PromiseRelease { candidate } => promise_release(node, candidate),
-        Act::BackupOwner { move_to: None } => backup::owner(node),
+        Act::BackupOwner { move_to: None } => backup::owner(&node.for_backup),
         Act::BackupOwner {
             move_to: Some(wanted),
-        } => backup::move_to(node, &wanted).await,
-        Act::BackupList => backup::list(node).await,
-        Act::BackupRun { kind } => backup::run_now(node, kind),
+        } => backup::move_to(&node.for_backup, &wanted).await,
+        Act::BackupList => backup::list(&node.for_backup).await,
+        Act::BackupRun { kind } => backup::run_now(&node.for_backup, kind),
         Act::Rejoin { node: named } => rejoin(node, &named).await,
     }
 }
 
 fn token_create(
-    node: &AgentState,
+    node: &DaemonContext,
     ttl: Duration,
     machines: Option<u32>,
 ) -> anyhow::Result<ActOutcome> {
@@ -172,19 +175,20 @@ fn token_create(
         bail!("this node is in no cluster yet; its token is the one in its configuration");
     }
     let token = node
+        .for_cluster
         .trust
         .tokens
         .create(node.clocks.wall(), ttl, machines)?;
-    node.trust.notify_tokens_changed();
+    node.for_cluster.trust.notify_tokens_changed();
     let text = token.reveal();
     node.event(EventKind::TokenCreated, "a join token was created");
     let document = json!({ "token": text.as_str(), "ttl_s": ttl.as_secs(), "machines": machines });
     Ok(ActOutcome::done(text.as_str()).with_json(document))
 }
 
-fn token_list(node: &AgentState) -> anyhow::Result<ActOutcome> {
+fn token_list(node: &DaemonContext) -> anyhow::Result<ActOutcome> {
     let now = node.clocks.wall();
-    let listing = node.trust.tokens.list(now);
+    let listing = node.for_cluster.trust.tokens.list(now);
     let document = serde_json::to_value(&listing)?;
     let text = match listing.len() {
         0 => "no join token is known here: pgaa-agent token create".to_owned(),
@@ -214,10 +218,10 @@ fn token_line(token: &TokenListing, now: Wall) -> String {
     format!("{}  {until}  used by {machines}", token.id.as_str())
 }
 
-fn token_revoke(node: &AgentState, id: &str) -> anyhow::Result<ActOutcome> {
+fn token_revoke(node: &DaemonContext, id: &str) -> anyhow::Result<ActOutcome> {
     let id = TokenId::new(id)?;
-    node.trust.tokens.revoke(&id)?;
-    node.trust.notify_tokens_changed();
+    node.for_cluster.trust.tokens.revoke(&id)?;
+    node.for_cluster.trust.notify_tokens_changed();
     let text = format!(
         "join token {} is revoked; members enrolled with it stay",
         id.as_str()
@@ -305,7 +309,7 @@ fn sequence_rows(fixes: &[SequenceFix]) -> Value {
 }
 
 /// Shuts the gate, notes the heartbeat that closes the stream, and lets the plan do the rest.
-async fn leave(node: &Arc<AgentState>, force: bool) -> anyhow::Result<ActOutcome> {
+async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutcome> {
     match node.cluster.life().stage {
         Stage::Ready | Stage::Leaving => {}
         Stage::Left => return Ok(ActOutcome::done("this node has left already")),
@@ -336,7 +340,7 @@ async fn leave(node: &Arc<AgentState>, force: bool) -> anyhow::Result<ActOutcome
     }
     let mut drained = None;
     if node.cluster.life().stage == Stage::Ready {
-        drained = Some(drain(node, "this node leaves the mesh").await);
+        drained = Some(drain(&node.for_failover, "this node leaves the mesh").await);
     }
     server_conf::set_gate(node, Gate::Shut).await?;
     let last = node.beat(Flush::Now).await?;
@@ -370,12 +374,12 @@ fn lacking(node: &AgentState) -> Vec<String> {
     names.unwrap_or_default()
 }
 
-async fn restart(node: &Arc<AgentState>) -> anyhow::Result<ActOutcome> {
+async fn restart(node: &Arc<DaemonContext>) -> anyhow::Result<ActOutcome> {
     // The server writes one while it ends, too, and refuses connections meanwhile: it has less to write then.
     if let Err(error) = node.postgres.checkpoint().await {
         debug!("no checkpoint before the restart: {error}");
     }
-    let drained = drain(node, "PostgreSQL restarts").await;
+    let drained = drain(&node.for_failover, "PostgreSQL restarts").await;
     let settings = node.settings.clone();
     let restarted = tokio::task::spawn_blocking(move || postgres::restart(&settings));
     let (event, text) = match restarted.await.context("the restart was interrupted")?? {
@@ -384,7 +388,7 @@ async fn restart(node: &Arc<AgentState>) -> anyhow::Result<ActOutcome> {
             "PostgreSQL was restarted by command",
         ),
         Restart::AskedFor => {
-            until_restarted(node, drained);
+            until_restarted(&node.for_failover, drained);
             (
                 EventKind::PostgresRestartAsked,
                 "systemd was asked to restart PostgreSQL: pgaa-agent status shows when it is back",
@@ -395,16 +399,16 @@ async fn restart(node: &Arc<AgentState>) -> anyhow::Result<ActOutcome> {
     Ok(ActOutcome::done(text))
 }
 
-fn found_only_me(node: &AgentState, holder: Option<NodeId>) -> anyhow::Result<ActOutcome> {
+fn found_only_me(node: &DaemonContext, holder: Option<NodeId>) -> anyhow::Result<ActOutcome> {
     let now = node.clocks.mono();
-    let mut machine = node.formation.founding();
+    let mut machine = node.for_cluster.formation.founding();
     let step = machine.found_only_me(now, holder, &mut Uuid::new_v4)?;
     if step.persist {
         node.store.set_founding(machine.durable())?;
         machine.saved();
     }
     drop(machine);
-    node.formation.wake();
+    node.for_cluster.formation.wake();
     node.event(
         EventKind::SingleNode,
         "the operator lets this node form a cluster alone",
@@ -414,8 +418,14 @@ fn found_only_me(node: &AgentState, holder: Option<NodeId>) -> anyhow::Result<Ac
     ))
 }
 
-fn promise_show(node: &AgentState) -> anyhow::Result<ActOutcome> {
-    let promise = node.formation.founding().durable().promise.clone();
+fn promise_show(node: &DaemonContext) -> anyhow::Result<ActOutcome> {
+    let promise = node
+        .for_cluster
+        .formation
+        .founding()
+        .durable()
+        .promise
+        .clone();
     let text = promise.as_ref().map_or_else(
         || "this node has not voted".to_owned(),
         |p| {
@@ -428,14 +438,14 @@ fn promise_show(node: &AgentState) -> anyhow::Result<ActOutcome> {
     Ok(ActOutcome::done(text).with_json(serde_json::to_value(&promise)?))
 }
 
-fn promise_release(node: &AgentState, candidate: NodeId) -> anyhow::Result<ActOutcome> {
+fn promise_release(node: &DaemonContext, candidate: NodeId) -> anyhow::Result<ActOutcome> {
     let now = node.clocks.mono();
-    let mut machine = node.formation.founding();
+    let mut machine = node.for_cluster.formation.founding();
     let released = machine.release_promise(now, candidate)?;
     node.store.set_founding(machine.durable())?;
     machine.saved();
     drop(machine);
-    node.formation.wake();
+    node.for_cluster.formation.wake();
     let text = match released {
         Released::Promise => format!("the vote for {candidate} is withdrawn"),
         Released::Decree => format!(
@@ -447,11 +457,11 @@ fn promise_release(node: &AgentState, candidate: NodeId) -> anyhow::Result<ActOu
     Ok(ActOutcome::done(text))
 }
 
-async fn rejoin(node: &AgentState, named: &str) -> anyhow::Result<ActOutcome> {
+async fn rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOutcome> {
     let name = node.settings.node.name.as_str();
     if named == name
         && node.cluster.life().quarantined.is_none()
-        && let Some(author) = failed_statement::start(node).await?
+        && let Some(author) = failed_statement::start(&node.for_schema).await?
     {
         return Ok(ActOutcome::done(format!(
             "when the others have its changes, {name} blocks clients, is exported and emptied, and is copied from \
@@ -462,7 +472,7 @@ async fn rejoin(node: &AgentState, named: &str) -> anyhow::Result<ActOutcome> {
     if let Some(refusal) = keeps(&node.cluster.life(), in_cluster, (name, named)) {
         bail!(refusal);
     }
-    join::start_over(node);
+    join::start_over(&node.for_join);
     Ok(ActOutcome::done(format!(
         "the data of {name} is exported, then the node is emptied and joins again: pgaa-agent status \
          shows the progress and the file"

@@ -3,7 +3,7 @@
 use crate::daemon::cluster::clones;
 use crate::daemon::cluster::{keys, membership};
 use crate::daemon::rows::{check, verify};
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::DaemonContext;
 use crate::daemon::state::schema_votes;
 use crate::events::EventKind;
 use crate::peer::{
@@ -21,7 +21,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The answers of one agent.
-pub struct MeshService(pub Arc<AgentState>);
+pub struct MeshService(pub Arc<DaemonContext>);
 
 impl MeshService {
     fn roster(&self) -> Result<Roster, Refusal> {
@@ -59,7 +59,7 @@ impl MeshHost for MeshService {
             let mut records = roster.records.values();
             records.any(|record| record.endpoints.grpc.ip().to_canonical() == address)
         });
-        member == Some(true) || self.0.formation.founding().is_seed(address)
+        member == Some(true) || self.0.for_cluster.formation.founding().is_seed(address)
     }
 
     async fn exchange(
@@ -121,11 +121,11 @@ impl MeshHost for MeshService {
         ask: MembershipAsk,
         keys: Option<SentKeys>,
     ) -> Result<MembershipAnswer, Refusal> {
-        membership::answer(&self.0, &ask, keys)
+        membership::answer(&self.0.for_cluster, &ask, keys)
     }
 
     async fn fetch_keys(&self, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, Refusal> {
-        keys::answer(&self.0, from, csr_der)
+        keys::answer(&self.0.for_cluster, from, csr_der)
     }
 
     async fn exchange_tokens(
@@ -134,11 +134,12 @@ impl MeshHost for MeshService {
         theirs: BTreeMap<TokenId, TokenEntry>,
     ) -> Result<BTreeMap<TokenId, TokenEntry>, Refusal> {
         self.0
+            .for_cluster
             .trust
             .tokens
             .merge(&theirs)
             .map_err(|error| Refusal::new("store", &error.to_string()))?;
-        Ok(self.0.trust.tokens.share())
+        Ok(self.0.for_cluster.trust.tokens.share())
     }
 
     async fn authority(&self, from: NodeId) -> Result<AuthorityAnswer, Refusal> {
@@ -155,6 +156,7 @@ impl MeshHost for MeshService {
         }
         let parts = self
             .0
+            .for_cluster
             .trust
             .with_authority(|a| (a.key_pkcs8(), a.ca_der().to_vec()));
         let (key_pkcs8, ca_der) = parts
@@ -167,11 +169,11 @@ impl MeshHost for MeshService {
     }
 
     async fn lease(&self, from: NodeId, ask: LeaseAsk) -> Result<LeaseAnswer, Refusal> {
-        crate::daemon::join::lease::answer(&self.0, from, ask).await
+        crate::daemon::join::lease::answer(&self.0.for_join, from, ask).await
     }
 
     async fn join_step(&self, from: NodeId, ask: StepAsk) -> Result<StepAnswer, Refusal> {
-        crate::daemon::join::lease::step(&self.0, from, ask).await
+        crate::daemon::join::lease::step(&self.0.for_join, from, ask).await
     }
 
     async fn compare(&self, table: &str, ask: CompareAsk) -> Result<CompareAnswer, Refusal> {
@@ -180,7 +182,7 @@ impl MeshHost for MeshService {
     }
 
     async fn check_rows(&self, table: &str, ask: CheckAsk) -> Result<CheckAnswer, Refusal> {
-        let answer = check::answer(&self.0, table, ask).await;
+        let answer = check::answer(&self.0.for_rows, table, ask).await;
         answer.map_err(|error| Refusal::new("check", &format!("{error:#}")))
     }
 
@@ -192,7 +194,7 @@ impl MeshHost for MeshService {
     }
 
     async fn schema_lease(&self, from: NodeId, ask: lease::Ask) -> Result<lease::Answer, Refusal> {
-        schema_votes::answer(&self.0, from, &ask).await
+        schema_votes::answer(&self.0.for_schema, from, &ask).await
     }
 
     async fn ping(&self, _from: NodeId, _generation: u64) -> u64 {

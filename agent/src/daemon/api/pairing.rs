@@ -1,6 +1,6 @@
 //! Answers nodes that share a join token and, as yet, no CA.
 
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::DaemonContext;
 use crate::events::EventKind;
 use crate::peer::{Enrolled, PairingHost, Refusal};
 use crate::trust::{TokenId, Tokens};
@@ -10,12 +10,12 @@ use pgaa_core::roster::Roster;
 use std::sync::Arc;
 
 /// The answers of one agent.
-pub struct PairingService(pub Arc<AgentState>);
+pub struct PairingService(pub Arc<DaemonContext>);
 
 #[tonic::async_trait]
 impl PairingHost for PairingService {
     fn tokens(&self) -> &Tokens {
-        &self.0.trust.tokens
+        &self.0.for_cluster.trust.tokens
     }
 
     fn cluster_name(&self) -> &Name {
@@ -33,11 +33,11 @@ impl PairingHost for PairingService {
             holder: node.id(),
             reason: reason.to_owned(),
         };
-        let Some(hello) = node.hello() else {
+        let Some(hello) = node.for_cluster.hello() else {
             return refuse("this node is still preparing its database; ask again");
         };
         let now = node.clocks.mono();
-        let mut machine = node.formation.founding();
+        let mut machine = node.for_cluster.formation.founding();
         machine.set_me(hello);
         let (response, persist) = machine.request(now, from, &request);
         // What was promised must be on disk before the promise leaves.
@@ -49,7 +49,7 @@ impl PairingHost for PairingService {
             machine.saved();
         }
         drop(machine);
-        node.formation.wake();
+        node.for_cluster.formation.wake();
         response
     }
 
@@ -67,7 +67,7 @@ impl PairingHost for PairingService {
             .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
         acceptable(&roster, from, &hello)?;
         let now = node.clocks.wall();
-        let issued = node.trust.with_authority(|authority| {
+        let issued = node.for_cluster.trust.with_authority(|authority| {
             let certificate = authority.issue(csr_der, roster.decree.cluster, from, now)?;
             Ok::<_, crate::trust::AuthorityError>((certificate, authority.ca_der().clone()))
         });
@@ -80,11 +80,12 @@ impl PairingHost for PairingService {
             }
         };
         let keyring = node
+            .for_cluster
             .trust
             .keys()
             .map_err(|error| Refusal::new("no_keyring", &format!("{error:#}")))?;
-        node.trust.count_token(token, from);
-        node.formation.founding().settled(from);
+        node.for_cluster.trust.count_token(token, from);
+        node.for_cluster.formation.founding().settled(from);
         node.event(
             EventKind::EnrolledMember,
             format!(

@@ -259,7 +259,7 @@ impl BackupKeeper {
         stanza: Option<&Stanza>,
         archiving: pgaa_core::backup::archiving::Archiving,
     ) -> bool {
-        if let Err(error) = set_command(&self.node, &self.tool, stanza).await {
+        if let Err(error) = set_command(&self.node.agent, &self.tool, stanza).await {
             warn!("archiving can't be switched: {error:#}");
             return false;
         }

@@ -4,6 +4,7 @@ use crate::backup::PgBackRest;
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::BackupContext;
 use crate::events::EventKind;
 use anyhow::{Context, bail};
 use pgaa_core::backup::BackupKind;
@@ -21,7 +22,7 @@ use tokio::time::{sleep, timeout};
 /// How long a move is watched before the operator is told to look for it.
 const MOVED_WITHIN: Duration = Duration::from_secs(8);
 
-fn tool(node: &AgentState) -> anyhow::Result<&PgBackRest> {
+fn tool(node: &BackupContext) -> anyhow::Result<&PgBackRest> {
     node.backups.tool.as_ref().context(
         "backups are off: set backup.repository (pgaa-agent config sample shows how), then: systemctl \
          restart pgaa-agent",
@@ -33,7 +34,7 @@ fn roster(node: &AgentState) -> anyhow::Result<Roster> {
 }
 
 /// Who owns the backups, as this node knows it.
-pub fn owner(node: &AgentState) -> anyhow::Result<ActOutcome> {
+pub fn owner(node: &BackupContext) -> anyhow::Result<ActOutcome> {
     tool(node)?;
     let report = node
         .backups
@@ -64,7 +65,7 @@ pub fn owner(node: &AgentState) -> anyhow::Result<ActOutcome> {
 
 /// Has another node own the backups. The wish is in this node's record; the one that is named
 /// takes over when it reads it.
-pub async fn move_to(node: &Arc<AgentState>, wanted: &str) -> anyhow::Result<ActOutcome> {
+pub async fn move_to(node: &Arc<BackupContext>, wanted: &str) -> anyhow::Result<ActOutcome> {
     tool(node)?;
     let roster = roster(node)?;
     let target = membership::find(&roster, wanted)?;
@@ -111,7 +112,7 @@ pub async fn move_to(node: &Arc<AgentState>, wanted: &str) -> anyhow::Result<Act
     Ok(ActOutcome::done(text))
 }
 
-fn owns(node: &AgentState, target: NodeId) -> bool {
+fn owns(node: &BackupContext, target: NodeId) -> bool {
     let report = node.backups.report().unwrap_or_default();
     report
         .owners
@@ -120,7 +121,7 @@ fn owns(node: &AgentState, target: NodeId) -> bool {
 }
 
 /// Can it own them?
-fn fit(node: &AgentState, roster: &Roster, target: NodeId) -> anyhow::Result<()> {
+fn fit(node: &BackupContext, roster: &Roster, target: NodeId) -> anyhow::Result<()> {
     let name = roster.name_of(target);
     if target == node.id() {
         if let Some(why) = node.backups.report().and_then(|report| report.unable) {
@@ -145,7 +146,7 @@ fn fit(node: &AgentState, roster: &Roster, target: NodeId) -> anyhow::Result<()>
 }
 
 /// What all nodes have in the repository, looked up now, and what they say of it.
-pub async fn contents(node: &AgentState) -> anyhow::Result<Vec<StanzaContents>> {
+pub async fn contents(node: &BackupContext) -> anyhow::Result<Vec<StanzaContents>> {
     let contents = tool(node)?.contents().await?;
     let roster = node.cluster.roster();
     let word_of = |of: NodeId| {
@@ -158,7 +159,7 @@ pub async fn contents(node: &AgentState) -> anyhow::Result<Vec<StanzaContents>> 
 }
 
 /// What the repository holds, looked up now.
-pub async fn list(node: &Arc<AgentState>) -> anyhow::Result<ActOutcome> {
+pub async fn list(node: &Arc<BackupContext>) -> anyhow::Result<ActOutcome> {
     let contents = contents(node).await?;
     let windows = windows(&contents);
     let text = match contents
@@ -174,7 +175,7 @@ pub async fn list(node: &Arc<AgentState>) -> anyhow::Result<ActOutcome> {
 }
 
 /// A backup outside the schedule.
-pub fn run_now(node: &Arc<AgentState>, kind: BackupKind) -> anyhow::Result<ActOutcome> {
+pub fn run_now(node: &Arc<BackupContext>, kind: BackupKind) -> anyhow::Result<ActOutcome> {
     tool(node)?;
     let report = node.backups.report().unwrap_or_default();
     let own = report.owners.first();

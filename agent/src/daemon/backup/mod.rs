@@ -14,8 +14,8 @@ mod retention;
 
 pub use commands::{list, move_to, owner, run_now};
 
-use super::state::agent::AgentState;
 use super::state::backups::BackupMemory;
+use super::state::context::BackupContext;
 use crate::backup::{PgBackRest, PgBackRestVersion};
 use crate::events::EventKind;
 use archive::ArchiverObservation;
@@ -40,7 +40,7 @@ const TURN: Duration = Duration::from_secs(1);
 
 /// Keeps the backups of one node.
 struct BackupKeeper {
-    node: Arc<AgentState>,
+    node: Arc<BackupContext>,
     tool: PgBackRest,
     held: BackupMemory,
     vacancy: Vacancy,
@@ -66,7 +66,7 @@ struct BackupKeeper {
 }
 
 /// Keeps the backups for as long as the task lives.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<BackupContext>) {
     let Some(tool) = node.backups.tool.clone() else {
         return std::future::pending().await;
     };

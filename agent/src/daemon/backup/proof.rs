@@ -4,6 +4,7 @@
 //! What a proof is, and where it is made, is `restore`'s business.
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::BackupContext;
 use crate::durable;
 use crate::events::EventKind;
 use crate::restore::{proof, scratch_root};
@@ -27,7 +28,7 @@ const PROVE_AGAIN: Duration = Duration::from_secs(600);
 const ASK_AGAIN: Duration = Duration::from_secs(30);
 
 /// Keeps at it for as long as the task lives.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<BackupContext>) {
     let schedules = &node.settings.backup.schedules;
     let enabled = node.settings.backup.repository.is_some();
     let file = proof::file(&node.settings);
@@ -43,7 +44,7 @@ pub async fn run(node: Arc<AgentState>) {
         if enabled && due && now >= ask && node.postgres.archives().await.unwrap_or(false) {
             let provable = proof::provable(&node.settings).await;
             if provable {
-                prove(&node).await;
+                prove(&node.agent).await;
             }
             ask = now.plus(if provable { PROVE_AGAIN } else { ASK_AGAIN });
         }
@@ -52,7 +53,7 @@ pub async fn run(node: Arc<AgentState>) {
 }
 
 /// Reads the file when it isn't the one that was seen.
-fn look(node: &AgentState, file: &Path, seen: Option<SystemTime>) -> Option<SystemTime> {
+fn look(node: &BackupContext, file: &Path, seen: Option<SystemTime>) -> Option<SystemTime> {
     let changed = std::fs::metadata(file)
         .and_then(|found| found.modified())
         .ok();

@@ -1,6 +1,7 @@
 //! Fetches the CA's key, renews and reloads certificates, and shares the join tokens.
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ClusterContext;
 use crate::events::EventKind;
 use crate::peer::PairingQuestion;
 use crate::trust::{Authority, names};
@@ -25,7 +26,7 @@ const AUTHORITY_SOON: Duration = Duration::from_millis(250);
 
 /// Fetches the CA's key as soon as this node may hold it, renews its certificate at two thirds of
 /// its life, and shares what is known of tokens whenever that changes here.
-pub async fn keep_trust(node: Arc<AgentState>) {
+pub async fn keep_trust(node: Arc<ClusterContext>) {
     let mut pause = AUTHORITY_SOON;
     loop {
         let changed = tokio::select! {
@@ -59,7 +60,7 @@ pub async fn keep_trust(node: Arc<AgentState>) {
     }
 }
 
-async fn fetch_authority(node: &AgentState) {
+async fn fetch_authority(node: &ClusterContext) {
     for (member, address) in node.cluster.others() {
         match node.peers.authority(member, address).await {
             Ok(answer) => match Authority::from_parts(&answer.key_pkcs8, &answer.ca_der) {
@@ -83,7 +84,7 @@ async fn fetch_authority(node: &AgentState) {
 }
 
 /// Whoever enrols others must know which tokens are valid.
-async fn share_tokens(node: &AgentState, member: NodeId, address: SocketAddr) {
+async fn share_tokens(node: &ClusterContext, member: NodeId, address: SocketAddr) {
     match node
         .peers
         .exchange_tokens(member, address, &node.trust.tokens.share())
@@ -99,7 +100,7 @@ async fn share_tokens(node: &AgentState, member: NodeId, address: SocketAddr) {
 }
 
 /// A new certificate for the same key: from the CA here, or by enrolling again.
-async fn renew(node: &AgentState) -> anyhow::Result<()> {
+async fn renew(node: &ClusterContext) -> anyhow::Result<()> {
     let Some(cluster) = node.credentials.cluster() else {
         bail!("there is none to renew")
     };

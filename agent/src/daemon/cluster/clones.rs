@@ -5,6 +5,7 @@
 //! answers, and that another run of the agent answers there.
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ClusterContext;
 use crate::events::EventKind;
 use crate::peer::{PeerError, ProcessClaim, Refusal};
 use log::{info, warn};
@@ -31,7 +32,7 @@ const VOUCH_MAX: Duration = Duration::from_secs(2);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Does `work` while this node may speak for its identity, and never again once it may not.
-pub async fn while_vouched(node: Arc<AgentState>, work: impl Future<Output = ()>) {
+pub async fn while_vouched(node: Arc<ClusterContext>, work: impl Future<Output = ()>) {
     let mut vouched = node.trust.watch_vouched();
     if vouched.wait_for(|vouched| *vouched).await.is_ok() {
         tokio::select! {
@@ -44,7 +45,7 @@ pub async fn while_vouched(node: Arc<AgentState>, work: impl Future<Output = ()>
 
 /// Asks the members whether this identity answers anywhere else. A node that is in no mesh has
 /// nobody to ask; founding finds copies among those by itself.
-pub async fn prove(node: Arc<AgentState>) {
+pub async fn prove(node: Arc<ClusterContext>) {
     if node.cluster.life().copied {
         warn!("this machine is a copy of another member and stays apart; see pgaa-agent status");
         std::future::pending::<()>().await;
@@ -57,13 +58,13 @@ pub async fn prove(node: Arc<AgentState>) {
 }
 
 /// Returns whether this node may go on.
-async fn ask_until_vouched(node: &Arc<AgentState>, others: &[(NodeId, SocketAddr)]) -> bool {
+async fn ask_until_vouched(node: &Arc<ClusterContext>, others: &[(NodeId, SocketAddr)]) -> bool {
     let mut address = node.watch_address();
     // Without an address there is no network, and nobody who could be disturbed.
     if address.wait_for(Option::is_some).await.is_err() {
         return false;
     }
-    match timeout(VOUCH_MAX, first_answer(node, others)).await {
+    match timeout(VOUCH_MAX, first_answer(&node.agent, others)).await {
         Ok(Ok(())) => true,
         Ok(Err(refusal)) => {
             quarantine(node, &refusal);
@@ -120,7 +121,7 @@ async fn ask_all(
 
 /// Keeps this machine out of the mesh, for good: what it holds is what another node held when it
 /// was copied.
-pub fn quarantine(node: &AgentState, refusal: &Refusal) {
+pub fn quarantine(node: &ClusterContext, refusal: &Refusal) {
     node.trust.set_vouched(false);
     let reason = refusal.message.clone();
     let kept = node.cluster.update_lifecycle(|life| {

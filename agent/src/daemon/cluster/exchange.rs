@@ -6,6 +6,7 @@
 
 use super::clones;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ClusterContext;
 use crate::peer::{PeerError, Refusal};
 use log::debug;
 use pgaa_core::ids::NodeId;
@@ -34,7 +35,7 @@ const RETRIES_MAX: u32 = 20;
 
 /// Runs until the task is dropped. `hints` carries nodes whose record is said to be newer than
 /// what we have, and nodes that came back.
-pub async fn run(node: Arc<AgentState>, mut hints: mpsc::Receiver<NodeId>) {
+pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
     let mut periodic = tokio::time::interval(PERIOD);
     // The first tick is due at once: after a start everybody is asked.
     let mut running: JoinSet<(NodeId, bool)> = JoinSet::new();
@@ -94,7 +95,7 @@ fn count(failures: &mut BTreeMap<NodeId, u32>, peer: NodeId, done: bool) -> bool
 
 /// Every other member and where it is, as far as known: by its record, or, while it has none, by
 /// what the founding has seen.
-fn everybody(node: &AgentState) -> Vec<(NodeId, SocketAddr)> {
+fn everybody(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
     let members = node
         .cluster
         .with_roster(Roster::members)
@@ -107,13 +108,13 @@ fn everybody(node: &AgentState) -> Vec<(NodeId, SocketAddr)> {
 
 /// The addresses in `cluster.seeds`. TLS makes sure that the right node answers. Nodes that gossip sees but that are no
 /// members are called there as well: they may have removed this node, and then say so.
-fn seeds(node: &AgentState) -> impl Iterator<Item = SocketAddr> {
+fn seeds(node: &ClusterContext) -> impl Iterator<Item = SocketAddr> {
     node.formation.founding().resolved().to_vec().into_iter()
 }
 
 /// When nobody answers where he was: all members may have other addresses now, as machines that were switched off
 /// together can have. So each member is looked for at the seeds.
-fn at_seeds(node: &AgentState) -> Vec<(NodeId, SocketAddr)> {
+fn at_seeds(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
     let reach = node.cluster.reach(node.clocks.mono());
     if reach.is_empty() || reach.values().any(|reach| *reach != Reach::Down) {
         return Vec::new();
@@ -122,7 +123,7 @@ fn at_seeds(node: &AgentState) -> Vec<(NodeId, SocketAddr)> {
     pairs.collect()
 }
 
-fn address_of(node: &AgentState, member: NodeId) -> Option<(NodeId, SocketAddr)> {
+fn address_of(node: &ClusterContext, member: NodeId) -> Option<(NodeId, SocketAddr)> {
     if member == node.id() {
         return None;
     }
@@ -140,7 +141,7 @@ fn address_of(node: &AgentState, member: NodeId) -> Option<(NodeId, SocketAddr)>
 
 /// One exchange: offers what the other may lack, takes what we lack, and answers what it wants.
 /// Returns whether the member answered.
-pub async fn exchange(node: Arc<AgentState>, peer: NodeId, address: SocketAddr) -> bool {
+pub async fn exchange(node: Arc<ClusterContext>, peer: NodeId, address: SocketAddr) -> bool {
     let Some(roster) = node.cluster.roster() else {
         return true;
     };
@@ -186,7 +187,7 @@ pub async fn exchange(node: Arc<AgentState>, peer: NodeId, address: SocketAddr) 
 }
 
 /// A member that answers and refuses says something about this node's place in the mesh.
-fn note_refusal(node: &AgentState, (peer, address): (NodeId, SocketAddr), refusal: &Refusal) {
+fn note_refusal(node: &ClusterContext, (peer, address): (NodeId, SocketAddr), refusal: &Refusal) {
     match refusal.code.as_str() {
         // The first release says "buried".
         "removed" | "buried" | "parted" => {

@@ -4,6 +4,7 @@
 //! Must not decide who founds: `pgaa_core::founding` does.
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ClusterContext;
 use crate::discovery::{Resolver, own_address};
 use crate::events::EventKind;
 use crate::peer::{Enrolled, PairingAnswer, PairingQuestion};
@@ -44,7 +45,7 @@ type Reply = (
 );
 
 /// Runs until the task is dropped.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<ClusterContext>) {
     let network = &node.settings.network;
     let mut resolver = Resolver::new(node.settings.seeds.clone(), network.grpc_port);
     let mut asking: JoinSet<Reply> = JoinSet::new();
@@ -74,7 +75,7 @@ pub async fn run(node: Arc<AgentState>) {
 }
 
 /// Keeps what stands in the way for status, and tells it once.
-fn note_problem(node: &AgentState, error: Option<&anyhow::Error>) {
+fn note_problem(node: &ClusterContext, error: Option<&anyhow::Error>) {
     let problem = error.map(|error| format!("{error:#}"));
     let changed = node.formation.update_problem(|known| {
         let changed = *known != problem;
@@ -87,7 +88,7 @@ fn note_problem(node: &AgentState, error: Option<&anyhow::Error>) {
 }
 
 /// Finds the seeds' addresses, and this node's own.
-async fn resolve(node: &AgentState, resolver: &mut Resolver) {
+async fn resolve(node: &ClusterContext, resolver: &mut Resolver) {
     let (addresses, errors) = resolver.resolve().await;
     for error in errors {
         warn!("{error}");
@@ -106,7 +107,7 @@ async fn resolve(node: &AgentState, resolver: &mut Resolver) {
 }
 
 /// One tick. True when there is nothing left to do.
-async fn tick(node: &Arc<AgentState>, asking: &mut JoinSet<Reply>) -> anyhow::Result<bool> {
+async fn tick(node: &Arc<ClusterContext>, asking: &mut JoinSet<Reply>) -> anyhow::Result<bool> {
     let Some(hello) = node.hello() else {
         return Ok(false);
     };
@@ -131,7 +132,7 @@ async fn tick(node: &Arc<AgentState>, asking: &mut JoinSet<Reply>) -> anyhow::Re
 }
 
 /// Turns a standing into membership. True when the founding is over for this node.
-async fn settle(node: &Arc<AgentState>, standing: FoundingStage) -> anyhow::Result<bool> {
+async fn settle(node: &Arc<ClusterContext>, standing: FoundingStage) -> anyhow::Result<bool> {
     let member = node.cluster.with_roster(|_| ()).is_some();
     match standing {
         FoundingStage::Founder(decree) => {
@@ -163,7 +164,7 @@ async fn settle(node: &Arc<AgentState>, standing: FoundingStage) -> anyhow::Resu
 }
 
 /// Members named by the decree, the founder first: it holds the CA.
-fn addresses_of(node: &AgentState, decree: &Decree) -> Vec<(NodeId, SocketAddr)> {
+fn addresses_of(node: &ClusterContext, decree: &Decree) -> Vec<(NodeId, SocketAddr)> {
     let machine = node.formation.founding();
     let others = decree
         .members
@@ -176,7 +177,7 @@ fn addresses_of(node: &AgentState, decree: &Decree) -> Vec<(NodeId, SocketAddr)>
         .collect()
 }
 
-async fn carry(node: Arc<AgentState>, ask: founding::FoundingQuestion) -> Reply {
+async fn carry(node: Arc<ClusterContext>, ask: founding::FoundingQuestion) -> Reply {
     let answer = node
         .formation
         .pairing
@@ -190,7 +191,7 @@ async fn carry(node: Arc<AgentState>, ask: founding::FoundingQuestion) -> Reply 
     (ask, result)
 }
 
-fn take(node: &AgentState, (ask, result): Reply) {
+fn take(node: &ClusterContext, (ask, result): Reply) {
     let now = node.clocks.mono();
     let mut machine = node.formation.founding();
     match (&ask.request, result) {
@@ -208,7 +209,7 @@ fn take(node: &AgentState, (ask, result): Reply) {
 
 /// The decree is on disk: makes the CA, our own certificate and the gossip key, and becomes the
 /// first member. Each part is kept if an earlier attempt made it.
-fn found(node: &AgentState, decree: Decree) -> anyhow::Result<()> {
+fn found(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
     let now = node.clocks.now();
     let directory = &node.settings.paths.state_dir;
     let authority = match Authority::load(directory)? {
@@ -260,7 +261,7 @@ fn expected(node: &AgentState, decree: &Decree) -> Expected {
 
 /// Fetches certificate, gossip keys and roster from the first member that gives them.
 async fn enrol(
-    node: &Arc<AgentState>,
+    node: &Arc<ClusterContext>,
     via: &[(NodeId, SocketAddr)],
     cluster: ClusterId,
 ) -> anyhow::Result<()> {
@@ -284,7 +285,7 @@ async fn enrol(
 }
 
 async fn enrol_with(
-    node: &AgentState,
+    node: &ClusterContext,
     address: SocketAddr,
     hello: &Hello,
 ) -> anyhow::Result<Enrolled> {
@@ -302,7 +303,7 @@ async fn enrol_with(
     }
 }
 
-fn install(node: &AgentState, enrolled: Enrolled, cluster: ClusterId) -> anyhow::Result<()> {
+fn install(node: &ClusterContext, enrolled: Enrolled, cluster: ClusterId) -> anyhow::Result<()> {
     let now = node.clocks.now();
     if enrolled.roster.decree.cluster != cluster {
         bail!(

@@ -4,6 +4,7 @@
 //! When this node's address changes, gossip is started anew under the new one.
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ClusterContext;
 use crate::gossip::engine::Engine;
 use crate::gossip::frame::{SALT_BYTES, Sealer};
 use crate::gossip::member::{GossipMember, MemberView};
@@ -31,7 +32,7 @@ const KNOWN_PERIOD: Duration = Duration::from_secs(2);
 const HINTS_MAX: usize = 1024;
 
 /// Runs gossip until the task is dropped.
-pub async fn run(node: Arc<AgentState>, hints: mpsc::Sender<NodeId>) {
+pub async fn run(node: Arc<ClusterContext>, hints: mpsc::Sender<NodeId>) {
     let mut generation = node.identity.generation();
     let mut seals = seals(&node).await;
     loop {
@@ -65,7 +66,7 @@ async fn seals(node: &AgentState) -> Seals {
     }
 }
 
-async fn wait_for_membership(node: &AgentState) -> Option<(Keyring, SocketAddr)> {
+async fn wait_for_membership(node: &ClusterContext) -> Option<(Keyring, SocketAddr)> {
     let mut keyring = node.trust.watch_keyring();
     let keys = keyring.wait_for(Option::is_some).await.ok()?.clone()?;
     let mut address = node.watch_address();
@@ -75,7 +76,7 @@ async fn wait_for_membership(node: &AgentState) -> Option<(Keyring, SocketAddr)>
 
 /// One life of gossip, under one address.
 async fn once(
-    node: &Arc<AgentState>,
+    node: &Arc<ClusterContext>,
     keyring: Keyring,
     address: SocketAddr,
     seals: &mut Seals,

@@ -4,6 +4,7 @@
 //! A member that was away gets them from the others, who know it by its own key.
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ClusterContext;
 use crate::daemon::state::trust::known_keys;
 use crate::events::{EventKind, Severity};
 use crate::peer::{KeysAnswer, Refusal, SentKeys};
@@ -29,7 +30,7 @@ const SWITCH_MAX: Duration = Duration::from_secs(15);
 const RELOAD: Duration = Duration::from_secs(1);
 
 /// Runs until the task is dropped.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<ClusterContext>) {
     let mut told = String::new();
     loop {
         tokio::select! {
@@ -67,7 +68,7 @@ pub fn fate_of_tokens(routine: bool) -> &'static str {
     }
 }
 
-async fn take_decided(node: &Arc<AgentState>) -> anyhow::Result<()> {
+async fn take_decided(node: &Arc<ClusterContext>) -> anyhow::Result<()> {
     let Some((ca, routine_after)) = decided(node) else {
         return Ok(());
     };
@@ -86,7 +87,7 @@ async fn take_decided(node: &Arc<AgentState>) -> anyhow::Result<()> {
     }
     match routine {
         true => node.postgres.reload_conf().await?,
-        false => end_old_sessions(node).await?,
+        false => end_old_sessions(&node.agent).await?,
     }
     KeySet::discard(state_dir, ca).context("the kept keys can't be removed")
 }
@@ -118,7 +119,7 @@ async fn fetch(node: &AgentState, ca: KeyPrint) -> anyhow::Result<(Vec<u8>, Sent
 
 /// The certificate last: until it is there, all of this is done again.
 fn install(
-    node: &AgentState,
+    node: &ClusterContext,
     (certificate_der, keys): (Vec<u8>, SentKeys),
     routine: bool,
 ) -> anyhow::Result<()> {
@@ -183,7 +184,7 @@ async fn all_switched(node: &Arc<AgentState>) -> bool {
 
 /// Gives a member that is known by its own key a certificate and the keys that belong to it: the CA's own
 /// key only if it is ready.
-pub fn answer(node: &AgentState, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, Refusal> {
+pub fn answer(node: &ClusterContext, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, Refusal> {
     let later = || Refusal::new("later", "this member doesn't have the new keys yet");
     let roster = node.cluster.roster().ok_or_else(later)?;
     let decided = roster.keys.as_ref().map(|keys| keys.ca);

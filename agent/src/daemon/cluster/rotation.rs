@@ -3,7 +3,7 @@
 //! One member does it. Must not know how keys are changed: `membership` and `keys` do.
 
 use super::membership::{Rotation, rotate_keys};
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ClusterContext;
 use anyhow::Context;
 use log::{info, warn};
 use pgaa_core::observed::Reach;
@@ -22,7 +22,7 @@ const PERIOD: Duration = Duration::from_secs(30);
 const PATIENCE: Duration = Duration::from_secs(7 * 86_400);
 
 /// Runs until the task is dropped.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<ClusterContext>) {
     let Some(every) = node.settings.rotate_keys else {
         return std::future::pending().await;
     };
@@ -43,7 +43,7 @@ pub async fn run(node: Arc<AgentState>) {
     }
 }
 
-fn is_due(node: &AgentState, every: Duration) -> anyhow::Result<bool> {
+fn is_due(node: &ClusterContext, every: Duration) -> anyhow::Result<bool> {
     let reach = node.cluster.reach(node.clocks.mono());
     let state = node.cluster.with_roster(|roster: &Roster| {
         let there = |record: &&NodeRecord| {

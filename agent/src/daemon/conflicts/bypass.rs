@@ -7,6 +7,7 @@
 use super::transaction::Contents;
 use crate::daemon::local::providers::Edge;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ConflictsContext;
 use crate::events::EventKind;
 use crate::postgres::SkippedTransaction;
 use pgaa_core::conflicts::Commit;
@@ -16,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Leaves it behind. Returns what was queued, in words.
 pub(super) async fn bypass(
-    node: &AgentState,
+    node: &ConflictsContext,
     (edge, commit): (&Edge, Commit),
     contents: Contents,
 ) -> anyhow::Result<String> {

@@ -7,6 +7,7 @@
 use crate::control::ActOutcome;
 use crate::daemon::local::providers::edge;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ConflictsContext;
 use crate::events::EventKind;
 use crate::postgres::CONFLICTS_SLOT;
 use anyhow::{Context, bail};
@@ -31,7 +32,7 @@ const WAL_KEPT: Duration = Duration::from_secs(60);
 const TRIES: u32 = 5;
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<ConflictsContext>) {
     let mut state = DecisionState::default();
     loop {
         let ready = *node.server.migrated() && node.server.summary().epoch.is_some();
@@ -60,7 +61,7 @@ struct DecisionState {
 }
 
 impl DecisionState {
-    async fn turn(&mut self, node: &Arc<AgentState>) -> anyhow::Result<()> {
+    async fn turn(&mut self, node: &Arc<ConflictsContext>) -> anyhow::Result<()> {
         let policy = node.settings.policy.conflict_resolution;
         if !policy.needs_older_row() {
             if !self.cleared {
@@ -76,7 +77,7 @@ impl DecisionState {
                 continue;
             }
             if policy == ConflictResolution::ApplyRemote {
-                apply_remote(node, &one).await?;
+                apply_remote(&node.agent, &one).await?;
             }
         }
         show(node).await?;
@@ -84,7 +85,7 @@ impl DecisionState {
         Ok(())
     }
 
-    async fn keep_wal(&mut self, node: &AgentState) -> anyhow::Result<()> {
+    async fn keep_wal(&mut self, node: &ConflictsContext) -> anyhow::Result<()> {
         let now = node.clocks.mono();
         if self
             .confirmed
@@ -109,8 +110,12 @@ impl DecisionState {
     }
 
     /// Asks the author of the older row for it. Says whether it is known now.
-    async fn ask(&mut self, node: &Arc<AgentState>, one: &mut Undecided) -> anyhow::Result<bool> {
-        let row = match older_row(node, one).await {
+    async fn ask(
+        &mut self,
+        node: &Arc<ConflictsContext>,
+        one: &mut Undecided,
+    ) -> anyhow::Result<bool> {
+        let row = match older_row(&node.agent, one).await {
             Ok(Some(row)) => row,
             Ok(None) => {
                 give_up(node, one, "its author doesn't know it any more").await?;
@@ -218,7 +223,7 @@ async fn write(node: &AgentState, one: &Undecided, unless_changed: bool) -> anyh
 }
 
 /// Has status name those that a person decides, and their streams stopped.
-async fn show(node: &AgentState) -> anyhow::Result<()> {
+async fn show(node: &ConflictsContext) -> anyhow::Result<()> {
     let asks = node.settings.policy.conflict_resolution == ConflictResolution::Error;
     let waiting = match asks {
         true => node.postgres.undecided().await?,
@@ -237,7 +242,7 @@ async fn show(node: &AgentState) -> anyhow::Result<()> {
 
 /// `conflict decide`: a person decides.
 pub async fn decide(
-    node: &Arc<AgentState>,
+    node: &Arc<ConflictsContext>,
     id: i64,
     apply_remote: bool,
 ) -> anyhow::Result<ActOutcome> {

@@ -21,7 +21,7 @@ pub use skip::skip;
 
 use super::local::origins;
 use super::local::providers::applied;
-use super::state::agent::AgentState;
+use super::state::context::ConflictsContext;
 use crate::events::EventKind;
 use crate::postgres::conflicts::history::{LogBatch, LogPlace, LogState};
 use crate::postgres::instance::log_files::{self, DirectoryStamp, LogSpace};
@@ -77,7 +77,7 @@ const KEPT_MAX: u64 = 200_000;
 const MARK_MS: i64 = 3_600_000;
 
 /// Reads until the task is dropped.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<ConflictsContext>) {
     let mut reader = ConflictReader::new(node);
     let mut told = String::new();
     loop {
@@ -106,7 +106,7 @@ pub async fn run(node: Arc<AgentState>) {
 }
 
 /// Rows may differ that nobody has named: only a comparison of all tables finds them.
-fn report_gap(node: &AgentState, why: String) {
+fn report_gap(node: &ConflictsContext, why: String) {
     let text = format!(
         "rows may differ unseen: {why}; a comparison of all tables finds them: pgaa-agent verify"
     );
@@ -118,7 +118,7 @@ fn report_gap(node: &AgentState, why: String) {
 
 /// The reader and what it remembers.
 struct ConflictReader {
-    node: Arc<AgentState>,
+    node: Arc<ConflictsContext>,
     place: Option<LogPlace>,
     state: Option<LogState>,
     known: LogContext,
@@ -137,7 +137,7 @@ struct ConflictReader {
 }
 
 impl ConflictReader {
-    fn new(node: Arc<AgentState>) -> ConflictReader {
+    fn new(node: Arc<ConflictsContext>) -> ConflictReader {
         let known = LogContext {
             database: 0,
             me: node.id(),

@@ -2,6 +2,7 @@
 
 use crate::daemon::cluster::membership;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ConflictsContext;
 use crate::postgres::conflicts::history::ConflictFilter;
 use anyhow::{Context, bail};
 use pgaa_core::conflicts::report::{ConflictReport, Hot, Query, SCHEMA_VERSION, advice};
@@ -12,7 +13,7 @@ use pgaa_core::ids::NodeId;
 const SINGLE_MAX: u32 = 1_000;
 
 /// What this node has met.
-pub async fn report(node: &AgentState, query: Query) -> anyhow::Result<ConflictReport> {
+pub async fn report(node: &ConflictsContext, query: Query) -> anyhow::Result<ConflictReport> {
     let pair = pair(node, query.pair.as_ref())?;
     if let Some(table) = &query.table
         && !node.postgres.conflict_table_known(table).await?

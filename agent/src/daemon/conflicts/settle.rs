@@ -7,6 +7,7 @@ use super::transaction::read;
 use crate::daemon::local::providers::{Edge, edge};
 use crate::daemon::schema::order::is_absent;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ConflictsContext;
 use crate::events::EventKind;
 use anyhow::Result;
 use futures_util::future::join_all;
@@ -30,7 +31,7 @@ const AWAITING: Duration = Duration::from_millis(100);
 const LATE_BYTES_MAX: u64 = 64 << 20;
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<ConflictsContext>) {
     let mut stuck = node.conflicts.watch_stuck();
     let mut streams: BTreeMap<u32, StoppedStream> = BTreeMap::new();
     loop {
@@ -61,7 +62,12 @@ struct StoppedStream {
 }
 
 impl StoppedStream {
-    async fn turn(&mut self, node: &Arc<AgentState>, subscription: u32, stuck: Option<&Stuck>) {
+    async fn turn(
+        &mut self,
+        node: &Arc<ConflictsContext>,
+        subscription: u32,
+        stuck: Option<&Stuck>,
+    ) {
         let at = stuck.and_then(|stuck| Some((stuck, stuck.provider?, stuck.failure.commit?)));
         let Some((stuck, provider, commit)) = at else {
             (self.tries, self.awaited) = (SkipAttempts::default(), None);
@@ -87,7 +93,12 @@ impl StoppedStream {
         }
     }
 
-    fn conclude(&mut self, node: &AgentState, stuck: &Stuck, outcome: Result<Option<Unsettled>>) {
+    fn conclude(
+        &mut self,
+        node: &ConflictsContext,
+        stuck: &Stuck,
+        outcome: Result<Option<Unsettled>>,
+    ) {
         let subscription = stuck.failure.subscription;
         let failed = |error| {
             Some(Unsettled {
@@ -116,7 +127,7 @@ impl StoppedStream {
 
     /// Restarts the stream as soon as the schema changes are here that it waits for. Those of a node that is down
     /// come from the provider.
-    async fn resume(&mut self, node: &AgentState, provider: NodeId) -> Result<()> {
+    async fn resume(&mut self, node: &ConflictsContext, provider: NodeId) -> Result<()> {
         let Some(awaited) = self.awaited.take() else {
             return Ok(());
         };
@@ -135,7 +146,7 @@ impl StoppedStream {
     /// Goes past the transaction, or returns why not.
     async fn settle(
         &mut self,
-        node: &Arc<AgentState>,
+        node: &Arc<ConflictsContext>,
         (provider, commit): (NodeId, Commit),
         stuck: &Stuck,
     ) -> Result<Option<Unsettled>> {
@@ -239,7 +250,7 @@ fn all(stuck: &mut watch::Receiver<StuckEdges>) -> BTreeMap<u32, Stuck> {
     all.collect()
 }
 
-fn is_stuck_at(node: &AgentState, subscription: u32, commit: Commit) -> bool {
+fn is_stuck_at(node: &ConflictsContext, subscription: u32, commit: Commit) -> bool {
     let stuck = node.conflicts.stuck();
     let mut edges = stuck.iter();
     edges.any(|(number, stuck)| {
@@ -262,7 +273,7 @@ fn why_not(obstacle: &StuckTransaction<'_>) -> Option<Unsettled> {
 
 /// Skips the transaction, with those that change the same tables in the `later` bytes behind it; or returns why not.
 async fn skip_if_allowed(
-    node: &AgentState,
+    node: &ConflictsContext,
     (edge, commit, later): (&Edge, Commit, u64),
     stuck: &Stuck,
     mut obstacle: StuckTransaction<'_>,

@@ -7,6 +7,7 @@ use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::local::providers::edge;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ConflictsContext;
 use crate::durable;
 use crate::events::{EventKind, Severity};
 use anyhow::{Context, bail, ensure};
@@ -21,7 +22,7 @@ use std::sync::Arc;
 /// Skips the transaction of `provider` that `which` names by its commit's LSN or its number, if it
 /// is the one that stops the apply worker here.
 pub async fn skip(
-    node: &Arc<AgentState>,
+    node: &Arc<ConflictsContext>,
     provider: &str,
     which: &str,
 ) -> anyhow::Result<ActOutcome> {
@@ -72,7 +73,7 @@ pub async fn skip(
 /// pglogical's number of the subscription and the transaction that stops its worker, if it is the one that
 /// was named: no other may be skipped.
 fn stuck_at(
-    node: &AgentState,
+    node: &ConflictsContext,
     target: NodeId,
     name: &str,
     which: &str,

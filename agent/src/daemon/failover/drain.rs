@@ -5,7 +5,7 @@
 //! that are left end, each after its transaction.
 
 use crate::control::ActOutcome;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::FailoverContext;
 use crate::events::EventKind;
 use crate::telemetry::Told;
 use log::debug;
@@ -28,7 +28,7 @@ const RESTART_MAX: Duration = Duration::from_secs(15);
 
 /// While this exists, the node says no to load balancers.
 #[must_use]
-pub struct Drained(Arc<AgentState>);
+pub struct Drained(Arc<FailoverContext>);
 
 impl Drop for Drained {
     fn drop(&mut self) {
@@ -39,7 +39,7 @@ impl Drop for Drained {
 }
 
 /// Returns when the applications are gone, or have had their time.
-pub async fn drain(node: &Arc<AgentState>, because: &'static str) -> Drained {
+pub async fn drain(node: &Arc<FailoverContext>, because: &'static str) -> Drained {
     let _one_at_a_time = node.failover.lock_drain().await;
     let drained = Drained(Arc::clone(node));
     if node.failover.draining().is_some() {
@@ -77,7 +77,7 @@ pub async fn drain(node: &Arc<AgentState>, because: &'static str) -> Drained {
 }
 
 /// Returns how many sessions are left.
-async fn move_away(node: &Arc<AgentState>, patience: Duration) -> u64 {
+async fn move_away(node: &Arc<FailoverContext>, patience: Duration) -> u64 {
     let begun = node.clocks.mono();
     let passed = || node.clocks.mono().since(begun);
     let me = node.id();
@@ -106,7 +106,7 @@ async fn move_away(node: &Arc<AgentState>, patience: Duration) -> u64 {
 }
 
 /// `pgaa-agent node drain`: the server stops next, and may start again.
-pub async fn before_stop(node: &Arc<AgentState>) -> ActOutcome {
+pub async fn before_stop(node: &Arc<FailoverContext>) -> ActOutcome {
     until_restarted(node, drain(node, "PostgreSQL stops").await);
     let seconds = RESTART_MAX.as_secs();
     ActOutcome::done(format!(
@@ -115,7 +115,7 @@ pub async fn before_stop(node: &Arc<AgentState>) -> ActOutcome {
 }
 
 /// Goes on saying no until a server that is restarted by somebody else is back.
-pub fn until_restarted(node: &Arc<AgentState>, drained: Drained) {
+pub fn until_restarted(node: &Arc<FailoverContext>, drained: Drained) {
     let mut status = node.watch_status();
     tokio::spawn(async move {
         let down = |report: &Arc<StatusReport>| report.node.postgres_error.is_some();

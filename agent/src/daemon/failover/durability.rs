@@ -7,6 +7,7 @@
 
 use crate::daemon::local::server_conf::write_settings;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::FailoverContext;
 use crate::durable;
 use crate::events::EventKind;
 use crate::postgres::{self, CommitWaits, Flush, WaitingCommit};
@@ -42,7 +43,7 @@ const RELOAD_MAX: Duration = Duration::from_secs(2);
 const SHORT_MIN: Duration = Duration::from_secs(1);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<FailoverContext>) {
     let policy = node.settings.policy.durability;
     let mut keeper = DurabilityKeeper::new(node, policy);
     loop {
@@ -70,7 +71,7 @@ pub async fn begin(node: &Arc<AgentState>) -> anyhow::Result<()> {
 }
 
 struct DurabilityKeeper {
-    node: Arc<AgentState>,
+    node: Arc<FailoverContext>,
     policy: DurabilityPolicy,
     confirmations: Confirmations,
     /// Commits that block an apply worker, and since when.
@@ -85,7 +86,7 @@ struct DurabilityKeeper {
 }
 
 impl DurabilityKeeper {
-    fn new(node: Arc<AgentState>, policy: DurabilityPolicy) -> DurabilityKeeper {
+    fn new(node: Arc<FailoverContext>, policy: DurabilityPolicy) -> DurabilityKeeper {
         DurabilityKeeper {
             node,
             policy,
@@ -151,7 +152,7 @@ impl DurabilityKeeper {
             return Ok(());
         }
         self.written_at = Some(now);
-        write(&self.node, standbys).await
+        write(&self.node.agent, standbys).await
     }
 
     fn report(&mut self, subscribers: &BTreeMap<NodeId, String>, waits: &CommitWaits, now: Mono) {

@@ -2,7 +2,7 @@
 //! decides.
 
 use super::pings;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::FailoverContext;
 use crate::events::EventKind;
 use pgaa_core::home::{HomeAnnouncement, HomeCandidate, HomeVacancy, Writable, decide};
 use pgaa_core::ids::NodeId;
@@ -28,7 +28,7 @@ impl HomeElection {
     /// Decides, and returns what this node says of it to others and to people.
     pub fn turn(
         &mut self,
-        node: &AgentState,
+        node: &FailoverContext,
         inputs: &Inputs<'_>,
     ) -> (HomeAnnouncement, HomeReport) {
         let Some(roster) = inputs.roster else {
@@ -91,7 +91,7 @@ impl HomeElection {
 
 /// Why load balancers should avoid this node, although it takes writes.
 #[must_use]
-pub fn withheld(node: &AgentState) -> Option<String> {
+pub fn withheld(node: &FailoverContext) -> Option<String> {
     let draining = node.failover.draining().map(str::to_owned);
     let blocked = || {
         let durability = node.failover.durability();
@@ -101,7 +101,7 @@ pub fn withheld(node: &AgentState) -> Option<String> {
     draining.or_else(blocked)
 }
 
-fn is_able(node: &AgentState, inputs: &Inputs<'_>) -> bool {
+fn is_able(node: &FailoverContext, inputs: &Inputs<'_>) -> bool {
     let postgres = inputs.observed.postgres.known();
     state_of(inputs).0 == NodeState::Ready
         && postgres.is_some_and(|postgres| postgres.gate_open)

@@ -6,6 +6,7 @@
 
 use crate::config::NetworkProfile;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::FailoverContext;
 use pgaa_core::home::HomePace;
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeSet;
@@ -25,7 +26,7 @@ pub fn pace(node: &AgentState) -> HomePace {
 }
 
 /// Asks until the task is dropped, and wakes the loop when somebody begins or ceases to answer.
-pub async fn ask_all(node: Arc<AgentState>) {
+pub async fn ask_all(node: Arc<FailoverContext>) {
     let pace = pace(&node);
     let mut questions = JoinSet::new();
     let mut before = BTreeSet::new();
@@ -48,7 +49,7 @@ pub async fn ask_all(node: Arc<AgentState>) {
     }
 }
 
-async fn ask(node: Arc<AgentState>, member: NodeId, address: SocketAddr) {
+async fn ask(node: Arc<FailoverContext>, member: NodeId, address: SocketAddr) {
     let asked_at = node.clocks.mono();
     let generation = node.identity.generation();
     if node.peers.ping(member, address, generation).await.is_ok() {

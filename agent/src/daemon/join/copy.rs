@@ -2,6 +2,7 @@
 
 use crate::daemon::schema::triggers;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::JoinContext;
 use crate::events::EventKind;
 use crate::postgres::{CopySession, SnapshotReader, Source, SourceTable};
 use anyhow::Context;
@@ -49,7 +50,7 @@ async fn refuse_unconfined_code(node: &AgentState, server: &Source) -> anyhow::R
 
 /// Copies everything. Returns the position in the source's WAL from which changes go on.
 pub async fn copy(
-    node: &Arc<AgentState>,
+    node: &Arc<JoinContext>,
     source: &OtherMember,
     dsn: String,
 ) -> anyhow::Result<Lsn> {
@@ -127,7 +128,7 @@ async fn refresh_views(node: &AgentState, views: &[String]) -> anyhow::Result<()
 }
 
 async fn copy_tables(
-    node: &Arc<AgentState>,
+    node: &Arc<JoinContext>,
     reader: &mut SnapshotReader,
     tables: &[SourceTable],
 ) -> anyhow::Result<()> {
@@ -143,7 +144,7 @@ async fn copy_tables(
         if let Some(next) = tables.get(number + 1) {
             reader.ask(next).await?;
         }
-        let copied = copy_table(node, reader, (table, &session), |bytes| {
+        let copied = copy_table(&node.agent, reader, (table, &session), |bytes| {
             meter.add(number, bytes);
             meter.report(node, number);
         });
@@ -183,7 +184,7 @@ impl CopyProgress {
 
     /// A table's size on disk is not that of its rows on their way: what is finished counts as
     /// it was, the rest as estimated.
-    fn report(&self, node: &AgentState, number: usize) {
+    fn report(&self, node: &JoinContext, number: usize) {
         let elapsed_ms = node.clocks.mono().since(self.started).as_millis().max(1);
         let bytes_done: u64 = self.parts.iter().map(|part| part.bytes_done).sum();
         let expected = |part: &ProgressPart| match part.done {

@@ -9,6 +9,7 @@ pub use resync::exports;
 
 use super::schema::{failed_statement, order};
 use super::state::agent::AgentState;
+use super::state::context::JoinContext;
 use crate::events::EventKind;
 use crate::peer::PeerError;
 use crate::postgres::Flush;
@@ -42,34 +43,34 @@ const PAUSE_ANEW: Duration = Duration::from_secs(20);
 const STARTED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Says that the plan wants this node to join.
-pub fn start(node: &AgentState) {
+pub fn start(node: &JoinContext) {
     node.join.request();
 }
 
 /// Says that the plan wants this node, a member, to be synchronised anew.
-pub fn start_resync(node: &AgentState) {
+pub fn start_resync(node: &JoinContext) {
     node.join.request_resync();
 }
 
 /// Says that the operator of this node, which is set apart, has given its contents up.
-pub fn start_over(node: &AgentState) {
+pub fn start_over(node: &JoinContext) {
     node.join.request_reinit();
 }
 
 /// How far the join has come, while there is one.
 #[must_use]
-pub fn progress(node: &AgentState) -> Option<Progress> {
+pub fn progress(node: &JoinContext) -> Option<Progress> {
     node.join.progress().clone()
 }
 
 /// Joins whenever it is wanted. Runs until the task is dropped.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<JoinContext>) {
     let mut last = String::new();
     loop {
         node.join.requested().await;
         if node.join.take_reinit_request() {
             node.join.set_problems(Vec::new());
-            if let Err(error) = resync::give_up(&node).await {
+            if let Err(error) = resync::give_up(&node.agent).await {
                 let failure = failed(error);
                 note(&node, "this node stays quarantined", &failure, &mut last);
                 continue;
@@ -112,7 +113,7 @@ pub async fn run(node: Arc<AgentState>) {
 }
 
 /// Tells of a failed attempt: once in the events, and in `status` for as long as it stays so.
-fn note(node: &AgentState, what: &str, failure: &JoinFailure, last: &mut String) {
+fn note(node: &JoinContext, what: &str, failure: &JoinFailure, last: &mut String) {
     let text = format!("{what}: {failure}");
     node.join.update_problems(|problems| {
         let untold = problems.is_empty();
@@ -142,7 +143,7 @@ pub async fn facts(node: &AgentState, joins: bool) -> anyhow::Result<ServerFacts
 }
 
 /// One node that joins.
-struct Joiner<'a>(&'a Arc<AgentState>);
+struct Joiner<'a>(&'a Arc<JoinContext>);
 
 fn failed(error: impl Into<anyhow::Error>) -> JoinFailure {
     JoinFailure(format!("{:#}", error.into()))
@@ -262,7 +263,7 @@ impl Host for Joiner<'_> {
     }
 
     async fn forget(&self, member: NodeId) -> Done<()> {
-        let forgotten = super::cluster::membership::replace(self.0, member).await;
+        let forgotten = super::cluster::membership::replace(&self.0.for_cluster, member).await;
         let told = forgotten.map_err(failed)?;
         self.0.event(EventKind::Replaced, told);
         Ok(())
@@ -274,7 +275,7 @@ impl Host for Joiner<'_> {
 
     async fn clear(&self) -> Done<()> {
         self.0.postgres.drop_all_edges().await.map_err(failed)?;
-        order::start_over(self.0).await.map_err(failed)
+        order::start_over(&self.0.for_schema).await.map_err(failed)
     }
 
     fn given_up(&self) -> bool {
@@ -346,7 +347,7 @@ impl Host for Joiner<'_> {
     }
 
     fn has_diverged(&self) -> bool {
-        order::has_diverged(self.0)
+        order::has_diverged(&self.0.for_schema)
     }
 
     fn resync(&self) -> Done<()> {
@@ -363,7 +364,7 @@ impl Host for Joiner<'_> {
     }
 
     async fn shut(&self) -> Done<()> {
-        resync::shut(self.0).await.map_err(failed)
+        resync::shut(&self.0.agent).await.map_err(failed)
     }
 
     async fn fence(&self) -> Done<(u64, Lsn)> {
@@ -378,7 +379,7 @@ impl Host for Joiner<'_> {
     }
 
     async fn export(&self) -> Done<()> {
-        resync::export(self.0).await.map_err(failed)?;
+        resync::export(&self.0.agent).await.map_err(failed)?;
         failed_statement::keep_discarded(self.0)
             .await
             .map_err(failed)

@@ -9,6 +9,7 @@ use crate::daemon::local::server_conf::{set_gate, write_settings};
 use crate::daemon::rows::check;
 use crate::daemon::schema::lease;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::DaemonContext;
 use crate::events::{EventKind, Severity};
 use crate::postgres::{self, Gate};
 use anyhow::Context;
@@ -27,7 +28,7 @@ pub type Dsns = BTreeMap<NodeId, String>;
 
 /// Carries out `actions` in order; neighbours of the same kind side by side. Stops at the first
 /// failure: what comes later may rest on it.
-pub async fn act(node: &Arc<AgentState>, actions: &[Action], dsns: &Dsns) -> PlanOutcome {
+pub async fn act(node: &Arc<DaemonContext>, actions: &[Action], dsns: &Dsns) -> PlanOutcome {
     let mut outcome = PlanOutcome::default();
     for group in actions.chunk_by(side_by_side) {
         let mut running = JoinSet::new();
@@ -113,12 +114,12 @@ fn gave_up(node: &AgentState, subscriber: NodeId, because: &str) {
     );
 }
 
-async fn one(node: &Arc<AgentState>, action: &Action, dsns: &Dsns) -> anyhow::Result<()> {
+async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow::Result<()> {
     let sql = &node.postgres;
     match action {
         Action::Prepare => done(sql.prepare(node.id()).await),
-        Action::WriteSettings => write_settings(node).await,
-        Action::RestartPostgres { .. } => restart(node).await,
+        Action::WriteSettings => write_settings(&node.agent).await,
+        Action::RestartPostgres { .. } => restart(&node.agent).await,
         Action::AdmitMembers { members } => {
             postgres::admit(&node.settings, members)?;
             done(sql.reload_conf().await)
@@ -132,7 +133,7 @@ async fn one(node: &Arc<AgentState>, action: &Action, dsns: &Dsns) -> anyhow::Re
             // Before: what isn't dropped yet is found again after a crash.
             if let Some(gone) = compare {
                 sql.disable(&[subscription.as_str()]).await?;
-                check::name_all(node, NamedBy::Lost).await?;
+                check::name_all(&node.for_rows, NamedBy::Lost).await?;
                 let text = format!(
                     "{gone} was removed, and its last changes may have reached only some members: all \
                      tables are compared"
@@ -204,7 +205,7 @@ async fn one(node: &Arc<AgentState>, action: &Action, dsns: &Dsns) -> anyhow::Re
             send_existing,
         } => {
             // No table enters the set of one member while another copies from it.
-            let _free = node.join.lease.free().await?;
+            let _free = node.for_join.join_lease.free().await?;
             done(sql.add_table(table, *send_existing).await)
         }
         Action::DeclareReady => {
@@ -217,24 +218,24 @@ async fn one(node: &Arc<AgentState>, action: &Action, dsns: &Dsns) -> anyhow::Re
             let life = node.cluster.life();
             let replicated = lease::replicates(life.stage);
             sql.replicate_schema(replicated, life.ordinal).await?;
-            durability::begin(node).await?;
+            durability::begin(&node.agent).await?;
             set_gate(node, Gate::Open).await
         }
         Action::ShutGate => set_gate(node, Gate::Shut).await,
         Action::StartJoin => {
-            join::start(node);
+            join::start(&node.for_join);
             Ok(())
         }
         Action::StartResync => {
-            join::start_resync(node);
+            join::start_resync(&node.for_join);
             Ok(())
         }
         Action::CommitJoin => {
-            node.join.notify_linked();
+            node.for_join.join.notify_linked();
             Ok(())
         }
         Action::AnnounceLeaving { unsettled } => {
-            membership::announce_leaving(node, *unsettled).await
+            membership::announce_leaving(&node.for_cluster, *unsettled).await
         }
         Action::FinishLeaving => leave(node).await,
         Action::TakeOrdinal { ordinal } => {

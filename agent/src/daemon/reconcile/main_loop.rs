@@ -7,6 +7,7 @@ use crate::daemon::failover::home::HomeElection;
 use crate::daemon::local::providers::dsn;
 use crate::daemon::schema::order;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::DaemonContext;
 use crate::daemon::{clock, join};
 use crate::durable::DurableError;
 use crate::events::EventKind;
@@ -48,7 +49,7 @@ const WORKERS_START: Duration = Duration::from_millis(1500);
 
 /// The loop and what it remembers.
 pub struct Reconciler {
-    node: Arc<AgentState>,
+    node: Arc<DaemonContext>,
     systemd: Systemd,
     memory: Memory,
     inspector: Inspector,
@@ -98,7 +99,7 @@ impl Observation {
 impl Reconciler {
     /// A loop that has not turned yet.
     #[must_use]
-    pub fn new(node: Arc<AgentState>, systemd: Systemd) -> Reconciler {
+    pub fn new(node: Arc<DaemonContext>, systemd: Systemd) -> Reconciler {
         let publisher = Publisher {
             node: node.id(),
             name: node.settings.node.name.clone(),
@@ -177,10 +178,10 @@ impl Reconciler {
         let inputs = observation.inputs(&node, &self.memory);
         let plan = plan(&inputs);
         if plan.waiting.iter().any(|on| on.kind == "clock") {
-            node.skew.request_measurement();
+            node.for_clock.skew.request_measurement();
         }
-        clock::note_distrust(&node, &mut self.distrust, &inputs);
-        let (word, home) = self.homes.turn(&node, &inputs);
+        clock::note_distrust(&node.for_clock, &mut self.distrust, &inputs);
+        let (word, home) = self.homes.turn(&node.for_failover, &inputs);
         // One that can't be the home would wait for ever.
         let takes_over = word.able && self.homes.wait();
         self.publish(&observation, word);
@@ -288,7 +289,9 @@ impl Reconciler {
         let mut postgres = node.postgres.observe(node.clocks).await;
         if let Fact::Known(facts) = &mut postgres {
             self.inspector.inspect(&node.settings, now.mono, facts);
-            node.remember(facts);
+            if node.server.remember(facts) {
+                node.for_cluster.formation.wake();
+            }
         }
         let own = postgres.known().map(own_catalog).unwrap_or_default();
         let catalogs = roster
@@ -305,9 +308,9 @@ impl Reconciler {
                 wal_disk: wal_disk(node),
                 peers: node.cluster.reach(now.mono),
                 exports: join::exports(node),
-                clock: clock::view(node),
+                clock: clock::view(&node.for_clock),
                 stuck: apply_failures(node, roster.as_ref()),
-                settled: *node.rows.settled(),
+                settled: *node.for_rows.rows.settled(),
             },
             roster,
         }
@@ -355,10 +358,11 @@ impl Reconciler {
         let seen = PublishedFacts {
             now: observation.now,
             endpoints: node.endpoints(),
-            backup: node.backups.word.borrow().clone(),
+            backup: node.for_backup.backups.word.borrow().clone(),
             home,
-            compares_lost: node.rows.view().lost,
-            copied_percent: join::progress(node).and_then(|copy| copy.percent().try_into().ok()),
+            compares_lost: node.for_rows.rows.view().lost,
+            copied_percent: join::progress(&node.for_join)
+                .and_then(|copy| copy.percent().try_into().ok()),
         };
         let inputs = observation.inputs(node, &self.memory);
         let Some(update) = reconcile::record_update(&self.publisher, &inputs, seen) else {
@@ -438,16 +442,17 @@ fn next_version(node: &AgentState, floor: u64) -> Result<u64, DurableError> {
 }
 
 /// Why the changes of members can't be applied here.
-fn apply_failures(node: &AgentState, roster: Option<&Roster>) -> BTreeMap<NodeId, ApplyFailure> {
+fn apply_failures(node: &DaemonContext, roster: Option<&Roster>) -> BTreeMap<NodeId, ApplyFailure> {
     let names = |other: NodeId| roster.map_or_else(|| other.short(), |r| r.name_of(other));
     let mut failures = node
+        .for_conflicts
         .conflicts
         .stuck()
         .failures(node.settings.node.name.as_str(), &names);
-    for one in node.conflicts.undecided().iter() {
+    for one in node.for_conflicts.conflicts.undecided().iter() {
         failures.insert(one.provider, one.failure(&names(one.provider)));
     }
-    failures.extend(order::failure(node));
+    failures.extend(order::failure(&node.for_schema));
     failures
 }
 

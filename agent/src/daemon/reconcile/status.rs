@@ -3,7 +3,7 @@
 use crate::daemon::failover::home;
 use crate::daemon::local::providers;
 use crate::daemon::rows::keyless;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::DaemonContext;
 use crate::daemon::{join, schema};
 use pgaa_core::conflicts::undecided::Undecided;
 use pgaa_core::founding::FoundingStage;
@@ -19,19 +19,19 @@ use pgaa_core::time::{Now, Wall};
 
 /// Collects it.
 #[must_use]
-pub fn status_inputs(node: &AgentState, now: Now, since: Wall) -> StatusInputs {
+pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInputs {
     let member = node.cluster.with_roster(|_| ()).is_some();
     let founding = (!member).then(|| founding(node, now, since));
     let mut founding_waiting = match (member, node.endpoints()) {
         (true, _) => Vec::new(),
-        (false, Some(_)) => node.formation.founding().waiting(now.mono),
+        (false, Some(_)) => node.for_cluster.formation.founding().waiting(now.mono),
         (false, None) => vec![WaitingOn::new(
             "address",
             "this node's own address is not known: no route leads to a seed, nor anywhere else; bring the \
              network up, or set network.advertise",
         )],
     };
-    let problem = node.formation.problem().clone();
+    let problem = node.for_cluster.formation.problem().clone();
     let problem = problem.map(|problem| WaitingOn::new("founding", problem));
     founding_waiting.extend(problem.filter(|_| !member));
     StatusInputs {
@@ -54,19 +54,19 @@ pub fn status_inputs(node: &AgentState, now: Now, since: Wall) -> StatusInputs {
         founding,
         founding_waiting,
         findings: findings(node),
-        rows: node.rows.view().clone(),
-        progress: join::progress(node),
-        proofs: node.backups.proofs().clone(),
-        backup: node.backups.report(),
-        conflicts: node.conflicts.report().clone(),
-        withheld: home::withheld(node),
+        rows: node.for_rows.rows.view().clone(),
+        progress: join::progress(&node.for_join),
+        proofs: node.for_backup.backups.proofs().clone(),
+        backup: node.for_backup.backups.report(),
+        conflicts: node.for_conflicts.conflicts.report().clone(),
+        withheld: home::withheld(&node.for_failover),
         home: HomeReport::default(),
-        durability: node.failover.durability().clone(),
+        durability: node.for_failover.failover.durability().clone(),
     }
 }
 
-fn founding(node: &AgentState, now: Now, since: Wall) -> (FoundingReport, NodeState, String) {
-    let machine = node.formation.founding();
+fn founding(node: &DaemonContext, now: Now, since: Wall) -> (FoundingReport, NodeState, String) {
+    let machine = node.for_cluster.formation.founding();
     let mut promised_to = None;
     let (state, because) = match machine.standing(now.mono) {
         FoundingStage::Discovering => (NodeState::Discovering, "looking for peers".to_owned()),
@@ -101,7 +101,7 @@ fn founding(node: &AgentState, now: Now, since: Wall) -> (FoundingReport, NodeSt
     (report, state, because)
 }
 
-fn findings(node: &AgentState) -> Vec<Finding> {
+fn findings(node: &DaemonContext) -> Vec<Finding> {
     let mut findings = Vec::new();
     // A node that has left is refused by all members, as it should be.
     let left = node.cluster.life().stage == Stage::Left;
@@ -115,12 +115,12 @@ fn findings(node: &AgentState) -> Vec<Finding> {
     }
     findings.extend(long_lived_token(node));
     findings.extend(unproven(node));
-    findings.extend(node.backups.findings());
+    findings.extend(node.for_backup.backups.findings());
     findings.extend(unread_conflicts(node));
     findings.extend(stuck_edges(node));
     findings.extend(undecided_conflicts(node));
-    findings.extend(schema::findings(node));
-    let problems = node.join.problems();
+    findings.extend(schema::findings(&node.for_schema));
+    let problems = node.for_join.join.problems();
     findings.extend(problems.iter().map(|problem| Finding {
         severity: Health::Degraded,
         code: FindingCode::JoinProblem.into(),
@@ -128,13 +128,13 @@ fn findings(node: &AgentState) -> Vec<Finding> {
         command: problem.command.clone(),
     }));
     findings.extend(rows_findings(node));
-    findings.extend(keyless::findings(node));
+    findings.extend(keyless::findings(&node.for_rows));
     findings
 }
 
 /// Rows that can't be compared, or not be repaired.
-fn rows_findings(node: &AgentState) -> Vec<Finding> {
-    let view = node.rows.view();
+fn rows_findings(node: &DaemonContext) -> Vec<Finding> {
+    let view = node.for_rows.rows.view();
     let finding = |code: FindingCode, text: String, command: &str| Finding {
         severity: Health::Degraded,
         code: code.into(),
@@ -183,8 +183,8 @@ fn rows_findings(node: &AgentState) -> Vec<Finding> {
 }
 
 /// The last attempt to prove the backups has failed.
-fn unproven(node: &AgentState) -> Option<Finding> {
-    let proofs = node.backups.proofs();
+fn unproven(node: &DaemonContext) -> Option<Finding> {
+    let proofs = node.for_backup.backups.proofs();
     let (_, why) = proofs.as_ref()?.failed.as_ref()?;
     Some(Finding {
         severity: Health::Critical,
@@ -195,8 +195,8 @@ fn unproven(node: &AgentState) -> Option<Finding> {
 }
 
 /// Changes of others that can't be applied here.
-fn stuck_edges(node: &AgentState) -> Vec<Finding> {
-    let stuck = node.conflicts.stuck();
+fn stuck_edges(node: &DaemonContext) -> Vec<Finding> {
+    let stuck = node.for_conflicts.conflicts.stuck();
     let Some(roster) = node.cluster.roster().filter(|_| !stuck.is_empty()) else {
         return Vec::new();
     };
@@ -217,8 +217,8 @@ fn stuck_edges(node: &AgentState) -> Vec<Finding> {
 }
 
 /// Conflicts that a person decides.
-fn undecided_conflicts(node: &AgentState) -> Vec<Finding> {
-    let undecided = node.conflicts.undecided();
+fn undecided_conflicts(node: &DaemonContext) -> Vec<Finding> {
+    let undecided = node.for_conflicts.conflicts.undecided();
     let Some(roster) = node.cluster.roster().filter(|_| !undecided.is_empty()) else {
         return Vec::new();
     };
@@ -227,8 +227,8 @@ fn undecided_conflicts(node: &AgentState) -> Vec<Finding> {
 }
 
 /// Conflicts that nobody reads, or has read.
-fn unread_conflicts(node: &AgentState) -> Vec<Finding> {
-    let conflicts = node.conflicts.report();
+fn unread_conflicts(node: &DaemonContext) -> Vec<Finding> {
+    let conflicts = node.for_conflicts.conflicts.report();
     let finding = |code: FindingCode, text: String, command: &str| Finding {
         severity: Health::Degraded,
         code: code.into(),
@@ -253,11 +253,11 @@ const LONG_MS: i64 = 48 * 3600 * 1000;
 const CREDENTIALS: &str = "/run/credentials";
 
 /// A remark on a token that lies readable, here and in the user-data, and stays valid for long.
-fn long_lived_token(node: &AgentState) -> Option<Finding> {
-    let (id, path) = node.trust.token_file.as_ref()?;
+fn long_lived_token(node: &DaemonContext) -> Option<Finding> {
+    let (id, path) = node.for_cluster.trust.token_file.as_ref()?;
     node.cluster.with_roster(|_| ())?;
     let now = node.clocks.wall();
-    let listed = node.trust.tokens.list(now).into_iter();
+    let listed = node.for_cluster.trust.tokens.list(now).into_iter();
     let mut usable = listed.filter(|token| token.id == *id && token.refused.is_none());
     let left_ms = usable.next()?.expires_at?.0.saturating_sub(now.0);
     if left_ms < LONG_MS || path.starts_with(CREDENTIALS) {

@@ -5,6 +5,7 @@
 
 use super::participants::Participants;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::progress::{BackgroundCheckpoints, TableProgress, VerifyCheckpoint};
 use crate::durable::DurableError;
 use anyhow::Context;
@@ -22,7 +23,7 @@ const WRITE_EVERY: Duration = Duration::from_secs(2);
 
 /// An operator's comparison that is running.
 pub struct Checkpointer<'a> {
-    node: &'a Arc<AgentState>,
+    node: &'a Arc<RowsContext>,
     /// Its number in this run of the agent: only the newest one is kept.
     number: u64,
     began: Mono,
@@ -61,7 +62,7 @@ fn unreadable(error: &DurableError) -> String {
 impl<'a> Checkpointer<'a> {
     /// A comparison that begins, in the place of any before.
     pub fn begin(
-        node: &'a Arc<AgentState>,
+        node: &'a Arc<RowsContext>,
         wish: ComparisonRequest,
         nodes: Vec<NodeId>,
     ) -> Checkpointer<'a> {
@@ -76,7 +77,7 @@ impl<'a> Checkpointer<'a> {
     }
 
     /// One that goes on.
-    pub fn go_on(node: &'a Arc<AgentState>, checkpoint: VerifyCheckpoint) -> Checkpointer<'a> {
+    pub fn go_on(node: &'a Arc<RowsContext>, checkpoint: VerifyCheckpoint) -> Checkpointer<'a> {
         let number = node.rows.begin_comparison();
         let kept = Checkpointer {
             node,
@@ -222,7 +223,7 @@ async fn same_shape(node: &AgentState, table: &str, shape: i64) -> bool {
 
 /// The comparison of a whole table of this node's own accord.
 pub struct BackgroundComparison<'a> {
-    node: &'a Arc<AgentState>,
+    node: &'a Arc<RowsContext>,
     table: &'a str,
     naming: i64,
     nodes: Vec<NodeId>,

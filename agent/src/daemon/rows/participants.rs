@@ -3,7 +3,7 @@
 //!
 //! Must not know what the answers are for.
 
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::peer::{CheckAnswer, CheckAsk, CompareAnswer, CompareAsk};
 use futures_util::future::try_join_all;
 use pgaa_core::ids::NodeId;
@@ -31,7 +31,7 @@ struct Member {
 
 /// Members that are ready, or leave, and answer; this node first.
 pub struct Participants<'a> {
-    node: &'a Arc<AgentState>,
+    node: &'a Arc<RowsContext>,
     members: Vec<Member>,
     silent: BTreeSet<NodeId>,
     chosen: Option<usize>,
@@ -39,7 +39,7 @@ pub struct Participants<'a> {
 
 impl<'a> Participants<'a> {
     /// Who can be asked, and which members can't, and why.
-    pub fn gather(node: &'a Arc<AgentState>) -> (Participants<'a>, Vec<String>) {
+    pub fn gather(node: &'a Arc<RowsContext>) -> (Participants<'a>, Vec<String>) {
         let (mut members, mut left_out) = (Vec::new(), Vec::new());
         let Some(roster) = node.cluster.roster() else {
             left_out.push("this node is in no cluster yet".to_owned());
@@ -112,7 +112,7 @@ impl<'a> Participants<'a> {
     }
 
     /// The node that asks.
-    pub fn node(&self) -> &'a Arc<AgentState> {
+    pub fn node(&self) -> &'a Arc<RowsContext> {
         self.node
     }
 

@@ -1,12 +1,12 @@
 //! Tells which rows a schema change of another node has taken away here, because its author didn't know them.
 
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
 use pgaa_core::status::{Finding, FindingCode, Health};
 
 /// Tells of those behind the last ones. What was there before the agent started is no news.
-pub async fn report(node: &AgentState, last: &mut Option<i64>) -> Result<(), SqlError> {
+pub async fn report(node: &RowsContext, last: &mut Option<i64>) -> Result<(), SqlError> {
     let (tables, newest) = node.postgres.rows_taken_away(last.unwrap_or(0)).await?;
     let news = last.replace(newest).is_some();
     for (table, count) in tables.into_iter().filter(|_| news) {
@@ -17,22 +17,22 @@ pub async fn report(node: &AgentState, last: &mut Option<i64>) -> Result<(), Sql
         node.event(EventKind::RowsSetAside, text);
     }
     let waiting = node.postgres.rows_kept_aside().await?;
-    node.schema.set_rows_aside(waiting);
+    node.rows.set_rows_aside(waiting);
     Ok(())
 }
 
 /// Removes from `status` what people have deleted from the list.
-pub async fn look(node: &AgentState) -> Result<(), SqlError> {
-    if !node.schema.rows_aside().is_empty() {
+pub async fn look(node: &RowsContext) -> Result<(), SqlError> {
+    if !node.rows.rows_aside().is_empty() {
         let waiting = node.postgres.rows_kept_aside().await?;
-        node.schema.set_rows_aside(waiting);
+        node.rows.set_rows_aside(waiting);
     }
     Ok(())
 }
 
 /// What `status` says of them.
-pub fn findings(node: &AgentState) -> Vec<Finding> {
-    let waiting = node.schema.rows_aside();
+pub fn findings(node: &RowsContext) -> Vec<Finding> {
+    let waiting = node.rows.rows_aside();
     let finding = |(table, count): &(String, i64)| Finding {
         severity: Health::Degraded,
         code: FindingCode::RowsSetAside.into(),

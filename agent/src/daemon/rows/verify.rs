@@ -4,6 +4,7 @@
 use super::checkpoint::{BackgroundComparison, Checkpointer, interrupted};
 use super::participants::Participants;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::progress::VerifyCheckpoint;
 use crate::events::EventKind;
 use crate::peer::{CompareAnswer, CompareAsk};
@@ -77,7 +78,7 @@ pub async fn answer(
 /// Compares tables, and repairs them where that is wished. Ends when nobody reads the news any more,
 /// and can be gone on with then.
 pub fn start(
-    node: &Arc<AgentState>,
+    node: &Arc<RowsContext>,
     wish: ComparisonRequest,
 ) -> anyhow::Result<mpsc::Receiver<News>> {
     let before = wish.resume.then(|| interrupted(node)).transpose()?;
@@ -106,7 +107,7 @@ pub fn start(
 }
 
 async fn compare_all(
-    node: &Arc<AgentState>,
+    node: &Arc<RowsContext>,
     (wish, before): (ComparisonRequest, Option<VerifyCheckpoint>),
     news: &mpsc::Sender<News>,
 ) {
@@ -371,7 +372,7 @@ enum Overflow<'a> {
 
 /// The members, as a comparison of one table sees them.
 struct MemberTables<'a> {
-    node: &'a Arc<AgentState>,
+    node: &'a Arc<RowsContext>,
     participants: &'a Participants<'a>,
     eager: bool,
     overflow: Overflow<'a>,

@@ -4,6 +4,7 @@
 use crate::daemon::local::providers::provider;
 use crate::daemon::rows::set_aside;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
 use anyhow::{Context, Result};
@@ -19,7 +20,7 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Has this node resynchronised from the author of a statement that fails here. Returns the author's name; `None` if no
 /// statement fails.
-pub async fn start(node: &AgentState) -> Result<Option<String>> {
+pub async fn start(node: &SchemaContext) -> Result<Option<String>> {
     let life = node.cluster.life();
     let Some(roster) = node.cluster.roster().filter(|_| life.stage == Stage::Ready) else {
         return Ok(None);
@@ -65,7 +66,7 @@ pub async fn keep_discarded(node: &AgentState) -> Result<()> {
 }
 
 /// Writes the kept changes again whenever this node has become ready. For as long as the agent runs.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<SchemaContext>) {
     let mut stage = node.cluster.stage.subscribe();
     while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
         if let Err(error) = resend(&node).await {
@@ -77,7 +78,7 @@ pub async fn run(node: Arc<AgentState>) {
     }
 }
 
-async fn resend(node: &AgentState) -> Result<(), SqlError> {
+async fn resend(node: &SchemaContext) -> Result<(), SqlError> {
     let mut migrated = node.server.watch_migrated();
     let is_migrated = migrated.wait_for(|migrated| *migrated).await.is_ok();
     // An attempt has failed, and the node still has its own rows.
@@ -85,5 +86,5 @@ async fn resend(node: &AgentState) -> Result<(), SqlError> {
         return Ok(());
     }
     node.postgres.resend_discarded().await?;
-    set_aside::report(node, &mut None).await
+    set_aside::report(&node.for_rows, &mut None).await
 }

@@ -1,6 +1,7 @@
 //! Creates the indexes that other nodes have created with CONCURRENTLY.
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::schema::IndexWork;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
@@ -18,7 +19,7 @@ const AFTER_FAILURE: Duration = Duration::from_secs(30);
 const AFTER_FAILURES_MAX: Duration = Duration::from_secs(1800);
 
 /// Works for as long as this node is a member.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<SchemaContext>) {
     let mut migrated = node.server.watch_migrated();
     if migrated.wait_for(|migrated| *migrated).await.is_err() {
         return;
@@ -68,7 +69,7 @@ async fn drop_abandoned(node: &AgentState) -> Result<(), SqlError> {
 }
 
 /// Creates those that wait, and says meanwhile how far it is. Returns what went wrong.
-async fn create(node: &AgentState, again: bool) -> Result<Vec<String>, SqlError> {
+async fn create(node: &SchemaContext, again: bool) -> Result<Vec<String>, SqlError> {
     let mut work = pin!(node.postgres.create_awaited_indexes(again));
     loop {
         tokio::select! {
@@ -81,7 +82,7 @@ async fn create(node: &AgentState, again: bool) -> Result<Vec<String>, SqlError>
     }
 }
 
-fn tell(node: &AgentState, problems: Vec<String>) {
+fn tell(node: &SchemaContext, problems: Vec<String>) {
     let progress = Vec::new();
     let before = node
         .schema

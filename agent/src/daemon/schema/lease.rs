@@ -6,7 +6,7 @@
 
 use super::order::{catch_up, is_absent};
 use super::report::in_words;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::schema_votes::{answer, members, without};
 use crate::events::EventKind;
 use crate::postgres::LeaseListener;
@@ -47,7 +47,7 @@ pub fn replicates(stage: Stage) -> bool {
 }
 
 /// Runs for ever.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<SchemaContext>) {
     let mut migrated = node.server.watch_migrated();
     let mut last = String::new();
     let mut joins = false;
@@ -70,7 +70,7 @@ pub async fn run(node: Arc<AgentState>) {
 }
 
 /// Ends when the stage of this node has changed. `joins` is set from the beginning of a join until its end is handled.
-async fn serve(node: &Arc<AgentState>, joins: &mut bool) -> anyhow::Result<()> {
+async fn serve(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Result<()> {
     let mut stage = node.cluster.stage.subscribe();
     let replicated = replicates(*stage.borrow_and_update());
     let ordinal = node.cluster.life().ordinal;
@@ -90,7 +90,7 @@ async fn serve(node: &Arc<AgentState>, joins: &mut bool) -> anyhow::Result<()> {
 }
 
 struct LeaseKeeper<'a> {
-    node: &'a Arc<AgentState>,
+    node: &'a Arc<SchemaContext>,
     claim: LeaseClaim,
     look: LeaseObservation,
     uses: i64,
@@ -110,7 +110,7 @@ struct ClaimContext {
 }
 
 impl ClaimContext {
-    fn of(node: &AgentState) -> ClaimContext {
+    fn of(node: &SchemaContext) -> ClaimContext {
         let mut members = members(node);
         members.insert(node.id());
         let ordinals = node
@@ -139,7 +139,7 @@ impl ClaimContext {
 }
 
 impl<'a> LeaseKeeper<'a> {
-    async fn start(node: &'a Arc<AgentState>) -> anyhow::Result<LeaseKeeper<'a>> {
+    async fn start(node: &'a Arc<SchemaContext>) -> anyhow::Result<LeaseKeeper<'a>> {
         let seen = node.postgres.look_at_schema_lease(&[]).await?;
         let now = node.clocks.mono();
         node.schema
@@ -321,7 +321,7 @@ impl<'a> LeaseKeeper<'a> {
     }
 }
 
-async fn vote_of(node: &Arc<AgentState>, member: NodeId, ask: &Ask) -> Option<Answer> {
+async fn vote_of(node: &Arc<SchemaContext>, member: NodeId, ask: &Ask) -> Option<Answer> {
     if member == node.id() {
         let answer = answer(node, member, ask).await;
         return answer
@@ -355,7 +355,11 @@ fn followed(roster: &Roster, me: NodeId) -> BTreeMap<NodeId, Ordinal> {
 
 /// Ends an empty lease where others would wait for an end mark that never comes: the agent has stopped between a grant
 /// and its use, or the node has `joined` again, and its new streams begin behind its last mark.
-async fn supply_end_mark(node: &AgentState, ordinal: Ordinal, joined: bool) -> anyhow::Result<()> {
+async fn supply_end_mark(
+    node: &SchemaContext,
+    ordinal: Ordinal,
+    joined: bool,
+) -> anyhow::Result<()> {
     let seen = node.postgres.look_at_schema_lease(&[ordinal]).await?;
     let marked = seen.marks.get(&ordinal).copied();
     let granted = node

@@ -2,6 +2,7 @@
 //! that node wait behind it. PostgreSQL does the same on standbys (`max_standby_streaming_delay`).
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::events::EventKind;
 use crate::postgres::ddl::lock_holders::LockHolder;
 use anyhow::Result;
@@ -15,7 +16,7 @@ use tokio::time::sleep;
 const PERIOD: Duration = Duration::from_millis(500);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<SchemaContext>) {
     let mut stuck = node.conflicts.watch_stuck();
     let waits = |edges: &StuckEdges| edges.iter().any(|(_, edge)| edge.waits_for_lock());
     while stuck.wait_for(waits).await.is_ok() {
@@ -26,7 +27,7 @@ pub async fn run(node: Arc<AgentState>) {
     }
 }
 
-async fn check(node: &AgentState) -> Result<()> {
+async fn check(node: &SchemaContext) -> Result<()> {
     let holders = node.postgres.lock_holders().await?;
     let edges = node.conflicts.stuck().clone();
     for (subscription, edge) in edges.iter().filter(|(_, edge)| edge.waits_for_lock()) {

@@ -5,6 +5,7 @@ use crate::daemon::local::providers::provider;
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::structure;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::postgres::SqlError;
 use anyhow::{Context, Result};
 use log::{debug, warn};
@@ -72,7 +73,7 @@ pub async fn catch_up(node: &AgentState) -> Result<()> {
 }
 
 /// For as long as the agent runs. It asks the server only after schema changes.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<SchemaContext>) {
     let mut checked = None;
     let mut difference = SchemaDifference::default();
     loop {
@@ -93,7 +94,7 @@ pub async fn run(node: Arc<AgentState>) {
 }
 
 /// Returns whether nothing is left to compare.
-async fn check(node: &Arc<AgentState>, difference: &mut SchemaDifference) -> Result<bool> {
+async fn check(node: &Arc<SchemaContext>, difference: &mut SchemaDifference) -> Result<bool> {
     let Some((author, count)) = node.postgres.reordered().await? else {
         return Ok(true);
     };
@@ -106,7 +107,7 @@ async fn check(node: &Arc<AgentState>, difference: &mut SchemaDifference) -> Res
         .has_columns_like(&provider(node, other)?)
         .await?;
     let equal = columns.context("indexes are being created")?
-        && structure::is_like(&Participants::gather(node).0, other)
+        && structure::is_like(&Participants::gather(&node.for_rows).0, other)
             .await
             .context("no answer")?;
     if equal {
@@ -136,7 +137,7 @@ fn reference(roster: &Roster, me: NodeId, author: NodeId) -> Option<(NodeId, (u6
 }
 
 /// What the comparison has found, for the plan.
-pub fn failure(node: &AgentState) -> Option<(NodeId, ApplyFailure)> {
+pub fn failure(node: &SchemaContext) -> Option<(NodeId, ApplyFailure)> {
     let (other, reason) = match (replaced_by(node), *node.schema.differing_member()) {
         (Some(author), _) => (author, "a schema change can't run here"),
         (None, other) => (
@@ -159,7 +160,7 @@ fn replaced_by(node: &AgentState) -> Option<NodeId> {
 }
 
 /// Has this node found that its own schema has diverged?
-pub fn has_diverged(node: &AgentState) -> bool {
+pub fn has_diverged(node: &SchemaContext) -> bool {
     let stuck = node.conflicts.stuck();
     let fails = stuck
         .iter()
@@ -168,7 +169,7 @@ pub fn has_diverged(node: &AgentState) -> bool {
 }
 
 /// This node gets the schema of another one: what was found about its own doesn't count any more.
-pub async fn start_over(node: &AgentState) -> Result<(), SqlError> {
+pub async fn start_over(node: &SchemaContext) -> Result<(), SqlError> {
     node.conflicts.set_stuck(StuckEdges::default());
     node.schema.set_differing_member(None);
     node.postgres.clear_awaited_indexes().await?;

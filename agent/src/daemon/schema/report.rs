@@ -4,7 +4,7 @@ use super::lease::replicates;
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::rows::set_aside;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::schema_votes::{members, without};
 use crate::events::EventKind;
 use anyhow::{Context, bail};
@@ -23,7 +23,7 @@ const ALLOWED: Duration = Duration::from_secs(600);
 const LONG: Duration = Duration::from_secs(30);
 
 /// Lets this node change the schema without a member that is down.
-pub fn allow_without(node: &AgentState, wanted: &str) -> anyhow::Result<ActOutcome> {
+pub fn allow_without(node: &SchemaContext, wanted: &str) -> anyhow::Result<ActOutcome> {
     let roster = node.cluster.roster();
     let roster = roster.context("this node is in no cluster")?;
     let target = membership::find(&roster, wanted)?;
@@ -47,7 +47,7 @@ pub fn allow_without(node: &AgentState, wanted: &str) -> anyhow::Result<ActOutco
 }
 
 /// The members that don't answer, where those that do are no majority.
-fn missing(node: &AgentState) -> Option<LeaseObstacle> {
+fn missing(node: &SchemaContext) -> Option<LeaseObstacle> {
     let reach = node.cluster.reach(node.clocks.mono());
     let without = without(node);
     let mut counted = members(node);
@@ -65,7 +65,7 @@ fn missing(node: &AgentState) -> Option<LeaseObstacle> {
 
 /// What `status` says of it.
 #[must_use]
-pub fn findings(node: &AgentState) -> Vec<Finding> {
+pub fn findings(node: &SchemaContext) -> Vec<Finding> {
     let Some(roster) = node.cluster.roster() else {
         return Vec::new();
     };
@@ -98,7 +98,7 @@ pub fn findings(node: &AgentState) -> Vec<Finding> {
         )
     });
     let mut findings: Vec<Finding> = failed.chain(progress).collect();
-    findings.extend(set_aside::findings(node));
+    findings.extend(set_aside::findings(&node.for_rows));
     findings.extend(super::views::findings(node));
     if let Some(obstacle) = missing(node) {
         let text = format!("the schema can't change: {}", in_words(&obstacle, &roster));

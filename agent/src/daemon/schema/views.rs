@@ -1,6 +1,6 @@
 //! Refreshes the materialized views that other nodes have refreshed.
 
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
 use log::debug;
@@ -13,7 +13,7 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<SchemaContext>) {
     let mut stage = node.cluster.stage.subscribe();
     while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
         if let Err(error) = refresh(&node).await {
@@ -23,7 +23,7 @@ pub async fn run(node: Arc<AgentState>) {
     }
 }
 
-async fn refresh(node: &AgentState) -> Result<(), SqlError> {
+async fn refresh(node: &SchemaContext) -> Result<(), SqlError> {
     for due in node.postgres.due_refreshes().await? {
         let began = node.clocks.mono();
         if let Err(error) = node.postgres.refresh_view(&due).await {
@@ -46,7 +46,7 @@ fn in_words(view: &str, why: &str) -> String {
 }
 
 /// What `status` says of them.
-pub(super) fn findings(node: &AgentState) -> Vec<Finding> {
+pub(super) fn findings(node: &SchemaContext) -> Vec<Finding> {
     let finding = |(view, why): (&String, &String)| Finding {
         severity: Health::Degraded,
         code: FindingCode::RefreshFailed.into(),

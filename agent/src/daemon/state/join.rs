@@ -1,6 +1,5 @@
 //! This node's own join, and the lease that it has given to another node's.
 
-use super::join_lease::JoinLease;
 use pgaa_core::join::JoinProblem;
 use pgaa_core::status::Progress;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,9 +7,8 @@ use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
 use tokio::sync::{Notify, watch};
 
+#[derive(Default)]
 pub struct JoinState {
-    /// This member's lease for joiners.
-    pub lease: JoinLease,
     /// Set when the plan wants this member to be resynchronised.
     resync_requested: AtomicBool,
     /// Set when `node reinit` is requested.
@@ -24,18 +22,6 @@ pub struct JoinState {
 }
 
 impl JoinState {
-    pub fn new(lease: JoinLease) -> Self {
-        Self {
-            lease,
-            resync_requested: AtomicBool::new(false),
-            reinit_requested: AtomicBool::new(false),
-            problems: Default::default(),
-            progress: Default::default(),
-            requested: Default::default(),
-            linked: Default::default(),
-        }
-    }
-
     pub fn request_resync(&self) {
         self.resync_requested.store(true, Ordering::Relaxed);
         self.request();

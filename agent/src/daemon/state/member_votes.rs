@@ -1,6 +1,6 @@
 //! This node's vote on who belongs to the cluster (see `pgaa_core::membership`), kept durably.
 
-use super::agent::AgentState;
+use super::context::ClusterContext;
 use crate::durable::{self, DurableError};
 use crate::peer::{Refusal, SentKeys};
 use crate::trust::keys::{KeySet, KeySetError};
@@ -59,7 +59,7 @@ impl MemberVotes {
     /// Votes. The vote is on disk before this returns.
     pub fn answer(
         &self,
-        node: &AgentState,
+        node: &ClusterContext,
         ask: &MemberAsk,
         keys: Option<SentKeys>,
     ) -> Result<MemberVerdict, Refusal> {
@@ -94,7 +94,7 @@ impl MemberVotes {
     /// accepts afterwards counts it.
     fn count(
         &self,
-        node: &AgentState,
+        node: &ClusterContext,
         told: Option<LineageId>,
         store: impl FnOnce() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
@@ -131,8 +131,8 @@ fn holds(
 
 /// The members that vote, as far as this node knows: also those whose join it has confirmed.
 #[must_use]
-pub fn members(node: &AgentState, roster: &Roster) -> BTreeSet<NodeId> {
-    let (_, confirmed) = node.join.lease.given();
+pub fn members(node: &ClusterContext, roster: &Roster) -> BTreeSet<NodeId> {
+    let (_, confirmed) = node.join_lease.given();
     let all = roster.members();
     let confirmed = confirmed.into_iter().filter(|joiner| all.contains(joiner));
     voters(roster).into_iter().chain(confirmed).collect()
@@ -140,7 +140,7 @@ pub fn members(node: &AgentState, roster: &Roster) -> BTreeSet<NodeId> {
 
 /// Confirms a join by `store`, when the joiner knows what was decided until now.
 pub async fn confirm_join(
-    node: &AgentState,
+    node: &ClusterContext,
     joiner: NodeId,
     store: impl FnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {

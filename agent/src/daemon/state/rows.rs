@@ -26,6 +26,7 @@ pub struct RowState {
     large_row: tokio::sync::Mutex<Option<LargeRow>>,
     view: watch::Sender<RowsView>,
     settled: watch::Sender<Option<Mono>>,
+    rows_aside: watch::Sender<Vec<(String, i64)>>,
     /// Notified when rows are queued for comparison.
     queued: Notify,
 }
@@ -34,6 +35,15 @@ impl RowState {
     /// Returns the number of a new comparison.
     pub fn begin_comparison(&self) -> u64 {
         self.comparisons.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Rows that don't fit schema changes of other nodes, and wait for people: how many of which table.
+    pub fn rows_aside(&self) -> Ref<'_, Vec<(String, i64)>> {
+        self.rows_aside.borrow()
+    }
+
+    pub fn set_rows_aside(&self, rows_aside: Vec<(String, i64)>) {
+        self.rows_aside.send_replace(rows_aside);
     }
 
     pub fn newest_comparison(&self) -> u64 {

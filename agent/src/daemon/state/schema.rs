@@ -20,7 +20,6 @@ pub struct SchemaState {
     pub votes: SchemaVotes,
     index_work: watch::Sender<IndexWork>,
     stale_views: watch::Sender<BTreeMap<String, String>>,
-    rows_aside: watch::Sender<Vec<(String, i64)>>,
     differing_member: watch::Sender<Option<NodeId>>,
 }
 
@@ -30,7 +29,6 @@ impl SchemaState {
             votes,
             index_work: Default::default(),
             stale_views: Default::default(),
-            rows_aside: Default::default(),
             differing_member: Default::default(),
         }
     }
@@ -58,15 +56,6 @@ impl SchemaState {
         stale_views: BTreeMap<String, String>,
     ) -> BTreeMap<String, String> {
         self.stale_views.send_replace(stale_views)
-    }
-
-    /// Rows that don't fit schema changes of other nodes, and wait for people: how many of which table.
-    pub fn rows_aside(&self) -> Ref<'_, Vec<(String, i64)>> {
-        self.rows_aside.borrow()
-    }
-
-    pub fn set_rows_aside(&self, rows_aside: Vec<(String, i64)>) {
-        self.rows_aside.send_replace(rows_aside);
     }
 
     /// The member that has another schema, because it has run the same changes in another order.

@@ -3,7 +3,7 @@
 //! A member either helps a node to join or lets the schema change. Whoever needs both locks takes that of
 //! the joiners' lease first.
 
-use super::agent::AgentState;
+use super::context::SchemaContext;
 use crate::durable;
 use crate::peer::Refusal;
 use parking_lot::Mutex;
@@ -156,7 +156,7 @@ impl SchemaVotes {
 /// The members that this node does without, because its operator says so. One that answers again is
 /// counted.
 #[must_use]
-pub fn without(node: &AgentState) -> BTreeSet<NodeId> {
+pub fn without(node: &SchemaContext) -> BTreeSet<NodeId> {
     let now = node.clocks.mono();
     let mut without = node.schema.votes.allowed(now);
     if !without.is_empty() {
@@ -169,8 +169,8 @@ pub fn without(node: &AgentState) -> BTreeSet<NodeId> {
 /// The members whose majority gives the lease, as far as this node knows: also those that it has
 /// promised a joiner to count.
 #[must_use]
-pub fn members(node: &AgentState) -> BTreeSet<NodeId> {
-    let (_, promised) = node.join.lease.given();
+pub fn members(node: &SchemaContext) -> BTreeSet<NodeId> {
+    let (_, promised) = node.join_lease.given();
     let known = node.cluster.with_roster(|roster| {
         let all = roster.members();
         let promised = promised.into_iter().filter(|joiner| all.contains(joiner));
@@ -180,14 +180,14 @@ pub fn members(node: &AgentState) -> BTreeSet<NodeId> {
 }
 
 /// Answers a member, or this node itself.
-pub async fn answer(node: &Arc<AgentState>, from: NodeId, ask: &Ask) -> Result<Answer, Refusal> {
+pub async fn answer(node: &Arc<SchemaContext>, from: NodeId, ask: &Ask) -> Result<Answer, Refusal> {
     let cluster = node
         .cluster
         .with_roster(|roster| roster.decree.cluster)
         .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
     // No join begins while this is held.
     let joins = match ask.kind {
-        AskKind::Take | AskKind::Keep => node.join.lease.idle().await.map(Some),
+        AskKind::Take | AskKind::Keep => node.join_lease.idle().await.map(Some),
         AskKind::Return { .. } => Ok(None),
     };
     let around = VoterContext {

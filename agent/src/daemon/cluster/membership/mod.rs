@@ -9,6 +9,7 @@ pub use propose::finish;
 
 use crate::daemon::local::providers;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ClusterContext;
 use crate::daemon::state::trust::known_keys;
 use crate::events::EventKind;
 use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion, Refusal, SentKeys};
@@ -27,7 +28,7 @@ use uuid::Uuid;
 
 /// Votes on a change of the membership, or takes over what was decided.
 pub fn answer(
-    node: &AgentState,
+    node: &ClusterContext,
     ask: &MembershipAsk,
     keys: Option<SentKeys>,
 ) -> Result<MembershipAnswer, Refusal> {
@@ -53,7 +54,7 @@ pub fn answer(
 /// Carries out a change that was decided, where this node's lineage ends at `after`. Otherwise it learns
 /// of it with the next exchange of records.
 fn carry_out(
-    node: &AgentState,
+    node: &ClusterContext,
     after: Option<LineageId>,
     change: &MemberChange,
 ) -> anyhow::Result<()> {
@@ -144,7 +145,7 @@ pub struct Removal {
 
 /// Removes a member, from here, everywhere.
 pub async fn remove(
-    node: &Arc<AgentState>,
+    node: &Arc<ClusterContext>,
     target: NodeId,
     how: Removal,
 ) -> anyhow::Result<String> {
@@ -212,7 +213,7 @@ pub struct Rotation<'a> {
 }
 
 /// Gives the cluster new keys without removing anybody.
-pub async fn rotate_keys(node: &Arc<AgentState>, how: Rotation<'_>) -> anyhow::Result<String> {
+pub async fn rotate_keys(node: &Arc<ClusterContext>, how: Rotation<'_>) -> anyhow::Result<String> {
     let roster = node
         .cluster
         .roster()
@@ -246,7 +247,7 @@ pub async fn rotate_keys(node: &Arc<AgentState>, how: Rotation<'_>) -> anyhow::R
 
 /// Makes new keys, where they aren't given, and says who keeps its place.
 fn new_keys(
-    node: &AgentState,
+    node: &ClusterContext,
     roster: &Roster,
     (except, ca): (Option<NodeId>, Option<Authority>),
 ) -> anyhow::Result<KeyChange> {
@@ -292,7 +293,7 @@ fn expelled(node: &AgentState, name: &str) -> String {
 
 /// Removes a member that this node replaces. Of two members one is no majority, but the operator has named
 /// it in the configuration.
-pub async fn replace(node: &Arc<AgentState>, dead: NodeId) -> anyhow::Result<String> {
+pub async fn replace(node: &Arc<ClusterContext>, dead: NodeId) -> anyhow::Result<String> {
     let pair = node.cluster.with_roster(|roster| voters(roster).len() <= 2);
     let how = Removal {
         force: pair == Some(true),
@@ -303,7 +304,7 @@ pub async fn replace(node: &Arc<AgentState>, dead: NodeId) -> anyhow::Result<Str
 
 /// Leaves the mesh: the members remove this node. Client connections are blocked and everything is
 /// drained before (see `leave`).
-pub async fn announce_leaving(node: &Arc<AgentState>, unsettled: bool) -> anyhow::Result<()> {
+pub async fn announce_leaving(node: &Arc<ClusterContext>, unsettled: bool) -> anyhow::Result<()> {
     let roster = node
         .cluster
         .roster()

@@ -5,6 +5,7 @@
 use super::carry_out;
 use crate::daemon::cluster::exchange;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ClusterContext;
 use crate::daemon::state::member_votes::members;
 use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion, PeerError, SentKeys};
 use crate::trust::keys::KeySet;
@@ -63,7 +64,7 @@ struct MemberAnswers {
 
 /// Tries until it is decided, or can't be.
 pub(super) async fn propose(
-    node: &Arc<AgentState>,
+    node: &Arc<ClusterContext>,
     mut proposer: Proposer,
     target: Option<RemovalTarget>,
 ) -> anyhow::Result<Outcome> {
@@ -104,7 +105,7 @@ fn roster(node: &AgentState) -> anyhow::Result<Roster> {
 }
 
 /// Members whose lineage is another one learn ours, or we learn theirs.
-async fn compare(node: &Arc<AgentState>, roster: &Roster, with: &BTreeSet<NodeId>) {
+async fn compare(node: &Arc<ClusterContext>, roster: &Roster, with: &BTreeSet<NodeId>) {
     for member in with.iter().filter(|member| **member != node.id()) {
         if let Some(record) = roster.records.get(member) {
             exchange::exchange(Arc::clone(node), *member, record.endpoints.grpc).await;
@@ -113,7 +114,7 @@ async fn compare(node: &Arc<AgentState>, roster: &Roster, with: &BTreeSet<NodeId
 }
 
 async fn ask_all(
-    node: &Arc<AgentState>,
+    node: &Arc<ClusterContext>,
     roster: &Roster,
     ask: &MemberAsk,
     target: Option<RemovalTarget>,
@@ -133,7 +134,7 @@ async fn ask_all(
         answers.verdicts.insert(node.id(), verdict);
     }
     let keys = kept_keys(node, ask);
-    for (member, answer) in call_all(node, roster, asked.collect(), (question, keys)).await {
+    for (member, answer) in call_all(&node.agent, roster, asked.collect(), (question, keys)).await {
         match answer {
             Ok(answer) => {
                 answers.target_answers |= answer.answers;
@@ -186,7 +187,7 @@ async fn call_all(
 /// Carries out what was decided, here and on all members that answer. The others learn of it with the
 /// next exchange of records.
 async fn decided(
-    node: &Arc<AgentState>,
+    node: &Arc<ClusterContext>,
     roster: &Roster,
     change: &MemberChange,
 ) -> anyhow::Result<()> {
@@ -197,21 +198,21 @@ async fn decided(
     }
     // With the new keys in use this node would not be understood by those who haven't heard of them.
     if change.keys.is_some() {
-        let _ = tell(node, roster, change).await;
+        let _ = tell(&node.agent, roster, change).await;
         return carry_out(node, after, change);
     }
     carry_out(node, after, change)?;
-    let _ = tell(node, roster, change).await;
+    let _ = tell(&node.agent, roster, change).await;
     Ok(())
 }
 
 /// A node that leaves speaks to nobody afterwards. So most of the others must know before.
 async fn announce_leave(
-    node: &Arc<AgentState>,
+    node: &Arc<ClusterContext>,
     roster: &Roster,
     change: &MemberChange,
 ) -> anyhow::Result<()> {
-    let told = tell(node, roster, change).await;
+    let told = tell(&node.agent, roster, change).await;
     let others = members(node, roster).len().saturating_sub(1);
     if others > 0 && 2 * told <= others && !node.cluster.life().leave_by_force {
         bail!("only {told} of {others} members know that this node leaves; it tries again");
@@ -242,7 +243,7 @@ async fn tell(node: &Arc<AgentState>, roster: &Roster, change: &MemberChange) ->
 }
 
 /// Finishes changes whose proposer is gone: until then their voters confirm no join.
-pub async fn finish(node: Arc<AgentState>) {
+pub async fn finish(node: Arc<ClusterContext>) {
     let mut seen: Option<LineageId> = None;
     loop {
         let jitter = rand::rng().random_range(0..1_000);

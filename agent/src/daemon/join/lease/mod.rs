@@ -4,6 +4,7 @@
 mod steps;
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::JoinContext;
 use crate::daemon::state::member_votes::UndecidedChange;
 use crate::events::EventKind;
 use crate::peer::Refusal;
@@ -37,7 +38,7 @@ fn refusal(error: &anyhow::Error) -> Refusal {
 
 /// Answers a joiner that asks for the lease, renews it or gives it back.
 pub async fn answer(
-    node: &Arc<AgentState>,
+    node: &Arc<JoinContext>,
     from: NodeId,
     ask: LeaseAsk,
 ) -> Result<LeaseAnswer, Refusal> {
@@ -54,7 +55,7 @@ pub async fn answer(
         .cluster
         .roster()
         .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
-    let mut lease = node.join.lease.lock().await;
+    let mut lease = node.join_lease.lock().await;
     let now = node.clocks.wall();
     let me = (node.id(), node.cluster.life().stage);
     let heard = Heard::of(from, &roster);
@@ -68,7 +69,11 @@ pub async fn answer(
     }
     if verdict == LeaseVerdict::Granted
         && begins
-        && let Err(holder) = node.schema.votes.admit_joiner(from, node.clocks.mono())
+        && let Err(holder) = node
+            .for_schema
+            .schema
+            .votes
+            .admit_joiner(from, node.clocks.mono())
     {
         verdict = LeaseVerdict::Denied {
             holder: None,
@@ -79,8 +84,7 @@ pub async fn answer(
         let next = lease.after(from, &ask, now);
         let holders = (lease.holder, next.holder);
         // On disk before it is acted on, and the schema guarded before the joiner hears of it.
-        node.join
-            .lease
+        node.join_lease
             .store(&mut lease, next)
             .map_err(|error| refusal(&error))?;
         guard(node, &lease).await.map_err(|error| refusal(&error))?;
@@ -130,12 +134,12 @@ fn tell(node: &AgentState, from: NodeId, (before, after): (Option<NodeId>, Optio
 
 /// Does one step for the joiner that holds the lease.
 pub async fn step(
-    node: &Arc<AgentState>,
+    node: &Arc<JoinContext>,
     from: NodeId,
     ask: StepAsk,
 ) -> Result<StepAnswer, Refusal> {
     // Held throughout: the lease can't change hands while a step runs.
-    let mut lease = node.join.lease.lock().await;
+    let mut lease = node.join_lease.lock().await;
     let fenced = lease.admit(from, &ask, node.clocks.wall());
     fenced.map_err(|why| match why {
         Fenced::Lapsed => Refusal::new("fenced", "this lease has expired; start the join again"),
@@ -147,10 +151,10 @@ pub async fn step(
 }
 
 /// Gives up joiners whose lease has run out.
-pub async fn expire(node: Arc<AgentState>) {
+pub async fn expire(node: Arc<JoinContext>) {
     loop {
         node.clocks.pulse(EXPIRY_PERIOD).await;
-        let mut lease = node.join.lease.lock().await;
+        let mut lease = node.join_lease.lock().await;
         let Some(joiner) = lease.expired(node.clocks.wall()) else {
             continue;
         };
@@ -158,7 +162,7 @@ pub async fn expire(node: Arc<AgentState>) {
             .cluster
             .with_roster(|roster| roster.records.get(&joiner).is_some_and(relied_on));
         let kept = lease.keeps(joiner, ready == Some(true));
-        if !kept && let Err(error) = steps::drop_slots(&node, joiner).await {
+        if !kept && let Err(error) = steps::drop_slots(&node.agent, joiner).await {
             warn!("slots for a node that has stopped joining can't be dropped yet: {error:#}");
             continue;
         }
@@ -166,7 +170,7 @@ pub async fn expire(node: Arc<AgentState>) {
             holder: None,
             ..lease.clone()
         };
-        let stored = node.join.lease.store(&mut lease, next);
+        let stored = node.join_lease.store(&mut lease, next);
         let told = match stored {
             Ok(()) => guard(&node, &lease).await,
             Err(error) => Err(error),

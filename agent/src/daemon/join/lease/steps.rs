@@ -2,6 +2,7 @@
 
 use crate::daemon::join;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::JoinContext;
 use crate::daemon::state::member_votes;
 use crate::postgres::Flush;
 use pgaa_core::ids::{DataEpoch, NodeId, pglogical_node_name, subscription_name};
@@ -16,7 +17,7 @@ use tokio::sync::MutexGuard;
 pub(super) struct InUse(String);
 
 pub(super) async fn carry_out(
-    node: &Arc<AgentState>,
+    node: &Arc<JoinContext>,
     lease: &mut MutexGuard<'_, Lease>,
     joiner: NodeId,
     step: MemberStep,
@@ -38,10 +39,10 @@ pub(super) async fn carry_out(
             Ok(found.map_or(StepAnswer::Absent, StepAnswer::Position))
         }
         MemberStep::DropSlots => {
-            drop_slots(node, joiner).await?;
+            drop_slots(&node.agent, joiner).await?;
             // Its slots are gone, so what follows them starts anew as well. Only the joiner itself
             // can ask for this: a record that says so may be old.
-            drop_subscription(node, joiner).await?;
+            drop_subscription(&node.agent, joiner).await?;
             withdraw(node, lease, joiner)
         }
         MemberStep::Withdraw => withdraw(node, lease, joiner),
@@ -54,8 +55,8 @@ pub(super) async fn carry_out(
         MemberStep::Commit => {
             let mut next = Lease::clone(lease);
             if next.committed.insert(joiner) {
-                let store = || node.join.lease.store(lease, next);
-                member_votes::confirm_join(node, joiner, store).await?;
+                let store = || node.join_lease.store(lease, next);
+                member_votes::confirm_join(&node.for_cluster, joiner, store).await?;
             }
             Ok(StepAnswer::Done)
         }
@@ -63,13 +64,13 @@ pub(super) async fn carry_out(
 }
 
 fn withdraw(
-    node: &AgentState,
+    node: &JoinContext,
     lease: &mut MutexGuard<'_, Lease>,
     joiner: NodeId,
 ) -> anyhow::Result<StepAnswer> {
     let mut next = Lease::clone(lease);
     if next.committed.remove(&joiner) {
-        node.join.lease.store(lease, next)?;
+        node.join_lease.store(lease, next)?;
     }
     Ok(StepAnswer::Done)
 }

@@ -4,7 +4,7 @@
 use crate::daemon::local::origins;
 use crate::daemon::local::providers::provider;
 use crate::daemon::rows::participants::Participants;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::peer::CompareAsk;
 use log::debug;
 use pgaa_core::ids::{Lsn, NodeId};
@@ -153,7 +153,7 @@ async fn relay(
 }
 
 /// Retains the changes that this node has applied until all members have them. For as long as the agent runs.
-pub async fn retain_changes(node: Arc<AgentState>) {
+pub async fn retain_changes(node: Arc<RowsContext>) {
     let mut stage = node.cluster.stage.subscribe();
     while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
         if let Err(error) = retain(&node).await {
@@ -163,7 +163,7 @@ pub async fn retain_changes(node: Arc<AgentState>) {
     }
 }
 
-async fn retain(node: &Arc<AgentState>) -> anyhow::Result<()> {
+async fn retain(node: &Arc<RowsContext>) -> anyhow::Result<()> {
     let members = || node.cluster.with_roster(|roster| roster.records.len());
     // With two members nobody is left to ask.
     if members() < Some(3) {

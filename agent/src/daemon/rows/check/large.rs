@@ -4,6 +4,7 @@
 
 use super::moment;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::rows::LargeRow;
 use crate::peer::{CheckAnswer, CheckAsk};
 use anyhow::{Context, bail};
@@ -23,7 +24,7 @@ type Pending<'a> = (Repair, &'a mut RepairOutcome);
 
 /// Repairs rows of this node; the outcomes in the same order.
 pub(super) async fn repair(
-    node: &AgentState,
+    node: &RowsContext,
     table: &str,
     repairs: Vec<Repair>,
 ) -> anyhow::Result<Vec<RepairOutcome>> {
@@ -131,7 +132,7 @@ async fn ask_holder(
 }
 
 /// Gives up a large row that nobody has asked for any more.
-pub(super) async fn forget(node: &AgentState) {
+pub(super) async fn forget(node: &RowsContext) {
     let now = node.clocks.mono();
     let mut held = node.rows.lock_large_row().await;
     if held

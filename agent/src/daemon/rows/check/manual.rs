@@ -1,7 +1,7 @@
 //! Repairing rows that an operator has had compared.
 
 use super::{MemberRows, Participants};
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use pgaa_core::rows::{NamedBy, Ruling, Suspect, check};
 use pgaa_core::verify::{ComparisonFailure, Key, RepairMode, TableReport};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ const ROUNDS: u32 = 8;
 
 /// Tells of every row in the report what the rule says, and repairs them where that is wished.
 pub async fn treat(
-    node: &Arc<AgentState>,
+    node: &Arc<RowsContext>,
     (participants, left_out): (&Participants<'_>, &[String]),
     report: &mut TableReport,
     repair_mode: RepairMode,
@@ -43,7 +43,7 @@ pub async fn repair_batch(
 }
 
 async fn treat_keys(
-    node: &Arc<AgentState>,
+    node: &Arc<RowsContext>,
     participants: &Participants<'_>,
     report: &mut TableReport,
     repair_mode: RepairMode,

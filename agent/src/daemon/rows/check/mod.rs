@@ -17,6 +17,7 @@ use super::participants::Participants;
 use super::set_aside;
 use crate::daemon::local::origins;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
 use crate::peer::{CheckAnswer, CheckAsk};
 use crate::postgres::QueuedRow;
@@ -69,7 +70,7 @@ const COUNTED_MAX: i64 = 1_000_000;
 const LATE_MS: i64 = 3_000;
 
 /// This node's part of another's check.
-pub async fn answer(node: &AgentState, table: &str, ask: CheckAsk) -> anyhow::Result<CheckAnswer> {
+pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::Result<CheckAnswer> {
     let sql = &node.postgres;
     Ok(match ask {
         CheckAsk::Look(keys) => {
@@ -110,7 +111,7 @@ fn moment(node: &AgentState) -> Moment {
 }
 
 /// Checks for as long as this node is a member.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<RowsContext>) {
     let mut state = CheckState {
         remembered: false,
         look: true,
@@ -157,7 +158,7 @@ struct CheckState {
 }
 
 /// One turn. Returns how long to rest.
-async fn turn(node: &Arc<AgentState>, state: &mut CheckState) -> anyhow::Result<Duration> {
+async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result<Duration> {
     let life = node.cluster.life();
     let facts = node.server.last_facts();
     let schema_changes = facts.as_ref().map_or(0, |facts| facts.schema_changes);
@@ -287,7 +288,7 @@ enum Remaining {
 }
 
 /// Makes sure that own deletes are remembered.
-async fn remember(node: &AgentState, stage: Stage) -> anyhow::Result<()> {
+async fn remember(node: &RowsContext, stage: Stage) -> anyhow::Result<()> {
     // Nobody writes here before the node is ready; what a founder held before is nobody else's.
     let gap = node
         .postgres
@@ -302,14 +303,14 @@ async fn remember(node: &AgentState, stage: Stage) -> anyhow::Result<()> {
 }
 
 /// Has all replicated tables compared as a whole.
-pub async fn name_all(node: &AgentState, by: NamedBy) -> anyhow::Result<()> {
+pub async fn name_all(node: &RowsContext, by: NamedBy) -> anyhow::Result<()> {
     node.postgres.name_all_tables(by).await?;
     node.rows.notify_queued();
     Ok(())
 }
 
 /// Has all tables compared as a whole when it is time, on one node of the mesh.
-async fn by_schedule(node: &AgentState) -> anyhow::Result<bool> {
+async fn by_schedule(node: &RowsContext) -> anyhow::Result<bool> {
     let every_ms = i64::try_from(node.settings.compare_every.as_millis())?;
     let first = node.cluster.with_roster(Roster::first_ready);
     if every_ms == 0 || first.flatten() != Some(node.id()) {
@@ -372,7 +373,7 @@ fn trailing(node: &AgentState) -> Option<String> {
 
 /// Checks rows that were named.
 async fn round(
-    node: &Arc<AgentState>,
+    node: &Arc<RowsContext>,
     participants: &Participants<'_>,
     named: Vec<QueuedRow>,
 ) -> anyhow::Result<Remaining> {
@@ -461,7 +462,7 @@ async fn conclude(
 
 /// Compares a table as a whole, and names the rows that differ.
 async fn whole_table(
-    node: &Arc<AgentState>,
+    node: &Arc<RowsContext>,
     participants: &Participants<'_>,
     background_checkpoints: Vec<QueuedRow>,
 ) -> anyhow::Result<()> {

@@ -2,6 +2,7 @@
 
 use crate::control::{ActOutcome, IncidentAct};
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
 use crate::postgres::{Incident, Remedy};
 use anyhow::{Context, ensure};
@@ -15,7 +16,7 @@ const LISTED_MAX: i64 = 200;
 const SHOWN_BYTES_MAX: usize = 1 << 20;
 
 /// Shows or decides incidents.
-pub async fn perform(node: &AgentState, act: IncidentAct) -> anyhow::Result<ActOutcome> {
+pub async fn perform(node: &RowsContext, act: IncidentAct) -> anyhow::Result<ActOutcome> {
     let text = match act {
         IncidentAct::Show(None) => return list(node).await,
         IncidentAct::Show(Some(id)) => return show(node, &find(node, id).await?).await,

@@ -8,6 +8,7 @@ pub use commands::perform;
 
 use super::participants::Participants;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::postgres::QueuedRow;
 use log::debug;
 use pgaa_core::life::Stage;
@@ -25,7 +26,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 const RECHECK: Duration = Duration::from_secs(5);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<RowsContext>) {
     let count = async {
         loop {
             if is_member(&node)
@@ -64,7 +65,7 @@ fn lacking(node: &AgentState) -> Vec<String> {
     names.unwrap_or_default()
 }
 
-async fn refresh(node: &AgentState) -> anyhow::Result<()> {
+async fn refresh(node: &RowsContext) -> anyhow::Result<()> {
     let (counts, unpublished) = node.postgres.incident_counts().await?;
     if node
         .rows

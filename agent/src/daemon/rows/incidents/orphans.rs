@@ -4,6 +4,7 @@
 use crate::daemon::rows::orphans;
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
 use crate::postgres::Incident;
 use anyhow::anyhow;
@@ -74,7 +75,7 @@ async fn record(node: &AgentState, orphans: &Orphans) -> anyhow::Result<()> {
 }
 
 /// Closes the incidents of rows that are no orphans any more.
-pub(super) async fn close_corrected(node: &Arc<AgentState>) -> anyhow::Result<()> {
+pub(super) async fn close_corrected(node: &Arc<RowsContext>) -> anyhow::Result<()> {
     let open = node
         .postgres
         .open_incidents(None, Some("orphan"), RECHECKED_MAX)

@@ -8,7 +8,7 @@ pub use report::verify;
 pub use unverified::{announce, findings, queue};
 
 use super::participants::Participants;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::peer::{KeylessAnswer, KeylessAsk};
 use anyhow::anyhow;
 use pgaa_core::life::Stage;
@@ -23,7 +23,7 @@ const FAILING_MAX: Duration = Duration::from_secs(30);
 
 /// This node's part of another's comparison or repair.
 pub async fn answer(
-    node: &AgentState,
+    node: &RowsContext,
     table: &str,
     ask: KeylessAsk,
 ) -> anyhow::Result<KeylessAnswer> {
@@ -56,7 +56,7 @@ pub async fn answer(
 }
 
 /// For as long as the agent runs. A long comparison delays no change.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<RowsContext>) {
     let schedule = unverified::Schedule::default();
     tokio::join!(
         repeat(&node, "changes that found no row", || settle_unapplied(
@@ -68,7 +68,7 @@ pub async fn run(node: Arc<AgentState>) {
 }
 
 async fn repeat<F: Future<Output = anyhow::Result<()>>>(
-    node: &AgentState,
+    node: &RowsContext,
     subject: &str,
     work: impl Fn() -> F,
 ) {
@@ -95,7 +95,7 @@ async fn repeat<F: Future<Output = anyhow::Result<()>>>(
 }
 
 /// Behind a fence of all members, every row has arrived that an earlier change can have meant.
-async fn settle_unapplied(node: &Arc<AgentState>) -> anyhow::Result<()> {
+async fn settle_unapplied(node: &Arc<RowsContext>) -> anyhow::Result<()> {
     let Some(newest) = node.postgres.newest_unapplied().await? else {
         return Ok(());
     };

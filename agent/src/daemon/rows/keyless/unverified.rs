@@ -3,7 +3,7 @@
 use super::mesh::MemberTable;
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::verify;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::peer::KeylessAsk;
 use crate::postgres::UnverifiedTable;
 use anyhow::{anyhow, ensure};
@@ -46,7 +46,7 @@ impl LastComparison {
 
 impl Schedule {
     /// Fails if the last comparison of any table has.
-    pub async fn compare_due(&self, node: &Arc<AgentState>) -> anyhow::Result<()> {
+    pub async fn compare_due(&self, node: &Arc<RowsContext>) -> anyhow::Result<()> {
         let (mut last, tables) = (self.0.lock().await, publish(node).await?);
         last.retain(|name, _| tables.iter().any(|table| table.name == *name));
         for table in tables {
@@ -78,7 +78,7 @@ impl Schedule {
     }
 }
 
-async fn check(node: &Arc<AgentState>, table: &UnverifiedTable) -> anyhow::Result<()> {
+async fn check(node: &Arc<RowsContext>, table: &UnverifiedTable) -> anyhow::Result<()> {
     let (participants, left_out) = Participants::gather(node);
     ensure!(
         participants.silent().is_empty() && participants.nodes().contains(&node.id()),
@@ -133,13 +133,13 @@ pub async fn announce(
 }
 
 /// Adds a table to the list.
-pub async fn queue(node: &AgentState, table: &str) -> anyhow::Result<()> {
+pub async fn queue(node: &RowsContext, table: &str) -> anyhow::Result<()> {
     node.postgres.mark_unverified(table, false).await?;
     publish(node).await.map(drop)
 }
 
 /// Reads the list, and shows it in `status`.
-pub async fn publish(node: &AgentState) -> anyhow::Result<Vec<UnverifiedTable>> {
+pub async fn publish(node: &RowsContext) -> anyhow::Result<Vec<UnverifiedTable>> {
     let tables = node.postgres.unverified_tables().await?;
     let names = |differs| -> BTreeSet<String> {
         tables
@@ -161,7 +161,7 @@ pub async fn publish(node: &AgentState) -> anyhow::Result<Vec<UnverifiedTable>> 
 }
 
 /// Tables that differ, and work that fails.
-pub fn findings(node: &AgentState) -> Vec<Finding> {
+pub fn findings(node: &RowsContext) -> Vec<Finding> {
     let view = node.rows.view();
     let diverged = view.diverged.iter().map(|table| Finding {
         severity: Health::Degraded,

@@ -53,20 +53,20 @@ impl Looks {
         let passed = |pick: fn(&Ticks) -> i64| pick(&now).saturating_sub(pick(&last));
         let (wall, boot) = (passed(|t| t.wall_us), passed(|t| t.boot_us));
         let monotonic = passed(|t| t.monotonic_us);
-        let mut jolts = Vec::new();
+        let mut jumps = Vec::new();
         let asleep = positive(boot.saturating_sub(monotonic));
         if asleep > Duration::from_micros(STEP_MIN_US) {
-            jolts.push(ClockJump::Suspended(asleep));
+            jumps.push(ClockJump::Suspended(asleep));
         }
         let late = positive(monotonic).saturating_sub(period);
         if late > LATE_MAX {
-            jolts.push(ClockJump::StoodStill(late));
+            jumps.push(ClockJump::StoodStill(late));
         }
         let step = wall.saturating_sub(boot);
         if step.unsigned_abs() > STEP_MIN_US {
-            jolts.push(ClockJump::Stepped(step));
+            jumps.push(ClockJump::Stepped(step));
         }
-        jolts
+        jumps
     }
 }
 

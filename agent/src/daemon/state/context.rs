@@ -1,0 +1,129 @@
+//! What the tasks of each layer are given: the common [`AgentState`], and only the subjects that they use.
+//!
+//! A context dereferences to the common state, so a function that needs no subject takes `&AgentState`. A layer that
+//! calls into another one has that layer's context, in a field `for_<layer>`.
+
+use super::agent::AgentState;
+use super::backups::Backups;
+use super::conflicts::ConflictState;
+use super::failover::FailoverState;
+use super::formation::Formation;
+use super::join::JoinState;
+use super::join_lease::JoinLease;
+use super::member_votes::MemberVotes;
+use super::rows::RowState;
+use super::schema::SchemaState;
+use super::skew::ClockState;
+use super::trust::TrustState;
+use pgaa_core::founding::Hello;
+use pgaa_core::ids::NodeId;
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::Arc;
+
+macro_rules! context {
+    ($(#[$doc:meta])* $name:ident { $($field:ident: $subject:ty),* $(,)? }) => {
+        $(#[$doc])*
+        pub struct $name {
+            pub agent: Arc<AgentState>,
+            $(pub $field: Arc<$subject>,)*
+        }
+
+        impl Deref for $name {
+            type Target = AgentState;
+
+            fn deref(&self) -> &AgentState {
+                &self.agent
+            }
+        }
+    };
+}
+
+context!(ClockContext { skew: ClockState });
+
+context!(ClusterContext {
+    trust: TrustState,
+    formation: Formation,
+    member_votes: MemberVotes,
+    join_lease: JoinLease,
+});
+
+context!(FailoverContext {
+    failover: FailoverState
+});
+
+context!(BackupContext { backups: Backups });
+
+context!(RowsContext {
+    rows: RowState,
+    conflicts: ConflictState,
+});
+
+context!(SchemaContext {
+    schema: SchemaState,
+    conflicts: ConflictState,
+    join_lease: JoinLease,
+    for_rows: RowsContext,
+});
+
+context!(ConflictsContext {
+    conflicts: ConflictState,
+    rows: RowState,
+    skew: ClockState,
+});
+
+context!(JoinContext {
+    join: JoinState,
+    join_lease: JoinLease,
+    for_cluster: ClusterContext,
+    for_schema: SchemaContext,
+});
+
+context!(
+    /// For the loop and the API, which report on every layer and dispatch to it.
+    DaemonContext {
+        for_clock: ClockContext,
+        for_cluster: ClusterContext,
+        for_failover: FailoverContext,
+        for_backup: BackupContext,
+        for_rows: RowsContext,
+        for_schema: SchemaContext,
+        for_conflicts: ConflictsContext,
+        for_join: JoinContext,
+    }
+);
+
+impl ClusterContext {
+    /// What this node says of itself to nodes it shares no cluster with yet. `None` until its
+    /// database and its address are known.
+    #[must_use]
+    pub fn hello(&self) -> Option<Hello> {
+        let local = *self.server.summary();
+        let cluster = self.cluster.with_roster(|roster| roster.decree.cluster);
+        Some(Hello {
+            node: self.id(),
+            name: self.settings.node.name.clone(),
+            cluster_name: self.settings.policy.cluster_name.clone(),
+            endpoints: self.endpoints()?,
+            generation: self.identity.generation(),
+            epoch: local.epoch?,
+            system_identifier: local.system_identifier,
+            expect: self.settings.policy.expect,
+            data: local.data,
+            cluster,
+            enrols: cluster.is_some() && self.trust.holds_authority(),
+            promised: None,
+            known: self.known_addresses(),
+        })
+    }
+
+    fn known_addresses(&self) -> Vec<(NodeId, SocketAddr)> {
+        let members = self.cluster.with_roster(|roster| {
+            let records = roster.records.values();
+            records
+                .map(|record| (record.node, record.endpoints.grpc))
+                .collect()
+        });
+        members.unwrap_or_default()
+    }
+}

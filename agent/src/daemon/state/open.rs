@@ -1,0 +1,141 @@
+//! Opens everything durable, and gives each layer its share of it.
+
+use super::agent::AgentState;
+use super::backups::Backups;
+use super::cluster::ClusterState;
+use super::conflicts::ConflictState;
+use super::context::{
+    BackupContext, ClockContext, ClusterContext, ConflictsContext, DaemonContext, FailoverContext,
+    JoinContext, RowsContext, SchemaContext,
+};
+use super::formation::Formation;
+use super::join_lease::JoinLease;
+use super::member_votes::MemberVotes;
+use super::rows::RowState;
+use super::schema::SchemaState;
+use super::schema_votes::SchemaVotes;
+use super::server::ServerState;
+use super::skew::ClockState;
+use super::startup;
+use super::store::Store;
+use super::trust::{TrustState, known_keys};
+use crate::backup::PgBackRest;
+use crate::clock::Clocks;
+use crate::config::Settings;
+use crate::durable;
+use crate::events::Events;
+use crate::peer::{PairingClient, Peers};
+use crate::postgres::Postgres;
+use crate::trust::keyring::Keyring;
+use crate::trust::{Authority, Credentials, Identity, Tokens};
+use pgaa_core::founding::Founding;
+use rand::RngExt;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+impl DaemonContext {
+    /// The state that the tasks start from.
+    pub fn open(settings: Settings, clocks: Clocks) -> anyhow::Result<DaemonContext> {
+        let agent = Arc::new(open_agent(settings, clocks)?);
+        let directory = &agent.settings.paths.state_dir;
+        let join_lease = Arc::new(JoinLease::open(directory)?);
+        let skew = Arc::new(ClockState::new(agent.store.distrust().unwrap_or_default()));
+        let conflicts = Arc::new(ConflictState::default());
+        let rows = Arc::new(RowState::default());
+        let for_cluster = Arc::new(open_cluster(&agent, &join_lease)?);
+        let for_rows = Arc::new(RowsContext {
+            agent: Arc::clone(&agent),
+            rows: Arc::clone(&rows),
+            conflicts: Arc::clone(&conflicts),
+        });
+        let schema_votes = SchemaVotes::open(directory, clocks.mono())?;
+        let for_schema = Arc::new(SchemaContext {
+            agent: Arc::clone(&agent),
+            schema: Arc::new(SchemaState::new(schema_votes)),
+            conflicts: Arc::clone(&conflicts),
+            join_lease: Arc::clone(&join_lease),
+            for_rows: Arc::clone(&for_rows),
+        });
+        Ok(DaemonContext {
+            for_clock: Arc::new(ClockContext {
+                agent: Arc::clone(&agent),
+                skew: Arc::clone(&skew),
+            }),
+            for_failover: Arc::new(FailoverContext {
+                agent: Arc::clone(&agent),
+                failover: Arc::default(),
+            }),
+            for_backup: Arc::new(BackupContext {
+                agent: Arc::clone(&agent),
+                backups: Arc::new(Backups::new(PgBackRest::new(&agent.settings))),
+            }),
+            for_conflicts: Arc::new(ConflictsContext {
+                agent: Arc::clone(&agent),
+                conflicts,
+                rows,
+                skew,
+            }),
+            for_join: Arc::new(JoinContext {
+                agent: Arc::clone(&agent),
+                join: Arc::default(),
+                join_lease,
+                for_cluster: Arc::clone(&for_cluster),
+                for_schema: Arc::clone(&for_schema),
+            }),
+            for_cluster,
+            for_rows,
+            for_schema,
+            agent,
+        })
+    }
+}
+
+fn open_agent(settings: Settings, clocks: Clocks) -> anyhow::Result<AgentState> {
+    let directory = settings.paths.state_dir.clone();
+    durable::make_directory(&directory, 0o700)?;
+    startup::ensure_no_pending_restore(&directory)?;
+    let identity = Identity::open(&directory)?;
+    let store = Store::new(&directory);
+    let credentials = Arc::new(Credentials::open(&directory, identity.node(), clocks)?);
+    let cluster = ClusterState::load(identity.node(), store.clone())?;
+    credentials.know(cluster.with_roster(known_keys).unwrap_or_default());
+    let report = startup::first_report(&settings, &identity, &cluster.life(), clocks.now());
+    Ok(AgentState {
+        run: rand::rng().random(),
+        events: Events::open(&directory),
+        peers: Peers::new(Arc::clone(&credentials)),
+        postgres: Arc::new(Postgres::new(&settings)),
+        server: ServerState::default(),
+        status: watch::Sender::new(Arc::new(report)),
+        address: watch::Sender::new(settings.network.advertise),
+        settings,
+        clocks,
+        identity,
+        store,
+        cluster,
+        credentials,
+    })
+}
+
+fn open_cluster(
+    agent: &Arc<AgentState>,
+    join_lease: &Arc<JoinLease>,
+) -> anyhow::Result<ClusterContext> {
+    let settings = &agent.settings;
+    let directory = &settings.paths.state_dir;
+    let tokens = Tokens::open(directory)?;
+    let member = agent.cluster.with_roster(|_| ()).is_some();
+    let (token, token_file) = startup::join_token(settings, &tokens, member, agent.clocks)?.unzip();
+    let hello = startup::first_hello(settings, &agent.identity);
+    let founding = Founding::restore(hello, &settings.policy, agent.store.founding()?);
+    let cluster_name = settings.policy.cluster_name.clone();
+    let pairing = PairingClient::new(Arc::clone(&agent.credentials), cluster_name, token);
+    let (authority, keyring) = (Authority::load(directory)?, Keyring::load(directory)?);
+    Ok(ClusterContext {
+        agent: Arc::clone(agent),
+        trust: Arc::new(TrustState::new(tokens, token_file, authority, keyring)),
+        formation: Arc::new(Formation::new(pairing, founding)),
+        member_votes: Arc::new(MemberVotes::open(directory)?),
+        join_lease: Arc::clone(join_lease),
+    })
+}
