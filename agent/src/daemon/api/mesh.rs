@@ -42,6 +42,7 @@ impl MeshHost for MeshService {
             return Err(Refusal::new("apart", text));
         }
         if roster.tombstones.contains_key(&from) {
+            self.0.for_cluster.formation.note_removed_caller(from);
             let text = "this node was removed from the mesh; it can only join as a new one";
             return Err(Refusal::new("removed", text));
         }

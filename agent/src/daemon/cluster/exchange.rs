@@ -61,6 +61,7 @@ pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
                     all = vec![all.swap_remove(chosen)];
                 }
                 all.extend(at_seeds(&node));
+                all.extend(removed_callers(&node));
                 all
             }
             Some(Ok((peer, done))) = running.join_next(), if !running.is_empty() => {
@@ -120,6 +121,14 @@ fn at_seeds(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
         return Vec::new();
     }
     let pairs = seeds(node).flat_map(|seed| reach.keys().map(move |member| (*member, seed)));
+    pairs.collect()
+}
+
+/// A removed node that calls may have removed this one too, and only says so when it is called. Gossip may never see it.
+fn removed_callers(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
+    let callers = node.formation.take_removed_callers().into_iter();
+    let callers = callers.filter(|_| node.cluster.parted().is_none());
+    let pairs = callers.flat_map(|caller| seeds(node).map(move |seed| (caller, seed)));
     pairs.collect()
 }
 

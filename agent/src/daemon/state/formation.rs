@@ -3,6 +3,8 @@
 use crate::peer::PairingClient;
 use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::founding::Founding;
+use pgaa_core::ids::NodeId;
+use std::collections::BTreeSet;
 use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
 use tokio::sync::{Notify, watch};
@@ -12,6 +14,8 @@ pub struct Formation {
     pub pairing: PairingClient,
     /// The founding machine.
     founding: Mutex<Founding>,
+    /// Removed nodes that have called since the last exchange period.
+    removed_callers: Mutex<BTreeSet<NodeId>>,
     problem: watch::Sender<Option<String>>,
     /// Notified when a question or an answer has come in.
     woken: Notify,
@@ -24,10 +28,19 @@ impl Formation {
         Self {
             pairing,
             founding: Mutex::new(founding),
+            removed_callers: Default::default(),
             problem: Default::default(),
             woken: Default::default(),
             enrolled: Default::default(),
         }
+    }
+
+    pub fn note_removed_caller(&self, caller: NodeId) {
+        self.removed_callers.lock().insert(caller);
+    }
+
+    pub fn take_removed_callers(&self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.removed_callers.lock())
     }
 
     /// The founding machine.
