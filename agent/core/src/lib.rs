@@ -17,6 +17,7 @@ pub mod founding;
 pub mod guard;
 pub mod history;
 pub mod home;
+pub mod home_lease;
 pub mod ids;
 pub mod join;
 pub mod keyless;

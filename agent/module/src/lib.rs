@@ -1,6 +1,6 @@
 //! The library that pgaa preloads into PostgreSQL: see `docs/design/server-module.md`.
 //!
-//! A fault here takes the database down. So it has no threads, no network and no shared memory, and never waits
+//! A fault here takes the database down. So it has no threads and no network, and never waits
 //! for the agent. Each hook calls its predecessor outside of `pg_guard`, which would rewrite that one's errors.
 
 mod changes;
@@ -9,7 +9,9 @@ mod confine;
 mod conflict_log;
 mod deferred;
 mod executor;
+mod gate;
 mod generated;
+mod home;
 mod internal_trigger;
 mod mesh_settings;
 mod native;
@@ -67,4 +69,6 @@ pub extern "C-unwind" fn _PG_init() {
     statement::stack::install();
     utility::install();
     setval::install();
+    gate::install();
+    home::install();
 }

@@ -1,6 +1,6 @@
 //! The hook around all utility statements.
 
-use crate::{confine, statement};
+use crate::{confine, home, statement};
 use pgrx::pg_sys;
 use std::ffi::c_char;
 
@@ -41,18 +41,21 @@ unsafe extern "C-unwind" fn run(
     // SAFETY: passes the call on, with the statement or a copy of it. This frame owns nothing, so an error may jump
     // over it; the rollback then removes the statement from the stack.
     unsafe {
+        home::fence_utility((*planned).utilityStmt);
         confine::statements::check((*planned).utilityStmt);
         let entered = statement::stack::enter(planned, text, context);
-        NEXT.unwrap_or(standard_ProcessUtility)(
-            entered.planned,
-            text,
-            read_only,
-            context,
-            parameters,
-            environment,
-            destination,
-            completion,
-        );
+        home::explaining(|| {
+            NEXT.unwrap_or(standard_ProcessUtility)(
+                entered.planned,
+                text,
+                read_only,
+                context,
+                parameters,
+                environment,
+                destination,
+                completion,
+            )
+        });
         statement::stack::leave(entered);
     }
 }

@@ -160,6 +160,9 @@ pub enum Command {
     /// List, remove or reinitialise nodes; restart PostgreSQL
     #[command(subcommand)]
     Node(NodeCommand),
+    /// Move the one node that takes writes
+    #[command(subcommand)]
+    Home(HomeCommand),
     /// Create, list and revoke join tokens
     #[command(subcommand)]
     Token(TokenCommand),
@@ -457,6 +460,16 @@ pub enum TokenCommand {
     Revoke {
         /// The part between the dots of pgaa1.ID.SECRET
         id: String,
+    },
+}
+
+/// `home`
+#[derive(Debug, Subcommand)]
+pub enum HomeCommand {
+    /// Make another node the home; needs writes.mode or writes.home_roles
+    Move {
+        /// Its name or ID
+        node: String,
     },
 }
 

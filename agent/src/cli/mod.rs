@@ -149,6 +149,9 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
         }
         Command::Conflict(command) => conflict(g, command),
         Command::Node(command) => node(g, command),
+        Command::Home(args::HomeCommand::Move { node }) => {
+            drive(acting::act(g, Act::HomeMove { node }, Output::Text))
+        }
         Command::Bootstrap(arguments) => drive(bootstrap(g, arguments)),
         Command::Config(command) => local::config(g, command),
         Command::Token(command) => drive(acting::token(g, command)),

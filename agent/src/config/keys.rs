@@ -4,6 +4,7 @@
 //! says what type a key has, never what a value means: `validate` does.
 
 mod backup;
+mod writes;
 
 pub use backup::REPOSITORIES;
 
@@ -127,7 +128,10 @@ const fn key(
 
 /// Every key there is, in the order of the sample file.
 pub const KEYS: &[ConfigKey] =
-    &joined::<{ GENERAL.len() + backup::KEYS.len() }>(GENERAL, backup::KEYS);
+    &joined::<{ WITH_WRITES.len() + backup::KEYS.len() }>(WITH_WRITES, backup::KEYS);
+
+const WITH_WRITES: &[ConfigKey] =
+    &joined::<{ GENERAL.len() + writes::KEYS.len() }>(GENERAL, writes::KEYS);
 
 const fn joined<const COUNT: usize>(
     first: &[ConfigKey],
@@ -146,7 +150,7 @@ const fn joined<const COUNT: usize>(
     all
 }
 
-/// Every key but those of `[backup]`.
+/// Every key but those of `[writes]` and `[backup]`.
 const GENERAL: &[ConfigKey] = &[
     key(
         "cluster.name",
@@ -201,6 +205,17 @@ const GENERAL: &[ConfigKey] = &[
         Default::Integer(16),
         "16",
         "How many nodes slots, senders and workers are sized for. A change needs `pgaa-agent node restart`.",
+    ),
+    key(
+        "cluster.replace_after_s",
+        KeyKind::Integer {
+            min: 0,
+            max: 31_536_000,
+        },
+        Default::Integer(0),
+        "300",
+        "A new machine takes the place of a member that a majority has not heard for so many seconds. It needs a \
+         valid token: see `late_joins_h`. With 0 only an operator replaces a node. The same on all nodes.",
     ),
     key(
         "cluster.founding_wait_s",

@@ -24,6 +24,10 @@ pub struct Settings {
     pub token_files: Vec<PathBuf>,
     /// `cluster.late_joins_h`: how long after the founding further machines may join with that token.
     pub late_joins: Duration,
+    /// `cluster.replace_after_s`: after which silence a new machine takes a member's place.
+    pub replace_after: Option<Duration>,
+    /// Where applications can write.
+    pub writes: WriteSettings,
     /// The local PostgreSQL.
     pub postgres: PostgresSettings,
     /// Ports and addresses.
@@ -171,5 +175,37 @@ impl PathSettings {
     #[must_use]
     pub fn read_socket(&self) -> PathBuf {
         self.run_dir.join("read.sock")
+    }
+}
+
+/// `writes.mode`
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteMode {
+    /// On every node.
+    Any,
+    /// Only on the home.
+    Home,
+}
+
+/// `[writes]`
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WriteSettings {
+    /// `writes.mode`
+    pub mode: WriteMode,
+    /// `writes.home_roles`
+    pub home_roles: Vec<String>,
+}
+
+impl WriteSettings {
+    /// Does any role write only on the home?
+    #[must_use]
+    pub fn has_lease(&self) -> bool {
+        self.mode == WriteMode::Home || !self.home_roles.is_empty()
+    }
+
+    /// The roles that do; `None` for all.
+    #[must_use]
+    pub fn roles(&self) -> Option<&[String]> {
+        (self.mode == WriteMode::Any).then_some(&self.home_roles)
     }
 }

@@ -13,6 +13,7 @@ use super::settings::{
     ClockSettings, LogSettings, NetworkProfile, NetworkSettings, NodeSettings, PathSettings,
     PostgresSettings, Seed, Settings,
 };
+use super::settings::{WriteMode, WriteSettings};
 use super::sources::Merged;
 use pgaa_core::clock::ClockPolicy;
 use pgaa_core::durability::DurabilityPolicy;
@@ -22,6 +23,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
+
+const REPLACE_AFTER_MIN_S: u64 = 10;
 
 /// The longest path of a Unix socket, bytes (`sun_path` without its final zero).
 const SOCKET_PATH_BYTES_MAX: usize = 107;
@@ -170,6 +173,8 @@ impl Check<'_> {
             schema_wait: Some(Duration::from_secs(self.number("postgres.schema_wait_s")))
                 .filter(|wait| !wait.is_zero()),
             late_joins: Duration::from_secs(3_600 * self.number::<u64>("cluster.late_joins_h")),
+            replace_after: self.replace_after(),
+            writes: self.writes(),
             trust_table_owners: self.flag("security.trust_table_owners"),
             rotate_keys: Some(Duration::from_secs(
                 86_400 * self.number::<u64>("security.rotate_keys_d"),
@@ -178,6 +183,32 @@ impl Check<'_> {
             paths: self.paths(),
             log: self.log(),
         }
+    }
+
+    fn replace_after(&mut self) -> Option<Duration> {
+        let seconds: u64 = self.number("cluster.replace_after_s");
+        if (1..REPLACE_AFTER_MIN_S).contains(&seconds) {
+            let text = format!(
+                "a restart would look like a dead machine: give at least {REPLACE_AFTER_MIN_S}, or 0"
+            );
+            self.problem("cluster.replace_after_s", text);
+        } else if seconds > 0 && self.number::<u64>("cluster.late_joins_h") == 0 {
+            let text = "a machine with the same user-data can't join: set cluster.late_joins_h too";
+            self.warning("cluster.replace_after_s", text);
+        }
+        (seconds > 0).then(|| Duration::from_secs(seconds))
+    }
+
+    fn writes(&mut self) -> WriteSettings {
+        let home_roles = self.list("writes.home_roles");
+        for role in &home_roles {
+            self.identifier("writes.home_roles", role);
+        }
+        let mode = match self.text("writes.mode").as_deref() {
+            Some("home") => WriteMode::Home,
+            _ => WriteMode::Any,
+        };
+        WriteSettings { mode, home_roles }
     }
 
     fn policy(&mut self, seeds: &[Seed]) -> Policy {

@@ -123,6 +123,11 @@ pub enum Act {
     RestartPostgres,
     /// Move applications to other nodes, because PostgreSQL stops.
     Drain,
+    /// Make another node the home.
+    HomeMove {
+        /// Its name or ID.
+        node: String,
+    },
     /// Found the cluster without the nodes that are missing.
     FoundOnlyMe {
         /// To whom this node has promised itself, as the operator sees it: what must be so.
@@ -244,6 +249,7 @@ impl From<Act> for wire::ActRequest {
                 ca: ca.map(|ca| ca.0.to_string()).unwrap_or_default(),
             }),
             Act::RestartPostgres => Wire::Restart(wire::RestartPostgres {}),
+            Act::HomeMove { node } => Wire::HomeMove(wire::HomeMove { node }),
             Act::Drain => Wire::Drain(wire::Drain {}),
             Act::FoundOnlyMe { promise_holder } => Wire::FoundOnlyMe(wire::FoundOnlyMe {
                 promise_holder: promise_holder
@@ -317,6 +323,7 @@ fn read_act(request: wire::ActRequest) -> Result<Option<Act>, BadId> {
             ca: (!ca.is_empty()).then(|| CaText(ca.into())),
         },
         Wire::Restart(_) => Act::RestartPostgres,
+        Wire::HomeMove(wire::HomeMove { node }) => Act::HomeMove { node },
         Wire::Drain(_) => Act::Drain,
         Wire::FoundOnlyMe(wire::FoundOnlyMe { promise_holder }) => {
             let named = !promise_holder.is_empty();

@@ -151,6 +151,9 @@ async fn every_act_arrives_as_it_was_sent() {
         },
         Act::RestartPostgres,
         Act::Drain,
+        Act::HomeMove {
+            node: "b".to_owned(),
+        },
         Act::FoundOnlyMe {
             promise_holder: None,
         },

@@ -68,6 +68,8 @@ pub async fn run(settings: Settings, systemd: Systemd) -> anyhow::Result<()> {
     };
     systemd.stopping();
     stop.send_replace(true);
+    tasks.abort_all();
+    failover::lease::cover_restart(&node.for_failover).await;
     if let Err(error) = node.cluster.store_roster() {
         warn!("the roster could not be stored: {error}");
     }
@@ -191,6 +193,10 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
         ("answers", with(&node.for_failover, pings::ask_all)),
         ("durability", with(&node.for_failover, durability::run)),
         ("leases", with(&node.for_join, join::lease::expire)),
+        (
+            "replaced",
+            with(&node.agent, join::replacement::quarantine_when_replaced),
+        ),
         ("vouch", with(&node.for_cluster, clones::prove)),
         ("address", with(&node.agent, watch_address)),
     ] {
@@ -215,6 +221,7 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
         ("keys", with(for_cluster, keys::run)),
         ("rotation", with(for_cluster, rotation::run)),
         ("membership", with(for_cluster, membership::finish)),
+        ("home", with(&node.for_failover, failover::lease::run)),
         ("join", with(&node.for_join, join::run)),
         ("rows", with(for_rows, check::run)),
         ("keyless", with(for_rows, keyless::run)),

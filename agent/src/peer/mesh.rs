@@ -264,6 +264,38 @@ impl wire::mesh_server::Mesh for MeshService {
         Ok(Response::new(convert::schema_answer_out(&answer)))
     }
 
+    async fn home_lease(
+        &self,
+        request: Request<wire::HomeLeaseRequest>,
+    ) -> Reply<wire::HomeLeaseReply> {
+        let from = caller(&request)?;
+        let (ask, mode) = convert::home_ask(request.get_ref()).map_err(|bad| malformed(&bad))?;
+        let answer = self.host.home_lease(from, ask, mode).await;
+        let answer = answer.map_err(|refusal| refused(&refusal))?;
+        Ok(Response::new(convert::home_answer_out(answer)))
+    }
+
+    async fn move_home(
+        &self,
+        request: Request<wire::MoveHomeRequest>,
+    ) -> Reply<wire::MoveHomeReply> {
+        caller(&request)?;
+        let to = convert::node("to", &request.get_ref().to).map_err(|bad| malformed(&bad))?;
+        self.host
+            .move_home(to)
+            .await
+            .map_err(|refusal| refused(&refusal))?;
+        Ok(Response::new(wire::MoveHomeReply {}))
+    }
+
+    async fn silence(&self, request: Request<wire::SilenceRequest>) -> Reply<wire::SilenceReply> {
+        caller(&request)?;
+        let member =
+            convert::node("member", &request.get_ref().member).map_err(|bad| malformed(&bad))?;
+        let is_silent = self.host.is_silent(member).await;
+        Ok(Response::new(wire::SilenceReply { is_silent }))
+    }
+
     async fn ping(&self, request: Request<wire::PingRequest>) -> Reply<wire::PingReply> {
         let from = caller(&request)?;
         let generation = self.host.ping(from, request.into_inner().generation).await;

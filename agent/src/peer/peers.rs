@@ -11,12 +11,14 @@ use super::types::{
     AuthorityAnswer, CatalogAnswer, CheckAnswer, CheckAsk, CompareAnswer, CompareAsk, KeysAnswer,
     MembershipAnswer, MembershipAsk, ProcessClaim, Refusal, SentKeys,
 };
+use crate::config::WriteMode;
 use crate::trust::names::DER_BYTES_MAX;
 use crate::trust::verify::{ProvenBy, Unproven};
 use crate::trust::{Credentials, PeerName, TokenEntry, TokenId};
 use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::clock::pair::{Exchange, Instants};
+use pgaa_core::home_lease;
 use pgaa_core::ids::NodeId;
 use pgaa_core::join::{LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
 use pgaa_core::roster::Roster;
@@ -76,6 +78,9 @@ pub enum PeerError {
         /// Why not.
         why: Unproven,
     },
+    /// Its agent doesn't know the request.
+    #[error("the agent at {0} is too old for this request")]
+    Unsupported(SocketAddr),
     /// No answer in time.
     #[error("{0} did not answer in time")]
     TimedOut(SocketAddr),
@@ -421,6 +426,53 @@ impl Peers {
         )?)
     }
 
+    /// See [`super::MeshHost::home_lease`].
+    pub async fn home_lease(
+        &self,
+        node: NodeId,
+        address: SocketAddr,
+        ask: home_lease::Ask,
+        mode: WriteMode,
+    ) -> Result<home_lease::Answer, PeerError> {
+        let request = convert::home_ask_out(ask, mode);
+        let call = async |mut stub: Stub| stub.home_lease(request).await;
+        Ok(convert::home_answer(
+            self.call((node, address), CALL_TIMEOUT, call).await?,
+        )?)
+    }
+
+    /// See [`super::MeshHost::move_home`].
+    pub async fn move_home(
+        &self,
+        node: NodeId,
+        address: SocketAddr,
+        to: NodeId,
+        patience: Duration,
+    ) -> Result<(), PeerError> {
+        let request = wire::MoveHomeRequest {
+            to: convert::node_out(to),
+        };
+        let call = async |mut stub: Stub| stub.move_home(request).await;
+        self.call((node, address), patience, call).await.map(drop)
+    }
+
+    /// See [`super::MeshHost::is_silent`].
+    pub async fn is_silent(
+        &self,
+        node: NodeId,
+        address: SocketAddr,
+        member: NodeId,
+    ) -> Result<bool, PeerError> {
+        let request = wire::SilenceRequest {
+            member: convert::node_out(member),
+        };
+        let call = async |mut stub: Stub| stub.silence(request).await;
+        Ok(self
+            .call((node, address), CALL_TIMEOUT, call)
+            .await?
+            .is_silent)
+    }
+
     /// See [`super::MeshHost::ping`].
     pub async fn ping(
         &self,
@@ -512,6 +564,7 @@ fn failure(address: SocketAddr, status: &Status) -> PeerError {
     }
     match status.code() {
         Code::DeadlineExceeded => PeerError::TimedOut(address),
+        Code::Unimplemented => PeerError::Unsupported(address),
         _ => PeerError::Lost {
             address,
             why: status.message().to_owned(),

@@ -2,10 +2,12 @@
 //!
 //! Must not know the wire: `convert` does.
 
+use crate::config::WriteMode;
 use crate::trust::keys::KeySet;
 use crate::trust::{Keyring, TokenEntry, TokenId, Tokens};
 use pgaa_core::clock::pair::Instants;
 use pgaa_core::founding::{Hello, Request, Response};
+use pgaa_core::home_lease;
 use pgaa_core::ids::{KeyPrint, LineageId, Name, NodeId};
 use pgaa_core::join::{LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair};
@@ -393,6 +395,20 @@ pub trait MeshHost: Send + Sync + 'static {
 
     /// A vote on who may change the schema.
     async fn schema_lease(&self, from: NodeId, ask: lease::Ask) -> Result<lease::Answer, Refusal>;
+
+    /// A request in the election of the home, of a member with this `writes.mode`.
+    async fn home_lease(
+        &self,
+        from: NodeId,
+        ask: home_lease::Ask,
+        mode: WriteMode,
+    ) -> Result<home_lease::Answer, Refusal>;
+
+    /// Hands the lease of the home over to another member.
+    async fn move_home(&self, to: NodeId) -> Result<(), Refusal>;
+
+    /// Has this node not heard `member` for so long that a new machine may replace it?
+    async fn is_silent(&self, member: NodeId) -> bool;
 
     /// `from` is alive and started its agent so often; answers with the same of this node.
     async fn ping(&self, from: NodeId, generation: u64) -> u64;

@@ -2,13 +2,14 @@
 //!
 //! Each folder has its statements in `sql/`, one a file; those that several share lie in the `sql/` beside this file.
 //! Names that SQL can't bind are quoted by the server's own `format('%I')`. Speaks over the Unix socket, and to another
-//! node's server only to read from it (`copy::source`): every node makes its own slots and subscriptions. Decides nothing.
+//! node's server only to read from it (`copy::source`) or renew its lease (`home`): every node makes its own slots and subscriptions. Decides nothing.
 
 mod backup;
 pub mod client;
 pub mod conflicts;
 mod copy;
 pub mod ddl;
+mod home;
 pub mod instance;
 #[cfg(test)]
 mod lint;
@@ -32,6 +33,7 @@ pub use copy::source::{
 pub use ddl::changes::PastChange;
 pub use ddl::lease::{LeaseListener, LeaseObservation};
 pub use ddl::sequences::SequenceFix;
+pub use home::HomeConnection;
 pub use instance::gate::{admit, refresh_access, set_gate};
 pub use instance::hba::Gate;
 pub use instance::inspect::Inspector;

@@ -22,6 +22,7 @@ mod forgetting;
 mod gate;
 mod grantors;
 mod harness;
+mod home;
 mod intruders;
 mod join;
 mod judge;

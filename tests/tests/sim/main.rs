@@ -14,6 +14,7 @@ mod clocks;
 mod founding;
 mod gossip;
 mod home;
+mod home_lease;
 mod join;
 mod membership;
 mod mesh;

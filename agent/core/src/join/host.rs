@@ -221,6 +221,10 @@ pub trait Host: Sync {
     fn reach(&self) -> BTreeMap<NodeId, Reach>;
     /// The name of the dead node whose place this one takes, if it takes one's.
     fn replaces(&self) -> Option<String>;
+    /// Has a majority not heard this member for so long that a new node may take its place?
+    fn is_abandoned(&self, _member: NodeId) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
     /// What is in the way of the join, all of it, for `status`; empty when nothing is.
     fn show(&self, problems: Vec<JoinProblem>);
     /// Something to be known that is in nobody's way.

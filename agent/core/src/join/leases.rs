@@ -59,6 +59,12 @@ fn settle_ordinal<H: Host>(host: &H, free: Ordinal) -> Result<(), JoinFailure> {
     }
 }
 
+/// Does this node take the place of a member that doesn't answer? One that only resynchronises takes nobody's.
+async fn is_replaced<H: Host>(host: &H, member: NodeId, name: &str) -> bool {
+    host.replaces().as_deref() == Some(name)
+        || Way::of(host.stage()) != Way::Anew && host.is_abandoned(member).await
+}
+
 impl HeldLeases {
     /// Acquires the lease of every member, until the rosters they return name nobody new. A
     /// member that can't be reached keeps the mesh from growing: its writes could not be placed.
@@ -114,7 +120,7 @@ impl HeldLeases {
                     Err(JoinFailure(format!("{name}: {reason}")))
                 }
             },
-            Err(CallError::Unreachable(_)) if host.replaces().as_deref() == Some(name.as_str()) => {
+            Err(CallError::Unreachable(_)) if is_replaced(host, member, &name).await => {
                 host.forget(member).await?;
                 Ok(None)
             }

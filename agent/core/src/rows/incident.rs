@@ -19,6 +19,8 @@ pub struct IncidentCounts {
     pub orphan: u64,
     /// Rows that became two, because one node changed the key while another one wrote the row.
     pub split: u64,
+    /// Rows of which a former home's change arrived after a later home had changed them.
+    pub late: u64,
 }
 
 impl IncidentCounts {
@@ -43,6 +45,12 @@ impl IncidentCounts {
                 Health::Degraded,
                 FindingCode::RowsSplit,
                 "rows that exist under two keys after concurrent changes",
+            ),
+            (
+                self.late,
+                Health::Degraded,
+                FindingCode::LateCommits,
+                "rows that missed a late commit of a former home, whose other rows were applied",
             ),
             (
                 self.undone,

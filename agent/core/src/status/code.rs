@@ -41,8 +41,10 @@ pub enum FindingCode {
     IndexProgress,
     InsertsOnly,
     JoinProblem,
+    LateCommits,
     ModuleMissing,
     NeedsResync,
+    NoHome,
     NotReady,
     Parted,
     PeerUnreachable,
@@ -78,6 +80,7 @@ pub enum FindingCode {
     UpgradePending,
     WalDiscarded,
     WalDiskUnknown,
+    WriteModeDiffers,
 }
 
 /// A code in a report. Text, because the report may come from another version of the agent.

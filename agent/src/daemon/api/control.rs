@@ -1,9 +1,11 @@
 //! Does what an operator asks for over the control socket.
 
+use crate::config::WriteMode;
 use crate::control::{Act, ActOutcome, ControlHost};
 use crate::daemon::cluster::membership::{self, Removal, Rotation};
 use crate::daemon::conflicts;
 use crate::daemon::failover::drain::{self, drain, until_restarted};
+use crate::daemon::failover::lease;
 use crate::daemon::local::server_conf;
 use crate::daemon::rows::{incidents, verify};
 use crate::daemon::schema::{self, failed_statement, history};
@@ -39,6 +41,9 @@ const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 /// For how long a join token can be valid.
 const TTL_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(60)..=Duration::from_secs(365 * 24 * 3600);
+
+const SHARED_SEQUENCES: &str =
+    "only the home takes writes, and all sequences continue there: none needs ranges";
 
 /// The acts of one agent.
 pub struct ControlService(pub Arc<DaemonContext>);
@@ -83,6 +88,7 @@ fn speaks(act: &Act) -> bool {
         | Act::DecideConflict { .. }
         | Act::BackupRun { .. }
         | Act::SchemaAllowWithout { .. }
+        | Act::HomeMove { .. }
         | Act::Rejoin { .. } => true,
         Act::Incident(act) => !matches!(act, crate::control::IncidentAct::Show(_)),
         Act::BackupOwner { move_to } => move_to.is_some(),
@@ -139,6 +145,7 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
             let rotated = membership::rotate_keys(&node.for_cluster, how).await;
             rotated.map(ActOutcome::done)
         }
+        Act::HomeMove { node: wanted } => lease::move_to(&node.for_failover, &wanted).await,
         Act::RestartPostgres => restart(node).await,
         Act::Drain => Ok(drain::before_stop(&node.for_failover).await),
         Act::FoundOnlyMe { promise_holder } => found_only_me(node, promise_holder),
@@ -257,6 +264,9 @@ async fn sequences(
     names: &[String],
     dry_run: bool,
 ) -> anyhow::Result<ActOutcome> {
+    if node.settings.writes.mode == WriteMode::Home {
+        return Ok(ActOutcome::done(SHARED_SEQUENCES).with_json(json!([])));
+    }
     let names = match names {
         [] => Vec::new(),
         names => full_names(names, &node.postgres.fix_sequences(&[], true).await?)?,
@@ -289,6 +299,7 @@ async fn sequences_list(node: &AgentState) -> anyhow::Result<ActOutcome> {
         )
     };
     let text = match known.as_slice() {
+        [] if node.settings.writes.mode == WriteMode::Home => SHARED_SEQUENCES.to_owned(),
         [] => "no primary key takes its values from a sequence".to_owned(),
         known => known.iter().map(line).collect::<Vec<_>>().join("\n"),
     };

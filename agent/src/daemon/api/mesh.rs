@@ -1,7 +1,9 @@
 //! Answers other members. Who calls was proven by the connection.
 
+use crate::config::WriteMode;
 use crate::daemon::cluster::clones;
 use crate::daemon::cluster::{keys, membership};
+use crate::daemon::failover;
 use crate::daemon::rows::{check, verify};
 use crate::daemon::state::context::DaemonContext;
 use crate::daemon::state::schema_votes;
@@ -12,6 +14,7 @@ use crate::peer::{
 };
 use crate::trust::{TokenEntry, TokenId};
 use pgaa_core::clock::pair::Instants;
+use pgaa_core::home_lease;
 use pgaa_core::ids::{KeyPrint, NodeId};
 use pgaa_core::join::{LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
 use pgaa_core::roster::Roster;
@@ -196,6 +199,24 @@ impl MeshHost for MeshService {
 
     async fn schema_lease(&self, from: NodeId, ask: lease::Ask) -> Result<lease::Answer, Refusal> {
         schema_votes::answer(&self.0.for_schema, from, &ask).await
+    }
+
+    async fn home_lease(
+        &self,
+        from: NodeId,
+        ask: home_lease::Ask,
+        mode: WriteMode,
+    ) -> Result<home_lease::Answer, Refusal> {
+        failover::lease::answer(&self.0.for_failover, from, ask, mode).await
+    }
+
+    async fn move_home(&self, to: NodeId) -> Result<(), Refusal> {
+        let moved = failover::lease::hand_over(&self.0.for_failover, to).await;
+        moved.map_err(|error| Refusal::new("not_moved", &format!("{error:#}")))
+    }
+
+    async fn is_silent(&self, member: NodeId) -> bool {
+        failover::silence::is_silent(&self.0.for_failover, member).await
     }
 
     async fn ping(&self, _from: NodeId, _generation: u64) -> u64 {

@@ -202,6 +202,13 @@ fn note_refusal(node: &ClusterContext, (peer, address): (NodeId, SocketAddr), re
         "removed" | "buried" | "parted" => {
             let text = format!("{} at {address} refuses this node: {refusal}", peer.short());
             node.cluster.note_parted(text);
+            // Two halves that have removed each other both go on.
+            let is_member = node
+                .cluster
+                .with_roster(|roster| roster.members().contains(&peer));
+            if refusal.code != "parted" && is_member == Some(true) {
+                node.cluster.note_removed();
+            }
         }
         clones::TWIN => clones::quarantine(node, refusal),
         _ => debug!("{} refuses an exchange: {refusal}", peer.short()),

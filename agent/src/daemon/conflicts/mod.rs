@@ -22,6 +22,7 @@ pub use skip::skip;
 use super::local::origins;
 use super::local::providers::applied;
 use super::state::context::ConflictsContext;
+use crate::config::WriteMode;
 use crate::events::EventKind;
 use crate::postgres::conflicts::history::{LogBatch, LogPlace, LogState};
 use crate::postgres::instance::log_files::{self, DirectoryStamp, LogSpace};
@@ -409,7 +410,13 @@ impl ConflictReader {
         let policy = self.node.settings.policy.conflict_resolution;
         let undecided = digest.kept.iter().filter(|_| policy.needs_older_row());
         let named = digest.kept.iter();
+        let has_one_writer = self.node.settings.writes.mode == WriteMode::Home;
+        let (me, home) = (self.node.id(), self.node.status().home.mesh);
+        let late = digest.kept.iter().filter(|_| has_one_writer);
         LogBatch {
+            late: late
+                .filter_map(|kept| rows::late_change(kept, &self.shapes, me, home == Some(me)))
+                .collect(),
             undecided: undecided
                 .filter_map(|kept| rows::undecided(kept, &self.shapes))
                 .collect(),

@@ -1,6 +1,6 @@
 //! Conflicts as rows of `pgaa.conflict_history`.
 
-use crate::postgres::conflicts::history::{ConflictRow, TallyRow};
+use crate::postgres::conflicts::history::{ConflictRow, LateChange, TallyRow};
 use pgaa_core::conflicts::digest::{ConflictCounts, KeptConflict, LogDigest, TallyKey};
 use pgaa_core::conflicts::judge::ConflictVerdict;
 use pgaa_core::conflicts::tuple::{self, KeyPart, RowShape, TupleValue, Unclear};
@@ -131,6 +131,29 @@ pub fn undecided(kept: &KeptConflict, shapes: &Shapes) -> Option<Undecided> {
     let cut = key.iter().any(|part| part.cut);
     let key = key.into_iter().map(|part| part.text).collect();
     Undecided::of(kept, (key, cut), (&later.shown, &older.shown))
+}
+
+/// With one writer at a time, a change that loses to a row of this node, or finds none on the home, is part of a
+/// transaction that its home had not sent when the next one began. The rest of that transaction was applied.
+pub fn late_change(
+    kept: &KeptConflict,
+    shapes: &Shapes,
+    me: NodeId,
+    is_home: bool,
+) -> Option<LateChange> {
+    let conflict = &kept.conflict;
+    let has_lost = conflict.resolution == Resolution::KeepLocal && kept.local == Some(me);
+    let is_late = has_lost || is_home && conflict.kind == Kind::UpdateMissing;
+    let shape = shapes
+        .get(&name(&conflict.relation))
+        .filter(|_| is_late && conflict.relation.schema != "pgaa")?;
+    let values = tuple::read(&conflict.remote, &shape.columns).ok();
+    let key = values.and_then(|values| tuple::key(shape, &values));
+    Some(LateChange {
+        table: conflict.relation.quoted.clone(),
+        key: key.into_iter().flatten().map(|part| part.text).collect(),
+        lsn: conflict.commit.lsn,
+    })
 }
 
 /// The rows that a conflict says may differ now: those with the keys of both tuples. The whole table,

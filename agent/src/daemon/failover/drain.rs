@@ -58,6 +58,7 @@ pub async fn drain(node: &Arc<FailoverContext>, because: &'static str) -> Draine
     }
     node.failover.set_draining(Some(because));
     node.cluster.changed.notify_one();
+    super::lease::await_successor(node).await;
     if waits {
         let text = format!(
             "{because}: applications have up to {} s to move to other nodes",

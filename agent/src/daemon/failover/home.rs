@@ -5,6 +5,7 @@ use super::pings;
 use crate::daemon::state::context::FailoverContext;
 use crate::events::EventKind;
 use pgaa_core::home::{HomeAnnouncement, HomeCandidate, HomeVacancy, Writable, decide};
+use pgaa_core::home_lease::Readiness;
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::{Inputs, clock, state_of};
 use pgaa_core::record::NodeRecord;
@@ -37,6 +38,9 @@ impl HomeElection {
         let own = roster.records.get(&inputs.me);
         let said = own.map(|record| record.home).unwrap_or_default();
         let able = is_able(node, inputs);
+        if node.settings.writes.has_lease() {
+            return leased(node, inputs, HomeAnnouncement { able, ..said });
+        }
         let heard = node.cluster.exchanged();
         let pace = pings::pace(node);
         let answering = node
@@ -87,6 +91,23 @@ impl HomeElection {
         };
         (word, report)
     }
+}
+
+/// The holder of the lease is the home, also of its site.
+fn leased(
+    node: &FailoverContext,
+    inputs: &Inputs<'_>,
+    announcement: HomeAnnouncement,
+) -> (HomeAnnouncement, HomeReport) {
+    node.home_lease.set_readiness(match announcement.able {
+        true => Readiness::Able,
+        false => Readiness::Unable,
+    });
+    let mesh = node.home_lease.standing().0.home;
+    let record = |home: &NodeId| inputs.roster?.records.get(home);
+    let site =
+        mesh.filter(|home| record(home).is_some_and(|it| it.site == node.settings.node.site));
+    (announcement, HomeReport { mesh, site })
 }
 
 /// Why load balancers should avoid this node, although it takes writes.

@@ -3,4 +3,6 @@
 pub mod drain;
 pub mod durability;
 pub mod home;
+pub mod lease;
 pub mod pings;
+pub mod silence;

@@ -19,9 +19,10 @@ use tokio::time::timeout;
 #[must_use]
 pub fn pace(node: &AgentState) -> HomePace {
     let network = &node.settings.network;
-    match (network.profile, network.probes) {
-        (NetworkProfile::Lan, Some(_)) => HomePace::FAST,
-        (NetworkProfile::Lan, None) | (NetworkProfile::Wan, _) => HomePace::SLOW,
+    let is_awaited = network.probes.is_some() || node.settings.writes.has_lease();
+    match network.profile {
+        NetworkProfile::Lan if is_awaited => HomePace::FAST,
+        NetworkProfile::Lan | NetworkProfile::Wan => HomePace::SLOW,
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod copy;
 pub mod lease;
+pub mod replacement;
 mod resync;
 
 pub use resync::exports;
@@ -216,6 +217,10 @@ impl Host for Joiner<'_> {
 
     fn replaces(&self) -> Option<String> {
         self.0.settings.node.replaces.clone()
+    }
+
+    async fn is_abandoned(&self, member: NodeId) -> bool {
+        replacement::is_abandoned(self.0, member).await
     }
 
     fn show(&self, problems: Vec<JoinProblem>) {

@@ -25,6 +25,18 @@ pub fn dsn(node: &AgentState, member: NodeId, address: SocketAddr) -> Result<Str
     remote.conninfo()
 }
 
+/// The server of a member, with or without a subscription to it.
+pub fn server(node: &AgentState, member: NodeId) -> anyhow::Result<Source> {
+    let known = |roster: &Roster| Some(roster.records.get(&member)?.endpoints.postgres);
+    let address = node.cluster.with_roster(known).flatten();
+    let conninfo = dsn(node, member, address.context("that node is no member")?)?;
+    Ok(Source::new(
+        &node.settings,
+        conninfo,
+        node.postgres.local_conninfo()?,
+    ))
+}
+
 /// An edge that ends here.
 pub struct Edge {
     /// The provider's name.

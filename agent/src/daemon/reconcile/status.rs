@@ -1,6 +1,6 @@
 //! What the report says beside the plan: founding, certificate, problems of the shell.
 
-use crate::daemon::failover::home;
+use crate::daemon::failover::{home, lease};
 use crate::daemon::local::providers;
 use crate::daemon::rows::keyless;
 use crate::daemon::state::context::DaemonContext;
@@ -115,6 +115,7 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
     }
     findings.extend(long_lived_token(node));
     findings.extend(unproven(node));
+    findings.extend(lease::findings(&node.for_failover));
     findings.extend(node.for_backup.backups.findings());
     findings.extend(unread_conflicts(node));
     findings.extend(stuck_edges(node));

@@ -47,6 +47,8 @@ struct Inner {
     catalogs: BTreeMap<NodeId, Catalog>,
     /// The last roster that refused to merge, for people.
     parted: Option<String>,
+    /// Has a member said that this node was removed?
+    is_removed: bool,
 }
 
 /// The shared knowledge.
@@ -237,6 +239,16 @@ impl ClusterState {
     pub fn note_parted(&self, why: String) {
         self.lock().parted = Some(why);
         self.changed.notify_one();
+    }
+
+    /// Notes that a member says that this node was removed.
+    pub fn note_removed(&self) {
+        self.lock().is_removed = true;
+    }
+
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.lock().is_removed
     }
 
     /// Why another part of the cluster was refused, or refuses this node, if so.

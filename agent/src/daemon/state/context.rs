@@ -8,6 +8,7 @@ use super::backups::Backups;
 use super::conflicts::ConflictState;
 use super::failover::FailoverState;
 use super::formation::Formation;
+use super::home_lease::HomeLeaseState;
 use super::join::JoinState;
 use super::join_lease::JoinLease;
 use super::member_votes::MemberVotes;
@@ -49,7 +50,8 @@ context!(ClusterContext {
 });
 
 context!(FailoverContext {
-    failover: FailoverState
+    failover: FailoverState,
+    home_lease: HomeLeaseState,
 });
 
 context!(BackupContext { backups: Backups });

@@ -9,6 +9,7 @@ use super::context::{
     JoinContext, RowsContext, SchemaContext,
 };
 use super::formation::Formation;
+use super::home_lease::HomeLeaseState;
 use super::join_lease::JoinLease;
 use super::member_votes::MemberVotes;
 use super::rows::RowState;
@@ -64,6 +65,7 @@ impl DaemonContext {
             for_failover: Arc::new(FailoverContext {
                 agent: Arc::clone(&agent),
                 failover: Arc::default(),
+                home_lease: Arc::new(HomeLeaseState::open(directory, agent.id(), clocks.mono())?),
             }),
             for_backup: Arc::new(BackupContext {
                 agent: Arc::clone(&agent),

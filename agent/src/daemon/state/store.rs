@@ -52,6 +52,17 @@ impl Store {
         durable::write_json(&self.file("life.json"), life)
     }
 
+    /// Has this node, which was removed, exported the changes that it had not sent?
+    #[must_use]
+    pub fn is_unsent_exported(&self) -> bool {
+        self.file("unsent-exported.json").exists()
+    }
+
+    /// Stores that it has.
+    pub fn set_unsent_exported(&self) -> Result<(), DurableError> {
+        durable::write_json(&self.file("unsent-exported.json"), &true)
+    }
+
     /// The roster, once there is one.
     pub fn roster(&self) -> Result<Option<Roster>, DurableError> {
         durable::read_json(&self.file("roster.json"))

@@ -366,6 +366,23 @@ impl MeshHost for Host {
         }
     }
 
+    async fn home_lease(
+        &self,
+        _from: NodeId,
+        _ask: pgaa_core::home_lease::Ask,
+        _mode: crate::config::WriteMode,
+    ) -> Result<pgaa_core::home_lease::Answer, Refusal> {
+        Err(Refusal::new("other_mode", "not in this test"))
+    }
+
+    async fn move_home(&self, _to: NodeId) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    async fn is_silent(&self, _member: NodeId) -> bool {
+        false
+    }
+
     async fn schema_lease(
         &self,
         from: NodeId,

@@ -134,6 +134,19 @@ pub struct LogBatch {
     pub suspects: Vec<Suspect>,
     /// Conflicts that are not left to the later commit.
     pub undecided: Vec<Undecided>,
+    /// Changes of a former home that came too late.
+    pub late: Vec<LateChange>,
+}
+
+/// A change of a former home that a later home didn't know of when it wrote the row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LateChange {
+    /// Quoted where needed.
+    pub table: String,
+    /// Empty if the log doesn't show it.
+    pub key: Vec<String>,
+    /// The commit, in its author's WAL.
+    pub lsn: Lsn,
 }
 
 /// An origin and whose it is.
@@ -250,6 +263,11 @@ impl Postgres {
         }
         queue::name(&session, &batch.suspects).await?;
         undecided::add(&session, &batch.undecided).await?;
+        for LateChange { table, key, lsn } in &batch.late {
+            session
+                .rows(&sql!("incident_late"), &[table, key, &lsn.to_string()])
+                .await?;
+        }
         if batch.gap.is_some() {
             queue::name_all(&session, NamedBy::Conflict).await?;
         }

@@ -171,7 +171,10 @@ impl Source {
         })
     }
 
-    async fn connect(&self, more: &[(&str, &str)]) -> Result<Wire, SourceError> {
+    pub(in crate::postgres) async fn connect(
+        &self,
+        more: &[(&str, &str)],
+    ) -> Result<Wire, SourceError> {
         let options = pinned::options(&[LOCK_TIMEOUT]);
         let who = [
             ("options", options.as_str()),

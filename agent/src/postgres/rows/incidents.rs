@@ -56,6 +56,7 @@ impl Postgres {
             undone: count(1)?,
             orphan: count(2)?,
             split: count(3)?,
+            late: count(5)?,
         };
         Ok((counts, column(sql.name, &row, 4)?))
     }

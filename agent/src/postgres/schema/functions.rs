@@ -35,6 +35,8 @@ const FILES: &[Sql] = files![
     "lease/confirm",
     "sequences/width",
     "sequences/highest_value",
+    "home/lease",
+    "home/sequences",
     "sequences/range_sequence",
     "sequences/next_range",
     "sequences/stepped",

@@ -302,6 +302,11 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
         },
         compare_every: Duration::ZERO,
         schema_wait: None,
+        replace_after: None,
+        writes: pgaa_agent::config::WriteSettings {
+            mode: pgaa_agent::config::WriteMode::Any,
+            home_roles: Vec::new(),
+        },
         trust_table_owners: false,
         rotate_keys: None,
         backup: Default::default(),

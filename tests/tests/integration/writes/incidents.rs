@@ -25,6 +25,7 @@ fn await_incidents(cluster: &Cluster, [removed, undone, orphan, split]: [u64; 4]
         undone,
         orphan,
         split,
+        late: 0,
     };
     cluster
         .eventually(seconds(90), &format!("{expected:?}"), |cluster| {

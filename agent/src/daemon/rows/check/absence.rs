@@ -82,6 +82,17 @@ impl Absences {
             .is_none_or(|silent| !silent.is_empty())
     }
 
+    /// Up to where the changes of the members that are down were queued.
+    pub(super) fn relayed(&self, participants: &Participants<'_>) -> BTreeMap<NodeId, Lsn> {
+        let mut furthest = BTreeMap::new();
+        for ((author, _), position) in &self.relayed {
+            if participants.silent().contains(author) && furthest.get(author) < Some(position) {
+                furthest.insert(*author, *position);
+            }
+        }
+        furthest
+    }
+
     /// Notes that rows may be parked for the members that this circle lacks.
     pub(super) fn note_parking(&mut self, participants: &Participants<'_>) {
         self.parked_for
@@ -97,6 +108,8 @@ impl Absences {
             .as_ref()
             .is_none_or(|silent| !silent.is_subset(participants.silent()));
         if returned {
+            // Its stream continues, perhaps from another database.
+            node.server.set_relayed(BTreeMap::new());
             node.postgres.unpark_suspects().await?;
             self.parked_for = Some(BTreeSet::new());
             node.rows.notify_queued();

@@ -236,6 +236,8 @@ async fn check_queue(
     node.rows.set_settled(settled.then_some(begun));
     if named.is_empty() {
         state.look = false;
+        node.server
+            .set_relayed(state.absences.relayed(participants));
         if node.conflicts.report().gap.is_some() && !state.absences.has_parked() {
             super::log_gap::close_gap(node, None).await?;
         }

@@ -67,6 +67,10 @@ fn summary(incident: &Incident) -> String {
         "undone" => format!("lost an update: ({other}) has the unique value"),
         "orphan" => format!("refers to a row of {other_table} that doesn't exist"),
         "split" => format!("and {other_table} ({other}) were one row"),
+        "late" => {
+            "missed a late commit of a former home: pgaa-agent conflict list shows both versions"
+                .to_owned()
+        }
         unknown => unknown.to_owned(),
     };
     format!("{id}  {table} ({key}) {what}")
@@ -95,10 +99,14 @@ async fn other_row(node: &AgentState, incident: &Incident) -> anyhow::Result<Opt
 }
 
 async fn show(node: &AgentState, incident: &Incident) -> anyhow::Result<ActOutcome> {
-    let row = node
-        .postgres
-        .current_row(&incident.table, &incident.key)
-        .await?;
+    let row = match incident.key.is_empty() {
+        true => None,
+        false => {
+            node.postgres
+                .current_row(&incident.table, &incident.key)
+                .await?
+        }
+    };
     let other = other_row(node, incident).await?;
     let (id, mut lines) = (incident.id, vec![summary(incident)]);
     for (title, values) in [

@@ -29,6 +29,7 @@ impl<'a> List<'a> {
         self.sizes();
         self.pglogical();
         self.durability();
+        self.writes();
         self.logging();
         self.wal();
         self.certificates();
@@ -223,6 +224,29 @@ impl<'a> List<'a> {
             standbys,
             "the nodes that commits wait for, as the agent sees them now",
         );
+    }
+
+    /// Who writes only on the home (`[writes]`). In the file, so that it holds from the server's start.
+    fn writes(&mut self) {
+        let settings = self.inputs.settings;
+        if !settings.writes.has_lease() {
+            return;
+        }
+        let why = "the server module refuses writes unless this node is the home";
+        self.exactly("pgaa.home_database", &settings.policy.database, why);
+        match settings.writes.roles() {
+            None => self.exactly("pgaa.home_only", "on", why),
+            Some(roles) => {
+                let quoted = roles
+                    .iter()
+                    .map(|role| format!("\"{}\"", role.replace('"', "\"\"")));
+                self.exactly(
+                    "pgaa.home_roles",
+                    &quoted.collect::<Vec<_>>().join(","),
+                    why,
+                );
+            }
+        }
     }
 
     /// The JSON log, which is the only place where conflicts are told.

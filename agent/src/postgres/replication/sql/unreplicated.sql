@@ -23,6 +23,7 @@ SELECT found.kind, pg_catalog.count(*),
           JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
          WHERE c.relkind IN ('r', 'f', 'm', 'S')
            AND c.relpersistence <> 't'
+           AND (c.relkind <> 'S' OR pg_catalog.current_setting('pgaa.home_only', true) IS DISTINCT FROM 'on')
            AND n.nspname !~ '^pg_'
            AND n.nspname NOT IN ('information_schema', 'pglogical', 'pgaa')
            AND (n.nspname <> 'repack' OR NOT EXISTS (SELECT FROM pg_catalog.pg_extension AS r WHERE r.extname = 'pg_repack'))

@@ -12,6 +12,9 @@ DECLARE
     next int8;
     highest int8;
 BEGIN
+    IF pgaa.shares_sequences() THEN
+        RETURN;
+    END IF;
     SELECT n.nspname, c.relname, w.width, s.seqmin, s.seqmax,
            (l.ordinal - range_sequence.base + (f.start - 1) / w.width) & 127 AS place, r.taken,
            s.seqincrement >= 128 AS stepped, s.seqstart, pg_catalog.age(a.xmin) <= 0 AS new, f.start,

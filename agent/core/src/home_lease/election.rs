@@ -1,0 +1,230 @@
+//! Makes this node the home: votes, then all that the members have, then the first write.
+
+use super::host::{Answer, Ask, Host, Obstacle, Phase, Positions, Reply};
+use super::voter::{Vote, answer, vote_of};
+use super::{PHASE_MAX, RETRY};
+use crate::ids::NodeId;
+use futures_util::future::{join_all, select};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::time::Duration;
+
+/// How long a candidate waits for a stream that doesn't advance.
+const STALL_MAX: Duration = Duration::from_secs(3);
+
+/// How long it waits for its clock to pass the former home's.
+const SKEW_MAX: Duration = Duration::from_secs(3);
+
+/// The answers of the voters that can be reached, this node's among them.
+pub(super) struct Answers {
+    pub(super) of: BTreeMap<NodeId, Answer>,
+    pub(super) other_mode: Option<NodeId>,
+    pub(super) voters: Vec<NodeId>,
+}
+
+impl Answers {
+    pub(super) async fn gather(host: &impl Host, ask: Ask) -> Answers {
+        let voters = host.voters();
+        let reachable = voters
+            .iter()
+            .filter(|voter| **voter == host.me() || host.is_reachable(**voter));
+        let replies = join_all(reachable.map(|voter| async move {
+            match *voter == host.me() {
+                true => (*voter, Reply::Answered(answer(host, *voter, ask).await)),
+                false => (*voter, host.ask(*voter, ask).await),
+            }
+        }));
+        let (mut of, mut other_mode) = (BTreeMap::new(), None);
+        for (voter, reply) in replies.await {
+            match reply {
+                Reply::Answered(answer) => drop(of.insert(voter, answer)),
+                Reply::OtherMode => other_mode = Some(voter),
+                Reply::Silent => {}
+            }
+        }
+        Answers {
+            of,
+            other_mode,
+            voters,
+        }
+    }
+
+    pub(super) fn require_majority(
+        &self,
+        counts: impl Fn(&Answer) -> bool,
+    ) -> Result<(), Obstacle> {
+        let count = self.of.values().filter(|answer| counts(answer)).count();
+        match self.other_mode {
+            Some(member) => Err(Obstacle::OtherMode(member)),
+            None if 2 * count > self.voters.len() => Ok(()),
+            None => Err(Obstacle::NoMajority),
+        }
+    }
+
+    pub(super) fn highest_term(&self) -> u64 {
+        self.of
+            .values()
+            .map(|answer| answer.term)
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// The most that any of them has of each voter.
+    pub(super) fn furthest(&self) -> Positions {
+        let mut furthest = Positions::new();
+        for (author, position) in self
+            .of
+            .values()
+            .flat_map(|answer| answer.positions.iter().flatten())
+        {
+            let known = furthest.entry(*author).or_default();
+            *known = (*position).max(*known);
+        }
+        furthest.retain(|author, _| self.voters.contains(author));
+        furthest
+    }
+
+    /// A voter whose server is down, and of whose changes `node` has less than another member.
+    pub(super) fn lost_author(&self, node: NodeId) -> Option<NodeId> {
+        let positions = |of: &NodeId| self.of.get(of)?.positions.as_ref();
+        let mut furthest = self.furthest();
+        furthest.retain(|author, _| positions(author).is_none());
+        lacking(node, positions(&node)?, &furthest)
+    }
+
+    /// Those that could be the home, the best first.
+    pub(super) fn candidates(&self) -> Vec<NodeId> {
+        let can = |voter: &NodeId| {
+            self.of
+                .get(voter)
+                .is_some_and(|it| it.able && it.positions.is_some())
+        };
+        let mut candidates: Vec<NodeId> = self.voters.iter().copied().filter(can).collect();
+        candidates.sort_by_key(|candidate| self.lost_author(*candidate).is_some());
+        candidates
+    }
+}
+
+fn lacking(node: NodeId, has: &Positions, needed: &Positions) -> Option<NodeId> {
+    let mut others = needed.iter().filter(|(author, _)| **author != node);
+    let behind =
+        others.find(|(author, position)| has.get(author).copied().unwrap_or_default() < **position);
+    behind.map(|(author, _)| *author)
+}
+
+/// Waits until `node` has all of `needed`, for as long as it makes progress.
+pub(super) async fn catch_up<F: Future<Output = Option<Positions>>>(
+    host: &impl Host,
+    node: NodeId,
+    needed: &Positions,
+    read: impl Fn() -> F,
+) -> Result<(), Obstacle> {
+    let mut last = (None, host.now());
+    loop {
+        let has = read().await.ok_or(Obstacle::Unable(node))?;
+        let Some(author) = lacking(node, &has, needed) else {
+            return Ok(());
+        };
+        let progress = Some((author, has.get(&author).copied()));
+        if progress != last.0 {
+            last = (progress, host.now());
+        } else if host.now().since(last.1) > STALL_MAX {
+            return Err(Obstacle::Behind { node, author });
+        }
+        host.sleep(RETRY).await;
+    }
+}
+
+/// `released`: the lease that its home has closed for this node.
+pub(super) async fn stand(
+    host: &impl Host,
+    term: u64,
+    released: Option<Vote>,
+) -> Result<(), Obstacle> {
+    let former = released.unwrap_or_else(|| vote_of(host)).home;
+    let votes = Answers::gather(host, Ask::Vote { term, released }).await;
+    votes.require_majority(|answer| answer.granted)?;
+    if !votes.of.get(&host.me()).is_some_and(|own| own.granted) {
+        return Err(Obstacle::NoMajority);
+    }
+    let opened = open(host, term, former, released.is_some()).await;
+    if opened.is_err() {
+        host.enter(term, Phase::Closed, None).await;
+    }
+    opened
+}
+
+async fn open(
+    host: &impl Host,
+    term: u64,
+    former: Option<NodeId>,
+    is_planned: bool,
+) -> Result<(), Obstacle> {
+    let me = host.me();
+    // A vote for another node that follows this check closes the term on the server.
+    let hold = || async move {
+        let lease = host.enter(term, Phase::Prepared, Some(PHASE_MAX)).await?;
+        let is_held = lease.term == term && lease.phase == Phase::Prepared;
+        (is_held
+            && vote_of(host)
+                == Vote {
+                    term,
+                    home: Some(me),
+                })
+        .then_some(lease)
+    };
+    host.describe(Some(me)).await.ok_or(Obstacle::Unable(me))?;
+    hold().await.ok_or(Obstacle::Unable(me))?;
+    // No earlier lease is valid any more. So these positions cover every commit that was acknowledged with a copy.
+    let fences = Answers::gather(host, Ask::Fence).await;
+    fences.require_majority(|answer| answer.positions.is_some())?;
+    let own = || async move { hold().await.and(host.positions().await) };
+    catch_up(host, me, &fences.furthest(), own).await?;
+    let fenced = |voter: &NodeId| {
+        fences
+            .of
+            .get(voter)
+            .filter(|answer| answer.positions.is_some())
+    };
+    let former = former.as_ref().and_then(fenced);
+    let is_complete =
+        is_planned && former.is_some() || fences.voters.iter().all(|voter| fenced(voter).is_some());
+    let values = fences
+        .voters
+        .iter()
+        .filter_map(fenced)
+        .map(|answer| answer.sequences.clone());
+    let adopted = host.adopt_sequences(values.collect(), !is_complete);
+    holding(host, adopted, hold)
+        .await
+        .ok_or(Obstacle::Unable(me))?;
+    // The later commit wins a row, so this node's must have later times than the former home's.
+    let ahead_ms = former.map_or(0, |answer| answer.clock.0.saturating_sub(host.wall().0) + 1);
+    host.sleep(Duration::from_millis(ahead_ms.max(0).unsigned_abs()).min(SKEW_MAX))
+        .await;
+    let began = host.now();
+    while !hold().await.ok_or(Obstacle::Unable(me))?.has_majority {
+        if host.now().since(began) > host.pace().length {
+            return Err(Obstacle::NoMajority);
+        }
+        host.sleep(RETRY).await;
+    }
+    let lease = host.enter(term, Phase::Open, None).await;
+    let opened = lease.filter(|lease| lease.term == term && lease.phase == Phase::Open);
+    opened.map(drop).ok_or(Obstacle::Unable(me))
+}
+
+/// Runs `work`, and calls `hold` meanwhile. Fails as soon as that does.
+async fn holding<T, F: Future<Output = Option<T>>>(
+    host: &impl Host,
+    work: impl Future<Output = Option<()>>,
+    hold: impl Fn() -> F,
+) -> Option<()> {
+    let held = async {
+        loop {
+            host.sleep(PHASE_MAX / 5).await;
+            hold().await?;
+        }
+    };
+    select(pin!(work), pin!(held)).await.factor_first().0
+}

@@ -1,0 +1,185 @@
+//! What the protocol needs of its node, and what nodes say to each other.
+
+use super::{LeasePace, Vote, Voter};
+use crate::ids::{Lsn, NodeId};
+use crate::time::{Mono, Wall};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The phase of a term on the home's server. A term passes through them once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    /// Over, or never begun.
+    Closed = 0,
+    /// Elected, and catching up.
+    Prepared = 1,
+    /// It takes writes while a majority renews.
+    Open = 2,
+    /// Only transactions that have begun may still write.
+    Draining = 3,
+}
+
+/// The lease as a node's own server has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ServerLease {
+    /// The highest term that it was told of since it started.
+    pub term: u64,
+    /// The phase of that term.
+    pub phase: Phase,
+    /// Does a majority back it now?
+    pub has_majority: bool,
+}
+
+/// What the home's server answers to a renewal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Renewal {
+    /// The phase of the voter's term there.
+    pub phase: Phase,
+    /// Does a majority back it now?
+    pub has_majority: bool,
+    /// Has this call replaced the voter's grant? The first of a connection doesn't.
+    pub granted: bool,
+}
+
+/// How far a node has the changes of each member, in that member's WAL.
+pub type Positions = BTreeMap<NodeId, Lsn>;
+
+/// A request to a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ask {
+    /// Would you vote? Changes nothing.
+    Poll,
+    /// Vote for me in this term.
+    Vote {
+        /// The new term.
+        term: u64,
+        /// The lease that its home has closed for the candidate.
+        released: Option<Vote>,
+    },
+    /// Tell me all that a new home must have: your positions including your own, and your sequences.
+    Fence,
+    /// I have closed this term: stand for election now.
+    TakeOver {
+        /// The closed term.
+        term: u64,
+    },
+}
+
+/// A member's answer.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Answer {
+    /// It votes, or would.
+    pub granted: bool,
+    /// The term of its vote.
+    pub term: u64,
+    /// Its server is the home in that term, or about to be.
+    pub is_home: bool,
+    /// It could be the home.
+    pub able: bool,
+    /// Missing if its server doesn't answer, and in answers to votes.
+    pub positions: Option<Positions>,
+    /// Its clock.
+    pub clock: Wall,
+    /// The values of its sequences, as its server writes them; only after a fence.
+    pub sequences: String,
+}
+
+/// What comes of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reply {
+    /// The member answered.
+    Answered(Answer),
+    /// It has another `[writes]` setting, so it may take writes without the lease.
+    OtherMode,
+    /// It can't be reached.
+    Silent,
+}
+
+/// Can applications write to this node, as far as everything but the lease goes?
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Readiness {
+    /// Yes.
+    Able,
+    /// Not now, or not known yet.
+    #[default]
+    Unable,
+    /// It is about to restart or leave.
+    Retiring,
+}
+
+/// Why the home can't be elected or moved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Half of the members or more don't answer, or back another node.
+    NoMajority,
+    /// This member has another `[writes]` setting.
+    OtherMode(NodeId),
+    /// This node isn't ready, or its server fails.
+    Unable(NodeId),
+    /// A node lacks changes that another member has.
+    Behind {
+        /// Who lacks them.
+        node: NodeId,
+        /// Who wrote them.
+        author: NodeId,
+    },
+}
+
+/// What this node knows of the lease, for people and load balancers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Standing {
+    /// The node that takes writes now.
+    pub home: Option<NodeId>,
+    /// What was in the way at the last attempt.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// One node. Every request ends by itself within about the length of a lease.
+#[expect(async_fn_in_trait, reason = "only used with concrete types")]
+pub trait Host {
+    /// This node.
+    fn me(&self) -> NodeId;
+    /// The length of leases.
+    fn pace(&self) -> LeasePace;
+    /// The monotonic clock.
+    fn now(&self) -> Mono;
+    /// The clock that stamps commits.
+    fn wall(&self) -> Wall;
+    /// The members that vote, with this node if it does, in the order in which they become the home.
+    fn voters(&self) -> Vec<NodeId>;
+    /// Is it worth asking this member? Waiting for a dead one would delay the election.
+    fn is_reachable(&self, member: NodeId) -> bool;
+    /// See [`Readiness`].
+    fn readiness(&self) -> Readiness;
+    /// Reads or changes the voter. A changed vote is on disk when this returns; if that fails, nothing changes.
+    fn voter<T>(&self, change: impl FnOnce(&mut Voter) -> T) -> Option<T>;
+    /// Publishes what this node knows.
+    fn report(&self, change: impl FnOnce(&mut Standing));
+    /// Waits.
+    async fn sleep(&self, time: Duration);
+    /// Waits, but not beyond [`Host::wake`].
+    async fn rest(&self, time: Duration);
+    /// Ends the current or next [`Host::rest`].
+    fn wake(&self);
+    /// Asks another member.
+    async fn ask(&self, member: NodeId, ask: Ask) -> Reply;
+    /// Renews on the server of `home`, over one connection for as long as that lasts.
+    async fn renew(&self, home: NodeId, term: u64, length: Duration) -> Option<Renewal>;
+    /// Tells the local server the voters, and whom its errors name as the home. Returns its lease.
+    async fn describe(&self, home: Option<NodeId>) -> Option<ServerLease>;
+    /// The lease of the local server.
+    async fn lease(&self) -> Option<ServerLease>;
+    /// Makes the local server enter a phase for this long, or for good. It ignores a step backwards.
+    async fn enter(&self, term: u64, phase: Phase, length: Option<Duration>)
+    -> Option<ServerLease>;
+    /// Waits until the transactions that write now have ended.
+    async fn await_writers(&self, at_most: Duration);
+    /// How long a planned move waits for them.
+    fn drain_time(&self) -> Duration;
+    /// How far this node has the others' changes.
+    async fn positions(&self) -> Option<Positions>;
+    /// A position behind all commits of this node, which its subscribers will reach, and the values of its sequences.
+    async fn fence(&self) -> Option<(Lsn, String)>;
+    /// Advances the local sequences to these values. With `gap` also beyond what a lost home may have used since.
+    async fn adopt_sequences(&self, values: Vec<String>, gap: bool) -> Option<()>;
+}

@@ -1,0 +1,261 @@
+//! Decides when this node stands for election, follows another home, or hands its lease over.
+
+use super::PHASE_MAX;
+use super::election::{Answers, catch_up, stand};
+use super::host::{Ask, Host, Obstacle, Phase, Readiness, Reply, ServerLease};
+use super::voter::Vote;
+use crate::ids::NodeId;
+use crate::time::Mono;
+use std::time::Duration;
+
+/// How long a home may be unable before it hands over. An agent that starts is unable for a moment.
+const UNABLE_MAX: Duration = Duration::from_secs(5);
+
+/// How long the home waits for commits that had passed its check when it closed the term.
+const COMMIT_MAX: Duration = Duration::from_secs(1);
+
+/// What the keeper remembers between two turns.
+#[derive(Default)]
+struct Memory {
+    /// Since when this node could have stood for election.
+    eligible_since: Option<Mono>,
+    unable_since: Option<Mono>,
+    polled: Option<Mono>,
+    /// The home that the server's errors name.
+    named: Option<NodeId>,
+}
+
+/// Asks the keeper of the home to hand over. The outcome shows in [`super::Standing`].
+pub fn move_home(host: &impl Host, to: NodeId) {
+    host.report(|standing| standing.obstacle = None);
+    host.voter(|voter| voter.successor = Some(to));
+    host.wake();
+}
+
+/// Never returns.
+pub async fn keep(host: &impl Host) {
+    let mut memory = Memory::default();
+    loop {
+        let is_at_rest = turn(host, &mut memory).await;
+        host.rest(host.pace().period / if is_at_rest { 1 } else { 4 })
+            .await;
+    }
+}
+
+/// Returns whether the next turn can wait for a whole period.
+async fn turn(host: &impl Host, memory: &mut Memory) -> bool {
+    let me = host.me();
+    let take = |voter: &mut super::Voter| {
+        (
+            voter.vote(),
+            voter.is_free(host.now()),
+            voter.summons.take(),
+            voter.successor.take(),
+        )
+    };
+    let Some((vote, is_free, summons, successor)) = host.voter(take) else {
+        return true;
+    };
+    let is_own = vote.home == Some(me);
+    if !is_own && !is_free {
+        memory.named = vote.home;
+    }
+    let lease = host.describe(memory.named).await;
+    if let Some(lease) =
+        lease.filter(|it| is_own && it.term == vote.term && it.phase != Phase::Closed)
+    {
+        memory.eligible_since = None;
+        let outcome = serve(host, lease, successor, memory).await;
+        note(host, outcome);
+        return true;
+    }
+    if is_own || is_free {
+        host.report(|standing| standing.home = None);
+    }
+    let outcome = match summons {
+        Some(released) => Some(stand(host, released.term.max(vote.term) + 1, Some(released)).await),
+        None if is_free => {
+            memory.named = None;
+            seek(host, memory).await
+        }
+        None => {
+            memory.eligible_since = None;
+            host.report(|standing| {
+                standing.obstacle = standing.obstacle.filter(|_| standing.home.is_none())
+            });
+            return true;
+        }
+    };
+    if outcome == Some(Ok(())) {
+        host.wake();
+    }
+    note(host, outcome);
+    // Without a majority nothing happens soon.
+    outcome.is_some_and(|outcome| outcome.is_err())
+}
+
+fn note(host: &impl Host, outcome: Option<Result<(), Obstacle>>) {
+    if let Some(outcome) = outcome {
+        host.report(|standing| standing.obstacle = outcome.err());
+    }
+}
+
+/// Backs the member that says it is the home. Returns whether there is one that this node didn't back yet.
+fn follow(host: &impl Host, polled: &Answers) -> bool {
+    let homes = polled
+        .of
+        .iter()
+        .filter(|(node, answer)| answer.is_home && **node != host.me());
+    let Some((home, answer)) = homes.max_by_key(|(_, answer)| answer.term) else {
+        return false;
+    };
+    let vote = Vote {
+        term: answer.term,
+        home: Some(*home),
+    };
+    let cast = |voter: &mut super::Voter| {
+        voter.vote() != vote && voter.cast(vote, true, host.now(), host.pace().length)
+    };
+    host.voter(cast) == Some(true)
+}
+
+/// This node backs nobody. Returns `None` while it leaves the election to another one.
+async fn seek(host: &impl Host, memory: &mut Memory) -> Option<Result<(), Obstacle>> {
+    let polled = Answers::gather(host, Ask::Poll).await;
+    let since = memory.eligible_since.take();
+    if follow(host, &polled) {
+        return Some(Ok(()));
+    }
+    if let Err(obstacle) =
+        polled.require_majority(|answer| answer.granted && answer.positions.is_some())
+    {
+        // The others' promises may end a moment later than this node's.
+        let answering = polled.require_majority(|answer| answer.positions.is_some());
+        return answering.is_err().then_some(Err(obstacle));
+    }
+    let Some(place) = polled
+        .candidates()
+        .iter()
+        .position(|node| *node == host.me())
+    else {
+        return Some(Err(Obstacle::Unable(host.me())));
+    };
+    // Each candidate leaves those before it time for an attempt, and one that has failed lets the others try.
+    let since = since.unwrap_or_else(|| host.now());
+    let turns = u32::try_from(place).unwrap_or(u32::MAX);
+    if host.now().since(since) < host.pace().length.saturating_mul(turns) / 2 {
+        memory.eligible_since = Some(since);
+        return None;
+    }
+    let outcome = stand(host, polled.highest_term() + 1, None).await;
+    if outcome.is_err() {
+        let pause = host.pace().length.saturating_mul(turns + 2) / 2;
+        note(host, Some(outcome));
+        host.voter(|voter| {
+            voter.release(Vote {
+                term: polled.highest_term() + 1,
+                home: Some(host.me()),
+            })
+        });
+        host.sleep(pause).await;
+    }
+    Some(outcome)
+}
+
+/// This node's server has the term of its vote. Returns `None` if nothing was tried.
+async fn serve(
+    host: &impl Host,
+    lease: ServerLease,
+    successor: Option<NodeId>,
+    memory: &mut Memory,
+) -> Option<Result<(), Obstacle>> {
+    let (me, now) = (host.me(), host.now());
+    if lease.phase != Phase::Open {
+        // An earlier run of the agent has left it so.
+        host.enter(lease.term, Phase::Closed, None).await;
+        return None;
+    }
+    memory.named = lease.has_majority.then_some(me);
+    host.report(|standing| standing.home = memory.named);
+    let readiness = host.readiness();
+    memory.unable_since = memory
+        .unable_since
+        .or(Some(now))
+        .filter(|_| readiness != Readiness::Able);
+    let retires = readiness == Readiness::Retiring
+        || memory
+            .unable_since
+            .is_some_and(|it| now.since(it) > UNABLE_MAX);
+    let is_due = memory
+        .polled
+        .is_none_or(|polled| now.since(polled) >= host.pace().length);
+    if !(is_due || retires || successor.is_some() || !lease.has_majority) {
+        return None;
+    }
+    memory.polled = Some(now);
+    let polled = Answers::gather(host, Ask::Poll).await;
+    if follow(host, &polled) {
+        return Some(Ok(()));
+    }
+    if let Err(obstacle) = polled.require_majority(|answer| answer.positions.is_some()) {
+        let matters = successor.is_some() || !lease.has_majority || polled.other_mode.is_some();
+        return Some(if matters { Err(obstacle) } else { Ok(()) });
+    }
+    let next = polled.candidates().into_iter().find(|node| *node != me);
+    let handed = match successor.or(next.filter(|_| retires)) {
+        Some(successor) => hand_over(host, lease.term, successor, &polled, memory).await,
+        // A member that has voted in a failed election can't renew an earlier term.
+        None if polled.highest_term() > lease.term => {
+            close(host, lease.term).await?;
+            let released = Vote {
+                term: lease.term,
+                home: Some(me),
+            };
+            stand(host, polled.highest_term() + 1, Some(released)).await
+        }
+        None => Ok(()),
+    };
+    Some(handed)
+}
+
+async fn hand_over(
+    host: &impl Host,
+    term: u64,
+    to: NodeId,
+    polled: &Answers,
+    memory: &mut Memory,
+) -> Result<(), Obstacle> {
+    if !polled.candidates().contains(&to) {
+        return Err(Obstacle::Unable(to));
+    }
+    if let Some(author) = polled.lost_author(to) {
+        return Err(Obstacle::Behind { node: to, author });
+    }
+    // Writes go on while it applies its backlog.
+    let (written, _) = host.fence().await.ok_or(Obstacle::Unable(host.me()))?;
+    let theirs = || async move {
+        match host.ask(to, Ask::Poll).await {
+            Reply::Answered(answer) => answer.positions,
+            Reply::OtherMode | Reply::Silent => None,
+        }
+    };
+    catch_up(host, to, &[(host.me(), written)].into(), theirs).await?;
+    memory.named = Some(to);
+    host.describe(memory.named).await;
+    close(host, term).await.ok_or(Obstacle::Unable(host.me()))?;
+    host.voter(|voter| voter.wait_until(host.now().plus(host.pace().length)));
+    host.ask(to, Ask::TakeOver { term }).await;
+    Ok(())
+}
+
+/// Lets the transactions end that write now. Returns when no further one can commit.
+async fn close(host: &impl Host, term: u64) -> Option<()> {
+    host.report(|standing| standing.home = None);
+    let patience = host.drain_time();
+    host.enter(term, Phase::Draining, Some(patience + PHASE_MAX))
+        .await?;
+    host.await_writers(patience).await;
+    host.enter(term, Phase::Closed, None).await?;
+    host.await_writers(COMMIT_MAX).await;
+    Some(())
+}

@@ -1,0 +1,227 @@
+//! A member's vote, and the promise that goes with each renewal: no vote for another node until the renewal has expired.
+
+use super::host::{Answer, Ask, Host, Phase, Readiness};
+use super::{RESTART_LEASE, RETRY};
+use crate::ids::NodeId;
+use crate::time::Mono;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Whom a member backs. Stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Vote {
+    /// Only rises.
+    pub term: u64,
+    /// The candidate or home of that term.
+    pub home: Option<NodeId>,
+}
+
+/// The vote, and what is lost with the agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Voter {
+    vote: Vote,
+    /// A grant of this node may be valid until then.
+    bound_until: Mono,
+    /// The candidate has until then to prepare its server.
+    patient_until: Mono,
+    /// Has this node's own server confirmed that it no longer counts this node's vote?
+    is_own_closed: bool,
+    /// The lease that its home has closed for this node.
+    pub(super) summons: Option<Vote>,
+    /// Whom the operator wants to be the next home.
+    pub(super) successor: Option<NodeId>,
+}
+
+/// Clocks of two machines run at slightly different rates.
+fn promised(length: Duration) -> Duration {
+    length + length / 20
+}
+
+impl Voter {
+    /// At the start of the agent. Its last run may have made a long grant.
+    #[must_use]
+    pub fn restore(vote: Vote, me: NodeId, now: Mono) -> Voter {
+        let backs_another = vote.home.is_some_and(|home| home != me);
+        let bound = Some(now.plus(promised(RESTART_LEASE))).filter(|_| backs_another);
+        Voter {
+            vote,
+            bound_until: bound.unwrap_or_default(),
+            patient_until: Mono::default(),
+            is_own_closed: false,
+            summons: None,
+            successor: None,
+        }
+    }
+
+    /// What is stored.
+    #[must_use]
+    pub fn vote(&self) -> Vote {
+        self.vote
+    }
+
+    pub(super) fn is_free(&self, now: Mono) -> bool {
+        now >= self.bound_until.max(self.patient_until)
+    }
+
+    pub(super) fn wait_until(&mut self, until: Mono) {
+        self.patient_until = until;
+    }
+
+    /// Votes once in a term. `is_elected`: the node has won that term, so a vote for a loser can be taken back.
+    pub(super) fn cast(
+        &mut self,
+        vote: Vote,
+        is_elected: bool,
+        now: Mono,
+        patience: Duration,
+    ) -> bool {
+        let is_new = vote.term > self.vote.term || is_elected && vote.term == self.vote.term;
+        if vote != self.vote && is_new && now >= self.bound_until {
+            self.vote = vote;
+            self.patient_until = now.plus(patience);
+            self.is_own_closed = false;
+        }
+        vote == self.vote
+    }
+
+    pub(super) fn release(&mut self, closed: Vote) {
+        if closed == self.vote {
+            (self.bound_until, self.patient_until) = Default::default();
+        }
+    }
+}
+
+pub(super) fn vote_of(host: &impl Host) -> Vote {
+    host.voter(|voter| voter.vote).unwrap_or_default()
+}
+
+/// A server counts its own node's vote without asking. So that vote goes to another node only when the server has
+/// confirmed this, after the vote was stored.
+async fn close_own(host: &impl Host, vote: Vote) -> bool {
+    if host.voter(|voter| voter.vote == vote && voter.is_own_closed) == Some(true) {
+        return true;
+    }
+    let closed = host.enter(vote.term, Phase::Closed, None).await.is_some();
+    let confirm = |voter: &mut Voter| {
+        let is_current = closed && voter.vote == vote;
+        voter.is_own_closed |= is_current;
+        is_current
+    };
+    host.voter(confirm) == Some(true)
+}
+
+/// Answers a member, or this node itself.
+pub async fn answer(host: &impl Host, from: NodeId, ask: Ask) -> Answer {
+    let mut answer = Answer {
+        able: host.readiness() == Readiness::Able,
+        ..Answer::default()
+    };
+    let before = vote_of(host);
+    let mut is_serving = false;
+    if before.home == Some(host.me()) && matches!(ask, Ask::Poll | Ask::Vote { .. }) {
+        let lease = host.lease().await;
+        let live = lease.filter(|lease| lease.term == before.term && lease.phase != Phase::Closed);
+        answer.is_home = live.is_some();
+        is_serving = live.is_some_and(|lease| lease.has_majority || lease.phase == Phase::Prepared);
+    }
+    match ask {
+        Ask::Poll => {
+            answer.positions = host.positions().await;
+            answer.granted =
+                !is_serving && host.voter(|voter| voter.is_free(host.now())) == Some(true);
+        }
+        Ask::Vote { term, released } => {
+            let vote = Vote {
+                term,
+                home: Some(from),
+            };
+            let cast = |voter: &mut Voter| {
+                voter.release(released.unwrap_or_default());
+                voter.cast(vote, false, host.now(), host.pace().length)
+            };
+            answer.granted = !is_serving
+                && host.voter(cast) == Some(true)
+                && (from == host.me() || close_own(host, vote).await);
+        }
+        Ask::Fence => {
+            if let (Some((own, sequences)), Some(mut positions)) =
+                (host.fence().await, host.positions().await)
+            {
+                positions.insert(host.me(), own);
+                (answer.positions, answer.sequences) = (Some(positions), sequences);
+            }
+        }
+        Ask::TakeOver { term } => {
+            let released = Vote {
+                term,
+                home: Some(from),
+            };
+            answer.granted = host.voter(|voter| voter.summons = Some(released)).is_some();
+            host.wake();
+        }
+    }
+    answer.term = vote_of(host).term;
+    answer.is_home &= answer.term == before.term;
+    answer.clock = host.wall();
+    answer
+}
+
+/// Renews the lease of the node that `vote` names. Never returns: drop it when the vote changes.
+pub async fn back(host: &impl Host, vote: Vote) {
+    let pace = host.pace();
+    let Some(home) = vote.home.filter(|home| *home != host.me()) else {
+        return std::future::pending().await;
+    };
+    let mut known = None;
+    loop {
+        let renewal = match close_own(host, vote).await {
+            true => host.renew(home, vote.term, pace.length).await,
+            false => None,
+        };
+        let now = host.now();
+        let until = now.plus(promised(pace.length));
+        // The next call makes a grant that begins before `now`.
+        let noted = host.voter(|voter| {
+            (voter.vote == vote).then_some(())?;
+            match renewal {
+                Some(renewal) if renewal.phase == Phase::Closed => voter.bound_until = now,
+                Some(renewal) if renewal.granted => voter.bound_until = until,
+                Some(_) => voter.bound_until = until.max(voter.bound_until),
+                None => {}
+            }
+            Some(now < voter.patient_until)
+        });
+        let Some(Some(is_patient)) = noted else {
+            return std::future::pending().await;
+        };
+        let is_open = renewal.is_some_and(|it| it.phase == Phase::Open && it.has_majority);
+        if renewal.is_some() && known.replace(is_open) != Some(is_open) {
+            host.wake();
+        }
+        if renewal.is_some() {
+            host.report(|standing| standing.home = is_open.then_some(home));
+        }
+        let pause = match renewal {
+            Some(renewal) if renewal.phase != Phase::Closed && !renewal.granted => Duration::ZERO,
+            Some(_) if is_patient && !is_open => RETRY,
+            Some(_) | None => pace.period,
+        };
+        host.sleep(pause).await;
+    }
+}
+
+/// Makes the grant that covers a restart of this agent. [`back`] must have ended.
+pub async fn extend(host: &impl Host) {
+    let bind = |voter: &mut Voter| {
+        let now = host.now();
+        let is_backing = now < voter.bound_until && voter.is_own_closed;
+        // Until the agent ends; its next run promises the rest.
+        is_backing.then(|| voter.bound_until = Mono(u64::MAX))?;
+        Some((voter.vote.home?, voter.vote.term))
+    };
+    if let Some((home, term)) = host.voter(bind).flatten() {
+        for _ in 0..2 {
+            host.renew(home, term, RESTART_LEASE).await;
+        }
+    }
+}

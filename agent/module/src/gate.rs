@@ -1,0 +1,46 @@
+//! Lets libpq pass over a node that isn't ready.
+//!
+//! Such a node rejects clients in `pg_hba.conf`, which also holds without this library. But libpq tries the next host only
+//! after the error code `cannot_connect_now`.
+
+use crate::row::bytes;
+use pgrx::{PgSqlErrorCode, pg_sys};
+use std::ffi::{OsStr, c_int};
+use std::os::unix::ffi::OsStrExt;
+
+/// As in `agent/src/postgres/instance/hba.rs`.
+const SHUT_SIGN: &[u8] = b"# gate: shut";
+
+static mut NEXT: pg_sys::emit_log_hook_type = None;
+
+pub fn install() {
+    // SAFETY: runs once, in the postmaster's only thread.
+    unsafe {
+        NEXT = pg_sys::emit_log_hook;
+        pg_sys::emit_log_hook = Some(emit);
+    }
+}
+
+unsafe extern "C-unwind" fn emit(error: *mut pg_sys::ErrorData) {
+    // SAFETY: the hook runs before the error is sent, and nothing here panics. `message_id` is the untranslated format.
+    unsafe {
+        if (*error).sqlerrcode
+            == PgSqlErrorCode::ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION as c_int
+            && !(*error).message_id.is_null()
+            && bytes((*error).message_id).starts_with(b"pg_hba.conf rejects connection")
+            && is_shut(&bytes(pg_sys::HbaFileName))
+        {
+            (*error).sqlerrcode = PgSqlErrorCode::ERRCODE_CANNOT_CONNECT_NOW as c_int;
+        }
+        if let Some(next) = NEXT {
+            next(error);
+        }
+    }
+}
+
+fn is_shut(path: &[u8]) -> bool {
+    let rules = std::fs::read(OsStr::from_bytes(path)).unwrap_or_default();
+    rules
+        .split(|byte| *byte == b'\n')
+        .any(|line| line.trim_ascii_end() == SHUT_SIGN)
+}

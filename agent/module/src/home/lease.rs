@@ -1,0 +1,183 @@
+//! The server's side of the home's lease: see `docs/design/home-lease.md`. Pure; the simulation runs this file too.
+//!
+//! Times are milliseconds of the server's monotonic clock.
+
+/// More than `cluster.max_nodes` allows.
+const VOTERS_MAX: usize = 64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Phase {
+    /// The term is over on this server, for good.
+    #[default]
+    Closed = 0,
+    /// Elected, and catching up. Voters renew, but nobody writes.
+    Prepared = 1,
+    Open = 2,
+    /// Transactions that have begun may commit; new ones are read-only.
+    Draining = 3,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Grant {
+    voter: u128,
+    /// Is the voter a member, as far as this server's agent knows?
+    counts: bool,
+    from: u64,
+    until: u64,
+}
+
+#[derive(Clone, Copy)]
+pub struct Lease {
+    term: u64,
+    phase: Phase,
+    /// When the phase ends by itself, so that an agent that dies between two phases blocks no election.
+    deadline: u64,
+    /// Until when a majority backs this server.
+    valid_until: u64,
+    grants: [Grant; VOTERS_MAX],
+}
+
+impl Default for Lease {
+    fn default() -> Lease {
+        Lease {
+            term: 0,
+            phase: Phase::Closed,
+            deadline: 0,
+            valid_until: 0,
+            grants: [Grant::default(); VOTERS_MAX],
+        }
+    }
+}
+
+impl Lease {
+    pub fn term(&self) -> u64 {
+        self.term
+    }
+
+    pub fn phase(&self, now: u64) -> Phase {
+        match now < self.deadline {
+            true => self.phase,
+            false => Phase::Closed,
+        }
+    }
+
+    pub fn has_majority(&self, now: u64) -> bool {
+        now < self.valid_until
+    }
+
+    /// The term in which a transaction that begins now may write.
+    pub fn admits(&self, now: u64) -> Option<u64> {
+        (self.phase(now) == Phase::Open && self.has_majority(now)).then_some(self.term)
+    }
+
+    /// May a transaction that was admitted in `term` write, commit, and be acknowledged?
+    pub fn covers(&self, term: u64, now: u64) -> bool {
+        term == self.term && self.phase(now) >= Phase::Open && self.has_majority(now)
+    }
+
+    /// Enters a phase until `deadline`, or stays in it. A term passes through its phases once, and terms only rise.
+    pub fn enter(&mut self, term: u64, phase: Phase, deadline: u64, now: u64) {
+        let current = self.phase(now);
+        let begins = term > self.term && phase <= Phase::Prepared;
+        let continues = term == self.term
+            && (phase == Phase::Closed || current != Phase::Closed && phase >= current);
+        if begins {
+            for grant in &mut self.grants {
+                (grant.from, grant.until) = (0, 0);
+            }
+            self.count();
+        }
+        if begins || continues {
+            (self.term, self.phase, self.deadline) = (term, phase, deadline);
+        }
+    }
+
+    /// Names the other members that vote.
+    pub fn set_voters(&mut self, voters: &[u128]) {
+        for grant in &mut self.grants {
+            grant.counts = voters.contains(&grant.voter);
+        }
+        for voter in voters {
+            if let Some(grant) = self.slot(*voter) {
+                grant.counts = true;
+            }
+        }
+        self.count();
+    }
+
+    /// Replaces a voter's grant, unless it has made a later one. A node that is joining grants before it counts.
+    pub fn grant(&mut self, voter: u128, from: u64, length: u64) {
+        if let Some(grant) = self.slot(voter).filter(|grant| from >= grant.from) {
+            (grant.from, grant.until) = (from, from.saturating_add(length));
+        }
+        self.count();
+    }
+
+    fn slot(&mut self, voter: u128) -> Option<&mut Grant> {
+        if let Some(index) = self.grants.iter().position(|grant| grant.voter == voter) {
+            return self.grants.get_mut(index);
+        }
+        let spare = self.grants.iter_mut().filter(|grant| !grant.counts);
+        let oldest = spare.min_by_key(|grant| grant.until)?;
+        *oldest = Grant {
+            voter,
+            ..Grant::default()
+        };
+        Some(oldest)
+    }
+
+    /// This server is one vote itself.
+    fn count(&mut self) {
+        let counted = self.grants.iter().filter(|grant| grant.counts);
+        let mut ends: Vec<u64> = counted.map(|grant| grant.until).collect();
+        ends.sort_unstable();
+        self.valid_until = ends.get(ends.len() / 2).copied().unwrap_or(u64::MAX);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open(voters: &[u128]) -> Lease {
+        let mut lease = Lease::default();
+        lease.set_voters(voters);
+        lease.enter(7, Phase::Prepared, 100, 0);
+        lease.enter(7, Phase::Open, u64::MAX, 0);
+        lease
+    }
+
+    #[test]
+    fn more_than_half_of_all_members_must_back_the_server() {
+        for (others, needed) in [(0, 0), (1, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
+            let voters: Vec<u128> = (1..=others).collect();
+            let mut lease = open(&voters);
+            lease.grant(99, 0, 50);
+            for voter in 1..=needed {
+                assert_eq!(lease.admits(10), None, "{voter} of {others}");
+                lease.grant(voter, 0, 50);
+            }
+            assert_eq!(lease.admits(49), Some(7));
+            assert_eq!(lease.admits(50).is_some(), others == 0);
+        }
+    }
+
+    #[test]
+    fn a_closed_term_never_opens_again() {
+        let mut lease = open(&[]);
+        lease.enter(7, Phase::Draining, 20, 10);
+        assert!(lease.covers(7, 19) && lease.admits(19).is_none());
+        for (term, phase) in [(7, Phase::Open), (7, Phase::Prepared), (8, Phase::Open)] {
+            lease.enter(term, phase, u64::MAX, 20);
+            assert_eq!(lease.phase(20), Phase::Closed);
+        }
+    }
+
+    #[test]
+    fn a_delayed_grant_replaces_no_later_one() {
+        let mut lease = open(&[1]);
+        lease.grant(1, 20, 10);
+        lease.grant(1, 10, 1000);
+        assert!(!lease.covers(7, 30));
+    }
+}

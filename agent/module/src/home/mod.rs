@@ -1,0 +1,57 @@
+//! Lets applications write only while this server is the home: see `docs/design/home-lease.md`.
+
+pub mod calls;
+mod lease;
+mod session;
+
+pub use session::{explaining, fence, fence_utility};
+
+use lease::Lease;
+use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};
+use std::ffi::c_int;
+
+/// A node's name with its terminator.
+type Name = [u8; 64];
+
+/// A restart of the server resets it, which closes the lease.
+struct Shared {
+    lease: Lease,
+    /// The home, for error messages; empty if unknown.
+    home: Name,
+}
+
+// SAFETY: plain data without pointers.
+unsafe impl PGRXSharedMemory for Shared {}
+
+// SAFETY: nothing else in the server has this name.
+static SHARED: PgLwLock<Shared> = unsafe { PgLwLock::new(c"pgaa home lease") };
+
+#[allow(
+    clippy::undocumented_unsafe_blocks,
+    unexpected_cfgs,
+    reason = "in pgrx's macro"
+)]
+pub fn install() {
+    pg_shmem_init!(
+        SHARED = Shared {
+            lease: Lease::default(),
+            home: [0; 64],
+        }
+    );
+    session::install();
+}
+
+unsafe extern "C" {
+    fn clock_gettime(clock: c_int, time: *mut pg_sys::timespec) -> c_int;
+}
+
+/// Milliseconds since the machine booted, including the time in which it was suspended.
+fn now() -> u64 {
+    const CLOCK_BOOTTIME: c_int = 7;
+    let mut time = pg_sys::timespec::default();
+    // SAFETY: writes only to `time`. If it fails, every lease has expired.
+    match unsafe { clock_gettime(CLOCK_BOOTTIME, &raw mut time) } {
+        0 => time.tv_sec as u64 * 1000 + time.tv_nsec as u64 / 1_000_000,
+        _ => u64::MAX,
+    }
+}

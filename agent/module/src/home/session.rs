@@ -1,0 +1,297 @@
+//! Makes an application's transactions read-only, and withholds its commits, unless the lease covers them.
+
+use super::{SHARED, now};
+use crate::confine::scope;
+use crate::parameters;
+use crate::row::bytes;
+use pgrx::pg_sys::{self, NodeTag, XactEvent};
+use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PgSqlErrorCode, ereport, pg_guard};
+use std::cell::Cell;
+use std::ffi::{CString, c_char, c_int, c_void};
+use std::ptr::null_mut;
+
+static DATABASE: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
+static ROLES: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
+static ALL_ROLES: GucSetting<bool> = GucSetting::<bool>::new(false);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Transaction {
+    /// It has run no statement to which the lease applies.
+    Unfenced,
+    /// It may write while the lease covers this term.
+    Admitted(u64),
+    ReadOnly,
+    /// It has written, and passed the check before its commit.
+    Committing(u64),
+}
+
+thread_local! {
+    static TRANSACTION: Cell<Transaction> = const { Cell::new(Transaction::Unfenced) };
+    /// Did the lease apply to this session's last statement, or to its login?
+    static IS_FENCED: Cell<Option<bool>> = const { Cell::new(None) };
+}
+
+// Not pgrx's wrappers: these run while an error is being raised.
+unsafe extern "C-unwind" {
+    fn geterrcode() -> c_int;
+    fn errdetail(format: *const c_char, ...) -> c_int;
+    fn ResetSequenceCaches();
+}
+
+pub fn install() {
+    let flags = GucFlags::default();
+    let text = c"The database in which pgaa.home_only and pgaa.home_roles apply.";
+    GucRegistry::define_string_guc(
+        c"pgaa.home_database",
+        text,
+        c"",
+        &DATABASE,
+        GucContext::Sighup,
+        flags,
+    );
+    let text = c"Lets applications write only on the home.";
+    GucRegistry::define_bool_guc(
+        c"pgaa.home_only",
+        text,
+        c"",
+        &ALL_ROLES,
+        GucContext::Sighup,
+        flags,
+    );
+    let text = c"Lets the members of these roles write only on the home.";
+    GucRegistry::define_string_guc(
+        c"pgaa.home_roles",
+        text,
+        c"",
+        &ROLES,
+        GucContext::Sighup,
+        flags,
+    );
+    for parameter in parameters::all() {
+        // SAFETY: runs once, in the postmaster's only thread. Both are booleans that have no such hook.
+        unsafe {
+            let parameter = parameter.cast::<pg_sys::config_bool>();
+            match bytes((*parameter).gen_.name).as_slice() {
+                b"default_transaction_read_only" => (*parameter).show_hook = Some(show_default),
+                b"transaction_read_only" => (*parameter).show_hook = Some(show_current),
+                _ => {}
+            }
+        }
+    }
+    // SAFETY: the callback takes no argument, and the library is never unloaded.
+    unsafe { pg_sys::RegisterXactCallback(Some(on_transaction), null_mut()) }
+}
+
+/// Does the lease apply to this session? Needs a transaction.
+fn is_fenced() -> bool {
+    let Some(database) = DATABASE.get() else {
+        return false;
+    };
+    // SAFETY: variables of this process, and catalog lookups.
+    unsafe {
+        if pg_sys::MyBackendType != pg_sys::BackendType::B_BACKEND || scope::is_mesh_process() {
+            return false;
+        }
+        let name = pg_sys::get_database_name(pg_sys::MyDatabaseId);
+        !name.is_null()
+            && bytes(name) == database.as_bytes()
+            && (ALL_ROLES.get() || has_home_role())
+    }
+}
+
+/// The role of the login counts, and that of `SET ROLE`.
+fn has_home_role() -> bool {
+    let roles = ROLES.get().unwrap_or_default();
+    // SAFETY: PostgreSQL splits its own copy of the text, into a list of pointers into that copy.
+    unsafe {
+        let mut names: *mut pg_sys::List = null_mut();
+        pg_sys::SplitIdentifierString(
+            pg_sys::pstrdup(roles.as_ptr()),
+            b',' as c_char,
+            &raw mut names,
+        );
+        let Some(names) = names.as_ref() else {
+            return false;
+        };
+        let users = [pg_sys::GetSessionUserId(), pg_sys::GetOuterUserId()];
+        let names = std::slice::from_raw_parts(names.elements, names.length as usize);
+        names.iter().any(|name| {
+            let role = pg_sys::get_role_oid(name.ptr_value.cast(), true);
+            role != pg_sys::InvalidOid
+                && users
+                    .iter()
+                    .any(|user| pg_sys::is_member_of_role_nosuper(*user, role))
+        })
+    }
+}
+
+/// Runs before each statement, so it outlasts `BEGIN READ WRITE`. PostgreSQL then refuses writes and row locks itself.
+#[pg_guard]
+pub extern "C-unwind" fn fence() {
+    thread_local! {
+        static LAST_TERM: Cell<u64> = const { Cell::new(0) };
+    }
+    let state = match TRANSACTION.get() {
+        Transaction::Unfenced => {
+            let applies = is_fenced();
+            IS_FENCED.set(Some(applies));
+            if !applies {
+                return;
+            }
+            let term = SHARED.share().lease.admits(now());
+            if term.is_some_and(|term| ![0, term].contains(&LAST_TERM.replace(term))) {
+                // SAFETY: as DISCARD SEQUENCES. Values that were cached in an earlier term are lower than another home's.
+                unsafe { ResetSequenceCaches() };
+            }
+            term.map_or(Transaction::ReadOnly, Transaction::Admitted)
+        }
+        Transaction::Admitted(term) if !covers(term) => {
+            // It stays admitted, so that its commit is checked.
+            // SAFETY: sets a variable of this process.
+            unsafe { pg_sys::XactReadOnly = true };
+            return;
+        }
+        state => state,
+    };
+    TRANSACTION.set(state);
+    if state == Transaction::ReadOnly {
+        // SAFETY: sets a variable of this process, which the next transaction resets.
+        unsafe { pg_sys::XactReadOnly = true };
+    }
+}
+
+/// The same for a utility statement. Those that control transactions also run in a failed one, which can't read catalogs.
+pub unsafe fn fence_utility(statement: *const pg_sys::Node) {
+    // SAFETY: the caller passes a parse tree.
+    if unsafe { (*statement).type_ } != NodeTag::T_TransactionStmt {
+        fence();
+    }
+}
+
+fn covers(term: u64) -> bool {
+    SHARED.share().lease.covers(term, now())
+}
+
+#[pg_guard]
+extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_void) {
+    // SAFETY: reads a variable of this process.
+    let has_written =
+        || unsafe { pg_sys::GetTopTransactionIdIfAny() } != pg_sys::InvalidTransactionId;
+    match (event, TRANSACTION.get()) {
+        // The first transaction is that of the login, after which the client is told whether it can write.
+        (XactEvent::XACT_EVENT_PRE_COMMIT, _) if IS_FENCED.get().is_none() => {
+            IS_FENCED.set(Some(is_fenced()))
+        }
+        (XactEvent::XACT_EVENT_PRE_COMMIT, Transaction::Admitted(term)) if has_written() => {
+            if !covers(term) {
+                let code = PgSqlErrorCode::ERRCODE_READ_ONLY_SQL_TRANSACTION;
+                ereport!(
+                    ERROR,
+                    code,
+                    "cannot commit in a read-only transaction",
+                    explanation()
+                );
+            }
+            TRANSACTION.set(Transaction::Committing(term));
+        }
+        (XactEvent::XACT_EVENT_PRE_PREPARE, Transaction::Admitted(_)) => {
+            let code = PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED;
+            let why = "It could commit after another node has become the home.";
+            ereport!(
+                ERROR,
+                code,
+                "cannot prepare a transaction that must write on the home",
+                why
+            );
+        }
+        (
+            XactEvent::XACT_EVENT_COMMIT
+            | XactEvent::XACT_EVENT_ABORT
+            | XactEvent::XACT_EVENT_PREPARE,
+            state,
+        ) => {
+            TRANSACTION.set(Transaction::Unfenced);
+            if let (XactEvent::XACT_EVENT_COMMIT, Transaction::Committing(term)) = (event, state)
+                && !covers(term)
+            {
+                withhold_acknowledgement();
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The commit has waited for its copies beyond the lease, so the next home may lack it. It can't fail any more: the session
+/// ends without an answer, as when PostgreSQL terminates one that waits for a standby.
+fn withhold_acknowledgement() {
+    // SAFETY: sets variables of this process, as SyncRepWaitForLSN() and die() do.
+    unsafe {
+        pg_sys::whereToSendOutput = pg_sys::CommandDest::DestNone;
+        pg_sys::ProcDiePending = 1;
+        pg_sys::InterruptPending = 1;
+    }
+}
+
+fn explanation() -> String {
+    let home = SHARED.share().home;
+    match String::from_utf8_lossy(&home).trim_end_matches('\0') {
+        "" => "Only the home takes writes, and this node knows of none now: see pgaa-agent status."
+            .to_owned(),
+        name => format!(
+            "Only the home takes writes, and a transaction must begin there. The home is {name}."
+        ),
+    }
+}
+
+/// Runs a statement so that PostgreSQL's refusal of a write names the home. An error may jump over this frame.
+pub fn explaining(statement: impl FnOnce()) {
+    if TRANSACTION.get() == Transaction::Unfenced {
+        return statement();
+    }
+    // SAFETY: the entry outlives its time on the stack, and owns nothing. Whoever catches an error restores the stack.
+    unsafe {
+        let mut entry = pg_sys::ErrorContextCallback {
+            previous: pg_sys::error_context_stack,
+            callback: Some(explain),
+            arg: null_mut(),
+        };
+        pg_sys::error_context_stack = &raw mut entry;
+        statement();
+        pg_sys::error_context_stack = entry.previous;
+    }
+}
+
+unsafe extern "C-unwind" fn explain(_argument: *mut c_void) {
+    // SAFETY: error context callbacks may amend the error. No error with this code is raised under our lock.
+    unsafe {
+        if geterrcode() != PgSqlErrorCode::ERRCODE_READ_ONLY_SQL_TRANSACTION as c_int {
+            return;
+        }
+        let is_covered = matches!(TRANSACTION.get(), Transaction::Admitted(term) if covers(term));
+        if !is_covered && let Ok(text) = CString::new(explanation()) {
+            errdetail(c"%s".as_ptr(), text.as_ptr());
+        }
+    }
+}
+
+/// Drivers choose among several hosts by these two parameters.
+fn show(value: bool) -> *const c_char {
+    let is_refused =
+        || IS_FENCED.get() == Some(true) && SHARED.share().lease.admits(now()).is_none();
+    match value || is_refused() {
+        true => c"on".as_ptr(),
+        false => c"off".as_ptr(),
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn show_default() -> *const c_char {
+    // SAFETY: copies a variable of this process.
+    show(unsafe { pg_sys::DefaultXactReadOnly })
+}
+
+#[pg_guard]
+extern "C-unwind" fn show_current() -> *const c_char {
+    // SAFETY: copies a variable of this process.
+    show(unsafe { pg_sys::XactReadOnly })
+}

@@ -1,0 +1,243 @@
+//! This node as the protocol in `pgaa_core::home_lease` sees it. Makes no choices.
+
+use crate::config::NetworkProfile;
+use crate::daemon::failover::pings;
+use crate::daemon::local::providers;
+use crate::daemon::state::context::FailoverContext;
+use crate::peer::PeerError;
+use crate::postgres::{Flush, HomeConnection};
+use log::debug;
+use pgaa_core::home_lease::{
+    Ask, Host, LeasePace, Phase, Positions, Readiness, Renewal, Reply, ServerLease, Standing, Voter,
+};
+use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
+use pgaa_core::life::Stage;
+use pgaa_core::membership::voters;
+use pgaa_core::roster::Roster;
+use pgaa_core::time::{Mono, Wall};
+use std::fmt::Display;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+
+/// The code with which a member refuses a request of a node with another `[writes]` setting.
+pub(super) const OTHER_MODE: &str = "other_mode";
+
+/// Between two checks whether transactions have ended.
+const WRITERS_PERIOD: Duration = Duration::from_millis(5);
+
+pub(super) struct LeaseHost<'a> {
+    node: &'a FailoverContext,
+    /// To the server of the home that this host renews.
+    connection: Mutex<Option<HomeConnection>>,
+}
+
+fn logged<T>(what: &str, result: Result<T, impl Display>) -> Option<T> {
+    result
+        .inspect_err(|error| debug!("home: {what} failed: {error:#}"))
+        .ok()
+}
+
+impl<'a> LeaseHost<'a> {
+    pub(super) fn new(node: &'a FailoverContext) -> Self {
+        LeaseHost {
+            node,
+            connection: Mutex::default(),
+        }
+    }
+
+    async fn renew_once(
+        &self,
+        home: NodeId,
+        term: u64,
+        length: Duration,
+    ) -> anyhow::Result<Renewal> {
+        let mut kept = self.connection.lock().await;
+        // Taken out, so that an error or a timeout drops it.
+        let mut connection = match kept.take() {
+            Some(connection) => connection,
+            None => HomeConnection::open(&providers::server(self.node, home)?).await?,
+        };
+        let renewal = connection.renew(term, self.me(), length).await?;
+        *kept = Some(connection);
+        Ok(renewal)
+    }
+}
+
+impl Host for LeaseHost<'_> {
+    fn me(&self) -> NodeId {
+        self.node.id()
+    }
+
+    fn pace(&self) -> LeasePace {
+        match self.node.settings.network.profile {
+            NetworkProfile::Lan => LeasePace::LAN,
+            NetworkProfile::Wan => LeasePace::WAN,
+        }
+    }
+
+    fn now(&self) -> Mono {
+        self.node.clocks.mono()
+    }
+
+    fn wall(&self) -> Wall {
+        self.node.clocks.wall()
+    }
+
+    fn voters(&self) -> Vec<NodeId> {
+        let ordered = |roster: &Roster| {
+            let mut voters: Vec<NodeId> = voters(roster).into_iter().collect();
+            voters.sort_by_key(|voter| roster.records.get(voter).and_then(|record| record.ordinal));
+            voters
+        };
+        self.node.cluster.with_roster(ordered).unwrap_or_default()
+    }
+
+    fn is_reachable(&self, member: NodeId) -> bool {
+        let age_max = pings::pace(self.node).answer_age_max;
+        self.node
+            .failover
+            .answers
+            .recent(self.now(), age_max)
+            .contains(&member)
+    }
+
+    fn readiness(&self) -> Readiness {
+        match self.node.failover.draining().is_some() {
+            true => Readiness::Retiring,
+            false => self.node.home_lease.readiness(),
+        }
+    }
+
+    fn voter<T>(&self, change: impl FnOnce(&mut Voter) -> T) -> Option<T> {
+        self.node.home_lease.change_voter(change)
+    }
+
+    fn report(&self, change: impl FnOnce(&mut Standing)) {
+        if self.node.home_lease.update_standing(self.now(), change) {
+            self.node.cluster.changed.notify_one();
+        }
+    }
+
+    async fn sleep(&self, time: Duration) {
+        if !time.is_zero() {
+            sleep(time).await;
+        }
+    }
+
+    async fn rest(&self, time: Duration) {
+        let _ = timeout(time, self.node.home_lease.woken()).await;
+    }
+
+    fn wake(&self) {
+        self.node.home_lease.wake();
+    }
+
+    async fn ask(&self, member: NodeId, ask: Ask) -> Reply {
+        let known = |roster: &Roster| Some(roster.records.get(&member)?.endpoints.grpc);
+        let Some(address) = self.node.cluster.with_roster(known).flatten() else {
+            return Reply::Silent;
+        };
+        let mode = self.node.settings.writes.mode;
+        match self.node.peers.home_lease(member, address, ask, mode).await {
+            Err(PeerError::Refused { refusal, .. }) if refusal.code == OTHER_MODE => {
+                Reply::OtherMode
+            }
+            Err(PeerError::Unsupported(_)) => Reply::OtherMode,
+            answer => logged("a request", answer).map_or(Reply::Silent, Reply::Answered),
+        }
+    }
+
+    async fn renew(&self, home: NodeId, term: u64, length: Duration) -> Option<Renewal> {
+        let renewed = timeout(self.pace().length, self.renew_once(home, term, length)).await;
+        logged("a renewal", logged("a renewal", renewed)?)
+    }
+
+    async fn describe(&self, home: Option<NodeId>) -> Option<ServerLease> {
+        let mut others = self.voters();
+        // A server with no other voters would be a majority by itself.
+        others.contains(&self.me()).then_some(())?;
+        others.retain(|voter| *voter != self.me());
+        let name =
+            home.and_then(|home| self.node.cluster.with_roster(|roster| roster.name_of(home)));
+        let name = name.unwrap_or_default();
+        logged(
+            "naming the voters",
+            self.node.postgres.describe_home(&others, &name).await,
+        )?;
+        self.lease().await
+    }
+
+    async fn lease(&self) -> Option<ServerLease> {
+        logged(
+            "reading the lease",
+            self.node.postgres.home_lease(None).await,
+        )
+    }
+
+    async fn enter(
+        &self,
+        term: u64,
+        phase: Phase,
+        length: Option<Duration>,
+    ) -> Option<ServerLease> {
+        let step = (term, phase, length.unwrap_or(Duration::MAX));
+        logged(
+            "a step of the lease",
+            self.node.postgres.home_lease(Some(step)).await,
+        )
+    }
+
+    async fn await_writers(&self, at_most: Duration) {
+        let (postgres, began) = (&self.node.postgres, self.now());
+        let mut writers = postgres.open_writers(None).await.unwrap_or_default();
+        while !writers.is_empty() && self.now().since(began) < at_most {
+            sleep(WRITERS_PERIOD).await;
+            writers = postgres
+                .open_writers(Some(&writers))
+                .await
+                .unwrap_or_default();
+        }
+    }
+
+    fn drain_time(&self) -> Duration {
+        self.node.settings.network.drain
+    }
+
+    async fn positions(&self) -> Option<Positions> {
+        let applied = logged(
+            "reading positions",
+            self.node.postgres.applied_positions().await,
+        )?;
+        let relayed = self.node.server.relayed();
+        self.node.cluster.with_roster(|roster| {
+            let position = |author: NodeId| {
+                let streamed = applied.get(&pglogical_node_name(author, roster.epoch(author)?));
+                Some((author, *streamed.max(relayed.get(&author))?))
+            };
+            roster.members().into_iter().filter_map(position).collect()
+        })
+    }
+
+    async fn fence(&self) -> Option<(Lsn, String)> {
+        let life = self.node.cluster.life();
+        if life.quarantined.is_some() || !matches!(life.stage, Stage::Ready | Stage::Leaving) {
+            // Its streams may have stopped, and it takes no writes.
+            return Some((Lsn::default(), "{}".to_owned()));
+        }
+        let position = logged("the fence", self.node.postgres.insert_position().await)?;
+        let (beat, sequences) = tokio::join!(
+            self.node.beat(Flush::Now),
+            self.node.postgres.sequence_values()
+        );
+        logged("the fence", beat)?;
+        Some((position, logged("reading sequences", sequences)?))
+    }
+
+    async fn adopt_sequences(&self, values: Vec<String>, gap: bool) -> Option<()> {
+        logged(
+            "advancing sequences",
+            self.node.postgres.follow_sequences(&values, gap).await,
+        )
+    }
+}

@@ -1,0 +1,207 @@
+//! Runs the lease of the home, where `[writes]` asks for one. `pgaa_core::home_lease` decides.
+
+mod host;
+mod report;
+
+pub use report::findings;
+
+use crate::config::WriteMode;
+use crate::control::ActOutcome;
+use crate::daemon::cluster::membership;
+use crate::daemon::local::providers;
+use crate::daemon::state::context::FailoverContext;
+use crate::events::EventKind;
+use crate::peer::Refusal;
+use crate::postgres::HomeConnection;
+use anyhow::{Context, bail, ensure};
+use host::{LeaseHost, OTHER_MODE};
+use log::debug;
+use pgaa_core::home_lease::{self, Answer, Ask, Host};
+use pgaa_core::ids::NodeId;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Between two readings of the home's sequences.
+const SEQUENCES_PERIOD: Duration = Duration::from_secs(1);
+
+/// How long a move may take beyond `network.drain_s`.
+const MOVE_MAX: Duration = Duration::from_secs(15);
+
+/// For as long as the agent runs.
+pub async fn run(node: Arc<FailoverContext>) {
+    if !node.settings.writes.has_lease() {
+        return std::future::pending().await;
+    }
+    let host = LeaseHost::new(&node);
+    tokio::join!(home_lease::keep(&host), back(&node), note_changes(&node));
+}
+
+/// Backs the home of the current vote, and follows its sequences.
+async fn back(node: &FailoverContext) {
+    let mut votes = node.home_lease.watch_vote();
+    loop {
+        let (vote, host) = (*votes.borrow_and_update(), LeaseHost::new(node));
+        let followed = vote
+            .home
+            .filter(|home| *home != node.id() && node.settings.writes.mode == WriteMode::Home);
+        let follow = async |home| loop {
+            sleep(SEQUENCES_PERIOD).await;
+            let Err(error) = follow_sequences(node, home).await;
+            debug!("the sequences of the home are read later: {error:#}");
+        };
+        tokio::select! {
+            biased;
+            _ = votes.changed() => {}
+            () = home_lease::back(&host, vote) => {}
+            () = follow(followed.unwrap_or(node.id())), if followed.is_some() => {}
+        }
+    }
+}
+
+/// Reads them from its server, so that this goes on without its agent.
+async fn follow_sequences(node: &FailoverContext, home: NodeId) -> anyhow::Result<Infallible> {
+    let mut connection = HomeConnection::open(&providers::server(node, home)?).await?;
+    let mut last = String::new();
+    loop {
+        let values = timeout(MOVE_MAX, connection.sequence_values()).await??;
+        if values != last {
+            node.postgres
+                .follow_sequences(std::slice::from_ref(&values), false)
+                .await?;
+            last = values;
+        }
+        node.clocks.pulse(SEQUENCES_PERIOD).await;
+    }
+}
+
+/// Records that this node has become the home, and ends the sessions that must follow another one.
+async fn note_changes(node: &FailoverContext) {
+    let mut standing = node.home_lease.watch_standing();
+    let mut known = None;
+    while standing.changed().await.is_ok() {
+        let home = standing.borrow_and_update().0.home;
+        if home.is_none() || home == std::mem::replace(&mut known, home) {
+            continue;
+        }
+        if home == Some(node.id()) {
+            node.event(
+                EventKind::HomeTaken,
+                "this node holds the lease of the home",
+            );
+        } else if let Err(error) = node
+            .postgres
+            .end_stateful_sessions(node.settings.writes.roles())
+            .await
+        {
+            debug!("sessions with advisory locks stay: {error}");
+        }
+    }
+}
+
+/// Answers a member whose `writes.mode` is `mode`.
+pub async fn answer(
+    node: &FailoverContext,
+    from: NodeId,
+    ask: Ask,
+    mode: WriteMode,
+) -> Result<Answer, Refusal> {
+    let writes = &node.settings.writes;
+    if !writes.has_lease() || writes.mode != mode {
+        return Err(Refusal::new(
+            OTHER_MODE,
+            "this node has another [writes] setting",
+        ));
+    }
+    Ok(home_lease::answer(&LeaseHost::new(node), from, ask).await)
+}
+
+/// The agent stops: lets the home go on until it is back. [`run`] must have ended.
+pub async fn cover_restart(node: &FailoverContext) {
+    let host = LeaseHost::new(node);
+    if node.settings.writes.has_lease() {
+        let _ = timeout(host.pace().length, home_lease::extend(&host)).await;
+    }
+}
+
+/// Returns when this node, which retires, has handed its lease over, or can't.
+pub async fn await_successor(node: &FailoverContext) {
+    let host = LeaseHost::new(node);
+    let others = host
+        .voters()
+        .into_iter()
+        .filter(|voter| host.is_reachable(*voter));
+    if node.home_lease.standing().0.home != Some(node.id()) || others.count() == 0 {
+        return;
+    }
+    host.report(|standing| standing.obstacle = None);
+    host.wake();
+    if let Err(error) = await_home(node, |home| home != node.id()).await {
+        debug!("the home has not moved: {error:#}");
+    }
+}
+
+async fn await_home(
+    node: &FailoverContext,
+    is_wanted: impl Fn(NodeId) -> bool,
+) -> anyhow::Result<()> {
+    let mut standing = node.home_lease.watch_standing();
+    let settled =
+        standing.wait_for(|(it, _)| it.home.is_some_and(&is_wanted) || it.obstacle.is_some());
+    let settled = timeout(node.settings.network.drain + MOVE_MAX, settled).await;
+    let (settled, _) =
+        *settled.context("the move has not finished yet: see pgaa-agent status")??;
+    match settled.obstacle {
+        Some(obstacle) if !settled.home.is_some_and(&is_wanted) => {
+            bail!(report::in_words(node, obstacle))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// `home move`, on any member.
+pub async fn move_to(node: &FailoverContext, wanted: &str) -> anyhow::Result<ActOutcome> {
+    ensure!(
+        node.settings.writes.has_lease(),
+        "every node takes writes, and the home is only advice to load balancers. To enforce and move it, set \
+         writes.mode or writes.home_roles on all nodes"
+    );
+    let roster = node
+        .cluster
+        .roster()
+        .context("this node is in no cluster")?;
+    let target = membership::find(&roster, wanted)?;
+    let home = node.home_lease.standing().0.home;
+    let home = home.context("this node knows of no home now: see pgaa-agent status")?;
+    let name = roster.name_of(target);
+    if home == target {
+        return Ok(ActOutcome::done(format!("{name} is the home already")));
+    }
+    if home == node.id() {
+        hand_over(node, target).await?;
+    } else {
+        let address = roster
+            .records
+            .get(&home)
+            .context("the home has no record")?
+            .endpoints
+            .grpc;
+        let patience = node.settings.network.drain + MOVE_MAX * 2;
+        node.peers
+            .move_home(home, address, target, patience)
+            .await?;
+    }
+    Ok(ActOutcome::done(format!("{name} is the home")))
+}
+
+/// The same on the home.
+pub async fn hand_over(node: &FailoverContext, target: NodeId) -> anyhow::Result<()> {
+    let is_home = node.home_lease.standing().0.home == Some(node.id());
+    ensure!(
+        is_home && target != node.id(),
+        "the home has just moved: try again"
+    );
+    home_lease::move_home(&LeaseHost::new(node), target);
+    await_home(node, |home| home == target).await
+}

@@ -1,0 +1,67 @@
+//! What `status` says about the lease of the home.
+
+use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::FailoverContext;
+use pgaa_core::home_lease::Obstacle;
+use pgaa_core::ids::NodeId;
+use pgaa_core::life::Stage;
+use pgaa_core::status::{Finding, FindingCode, Health};
+use std::time::Duration;
+
+/// A planned move or an election takes less.
+const VACANCY_MAX: Duration = Duration::from_secs(2);
+
+pub(super) fn in_words(node: &AgentState, obstacle: Obstacle) -> String {
+    let name = |member: NodeId| {
+        node.cluster
+            .with_roster(|roster| roster.name_of(member))
+            .unwrap_or_default()
+    };
+    match obstacle {
+        Obstacle::NoMajority => "no majority of the nodes answers".to_owned(),
+        Obstacle::OtherMode(member) => format!(
+            "{} has another [writes] setting, or an older agent",
+            name(member)
+        ),
+        Obstacle::Unable(member) => format!(
+            "{} doesn't answer, isn't ready, or awaits a restart",
+            name(member)
+        ),
+        Obstacle::Behind { node, author } => {
+            format!("{} lacks changes of {}", name(node), name(author))
+        }
+    }
+}
+
+#[must_use]
+pub fn findings(node: &FailoverContext) -> Vec<Finding> {
+    let (standing, since) = node.home_lease.standing();
+    let why = standing.obstacle.map(|obstacle| in_words(node, obstacle));
+    let mut findings = Vec::new();
+    if !node.settings.writes.has_lease() || node.cluster.life().stage != Stage::Ready {
+        return findings;
+    }
+    if let (Some(Obstacle::OtherMode(_)), Some(why)) = (standing.obstacle, &why) {
+        findings.push(Finding {
+            severity: Health::Critical,
+            code: FindingCode::WriteModeDiffers.into(),
+            text: format!("{why}, so it may take writes although it is not the home"),
+            command: "give all nodes the same [writes], then systemctl restart pgaa-agent"
+                .to_owned(),
+        });
+    }
+    if standing.home.is_none() && node.clocks.mono().since(since) > VACANCY_MAX {
+        let why = why.unwrap_or_else(|| {
+            "the home's server doesn't answer, or an election is under way".to_owned()
+        });
+        findings.push(Finding {
+            severity: Health::Critical,
+            code: FindingCode::NoHome.into(),
+            text: format!("this node knows of no home that takes writes: {why}"),
+            command:
+                "pgaa-agent node list; start the nodes that are down, or remove those that are lost"
+                    .to_owned(),
+        });
+    }
+    findings
+}

@@ -1,0 +1,32 @@
+//! Which members this node has not heard for `cluster.replace_after_s`. That alone removes nobody: a new machine asks.
+
+use crate::daemon::local::providers;
+use crate::daemon::state::context::FailoverContext;
+use pgaa_core::ids::NodeId;
+use pgaa_core::time::Mono;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long the member's server has to answer.
+const PROBE_MAX: Duration = Duration::from_secs(1);
+
+/// Silence counts from the start of this agent at the earliest. A member whose server answers is alive without its agent.
+pub async fn is_silent(node: &FailoverContext, member: NodeId) -> bool {
+    let Some(limit) = node.settings.replace_after else {
+        return false;
+    };
+    let now = node.clocks.mono();
+    if member == node.id()
+        || now.since(Mono(0)) < limit
+        || node.failover.answers.recent(now, limit).contains(&member)
+    {
+        return false;
+    }
+    let Ok(server) = providers::server(node, member) else {
+        return false;
+    };
+    !matches!(
+        timeout(PROBE_MAX, server.ask("SELECT true")).await,
+        Ok(Ok(_))
+    )
+}

@@ -1,0 +1,92 @@
+//! This member's vote on the home, and what it knows of the lease.
+
+use crate::durable::{self, DurableError};
+use log::warn;
+use parking_lot::Mutex;
+use pgaa_core::home_lease::{Readiness, Standing, Vote, Voter};
+use pgaa_core::ids::NodeId;
+use pgaa_core::time::Mono;
+use std::path::{Path, PathBuf};
+use tokio::sync::{Notify, watch};
+
+pub struct HomeLeaseState {
+    path: PathBuf,
+    voter: Mutex<Voter>,
+    vote: watch::Sender<Vote>,
+    /// With the time at which its home last changed.
+    standing: watch::Sender<(Standing, Mono)>,
+    readiness: Mutex<Readiness>,
+    woken: Notify,
+}
+
+impl HomeLeaseState {
+    pub fn open(state_dir: &Path, me: NodeId, now: Mono) -> Result<Self, DurableError> {
+        let path = state_dir.join("home-vote.json");
+        let vote = durable::read_json(&path)?.unwrap_or_default();
+        Ok(Self {
+            path,
+            voter: Mutex::new(Voter::restore(vote, me, now)),
+            vote: watch::Sender::new(vote),
+            standing: watch::Sender::new((Standing::default(), now)),
+            readiness: Mutex::default(),
+            woken: Notify::new(),
+        })
+    }
+
+    /// A changed vote is on disk when this returns. If it can't be stored, nothing changes.
+    pub fn change_voter<T>(&self, change: impl FnOnce(&mut Voter) -> T) -> Option<T> {
+        let mut voter = self.voter.lock();
+        let mut changed = *voter;
+        let result = change(&mut changed);
+        if changed.vote() != voter.vote() {
+            let stored = durable::write_json(&self.path, &changed.vote());
+            stored
+                .inspect_err(|error| warn!("this node can't vote for a home: {error}"))
+                .ok()?;
+            self.vote.send_replace(changed.vote());
+        }
+        *voter = changed;
+        Some(result)
+    }
+
+    pub fn watch_vote(&self) -> watch::Receiver<Vote> {
+        self.vote.subscribe()
+    }
+
+    pub fn standing(&self) -> (Standing, Mono) {
+        *self.standing.borrow()
+    }
+
+    pub fn watch_standing(&self) -> watch::Receiver<(Standing, Mono)> {
+        self.standing.subscribe()
+    }
+
+    pub fn update_standing(&self, now: Mono, change: impl FnOnce(&mut Standing)) -> bool {
+        self.standing.send_if_modified(|(standing, since)| {
+            let before = *standing;
+            change(standing);
+            if standing.home != before.home {
+                *since = now;
+            }
+            *standing != before
+        })
+    }
+
+    pub fn readiness(&self) -> Readiness {
+        *self.readiness.lock()
+    }
+
+    pub fn set_readiness(&self, readiness: Readiness) {
+        if std::mem::replace(&mut *self.readiness.lock(), readiness) != readiness {
+            self.wake();
+        }
+    }
+
+    pub fn wake(&self) {
+        self.woken.notify_one();
+    }
+
+    pub async fn woken(&self) {
+        self.woken.notified().await;
+    }
+}

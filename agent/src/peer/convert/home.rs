@@ -1,0 +1,103 @@
+//! What members say to one another of the home's lease.
+
+use super::{Taken, bad, counted, node, node_out};
+use crate::config::WriteMode;
+use pgaa_core::home_lease::{Answer, Ask, Vote};
+use pgaa_core::ids::Lsn;
+use pgaa_core::time::Wall;
+use pgaa_proto::v1 as wire;
+use wire::home_lease_request::Kind;
+
+/// Above every number that is ever reached: PostgreSQL must be able to store what follows it.
+const TERM_MAX: u64 = 1 << 62;
+
+fn term(number: u64) -> Taken<u64> {
+    match number < TERM_MAX {
+        true => Ok(number),
+        false => bad("home_lease.term", "is too large"),
+    }
+}
+
+pub(in crate::peer) fn home_ask(request: &wire::HomeLeaseRequest) -> Taken<(Ask, WriteMode)> {
+    let number = term(request.term)?;
+    let ask = match Kind::try_from(request.kind) {
+        Ok(Kind::Poll) => Ask::Poll,
+        Ok(Kind::Vote) => {
+            let home = super::optional_node("home_lease.released_by", &request.released_by)?;
+            let released = Vote {
+                term: term(request.released_term)?,
+                home,
+            };
+            Ask::Vote {
+                term: number,
+                released: home.map(|_| released),
+            }
+        }
+        Ok(Kind::Fence) => Ask::Fence,
+        Ok(Kind::TakeOver) => Ask::TakeOver { term: number },
+        Err(_) => return bad("home_lease.kind", "is not a number this version knows"),
+    };
+    Ok((
+        ask,
+        if request.all_roles {
+            WriteMode::Home
+        } else {
+            WriteMode::Any
+        },
+    ))
+}
+
+pub(in crate::peer) fn home_ask_out(ask: Ask, mode: WriteMode) -> wire::HomeLeaseRequest {
+    let (kind, term, released) = match ask {
+        Ask::Poll => (Kind::Poll, 0, None),
+        Ask::Vote { term, released } => (Kind::Vote, term, released),
+        Ask::Fence => (Kind::Fence, 0, None),
+        Ask::TakeOver { term } => (Kind::TakeOver, term, None),
+    };
+    let released = released.unwrap_or_default();
+    wire::HomeLeaseRequest {
+        kind: kind.into(),
+        term,
+        released_term: released.term,
+        released_by: released.home.map(node_out).unwrap_or_default(),
+        all_roles: mode == WriteMode::Home,
+    }
+}
+
+pub(in crate::peer) fn home_answer(reply: wire::HomeLeaseReply) -> Taken<Answer> {
+    let positions = counted("home_lease.positions", reply.positions)?.into_iter();
+    let positions =
+        positions.map(|it| Ok((node("home_lease.positions", &it.author)?, Lsn(it.lsn))));
+    let positions = positions.collect::<Taken<_>>()?;
+    Ok(Answer {
+        granted: reply.granted,
+        term: term(reply.term)?,
+        is_home: reply.is_home,
+        able: reply.able,
+        positions: reply.has_positions.then_some(positions),
+        clock: Wall(reply.clock_ms),
+        sequences: reply.sequences,
+    })
+}
+
+pub(in crate::peer) fn home_answer_out(answer: Answer) -> wire::HomeLeaseReply {
+    let position = |(author, lsn): (_, Lsn)| wire::AppliedPosition {
+        author: node_out(author),
+        lsn: lsn.0,
+    };
+    wire::HomeLeaseReply {
+        granted: answer.granted,
+        term: answer.term,
+        is_home: answer.is_home,
+        able: answer.able,
+        has_positions: answer.positions.is_some(),
+        positions: answer
+            .positions
+            .into_iter()
+            .flatten()
+            .map(position)
+            .collect(),
+        clock_ms: answer.clock.0,
+        sequences: answer.sequences,
+    }
+}

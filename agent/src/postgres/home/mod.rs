@@ -1,0 +1,159 @@
+//! The lease of the home and the sequences that follow it, on the local server and on the home's.
+
+use super::client::purpose::Purpose;
+use super::client::session::{APPLICATION_NAME, SqlError, column, sql};
+use super::client::wire::Wire;
+use super::{Postgres, Source, SourceError};
+use pgaa_core::home_lease::{Phase, Renewal, ServerLease};
+use pgaa_core::ids::{Lsn, NodeId};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio_postgres::types::PgLsn;
+use uuid::Uuid;
+
+/// No phase: `pgaa.enter_home_phase` only reads.
+const READ: i64 = 9;
+
+fn phase(number: i64) -> Phase {
+    let live = [Phase::Prepared, Phase::Open, Phase::Draining];
+    let found = live.into_iter().find(|phase| *phase as i64 == number);
+    found.unwrap_or(Phase::Closed)
+}
+
+fn millis(length: Duration) -> i64 {
+    i64::try_from(length.as_millis()).unwrap_or(i64::MAX)
+}
+
+impl Postgres {
+    /// Tells the server the other voters, and the home that its errors name.
+    pub async fn describe_home(&self, voters: &[NodeId], name: &str) -> Result<(), SqlError> {
+        let voters: Vec<Uuid> = voters.iter().map(|voter| voter.0).collect();
+        let session = self.pooled(Purpose::Lease);
+        session.row(&sql!("describe"), &[&voters, &name]).await?;
+        Ok(())
+    }
+
+    /// The server's lease, after it has entered a phase of a term for a time, if `step` names these.
+    pub async fn home_lease(
+        &self,
+        step: Option<(u64, Phase, Duration)>,
+    ) -> Result<ServerLease, SqlError> {
+        let sql = sql!("enter_phase");
+        let (term, number, length) = step.map_or((0, READ, 0), |(term, phase, length)| {
+            (term.cast_signed(), phase as i64, millis(length))
+        });
+        let row = self
+            .pooled(Purpose::Lease)
+            .row(&sql, &[&term, &number, &length])
+            .await?;
+        match column::<Option<Vec<i64>>>(sql.name, &row, 0)?.as_deref() {
+            Some(&[term, number, majority]) => Ok(ServerLease {
+                term: term.cast_unsigned(),
+                phase: phase(number),
+                has_majority: majority != 0,
+            }),
+            _ => Err(SqlError::Unexpected {
+                what: sql.name,
+                found: "the server has not loaded this agent's module: pgaa-agent node restart"
+                    .to_owned(),
+            }),
+        }
+    }
+
+    /// How far the changes of each provider are applied here, by its name in pglogical.
+    pub async fn applied_positions(&self) -> Result<BTreeMap<String, Lsn>, SqlError> {
+        let sql = sql!("positions");
+        let rows = self.pooled(Purpose::Lease).rows(&sql, &[]).await?;
+        let entries = rows.iter().map(|row| {
+            let position: PgLsn = column(sql.name, row, 1)?;
+            Ok((column(sql.name, row, 0)?, Lsn(position.into())))
+        });
+        entries.collect()
+    }
+
+    /// The last values of the sequences, for [`Postgres::follow_sequences`] on another node.
+    pub async fn sequence_values(&self) -> Result<String, SqlError> {
+        let sql = sql!("sequence_values");
+        column(
+            sql.name,
+            &self.pooled(Purpose::Lease).row(&sql, &[]).await?,
+            0,
+        )
+    }
+
+    /// Advances the sequences to those of other nodes; with `gap` beyond all that a lost home may have used.
+    pub async fn follow_sequences(&self, others: &[String], gap: bool) -> Result<(), SqlError> {
+        // The gap reads the highest value of each column, which takes long without an index.
+        let session = self.pooled(if gap { Purpose::Copy } else { Purpose::Record });
+        session
+            .row(&sql!("follow_sequences"), &[&others, &gap])
+            .await?;
+        Ok(())
+    }
+
+    /// The transactions of applications that have written; only those among `earlier`, if that is given.
+    pub async fn open_writers(&self, earlier: Option<&[String]>) -> Result<Vec<String>, SqlError> {
+        let sql = sql!("writers");
+        let row = self
+            .pooled(Purpose::Lease)
+            .row(&sql, &[&earlier, &APPLICATION_NAME])
+            .await?;
+        column(sql.name, &row, 0)
+    }
+
+    /// Ends the sessions with advisory locks or `LISTEN`, of these roles or of all.
+    pub async fn end_stateful_sessions(&self, roles: Option<&[String]>) -> Result<(), SqlError> {
+        let session = self.pooled(Purpose::Change);
+        session
+            .row(&sql!("end_stateful_sessions"), &[&roles, &APPLICATION_NAME])
+            .await?;
+        Ok(())
+    }
+}
+
+/// A connection to the server of the home. Drop it after an error or a timeout.
+pub struct HomeConnection(Wire);
+
+impl HomeConnection {
+    /// Connects as the mesh's role.
+    pub async fn open(server: &Source) -> Result<HomeConnection, SourceError> {
+        Ok(HomeConnection(server.connect(&[]).await?))
+    }
+
+    async fn value(&mut self, query: &str) -> Result<String, SourceError> {
+        let rows = self.0.query(query).await?;
+        Ok(rows.into_iter().flatten().next().unwrap_or_default())
+    }
+
+    /// Grants `length` from the previous call on this connection.
+    pub async fn renew(
+        &mut self,
+        term: u64,
+        voter: NodeId,
+        length: Duration,
+    ) -> Result<Renewal, SourceError> {
+        let query = format!(
+            "SELECT pgaa.renew_home({term}, '{}', {})",
+            voter.0,
+            millis(length)
+        );
+        let found = self.value(&query).await?;
+        let numbers = found.trim_matches(['{', '}']).split(',').map(str::parse);
+        match numbers.collect::<Result<Vec<i64>, _>>().as_deref() {
+            Ok(&[number, majority, granted]) => Ok(Renewal {
+                phase: phase(number),
+                has_majority: majority != 0,
+                granted: granted != 0,
+            }),
+            _ => Err(SourceError::Unexpected {
+                who: "the home's server",
+                found,
+            }),
+        }
+    }
+
+    /// See [`Postgres::sequence_values`].
+    pub async fn sequence_values(&mut self) -> Result<String, SourceError> {
+        self.value(sql!("sequence_values").text).await
+    }
+}

@@ -1,0 +1,2 @@
+-- The last values of the sequences that follow the home. Reads only.
+SELECT pgaa.sequence_values()

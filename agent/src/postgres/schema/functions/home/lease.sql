@@ -1,0 +1,15 @@
+-- The lease of the home, which the server module keeps in shared memory (agent/module/src/home/). It replaces these bodies, and
+-- lets only agents call them. Without it they return NULL, and the node can't be the home.
+-- Phases: 0 closed, 1 prepared, 2 open, 3 draining.
+
+-- Names the other members that vote, and the home for error messages.
+CREATE OR REPLACE FUNCTION pgaa.describe_home(voters uuid[], name text) RETURNS boolean LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+
+-- Enters a phase for so long; any other number only reads. Returns the term, its phase, and whether a majority backs it.
+CREATE OR REPLACE FUNCTION pgaa.enter_home_phase(term int8, phase int8, length_ms int8) RETURNS int8[]
+    LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+
+-- Another member's grant, counted from this session's previous call. Returns the phase of `term`, whether a majority backs it,
+-- and whether the grant was made.
+CREATE OR REPLACE FUNCTION pgaa.renew_home(term int8, voter uuid, length_ms int8) RETURNS int8[]
+    LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';

@@ -1,0 +1,365 @@
+//! Machines with an agent that runs the shipped protocol, and a server that has the module's lease.
+
+use super::executor::{Executor, Owner};
+use super::lease::{self, Lease};
+use pgaa_core::home_lease::{
+    self, Ask, Host, LeasePace, Phase, Positions, Readiness, Renewal, Reply, ServerLease, Standing,
+    Vote, Voter,
+};
+use pgaa_core::ids::{Lsn, NodeId};
+use pgaa_core::time::{Mono, Wall};
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot, watch};
+use uuid::Uuid;
+
+const TIMEOUT_MS: u64 = 2_000;
+
+#[derive(Default)]
+pub struct Server {
+    pub lease: Lease,
+    /// The term and time of each connection's last answer.
+    answered: BTreeMap<u64, (u64, u64)>,
+}
+
+pub struct Machine {
+    pub agent: RefCell<Option<Rc<Process>>>,
+    pub server: RefCell<Option<Server>>,
+    /// How far it has the changes of each machine, and its own.
+    pub applied: RefCell<Vec<u64>>,
+    pub stored: Cell<Vote>,
+    /// Of its monotonic clock, per mille.
+    pub rate: u64,
+}
+
+pub struct Process {
+    voter: RefCell<Voter>,
+    vote: watch::Sender<Vote>,
+    woken: Notify,
+}
+
+pub struct World {
+    pub executor: Executor,
+    pub machines: Vec<Machine>,
+    /// From whom to whom nothing arrives.
+    pub cuts: RefCell<BTreeSet<(usize, usize)>>,
+    /// The share of messages that take seconds.
+    pub stalls: Cell<f64>,
+    pub rng: RefCell<SmallRng>,
+}
+
+pub fn id(number: usize) -> NodeId {
+    NodeId(Uuid::from_u128(number as u128 + 1))
+}
+
+fn number(node: NodeId) -> usize {
+    usize::try_from(node.0.as_u128()).unwrap() - 1
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn phase(of: lease::Phase) -> Phase {
+    [Phase::Closed, Phase::Prepared, Phase::Open, Phase::Draining][of as usize]
+}
+
+impl World {
+    pub fn clock(&self, machine: usize) -> u64 {
+        self.executor.now_ms() * self.machines[machine].rate / 1000 + 1_000_000 * machine as u64
+    }
+
+    pub fn is_linked(&self, from: usize, to: usize) -> bool {
+        !self.cuts.borrow().contains(&(from, to))
+    }
+
+    async fn travel(&self, from: usize, to: usize) -> Option<()> {
+        let stalls = self.rng.borrow_mut().random_bool(self.stalls.get());
+        let delay = self
+            .rng
+            .borrow_mut()
+            .random_range(1..if stalls { 6_000 } else { 8 });
+        self.executor.sleep(delay).await;
+        self.is_linked(from, to).then_some(())
+    }
+
+    /// A request takes effect when it arrives, also after its caller has given up or died.
+    async fn call<T: 'static>(
+        self: &Rc<Self>,
+        (from, to): (usize, usize),
+        owner: Owner,
+        work: impl Future<Output = Option<T>> + 'static,
+    ) -> Option<T> {
+        let ((sender, receiver), world) = (oneshot::channel(), Rc::clone(self));
+        self.executor.spawn(owner, async move {
+            if world.travel(from, to).await.is_some()
+                && let Some(result) = work.await
+                && world.travel(to, from).await.is_some()
+            {
+                let _ = sender.send(result);
+            }
+        });
+        tokio::select! {
+            biased;
+            Ok(result) = receiver => Some(result),
+            () = self.executor.sleep(TIMEOUT_MS) => None,
+        }
+    }
+
+    async fn query<T: 'static>(
+        self: &Rc<Self>,
+        (from, to): (usize, usize),
+        work: impl FnOnce(&mut Server, &mut Vec<u64>, u64) -> T + 'static,
+    ) -> Option<T> {
+        if from == to && self.machines[to].server.borrow().is_none() {
+            self.executor.sleep(1).await;
+            return None;
+        }
+        let world = Rc::clone(self);
+        let query = async move {
+            let machine = &world.machines[to];
+            let (mut server, mut applied) =
+                (machine.server.borrow_mut(), machine.applied.borrow_mut());
+            Some(work(server.as_mut()?, &mut applied, world.clock(to)))
+        };
+        self.call((from, to), None, query).await
+    }
+
+    pub fn host(self: &Rc<Self>, machine: usize) -> Option<Agent> {
+        Some(Agent {
+            process: self.machines[machine].agent.borrow().clone()?,
+            world: Rc::clone(self),
+            machine,
+            connection: Cell::new(self.executor.next_serial()),
+        })
+    }
+
+    pub fn start_agent(self: &Rc<Self>, machine: usize) {
+        let vote = self.machines[machine].stored.get();
+        let process = Process {
+            voter: RefCell::new(Voter::restore(vote, id(machine), Mono(self.clock(machine)))),
+            vote: watch::Sender::new(vote),
+            woken: Notify::new(),
+        };
+        let mut votes = process.vote.subscribe();
+        *self.machines[machine].agent.borrow_mut() = Some(Rc::new(process));
+        let (host, world) = (self.host(machine).unwrap(), Rc::clone(self));
+        self.executor
+            .spawn(Some(machine), async move { home_lease::keep(&host).await });
+        self.executor.spawn(Some(machine), async move {
+            loop {
+                let (vote, host) = (*votes.borrow_and_update(), world.host(machine).unwrap());
+                tokio::select! {
+                    biased;
+                    _ = votes.changed() => {}
+                    () = home_lease::back(&host, vote) => {}
+                }
+            }
+        });
+    }
+
+    /// With `gracefully` the agent makes its last grant, and is back when that has returned.
+    pub fn stop_agent(self: &Rc<Self>, machine: usize, gracefully: bool) {
+        let host = self.host(machine);
+        self.executor.kill(|owner| owner == Some(machine));
+        self.executor.frozen.borrow_mut().remove(&machine);
+        self.machines[machine].agent.take();
+        if let Some(host) = host.filter(|_| gracefully) {
+            self.executor.spawn(Some(machine), async move {
+                home_lease::extend(&host).await;
+                host.world.start_agent(machine);
+            });
+        }
+    }
+}
+
+pub struct Agent {
+    world: Rc<World>,
+    machine: usize,
+    process: Rc<Process>,
+    connection: Cell<u64>,
+}
+
+impl Agent {
+    async fn local(&self, change: impl FnOnce(&mut Lease, u64) + 'static) -> Option<ServerLease> {
+        let query = |server: &mut Server, _: &mut Vec<u64>, now| {
+            change(&mut server.lease, now);
+            ServerLease {
+                term: server.lease.term(),
+                phase: phase(server.lease.phase(now)),
+                has_majority: server.lease.has_majority(now),
+            }
+        };
+        self.world.query((self.machine, self.machine), query).await
+    }
+}
+
+impl Host for Agent {
+    fn me(&self) -> NodeId {
+        id(self.machine)
+    }
+
+    fn pace(&self) -> LeasePace {
+        LeasePace::LAN
+    }
+
+    fn now(&self) -> Mono {
+        Mono(self.world.clock(self.machine))
+    }
+
+    fn wall(&self) -> Wall {
+        Wall(self.world.executor.now_ms().cast_signed())
+    }
+
+    fn voters(&self) -> Vec<NodeId> {
+        (0..self.world.machines.len()).map(id).collect()
+    }
+
+    fn is_reachable(&self, member: NodeId) -> bool {
+        let other = number(member);
+        self.world.is_linked(other, self.machine)
+            && self.world.machines[other].agent.borrow().is_some()
+    }
+
+    fn readiness(&self) -> Readiness {
+        Readiness::Able
+    }
+
+    fn voter<T>(&self, change: impl FnOnce(&mut Voter) -> T) -> Option<T> {
+        let mut voter = self.process.voter.borrow_mut();
+        let result = change(&mut voter);
+        if self.world.machines[self.machine]
+            .stored
+            .replace(voter.vote())
+            != voter.vote()
+        {
+            self.process.vote.send_replace(voter.vote());
+        }
+        Some(result)
+    }
+
+    fn report(&self, _change: impl FnOnce(&mut Standing)) {}
+
+    async fn sleep(&self, time: Duration) {
+        self.world.executor.sleep(millis(time)).await;
+    }
+
+    async fn rest(&self, time: Duration) {
+        tokio::select! {
+            biased;
+            () = self.process.woken.notified() => {}
+            () = self.sleep(time) => {}
+        }
+    }
+
+    fn wake(&self) {
+        self.process.woken.notify_one();
+    }
+
+    async fn ask(&self, member: NodeId, ask: Ask) -> Reply {
+        let (world, me, other) = (Rc::clone(&self.world), self.me(), number(member));
+        let answer = async move { Some(home_lease::answer(&world.host(other)?, me, ask).await) };
+        let answer = self
+            .world
+            .call((self.machine, other), Some(other), answer)
+            .await;
+        answer.map_or(Reply::Silent, Reply::Answered)
+    }
+
+    /// As `agent/module/src/home/calls.rs`.
+    async fn renew(&self, home: NodeId, term: u64, length: Duration) -> Option<Renewal> {
+        let (connection, voter) = (self.connection.get(), self.me().0.as_u128());
+        let query = move |server: &mut Server, _: &mut Vec<u64>, now| {
+            let current =
+                Some(phase(server.lease.phase(now))).filter(|_| server.lease.term() == term);
+            let phase = current.unwrap_or(Phase::Closed);
+            let before = server
+                .answered
+                .remove(&connection)
+                .filter(|(of, _)| *of == term && phase != Phase::Closed);
+            if phase != Phase::Closed {
+                server.answered.insert(connection, (term, now));
+            }
+            if let Some((_, from)) = before {
+                server.lease.grant(voter, from, millis(length));
+            }
+            Renewal {
+                phase,
+                has_majority: server.lease.has_majority(now),
+                granted: before.is_some(),
+            }
+        };
+        let renewal = self.world.query((self.machine, number(home)), query).await;
+        if renewal.is_none() {
+            self.connection.set(self.world.executor.next_serial());
+        }
+        renewal
+    }
+
+    async fn describe(&self, _home: Option<NodeId>) -> Option<ServerLease> {
+        let others = self
+            .voters()
+            .into_iter()
+            .filter(|voter| *voter != self.me());
+        let others: Vec<u128> = others.map(|voter| voter.0.as_u128()).collect();
+        self.local(move |lease, _| lease.set_voters(&others)).await
+    }
+
+    async fn lease(&self) -> Option<ServerLease> {
+        self.local(|_, _| ()).await
+    }
+
+    async fn enter(
+        &self,
+        term: u64,
+        phase: Phase,
+        length: Option<Duration>,
+    ) -> Option<ServerLease> {
+        use lease::Phase::{Closed, Draining, Open, Prepared};
+        let (phase, length) = (
+            [Closed, Prepared, Open, Draining][phase as usize],
+            length.map_or(u64::MAX, millis),
+        );
+        self.local(move |lease, now| lease.enter(term, phase, now.saturating_add(length), now))
+            .await
+    }
+
+    async fn await_writers(&self, _at_most: Duration) {
+        self.world.executor.sleep(30).await;
+    }
+
+    fn drain_time(&self) -> Duration {
+        Duration::from_secs(5)
+    }
+
+    async fn positions(&self) -> Option<Positions> {
+        let me = self.machine;
+        let query = move |_: &mut Server, applied: &mut Vec<u64>, _| {
+            let others = applied
+                .iter()
+                .enumerate()
+                .filter(|(author, _)| *author != me);
+            others
+                .map(|(author, position)| (id(author), Lsn(*position)))
+                .collect()
+        };
+        self.world.query((me, me), query).await
+    }
+
+    async fn fence(&self) -> Option<(Lsn, String)> {
+        let me = self.machine;
+        self.world
+            .query((me, me), move |_, applied, _| {
+                (Lsn(applied[me]), String::new())
+            })
+            .await
+    }
+
+    async fn adopt_sequences(&self, _values: Vec<String>, _gap: bool) -> Option<()> {
+        Some(())
+    }
+}
