@@ -36,6 +36,9 @@ pub struct Life {
     /// The member that the operator wants this node to be copied from, until it is ready again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_from: Option<NodeId>,
+    /// Is it quarantined because it was removed while it was away? Then it keeps its slots, which hold what it had not sent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaced: bool,
 }
 
 /// The stages. A node only moves forward through them, or to `Left`; but one that lacks changes

@@ -419,7 +419,7 @@ fn way_back(inputs: &Inputs<'_>, around: &StatusInputs) -> String {
             .to_owned();
     }
     // Nobody knows whose rows these are, so that no cluster could be joined again.
-    if inputs.life.quarantined.is_none() {
+    if inputs.life.quarantined.is_none() || inputs.life.replaced {
         return "pg_dump what this database holds, if somebody misses it; then systemctl stop pgaa-agent && \
                 pgaa-agent image prepare && pg_dropcluster --stop 15 main && reboot: the machine then \
                 joins empty"

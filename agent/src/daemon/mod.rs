@@ -195,7 +195,7 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
         ("leases", with(&node.for_join, join::lease::expire)),
         (
             "replaced",
-            with(&node.agent, join::replacement::quarantine_when_replaced),
+            with(&node.agent, join::replacement::export_when_replaced),
         ),
         ("vouch", with(&node.for_cluster, clones::prove)),
         ("address", with(&node.agent, watch_address)),

@@ -178,6 +178,11 @@ async fn open(
     // No earlier lease is valid any more. So these positions cover every commit that was acknowledged with a copy.
     let fences = Answers::gather(host, Ask::Fence).await;
     fences.require_majority(|answer| answer.positions.is_some())?;
+    fences
+        .of
+        .get(&me)
+        .and_then(|own| own.positions.as_ref())
+        .ok_or(Obstacle::Unable(me))?;
     let own = || async move { hold().await.and(host.positions().await) };
     catch_up(host, me, &fences.furthest(), own).await?;
     let fenced = |voter: &NodeId| {

@@ -241,9 +241,13 @@ fn shut(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
 /// The plan of a node that is in a cluster.
 fn member(view: &View<'_>, plan: &mut Plan) {
     let stage = view.inputs.life.stage;
-    if view.roster.tombstones.contains_key(&view.inputs.me) && stage != Stage::Left {
+    let is_removed = view.roster.tombstones.contains_key(&view.inputs.me);
+    if is_removed && stage != Stage::Left && !view.inputs.life.replaced {
         plan.actions.push(Action::FinishLeaving);
         return;
+    }
+    if view.inputs.life.replaced {
+        resync::findings(view, plan);
     }
     if stage == Stage::Left || history::apart(view, plan) {
         return;

@@ -88,7 +88,7 @@ pub(super) fn loss(view: &View<'_>) -> Loss {
 pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
     for file in &view.inputs.observed.exports {
         if file.ends_with(UNSENT) {
-            plan.findings.push(unsent(file));
+            plan.findings.push(unsent(file, view.inputs.life.replaced));
             continue;
         }
         plan.findings.push(Finding {
@@ -102,14 +102,18 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
     }
 }
 
-fn unsent(file: &str) -> Finding {
+fn unsent(file: &str, is_replaced: bool) -> Finding {
+    let what = match is_replaced {
+        true => "this node was replaced. The changes that it had not sent are on no other node",
+        false => {
+            "a schema change of this node conflicted with one of the others. That change, and what was written \
+             here after it, is not in the database any more"
+        }
+    };
     Finding {
         severity: Health::Degraded,
         code: FindingCode::ChangesUnsent.into(),
-        text: format!(
-            "a schema change of this node conflicted with one of the others. That change, and what was written \
-             here after it, is not in the database any more, but in {file}"
-        ),
+        text: format!("{what}, but in {file}"),
         command: format!("write again what you need; then rm {file}"),
     }
 }

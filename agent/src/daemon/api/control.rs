@@ -499,6 +499,11 @@ fn keeps(life: &Life, in_cluster: bool, (name, named): (&str, &str)) -> Option<S
              reinit {name}"
         ));
     }
+    if life.replaced {
+        return Some(format!(
+            "{name} was removed, and can only join as a new node: pgaa-agent status"
+        ));
+    }
     if life.quarantined.is_none() {
         return Some(format!(
             "{name} is not quarantined, and its data belongs to the mesh: pgaa-agent status"

@@ -7,6 +7,7 @@ use crate::events::EventKind;
 use futures_util::future::join_all;
 use log::warn;
 use pgaa_core::ids::NodeId;
+use pgaa_core::life::Stage;
 use pgaa_core::membership::voters;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,15 +39,28 @@ pub(super) async fn is_abandoned(node: &AgentState, member: NodeId) -> bool {
         > voters.len()
 }
 
-/// Quarantines this node when a member says that it was removed, and exports what it had not sent.
-pub async fn quarantine_when_replaced(node: Arc<AgentState>) {
+/// This node was removed. Quarantines it if a new machine may have done that, and returns whether it has.
+pub fn quarantine(node: &AgentState) -> anyhow::Result<bool> {
+    let life = node.cluster.life();
+    let is_unasked = life.joined && !matches!(life.stage, Stage::Leaving | Stage::Left);
+    if node.settings.replace_after.is_none() || !is_unasked || life.replaced {
+        return Ok(life.replaced);
+    }
+    let reason = "this node was removed while it was away, and can't return";
+    node.cluster.update_lifecycle(|life| {
+        life.quarantined = Some(reason.to_owned());
+        life.replaced = true;
+    })?;
+    node.event(EventKind::Quarantined, reason);
+    Ok(true)
+}
+
+/// Exports what this node had not sent, when it learns that it was replaced.
+pub async fn export_when_replaced(node: Arc<AgentState>) {
     let mut told = String::new();
     while node.settings.replace_after.is_some() && !node.store.is_unsent_exported() {
         sleep(PERIOD).await;
-        if node.cluster.is_removed()
-            && node.cluster.life().joined
-            && let Err(error) = quarantine(&node).await
-        {
+        if let Err(error) = export(&node).await {
             let text = format!("{error:#}");
             if text != told {
                 warn!("the unsent changes of this removed node are not exported yet: {text}");
@@ -57,23 +71,28 @@ pub async fn quarantine_when_replaced(node: Arc<AgentState>) {
     std::future::pending().await
 }
 
-async fn quarantine(node: &Arc<AgentState>) -> anyhow::Result<()> {
-    if node.cluster.life().quarantined.is_none() {
-        let reason = "this node was removed while it was away. Its unsent changes are exported; start the machine over";
-        node.cluster
-            .update_lifecycle(|life| life.quarantined = Some(reason.to_owned()))?;
-        node.event(EventKind::Quarantined, reason);
+async fn export(node: &Arc<AgentState>) -> anyhow::Result<()> {
+    if !(node.cluster.life().replaced || node.cluster.is_removed() && quarantine(node)?) {
+        return Ok(());
     }
     resync::shut(node).await?;
     // The others have all that the furthest of them had received.
-    let furthest = node.cluster.with_roster(|roster| {
-        let records = roster.records.values();
-        let received =
-            records.filter_map(|it| Some((it.edges.get(&node.id())?.position, it.node, it.epoch)));
-        received.max_by_key(|(position, ..)| *position)
-    });
-    if let Some((_, member, epoch)) = furthest.flatten() {
-        resync::export_unsent(node, (member, epoch)).await?;
+    let mut furthest = None;
+    for record in node
+        .cluster
+        .roster()
+        .into_iter()
+        .flat_map(|roster| roster.records.into_values())
+    {
+        let member = (record.node, record.epoch);
+        if let Some(confirmed) = resync::confirmed(node, member).await? {
+            furthest = furthest.max(Some((confirmed, member)));
+        }
+    }
+    match furthest {
+        Some((_, member)) => resync::export_unsent(node, member).await?,
+        // Without a slot nobody can tell which changes these are.
+        None => resync::export(node).await?,
     }
     Ok(node.store.set_unsent_exported()?)
 }

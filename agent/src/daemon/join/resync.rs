@@ -12,7 +12,7 @@ use pgaa_core::life::Stage;
 use pgaa_core::record::JoinPhase;
 use pgaa_core::roster::Roster;
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -124,13 +124,9 @@ pub fn exports(node: &AgentState) -> Vec<String> {
 
 /// Writes everything this database holds to a file that stays until somebody removes it.
 pub(super) async fn export(node: &Arc<AgentState>) -> anyhow::Result<()> {
-    let directory = node.settings.paths.state_dir.join(EXPORTS);
+    let directory = export_directory(node)?;
     let file = directory.join(format!("{}.dump", node.clocks.wall().0));
     let needed = node.postgres.join_facts(true).await?.database_bytes;
-    let make = std::fs::DirBuilder::new()
-        .recursive(true)
-        .create(&directory);
-    make.with_context(|| format!("{} can't be made", directory.display()))?;
     let disk = nix::sys::statvfs::statvfs(&directory).context("the disk can't be checked")?;
     let free = disk.blocks_available().saturating_mul(disk.fragment_size());
     if free < needed {
@@ -157,7 +153,7 @@ pub(super) async fn export_unsent(
     node: &AgentState,
     member: (NodeId, DataEpoch),
 ) -> anyhow::Result<()> {
-    let directory = node.settings.paths.state_dir.join(EXPORTS);
+    let directory = export_directory(node)?;
     let file = directory.join(format!("{}{UNSENT}", node.clocks.wall().0));
     let applied = |roster: &Roster| {
         Some(
@@ -183,11 +179,18 @@ pub(super) async fn export_unsent(
         .await?;
     finish(&directory, &file)?;
     let text = format!(
-        "the changes of this node that the others have refused are in {}",
+        "the changes of this node that the others lack are in {}",
         file.display()
     );
     node.event(EventKind::Exported, text);
     Ok(())
+}
+
+fn export_directory(node: &AgentState) -> anyhow::Result<PathBuf> {
+    let directory = node.settings.paths.state_dir.join(EXPORTS);
+    let made = std::fs::create_dir_all(&directory);
+    made.with_context(|| format!("{} can't be made", directory.display()))?;
+    Ok(directory)
 }
 
 fn own_server(node: &AgentState) -> anyhow::Result<Source> {

@@ -285,6 +285,9 @@ pub async fn upgrade_module(node: &AgentState) -> anyhow::Result<()> {
 
 /// Drops every edge of ours. Origins stay, so that their numbers are never given to another.
 async fn leave(node: &AgentState) -> anyhow::Result<()> {
+    if join::replacement::quarantine(node)? {
+        return Ok(());
+    }
     node.postgres.drop_all_edges().await?;
     node.postgres.drop_code_guard().await?;
     node.cluster.enter(Stage::Left)?;

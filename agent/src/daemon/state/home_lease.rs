@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use pgaa_core::home_lease::{Readiness, Standing, Vote, Voter};
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use tokio::sync::{Notify, watch};
 
@@ -16,6 +17,8 @@ pub struct HomeLeaseState {
     /// With the time at which its home last changed.
     standing: watch::Sender<(Standing, Mono)>,
     readiness: Mutex<Readiness>,
+    /// Members whose last answer was that they have another `[writes]`. Their servers take writes without their agents.
+    other_mode: Mutex<BTreeSet<NodeId>>,
     woken: Notify,
 }
 
@@ -29,6 +32,7 @@ impl HomeLeaseState {
             vote: watch::Sender::new(vote),
             standing: watch::Sender::new((Standing::default(), now)),
             readiness: Mutex::default(),
+            other_mode: Mutex::default(),
             woken: Notify::new(),
         })
     }
@@ -80,6 +84,16 @@ impl HomeLeaseState {
         if std::mem::replace(&mut *self.readiness.lock(), readiness) != readiness {
             self.wake();
         }
+    }
+
+    pub fn has_other_mode(&self, member: NodeId) -> bool {
+        self.other_mode.lock().contains(&member)
+    }
+
+    pub fn set_other_mode(&self, member: NodeId, differs: bool) {
+        let mut members = self.other_mode.lock();
+        members.remove(&member);
+        members.extend(differs.then_some(member));
     }
 
     pub fn wake(&self) {

@@ -25,6 +25,19 @@ fn millis(length: Duration) -> i64 {
 }
 
 impl Postgres {
+    /// Has the server loaded the module and the settings with which it refuses writes, of all roles or of some?
+    pub async fn enforces_home(&self, for_all_roles: bool) -> Result<bool, SqlError> {
+        let sql = sql!("enforced");
+        column(
+            sql.name,
+            &self
+                .pooled(Purpose::Lease)
+                .row(&sql, &[&for_all_roles])
+                .await?,
+            0,
+        )
+    }
+
     /// Tells the server the other voters, and the home that its errors name.
     pub async fn describe_home(&self, voters: &[NodeId], name: &str) -> Result<(), SqlError> {
         let voters: Vec<Uuid> = voters.iter().map(|voter| voter.0).collect();

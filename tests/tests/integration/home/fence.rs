@@ -5,8 +5,9 @@ use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use pgaa_tests::command::run;
+use pgaa_tests::command::{run, server_file};
 use pgaa_tests::node::Node;
+use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Stdio};
 use std::thread;
@@ -252,7 +253,11 @@ fn a_mesh_changes_to_home_mode_and_its_keys_go_on_above_all_ranges() -> Result<(
         for (done, node) in members.iter().enumerate() {
             if done == 2 {
                 // Two of three are a majority, but the third still takes writes.
-                let told = |_: &_| members[0].tells("write_mode_differs", node.name());
+                let told = |_: &_| {
+                    members[..2].iter().try_for_each(|it| {
+                        it.tells("write_mode_differs", &format!("{} has", node.name()))
+                    })
+                };
                 cluster.eventually(seconds(30), "the third is named", told)?;
                 members[..2]
                     .iter()
@@ -271,6 +276,27 @@ fn a_mesh_changes_to_home_mode_and_its_keys_go_on_above_all_ranges() -> Result<(
                 "insert into unused default values returning id"
             )? == "1"
         );
-        members[2].order(&["verify"]).map(drop)
+        members[2].order(&["verify"])?;
+
+        let former = await_home(cluster, members)?;
+        members.iter().try_for_each(|node| node.stop_agent())?;
+        for node in members {
+            let settings = fs::read_to_string(node.config_file())?;
+            server_file(
+                &node.config_file(),
+                &settings.replace("mode = \"home\"", "mode = \"any\""),
+                0o644,
+            )?;
+            node.start_agent()?;
+        }
+        cluster.eventually(seconds(30), "sequences need ranges again", |_| {
+            former.tells("plain_sequence", "note")
+        })?;
+        former.order(&["sequences", "fix"])?;
+        cluster.await_schema_on(former, members)?;
+        members
+            .iter()
+            .try_for_each(|node| node.application_sql(INSERT).map(drop))?;
+        await_answer(cluster, members, "select count(*) from note", "7")
     })
 }

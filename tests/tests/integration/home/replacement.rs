@@ -77,7 +77,7 @@ fn a_new_machine_replaces_a_silent_member_which_returns_to_quarantine() -> Resul
                     export.contains("'stranded'") && !export.contains("'sent'"),
                     "{export}"
                 );
-                old.tells("exported", "")
+                old.tells("changes_unsent", "was replaced")
             },
         )?;
         old.refuses("insert into note values ('later')", "rejects connection")?;

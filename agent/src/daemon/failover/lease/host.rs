@@ -1,6 +1,6 @@
 //! This node as the protocol in `pgaa_core::home_lease` sees it. Makes no choices.
 
-use crate::config::NetworkProfile;
+use crate::config::{NetworkProfile, WriteMode};
 use crate::daemon::failover::pings;
 use crate::daemon::local::providers;
 use crate::daemon::state::context::FailoverContext;
@@ -100,6 +100,7 @@ impl Host for LeaseHost<'_> {
             .answers
             .recent(self.now(), age_max)
             .contains(&member)
+            || self.node.home_lease.has_other_mode(member)
     }
 
     fn readiness(&self) -> Readiness {
@@ -139,13 +140,18 @@ impl Host for LeaseHost<'_> {
             return Reply::Silent;
         };
         let mode = self.node.settings.writes.mode;
-        match self.node.peers.home_lease(member, address, ask, mode).await {
+        let reply = match self.node.peers.home_lease(member, address, ask, mode).await {
             Err(PeerError::Refused { refusal, .. }) if refusal.code == OTHER_MODE => {
                 Reply::OtherMode
             }
             Err(PeerError::Unsupported(_)) => Reply::OtherMode,
+            Err(_) if self.node.home_lease.has_other_mode(member) => Reply::OtherMode,
             answer => logged("a request", answer).map_or(Reply::Silent, Reply::Answered),
-        }
+        };
+        self.node
+            .home_lease
+            .set_other_mode(member, reply == Reply::OtherMode);
+        reply
     }
 
     async fn renew(&self, home: NodeId, term: u64, length: Duration) -> Option<Renewal> {
@@ -220,6 +226,12 @@ impl Host for LeaseHost<'_> {
     }
 
     async fn fence(&self) -> Option<(Lsn, String)> {
+        let for_all_roles = self.node.settings.writes.mode == WriteMode::Home;
+        logged(
+            "the fence",
+            self.node.postgres.enforces_home(for_all_roles).await,
+        )?
+        .then_some(())?;
         let life = self.node.cluster.life();
         if life.quarantined.is_some() || !matches!(life.stage, Stage::Ready | Stage::Leaving) {
             // Its streams may have stopped, and it takes no writes.

@@ -9,13 +9,14 @@ use crate::config::WriteMode;
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::local::providers;
+use crate::daemon::local::server_conf::write_settings;
 use crate::daemon::state::context::FailoverContext;
 use crate::events::EventKind;
 use crate::peer::Refusal;
 use crate::postgres::HomeConnection;
 use anyhow::{Context, bail, ensure};
 use host::{LeaseHost, OTHER_MODE};
-use log::debug;
+use log::{debug, warn};
 use pgaa_core::home_lease::{self, Answer, Ask, Host};
 use pgaa_core::ids::NodeId;
 use std::convert::Infallible;
@@ -31,11 +32,28 @@ const MOVE_MAX: Duration = Duration::from_secs(15);
 
 /// For as long as the agent runs.
 pub async fn run(node: Arc<FailoverContext>) {
+    while let Err(error) = configure_server(&node).await {
+        debug!("[writes] is applied to the server later: {error:#}");
+        sleep(SEQUENCES_PERIOD).await;
+    }
     if !node.settings.writes.has_lease() {
         return std::future::pending().await;
     }
     let host = LeaseHost::new(&node);
     tokio::join!(home_lease::keep(&host), back(&node), note_changes(&node));
+}
+
+/// `[writes]` may have changed since the last start, also to no lease at all.
+async fn configure_server(node: &FailoverContext) -> anyhow::Result<()> {
+    node.server
+        .watch_migrated()
+        .wait_for(|migrated| *migrated)
+        .await?;
+    let enforces = |for_all_roles| node.postgres.enforces_home(for_all_roles);
+    if node.settings.writes.has_lease() || enforces(true).await? || enforces(false).await? {
+        write_settings(&node.agent).await?;
+    }
+    Ok(())
 }
 
 /// Backs the home of the current vote, and follows its sequences.
@@ -79,24 +97,27 @@ async fn follow_sequences(node: &FailoverContext, home: NodeId) -> anyhow::Resul
 /// Records that this node has become the home, and ends the sessions that must follow another one.
 async fn note_changes(node: &FailoverContext) {
     let mut standing = node.home_lease.watch_standing();
-    let mut known = None;
+    let me = Some(node.id());
+    let mut known = node.home_lease.watch_vote().borrow().home;
     while standing.changed().await.is_ok() {
         let home = standing.borrow_and_update().0.home;
-        if home.is_none() || home == std::mem::replace(&mut known, home) {
+        if home.is_none() || home == known {
             continue;
         }
-        if home == Some(node.id()) {
+        if home == me {
             node.event(
                 EventKind::HomeTaken,
                 "this node holds the lease of the home",
             );
-        } else if let Err(error) = node
-            .postgres
-            .end_stateful_sessions(node.settings.writes.roles())
-            .await
+        } else if known == me
+            && let Err(error) = node
+                .postgres
+                .end_stateful_sessions(node.settings.writes.roles())
+                .await
         {
-            debug!("sessions with advisory locks stay: {error}");
+            warn!("sessions with advisory locks stay on this former home: {error}");
         }
+        known = home;
     }
 }
 
@@ -108,7 +129,14 @@ pub async fn answer(
     mode: WriteMode,
 ) -> Result<Answer, Refusal> {
     let writes = &node.settings.writes;
-    if !writes.has_lease() || writes.mode != mode {
+    // A server that is down takes no writes.
+    let is_unfenced = async || {
+        matches!(
+            node.postgres.enforces_home(mode == WriteMode::Home).await,
+            Ok(false)
+        )
+    };
+    if !writes.has_lease() || writes.mode != mode || ask == Ask::Poll && is_unfenced().await {
         return Err(Refusal::new(
             OTHER_MODE,
             "this node has another [writes] setting",

@@ -20,7 +20,7 @@ pub(super) fn in_words(node: &AgentState, obstacle: Obstacle) -> String {
     match obstacle {
         Obstacle::NoMajority => "no majority of the nodes answers".to_owned(),
         Obstacle::OtherMode(member) => format!(
-            "{} has another [writes] setting, or an older agent",
+            "{} has another [writes] setting or an older agent, or awaits a restart",
             name(member)
         ),
         Obstacle::Unable(member) => format!(
