@@ -8,7 +8,6 @@ pub use session::{explaining, fence, fence_utility};
 
 use lease::Lease;
 use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};
-use std::ffi::c_int;
 
 /// A node's name with its terminator.
 type Name = [u8; 64];
@@ -41,16 +40,14 @@ pub fn install() {
     session::install();
 }
 
-unsafe extern "C" {
-    fn clock_gettime(clock: c_int, time: *mut pg_sys::timespec) -> c_int;
-}
-
 /// Milliseconds since the machine booted, including the time in which it was suspended.
 fn now() -> u64 {
-    const CLOCK_BOOTTIME: c_int = 7;
-    let mut time = pg_sys::timespec::default();
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
     // SAFETY: writes only to `time`. If it fails, every lease has expired.
-    match unsafe { clock_gettime(CLOCK_BOOTTIME, &raw mut time) } {
+    match unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) } {
         0 => time.tv_sec as u64 * 1000 + time.tv_nsec as u64 / 1_000_000,
         _ => u64::MAX,
     }
