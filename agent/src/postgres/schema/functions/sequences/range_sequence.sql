@@ -75,6 +75,9 @@ BEGIN
         RAISE EXCEPTION 'the sequence %.% has no values left for this node', made.nspname, made.relname
             USING ERRCODE = 'sequence_generator_limit_exceeded', HINT = 'Change it and its columns to bigint.';
     END IF;
+    -- First, because the event trigger of ALTER SEQUENCE gives a sequence without this row a range of its own choice.
+    INSERT INTO pgaa.sequence_range (sequence, base, start) VALUES (sequence, base, made.start)
+        ON CONFLICT ON CONSTRAINT sequence_range_pkey DO UPDATE SET base = excluded.base, start = excluded.start;
     -- Without RESTART where it just goes on: other sessions take values meanwhile.
     EXECUTE pg_catalog.format('ALTER SEQUENCE %I.%I MINVALUE %s MAXVALUE %s %s %s %s',
         made.nspname, made.relname, first, last,
@@ -82,8 +85,6 @@ BEGIN
         CASE WHEN made.stepped THEN 'INCREMENT BY 1' END,
         CASE WHEN made.place > 0 OR made.stepped OR made.seqmin > 1
              THEN pg_catalog.format('START WITH %s', first) END);
-    INSERT INTO pgaa.sequence_range (sequence, base, start) VALUES (sequence, base, made.start)
-        ON CONFLICT ON CONSTRAINT sequence_range_pkey DO UPDATE SET base = excluded.base, start = excluded.start;
 END
 $function$;
 
