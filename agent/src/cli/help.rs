@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "upgrade",
         ],
     ),
-    ("Nodes", &["node", "token", "bootstrap"]),
+    ("Nodes", &["node", "home", "token", "bootstrap"]),
     (
         "Set up",
         &["config", "cloud-init", "image", "demo", "completion", "man"],
