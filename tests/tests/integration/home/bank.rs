@@ -108,7 +108,7 @@ fn no_job_runs_twice_and_no_money_is_lost_when_the_home_moves_or_fails() -> Resu
 
 fn fail(cluster: &Cluster, members: &[&Node], log: &Log, round: usize) -> Result<()> {
     let home = await_home(cluster, members)?;
-    let (is_cut, is_killed) = (round % 2 == 1, round % 2 == 0);
+    let is_cut = round % 2 == 1;
     let has_agent = round % 4 == 1;
     log.measure(cluster, if is_cut { "cut" } else { "kill" }, || {
         if !has_agent {
@@ -121,7 +121,7 @@ fn fail(cluster: &Cluster, members: &[&Node], log: &Log, round: usize) -> Result
         await_home(cluster, &others(members, home)).map(drop)
     })?;
     cluster.net.heal()?;
-    if is_killed {
+    if !is_cut {
         home.start_postgres()?;
     }
     if !has_agent {

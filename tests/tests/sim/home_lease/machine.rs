@@ -162,7 +162,7 @@ impl World {
         });
     }
 
-    /// With `gracefully` the agent makes its last grant, and is back when that has returned.
+    /// With `gracefully` the agent makes its last grant, and is back after two leases.
     pub fn stop_agent(self: &Rc<Self>, machine: usize, gracefully: bool) {
         let host = self.host(machine);
         self.executor.kill(|owner| owner == Some(machine));
@@ -171,6 +171,7 @@ impl World {
         if let Some(host) = host.filter(|_| gracefully) {
             self.executor.spawn(Some(machine), async move {
                 home_lease::extend(&host).await;
+                host.sleep(LeasePace::LAN.length * 2).await;
                 host.world.start_agent(machine);
             });
         }
