@@ -51,8 +51,10 @@ async def transfer():
             query = "select id, balance from account where id in (%s, %s) order by id for update"
             balances = dict(await (await connection.execute(query, (source, target))).fetchall())
             for account, change in ((source, -1), (target, 1)):
-                await connection.execute("update account set balance = %s where id = %s", (balances[account] + change, account))
-            added = await connection.execute("insert into transfer (source, target) values (%s, %s) returning id", (source, target))
+                update = "update account set balance = %s where id = %s"
+                await connection.execute(update, (balances[account] + change, account))
+            insert = "insert into transfer (source, target) values (%s, %s) returning id"
+            added = await connection.execute(insert, (source, target))
             (key,) = await added.fetchone()
             await connection.commit()
             print("transferred", key, round(time.monotonic() * 1000), flush=True)
