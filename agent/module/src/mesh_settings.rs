@@ -81,8 +81,14 @@ fn is_mesh_worker() -> bool {
         && worker::own_schema() != pg_sys::InvalidOid
 }
 
-/// Our connection strings set `pgaa.replicate_schema`.
 fn is_mesh_sender() -> bool {
+    // SAFETY: copies a variable of this process.
+    let is_sender = unsafe { pg_sys::am_db_walsender };
+    is_sender && is_mesh_connection()
+}
+
+/// Our connection strings set `pgaa.replicate_schema`. Needs a transaction.
+pub fn is_mesh_connection() -> bool {
     let is_ours = |parameter: &*mut pg_sys::config_generic| {
         // SAFETY: no library is loaded meanwhile.
         unsafe {
@@ -90,10 +96,9 @@ fn is_mesh_sender() -> bool {
                 && bytes((**parameter).name) == b"pgaa.replicate_schema"
         }
     };
-    // SAFETY: a variable of this process, and a catalog lookup in a transaction.
-    unsafe {
-        pg_sys::am_db_walsender && pg_sys::superuser() && parameters::all().iter().any(is_ours)
-    }
+    // SAFETY: a catalog lookup in a transaction.
+    let is_superuser = unsafe { pg_sys::superuser() };
+    is_superuser && parameters::all().iter().any(is_ours)
 }
 
 /// A reload gives a parameter that is marked as read from a file the file's value, or else its default.

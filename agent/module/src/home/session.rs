@@ -2,11 +2,11 @@
 
 use super::{SHARED, now};
 use crate::confine::scope;
-use crate::parameters;
 use crate::row::bytes;
+use crate::{mesh_settings, parameters};
 use pgrx::pg_sys::{self, NodeTag, XactEvent};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PgSqlErrorCode, ereport, pg_guard};
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::ptr::null_mut;
 
@@ -84,12 +84,19 @@ pub fn install() {
 
 /// Does the lease apply to this session? Needs a transaction.
 fn is_fenced() -> bool {
+    thread_local! {
+        /// The programs that the agent runs for a join connect with the streams' options, which don't mark its sessions.
+        static IS_MESH: OnceCell<bool> = const { OnceCell::new() };
+    }
     let Some(database) = DATABASE.get() else {
         return false;
     };
     // SAFETY: variables of this process, and catalog lookups.
     unsafe {
         if pg_sys::MyBackendType != pg_sys::BackendType::B_BACKEND || scope::is_mesh_process() {
+            return false;
+        }
+        if IS_MESH.with(|known| *known.get_or_init(mesh_settings::is_mesh_connection)) {
             return false;
         }
         let name = pg_sys::get_database_name(pg_sys::MyDatabaseId);
