@@ -130,7 +130,7 @@ pub enum Obstacle {
 pub struct Standing {
     /// The node that takes writes now.
     pub home: Option<NodeId>,
-    /// What was in the way at the last attempt.
+    /// Why the last election or move failed.
     pub obstacle: Option<Obstacle>,
 }
 

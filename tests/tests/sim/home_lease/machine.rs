@@ -87,7 +87,7 @@ impl World {
         self.is_linked(from, to).then_some(())
     }
 
-    /// A request takes effect when it arrives, also after its caller has given up or died.
+    /// A request takes effect when it arrives, even if its caller has timed out or died.
     async fn call<T: 'static>(
         self: &Rc<Self>,
         (from, to): (usize, usize),

@@ -78,7 +78,7 @@ async fn back(node: &FailoverContext) {
     }
 }
 
-/// Reads them from its server, so that this goes on without its agent.
+/// Reads the sequences from the home's server, which works while its agent is down.
 async fn follow_sequences(node: &FailoverContext, home: NodeId) -> anyhow::Result<Infallible> {
     let mut connection = HomeConnection::open(&providers::server(node, home)?).await?;
     let mut last = String::new();
