@@ -7,6 +7,7 @@ mod changes;
 mod commits;
 mod confine;
 mod conflict_log;
+mod copies;
 mod deferred;
 mod executor;
 mod gate;
@@ -71,4 +72,5 @@ pub extern "C-unwind" fn _PG_init() {
     setval::install();
     gate::install();
     home::install();
+    copies::install();
 }

@@ -4,7 +4,7 @@ pub mod calls;
 mod lease;
 mod session;
 
-pub use session::{explaining, fence, fence_utility};
+pub use session::{acknowledge, explaining, fence, fence_utility};
 
 use lease::Lease;
 use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};

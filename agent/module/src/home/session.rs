@@ -211,20 +211,25 @@ extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_vo
                 why
             );
         }
+        // It ends in `acknowledge`.
+        (XactEvent::XACT_EVENT_COMMIT, Transaction::Committing(_)) => {}
         (
             XactEvent::XACT_EVENT_COMMIT
             | XactEvent::XACT_EVENT_ABORT
             | XactEvent::XACT_EVENT_PREPARE,
-            state,
-        ) => {
-            TRANSACTION.set(Transaction::Unfenced);
-            if let (XactEvent::XACT_EVENT_COMMIT, Transaction::Committing(term)) = (event, state)
-                && !covers(term)
-            {
-                withhold_acknowledgement();
-            }
-        }
+            _,
+        ) => TRANSACTION.set(Transaction::Unfenced),
         _ => {}
+    }
+}
+
+/// Runs at the end of each transaction, after its wait for copies.
+pub fn acknowledge() {
+    if let Transaction::Committing(term) = TRANSACTION.get() {
+        TRANSACTION.set(Transaction::Unfenced);
+        if !covers(term) {
+            withhold_acknowledgement();
+        }
     }
 }
 
