@@ -68,6 +68,8 @@ pub enum Default {
     EmptyList,
     /// False.
     False,
+    /// True if this other key is set to this word, else false.
+    TrueIf(&'static str, &'static str),
 }
 
 /// One key.
@@ -504,7 +506,7 @@ const GENERAL: &[ConfigKey] = &[
     key(
         "durability.strict",
         KeyKind::Flag,
-        Default::False,
+        Default::TrueIf("writes.mode", "home"),
         "true",
         "Whether commits wait instead until enough nodes are back.",
     ),

@@ -35,9 +35,11 @@ fn unset(key: &ConfigKey) -> String {
     match key.default {
         Default::Required => "must be set".to_owned(),
         Default::Unset(otherwise) => otherwise.to_owned(),
-        Default::Text(_) | Default::Integer(_) | Default::EmptyList | Default::False => {
-            String::new()
-        }
+        Default::Text(_)
+        | Default::Integer(_)
+        | Default::EmptyList
+        | Default::False
+        | Default::TrueIf(..) => String::new(),
     }
 }
 
@@ -68,6 +70,9 @@ pub(crate) fn default_words(key: &ConfigKey) -> String {
         Default::Integer(number) => format!("Default: {number}."),
         Default::EmptyList => "Default: [].".to_owned(),
         Default::False => "Default: false.".to_owned(),
+        Default::TrueIf(other, word) => {
+            format!("Default: true if {other} is \"{word}\", else false.")
+        }
     }
 }
 

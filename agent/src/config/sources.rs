@@ -245,6 +245,10 @@ impl Merged {
                 Default::Integer(number) => Some(SettingValue::Integer(number)),
                 Default::EmptyList => Some(SettingValue::List(Vec::new())),
                 Default::False => Some(SettingValue::Flag(false)),
+                Default::TrueIf(other, word) => Some(SettingValue::Flag(matches!(
+                    self.set(other),
+                    Some(SettingValue::Text(text)) if text == word
+                ))),
             })
     }
 

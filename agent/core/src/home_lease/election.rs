@@ -4,13 +4,16 @@ use super::host::{Answer, Ask, Host, Obstacle, Phase, Positions, Reply};
 use super::voter::{Vote, answer, vote_of};
 use super::{PHASE_MAX, RETRY};
 use crate::ids::NodeId;
-use futures_util::future::{join_all, select};
+use futures_util::future::{join, join_all, select};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
 /// How long a candidate waits for a stream that doesn't advance.
 const STALL_MAX: Duration = Duration::from_secs(3);
+
+/// How long it waits for the row check, which first has to learn that the former home is down.
+const REPAIR_MAX: Duration = Duration::from_secs(20);
 
 /// How long it waits for its clock to pass the former home's.
 const SKEW_MAX: Duration = Duration::from_secs(3);
@@ -135,6 +138,30 @@ pub(super) async fn catch_up<F: Future<Output = Option<Positions>>>(
     }
 }
 
+/// The positions of another member.
+pub(super) async fn positions_of(host: &impl Host, member: NodeId) -> Option<Positions> {
+    match host.ask(member, Ask::Poll).await {
+        Reply::Answered(answer) => answer.positions,
+        Reply::OtherMode | Reply::Silent => None,
+    }
+}
+
+/// Gives the other members a moment to get what the running ones have written. Later changes would overtake it.
+async fn await_followers(host: &impl Host, fences: &Answers) {
+    let running = fences
+        .of
+        .iter()
+        .filter_map(|(node, answer)| Some((*node, answer.positions.as_ref()?)));
+    let needed: Positions = running
+        .clone()
+        .filter_map(|(node, has)| Some((node, *has.get(&node)?)))
+        .collect();
+    let followers = running.filter(|(node, _)| *node != host.me());
+    let waits =
+        followers.map(|(node, _)| catch_up(host, node, &needed, move || positions_of(host, node)));
+    select(pin!(join_all(waits)), pin!(host.sleep(host.pace().period))).await;
+}
+
 /// `released`: the lease that its home has closed for this node.
 pub(super) async fn stand(
     host: &impl Host,
@@ -184,7 +211,13 @@ async fn open(
         .and_then(|own| own.positions.as_ref())
         .ok_or(Obstacle::Unable(me))?;
     let own = || async move { hold().await.and(host.positions().await) };
-    catch_up(host, me, &fences.furthest(), own).await?;
+    let needed = fences.furthest();
+    let complete = async {
+        catch_up(host, me, &needed, own).await?;
+        let repaired = holding(host, host.await_repairs(REPAIR_MAX), hold).await;
+        repaired.ok_or(Obstacle::Unrepaired(me))
+    };
+    join(complete, await_followers(host, &fences)).await.0?;
     let fenced = |voter: &NodeId| {
         fences
             .of

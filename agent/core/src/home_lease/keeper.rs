@@ -1,8 +1,8 @@
 //! Decides when this node stands for election, follows another home, or hands its lease over.
 
 use super::PHASE_MAX;
-use super::election::{Answers, catch_up, stand};
-use super::host::{Ask, Host, Obstacle, Phase, Readiness, Reply, ServerLease};
+use super::election::{Answers, catch_up, positions_of, stand};
+use super::host::{Ask, Host, Obstacle, Phase, Readiness, ServerLease};
 use super::voter::Vote;
 use crate::ids::NodeId;
 use crate::time::Mono;
@@ -233,12 +233,7 @@ async fn hand_over(
     }
     // Writes go on while it applies its backlog.
     let (written, _) = host.fence().await.ok_or(Obstacle::Unable(host.me()))?;
-    let theirs = || async move {
-        match host.ask(to, Ask::Poll).await {
-            Reply::Answered(answer) => answer.positions,
-            Reply::OtherMode | Reply::Silent => None,
-        }
-    };
+    let theirs = || positions_of(host, to);
     catch_up(host, to, &[(host.me(), written)].into(), theirs).await?;
     memory.named = Some(to);
     host.describe(memory.named).await;

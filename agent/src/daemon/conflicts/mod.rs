@@ -82,8 +82,12 @@ pub async fn run(node: Arc<ConflictsContext>) {
     let mut reader = ConflictReader::new(node);
     let mut told = String::new();
     loop {
+        let requests = reader.node.conflicts.reads_requested();
         let pause = match reader.turn().await {
             Ok(pause) => {
+                if !pause.is_zero() {
+                    reader.node.conflicts.finish_reads(requests);
+                }
                 told.clear();
                 pause
             }
@@ -98,10 +102,10 @@ pub async fn run(node: Arc<ConflictsContext>) {
                 AFTER_FAILURE
             }
         };
-        if pause == REST {
-            reader.rest().await;
-        } else {
-            sleep(pause).await;
+        tokio::select! {
+            () = reader.rest(), if pause == REST => {}
+            () = sleep(pause), if pause != REST => {}
+            () = reader.node.conflicts.read_requested(requests) => {}
         }
     }
 }

@@ -5,6 +5,7 @@
 //! it is confirmed, and the other node's change needs them. PostgreSQL can't see that. So a commit that
 //! replication waits for is released after a moment.
 
+use crate::config::WriteMode;
 use crate::daemon::local::server_conf::write_settings;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;
@@ -124,7 +125,10 @@ impl DurabilityKeeper {
         if self.policy.copies < 2 && written(&self.node)?.is_empty() {
             return Ok(());
         }
-        let waits = self.node.postgres.commit_waits().await?;
+        // No other node's commit waits for the only writer, except a former home's, which that node releases.
+        let is_only_writer = self.node.settings.writes.mode == WriteMode::Home
+            && self.node.home_lease.standing().0.home == Some(self.node.id());
+        let waits = self.node.postgres.commit_waits(is_only_writer).await?;
         let now = self.node.clocks.mono();
         let subscribers = subscribers_of(&self.node);
         let progress = progress(&waits, &subscribers);
@@ -146,9 +150,10 @@ impl DurabilityKeeper {
             self.differs_since = None;
             return Ok(());
         }
-        self.differs_since.get_or_insert(now);
+        let is_written = written(&self.node)? == standbys;
+        self.differs_since = self.differs_since.filter(|_| is_written).or(Some(now));
         let lately = self.written_at.is_some_and(|at| now.since(at) < REWRITE);
-        if lately && written(&self.node)? == standbys {
+        if lately && is_written {
             return Ok(());
         }
         self.written_at = Some(now);

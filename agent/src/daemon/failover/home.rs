@@ -37,7 +37,7 @@ impl HomeElection {
         };
         let own = roster.records.get(&inputs.me);
         let said = own.map(|record| record.home).unwrap_or_default();
-        let able = is_able(node, inputs);
+        let able = takes_writes(inputs) && withheld(node).is_none();
         if node.settings.writes.has_lease() {
             return leased(node, inputs, HomeAnnouncement { able, ..said });
         }
@@ -99,7 +99,8 @@ fn leased(
     inputs: &Inputs<'_>,
     announcement: HomeAnnouncement,
 ) -> (HomeAnnouncement, HomeReport) {
-    node.home_lease.set_readiness(match announcement.able {
+    // Missing copies are no reason to hand over: a successor would have to confirm the same commits.
+    node.home_lease.set_readiness(match takes_writes(inputs) {
         true => Readiness::Able,
         false => Readiness::Unable,
     });
@@ -122,11 +123,10 @@ pub fn withheld(node: &FailoverContext) -> Option<String> {
     draining.or_else(blocked)
 }
 
-fn is_able(node: &FailoverContext, inputs: &Inputs<'_>) -> bool {
+fn takes_writes(inputs: &Inputs<'_>) -> bool {
     let postgres = inputs.observed.postgres.known();
     state_of(inputs).0 == NodeState::Ready
         && postgres.is_some_and(|postgres| postgres.gate_open)
-        && withheld(node).is_none()
         && clock::withheld(inputs).is_none()
 }
 

@@ -52,6 +52,8 @@ context!(ClusterContext {
 context!(FailoverContext {
     failover: FailoverState,
     home_lease: HomeLeaseState,
+    rows: RowState,
+    conflicts: ConflictState,
 });
 
 context!(BackupContext { backups: Backups });

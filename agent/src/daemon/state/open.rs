@@ -66,6 +66,8 @@ impl DaemonContext {
                 agent: Arc::clone(&agent),
                 failover: Arc::default(),
                 home_lease: Arc::new(HomeLeaseState::open(directory, agent.id(), clocks.mono())?),
+                rows: Arc::clone(&rows),
+                conflicts: Arc::clone(&conflicts),
             }),
             for_backup: Arc::new(BackupContext {
                 agent: Arc::clone(&agent),

@@ -42,7 +42,7 @@ impl Postgres {
     }
 
     /// Observes them.
-    pub async fn commit_waits(&self) -> Result<CommitWaits, SqlError> {
+    pub async fn commit_waits(&self, senders_only: bool) -> Result<CommitWaits, SqlError> {
         let session = self.take(Purpose::Look).await?;
         let sql = sql!("durability");
         let row = session.row(&sql, &[]).await?;
@@ -50,7 +50,7 @@ impl Postgres {
             wal: Lsn(column::<PgLsn>(sql.name, &row, 0)?.into()),
             standbys: column(sql.name, &row, 1)?,
             applied: applied(&session).await?,
-            in_the_way: in_the_way(&session).await?,
+            in_the_way: in_the_way(&session, senders_only).await?,
         };
         self.give_back(session);
         Ok(waits)
@@ -81,9 +81,9 @@ async fn applied(session: &Session) -> Result<BTreeMap<String, Lsn>, SqlError> {
     rows.iter().map(one).collect()
 }
 
-async fn in_the_way(session: &Session) -> Result<Vec<WaitingCommit>, SqlError> {
+async fn in_the_way(session: &Session, senders_only: bool) -> Result<Vec<WaitingCommit>, SqlError> {
     let sql = sql!("commits_in_the_way");
-    let rows = session.rows(&sql, &[]).await?;
+    let rows = session.rows(&sql, &[&senders_only]).await?;
     let one = |row| {
         Ok(WaitingCommit {
             pid: column(sql.name, row, 0)?,

@@ -137,12 +137,9 @@ fn fail(cluster: &Cluster, members: &[&Node], log: &Log, round: usize) -> Result
 /// Only after a failure can a commit arrive late, and then every node must report it.
 fn check(cluster: &Cluster, members: &[&Node], log: &Log, is_planned: bool) -> Result<()> {
     let claimed = log.numbers("claimed", 1)?;
-    let distinct: BTreeSet<i64> = claimed.iter().copied().collect();
-    ensure!(
-        distinct.len() == claimed.len(),
-        "{} jobs ran twice",
-        claimed.len() - distinct.len()
-    );
+    let mut seen = BTreeSet::new();
+    let twice: Vec<_> = claimed.iter().filter(|job| !seen.insert(**job)).collect();
+    ensure!(twice.is_empty(), "these jobs ran twice: {twice:?}");
     let mut lists = Vec::new();
     for (word, table) in [
         ("transferred", "transfer"),

@@ -217,6 +217,85 @@ fn a_home_outlives_its_agent_but_not_its_majority() -> Result<()> {
 }
 
 #[test]
+fn a_node_that_got_a_claim_before_its_job_does_not_grant_it_again() -> Result<()> {
+    const CLAIM: &str = "with taken as (update job set is_open = false where is_open returning id)
+                         insert into claim (job) select id from taken";
+    play_with(HOME_MODE, |cluster, members, _| {
+        let first = await_home(cluster, members)?;
+        let [second, third] = others(members, first)[..] else {
+            unreachable!()
+        };
+        first.application_sql("create table slow (id int primary key); create table job (id int primary key, is_open bool);
+             create table claim (id serial primary key, job int)")?;
+        cluster.await_schema_on(first, members)?;
+        let mut blocker = Session::open(third)?;
+        blocker.expect("begin; lock table slow", "00000")?;
+        first.application_sql("insert into slow values (1); insert into job values (1, true)")?;
+        first.order(&["home", "move", second.name()])?;
+        second.application_sql(CLAIM)?;
+        let skipped = "select count(*) from pgaa.suspects where relation = 'public.job'";
+        cluster.eventually(RECOVERY_MAX, "the claim has overtaken the job", |_| {
+            ensure!(third.sql(skipped)? == "1");
+            Ok(())
+        })?;
+
+        let mut worker = Session::open(third)?;
+        thread::scope(|scope| {
+            let moved = scope.spawn(|| second.order(&["home", "move", third.name()]));
+            cluster.eventually(seconds(10), "the move has begun", |_| {
+                second.refuses("update job set id = id where false", third.name())
+            })?;
+            blocker.expect("commit", "00000")?;
+            while !moved.is_finished() && worker.state_of(CLAIM)? == "25006" {}
+            worker.expect(CLAIM, "00000")?;
+            moved.join().ok().context("panicked")?
+        })?;
+        await_answer(
+            cluster,
+            members,
+            "select count(*), bool_or(is_open) from claim, job",
+            "1|f",
+        )
+    })
+}
+
+#[test]
+fn a_commit_of_the_home_waits_for_a_slow_copy_whatever_it_blocks() -> Result<()> {
+    play_with(HOME_MODE, |cluster, members, _| {
+        let home = await_home(cluster, members)?;
+        home.application_sql(
+            "create table note (id int primary key, text text); insert into note values (1)",
+        )?;
+        let copy = |node: &&Node| {
+            node.application_sql("select id from note")
+                .is_ok_and(|id| id == "1")
+        };
+        ensure!(
+            others(members, home).iter().any(copy),
+            "a migration returned without a copy"
+        );
+        cluster.await_schema_on(home, members)?;
+        let followers = others(members, home).into_iter().map(Session::open);
+        let mut blockers = followers.collect::<Result<Vec<_>>>()?;
+        for blocker in &mut blockers {
+            blocker.expect("begin; lock table note", "00000")?;
+        }
+        thread::scope(|scope| {
+            let commit = scope.spawn(|| home.application_sql("update note set text = 'new'"));
+            cluster.eventually(seconds(30), "the commit waits", |_| {
+                home.tells("copies_missing", "commits wait")
+            })?;
+            // The agent's sessions have this name.
+            let reader = "set lock_timeout = '3s'; select from public.note for update";
+            ensure!(home.sql_named("pgaa-agent", reader).is_err() && !commit.is_finished());
+            drop(blockers);
+            commit.join().ok().context("panicked")?
+        })?;
+        await_answer(cluster, members, "select text from note", "new")
+    })
+}
+
+#[test]
 fn home_roles_write_on_the_home_and_all_others_anywhere() -> Result<()> {
     play_with(
         "[writes]\nhome_roles = [\"Job, \\\"workers\\\"\"]\n",

@@ -270,6 +270,9 @@ async fn check_queue(
         whole_table(node, participants, background_checkpoints).await?;
         return Ok(SOON);
     }
+    if left != Remaining::Open && !backlog {
+        node.rows.set_checked(begun);
+    }
     Ok(match left {
         Remaining::ForPeople => FOR_PEOPLE,
         Remaining::Open | Remaining::Equal if pending > 0 => REST,

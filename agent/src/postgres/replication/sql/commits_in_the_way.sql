@@ -1,5 +1,5 @@
 -- Commits that wait for other nodes, and whose locks replication or the agent waits for on this node: the session,
--- and when its transaction began (Unix microseconds). Reads only.
+-- and when its transaction began (Unix microseconds). With $1 only WAL senders count. Reads only.
 WITH RECURSIVE held (pid) AS (
     SELECT b.pid
       FROM pg_catalog.pg_stat_activity AS w
@@ -7,6 +7,7 @@ WITH RECURSIVE held (pid) AS (
      CROSS JOIN LATERAL pg_catalog.unnest(pg_catalog.pg_blocking_pids(w.pid)) AS b(pid)
      WHERE w.wait_event_type = 'Lock'
        AND (w.backend_type <> 'client backend' OR pg_catalog.starts_with(w.application_name, 'pgaa-agent'))
+       AND (w.backend_type = 'walsender' OR NOT $1::bool)
     UNION
     SELECT b.pid
       FROM held AS h
