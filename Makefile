@@ -26,7 +26,9 @@ BUILD_PACKAGES := gcc libc6-dev libclang-dev postgresql-server-dev-$(MAJOR)
 MAJORS ?= $(sort 15 17 $(notdir $(wildcard /usr/include/postgresql/1[68])))
 SERVER_PACKAGES := postgresql-$(MAJOR) postgresql-$(MAJOR)-pglogical
 # iproute2 and nftables make the tests' networks, libfaketime shifts clocks, curl and openssl attack.
-SCENARIO_PACKAGES := $(SERVER_PACKAGES) postgresql-$(MAJOR)-repack pgbackrest haproxy pgbouncer ssl-cert iproute2 nftables libfaketime curl openssl procps
+# Chromium shows the page, and Prometheus evaluates the alerts.
+MONITORING_PACKAGES := chromium chromium-driver python3-selenium fonts-dejavu-core prometheus
+SCENARIO_PACKAGES := $(SERVER_PACKAGES) $(MONITORING_PACKAGES) postgresql-$(MAJOR)-repack pgbackrest haproxy pgbouncer ssl-cert iproute2 nftables libfaketime curl openssl procps
 TEST_PACKAGES := $(BUILD_PACKAGES) $(SCENARIO_PACKAGES) git python3
 # mmdebstrap bakes the machines' image, systemd-nspawn boots it.
 # libfaketime shifts the clock of one program.

@@ -24,3 +24,4 @@ pub mod telemetry;
 pub mod trust;
 #[cfg(test)]
 mod wording;
+pub mod words;

@@ -65,7 +65,7 @@ pub struct ApplyFailure {
 }
 
 /// The file system that holds the WAL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskFacts {
     /// Its size, bytes.
     pub total_bytes: u64,

@@ -8,6 +8,7 @@ use crate::ids::{KeyPrint, Lsn, Name, NodeId};
 use crate::observed::PostgresFacts;
 use crate::plan::{Inputs, recorded_edges, slots_for, state_of};
 use crate::record::{EdgeState, Endpoints, NodeRecord, Versions};
+use crate::status::Finding;
 use crate::time::Now;
 use std::time::Duration;
 
@@ -84,6 +85,8 @@ pub struct PublishedFacts {
     pub compares_lost: bool,
     /// See [`NodeRecord::copied_percent`].
     pub copied_percent: Option<u32>,
+    /// See [`NodeRecord::findings`].
+    pub findings: Vec<Finding>,
 }
 
 fn make(
@@ -146,6 +149,7 @@ fn make(
         joined: inputs.life.joined || inputs.life.stage.took_writes(),
         compares_lost: seen.compares_lost,
         copied_percent: seen.copied_percent,
+        findings: seen.findings.clone(),
         written_at: seen.now.wall,
     })
 }
@@ -199,6 +203,9 @@ fn settled(record: &NodeRecord) -> NodeRecord {
     settled.clock.error_us = None;
     settled.clock_pairs.clear();
     settled.backup.archived_until = settled.backup.archived_until.map(|_| crate::time::Wall(0));
+    for finding in &mut settled.findings {
+        finding.text.retain(|c| !c.is_ascii_digit());
+    }
     for edge in settled.edges.values_mut() {
         edge.lag_ms = None;
         edge.heartbeat = 0;

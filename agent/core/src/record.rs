@@ -8,6 +8,7 @@ use crate::clock::{ClockReading, PairReading};
 use crate::home::HomeAnnouncement;
 use crate::ids::{DataEpoch, KeyPrint, Lsn, Name, NodeId, Ordinal};
 use crate::state::NodeState;
+use crate::status::Finding;
 use crate::time::Wall;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -198,6 +199,9 @@ pub struct NodeRecord {
     /// Does it still compare rows that a removed member may have written last?
     #[serde(default)]
     pub compares_lost: bool,
+    /// Its problems, for the `status` of the others.
+    #[serde(default)]
+    pub findings: Vec<Finding>,
     /// When it wrote this, by its own clock.
     pub written_at: Wall,
 }

@@ -14,7 +14,7 @@ use crate::state::NodeState;
 use crate::status::{
     AnsweredBy, BackupReport, ClockRow, ClocksReport, ClusterReport, EdgeRow, Finding, FindingCode,
     FoundingReport, Health, HomeReport, LocalReport, MemberReport, Progress, SCHEMA_VERSION,
-    StatusReport, WaitingOn, health_of,
+    StatusReport, WaitingOn, health_of, shared,
 };
 use crate::time::Wall;
 use std::collections::BTreeMap;
@@ -51,6 +51,8 @@ pub struct StatusInputs {
     pub conflicts: ConflictsReport,
     /// Why load balancers should avoid this node, although it takes writes.
     pub withheld: Option<String>,
+    /// See [`LocalReport::oldest_transaction_ms`].
+    pub oldest_transaction_ms: Option<u64>,
     /// Where applications write that write to one node at a time.
     pub home: HomeReport,
     /// How many nodes have a commit before it returns, where more than one should.
@@ -80,7 +82,14 @@ pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> Sta
             .as_ref()
             .and_then(DurabilityReport::finding),
     );
-    findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+    findings.extend(shared::of_members(&findings, &members));
+    // `edge_down` is a symptom: its cause comes first.
+    findings.sort_by_key(|finding| {
+        (
+            std::cmp::Reverse(finding.severity),
+            finding.code.known() == Some(FindingCode::EdgeDown),
+        )
+    });
     let mut waiting_on = around.founding_waiting.clone();
     waiting_on.extend(plan.waiting.iter().cloned());
     StatusReport {
@@ -138,6 +147,8 @@ fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
         withheld: around.withheld.clone().or_else(|| clock::withheld(inputs)),
         behind_ms: behind_ms(inputs),
         certificate_expires: around.certificate_expires,
+        wal_disk: inputs.observed.wal_disk.known().copied(),
+        oldest_transaction_ms: around.oldest_transaction_ms,
     }
 }
 
@@ -234,6 +245,11 @@ fn member_row(
         compares_lost: match local {
             true => around.rows.lost,
             false => record.is_some_and(|r| r.compares_lost),
+        },
+        copied_percent: record.and_then(|r| r.copied_percent),
+        findings: match record.filter(|_| !local && reach == Reach::Up) {
+            Some(record) => record.findings.clone(),
+            None => Vec::new(),
         },
         wal: match inputs.observed.postgres.known().filter(|_| local) {
             Some(postgres) => postgres.wal,
@@ -392,6 +408,9 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
         text: format!("this node is {}: {}", row.state.word(), row.because),
         command: match row.state {
             NodeState::Quarantined => way_back(inputs, around),
+            NodeState::Booting if severity == Health::Critical => {
+                "systemctl start postgresql, unless it is starting; /var/log/postgresql shows why it has stopped".to_owned()
+            }
             NodeState::Leaving => "pgaa-agent wait --for=left".to_owned(),
             NodeState::Left => {
                 "delete this machine; or apt purge pgaa-agent, which lists what is left to clean up"

@@ -9,6 +9,7 @@ mod code;
 pub use code::{FindingCode, ReportedCode};
 
 mod backup;
+pub mod shared;
 
 pub use backup::{BackupOwner, BackupReport, LastBackup, RunningBackup};
 
@@ -16,7 +17,7 @@ use crate::clock::ClockReading;
 use crate::conflicts::report::ConflictsReport;
 use crate::durability::DurabilityReport;
 use crate::ids::{ClusterId, Lsn, NodeId, Ordinal};
-use crate::observed::{Reach, SettingDrift};
+use crate::observed::{DiskFacts, Reach, SettingDrift};
 use crate::record::{EdgeState, Endpoints, JoinPhase, Versions};
 use crate::restore::proof::Proofs;
 use crate::rows::RowsView;
@@ -170,6 +171,12 @@ pub struct LocalReport {
     pub behind_ms: Option<u64>,
     /// When the certificate of this node expires; `None` before it has one.
     pub certificate_expires: Option<Wall>,
+    /// The file system that holds the WAL.
+    #[serde(default)]
+    pub wal_disk: Option<DiskFacts>,
+    /// The age of the oldest open transaction of an application; 0 if there is none.
+    #[serde(default)]
+    pub oldest_transaction_ms: Option<u64>,
 }
 
 /// The nodes for applications that write to one node at a time, as far as this node can tell.
@@ -264,6 +271,12 @@ pub struct MemberReport {
     /// Does it still compare rows that a removed member may have written last?
     #[serde(default)]
     pub compares_lost: bool,
+    /// How much of the data it has copied, while it joins.
+    #[serde(default)]
+    pub copied_percent: Option<u32>,
+    /// Its own problems, while it answers. Empty for the reporting node.
+    #[serde(default)]
+    pub findings: Vec<Finding>,
     /// Its WAL position.
     pub wal: Lsn,
     /// How old its record is, milliseconds since it arrived here.

@@ -1,7 +1,7 @@
 //! Lets a commit that holds an `ACCESS EXCLUSIVE` lock wait for its synchronous standbys after it has released its locks.
 //!
-//! PostgreSQL waits before. But pglogical's WAL senders lock each table whose rows they send, so they could never send a
-//! transaction that has created, altered or truncated a table and written to it.
+//! PostgreSQL waits before. But pglogical's WAL senders lock the indexes of a table whose rows they send, so they could
+//! never send a transaction that has created, altered or truncated a table and written to it.
 
 use crate::home;
 use pgrx::pg_guard;

@@ -92,6 +92,10 @@ pub enum Command {
         #[command(flatten)]
         output: OutputArg,
     },
+    /// Check whether this node is fit for production, or what a mesh would need of a database
+    ///
+    /// It changes nothing. The exit codes are those of `status`.
+    Doctor(super::doctor::DoctorArgs),
     /// Show the replication delay between every two nodes
     Topology(OutputArg),
     /// Show how far the nodes' clocks differ, and their time sources
@@ -267,6 +271,10 @@ pub enum ConflictCommand {
         #[arg(value_enum)]
         decision: Decision,
     },
+    /// Remove this node's copies of rows: conflicts, repairs, decided incidents, exports and skipped transactions
+    ///
+    /// What waits for a decision stays. Incidents are removed on all nodes.
+    Purge(super::conflicts::PurgeArgs),
     /// Skip a transaction of another node that can't be applied here; it is exported first
     SkipTransaction {
         /// The other node: its name or UUID

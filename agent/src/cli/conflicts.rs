@@ -1,16 +1,32 @@
 //! `conflicts`: what this node has met, and where there are the most.
 
-use super::args::{ConflictsArgs, Global, Output};
+use super::args::{ConflictsArgs, Global, Output, OutputArg};
+use super::duration::read_duration;
 use super::exit::{CommandFailure, Exit};
 use super::render::conflicts as render;
 use super::session::connect;
 use super::terminal::{page, print};
 use crate::clock::Clocks;
+use clap::Args;
 use pgaa_core::conflicts::report::{ConflictReport, Query};
 use pgaa_core::time::Wall;
+use std::time::Duration;
 
 /// Single conflicts that are shown when nobody says how many.
 const SHOWN: u32 = 20;
+
+/// `conflict purge`
+#[derive(Debug, Args)]
+pub struct PurgeArgs {
+    /// Keep what is younger, like 12h, 7d; 0 keeps nothing
+    #[arg(long, value_parser = read_duration, value_name = "TIME")]
+    pub older_than: Duration,
+    /// Only show what would be removed
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub output: OutputArg,
+}
 
 /// Asks, and shows the answer.
 pub async fn conflicts(global: &Global, arguments: ConflictsArgs) -> Result<Exit, CommandFailure> {

@@ -7,7 +7,7 @@ use clap::CommandFactory;
 const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Observe",
-        &["status", "topology", "clock", "events", "wait"],
+        &["status", "doctor", "topology", "clock", "events", "wait"],
     ),
     (
         "Data",

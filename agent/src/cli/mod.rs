@@ -7,6 +7,7 @@ mod args;
 mod backup;
 mod cloud_init;
 mod conflicts;
+mod doctor;
 mod duration;
 mod exit;
 mod help;
@@ -103,6 +104,7 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
         Command::Topology(OutputArg { output }) => {
             drive(reading::show(g, ReportView::Topology, output))
         }
+        Command::Doctor(arguments) => drive(doctor::doctor(g, arguments)),
         Command::Clock(OutputArg { output }) => drive(reading::clock(g, output)),
         Command::Events {
             since,
@@ -226,6 +228,18 @@ fn conflict(global: &Global, command: ConflictCommand) -> Result<Exit, CommandFa
             let (act, output) = command.into_act();
             drive(acting::act(global, act, output))
         }
+        ConflictCommand::Purge(conflicts::PurgeArgs {
+            older_than,
+            dry_run,
+            output,
+        }) => drive(acting::act(
+            global,
+            Act::Purge {
+                older_than,
+                dry_run,
+            },
+            output.output,
+        )),
         ConflictCommand::Decide { conflict, decision } => {
             let apply_remote = decision == Decision::ApplyRemote;
             let decide = Act::DecideConflict {

@@ -444,7 +444,7 @@ const GENERAL: &[ConfigKey] = &[
         KeyKind::Text,
         Default::Text("127.0.0.1:7433"),
         "\"127.0.0.1:7433\"",
-        "Where health and metrics are served, without encryption; \"off\" for nowhere.",
+        "Where the page, health and metrics are served, without encryption; \"off\" for nowhere.",
     ),
     key(
         "network.http_status",
@@ -556,6 +556,16 @@ const GENERAL: &[ConfigKey] = &[
         "How often all tables are compared on all nodes as a whole, in the background and at half \
          speed, hours; 0: never. Rows that conflicts and deletes name are compared at once in any \
          case. One node does it: the ready one with the lowest UUID.",
+    ),
+    key(
+        "rows.history_days",
+        KeyKind::Integer {
+            min: 1,
+            max: 36_500,
+        },
+        Default::Integer(30),
+        "30",
+        "How long conflicts, repairs and decided incidents are kept, with their copies of rows, days.",
     ),
     key(
         "security.trust_table_owners",

@@ -36,6 +36,8 @@ pub struct Settings {
     pub clock: ClockSettings,
     /// `rows.compare_every_h`: how often all tables are compared as a whole; zero for never.
     pub compare_every: Duration,
+    /// `rows.history_days`: how long conflicts, repairs and decided incidents are kept.
+    pub history: Duration,
     /// `postgres.schema_wait_s`: how long a transaction may hold up a schema change of another node.
     pub schema_wait: Option<Duration>,
     /// `security.trust_table_owners`: may ordinary roles define what replication runs as superuser?
@@ -169,6 +171,18 @@ impl PathSettings {
     #[must_use]
     pub fn agent_socket(&self) -> PathBuf {
         self.run_dir.join("agent.sock")
+    }
+
+    /// What the database held before a resynchronisation, and changes that were never sent.
+    #[must_use]
+    pub fn exports_dir(&self) -> PathBuf {
+        self.state_dir.join("exports")
+    }
+
+    /// The changes of skipped transactions.
+    #[must_use]
+    pub fn skipped_dir(&self) -> PathBuf {
+        self.state_dir.join("skipped")
     }
 
     /// The socket for reading.

@@ -169,6 +169,7 @@ impl Check<'_> {
                 chronyc: self.path("clock.chronyc").unwrap_or_default(),
             },
             compare_every: Duration::from_secs(3_600 * self.number::<u64>("rows.compare_every_h")),
+            history: Duration::from_secs(86_400 * self.number::<u64>("rows.history_days")),
             backup: self.backup(),
             schema_wait: Some(Duration::from_secs(self.number("postgres.schema_wait_s")))
                 .filter(|wait| !wait.is_zero()),

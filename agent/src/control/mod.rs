@@ -91,6 +91,15 @@ pub enum Act {
     },
     /// Tell what the schema has that can't be replicated well.
     SchemaCheck,
+    /// Run the checklist.
+    Doctor,
+    /// Remove the copies of rows that wait for no decision.
+    Purge {
+        /// Younger ones stay.
+        older_than: Duration,
+        /// Only tell what would be removed.
+        dry_run: bool,
+    },
     /// Let this node change the schema without a member that is down.
     SchemaAllowWithout {
         /// Its name or UUID.
@@ -229,6 +238,14 @@ impl From<Act> for wire::ActRequest {
                 Wire::SequencesFix(wire::SequencesFix { sequences, dry_run })
             }
             Act::SchemaLog { limit } => Wire::SchemaLog(wire::SchemaLog { limit }),
+            Act::Doctor => Wire::Doctor(wire::Doctor {}),
+            Act::Purge {
+                older_than,
+                dry_run,
+            } => Wire::Purge(wire::Purge {
+                older_than_s: older_than.as_secs(),
+                dry_run,
+            }),
             Act::SchemaCheck => Wire::SchemaCheck(wire::SchemaCheck {}),
             Act::SchemaAllowWithout { node } => {
                 Wire::SchemaAllowWithout(wire::SchemaAllowWithout { node })
@@ -303,6 +320,14 @@ fn read_act(request: wire::ActRequest) -> Result<Option<Act>, BadId> {
             Act::SequencesFix { sequences, dry_run }
         }
         Wire::SchemaLog(wire::SchemaLog { limit }) => Act::SchemaLog { limit },
+        Wire::Doctor(_) => Act::Doctor,
+        Wire::Purge(wire::Purge {
+            older_than_s,
+            dry_run,
+        }) => Act::Purge {
+            older_than: Duration::from_secs(older_than_s),
+            dry_run,
+        },
         Wire::SchemaCheck(_) => Act::SchemaCheck,
         Wire::SchemaAllowWithout(wire::SchemaAllowWithout { node }) => {
             Act::SchemaAllowWithout { node }

@@ -4,9 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// From the top: a layer imports only those below it.
-const LAYERS: [&str; 12] = [
+const LAYERS: [&str; 13] = [
     "api",
     "reconcile",
+    "health",
     "join",
     "conflicts",
     "schema",

@@ -9,6 +9,7 @@ mod clock;
 mod cluster;
 mod conflicts;
 mod failover;
+mod health;
 mod join;
 #[cfg(test)]
 mod layers;
@@ -138,7 +139,19 @@ async fn spawn(
             node.clocks,
             Arc::clone(&node.for_failover.failover.balancers),
         );
-        let served = http::run(listener, status, clocks, balancers, network.http_status);
+        let names = network
+            .names
+            .iter()
+            .cloned()
+            .chain([node.settings.node.name.to_string()]);
+        let site = http::Site {
+            clocks,
+            balancers,
+            host: Arc::clone(&node.for_health) as _,
+            names: names.collect(),
+            serves_status: network.http_status,
+        };
+        let served = http::run(listener, status, site);
         tasks.spawn(async move { ("http", served.await) });
     }
     if let Some(address) = network.probes {
@@ -183,6 +196,12 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
         (
             "decisions",
             with(&node.for_conflicts, conflicts::decide_all),
+        ),
+        ("expiry", with(&node.agent, conflicts::expiry::run)),
+        ("stalls", with(&node.for_health, health::stalls::run)),
+        (
+            "transactions",
+            with(&node.for_health, health::watch_transactions),
         ),
         ("roster", with(&node.agent, roster::keep_roster)),
         (

@@ -289,6 +289,10 @@ impl Demo {
                 node.name,
                 socket.display()
             ));
+            text.push_str(&format!(
+                "in a browser:  http://{}/\n",
+                ports::DemoPorts::local(node.ports.http)
+            ));
         }
         text
     }

@@ -5,6 +5,7 @@
 //! node's server only to read from it (`copy::source`) or renew its lease (`home`): every node makes its own slots and subscriptions. Decides nothing.
 
 mod backup;
+mod checkup;
 pub mod client;
 pub mod conflicts;
 mod copy;
@@ -21,9 +22,11 @@ pub mod rows;
 mod schema;
 
 pub use backup::recovery::{RecoveryProgress, recovery};
+pub use checkup::examine_database;
 pub use client::session::{ServerPlace, SqlError};
 pub use client::spool::Spool;
 pub use client::wire::{ServerRefusal, WireError};
+pub use conflicts::expiry::{Expired, Expiry};
 pub use conflicts::skip::SkippedTransaction;
 pub use conflicts::undecided::CONFLICTS_SLOT;
 pub use copy::join::{CopyInto, CopySession};
@@ -44,6 +47,7 @@ pub use replication::durability::{CommitWaits, WaitingCommit};
 pub use replication::edges::{RetiredOrigin, Slot, Subscription};
 pub use replication::heartbeat::Flush;
 pub use replication::relay::RelaySlot;
+pub use replication::streams::ApplyWorker;
 pub use rows::compare::ComparedTable;
 pub use rows::deletes::Deletes;
 pub use rows::incidents::{Incident, Remedy};

@@ -1,25 +1,30 @@
-//! Health and metrics over HTTP: `/healthz`, `/readyz`, `/home`, `/metrics`.
+//! The page, health and metrics over HTTP: `/`, `/healthz`, `/readyz`, `/home`, `/metrics`.
 //!
-//! Reads the published report and nothing else; whoever asks can change nothing. Must not show the
+//! Reads the published report and the events; whoever asks can change nothing. Must not show the
 //! whole report by default: every local user can ask here, and the report is for a group.
 
 use super::balancers::Balancers;
-use super::metrics;
+use super::page::{self, History};
 use super::readiness::{LOOP_AGE_MAX, is_home, lag_max, refusal};
+use super::{metrics, origin};
 use crate::clock::Clocks;
 use crate::control::READERS_GROUP;
+use crate::events::Events;
 use crate::renamed;
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS,
+};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use log::debug;
+use parking_lot::Mutex;
 use pgaa_core::status::StatusReport;
-use pgaa_core::time::Mono;
+use pgaa_core::time::{Mono, Wall};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,14 +39,41 @@ const CONNECTIONS_MAX: usize = 32;
 /// How long one connection may last: answers come from memory.
 const CONNECTION_MAX: Duration = Duration::from_secs(10);
 
+/// The page loads only its own script and style, and no other page can frame it.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// What the port needs of the agent, beside its reports.
+pub trait HttpHost: Send + Sync {
+    /// The journal of events.
+    fn events(&self) -> &Events;
+
+    /// Somebody has read the metrics.
+    fn note_scrape(&self);
+}
+
+/// What stays the same for all requests.
+pub struct Site {
+    /// The time.
+    pub clocks: Clocks,
+    /// Learns that load balancers ask.
+    pub balancers: Arc<Balancers>,
+    /// The agent.
+    pub host: Arc<dyn HttpHost>,
+    /// The DNS names by which browsers may ask.
+    pub names: Vec<String>,
+    /// `network.http_status`
+    pub serves_status: bool,
+}
+
 /// Serves until the sender of the reports is gone. The reports' arrival is the loop's pulse.
 pub async fn run(
     listener: TcpListener,
     mut status: watch::Receiver<Arc<StatusReport>>,
-    clocks: Clocks,
-    balancers: Arc<Balancers>,
-    serves_status: bool,
+    site: Site,
 ) -> anyhow::Result<()> {
+    let (clocks, site) = (site.clocks, Arc::new(site));
+    let history = Arc::new(Mutex::new(History::default()));
     let mut turned_at = clocks.mono();
     let mut connections = JoinSet::new();
     loop {
@@ -51,12 +83,13 @@ pub async fn run(
                     return Ok(());
                 }
                 turned_at = clocks.mono();
+                history.lock().note(turned_at, &status.borrow());
             }
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, _)) => {
                     let report = status.borrow().clone();
-                    let balancers = Arc::clone(&balancers);
-                    let view = ServedView { report, turned_at, clocks, balancers, serves_status };
+                    let (site, history) = (Arc::clone(&site), Arc::clone(&history));
+                    let view = ServedView { report, turned_at, site, history };
                     connections.spawn(serve(stream, view));
                 }
                 Err(error) => {
@@ -71,18 +104,16 @@ pub async fn run(
 }
 
 /// What one connection gets to see.
-#[derive(Debug, Clone)]
 struct ServedView {
     report: Arc<StatusReport>,
     turned_at: Mono,
-    clocks: Clocks,
-    balancers: Arc<Balancers>,
-    serves_status: bool,
+    site: Arc<Site>,
+    history: Arc<Mutex<History>>,
 }
 
 async fn serve(stream: TcpStream, view: ServedView) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let answer = answer(request.method(), request.uri(), &view);
+        let answer = answer(&request, &view);
         async move { Ok::<_, Infallible>(answer) }
     });
     // One request a connection: a kept connection would show an old report again.
@@ -97,26 +128,48 @@ async fn serve(stream: TcpStream, view: ServedView) {
     }
 }
 
-fn answer(method: &Method, uri: &Uri, view: &ServedView) -> Response<Full<Bytes>> {
+fn answer(request: &Request<Incoming>, view: &ServedView) -> Response<Full<Bytes>> {
+    let (method, uri, headers) = (request.method(), request.uri(), request.headers());
     if method != Method::GET && method != Method::HEAD {
         return text(
             StatusCode::METHOD_NOT_ALLOWED,
             "only GET and HEAD\n".to_owned(),
         );
     }
-    let now = view.clocks.mono();
+    if !origin::is_for_us(headers, &view.site.names)
+        && (uri.path() == "/" || origin::may_be_page(headers))
+    {
+        let said = "use this node's address, or add this name to network.names\n";
+        return text(StatusCode::MISDIRECTED_REQUEST, said.to_owned());
+    }
+    let now = view.site.clocks.mono();
     let age = now.since(view.turned_at);
     match uri.path() {
+        "/" => {
+            let events = view.site.host.events().since(Wall(0));
+            let html = page::render(&view.report, &view.history.lock(), &events, age);
+            typed(StatusCode::OK, "text/html; charset=utf-8", html)
+        }
+        "/page.css" => typed(
+            StatusCode::OK,
+            "text/css; charset=utf-8",
+            page::STYLE.to_owned(),
+        ),
+        "/page.js" => typed(
+            StatusCode::OK,
+            "text/javascript; charset=utf-8",
+            page::SCRIPT.to_owned(),
+        ),
         "/healthz" => health(age),
         "/readyz" => {
-            view.balancers.note(now);
+            view.site.balancers.note(now);
             readiness(&view.report, age, uri.query())
         }
         path @ ("/home" | "/home/site") => {
-            view.balancers.note(now);
+            view.site.balancers.note(now);
             home(&view.report, age, path == "/home/site")
         }
-        "/status" if view.serves_status => match serde_json::to_string(view.report.as_ref()) {
+        "/status" if view.site.serves_status => match serde_json::to_string(view.report.as_ref()) {
             Ok(json) => typed(
                 StatusCode::OK,
                 "application/json",
@@ -131,6 +184,7 @@ fn answer(method: &Method, uri: &Uri, view: &ServedView) -> Response<Full<Bytes>
             ),
         ),
         "/metrics" => {
+            view.site.host.note_scrape();
             let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
             typed(
                 StatusCode::OK,
@@ -140,7 +194,7 @@ fn answer(method: &Method, uri: &Uri, view: &ServedView) -> Response<Full<Bytes>
         }
         _ => text(
             StatusCode::NOT_FOUND,
-            "there are /healthz, /readyz, /home, /home/site and /metrics\n".to_owned(),
+            "there are /, /healthz, /readyz, /home, /home/site and /metrics\n".to_owned(),
         ),
     }
 }
@@ -191,6 +245,12 @@ fn typed(status: StatusCode, media_type: &'static str, body: String) -> Response
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(
+        "cross-origin-resource-policy",
+        HeaderValue::from_static("same-origin"),
+    );
     response
 }
 
@@ -199,6 +259,31 @@ mod tests {
     use super::*;
     use crate::cli::render::fixture;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    struct Journal(
+        Events,
+        #[expect(dead_code, reason = "it is removed with the journal")] tempfile::TempDir,
+    );
+
+    impl HttpHost for Journal {
+        fn events(&self) -> &Events {
+            &self.0
+        }
+
+        fn note_scrape(&self) {}
+    }
+
+    fn site(serves_status: bool) -> Site {
+        let directory = tempfile::tempdir().unwrap();
+        let host = Arc::new(Journal(Events::open(directory.path()), directory));
+        Site {
+            clocks: Clocks::start(),
+            balancers: Arc::default(),
+            host,
+            names: Vec::new(),
+            serves_status,
+        }
+    }
 
     async fn get(address: std::net::SocketAddr, request: &str) -> String {
         let mut stream = TcpStream::connect(address).await.unwrap();
@@ -213,13 +298,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (reports, status) = watch::channel(Arc::new(fixture::mesh()));
-        let served = tokio::spawn(run(
-            listener,
-            status,
-            Clocks::start(),
-            Arc::default(),
-            false,
-        ));
+        let served = tokio::spawn(run(listener, status, site(false)));
         let path = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
         assert!(
             get(address, &path("/healthz"))
@@ -265,9 +344,26 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (_reports, status) = watch::channel(Arc::new(fixture::mesh()));
-        tokio::spawn(run(listener, status, Clocks::start(), Arc::default(), true));
+        tokio::spawn(run(listener, status, site(true)));
         let answer = get(address, "GET /status HTTP/1.1\r\nHost: x\r\n\r\n").await;
         assert!(answer.contains("\"schema_version\":1,"), "{answer}");
+        for path in ["/", "/status", "/metrics"] {
+            let browser = |host| {
+                format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nAccept-Language: en\r\n\r\n")
+            };
+            assert!(
+                get(address, &browser("x"))
+                    .await
+                    .starts_with("HTTP/1.1 421"),
+                "{path}"
+            );
+            assert!(
+                get(address, &browser("localhost"))
+                    .await
+                    .starts_with("HTTP/1.1 200"),
+                "{path}"
+            );
+        }
     }
 
     #[test]

@@ -4,74 +4,19 @@
 //! that no number arrives twice.
 
 mod backup;
+mod registry;
 
-use crate::renamed::NameKind;
 use pgaa_core::clock::ClockVerdict;
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Reach;
 use pgaa_core::record::EdgeState;
 use pgaa_core::state::NodeState;
-use pgaa_core::status::{EdgeRow, Health, StatusReport};
-use std::fmt::Write;
+use pgaa_core::status::{EdgeRow, FindingCode, Health, StatusReport};
+use registry::{Labels, Scrape, labels};
+use std::collections::BTreeMap;
 
 /// The media type of the text.
 pub const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
-
-/// Gauges that only rise while the agent runs. Each is also a counter, with the suffix `_total`.
-const COUNTERS: [&str; 2] = ["pgaa_commits_released", "pgaa_rows_repaired"];
-
-/// Suffixes of names, with their units in a second. Such a gauge is also given in seconds.
-const FRACTIONS: [(&str, f64); 2] = [("_ms", 1e3), ("_us", 1e6)];
-
-struct Text(String);
-
-impl Text {
-    fn metric(&mut self, name: &str, help: &str, samples: &[(String, f64)]) {
-        let name = format!("pgaa_{name}");
-        self.family(&name, "gauge", help, samples);
-        if COUNTERS.contains(&name.as_str()) {
-            self.family(&format!("{name}_total"), "counter", help, samples);
-        }
-        for (suffix, per_second) in FRACTIONS {
-            if let Some(stem) = name.strip_suffix(suffix) {
-                let in_seconds =
-                    |(labels, value): &(String, f64)| (labels.clone(), value / per_second);
-                let samples: Vec<_> = samples.iter().map(in_seconds).collect();
-                self.family(&format!("{stem}_seconds"), "gauge", help, &samples);
-            }
-        }
-        if let Some(old) = NameKind::Metric.old(&name) {
-            self.family(old, "gauge", &format!("The old name of {name}."), samples);
-        }
-    }
-
-    fn family(&mut self, name: &str, kind: &str, help: &str, samples: &[(String, f64)]) {
-        if samples.is_empty() {
-            return;
-        }
-        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
-        for (labels, value) in samples {
-            let _ = writeln!(self.0, "{name}{labels} {value}");
-        }
-    }
-
-    fn plain(&mut self, name: &str, help: &str, value: f64) {
-        self.metric(name, help, &[(String::new(), value)]);
-    }
-}
-
-fn labels(pairs: &[(&str, &str)]) -> String {
-    let escape = |text: &str| {
-        text.replace('\\', "\\\\")
-            .replace('"', "\\\"")
-            .replace('\n', "\\n")
-    };
-    let pairs: Vec<String> = pairs
-        .iter()
-        .map(|(name, value)| format!("{name}=\"{}\"", escape(value)))
-        .collect();
-    format!("{{{}}}", pairs.join(","))
-}
 
 fn flag(yes: bool) -> f64 {
     f64::from(u8::from(yes))
@@ -80,7 +25,7 @@ fn flag(yes: bool) -> f64 {
 /// The metrics. `loop_age_ms` is the time since the agent's loop has turned.
 #[must_use]
 pub fn render(report: &StatusReport, loop_age_ms: u64) -> String {
-    let mut text = Text(String::new());
+    let mut text = Scrape::default();
     node(&mut text, report, loop_age_ms);
     serving(&mut text, report);
     clock(&mut text, report);
@@ -88,15 +33,17 @@ pub fn render(report: &StatusReport, loop_age_ms: u64) -> String {
     members(&mut text, report);
     edges(&mut text, report);
     tables_and_findings(&mut text, report);
+    own_findings(&mut text, report);
+    load(&mut text, report);
     let waiting = "Rows and tables that are queued for comparison with the other nodes.";
     text.plain("rows_waiting", waiting, report.rows.waiting as f64);
     let repaired = "Rows that were repaired since the agent started.";
     text.plain("rows_repaired", repaired, report.rows.repaired as f64);
     backup::backups(&mut text, report);
-    text.0
+    text.into_text()
 }
 
-fn node(text: &mut Text, report: &StatusReport, loop_age_ms: u64) {
+fn node(text: &mut Scrape, report: &StatusReport, loop_age_ms: u64) {
     let answered = &report.answered_by;
     let cluster = report
         .cluster
@@ -162,7 +109,7 @@ fn node(text: &mut Text, report: &StatusReport, loop_age_ms: u64) {
 }
 
 /// What matters to applications beside the node's state.
-fn serving(text: &mut Text, report: &StatusReport) {
+fn serving(text: &mut Scrape, report: &StatusReport) {
     let home = report.home.mesh == Some(report.answered_by.node);
     text.plain("home", "Is this node the home of the mesh?", flag(home));
     let Some(durability) = &report.durability else {
@@ -185,7 +132,7 @@ fn serving(text: &mut Text, report: &StatusReport) {
     );
 }
 
-fn clock(text: &mut Text, report: &StatusReport) {
+fn clock(text: &mut Scrape, report: &StatusReport) {
     let clock = &report.node.clock;
     let synchronized = flag(clock.verdict == ClockVerdict::Synchronized);
     text.plain(
@@ -209,7 +156,7 @@ fn clock(text: &mut Text, report: &StatusReport) {
 }
 
 /// How far the others' clocks are from this node's, as it has measured.
-fn clock_pairs(text: &mut Text, report: &StatusReport) {
+fn clock_pairs(text: &mut Scrape, report: &StatusReport) {
     let own = report.answered_by.node;
     let name = |node: NodeId| {
         let member = report.members.iter().find(|member| member.node == node);
@@ -232,7 +179,7 @@ fn clock_pairs(text: &mut Text, report: &StatusReport) {
         "How much that offset can be wrong by.",
         &errors,
     );
-    let odd: Vec<(String, f64)> = report
+    let odd: Vec<(Labels, f64)> = report
         .members
         .iter()
         .map(|member| {
@@ -247,7 +194,7 @@ fn clock_pairs(text: &mut Text, report: &StatusReport) {
     );
 }
 
-fn members(text: &mut Text, report: &StatusReport) {
+fn members(text: &mut Scrape, report: &StatusReport) {
     let ready = report.cluster.as_ref().map_or(0, |cluster| cluster.ready);
     text.plain(
         "members",
@@ -255,7 +202,7 @@ fn members(text: &mut Text, report: &StatusReport) {
         report.members.len() as f64,
     );
     text.plain("members_ready", "Members that are ready.", ready as f64);
-    let reach: Vec<(String, f64)> = report
+    let reach: Vec<(Labels, f64)> = report
         .members
         .iter()
         .filter(|member| !member.local)
@@ -269,7 +216,7 @@ fn members(text: &mut Text, report: &StatusReport) {
     text.metric("member_up", "Does this member answer this node?", &reach);
 }
 
-fn edges(text: &mut Text, report: &StatusReport) {
+fn edges(text: &mut Scrape, report: &StatusReport) {
     let own = report.answered_by.node;
     let name = |edge: &EdgeRow, provider: bool| {
         let node = if provider {
@@ -285,7 +232,7 @@ fn edges(text: &mut Text, report: &StatusReport) {
         .iter()
         .filter(|e| e.subscriber == own)
         .collect();
-    let samples = |value: &dyn Fn(&EdgeRow) -> Option<f64>| -> Vec<(String, f64)> {
+    let samples = |value: &dyn Fn(&EdgeRow) -> Option<f64>| -> Vec<(Labels, f64)> {
         let sample =
             |edge: &&EdgeRow| Some((labels(&[("provider", &name(edge, true))]), value(edge)?));
         inbound.iter().filter_map(sample).collect()
@@ -296,7 +243,7 @@ fn edges(text: &mut Text, report: &StatusReport) {
         "Do changes of this provider arrive here?",
         &replicating,
     );
-    let states: Vec<(String, f64)> = inbound
+    let states: Vec<(Labels, f64)> = inbound
         .iter()
         .map(|edge| {
             let provider = name(edge, true);
@@ -317,7 +264,7 @@ fn edges(text: &mut Text, report: &StatusReport) {
         "From a commit on this provider to its arrival here.",
         &lags,
     );
-    let retained: Vec<(String, f64)> = report
+    let retained: Vec<(Labels, f64)> = report
         .edges
         .iter()
         .filter(|edge| edge.provider == own)
@@ -333,7 +280,7 @@ fn edges(text: &mut Text, report: &StatusReport) {
     );
 }
 
-fn tables_and_findings(text: &mut Text, report: &StatusReport) {
+fn tables_and_findings(text: &mut Scrape, report: &StatusReport) {
     let tables = &report.tables;
     text.plain(
         "tables_replicated",
@@ -346,7 +293,7 @@ fn tables_and_findings(text: &mut Text, report: &StatusReport) {
         "Tables that wait to be replicated.",
         waiting,
     );
-    let found: Vec<(String, f64)> = [
+    let found: Vec<(Labels, f64)> = [
         ("degraded", Health::Degraded),
         ("critical", Health::Critical),
     ]
@@ -372,10 +319,89 @@ fn tables_and_findings(text: &mut Text, report: &StatusReport) {
     );
 }
 
+/// Alerts take the cause from the label `code`. Each node has only its own, so that a problem alerts once.
+fn own_findings(text: &mut Scrape, report: &StatusReport) {
+    let mut counts: BTreeMap<Labels, f64> = BTreeMap::new();
+    for finding in &report.findings {
+        let severity = match finding.severity {
+            _ if finding.code.known() == Some(FindingCode::MemberProblem) => continue,
+            Health::Ok => continue,
+            Health::Degraded => "degraded",
+            Health::Critical => "critical",
+        };
+        *counts
+            .entry(labels(&[("code", &finding.code), ("severity", severity)]))
+            .or_default() += 1.0;
+    }
+    text.metric(
+        "problems",
+        "Problems that this node has found, by code.",
+        &Vec::from_iter(counts),
+    );
+}
+
+fn load(text: &mut Scrape, report: &StatusReport) {
+    let node = &report.node;
+    let help = "Conflicts that this node has met since the agent started, without routine updates.";
+    text.counter("conflicts", help, report.conflicts.since_start as f64);
+    text.counter(
+        "agent_starts",
+        "How often this agent has started.",
+        node.generation as f64,
+    );
+    if let Some(behind_ms) = node.behind_ms {
+        let help = "How far this node is behind the members that answer; it rises while an edge has stopped.";
+        text.plain("behind_seconds", help, behind_ms as f64 / 1e3);
+    }
+    if let Some(age_ms) = node.oldest_transaction_ms {
+        text.plain(
+            "oldest_transaction_age_seconds",
+            "The age of the oldest transaction of an application.",
+            age_ms as f64 / 1e3,
+        );
+    }
+    if let Some(disk) = node.wal_disk {
+        text.plain(
+            "wal_disk_free_bytes",
+            "Free space on the file system of the WAL.",
+            disk.free_bytes as f64,
+        );
+        text.plain(
+            "wal_disk_size_bytes",
+            "The size of that file system.",
+            disk.total_bytes as f64,
+        );
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::cli::render::fixture;
+    use pgaa_core::observed::DiskFacts;
+
+    #[test]
+    fn the_alerts_and_the_dashboard_use_only_metrics_that_exist() {
+        let mut report = fixture::backed_up();
+        report.findings = fixture::odd_clock().findings;
+        report.clock = fixture::odd_clock().clock;
+        report.edges = fixture::odd_clock().edges;
+        (report.node.behind_ms, report.node.oldest_transaction_ms) = (Some(0), Some(0));
+        report.node.wal_disk = Some(DiskFacts {
+            total_bytes: 2,
+            free_bytes: 1,
+            wal_bytes: 1,
+        });
+        let text = render(&report, 0);
+        let shipped = concat!(
+            include_str!("../../../packaging/usr/share/pgaa/monitoring/alerts.yml"),
+            include_str!("../../../packaging/usr/share/pgaa/monitoring/dashboard.json")
+        );
+        let words = shipped.split(|c: char| !c.is_alphanumeric() && c != '_');
+        for name in words.filter(|word| word.starts_with("pgaa_")) {
+            assert!(text.contains(&format!("# TYPE {name} ")), "{name}");
+        }
+    }
 
     #[test]
     fn the_metrics_tell_of_this_node_and_its_edges() {
@@ -404,6 +430,8 @@ mod tests {
             "pgaa_clock_odd{member=\"node-2\"} 0",
             "pgaa_clock_odd{member=\"a\\\"b\\\\c\\nd\"} 1",
             "pgaa_findings{severity=\"critical\"} 2",
+            "pgaa_problems{code=\"clock_odd\",severity=\"critical\"} 1",
+            "# TYPE pgaa_conflicts_total counter",
         ] {
             assert!(
                 text.lines().any(|there| there == line),

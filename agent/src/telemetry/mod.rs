@@ -1,4 +1,4 @@
-//! What the agent tells the outside beside its status: the log, systemd, health and metrics.
+//! What the agent tells the outside beside its status: the log, systemd, health, metrics and the page.
 //!
 //! Passes on what it is handed; nothing here decides anything.
 
@@ -6,6 +6,8 @@ mod balancers;
 pub mod http;
 mod log;
 mod metrics;
+mod origin;
+mod page;
 pub mod probes;
 mod readiness;
 mod systemd;

@@ -1,6 +1,7 @@
 //! The demo, from beginning to end: as root, where servers run as `postgres`, and as an ordinary
 //! user. Nothing may be left of it, however it ends.
 
+use crate::monitoring::prometheus::Prometheus;
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, User};
@@ -337,11 +338,37 @@ fn without_a_terminal_the_demo_shows_itself_and_goes() -> Result<()> {
         let psql = format!("{name}  psql 'postgresql://demo:");
         ensure!(shown.contains(&psql), "no line {psql}");
     }
+    ensure!(
+        shown.contains("in a browser:  http://127.0.0.1:"),
+        "the page is not named"
+    );
     ensure!(shown.contains("every node has all 3"), "rows are not shown");
     let left = caller.files()?;
     ensure!(left == installed, "left behind: {left:?}");
     let running = processes_below(&caller.home)?;
     ensure!(running.is_empty(), "still running: {running:#?}");
+    Ok(())
+}
+
+#[test]
+fn prometheus_answers_each_query_of_the_dashboard_from_the_demo() -> Result<()> {
+    let caller = Caller::new(None, 20)?;
+    let nodes = caller.nodes(&["up"])?;
+    let targets: Vec<String> = nodes
+        .iter()
+        .flat_map(|node| node["http"].as_str())
+        .map(str::to_owned)
+        .collect();
+    let prometheus = Prometheus::start(None, &targets, &caller.home.join("prometheus"))?;
+    eventually("each panel has data", || prometheus.answers_dashboard())?;
+    // Only the released names in milliseconds and microseconds break the conventions.
+    let lint = format!(
+        "curl --silent http://{}/metrics | promtool check metrics 2>&1",
+        targets[0]
+    );
+    let said = String::from_utf8(output(clean("sh").args(["-c", &lint]))?.stdout)?;
+    let is_released = |line: &str| line.contains("_ms ") || line.contains("_us ");
+    ensure!(!said.is_empty() && said.lines().all(is_released), "{said}");
     Ok(())
 }
 

@@ -32,6 +32,7 @@ mod large;
 mod last_write;
 mod late_rows;
 mod leaving;
+mod monitoring;
 mod old_names;
 mod ordinary;
 mod other_databases;

@@ -35,6 +35,9 @@ pub struct ConflictsReport {
     pub hour: Counts,
     /// In the last day.
     pub day: Counts,
+    /// How many conflicts the agent has read since it started.
+    #[serde(default)]
+    pub since_start: u64,
     /// Bytes of the log that are not read yet.
     pub behind_bytes: u64,
     /// Why rows may differ that nobody has named, until all tables were compared.

@@ -184,7 +184,9 @@ fn settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
                 "{} is {} and should be {} (set in {})",
                 drift.name, drift.value, drift.needed, drift.source
             ),
-            command: if drift.needs_restart {
+            command: if drift.source.starts_with("ALTER SYSTEM") && !drift.needs_restart {
+                format!("ALTER SYSTEM RESET {}; SELECT pg_reload_conf()", drift.name)
+            } else if drift.needs_restart {
                 "pgaa-agent node restart, after correcting it there".to_owned()
             } else {
                 format!(

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::Deref;
-use strum::{Display, EnumIter};
+use strum::{Display, EnumIter, EnumString};
 
 /// What a finding is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumIter)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Display, EnumIter, EnumString)]
 #[strum(serialize_all = "snake_case")]
 #[expect(
     missing_docs,
@@ -14,6 +14,7 @@ use strum::{Display, EnumIter};
 )]
 pub enum FindingCode {
     ActionFailed,
+    ApplyBlocked,
     ApplyStuck,
     ArchiveFailing,
     BackupFailed,
@@ -35,13 +36,16 @@ pub enum FindingCode {
     DiskFull,
     EdgeDown,
     EdgeMissing,
+    EdgeSlow,
     Exported,
     HbaError,
     IndexFailed,
     IndexProgress,
     InsertsOnly,
     JoinProblem,
+    LargeTransaction,
     LateCommits,
+    MemberProblem,
     ModuleMissing,
     NeedsResync,
     NoHome,
@@ -49,6 +53,7 @@ pub enum FindingCode {
     Parted,
     PeerUnreachable,
     PlainSequence,
+    ProviderUnreachable,
     RefreshFailed,
     ReplicaTrigger,
     RestartPending,
@@ -65,6 +70,8 @@ pub enum FindingCode {
     SchemaQueued,
     SchemaRefused,
     SchemaWaits,
+    SenderBlocked,
+    SenderFailed,
     SequenceEnds,
     SettingDrift,
     SlotAlarm,
@@ -95,6 +102,18 @@ impl From<FindingCode> for ReportedCode {
 }
 
 impl ReportedCode {
+    /// A code that another agent has sent.
+    #[must_use]
+    pub fn new(name: String) -> ReportedCode {
+        ReportedCode(name)
+    }
+
+    /// `None` if this version doesn't know it.
+    #[must_use]
+    pub fn known(&self) -> Option<FindingCode> {
+        self.0.parse().ok()
+    }
+
     /// Its name.
     #[must_use]
     pub fn as_str(&self) -> &str {

@@ -65,6 +65,8 @@ fn member(n: u8, state: NodeState, reach: Reach, age_ms: u64) -> MemberReport {
         },
         gate_open: state == NodeState::Ready,
         compares_lost: false,
+        copied_percent: None,
+        findings: Vec::new(),
         wal: Lsn(0x1_016B_3748),
         age_ms,
     }
@@ -157,6 +159,8 @@ pub fn mesh() -> StatusReport {
             gate_open: true,
             ordinal: Some(Ordinal(1)),
             certificate_expires: Some(Wall(NOW.0 + 89 * 86_400_000)),
+            wal_disk: None,
+            oldest_transaction_ms: None,
             drifts: vec![SettingDrift {
                 name: "max_worker_processes".into(),
                 value: "8".into(),
@@ -254,6 +258,8 @@ fn local() -> LocalReport {
         withheld: None,
         behind_ms: None,
         certificate_expires: None,
+        wal_disk: None,
+        oldest_transaction_ms: None,
     }
 }
 

@@ -18,8 +18,8 @@ mod table;
 pub mod topology;
 mod unreplicated;
 pub mod verify;
-pub mod words;
 
+pub use crate::words;
 pub use page::{Page, Tint, clean};
 pub use table::{Align, Table};
 

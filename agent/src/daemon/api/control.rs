@@ -6,6 +6,7 @@ use crate::daemon::cluster::membership::{self, Removal, Rotation};
 use crate::daemon::conflicts;
 use crate::daemon::failover::drain::{self, drain, until_restarted};
 use crate::daemon::failover::lease;
+use crate::daemon::health::doctor;
 use crate::daemon::local::server_conf;
 use crate::daemon::rows::{incidents, verify};
 use crate::daemon::schema::{self, failed_statement, history};
@@ -89,6 +90,7 @@ fn speaks(act: &Act) -> bool {
         | Act::BackupRun { .. }
         | Act::SchemaAllowWithout { .. }
         | Act::HomeMove { .. }
+        | Act::Purge { .. }
         | Act::Rejoin { .. } => true,
         Act::Incident(act) => !matches!(act, crate::control::IncidentAct::Show(_)),
         Act::BackupOwner { move_to } => move_to.is_some(),
@@ -98,6 +100,7 @@ fn speaks(act: &Act) -> bool {
         | Act::SequencesFix { .. }
         | Act::SchemaLog { .. }
         | Act::SchemaCheck
+        | Act::Doctor
         | Act::RestartPostgres
         | Act::Drain
         | Act::PromiseShow => false,
@@ -120,6 +123,11 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
             dry_run,
         } => sequences(node, &names, dry_run).await,
         Act::SchemaLog { limit } => history::log(node, limit).await,
+        Act::Doctor => doctor::check(&node.for_health).await,
+        Act::Purge {
+            older_than,
+            dry_run,
+        } => conflicts::expiry::purge(node, older_than, dry_run).await,
         Act::SchemaCheck => history::check(node).await,
         Act::SchemaAllowWithout { node: wanted } => {
             schema::allow_without(&node.for_schema, &wanted)

@@ -6,6 +6,7 @@
 
 mod bypass;
 mod decide;
+pub mod expiry;
 mod lags;
 mod report;
 mod round;
@@ -27,7 +28,7 @@ use crate::events::EventKind;
 use crate::postgres::conflicts::history::{LogBatch, LogPlace, LogState};
 use crate::postgres::instance::log_files::{self, DirectoryStamp, LogSpace};
 use anyhow::Context;
-use log::{debug, info, warn};
+use log::{info, warn};
 use pgaa_core::clock::distrust::Pair;
 use pgaa_core::conflicts::Failure;
 use pgaa_core::conflicts::digest::{LogContext, LogDigest};
@@ -60,19 +61,12 @@ const FRESH: Duration = Duration::from_secs(60);
 /// Between two looks at the counts, while they change.
 const COUNT_PERIOD: Duration = Duration::from_secs(5);
 
-/// Between two removals of what is old.
-const PRUNE_PERIOD: Duration = Duration::from_secs(600);
-
 /// What our own files of the log may take. Beyond the first number the oldest go that were read;
 /// beyond the second all do, so that the disk never fills.
 const ROOM: LogSpace = LogSpace {
     kept: 512 << 20,
     unread: 2 << 30,
 };
-
-/// How long conflicts are kept, and how many: about a kilobyte each.
-const KEPT_DAYS: u32 = 30;
-const KEPT_MAX: u64 = 200_000;
 
 /// What ended earlier was marked while it lasted, by whichever run of the agent; milliseconds.
 const MARK_MS: i64 = 3_600_000;
@@ -132,7 +126,6 @@ struct ConflictReader {
     newest: Option<String>,
     pulse: Option<DirectoryStamp>,
     counted: Option<Mono>,
-    pruned: Option<Mono>,
     /// Has anything been read since the counts were looked at?
     dirty: bool,
     /// Periods of distrust whose conflicts are marked.
@@ -160,7 +153,6 @@ impl ConflictReader {
             newest: None,
             pulse: None,
             counted: None,
-            pruned: None,
             dirty: true,
             marked: BTreeSet::new(),
             failed: BTreeMap::new(),
@@ -190,7 +182,7 @@ impl ConflictReader {
         self.ask(now.mono).await?;
         self.settle_failures();
         self.mark_distrusted().await?;
-        self.keep_house(now.mono).await?;
+        self.count(now.mono).await?;
         let Some(place) = self.place.clone().filter(|place| place.current.is_some()) else {
             return Ok(REST);
         };
@@ -320,6 +312,15 @@ impl ConflictReader {
         batch.gone = round.gone;
         batch.gap = round.gap;
         self.node.postgres.record_log(&batch).await?;
+        let conflicts: u64 = round
+            .digest
+            .tallies
+            .values()
+            .map(|tally| tally.conflicts)
+            .sum();
+        self.node
+            .conflicts
+            .modify_report(|report| report.since_start += conflicts);
         if !batch.suspects.is_empty() || batch.gap.is_some() {
             self.node.rows.notify_queued();
         }
@@ -347,6 +348,7 @@ impl ConflictReader {
     fn note_failure(&self, failure: Failure) {
         let Some(commit) = failure.commit else {
             // A connection that broke is no transaction that fails.
+            self.node.conflicts.note_error(&failure);
             return;
         };
         let provider = self.known.origins.get(&commit.origin).copied();
@@ -453,8 +455,8 @@ impl ConflictReader {
         }
     }
 
-    /// Looks at the counts when they may have changed, and removes what is old.
-    async fn keep_house(&mut self, now: Mono) -> anyhow::Result<()> {
+    /// Looks at the counts when they may have changed.
+    async fn count(&mut self, now: Mono) -> anyhow::Result<()> {
         let due = |last: Option<Mono>, period| last.is_none_or(|last| now.since(last) >= period);
         let postgres = &self.node.postgres;
         let some = self.node.conflicts.report().day.lines > 0;
@@ -466,11 +468,6 @@ impl ConflictReader {
             });
             self.counted = Some(now);
             self.dirty = false;
-        }
-        if due(self.pruned, PRUNE_PERIOD) {
-            let removed = postgres.prune_conflicts(KEPT_DAYS, KEPT_MAX).await?;
-            debug!("{removed} old conflicts were removed");
-            self.pruned = Some(now);
         }
         Ok(())
     }

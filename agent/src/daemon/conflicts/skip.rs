@@ -100,7 +100,7 @@ fn stuck_at(
 }
 
 fn export_file(node: &AgentState, name: &str, commit: Commit) -> anyhow::Result<PathBuf> {
-    let directory = node.settings.paths.state_dir.join("skipped");
+    let directory = node.settings.paths.skipped_dir();
     durable::make_directory(&directory, 0o700)?;
     let position = commit.lsn.to_string().replace('/', "-");
     Ok(directory.join(format!("{name}-{position}-{}.txt", commit.xid)))

@@ -39,7 +39,7 @@ pub(super) async fn read(
 ) -> anyhow::Result<Contents> {
     let keys = node.postgres.replicated_keys().await?;
     let former = node.postgres.former_tables().await?;
-    let directory = node.settings.paths.state_dir.join("skipped");
+    let directory = node.settings.paths.skipped_dir();
     durable::make_directory(&directory, 0o700)?;
     let waiting = directory.join(format!("{}-{}.rows", edge.provider, commit.xid));
     let mut contents = Contents {

@@ -17,9 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Where exports lie, in the state directory.
-const EXPORTS: &str = "exports";
-
 /// An export has this name until it is complete and on disk.
 const UNFINISHED: &str = "unfinished";
 
@@ -108,7 +105,7 @@ async fn slot_of(node: &AgentState, member: (NodeId, DataEpoch)) -> anyhow::Resu
 /// The exports that nobody has removed yet.
 #[must_use]
 pub fn exports(node: &AgentState) -> Vec<String> {
-    let directory = node.settings.paths.state_dir.join(EXPORTS);
+    let directory = node.settings.paths.exports_dir();
     // There is none on a node that was never emptied.
     let Ok(entries) = std::fs::read_dir(directory) else {
         return Vec::new();
@@ -187,7 +184,7 @@ pub(super) async fn export_unsent(
 }
 
 fn export_directory(node: &AgentState) -> anyhow::Result<PathBuf> {
-    let directory = node.settings.paths.state_dir.join(EXPORTS);
+    let directory = node.settings.paths.exports_dir();
     let made = std::fs::create_dir_all(&directory);
     made.with_context(|| format!("{} can't be made", directory.display()))?;
     Ok(directory)

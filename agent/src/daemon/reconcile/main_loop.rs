@@ -32,7 +32,7 @@ use pgaa_core::report::report;
 use pgaa_core::roles;
 use pgaa_core::roster::Roster;
 use pgaa_core::state::NodeState;
-use pgaa_core::status::HomeReport;
+use pgaa_core::status::{HomeReport, StatusReport, shared};
 use pgaa_core::tables::Catalog;
 use pgaa_core::time::{Mono, Now, Wall};
 use pgaa_core::upgrade::can_finish;
@@ -184,8 +184,9 @@ impl Reconciler {
         let (word, home) = self.homes.turn(&node.for_failover, &inputs);
         // One that can't be the home would wait for ever.
         let takes_over = word.able && self.homes.wait();
-        self.publish(&observation, word);
-        self.report(&observation, &plan, home);
+        let report = self.report(&observation, &plan, home);
+        self.publish(&observation, word, &report);
+        node.set_status(Arc::new(report));
         if let Err(flaw) = check(&plan, &observation.inputs(&node, &self.memory)) {
             error!("a plan was refused, please report this: {flaw}");
             node.event(EventKind::PlanRefused, flaw.to_string());
@@ -352,7 +353,12 @@ impl Reconciler {
         }
     }
 
-    fn publish(&mut self, observation: &Observation, home: HomeAnnouncement) {
+    fn publish(
+        &mut self,
+        observation: &Observation,
+        home: HomeAnnouncement,
+        report: &StatusReport,
+    ) {
         let node = &self.node;
         self.publisher.generation = node.identity.generation();
         let seen = PublishedFacts {
@@ -363,6 +369,7 @@ impl Reconciler {
             compares_lost: node.for_rows.rows.view().lost,
             copied_percent: join::progress(&node.for_join)
                 .and_then(|copy| copy.percent().try_into().ok()),
+            findings: shared::to_send(report),
         };
         let inputs = observation.inputs(node, &self.memory);
         let Some(update) = reconcile::record_update(&self.publisher, &inputs, seen) else {
@@ -391,7 +398,7 @@ impl Reconciler {
         }
     }
 
-    fn report(&mut self, observation: &Observation, plan: &Plan, home: HomeReport) {
+    fn report(&mut self, observation: &Observation, plan: &Plan, home: HomeReport) -> StatusReport {
         let node = Arc::clone(&self.node);
         let inputs = observation.inputs(&node, &self.memory);
         let (mut state, _, _) = state_of(&inputs);
@@ -420,7 +427,7 @@ impl Reconciler {
             self.systemd.status(&line);
             self.status_line = line;
         }
-        node.set_status(Arc::new(report));
+        report
     }
 }
 

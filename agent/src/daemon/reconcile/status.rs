@@ -60,6 +60,7 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
         backup: node.for_backup.backups.report(),
         conflicts: node.for_conflicts.conflicts.report().clone(),
         withheld: home::withheld(&node.for_failover),
+        oldest_transaction_ms: *node.for_health.health.oldest_transaction_ms.lock(),
         home: HomeReport::default(),
         durability: node.for_failover.failover.durability().clone(),
     }
@@ -119,6 +120,7 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
     findings.extend(node.for_backup.backups.findings());
     findings.extend(unread_conflicts(node));
     findings.extend(stuck_edges(node));
+    findings.extend(node.for_health.health.stalls.lock().iter().cloned());
     findings.extend(undecided_conflicts(node));
     findings.extend(schema::findings(&node.for_schema));
     let problems = node.for_join.join.problems();

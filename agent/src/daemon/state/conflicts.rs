@@ -1,8 +1,11 @@
 //! Conflicts, and streams that are stuck.
 
+use parking_lot::Mutex;
+use pgaa_core::conflicts::Failure;
 use pgaa_core::conflicts::report::ConflictsReport;
 use pgaa_core::conflicts::stuck::StuckEdges;
 use pgaa_core::conflicts::undecided::Undecided;
+use std::collections::BTreeMap;
 use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
 use tokio::sync::{Notify, watch};
@@ -12,6 +15,8 @@ pub struct ConflictState {
     report: watch::Sender<ConflictsReport>,
     undecided: watch::Sender<Vec<Undecided>>,
     stuck: watch::Sender<StuckEdges>,
+    /// By subscription: the last error with which its worker ended outside of a transaction.
+    errors: Mutex<BTreeMap<u32, String>>,
     /// Notified of a conflict that isn't left to the later commit.
     found: Notify,
     /// How often another task has asked for the log to be read, and how many of these requests are done.
@@ -77,6 +82,22 @@ impl ConflictState {
 
     pub fn finish_reads(&self, requests: u64) {
         self.reads.send_modify(|(_, done)| *done = requests);
+    }
+
+    pub fn note_error(&self, failure: &Failure) {
+        let words = format!("{} {}", failure.message, failure.detail);
+        let words: Vec<&str> = words.split_whitespace().collect();
+        self.errors
+            .lock()
+            .insert(failure.subscription, words.join(" "));
+    }
+
+    pub fn last_error(&self, subscription: u32) -> Option<String> {
+        self.errors.lock().get(&subscription).cloned()
+    }
+
+    pub fn clear_errors(&self) {
+        self.errors.lock().clear();
     }
 
     pub fn notify_found(&self) {

@@ -8,6 +8,7 @@ use super::backups::Backups;
 use super::conflicts::ConflictState;
 use super::failover::FailoverState;
 use super::formation::Formation;
+use super::health::HealthState;
 use super::home_lease::HomeLeaseState;
 use super::join::JoinState;
 use super::join_lease::JoinLease;
@@ -76,6 +77,11 @@ context!(ConflictsContext {
     skew: ClockState,
 });
 
+context!(HealthContext {
+    health: HealthState,
+    for_conflicts: ConflictsContext,
+});
+
 context!(JoinContext {
     join: JoinState,
     join_lease: JoinLease,
@@ -94,6 +100,7 @@ context!(
         for_schema: SchemaContext,
         for_conflicts: ConflictsContext,
         for_join: JoinContext,
+        for_health: HealthContext,
     }
 );
 

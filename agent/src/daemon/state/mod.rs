@@ -8,6 +8,7 @@ pub mod conflicts;
 pub mod context;
 pub mod failover;
 pub mod formation;
+pub mod health;
 pub mod home_lease;
 pub mod join;
 pub mod join_lease;

@@ -6,7 +6,7 @@ use super::cluster::ClusterState;
 use super::conflicts::ConflictState;
 use super::context::{
     BackupContext, ClockContext, ClusterContext, ConflictsContext, DaemonContext, FailoverContext,
-    JoinContext, RowsContext, SchemaContext,
+    HealthContext, JoinContext, RowsContext, SchemaContext,
 };
 use super::formation::Formation;
 use super::home_lease::HomeLeaseState;
@@ -57,6 +57,12 @@ impl DaemonContext {
             join_lease: Arc::clone(&join_lease),
             for_rows: Arc::clone(&for_rows),
         });
+        let for_conflicts = Arc::new(ConflictsContext {
+            agent: Arc::clone(&agent),
+            conflicts: Arc::clone(&conflicts),
+            rows: Arc::clone(&rows),
+            skew: Arc::clone(&skew),
+        });
         Ok(DaemonContext {
             for_clock: Arc::new(ClockContext {
                 agent: Arc::clone(&agent),
@@ -73,12 +79,12 @@ impl DaemonContext {
                 agent: Arc::clone(&agent),
                 backups: Arc::new(Backups::new(PgBackRest::new(&agent.settings))),
             }),
-            for_conflicts: Arc::new(ConflictsContext {
+            for_health: Arc::new(HealthContext {
                 agent: Arc::clone(&agent),
-                conflicts,
-                rows,
-                skew,
+                health: Arc::default(),
+                for_conflicts: Arc::clone(&for_conflicts),
             }),
+            for_conflicts,
             for_join: Arc::new(JoinContext {
                 agent: Arc::clone(&agent),
                 join: Arc::default(),

@@ -162,6 +162,7 @@ pub(super) fn first_report(
         backup: None,
         conflicts: ConflictsReport::default(),
         withheld: None,
+        oldest_transaction_ms: None,
         home: HomeReport::default(),
         durability: None,
     };

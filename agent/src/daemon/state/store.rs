@@ -93,6 +93,15 @@ impl Store {
         durable::write_json(&self.file("compared.json"), &at)
     }
 
+    /// Since when this node has had an agent that expires repairs; `now` at the first call.
+    pub fn expiry_began(&self, now: Wall) -> Result<Wall, DurableError> {
+        let file = self.file("expiry.json");
+        match durable::read_json(&file)? {
+            Some(since) => Ok(since),
+            None => durable::write_json(&file, &now).map(|()| now),
+        }
+    }
+
     /// The operator's comparison that has not ended.
     pub fn checkpoint(&self) -> Result<Option<VerifyCheckpoint>, DurableError> {
         durable::read_json(&self.file("verify.json"))

@@ -9,6 +9,8 @@ use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerWish};
 use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::ids::{DataEpoch, KeyPrint, Lsn, NodeId};
 use pgaa_core::record::{EdgeReport, NodeRecord, Versions};
+use pgaa_core::status::shared::SHARED_MAX;
+use pgaa_core::status::{Finding, Health, ReportedCode};
 use pgaa_core::time::Wall;
 use pgaa_proto::v1 as wire;
 
@@ -64,6 +66,12 @@ pub(super) fn record(record: wire::NodeRecord) -> Taken<NodeRecord> {
         joined: record.joined,
         compares_lost: record.compares_lost,
         copied_percent: record.copied_percent,
+        findings: record
+            .findings
+            .into_iter()
+            .take(SHARED_MAX)
+            .map(finding)
+            .collect::<Taken<_>>()?,
         written_at: Wall(record.written_at_ms),
     })
 }
@@ -135,6 +143,29 @@ pub(super) fn record_out(record: &NodeRecord) -> wire::NodeRecord {
         joined: record.joined,
         compares_lost: record.compares_lost,
         copied_percent: record.copied_percent,
+        findings: record.findings.iter().map(finding_out).collect(),
+    }
+}
+
+fn finding(finding: wire::SharedFinding) -> Taken<Finding> {
+    Ok(Finding {
+        severity: if finding.critical {
+            Health::Critical
+        } else {
+            Health::Degraded
+        },
+        code: ReportedCode::new(text("finding.code", finding.code, SHORT_BYTES_MAX)?),
+        text: text("finding.text", finding.text, TEXT_BYTES_MAX)?,
+        command: text("finding.command", finding.command, TEXT_BYTES_MAX)?,
+    })
+}
+
+fn finding_out(finding: &Finding) -> wire::SharedFinding {
+    wire::SharedFinding {
+        critical: finding.severity == Health::Critical,
+        code: text_out(&finding.code, SHORT_BYTES_MAX),
+        text: text_out(&finding.text, TEXT_BYTES_MAX),
+        command: text_out(&finding.command, TEXT_BYTES_MAX),
     }
 }
 

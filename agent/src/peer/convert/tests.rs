@@ -16,6 +16,7 @@ use pgaa_core::membership::{self, KeyChange, MemberChange, MemberVerdict};
 use pgaa_core::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord, Versions};
 use pgaa_core::roster::{Decree, FoundingMember, Roster, Tombstone};
 use pgaa_core::state::NodeState;
+use pgaa_core::status::{Finding, FindingCode, Health};
 use pgaa_core::time::Wall;
 use prost::Message;
 use rand::rngs::SmallRng;
@@ -207,6 +208,12 @@ impl Maker {
             joined: self.0.random(),
             compares_lost: self.0.random(),
             copied_percent: Some(45),
+            findings: vec![Finding {
+                severity: self.of(&[Health::Degraded, Health::Critical]),
+                code: FindingCode::Clock.into(),
+                text: "it is wrong".to_owned(),
+                command: "chronyc makestep".to_owned(),
+            }],
             written_at: Wall(self.0.random()),
         }
     }

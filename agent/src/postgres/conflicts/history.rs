@@ -337,16 +337,6 @@ impl Postgres {
         ))
     }
 
-    /// Removes old conflicts; returns how many. Some thousand at a time.
-    pub async fn prune_conflicts(&self, days: u32, rows_max: u64) -> Result<usize, SqlError> {
-        let sql = sql!("conflict_prune");
-        let removed = self
-            .pooled(Purpose::Record)
-            .rows(&sql, &[&f64::from(days), &int(rows_max)])
-            .await?;
-        Ok(removed.len())
-    }
-
     /// Marks conflicts that two clocks decided while they were too far apart; returns how many.
     pub async fn distrust_conflicts(
         &self,

@@ -1,5 +1,6 @@
 //! The history of conflicts, and transactions that can't be applied.
 
+pub mod expiry;
 pub mod history;
 pub(super) mod skip;
 pub(super) mod undecided;

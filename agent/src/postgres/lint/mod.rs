@@ -16,6 +16,41 @@ use std::path::{Path, PathBuf};
 /// What is allowed all the same: the file, the finding, and why.
 const ALLOWED: &[(&str, &str, &str)] = &[
     (
+        "database.sql",
+        "calls pg_terminate_backend without its schema",
+        "a remedy, which is only printed",
+    ),
+    (
+        "streams.sql",
+        "calls json_build_object, which runs casts",
+        "its values come from the catalogues",
+    ),
+    (
+        "database.sql",
+        "calls jsonb_build_object, which runs casts",
+        "its values come from the catalogues",
+    ),
+    (
+        "database.sql",
+        "calls jsonb_object_agg, which runs casts",
+        "its values come from the catalogues",
+    ),
+    (
+        "server.sql",
+        "calls jsonb_build_object, which runs casts",
+        "its values come from the catalogues",
+    ),
+    (
+        "server.sql",
+        "calls jsonb_object_agg, which runs casts",
+        "its values come from the catalogues",
+    ),
+    (
+        "server.sql",
+        "calls jsonb_build_array, which runs casts",
+        "its values come from the catalogues",
+    ),
+    (
         "highest_value.sql",
         "casts a value of any type",
         "only where the type is PostgreSQL's own",
@@ -175,6 +210,10 @@ const CONNECTING: &[&str] = &[
 
 /// Who opens connections without the pinned settings, and why.
 const UNPINNED: &[(&str, &str)] = &[
+    (
+        "postgres/checkup/mod.rs",
+        "any server, with the path set for one read-only transaction",
+    ),
     ("demo/rows.rs", "an application, as an ordinary role"),
     ("postgres/client/pinned.rs", "the settings themselves"),
 ];

@@ -5,4 +5,5 @@ pub(super) mod edges;
 pub(super) mod heartbeat;
 pub(super) mod relay;
 pub(super) mod slot_times;
+pub mod streams;
 pub(super) mod tables;

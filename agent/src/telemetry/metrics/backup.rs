@@ -1,11 +1,11 @@
 //! What is measured of the backups. Every node tells what it sees of the repository; who owns the
 //! backups tells of its WAL.
 
-use super::{Text, flag, labels};
+use super::{Labels, Scrape, flag, labels};
 use pgaa_core::status::{BackupReport, StatusReport};
 use pgaa_core::time::Wall;
 
-pub(super) fn backups(text: &mut Text, report: &StatusReport) {
+pub(super) fn backups(text: &mut Scrape, report: &StatusReport) {
     if let Some(backup) = &report.backup {
         owner(text, report, backup);
         repository(text, backup);
@@ -25,9 +25,9 @@ pub(super) fn backups(text: &mut Text, report: &StatusReport) {
     );
 }
 
-fn owner(text: &mut Text, report: &StatusReport, backup: &BackupReport) {
+fn owner(text: &mut Scrape, report: &StatusReport, backup: &BackupReport) {
     let own = report.answered_by.node;
-    let owners: Vec<(String, f64)> = backup
+    let owners: Vec<(Labels, f64)> = backup
         .owners
         .iter()
         .map(|owner| (labels(&[("member", &owner.name)]), flag(owner.reachable)))
@@ -63,7 +63,7 @@ fn owner(text: &mut Text, report: &StatusReport, backup: &BackupReport) {
     }
 }
 
-fn repository(text: &mut Text, backup: &BackupReport) {
+fn repository(text: &mut Scrape, backup: &BackupReport) {
     if let Some(last) = &backup.last {
         let kind = labels(&[("kind", last.kind.word())]);
         let help = "When the newest backup was complete, Unix time.";
@@ -118,6 +118,9 @@ mod tests {
                 "pgaa_backup_restorable_from_seconds 1794875889",
                 "pgaa_backup_restorable_until_seconds 1795221459",
                 "pgaa_backup_gaps 1",
+                "pgaa_backup_running_ratio{kind=\"differential\"} 0.42",
+                "pgaa_backup_waiting_limit_bytes 20000000000",
+                "pgaa_backup_restorable_from_timestamp_seconds 1794875889",
             ],
         );
     }

@@ -301,6 +301,7 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
             chronyc: PathBuf::from("/usr/bin/chronyc"),
         },
         compare_every: Duration::ZERO,
+        history: Duration::from_secs(86_400),
         schema_wait: None,
         replace_after: None,
         writes: pgaa_agent::config::WriteSettings {

@@ -316,6 +316,7 @@ impl World {
             backup: Default::default(),
             home: Default::default(),
             compares_lost: false,
+            findings: Vec::new(),
             copied_percent: None,
         };
         reconcile::record_update(&publisher, inputs, seen)

@@ -326,6 +326,7 @@ impl Agent {
             backup: Default::default(),
             home: Default::default(),
             compares_lost: false,
+            findings: Vec::new(),
             copied_percent: None,
         };
         reconcile::record_update(&publisher, inputs, seen)

@@ -33,6 +33,7 @@ fn status(world: &World) -> StatusReport {
         backup: None,
         conflicts: ConflictsReport::default(),
         withheld: None,
+        oldest_transaction_ms: None,
         home: Default::default(),
         durability: None,
     };

@@ -86,6 +86,7 @@ fn published(world: &World, previous: &NodeRecord) -> Publication {
         backup: Default::default(),
         home: Default::default(),
         compares_lost: false,
+        findings: Vec::new(),
         copied_percent: None,
     };
     let publication = world.with_inputs(|inputs| publish(&publisher, inputs, seen, Some(previous)));

@@ -1,0 +1,258 @@
+//! The checklist of a node in a mesh. Every problem of `status` is in it, under the check that it belongs to.
+
+use super::server::compare_settings;
+use super::{Check, CheckLine, Checkup, DatabaseFacts, ServerFacts};
+use crate::conflicts::report::Hot;
+use crate::guard::in_words;
+use crate::status::{Finding, FindingCode, Health, StatusReport};
+use std::time::Duration;
+
+/// From this many conflicts in a day a table needs one writer.
+const CONFLICTS_MAX: u64 = 10;
+
+/// Certificates are renewed long before, so one with fewer days left is not being renewed.
+const CERTIFICATE_DAYS_MIN: i64 = 7;
+
+/// Prometheus scrapes more often.
+const SCRAPE_AGE_MAX: Duration = Duration::from_secs(600);
+
+const DAY_MS: i64 = 86_400_000;
+
+/// All that the checklist reads.
+#[derive(Debug, Clone)]
+pub struct MeshFacts<'a> {
+    /// This node's status.
+    pub report: &'a StatusReport,
+    /// Its database.
+    pub database: DatabaseFacts,
+    /// Its server.
+    pub server: ServerFacts,
+    /// The servers of the other members by name, or why one can't be read.
+    pub others: Vec<(String, Result<ServerFacts, String>)>,
+    /// The machine's memory.
+    pub memory_bytes: u64,
+    /// The tables with the most conflicts in the last day.
+    pub hot_tables: Vec<Hot>,
+    /// Does only the home take writes?
+    pub has_one_writer: bool,
+    /// How long ago the metrics were read, if ever.
+    pub scrape_age: Option<Duration>,
+}
+
+/// The checklist.
+#[must_use]
+pub fn of_mesh(facts: &MeshFacts<'_>) -> Checkup {
+    let MeshFacts {
+        report,
+        database,
+        server,
+        memory_bytes,
+        ..
+    } = facts;
+    let senders = report.members.len() as u64;
+    let round_trips = report.clock.rows.iter().map(|row| row.round_trip_us);
+    let checks = [
+        facts.nodes(),
+        facts
+            .check("status")
+            .or_ok("all edges replicate, and no row waits for a decision"),
+        database.keys(),
+        facts
+            .check("sequences")
+            .or_ok("no two nodes generate the same key, and none is running out"),
+        database.large_objects(),
+        database.unreplicated(),
+        database.long_transactions(),
+        facts.conflicts(),
+        server.sender_timeout(round_trips.max().unwrap_or(0)),
+        server.decoding_memory(*memory_bytes, senders),
+        server.memory(*memory_bytes, senders, database.size_bytes),
+        facts.settings(),
+        facts
+            .check("clocks")
+            .or_ok("this clock is synchronized, and the nodes agree"),
+        facts.slots(),
+        facts.disk(),
+        facts.certificates(),
+        facts.backups(),
+        facts.monitoring(),
+    ];
+    Checkup::new(format!("node {}", report.answered_by.name), checks.concat())
+}
+
+/// The check that shows a finding.
+fn check_of(finding: &Finding) -> &'static str {
+    use FindingCode as Code;
+    match finding.code.known() {
+        Some(Code::PlainSequence | Code::SequenceEnds) => "sequences",
+        Some(Code::SettingDrift | Code::RestartPending | Code::HbaError | Code::ModuleMissing) => {
+            "settings"
+        }
+        Some(Code::DiskFull | Code::WalDiskUnknown) => "disk",
+        Some(Code::ArchiveFailing | Code::WalDiscarded) => "backups",
+        _ if finding.code.starts_with("backup_") => "backups",
+        _ if finding.code.starts_with("clock") => "clocks",
+        _ if finding.code.starts_with("slot_") => "slots",
+        _ => "status",
+    }
+}
+
+impl MeshFacts<'_> {
+    /// A check, with the problems of `status` that belong to it.
+    fn check(&self, name: &'static str) -> Check {
+        let mut check = Check::new(name);
+        for finding in &self.report.findings {
+            if finding.severity > Health::Ok && check_of(finding) == name {
+                check.add(finding.severity, &finding.text, &finding.command);
+            }
+        }
+        check
+    }
+
+    fn nodes(&self) -> Vec<CheckLine> {
+        let (mut check, count) = (Check::new("nodes"), self.report.members.len());
+        if count < 3 {
+            check.warn(
+                format!("with {count} of them, one failure leaves no majority"),
+                "add nodes until there are three",
+            );
+        }
+        check.or_ok(format!(
+            "{count} members keep a majority with {} down",
+            count.saturating_sub(1) / 2
+        ))
+    }
+
+    fn conflicts(&self) -> Vec<CheckLine> {
+        let mut check = Check::new("conflicts");
+        let hot = self
+            .hot_tables
+            .iter()
+            .filter(|hot| hot.conflicts >= CONFLICTS_MAX && !self.has_one_writer);
+        for Hot { name, conflicts } in hot {
+            check.warn(
+                format!(
+                    "{name} had {conflicts} conflicts in the last day, and one write loses in each"
+                ),
+                "write it on the home: set writes.home_roles, or writes.mode = \"home\"",
+            );
+        }
+        check.or_ok(format!(
+            "{} in the last day",
+            self.report.conflicts.day.conflicts
+        ))
+    }
+
+    fn settings(&self) -> Vec<CheckLine> {
+        let mut check = self.check("settings");
+        let mut servers = vec![(self.report.answered_by.name.as_str(), &self.server)];
+        for (name, other) in &self.others {
+            match other {
+                Ok(server) => servers.push((name, server)),
+                Err(why) => check.warn(
+                    format!("those of {name} can't be compared: {why}"),
+                    "pgaa-agent status",
+                ),
+            }
+        }
+        compare_settings(&mut check, &servers);
+        check.or_ok("they are what replication needs, and the same on all nodes")
+    }
+
+    fn slots(&self) -> Vec<CheckLine> {
+        let mut check = self.check("slots");
+        for slot in &self.server.idle_slots {
+            check.warn(
+                format!(
+                    "nobody reads {}, which is not the mesh's and retains {}",
+                    slot.name,
+                    in_words(slot.retained_bytes)
+                ),
+                format!("SELECT pg_drop_replication_slot('{}')", slot.name),
+            );
+        }
+        let most = self
+            .report
+            .edges
+            .iter()
+            .filter_map(|edge| edge.retained_bytes)
+            .max();
+        check.or_ok(format!(
+            "none retains more than {}",
+            in_words(most.unwrap_or(0))
+        ))
+    }
+
+    fn disk(&self) -> Vec<CheckLine> {
+        let mut check = self.check("disk");
+        let Some(disk) = self.report.node.wal_disk else {
+            return check.or_ok("not measured yet");
+        };
+        let state = format!(
+            "{} of {} are free",
+            in_words(disk.free_bytes),
+            in_words(disk.total_bytes)
+        );
+        if check.problems.is_empty() && disk.free_bytes < disk.total_bytes / 5 {
+            check.warn(
+                format!("{state}: little WAL can be retained for a node that is down"),
+                "enlarge the disk",
+            );
+        }
+        check.or_ok(state)
+    }
+
+    fn certificates(&self) -> Vec<CheckLine> {
+        let mut check = Check::new("certificates");
+        let Some(expires) = self.report.node.certificate_expires else {
+            check.warn("this node has none yet", "pgaa-agent wait --for=member");
+            return check.problems;
+        };
+        let days = expires.0.saturating_sub(self.report.answered_by.at.0) / DAY_MS;
+        let state = format!("this node's is valid for {} days", days.max(0));
+        if days < CERTIFICATE_DAYS_MIN {
+            let severity = if days < 1 {
+                Health::Critical
+            } else {
+                Health::Degraded
+            };
+            check.add(
+                severity,
+                format!("{state}, and has not been renewed"),
+                "pgaa-agent cluster rotate-keys --routine",
+            );
+        }
+        check.or_ok(state)
+    }
+
+    fn backups(&self) -> Vec<CheckLine> {
+        let mut check = self.check("backups");
+        let Some(backup) = &self.report.backup else {
+            check.warn(
+                "there are none, and replication spreads a wrong DELETE to all nodes",
+                "set [backup] on all nodes",
+            );
+            return check.problems;
+        };
+        let Some(from) = backup.windows.iter().map(|window| window.from).min() else {
+            check.warn("nothing can be restored yet", "pgaa-agent backup run full");
+            return check.problems;
+        };
+        let hours = self.report.answered_by.at.0.saturating_sub(from.0) * 24 / DAY_MS;
+        check.or_ok(format!(
+            "they reach back {hours} h, with {} gaps",
+            backup.gaps.len()
+        ))
+    }
+
+    fn monitoring(&self) -> Vec<CheckLine> {
+        let mut check = Check::new("monitoring");
+        if self.scrape_age.is_none_or(|age| age > SCRAPE_AGE_MAX) {
+            check.warn(
+                "nobody has read this node's metrics lately",
+                "let Prometheus scrape network.http, with the rules in /usr/share/pgaa/monitoring",
+            );
+        }
+        check.or_ok("this node's metrics are being read")
+    }
+}

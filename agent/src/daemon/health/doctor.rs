@@ -1,0 +1,72 @@
+//! Collects the facts for `doctor`. `pgaa_core::doctor` judges them.
+
+use crate::config::WriteMode;
+use crate::control::ActOutcome;
+use crate::daemon::conflicts;
+use crate::daemon::local::providers;
+use crate::daemon::state::context::HealthContext;
+use anyhow::Context;
+use futures_util::future::join_all;
+use pgaa_core::conflicts::report::Query;
+use pgaa_core::doctor::{self, MeshFacts, ServerFacts};
+use pgaa_core::status::MemberReport;
+use pgaa_core::time::Wall;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long another member's server may take.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+const DAY_MS: i64 = 86_400_000;
+
+/// The checklist of this node, as JSON.
+pub async fn check(node: &HealthContext) -> anyhow::Result<ActOutcome> {
+    let report = Arc::clone(&node.status());
+    let (database, server) = node
+        .postgres
+        .checkup()
+        .await
+        .context("this node's server can't be checked")?;
+    let others = report.members.iter().filter(|member| !member.local);
+    let others = others.map(async |member| {
+        (
+            member.name.clone(),
+            server_of(node, member)
+                .await
+                .map_err(|error| format!("{error:#}")),
+        )
+    });
+    let others: Vec<_> = others.collect();
+    let last_day = Query {
+        since: Wall(node.clocks.wall().0 - DAY_MS),
+        ..Query::default()
+    };
+    let hot_tables = match report.conflicts.day.conflicts {
+        0 => Vec::new(),
+        _ => {
+            conflicts::report(&node.for_conflicts, last_day)
+                .await?
+                .tables
+        }
+    };
+    let scraped = *node.health.scraped.lock();
+    let checkup = doctor::of_mesh(&MeshFacts {
+        others: join_all(others).await,
+        report: &report,
+        database,
+        server,
+        memory_bytes: nix::sys::sysinfo::sysinfo()?.ram_total(),
+        hot_tables,
+        has_one_writer: node.settings.writes.mode == WriteMode::Home,
+        scrape_age: scraped.map(|at| node.clocks.mono().since(at)),
+    });
+    Ok(ActOutcome::done("").with_json(serde_json::to_value(checkup)?))
+}
+
+async fn server_of(node: &HealthContext, member: &MemberReport) -> anyhow::Result<ServerFacts> {
+    let server = providers::server(node, member.node)?;
+    timeout(ANSWER_MAX, server.checkup())
+        .await
+        .context("its server doesn't answer")?
+}

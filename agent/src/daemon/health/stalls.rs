@@ -1,0 +1,157 @@
+//! Observes both ends of each inbound edge that is late. `pgaa_core::stall` names the cause. At rest it runs no query.
+
+use crate::daemon::local::providers;
+use crate::daemon::state::context::HealthContext;
+use crate::postgres::ApplyWorker;
+use futures_util::future::join_all;
+use log::debug;
+use pgaa_core::ids::{NodeId, pglogical_node_name};
+use pgaa_core::observed::Reach;
+use pgaa_core::record::EdgeState;
+use pgaa_core::stall::{LATE_MIN, LateEdge, SenderObservation};
+use pgaa_core::state::NodeState;
+use pgaa_core::status::{Finding, MemberReport, StatusReport};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The least time between two observations.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// How long a provider may take to answer, beyond the round trips of a new connection.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ROUND_TRIPS: u32 = 8;
+
+/// An inbound edge that is late.
+struct Candidate<'a> {
+    provider: &'a MemberReport,
+    slot: String,
+    lag: Duration,
+    round_trip: Duration,
+}
+
+/// For as long as the agent runs.
+pub async fn run(node: Arc<HealthContext>) {
+    let mut reports = node.watch_status();
+    while reports.changed().await.is_ok() {
+        let report = Arc::clone(&reports.borrow_and_update());
+        let late: Vec<_> = report
+            .members
+            .iter()
+            .filter_map(|member| candidate(&node, &report, member))
+            .collect();
+        let causes = match late.is_empty() {
+            true => {
+                node.for_conflicts.conflicts.clear_errors();
+                Vec::new()
+            }
+            false => causes(&node, &late).await,
+        };
+        let codes = |findings: &[Finding]| {
+            findings
+                .iter()
+                .map(|it| it.code.clone())
+                .collect::<Vec<_>>()
+        };
+        let before = std::mem::replace(&mut *node.health.stalls.lock(), causes.clone());
+        if codes(&before) != codes(&causes) {
+            node.cluster.changed.notify_one();
+        }
+        if !late.is_empty() {
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// `status` has other findings for a provider that is down, and for a transaction that fails.
+fn candidate<'a>(
+    node: &HealthContext,
+    report: &StatusReport,
+    provider: &'a MemberReport,
+) -> Option<Candidate<'a>> {
+    let (me, id) = (node.id(), provider.node);
+    let edge = report
+        .edges
+        .iter()
+        .find(|edge| (edge.subscriber, edge.provider) == (me, id))?;
+    let is_expected = report.node.state == NodeState::Ready
+        && (provider.state, provider.reach) == (Some(NodeState::Ready), Reach::Up)
+        && matches!(
+            edge.state,
+            EdgeState::Replicating | EdgeState::Connecting | EdgeState::Down
+        )
+        && node.for_conflicts.conflicts.stuck().of(id).is_none();
+    let facts = node.server.last_facts().filter(|_| is_expected)?;
+    let heartbeat = facts.heartbeats.get(&id)?;
+    let clock = report
+        .clock
+        .rows
+        .iter()
+        .find(|row| (row.from, row.to) == (me, id));
+    // The two clocks may differ.
+    let transit_ms = clock.map_or(0, |clock| {
+        heartbeat.lag_ms.saturating_add(clock.offset_us / 1000)
+    });
+    let lag = node
+        .clocks
+        .mono()
+        .since(heartbeat.seen_at)
+        .max(Duration::from_millis(transit_ms.max(0).unsigned_abs()));
+    (lag >= LATE_MIN).then_some(())?;
+    let name = pglogical_node_name(id, node.cluster.with_roster(|roster| roster.epoch(id))??);
+    let subscription = facts
+        .subscriptions
+        .values()
+        .find(|it| it.provider == name)?;
+    let round_trip = Duration::from_micros(clock.map_or(0, |clock| clock.round_trip_us));
+    Some(Candidate {
+        provider,
+        slot: subscription.slot.clone(),
+        lag,
+        round_trip,
+    })
+}
+
+async fn causes(node: &HealthContext, late: &[Candidate<'_>]) -> Vec<Finding> {
+    let workers = node.postgres.apply_workers().await;
+    let workers = workers
+        .inspect_err(|error| debug!("the apply workers can't be observed: {error}"))
+        .unwrap_or_default();
+    let edges = late
+        .iter()
+        .filter_map(|edge| Some(cause(node, edge, workers.get(&edge.slot)?)));
+    join_all(edges).await.into_iter().flatten().collect()
+}
+
+async fn cause(
+    node: &HealthContext,
+    edge: &Candidate<'_>,
+    worker: &ApplyWorker,
+) -> Option<Finding> {
+    let patience = ANSWER_MAX + edge.round_trip * ROUND_TRIPS;
+    let late = LateEdge {
+        provider: edge.provider.name.clone(),
+        address: edge.provider.endpoints?.postgres,
+        lag: edge.lag,
+        worker: worker.process.clone(),
+        last_error: node.for_conflicts.conflicts.last_error(worker.subscription),
+        sender: sender(node, edge.provider.node, &edge.slot, patience).await?,
+    };
+    late.cause()
+}
+
+async fn sender(
+    node: &HealthContext,
+    provider: NodeId,
+    slot: &str,
+    patience: Duration,
+) -> Option<SenderObservation> {
+    let server = providers::server(node, provider).ok()?;
+    let silent =
+        |_| SenderObservation::Unreachable(format!("no answer within {} s", patience.as_secs()));
+    Some(
+        timeout(patience, server.sender(slot))
+            .await
+            .unwrap_or_else(silent),
+    )
+}

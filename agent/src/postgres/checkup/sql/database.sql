@@ -1,0 +1,74 @@
+-- What `doctor` reads of a database, as one JSON object. Needs no privileges and nothing of ours, and runs on PostgreSQL 12 and
+-- newer. Reads only.
+WITH relations AS (
+    SELECT c.oid, c.relkind, c.relpersistence, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
+      FROM pg_catalog.pg_class AS c
+      JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+     WHERE c.relkind IN ('r', 'S') AND c.relpersistence <> 't'
+       AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'pglogical', 'pgaa')
+       AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e
+                        WHERE e.classid = 'pg_catalog.pg_class'::regclass AND e.objid = c.oid AND e.deptype = 'e')
+), fed (sequence, relation, number) AS (
+    SELECT d.objid, d.refobjid, d.refobjsubid FROM pg_catalog.pg_depend AS d
+     WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.deptype = 'i' AND d.refobjsubid > 0
+     UNION
+    SELECT d.refobjid, f.adrelid, f.adnum FROM pg_catalog.pg_attrdef AS f
+      JOIN pg_catalog.pg_depend AS d ON d.classid = 'pg_catalog.pg_attrdef'::regclass AND d.objid = f.oid
+     WHERE d.refclassid = 'pg_catalog.pg_class'::regclass
+), found (kind, name) AS (
+    SELECT 'keyless', r.name FROM relations AS r
+     WHERE r.relkind = 'r' AND r.relpersistence = 'p'
+       AND NOT EXISTS (SELECT FROM pg_catalog.pg_index AS x
+                        WHERE x.indrelid = r.oid AND x.indisunique AND x.indisvalid AND x.indimmediate
+                          AND x.indpred IS NULL AND x.indexprs IS NULL
+                          AND NOT EXISTS (SELECT FROM pg_catalog.pg_attribute AS a
+                                           WHERE a.attrelid = r.oid AND a.attnum = ANY (x.indkey) AND NOT a.attnotnull
+                                             AND NOT x.indisprimary))
+     UNION
+    SELECT 'second_unique', r.name FROM relations AS r
+     WHERE (SELECT pg_catalog.count(*) FROM pg_catalog.pg_index AS x
+             WHERE x.indrelid = r.oid AND (x.indisunique OR x.indisexclusion)) > 1
+     UNION
+    SELECT 'unlogged', r.name FROM relations AS r WHERE r.relkind = 'r' AND r.relpersistence = 'u'
+     UNION
+    SELECT k.kind, r.name FROM relations AS r
+      JOIN fed AS f ON f.sequence = r.oid AND r.relkind = 'S'
+      JOIN pg_catalog.pg_attribute AS a ON a.attrelid = f.relation AND a.attnum = f.number
+      JOIN (VALUES ('sequences', true), ('narrow_sequences', false)) AS k(kind, is_any)
+        ON k.is_any OR a.atttypid IN ('int2'::regtype, 'int4'::regtype)
+     UNION
+    SELECT 'subscriptions', pg_catalog.quote_ident(s.subname) FROM pg_catalog.pg_subscription AS s
+      JOIN pg_catalog.pg_database AS d ON d.oid = s.subdbid AND d.datname = pg_catalog.current_database()
+     UNION
+    SELECT 'extensions', e.extname::text FROM pg_catalog.pg_extension AS e WHERE e.extname NOT IN ('plpgsql', 'pglogical')
+     UNION
+    SELECT 'other_databases', d.datname::text FROM pg_catalog.pg_database AS d
+     WHERE NOT d.datistemplate AND d.datname NOT IN ('postgres', pg_catalog.current_database())
+     UNION
+    SELECT 'wrong_settings', w.name FROM (VALUES ('wal_level', 'logical'), ('track_commit_timestamp', 'on')) AS w(name, value)
+     WHERE pg_catalog.current_setting(w.name) <> w.value
+), transactions (role, began, "end") AS (
+    SELECT a.usename::text, a.xact_start, pg_catalog.format('SELECT pg_terminate_backend(%s)', a.pid)
+      FROM pg_catalog.pg_stat_activity AS a
+     WHERE a.backend_type = 'client backend' AND a.xact_start < pg_catalog.now() AND a.application_name !~ '^pgaa-agent'
+     UNION ALL
+    SELECT p.owner::text, p.prepared, pg_catalog.format('ROLLBACK PREPARED %L -- or COMMIT PREPARED', p.gid)
+      FROM pg_catalog.pg_prepared_xacts AS p
+     ORDER BY 2
+     LIMIT 5
+)
+SELECT (pg_catalog.jsonb_build_object(
+            'name', pg_catalog.current_database(),
+            'size_bytes', pg_catalog.pg_database_size(pg_catalog.current_database()),
+            'version_num', pg_catalog.current_setting('server_version_num')::int4,
+            'is_standby', pg_catalog.pg_is_in_recovery(),
+            'has_pglogical', EXISTS (SELECT FROM pg_catalog.pg_available_extensions AS e WHERE e.name = 'pglogical'),
+            'large_objects', (SELECT pg_catalog.count(*) FROM (SELECT FROM pg_catalog.pg_largeobject_metadata LIMIT 1001) AS l),
+            'sees_sessions', pg_catalog.pg_has_role('pg_read_all_stats', 'USAGE'),
+            'transactions', ARRAY(SELECT pg_catalog.jsonb_build_object(
+                                             'role', coalesce(t.role, ''), 'end', t."end",
+                                             'age_s', greatest(extract(epoch FROM pg_catalog.now() - t.began), 0)::int8)
+                                    FROM transactions AS t))
+        || coalesce((SELECT pg_catalog.jsonb_object_agg(k.kind, pg_catalog.jsonb_build_object('count', k.count, 'names', k.names))
+                       FROM (SELECT f.kind, pg_catalog.count(*), (pg_catalog.array_agg(f.name ORDER BY f.name))[1:50]
+                               FROM found AS f GROUP BY f.kind) AS k(kind, count, names)), '{}'))::text

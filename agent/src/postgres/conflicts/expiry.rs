@@ -1,0 +1,77 @@
+//! Removes the copies of rows that conflicts, repairs and incidents have left in the database.
+
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{SqlError, column, sql};
+use serde::Serialize;
+use std::time::Duration;
+
+/// The history keeps so many conflicts, of about a kilobyte each.
+const CONFLICTS_MAX: i64 = 200_000;
+
+/// Rows of each table in one transaction.
+const BATCH: i64 = 10_000;
+
+/// What is removed, beside conflicts.
+#[derive(Debug, Clone, Copy)]
+pub struct Expiry {
+    /// Younger entries stay.
+    pub age: Duration,
+    /// Entries of `pgaa.repairs`?
+    pub repairs: bool,
+    /// Decided incidents? Their table is replicated.
+    pub incidents: bool,
+    /// Only count.
+    pub dry_run: bool,
+}
+
+/// How many entries were removed.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct Expired {
+    /// Of `pgaa.conflict_history`.
+    pub conflicts: i64,
+    /// Of `pgaa.repairs`.
+    pub repairs: i64,
+    /// Of `pgaa.incident`.
+    pub incidents: i64,
+}
+
+impl Postgres {
+    /// Removes them in batches, until none is left.
+    pub async fn expire(&self, expiry: Expiry) -> Result<Expired, SqlError> {
+        let sql = sql!("expire");
+        let (age_s, batch) = (expiry.age.as_secs_f64(), (!expiry.dry_run).then_some(BATCH));
+        let mut total = Expired::default();
+        loop {
+            let session = self.pooled(Purpose::Record);
+            let row = session
+                .row(
+                    &sql,
+                    &[
+                        &age_s,
+                        &CONFLICTS_MAX,
+                        &expiry.repairs,
+                        &expiry.incidents,
+                        &batch,
+                    ],
+                )
+                .await?;
+            let mut is_full = false;
+            for (index, sum) in [
+                &mut total.conflicts,
+                &mut total.repairs,
+                &mut total.incidents,
+            ]
+            .into_iter()
+            .enumerate()
+            {
+                let count: i64 = column(sql.name, &row, index)?;
+                *sum += count;
+                is_full |= Some(count) == batch;
+            }
+            if !is_full {
+                return Ok(total);
+            }
+        }
+    }
+}
