@@ -27,7 +27,9 @@ static RUNS: AtomicU32 = AtomicU32::new(0);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// What nodes are called, in this order.
-const NAMES: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
+const NAMES: [&str; 17] = [
+    "a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p", "q",
+];
 
 /// The name of the cluster.
 pub const CLUSTER: &str = "shop";

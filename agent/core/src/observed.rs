@@ -121,6 +121,9 @@ pub struct PostgresFacts {
     pub local_node: Option<(String, String)>,
     /// Subscriptions by name.
     pub subscriptions: BTreeMap<String, SubscriptionFacts>,
+    /// Changes whenever an applied change may have left nodes different. Read after the positions of the subscriptions;
+    /// `None` without the server module.
+    pub anomalies: Option<u64>,
     /// Logical replication slots of the mesh's database that pglogical's plug-in reads, by name.
     pub slots: BTreeMap<String, SlotFacts>,
     /// Newest heartbeat of each node that has arrived here (our own among them).

@@ -149,6 +149,7 @@ fn make(
         joined: inputs.life.joined || inputs.life.stage.took_writes(),
         compares_lost: seen.compares_lost,
         copied_percent: seen.copied_percent,
+        anomalies: postgres.and_then(|p| p.anomalies),
         findings: seen.findings.clone(),
         written_at: seen.now.wall,
     })
@@ -198,6 +199,7 @@ fn settled(record: &NodeRecord) -> NodeRecord {
     settled.heartbeat = beats::series(record.heartbeat);
     settled.wal = Lsn(0);
     settled.copied_percent = None;
+    settled.anomalies = None;
     settled.written_at = crate::time::Wall(0);
     settled.clock.offset_us = 0;
     settled.clock.error_us = None;

@@ -199,6 +199,9 @@ pub struct NodeRecord {
     /// Does it still compare rows that a removed member may have written last?
     #[serde(default)]
     pub compares_lost: bool,
+    /// See [`crate::observed::PostgresFacts::anomalies`].
+    #[serde(default)]
+    pub anomalies: Option<u64>,
     /// Its problems, for the `status` of the others.
     #[serde(default)]
     pub findings: Vec<Finding>,

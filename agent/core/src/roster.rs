@@ -403,6 +403,7 @@ mod tests {
             home: Default::default(),
             joined: true,
             compares_lost: false,
+            anomalies: None,
             findings: Vec::new(),
             copied_percent: None,
             written_at: Wall(0),

@@ -1,7 +1,7 @@
 //! Looks up when a row was written, and whether by a schema change. Needs a transaction.
 
 use crate::rule::{self, Age, Commit};
-use crate::worker;
+use crate::{routine, worker};
 use pgrx::pg_sys;
 use std::cell::Cell;
 use std::ptr::null_mut;
@@ -42,7 +42,7 @@ fn commit_of(xid: u32) -> Option<Commit> {
     // SAFETY: the function checks that the ID is within the range that it keeps.
     let found = unsafe {
         xid >= FIRST_NORMAL_XID
-            && pg_sys::track_commit_timestamp
+            && routine::has_commit_times()
             && pg_sys::TransactionIdGetCommitTsData(xid.into(), &mut at, &mut origin)
     };
     found.then_some(Commit { at, origin })

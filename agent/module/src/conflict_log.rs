@@ -51,6 +51,18 @@ pub fn write_missing(action: Action, remote: Row) {
     log(message, remote_detail(remote));
 }
 
+/// Logs how many routine updates this worker has applied to rows of one origin in a table.
+pub fn write_routine(count: u64, row_origin: u16, table: &[u8]) {
+    let origin = worker::remote_commit().origin;
+    let head = format!(
+        "routine updates: {count} from origin {origin} to rows of origin {row_origin} on relation "
+    );
+    log(
+        [head.as_bytes(), table].concat(),
+        b"They are no conflicts.".to_vec(),
+    );
+}
+
 fn detail(local: Row, age: Age, remote: Row) -> Vec<u8> {
     let (origin, at) = match age {
         Age::Exact(commit) => (i32::from(commit.origin), timestamp(commit.at)),

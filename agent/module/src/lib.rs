@@ -3,6 +3,7 @@
 //! A fault here takes the database down. So it has no threads and no network, and never waits
 //! for the agent. Each hook calls its predecessor outside of `pg_guard`, which would rewrite that one's errors.
 
+mod anomalies;
 mod changes;
 mod commits;
 mod confine;
@@ -19,10 +20,12 @@ mod native;
 mod origin;
 mod own_function;
 mod parameters;
+mod routine;
 mod row;
 mod row_time;
 mod rule;
 mod run_as;
+mod sender;
 mod setval;
 mod statement;
 #[cfg(feature = "pg15")]
@@ -73,4 +76,6 @@ pub extern "C-unwind" fn _PG_init() {
     gate::install();
     home::install();
     copies::install();
+    routine::install();
+    anomalies::install();
 }

@@ -4,7 +4,7 @@
 
 use crate::confine::scope;
 use crate::row::bytes;
-use crate::{origin, parameters, worker};
+use crate::{origin, parameters, sender, worker};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, GucContext, GucSource};
 use std::cell::Cell;
@@ -65,7 +65,11 @@ extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *
         return;
     }
     let is_worker = is_mesh_worker();
-    if is_worker || scope::is_mesh_process() || is_mesh_sender() {
+    let is_sender = is_mesh_sender();
+    if is_sender {
+        sender::batch();
+    }
+    if is_worker || is_sender || scope::is_mesh_process() {
         origin::guard();
         restore_server_values();
         let in_workers = PINNED_IN_WORKERS.iter().filter(|_| is_worker);

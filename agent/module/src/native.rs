@@ -16,6 +16,7 @@ fn named(name: &[u8]) -> Option<Function> {
         b"send_row_change" => changes::send_row_change,
         b"replace_trigger" => internal_trigger::replace_trigger,
         b"keep_newer_v1" if worker::applies_for_mesh() => trigger::keep_newer,
+        b"note_horizon" if worker::applies_for_mesh() => crate::routine::note_horizon,
         b"check_deferred" => crate::deferred::check_deferred,
         b"defer_checks" => crate::deferred::trigger::defer_checks,
         b"replace_defer_trigger" => crate::deferred::trigger::replace,

@@ -51,6 +51,11 @@ impl Row {
         flags & pg_sys::HEAP_XMIN_FROZEN == pg_sys::HEAP_XMIN_FROZEN
     }
 
+    pub fn table_oid(self) -> pg_sys::Oid {
+        // SAFETY: the table is open.
+        unsafe { (*self.table).rd_id }
+    }
+
     /// The table's qualified name, quoted where necessary.
     pub fn table_name(self) -> Vec<u8> {
         // SAFETY: the table is open, so it and its schema exist.

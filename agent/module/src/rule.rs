@@ -37,6 +37,21 @@ pub fn decide(local: Age, remote: Commit) -> Verdict {
     }
 }
 
+/// A transaction takes its commit time a moment before it takes its place in the WAL, microseconds.
+const COMMIT_US_MAX: i64 = 100_000;
+
+/// Is it certain that the author of a change had the local row version? `horizon`: it had all commits before that time.
+pub fn was_known(local: Age, remote: Commit, horizon: Option<i64>) -> bool {
+    match local {
+        Age::Exact(local) if local.origin == remote.origin => true,
+        Age::Exact(Commit { at, .. }) | Age::NotAfter(at) => {
+            at < remote.at
+                && horizon.is_some_and(|horizon| at < horizon.saturating_sub(COMMIT_US_MAX))
+        }
+        Age::Unknown => false,
+    }
+}
+
 /// Has this 32-bit transaction ID been assigned more than once? `next` is the next 64-bit ID.
 pub fn is_reused(xid: u32, next: u64) -> bool {
     u64::from(xid) + (1 << 32) < next
@@ -45,6 +60,24 @@ pub fn is_reused(xid: u32, next: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_author_had_its_own_rows_and_those_before_its_horizon() {
+        let (remote, horizon) = (
+            Commit {
+                at: 9_000_000,
+                origin: 1,
+            },
+            Some(5_000_000),
+        );
+        let of = |origin, at| Age::Exact(Commit { at, origin });
+        assert!(was_known(of(1, 8_000_000), remote, None));
+        assert!(was_known(of(2, 4_000_000), remote, horizon));
+        assert!(!was_known(of(2, 4_000_000), remote, None));
+        assert!(!was_known(of(2, 4_999_999), remote, horizon));
+        assert!(!was_known(of(0, 9_500_000), remote, Some(20_000_000)));
+        assert!(!was_known(Age::Unknown, remote, horizon));
+    }
 
     const REMOTE: Commit = Commit { at: 100, origin: 1 };
 

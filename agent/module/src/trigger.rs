@@ -6,7 +6,7 @@
 use crate::row::Row;
 use crate::rule::{self, Age, Commit, Verdict};
 use crate::worker::{self, Action};
-use crate::{commits, conflict_log, internal_trigger};
+use crate::{anomalies, commits, conflict_log, internal_trigger, routine};
 use pgrx::{pg_guard, pg_sys};
 use std::ptr::null_mut;
 
@@ -33,7 +33,12 @@ fn allows_update(local: Row, remote: Row) -> bool {
     }
     let age = commits::age(local.raw_xmin(), local.is_frozen());
     // pglogical knows this age too, and decides by itself.
-    if !local.is_frozen() && matches!(age, Age::Exact(_)) {
+    if let (false, Age::Exact(commit)) = (local.is_frozen(), age) {
+        if commit.origin != worker::remote_commit().origin && routine::author_had(age) {
+            routine::count(local, commit.origin);
+            // SAFETY: this is a row trigger.
+            unsafe { routine::hide_commit_times() };
+        }
         return true;
     }
     conclude(
@@ -56,6 +61,9 @@ fn allows_delete(local: Row) -> bool {
 
 /// May this commit remove a row version of this age?
 pub fn decide_delete(age: Age, remote: Commit) -> Verdict {
+    if !routine::author_had(age) {
+        anomalies::note();
+    }
     match (rule::decide(age, remote), age) {
         // A migration that rewrites a table must not bring back the rows that were deleted meanwhile.
         (Verdict::KeepLocal, Age::Exact(commit)) if commits::changed_schema(commit.at) => {

@@ -160,7 +160,7 @@ impl Postgres {
         (facts.epoch, facts.local_node) = local;
         facts.slots = slots;
         self.mark_made_anew(&mut facts.slots).await;
-        facts.subscriptions = subscriptions;
+        (facts.subscriptions, facts.anomalies) = subscriptions;
         facts.heartbeats = heard(&mut watch.heard, heartbeats, glance.now);
         glance.prepared = true;
         // An update of the extension may bring functions that everybody may execute.
@@ -326,7 +326,10 @@ async fn slots(session: &Session) -> Result<BTreeMap<String, SlotFacts>, SqlErro
     rows.iter().map(slot).collect()
 }
 
-async fn subscriptions(session: &Session) -> Result<BTreeMap<String, SubscriptionFacts>, SqlError> {
+/// With them comes [`PostgresFacts::anomalies`].
+async fn subscriptions(
+    session: &Session,
+) -> Result<(BTreeMap<String, SubscriptionFacts>, Option<u64>), SqlError> {
     let sql = sql!("subscriptions");
     let rows = session.rows(&sql, &[]).await?;
     let subscription = |row: &Row| {
@@ -344,7 +347,9 @@ async fn subscriptions(session: &Session) -> Result<BTreeMap<String, Subscriptio
         };
         Ok((column(sql.name, row, 0)?, facts))
     };
-    rows.iter().map(subscription).collect()
+    let count = |row: &Row| row.try_get::<_, &str>(10).ok()?.parse().ok();
+    let subscriptions = rows.iter().map(subscription).collect::<Result<_, _>>()?;
+    Ok((subscriptions, rows.iter().filter_map(count).max()))
 }
 
 async fn heartbeats(session: &Session) -> Result<Vec<(NodeId, HeartbeatFacts)>, SqlError> {

@@ -45,6 +45,13 @@ fn lines(node: &Node) -> Result<(usize, usize)> {
         for line in whole.lines() {
             // The agents' own table is nobody's data.
             let ours = line.contains(" on relation pgaa.");
+            if let Some((_, counted)) = line.split_once("\"message\":\"routine updates: ") {
+                all += counted
+                    .split(' ')
+                    .next()
+                    .unwrap_or_default()
+                    .parse::<usize>()?;
+            }
             if line.contains("\"message\":\"CONFLICT: remote ") && !ours {
                 all += 1;
                 let plain = line.contains("CONFLICT: remote UPDATE")
@@ -141,8 +148,11 @@ fn ordinary_updates(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
         cluster.eventually(seconds(30), "the updates have arrived", same_rows)?;
         cluster.eventually(seconds(30), "the lines are read", |_| all_stored(other))?;
     }
-    let (on_a, _) = stored(a)?;
-    ensure!(on_a >= 2 * ROWS as usize, "{on_a} lines of two rounds on a");
+    cluster.eventually(seconds(30), "two rounds are counted on a", |_| {
+        let (on_a, _) = stored(a)?;
+        ensure!(on_a >= 2 * ROWS as usize, "{on_a}");
+        Ok(())
+    })?;
     let true_ones = a.sql(
         "select coalesce(string_agg(h::text, E'\\n'), '')
            from (select * from pgaa.conflict_history limit 5) as h",

@@ -59,6 +59,7 @@ mod slots;
 mod sql;
 mod statements;
 mod strategies;
+mod stream;
 mod structure;
 mod stuck;
 mod tables;

@@ -57,6 +57,24 @@ pub(super) fn message(text: &[u8]) -> Option<ConflictMessage> {
     })
 }
 
+/// "routine updates: 200 from origin 2 to rows of origin 0 on relation public.orders"
+pub(super) fn routine_updates(text: &[u8], logged: i64) -> Option<super::RoutineUpdates> {
+    let mut scan = Scan(text);
+    let mut number_after = |words| scan.word(words).and_then(|()| scan.number());
+    let count = number_after("routine updates: ")?;
+    let origin = number_after(" from origin ")?;
+    let row_origin = number_after(" to rows of origin ")?;
+    scan.word(" on relation ")?;
+    let relation = relation(&mut scan)?;
+    Some(super::RoutineUpdates {
+        logged,
+        relation,
+        origin,
+        row_origin,
+        count,
+    })
+}
+
 fn relation(scan: &mut Scan<'_>) -> Option<Relation> {
     let before = scan.0;
     let schema = scan.name()?;

@@ -2,7 +2,7 @@
 
 use super::judge::{ConflictVerdict, ConflictingCommit, Lags, judge};
 use super::line::{Read, Unreadable, read};
-use super::{CommitStamp, Conflict, Failure, Kind, Relation, Resolution};
+use super::{CommitStamp, Conflict, Failure, Kind, Relation, Resolution, RoutineUpdates};
 use crate::clock::distrust::Distrust;
 use crate::ids::NodeId;
 use crate::time::Wall;
@@ -112,6 +112,7 @@ impl LogDigest {
         match read(line, known.database) {
             Read::Other => {}
             Read::Conflict(conflict) => self.conflict(*conflict, known),
+            Read::Routine(updates) => self.routine(updates, known),
             Read::Failure(failure) => self.failures.push(*failure),
             Read::Unreadable(unreadable) => {
                 self.unreadable.get_or_insert(unreadable);
@@ -127,6 +128,18 @@ impl LogDigest {
             || failed
                 .into_iter()
                 .any(|commit| known.node(commit.origin).is_none())
+    }
+
+    fn routine(&mut self, updates: RoutineUpdates, known: &LogContext) {
+        let key = TallyKey {
+            since: updates.logged.div_euclid(PERIOD_US) * PERIOD_US,
+            relation: updates.relation,
+            remote: known.node(updates.origin),
+            local: known.node(updates.row_origin),
+            kind: Kind::UpdateUpdate,
+            resolution: Resolution::ApplyRemote,
+        };
+        self.tallies.entry(key).or_default().lines += u64::from(updates.count);
     }
 
     fn conflict(&mut self, conflict: Conflict<'_>, known: &LogContext) {

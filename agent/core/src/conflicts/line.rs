@@ -18,6 +18,8 @@ pub enum Read<'a> {
     Other,
     /// A conflict.
     Conflict(Box<Conflict<'a>>),
+    /// A count of updates that are no conflicts.
+    Routine(super::RoutineUpdates),
     /// An apply worker gave up.
     Failure(Box<Failure>),
     /// An apply worker said something of a conflict that can't be read, or not in one way only.
@@ -109,7 +111,10 @@ pub fn read(line: &[u8], database: u32) -> Read<'_> {
     }
     match fields.error_severity.0.as_ref() {
         b"ERROR" | b"FATAL" | b"PANIC" => failure(&fields, subscription),
-        _ => Read::Other,
+        _ => Scan(&fields.timestamp.0)
+            .local_time()
+            .and_then(|logged| detail::routine_updates(&fields.message.0, logged))
+            .map_or(Read::Other, Read::Routine),
     }
 }
 

@@ -178,6 +178,21 @@ impl Conflict<'_> {
     }
 }
 
+/// Updates whose authors had the rows that they replaced. The server module only counts these.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RoutineUpdates {
+    /// When they were logged: microseconds since 1970 in the zone of `log_timezone`.
+    pub logged: i64,
+    /// The table.
+    pub relation: Relation,
+    /// The origin of the updates.
+    pub origin: u32,
+    /// The origin of the rows; 0 for this node.
+    pub row_origin: u32,
+    /// How many.
+    pub count: u32,
+}
+
 /// An apply worker that gave up, and will try the same again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {

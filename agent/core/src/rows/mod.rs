@@ -12,6 +12,7 @@ mod check;
 mod collision;
 mod decoded;
 pub mod incident;
+mod races;
 mod referrers;
 mod repair;
 mod rivals;
@@ -26,6 +27,7 @@ pub use check::{
     RowValues, Rows, ValuePart, check,
 };
 pub use decoded::{DecodedChange, DecodedRow, decode, written};
+pub use races::{DeleteWatch, MeshProgress};
 pub use referrers::Referrers;
 pub use rivals::{key_of, outlives};
 pub use row_change::{ROW_CHANGES, row_change};

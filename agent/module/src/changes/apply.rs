@@ -8,7 +8,7 @@ use super::write::{as_owner, write};
 use crate::row::Row;
 use crate::rule::{self, Age, Commit, Verdict};
 use crate::worker::{self, Action};
-use crate::{commits, conflict_log, internal_trigger, trigger};
+use crate::{commits, conflict_log, internal_trigger, routine, trigger};
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
 use std::ptr::null_mut;
 
@@ -107,11 +107,17 @@ fn by_key(table: &Table, key: &Access, old: &Values<'_>, new: Option<&Values<'_>
         Some(_) => rule::decide(age, commit),
         None => trigger::decide_delete(age, commit),
     };
-    // Only the agent can tell whether such an update is a conflict.
-    let other_author =
-        !local.is_frozen() && matches!(age, Age::Exact(local) if local.origin != commit.origin);
-    if verdict != Verdict::Apply || remote.is_some() && other_author {
-        conflict_log::write(action, verdict, local, age, remote);
+    let other_author = match age {
+        Age::Exact(local) if remote.is_some() && local.origin != commit.origin => {
+            Some(local.origin)
+        }
+        Age::Exact(_) | Age::NotAfter(_) | Age::Unknown => None,
+    };
+    match (verdict, other_author.filter(|_| !local.is_frozen())) {
+        (Verdict::Apply, None) => {}
+        (Verdict::Apply, Some(origin)) if routine::author_had(age) => routine::count(local, origin),
+        // Only the agent can tell whether any other update is a conflict.
+        _ => conflict_log::write(action, verdict, local, age, remote),
     }
     if verdict != Verdict::KeepLocal {
         write(table, Some(local), remote);

@@ -21,7 +21,12 @@ pub async fn look(
     eager: bool,
 ) -> OrphansReport {
     let mut report = OrphansReport::default();
-    for table in tables {
+    let referring = participants.node().postgres.referring_tables().await;
+    let referring = referring.unwrap_or_else(|error| {
+        report.left_out.push(format!("all tables: {error}"));
+        Vec::new()
+    });
+    for table in tables.iter().filter(|table| referring.contains(table)) {
         match in_table(participants, table, eager).await {
             Ok(found) => report.found.extend(found.told(participants.nodes().len())),
             Err(failure) => report.left_out.push(format!("{table}: {failure}")),
@@ -42,10 +47,6 @@ async fn in_table(
     table: &str,
     eager: bool,
 ) -> Result<OrphansFound, ComparisonFailure> {
-    let refers = participants.node().postgres.refers(table).await;
-    if !refers.map_err(|error| ComparisonFailure(error.to_string()))? {
-        return Ok(OrphansFound::default());
-    }
     let mut found = OrphansFound::default();
     let mut range = Range::default();
     loop {

@@ -75,7 +75,14 @@ impl AgentState {
         let floor = self
             .beat_floor()
             .context("this agent has not checked its slots yet; try again in a moment")?;
-        Ok(self.postgres.beat(self.id(), epoch, floor, flush).await?)
+        let members = self
+            .cluster
+            .with_roster(|roster| Vec::from_iter(roster.members()))
+            .unwrap_or_default();
+        Ok(self
+            .postgres
+            .beat((self.id(), epoch), &members, floor, flush)
+            .await?)
     }
 
     /// This node's UUID.

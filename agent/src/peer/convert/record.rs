@@ -66,6 +66,7 @@ pub(super) fn record(record: wire::NodeRecord) -> Taken<NodeRecord> {
         joined: record.joined,
         compares_lost: record.compares_lost,
         copied_percent: record.copied_percent,
+        anomalies: record.anomalies,
         findings: record
             .findings
             .into_iter()
@@ -143,6 +144,7 @@ pub(super) fn record_out(record: &NodeRecord) -> wire::NodeRecord {
         joined: record.joined,
         compares_lost: record.compares_lost,
         copied_percent: record.copied_percent,
+        anomalies: record.anomalies,
         findings: record.findings.iter().map(finding_out).collect(),
     }
 }

@@ -208,6 +208,7 @@ impl Maker {
             joined: self.0.random(),
             compares_lost: self.0.random(),
             copied_percent: Some(45),
+            anomalies: Some(7),
             findings: vec![Finding {
                 severity: self.of(&[Health::Degraded, Health::Critical]),
                 code: FindingCode::Clock.into(),

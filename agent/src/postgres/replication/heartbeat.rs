@@ -25,8 +25,8 @@ impl Postgres {
     /// set back doesn't repeat numbers that others have seen.
     pub async fn beat(
         &self,
-        node: NodeId,
-        epoch: DataEpoch,
+        (node, epoch): (NodeId, DataEpoch),
+        members: &[NodeId],
         floor: u64,
         flush: Flush,
     ) -> Result<u64, SqlError> {
@@ -40,9 +40,10 @@ impl Postgres {
             Flush::Later => "off",
             Flush::Now => "local",
         };
+        let members: Vec<_> = members.iter().map(|member| member.0).collect();
         let floor = i64::try_from(floor).unwrap_or(i64::MAX - 1);
         let row = session
-            .row(&sql, &[&node.0, &epoch.0, &floor, &flush])
+            .row(&sql, &[&node.0, &epoch.0, &floor, &flush, &members])
             .await?;
         let number: i64 = column(sql.name, &row, 0)?;
         *kept = Some(session);

@@ -12,8 +12,10 @@ use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use crate::postgres::conflicts::undecided::CONFLICTS_SLOT;
 use log::warn;
+use pgaa_core::ids::Lsn;
 use pgaa_core::rows::{
-    DecodedChange, DecodedRow, NamedBy, Suspect, decode, key_of, row_change, written,
+    DecodedChange, DecodedRow, DeleteWatch, MeshProgress, NamedBy, Suspect, decode, key_of,
+    row_change, written,
 };
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,14 +31,6 @@ const CHANGES: i32 = 100_000;
 
 /// Deletes of one reading that are named. With more the tables are compared as a whole.
 const GONE_MAX: i64 = 100_000;
-
-/// PostgreSQL's counters may be so much late (`PGSTAT_IDLE_INTERVAL` and some reserve): what was
-/// written before, with nothing counted since, holds no delete.
-const COUNTED_WITHIN: Duration = Duration::from_secs(15);
-
-/// What is counted already may be on disk only so much later (three times `wal_writer_delay`, where
-/// commits don't wait for the disk, and much reserve).
-const WRITTEN_WITHIN: Duration = Duration::from_secs(3);
 
 /// With more WAL than this to read, the server is busy.
 const BUSY_BYTES: u64 = 1 << 20;
@@ -62,14 +56,10 @@ pub struct Deletes {
 /// What the counters said when, to leave alone WAL in which nothing is deleted.
 #[derive(Debug, Default)]
 pub(in crate::postgres) struct DeleteCounters {
-    /// Rows that were deleted, and where the tables' files are.
-    counted: Option<(i64, i64)>,
+    watch: DeleteWatch,
     /// Relations that were dropped, and when they were many.
     dropped: Option<i64>,
     churned: Option<Mono>,
-    /// When that was another one than before, until the WAL was read that can hold all of it.
-    changed: Option<Mono>,
-    since: Option<(Mono, PgLsn)>,
     /// Had a reading too many deletes to queue each?
     truncated: bool,
     /// The last reading that came to the end of the WAL, and what it has brought.
@@ -149,9 +139,12 @@ impl Postgres {
     }
 
     /// Names the rows that this node has deleted since it was last asked: with a time, which is
-    /// the agent's, only when the server has counted deletes; without one everything that is on
-    /// disk is read.
-    pub async fn name_deletes(&self, at_rest: Option<Mono>) -> Result<Deletes, SqlError> {
+    /// the agent's, and the members' progress, only those that may have raced with something; without these
+    /// everything that is on disk is read.
+    pub async fn name_deletes(
+        &self,
+        at_rest: Option<(Mono, &MeshProgress)>,
+    ) -> Result<Deletes, SqlError> {
         let readings = &self.inner.delete_readings;
         let before = readings.load(Ordering::SeqCst);
         // One at a time: two would name everything twice.
@@ -170,13 +163,11 @@ impl Postgres {
         let slot = sql!(shared "deletes_slot");
         let mut deletes = Deletes::default();
         // Before the position: what is counted here must not lie behind it.
-        let calms = match at_rest {
-            Some(now) => {
-                deletes.churn = delete_counters.churns(&session, now).await?;
-                delete_counters.counts(&session, now).await? && !deletes.churn
-            }
-            None => false,
-        };
+        let mut counted = ((0, 0), 0);
+        if let Some((now, _)) = at_rest {
+            deletes.churn = delete_counters.churns(&session, now).await?;
+            counted = count(&session).await?;
+        }
         let found = session.maybe(&slot, &[&DELETES_SLOT]).await?;
         let readable = match &found {
             Some(row) => column::<bool>(slot.name, row, 0)?,
@@ -189,10 +180,19 @@ impl Postgres {
         };
         let mut read: PgLsn = column(slot.name, &row, 1)?;
         let end: PgLsn = column(slot.name, &row, 2)?;
-        if let (Some(now), true) = (at_rest, calms) {
-            let unread = delete_counters.rest((now, end));
-            if unread > read {
-                advance(&session, unread).await?;
+        let watch = &mut delete_counters.watch;
+        if let Some((now, mesh)) = at_rest
+            && !watch.must_decode(now, counted, (Lsn(read.into()), Lsn(end.into())), mesh)
+            && !deletes.churn
+        {
+            if let Some(unread) = watch
+                .skip(now, mesh)
+                .filter(|unread| unread.0 > read.into())
+            {
+                advance(&session, unread.0.into()).await?;
+            }
+            if watch.needs_mark() {
+                watch.set_mark(now, Lsn(end.into()), self.applied_positions().await?, mesh);
             }
             self.give_back(session);
             return Ok(deletes);
@@ -220,8 +220,8 @@ impl Postgres {
             advance(&session, read).await?;
         }
         self.give_back(session);
-        if let Some(begun) = at_rest {
-            delete_counters.read(begun);
+        if let Some((begun, _)) = at_rest {
+            delete_counters.watch.note_decoded(begun);
         }
         delete_counters.finished = Some((reading, deletes.clone()));
         Ok(deletes)
@@ -243,37 +243,14 @@ impl DeleteCounters {
         }
         Ok(churns)
     }
+}
 
-    /// Was nothing counted that was not read?
-    async fn counts(&mut self, session: &Session, now: Mono) -> Result<bool, SqlError> {
-        let sql = sql!("deletes_counted");
-        let row = session.row(&sql, &[]).await?;
-        let counted = (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
-        if self.counted.replace(counted) != Some(counted) {
-            self.changed = Some(now);
-        }
-        let calms = self.changed.is_none();
-        if !calms {
-            self.since = None;
-        }
-        Ok(calms)
-    }
-
-    /// All WAL was read that was on disk then.
-    fn read(&mut self, begun: Mono) {
-        let late = |changed: &Mono| begun.since(*changed) < WRITTEN_WITHIN;
-        self.changed = self.changed.filter(late);
-    }
-
-    /// Up to where the WAL holds no deletes, when none were counted.
-    fn rest(&mut self, (now, end): (Mono, PgLsn)) -> PgLsn {
-        let (began, position) = *self.since.get_or_insert((now, end));
-        if now.since(began) < COUNTED_WITHIN {
-            return PgLsn::from(0);
-        }
-        self.since = Some((now, end));
-        position
-    }
+/// The counters for [`DeleteWatch::must_decode`].
+async fn count(session: &Session) -> Result<((i64, i64), i64), SqlError> {
+    let sql = sql!("deletes_counted");
+    let row = session.row(&sql, &[]).await?;
+    let number = |index| column(sql.name, &row, index);
+    Ok(((number(0)?, number(1)?), number(2)?))
 }
 
 /// Slots hold back old versions of catalogue rows until they have read which transactions run. The server
@@ -390,23 +367,4 @@ async fn gone(session: &Session, part: &WalPart) -> Result<Vec<Suspect>, SqlErro
     }
     found.extend(whole.iter().map(|t| Suspect::whole(t, NamedBy::Delete)));
     Ok(found)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nothing_is_calm_before_all_was_read_that_was_counted() {
-        let mut delete_counters = DeleteCounters {
-            changed: Some(Mono(1_000)),
-            ..DeleteCounters::default()
-        };
-        // It may not have been on disk yet.
-        delete_counters.read(Mono(2_000));
-        assert_eq!(delete_counters.changed, Some(Mono(1_000)));
-        // However long that takes: reading may fail.
-        delete_counters.read(Mono(60_000));
-        assert_eq!(delete_counters.changed, None);
-    }
 }

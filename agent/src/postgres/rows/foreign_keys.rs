@@ -69,13 +69,11 @@ impl Postgres {
         Ok(!rows.is_empty())
     }
 
-    /// Do rows of this table refer to others at all?
-    pub async fn refers(&self, table: &str) -> Result<bool, SqlError> {
-        let sql = sql!("foreign_keys" of columns);
-        let rows = self.pooled(Purpose::Compare).rows(&sql, &[&table]).await?;
-        let of_it = |row| Ok(column::<Option<String>>(sql.name, row, 4)?.is_some());
-        let of_it: Vec<bool> = rows.iter().map(of_it).collect::<Result<_, SqlError>>()?;
-        Ok(of_it.contains(&true))
+    /// The tables whose rows can be orphans.
+    pub async fn referring_tables(&self) -> Result<Vec<String>, SqlError> {
+        let sql = sql!("tables_referring");
+        let rows = self.pooled(Purpose::Compare).rows(&sql, &[]).await?;
+        rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
     /// How many rows refer to the row of `table` with this key, by which foreign key.

@@ -3,5 +3,6 @@ SELECT h.node,
        h.epoch,
        h.number,
        (extract(epoch FROM h.sent_at) * 1000)::int8,
-       (extract(epoch FROM coalesce(h.received_at, h.sent_at) - h.sent_at) * 1000)::int8
+       (extract(epoch FROM coalesce(CASE WHEN l.node IS NULL THEN h.received_at END, h.sent_at) - h.sent_at) * 1000)::int8
   FROM pgaa.heartbeat AS h
+  LEFT JOIN pgaa.local AS l ON l.node = h.node

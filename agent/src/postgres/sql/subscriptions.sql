@@ -18,7 +18,9 @@ SELECT s.sub_name,
                 WHERE o.roname = s.sub_slot_name::text),
        i.if_dsn,
        coalesce((SELECT t.remote_lsn FROM pg_catalog.pg_replication_origin_status AS t
-                  WHERE t.external_id = s.sub_slot_name::text), '0/0')
+                  WHERE t.external_id = s.sub_slot_name::text), '0/0'),
+       -- After the position: the count includes all changes up to there.
+       pg_catalog.current_setting('pgaa.anomalies', true)
   FROM pglogical.subscription AS s
   JOIN pglogical.local_node AS here ON here.node_id = s.sub_target
   JOIN pglogical.node AS n ON n.node_id = s.sub_origin

@@ -2,7 +2,8 @@
 //!
 //! Formation and overhead are ratios of two things that were measured side by side; absolute
 //! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `repair`, `keyless`, `conflicts`,
-//! `copies`, `migration`, `rates`, `rest` and `overhead` measure a part alone; `admission`, `copy`, `pause` and `crossed` those
+//! `copies`, `migration`, `rates`, `stream`, `tables`, `sixteen`,
+//! `rest` and `overhead` measure a part alone; `admission`, `copy`, `pause` and `crossed` those
 //! of `join`. Must not decide whether anything passed: machines differ.
 
 mod conflicts;
@@ -18,6 +19,9 @@ mod rates;
 mod repair;
 mod rest;
 mod script;
+mod sixteen;
+mod stream;
+mod tables;
 mod verify;
 
 use anyhow::{Result, bail};
@@ -33,7 +37,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone.
-const PARTS: [&str; 15] = [
+const PARTS: [&str; 18] = [
     "formation",
     "join",
     "admission",
@@ -47,6 +51,9 @@ const PARTS: [&str; 15] = [
     "copies",
     "migration",
     "rates",
+    "stream",
+    "tables",
+    "sixteen",
     "rest",
     "overhead",
 ];
@@ -103,6 +110,15 @@ fn measure() -> Result<()> {
     }
     if wanted("rates") {
         rates::compare()?;
+    }
+    if wanted("stream") {
+        stream::compare()?;
+    }
+    if wanted("tables") {
+        tables::measure()?;
+    }
+    if wanted("sixteen") {
+        sixteen::measure()?;
     }
     if !wanted("rest") && !wanted("overhead") {
         return Ok(());

@@ -63,7 +63,7 @@ fn memory(cluster: &Cluster) -> Result<()> {
 }
 
 /// A line of proc(5)'s `status`.
-fn mib(status: &str, name: &str) -> Result<f64> {
+pub fn mib(status: &str, name: &str) -> Result<f64> {
     let line = status.lines().find_map(|line| line.strip_prefix(name));
     let line = line.with_context(|| format!("no {name}"))?;
     let kib: f64 = line.trim().trim_end_matches("kB").trim().parse()?;

@@ -273,7 +273,7 @@ const FAULTS: [Fault; 20] = [
     Fault {
         name: "a wrong clock",
         code: "clock_odd",
-        words: "the clock of b",
+        words: "ahead of the 2 others",
         inject: |_, [_, b, _]| b.shift_clock(5.0),
         remedy: Described("chrony", |_, [_, b, _]| b.shift_clock(0.0)),
     },

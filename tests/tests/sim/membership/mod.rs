@@ -75,6 +75,7 @@ fn record(machine: usize, version: u64, joined: bool) -> NodeRecord {
         home: Default::default(),
         joined,
         compares_lost: false,
+        anomalies: None,
         findings: Vec::new(),
         copied_percent: None,
         written_at: Wall(0),

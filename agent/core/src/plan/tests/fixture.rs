@@ -71,6 +71,7 @@ pub(super) fn record(n: u128) -> NodeRecord {
         home: Default::default(),
         joined: true,
         compares_lost: false,
+        anomalies: None,
         findings: Vec::new(),
         copied_percent: None,
         written_at: Wall(0),

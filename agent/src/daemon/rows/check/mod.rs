@@ -28,7 +28,9 @@ use pgaa_core::life::Stage;
 use pgaa_core::plan::follower_of_the_gone;
 use pgaa_core::record::EdgeState;
 use pgaa_core::roster::Roster;
-use pgaa_core::rows::{CheckedTable, Fate, Moment, NamedBy, ORDERED_FOR, Suspect, check, fate};
+use pgaa_core::rows::{
+    CheckedTable, Fate, MeshProgress, Moment, NamedBy, ORDERED_FOR, Suspect, check, fate,
+};
 use pgaa_core::time::Mono;
 use pgaa_core::verify::{ComparisonFailure, Key};
 use queue::{by_table, canonical, comparable_now, name_beginnings, with_present_keys};
@@ -179,9 +181,13 @@ async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result
     }
     let begun = node.clocks.mono();
     let leaves = life.stage == Stage::Leaving;
+    let progress = node
+        .cluster
+        .with_roster(|roster| MeshProgress::of(roster, node.id()))
+        .unwrap_or_default();
     let deletes = node
         .postgres
-        .name_deletes((!leaves && !is_late(node)).then_some(begun))
+        .name_deletes((!leaves && !is_late(node)).then_some((begun, &progress)))
         .await?;
     state.remembered = !deletes.unknown;
     if node.postgres.take_truncated().await {

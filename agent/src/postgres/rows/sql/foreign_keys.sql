@@ -57,8 +57,8 @@
      CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS p(attnum, place)
       JOIN columns AS a ON a.attrelid = x.indrelid AND a.attnum = p.attnum
      WHERE p.place <= x.indnkeyatts
-       AND x.indexrelid IN (SELECT pgaa.key_index(k.conrelid) FROM keys AS k
-                             UNION SELECT pgaa.key_index(k.confrelid) FROM keys AS k)
+       AND x.indexrelid = ANY (ARRAY(SELECT pgaa.key_index(k.conrelid) FROM keys AS k
+                                       UNION SELECT pgaa.key_index(k.confrelid) FROM keys AS k))
      GROUP BY x.indexrelid, x.indrelid
 ), refers AS (
     -- The columns that refer, in the order of the primary key that they refer to, and its values.
@@ -87,6 +87,7 @@
            EXISTS (SELECT FROM coded WHERE coded.oid = c.oid) AS coded
       FROM pg_catalog.pg_class AS c
       JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+     WHERE c.oid = ANY (ARRAY(SELECT k.conrelid FROM keys AS k UNION SELECT k.confrelid FROM keys AS k))
 )
 SELECT k.conname::text, c.name, p.name,
        pg_catalog.format(w.one, pg_catalog.format(

@@ -46,7 +46,7 @@
       JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
       JOIN pg_catalog.pg_class AS c ON c.oid = t.set_reloid
       JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-     WHERE pg_catalog.format('%I.%I', n.nspname, c.relname) = $1
+     WHERE c.oid = pg_catalog.to_regclass($1) AND pg_catalog.format('%I.%I', n.nspname, c.relname) = $1
        AND (s.set_name = 'default' OR s.set_name = 'default_insert_only'
                                       AND (SELECT pgaa.replicates_in_full(pg_catalog.to_regclass($1))))
 ), made_of(type) AS (

@@ -29,4 +29,5 @@ SELECT pg_catalog.concat_ws(' ', c.oid, c.xmin, t.set_id, pg_catalog.pg_get_user
                SELECT c.tableoid, c.oid) AS o
         CROSS JOIN LATERAL (SELECT e.xmin, e.* FROM pg_catalog.pg_depend AS e
                              WHERE e.classid = o.classid AND e.objid = o.objid OFFSET 0) AS u) AS p
- WHERE s.set_name IN ('default', 'default_insert_only') AND pg_catalog.format('%I.%I', n.nspname, c.relname) = $1 AND p.plain
+ WHERE s.set_name IN ('default', 'default_insert_only') AND c.oid = pg_catalog.to_regclass($1)
+   AND pg_catalog.format('%I.%I', n.nspname, c.relname) = $1 AND p.plain

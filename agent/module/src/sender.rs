@@ -1,0 +1,117 @@
+//! Lets the mesh's WAL senders send the rows of a transaction in batches.
+//!
+//! PostgreSQL flushes each message of an output plug-in. So each row is a TLS record, a system call, and a wake-up of the
+//! apply worker.
+
+use pgrx::pg_sys;
+use std::cell::Cell;
+use std::ffi::{c_char, c_int};
+
+/// libpq reads a TLS record into a buffer with at least 8 kB free. pglogical would not notice the rest of a longer one.
+const BATCH_BYTES: usize = 8000;
+
+/// Of a `CopyData` message.
+const HEADER_BYTES: usize = 5;
+
+/// Where pglogical's message begins in one of the kind `XLogData`.
+const PAYLOAD: usize = 25;
+
+/// `PQcommMethods` of `libpq/libpq.h`.
+#[repr(C)]
+#[derive(Clone, Copy)]
+struct Methods {
+    comm_reset: unsafe extern "C-unwind" fn(),
+    flush: unsafe extern "C-unwind" fn() -> c_int,
+    flush_if_writable: unsafe extern "C-unwind" fn() -> c_int,
+    is_send_pending: unsafe extern "C-unwind" fn() -> bool,
+    putmessage: unsafe extern "C-unwind" fn(c_char, *const c_char, usize) -> c_int,
+    putmessage_noblock: unsafe extern "C-unwind" fn(c_char, *const c_char, usize),
+}
+
+unsafe extern "C" {
+    static mut PqCommMethods: *const Methods;
+}
+
+static mut SOCKET: *const Methods = std::ptr::null();
+
+thread_local! {
+    /// What waits in the send buffer for the rest of its transaction.
+    static HELD_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Call it once, in a WAL sender of the mesh.
+pub fn batch() {
+    // SAFETY: variables of this process. Both tables live as long as it does.
+    unsafe {
+        SOCKET = PqCommMethods;
+        PqCommMethods = Box::leak(Box::new(Methods {
+            flush_if_writable,
+            is_send_pending,
+            putmessage_noblock,
+            ..*SOCKET
+        }));
+    }
+}
+
+/// Is it a message of pglogical that its transaction's commit will follow?
+fn precedes_commit(kind: u8, message: &[u8]) -> bool {
+    kind == b'd'
+        && message.first() == Some(&b'w')
+        && message
+            .get(PAYLOAD)
+            .is_some_and(|action| b"BORIUD".contains(action))
+}
+
+unsafe extern "C-unwind" fn putmessage_noblock(
+    kind: c_char,
+    message: *const c_char,
+    length: usize,
+) {
+    // SAFETY: the caller passes `length` bytes. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        let is_streaming = !pg_sys::MyReplicationSlot.is_null() && length > 0;
+        let mut holds = is_streaming
+            && precedes_commit(
+                kind as u8,
+                std::slice::from_raw_parts(message.cast(), length),
+            );
+        let (mut held, size) = (HELD_BYTES.replace(0), HEADER_BYTES + length);
+        if held == 0 || held + size > BATCH_BYTES {
+            // If the socket is full or broken, the caller must find that out.
+            holds &= ((*SOCKET).flush_if_writable)() == 0 && !((*SOCKET).is_send_pending)();
+            held = 0;
+        }
+        ((*SOCKET).putmessage_noblock)(kind, message, length);
+        HELD_BYTES.set(if holds && size < BATCH_BYTES {
+            held + size
+        } else {
+            0
+        });
+    }
+}
+
+unsafe extern "C-unwind" fn flush_if_writable() -> c_int {
+    match HELD_BYTES.get() {
+        // SAFETY: passes the call on.
+        0 => unsafe { ((*SOCKET).flush_if_writable)() },
+        _ => 0,
+    }
+}
+
+unsafe extern "C-unwind" fn is_send_pending() -> bool {
+    // SAFETY: passes the call on.
+    HELD_BYTES.get() == 0 && unsafe { ((*SOCKET).is_send_pending)() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commits_and_keepalives_are_never_held() {
+        let data = |action: u8| [&[b'w'; PAYLOAD][..], &[action]].concat();
+        assert!(precedes_commit(b'd', &data(b'I')));
+        assert!(!precedes_commit(b'd', &data(b'C')) && !precedes_commit(b'd', &data(b'S')));
+        assert!(!precedes_commit(b'd', &[b'k'; 18]) && !precedes_commit(b'E', &data(b'I')));
+    }
+}

@@ -1,0 +1,175 @@
+//! The shortcuts of the stream: routine updates stay out of the log, and deletes that race with nothing out of the row check.
+
+use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
+use anyhow::{Result, ensure};
+use pgaa_agent::clock::Clocks;
+use pgaa_tests::cluster::Cluster;
+use pgaa_tests::node::Node;
+use pgaa_tests::scenario::play;
+use std::fs;
+
+fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str) -> Result<()> {
+    let answers = |node: &&Node| {
+        let found = node.sql(query)?;
+        ensure!(found == expected, "{}: {found}", node.name());
+        Ok(())
+    };
+    cluster
+        .eventually(seconds(120), query, |_| nodes.iter().try_for_each(answers))
+        .map(drop)
+}
+
+/// Waits until `observer` knows that `author` has all that is committed now.
+fn await_horizon(cluster: &Cluster, author: &Node, observer: &Node) -> Result<()> {
+    let (now, id) = (
+        author.sql("select now()")?,
+        author.sql("select node from pgaa.local")?,
+    );
+    await_answer(
+        cluster,
+        &[author],
+        &format!(
+            "select received_at > '{now}'::timestamptz + '1 s' from pgaa.heartbeat where node = '{id}'"
+        ),
+        "t",
+    )?;
+    let now = author.sql("select now()")?;
+    await_answer(
+        cluster,
+        &[observer],
+        &format!("select sent_at > '{now}' from pgaa.heartbeat where node = '{id}'"),
+        "t",
+    )
+}
+
+/// Waits until a node has decoded or skipped its WAL up to now.
+fn await_deletes_handled(cluster: &Cluster, node: &Node) -> Result<()> {
+    let end = node.sql("select pg_current_wal_lsn()")?;
+    await_answer(
+        cluster,
+        &[node],
+        &format!(
+            "select confirmed_flush_lsn >= '{end}' from pg_replication_slots where slot_name = 'pgaa_deletes'"
+        ),
+        "t",
+    )
+}
+
+/// A schema change counts as a race. Waits until a node has skipped WAL after it, which takes longer than decoding.
+fn await_skipping(cluster: &Cluster, node: &Node) -> Result<()> {
+    let skips = |_: &Cluster| {
+        let clocks = Clocks::start();
+        await_deletes_handled(cluster, node)?;
+        ensure!(clocks.mono().0 > 10_000, "it decodes");
+        Ok(())
+    };
+    cluster
+        .eventually(RECOVERY_MAX, "the WAL is skipped", skips)
+        .map(drop)
+}
+
+fn conflict_lines(node: &Node) -> Result<usize> {
+    let mut count = 0;
+    for entry in fs::read_dir(node.data_directory().join("log"))? {
+        count += String::from_utf8_lossy(&fs::read(entry?.path())?)
+            .matches("CONFLICT: remote UPDATE on relation public")
+            .count();
+    }
+    Ok(count)
+}
+
+#[test]
+fn routine_updates_are_counted_without_log_lines_and_conflicts_are_recorded() -> Result<()> {
+    play(3, |cluster| {
+        let nodes @ [a, b, c] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table item (id int primary key, note text); insert into item select generate_series(1, 5000), 'a'")?;
+        for observer in [a, c] {
+            await_horizon(cluster, b, observer)?;
+        }
+        b.application_sql("update item set note = repeat('b', id % 9000 * 3)")?;
+        await_answer(
+            cluster,
+            &nodes,
+            "select sum(length(note)) from item",
+            "37507500",
+        )?;
+        await_answer(
+            cluster,
+            &[a, c],
+            "select sum(lines), sum(conflicts) from pgaa.conflict_tally",
+            "5000|0",
+        )?;
+        ensure!(conflict_lines(a)? + conflict_lines(c)? == 0);
+
+        // The later write hits a row that is old by now, but that its author never had.
+        cluster.net.isolate(b.name())?;
+        a.application_sql("update item set note = 'lost' where id = 1")?;
+        cluster.eventually(RECOVERY_MAX, "b is missed", |_| {
+            a.tells("peer_unreachable", "")
+        })?;
+        b.application_sql("update item set note = 'won' where id = 1")?;
+        cluster.net.heal()?;
+        await_answer(cluster, &nodes, "select note from item where id = 1", "won")?;
+        await_answer(
+            cluster,
+            &nodes,
+            "select count(*) from pgaa.conflict_history where conflict_type = 'update_update'",
+            "1",
+        )
+    })
+}
+
+#[test]
+fn deletes_that_race_with_nothing_are_not_queued() -> Result<()> {
+    play(3, |cluster| {
+        let nodes @ [a, _, _] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table job (id int primary key); insert into job select generate_series(1, 1000)")?;
+        a.sql_here(
+            "create schema harness; create table harness.queued (relation text);
+             create function harness.note() returns trigger language plpgsql
+                 as 'begin insert into harness.queued values (new.relation); return new; end';
+             create trigger note before insert on pgaa.suspects for each row execute function harness.note()",
+        )?;
+        await_skipping(cluster, a)?;
+        a.application_sql("delete from job where id > 1")?;
+        await_answer(cluster, &nodes, "select id from job", "1")?;
+        await_deletes_handled(cluster, a)?;
+        ensure!(a.sql("select count(*) from harness.queued where relation = 'public.job'")? == "0");
+        Ok(())
+    })
+}
+
+/// No node logs a conflict here, and usually no edge is late enough for the agents to notice.
+#[test]
+fn a_delete_that_hits_another_row_than_its_author_had_is_repaired() -> Result<()> {
+    play(3, |cluster| {
+        let nodes @ [a, b, c] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        for (node, late) in [(a, "b"), (b, "a"), (c, "b")] {
+            node.sql_here(&format!(
+                "create schema harness authorization app; set role app; create table harness.late as select '{late}' as node"
+            ))?;
+        }
+        cluster.change_schema(
+            "create table job (id int primary key, node text); create table slow (node text primary key);
+             create function delay() returns trigger language plpgsql set search_path = '' as $$ begin
+                 while exists (select from harness.late where node = new.node) loop perform pg_sleep(0.02); end loop;
+                 return new; end $$;
+             create trigger delay before insert on slow for each row execute function delay();
+             alter table slow enable replica trigger delay",
+        )?;
+        await_skipping(cluster, c)?;
+        a.application_sql("insert into slow values ('a'); insert into job values (1, 'a')")?;
+        b.application_sql("insert into slow values ('b'); insert into job values (1, 'b')")?;
+        await_answer(cluster, &[c], "select node from job", "a")?;
+        c.application_sql("delete from job")?;
+        await_answer(cluster, &nodes, "select count(*) from job", "0")?;
+        nodes
+            .iter()
+            .try_for_each(|node| node.sql("delete from harness.late").map(drop))?;
+        await_answer(cluster, &nodes, "select count(*) from slow", "2")?;
+        await_answer(cluster, &nodes, "select count(*) from job", "0")
+    })
+}
