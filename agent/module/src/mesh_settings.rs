@@ -67,7 +67,7 @@ extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *
     let is_worker = is_mesh_worker();
     let is_sender = is_mesh_sender();
     if is_sender {
-        sender::batch();
+        sender::install();
     }
     if is_worker || is_sender || scope::is_mesh_process() {
         origin::guard();

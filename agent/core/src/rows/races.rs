@@ -31,12 +31,14 @@ pub struct MeshProgress {
     anomalies: Option<BTreeMap<NodeId, (u64, u64)>>,
     /// How far all other members have applied each one's changes.
     applied: Positions,
+    /// Is an edge far behind? PostgreSQL doesn't count changed keys as deletes, and their conflicts may then come much later.
+    is_late: bool,
 }
 
 impl MeshProgress {
     /// Reads the records.
     #[must_use]
-    pub fn of(roster: &Roster, me: NodeId) -> MeshProgress {
+    pub fn of(roster: &Roster, me: NodeId, is_late: bool) -> MeshProgress {
         let members = roster.members();
         let name = |node: NodeId| Some(pglogical_node_name(node, roster.epoch(node)?));
         let anomalies = |node: &NodeId| {
@@ -52,6 +54,7 @@ impl MeshProgress {
             me: name(me).unwrap_or_default(),
             anomalies: members.iter().map(anomalies).collect(),
             applied: members.iter().filter_map(least).collect(),
+            is_late,
         }
     }
 
@@ -99,7 +102,7 @@ impl DeleteWatch {
         if before.map(|it| it.0) != Some(counted.0) {
             self.must_read = Some(now);
         }
-        if before.map(|it| it.1) != Some(counted.1) {
+        if before.map(|it| it.1) != Some(counted.1) || mesh.is_late {
             self.may_skip = Some(now);
         }
         if mesh.anomalies.is_none() || mesh.anomalies != self.anomalies {
@@ -167,6 +170,7 @@ mod tests {
             me: "a".into(),
             anomalies: Some([(NodeId(Uuid::nil()), (anomalies, 0))].into()),
             applied: [("a".into(), Lsn(own)), ("b".into(), Lsn(other))].into(),
+            is_late: false,
         }
     }
 
@@ -209,6 +213,23 @@ mod tests {
         assert!(pending().must_decode(Mono(12_000), ((0, 0), 9), WAL, &mesh(1, 200, 50)));
         assert!(pending().must_decode(Mono(12_000), ((0, 0), 9), WAL, &uncounted));
         assert!(pending().must_decode(Mono(12_000), ((1, 0), 9), WAL, &mesh(0, 200, 50)));
+    }
+
+    #[test]
+    fn while_an_edge_is_late_any_wal_may_hold_a_changed_key() {
+        let (mut watch, behind) = (pending(), mesh(0, 100, 0));
+        watch.note_decoded(Mono(14_000));
+        assert!(!watch.must_decode(
+            Mono(15_000),
+            ((0, 0), 9),
+            WAL,
+            &MeshProgress {
+                is_late: true,
+                ..behind.clone()
+            }
+        ));
+        assert_eq!(watch.skip(Mono(30_000), &behind), None);
+        assert!(watch.must_decode(Mono(32_000), ((0, 0), 9), WAL, &mesh(1, 200, 50)));
     }
 
     #[test]

@@ -25,9 +25,13 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// The same while relations are dropped all the time: the slot retains old rows of the catalogues.
 const CHURN: Duration = Duration::from_millis(500);
 
-/// The slot advances when it retains so much WAL, and at least at this interval.
-const ADVANCE_BYTES: u64 = 1 << 20;
-const ADVANCE_EVERY: Duration = Duration::from_secs(60);
+/// The slot advances when it retains one of these amounts of WAL for that long. Each advance reads the WAL again from the
+/// server's last note of running transactions, which it writes every 15 s.
+const ADVANCE_AFTER: [(u64, Duration); 3] = [
+    (32 << 20, Duration::ZERO),
+    (1 << 20, Duration::from_secs(15)),
+    (0, Duration::from_secs(60)),
+];
 
 /// It never retains more. A member that needs older changes compares all tables instead.
 const RETAINED_BYTES_MAX: u64 = 64 << 20;
@@ -189,7 +193,9 @@ async fn retain(node: &Arc<RowsContext>) -> anyhow::Result<()> {
         origins::read(node).await?;
         let (now, (bytes, end)) = (node.clocks.mono(), slot.retained().await?);
         let churns = node.postgres.catalog_churns(now).await;
-        if churns || bytes > ADVANCE_BYTES || now.since(advanced) > ADVANCE_EVERY {
+        let is_due =
+            |(least, after): &(u64, Duration)| bytes >= *least && now.since(advanced) >= *after;
+        if churns || ADVANCE_AFTER.iter().any(is_due) {
             let (participants, _) = Participants::gather(node);
             let everywhere = participants.silent().is_empty()
                 && super::trailing(node).is_none()

@@ -31,6 +31,7 @@ use pgaa_core::roster::Roster;
 use pgaa_core::rows::{
     CheckedTable, Fate, MeshProgress, Moment, NamedBy, ORDERED_FOR, Suspect, check, fate,
 };
+use pgaa_core::status::EdgeRow;
 use pgaa_core::time::Mono;
 use pgaa_core::verify::{ComparisonFailure, Key};
 use queue::{by_table, canonical, comparable_now, name_beginnings, with_present_keys};
@@ -181,13 +182,14 @@ async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result
     }
     let begun = node.clocks.mono();
     let leaves = life.stage == Stage::Leaving;
+    let (is_late, is_down) = edge_trouble(node);
     let progress = node
         .cluster
-        .with_roster(|roster| MeshProgress::of(roster, node.id()))
+        .with_roster(|roster| MeshProgress::of(roster, node.id(), is_late))
         .unwrap_or_default();
     let deletes = node
         .postgres
-        .name_deletes((!leaves && !is_late(node)).then_some((begun, &progress)))
+        .name_deletes((!leaves && !is_down).then_some((begun, &progress)))
         .await?;
     state.remembered = !deletes.unknown;
     if node.postgres.take_truncated().await {
@@ -348,14 +350,17 @@ async fn waiting(node: &AgentState, taken: usize) -> anyhow::Result<u64> {
     Ok(node.postgres.suspects_count(COUNTED_MAX).await?)
 }
 
-/// Is any edge down or far behind? PostgreSQL doesn't count changed keys as deletes, so no WAL may be skipped then: the
-/// conflict that leads to such a change may come much later.
-fn is_late(node: &AgentState) -> bool {
+/// Is any edge far behind, and is any down?
+fn edge_trouble(node: &AgentState) -> (bool, bool) {
     let report = node.status();
-    report
-        .edges
-        .iter()
-        .any(|edge| edge.state != EdgeState::Replicating || edge.lag_ms > Some(LATE_MS))
+    let is_late =
+        |edge: &EdgeRow| edge.state == EdgeState::Connecting || edge.lag_ms > Some(LATE_MS);
+    let is_down =
+        |edge: &EdgeRow| !matches!(edge.state, EdgeState::Replicating | EdgeState::Connecting);
+    (
+        report.edges.iter().any(is_late),
+        report.edges.iter().any(is_down),
+    )
 }
 
 /// Takes rows out of the queue that are equal on all nodes of the circle.

@@ -1,9 +1,8 @@
-//! Lets the mesh's WAL senders send the rows of a transaction in batches.
+//! Sends the rows of a transaction in batches.
 //!
 //! PostgreSQL flushes each message of an output plug-in. So each row is a TLS record, a system call, and a wake-up of the
 //! apply worker.
 
-use pgrx::pg_sys;
 use std::cell::Cell;
 use std::ffi::{c_char, c_int};
 
@@ -37,20 +36,40 @@ static mut SOCKET: *const Methods = std::ptr::null();
 thread_local! {
     /// What waits in the send buffer for the rest of its transaction.
     static HELD_BYTES: Cell<usize> = const { Cell::new(0) };
+    static IS_STREAMING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Call it once, in a WAL sender of the mesh.
-pub fn batch() {
+pub fn install() {
     // SAFETY: variables of this process. Both tables live as long as it does.
     unsafe {
         SOCKET = PqCommMethods;
         PqCommMethods = Box::leak(Box::new(Methods {
             flush_if_writable,
             is_send_pending,
+            putmessage,
             putmessage_noblock,
             ..*SOCKET
         }));
     }
+}
+
+/// Has the current command sent a part of a stream? Only `START_REPLICATION` sends without blocking.
+pub fn is_streaming() -> bool {
+    IS_STREAMING.get()
+}
+
+unsafe extern "C-unwind" fn putmessage(
+    kind: c_char,
+    message: *const c_char,
+    length: usize,
+) -> c_int {
+    HELD_BYTES.set(0);
+    // ReadyForQuery
+    if kind as u8 == b'Z' {
+        IS_STREAMING.set(false);
+    }
+    // SAFETY: passes the call on.
+    unsafe { ((*SOCKET).putmessage)(kind, message, length) }
 }
 
 /// Is it a message of pglogical that its transaction's commit will follow?
@@ -69,8 +88,8 @@ unsafe extern "C-unwind" fn putmessage_noblock(
 ) {
     // SAFETY: the caller passes `length` bytes. This frame owns nothing, so an error may jump over it.
     unsafe {
-        let is_streaming = !pg_sys::MyReplicationSlot.is_null() && length > 0;
-        let mut holds = is_streaming
+        IS_STREAMING.set(true);
+        let mut holds = length > 0
             && precedes_commit(
                 kind as u8,
                 std::slice::from_raw_parts(message.cast(), length),
