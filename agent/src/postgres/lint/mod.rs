@@ -21,36 +21,6 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "a remedy, which is only printed",
     ),
     (
-        "streams.sql",
-        "calls json_build_object, which runs casts",
-        "its values come from the catalogues",
-    ),
-    (
-        "database.sql",
-        "calls jsonb_build_object, which runs casts",
-        "its values come from the catalogues",
-    ),
-    (
-        "database.sql",
-        "calls jsonb_object_agg, which runs casts",
-        "its values come from the catalogues",
-    ),
-    (
-        "server.sql",
-        "calls jsonb_build_object, which runs casts",
-        "its values come from the catalogues",
-    ),
-    (
-        "server.sql",
-        "calls jsonb_object_agg, which runs casts",
-        "its values come from the catalogues",
-    ),
-    (
-        "server.sql",
-        "calls jsonb_build_array, which runs casts",
-        "its values come from the catalogues",
-    ),
-    (
         "highest_value.sql",
         "casts a value of any type",
         "only where the type is PostgreSQL's own",
