@@ -11,10 +11,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ffi::c_void;
 use std::ptr::null_mut;
-use std::time::{Duration, Instant};
 
 /// The counts are logged at most this often.
-const LOG_EVERY: Duration = Duration::from_secs(10);
+const LOG_EVERY_US: u64 = 10_000_000;
 
 /// By table and origin of the rows: the table's name, and the number of updates.
 type Counts = BTreeMap<(u32, u16), (Vec<u8>, u64)>;
@@ -22,7 +21,7 @@ type Counts = BTreeMap<(u32, u16), (Vec<u8>, u64)>;
 thread_local! {
     static HORIZON: Cell<Option<i64>> = const { Cell::new(None) };
     static COUNTS: RefCell<Counts> = const { RefCell::new(BTreeMap::new()) };
-    static LOGGED: Cell<Option<Instant>> = const { Cell::new(None) };
+    static LOGGED: Cell<pg_sys::TimestampTz> = const { Cell::new(0) };
     static IS_HIDDEN: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -87,11 +86,14 @@ pub fn has_commit_times() -> bool {
 /// A heartbeat commits each second, so no count waits for long.
 #[pg_guard]
 extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
-    let is_due = event == pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT
-        && !COUNTS.with_borrow(BTreeMap::is_empty)
-        && LOGGED.get().is_none_or(|at| at.elapsed() >= LOG_EVERY);
-    if is_due {
-        LOGGED.set(Some(Instant::now()));
+    if event != pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT || COUNTS.with_borrow(BTreeMap::is_empty) {
+        return;
+    }
+    // SAFETY: only reads the clock.
+    let now = unsafe { pg_sys::GetCurrentTimestamp() };
+    // The clock may have been set back.
+    if now.abs_diff(LOGGED.get()) >= LOG_EVERY_US {
+        LOGGED.set(now);
         for ((_, origin), (table, count)) in COUNTS.take() {
             conflict_log::write_routine(count, origin, &table);
         }
