@@ -174,8 +174,9 @@ impl Postgres {
             let mut idle = self.idle();
             idle.used = true;
             idle.sessions.retain(|(_, session)| !session.is_closed());
-            let place = idle.sessions.iter().position(|(kind, _)| *kind == purpose);
-            place.map(|place| idle.sessions.swap_remove(place).1)
+            // The session that was used last has the current table's queries cached.
+            let place = idle.sessions.iter().rposition(|(kind, _)| *kind == purpose);
+            place.map(|place| idle.sessions.remove(place).1)
         };
         match found {
             Some(session) => Ok(session),

@@ -107,10 +107,13 @@ pub fn compare() -> Result<()> {
         .filter(|(_, job)| is_chosen("JOBS", job.0))
     {
         let [native, plain, mesh] = times.map(|times| times[index]);
-        let ratios = format!("{:.2} / {:.2}", mesh / native, mesh / plain);
+        let ratios = [native, plain].map(|other| match mesh / other {
+            ratio if ratio.is_nan() => "-".to_owned(),
+            ratio => format!("{ratio:.2}"),
+        });
         report(
             &format!("{name}: processor time against native / plain"),
-            &ratios,
+            &ratios.join(" / "),
             goal,
         );
     }
