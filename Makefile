@@ -63,7 +63,7 @@ help:
 	@echo "make sim          the simulation with 10,000 seeds, or SEEDS=n"
 	@echo "make upgrade-test a mesh on PostgreSQL 15 becomes one on 17 while applications write (root)"
 	@echo "make install-test the package and the container image on a clean Debian 12 and 13, and cargo install (root)"
-	@echo "make bench        formation, joins, verify, conflicts, rest and overhead, as ratios in one run (root)"
+	@echo "make bench        replication, formation, joins, verify and more, as ratios in one run (root)"
 	@echo "make fuzz         each fuzz target for FUZZ_SECONDS (nightly Rust)"
 
 test: packages format build lint check-tests
