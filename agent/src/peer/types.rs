@@ -200,6 +200,10 @@ pub enum CompareAsk {
     OrphansAmong(Vec<Key>),
     /// Tell what isn't replicated.
     Unreplicated,
+    /// Hash those of these tables that are small.
+    DigestSmall(Vec<String>),
+    /// Name those of these tables that are small and violate no foreign key.
+    WithoutOrphans(Vec<String>),
 }
 
 /// The answer to it.
@@ -223,6 +227,10 @@ pub enum CompareAnswer {
     Orphans(Vec<Orphans>),
     /// What isn't replicated, by kind.
     Unreplicated(Vec<Unreplicated>),
+    /// Shape and hashes of whole tables. They can't be compared with those of [`CompareAnswer::Digest`].
+    Digests(BTreeMap<String, (i64, Digest)>),
+    /// Names of tables.
+    Tables(Vec<String>),
 }
 
 /// What a member asks another of rows that may differ.

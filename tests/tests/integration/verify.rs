@@ -9,6 +9,7 @@ use pgaa_tests::cluster::Cluster;
 use pgaa_tests::load::{Load, Rate, Workload, create_tables};
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play;
+use std::fs;
 use std::thread::sleep;
 
 /// Compares tables on `node`, with options before them; the exit code must fit the report.
@@ -202,6 +203,89 @@ fn a_member_that_is_away_is_left_out_and_the_rest_compared() -> Result<()> {
         })?;
         Ok(())
     })
+}
+
+#[test]
+fn small_tables_are_compared_in_batches_and_each_difference_is_found() -> Result<()> {
+    play(3, |cluster| {
+        let [a, b, c] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        let small = |n: usize| {
+            format!(
+                "create table t{n} (id int primary key, note text, parent int references t0);
+                 insert into t{n} values (1, null, 1), (2, 'x', null);"
+            )
+        };
+        cluster.change_schema(&(0..130).map(small).collect::<String>())?;
+        cluster.change_schema(
+            r#"create table "Odd; %s" (t text, "a""b" text); insert into "Odd; %s" values ('x', 'y'), ('x', 'y')"#,
+        )?;
+        let odd = r#"public."Odd; %s""#;
+        cluster.eventually(seconds(30), "the tables are replicated", |it| {
+            it.replicates(&["public.t129", odd])
+        })?;
+        a.ask_within(60, &["wait", "--for=converged"])?;
+
+        c.sql("alter system set log_statement = 'all'")?;
+        c.sql("select pg_reload_conf()")?;
+        cluster.eventually(seconds(10), "statements are logged", |_| {
+            ensure!(logged(c, "pg_conf_load_time")? > 0);
+            Ok(())
+        })?;
+        let report = verify(a, &[])?;
+        ensure!(report.finding() == ComparisonResult::Equal, "{report:?}");
+        ensure!(report.tables.len() == 131 && report.tables.iter().all(|table| table.rows == 2));
+        let generated = logged(c, "-- Writes the queries that")?;
+        ensure!((1..10).contains(&generated), "{generated} times");
+        c.sql("alter system reset log_statement")?;
+        c.sql("select pg_reload_conf()")?;
+
+        a.sql_unsent("update public.t10 set note = '' where id = 1")?;
+        b.sql_unsent("delete from public.t99 where id = 2")?;
+        // Two equal rows cancel each other in an exclusive or.
+        c.sql_unsent(&format!(r#"update {odd} set t = 'y', "a""b" = 'x'"#))?;
+        c.sql_here("alter table public.t50 rename note to remark")?;
+        for node in [a, b, c] {
+            node.sql_unsent("update public.t98 set parent = 7 where id = 2")?;
+        }
+        let report = verify(a, &[])?;
+        let unequal = report
+            .tables
+            .iter()
+            .filter(|table| table.finding() != ComparisonResult::Equal);
+        let unequal: Vec<_> = unequal
+            .map(|table| (table.table.as_str(), table.different.len()))
+            .collect();
+        let expected = [
+            (odd, 2),
+            ("public.t10", 1),
+            ("public.t50", 0),
+            ("public.t99", 1),
+        ];
+        ensure!(unequal == expected, "{unequal:?}");
+        let orphans = report.orphans.context("no foreign key was checked")?.found;
+        let orphans: Vec<_> = orphans
+            .iter()
+            .map(|found| (found.table.as_str(), &found.rows[..]))
+            .collect();
+        ensure!(orphans == [("public.t98", &[1, 1, 1][..])], "{orphans:?}");
+        Ok(())
+    })
+}
+
+/// How often the server's log has this text.
+fn logged(node: &Node, text: &str) -> Result<usize> {
+    let mut count = 0;
+    for file in fs::read_dir(node.data_directory().join("log"))? {
+        let path = file?.path();
+        if path
+            .extension()
+            .is_some_and(|extension| extension == "json")
+        {
+            count += fs::read_to_string(path)?.matches(text).count();
+        }
+    }
+    Ok(count)
 }
 
 /// Rows that are on one node only, in everything that pglogical leaves out.

@@ -66,7 +66,7 @@ pub struct Difference {
 }
 
 /// What came of one table.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Verdict {
     /// Rows that were compared: of each range those of the node that has most.
     pub rows: u64,

@@ -10,4 +10,5 @@ pub mod participants;
 pub mod pressure;
 pub mod set_aside;
 pub mod structure;
+mod survey;
 pub mod verify;

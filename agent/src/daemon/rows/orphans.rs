@@ -3,12 +3,14 @@
 //! Nothing is done about it: only people know which is right.
 
 use super::participants::Participants;
+use super::survey;
 use crate::events::EventKind;
 use crate::peer::{CompareAnswer, CompareAsk};
 use futures_util::future::try_join_all;
 use pgaa_core::verify::{
     ComparisonFailure, Key, Orphans, OrphansFound, OrphansReport, RANGE_ROWS, Range, rest_after,
 };
+use std::collections::BTreeSet;
 use tokio::time::sleep;
 
 /// Keys that are looked at again by one call.
@@ -24,12 +26,16 @@ pub async fn look(
     let referring = participants.node().postgres.referring_tables().await;
     let referring = referring.unwrap_or_else(|error| {
         report.left_out.push(format!("all tables: {error}"));
-        Vec::new()
+        BTreeSet::new()
     });
-    for table in tables.iter().filter(|table| referring.contains(table)) {
-        match in_table(participants, table, eager).await {
-            Ok(found) => report.found.extend(found.told(participants.nodes().len())),
-            Err(failure) => report.left_out.push(format!("{table}: {failure}")),
+    let mut tables = tables.to_vec();
+    tables.retain(|table| referring.contains(table));
+    for batch in tables.chunks(survey::BATCH) {
+        for table in survey::may_have_orphans(participants, batch).await {
+            match in_table(participants, &table, eager).await {
+                Ok(found) => report.found.extend(found.told(participants.nodes().len())),
+                Err(failure) => report.left_out.push(format!("{table}: {failure}")),
+            }
         }
     }
     let keys = report.found.len();

@@ -3,6 +3,7 @@
 
 use super::checkpoint::{BackgroundComparison, Checkpointer, interrupted};
 use super::participants::Participants;
+use super::survey;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::progress::VerifyCheckpoint;
@@ -72,6 +73,13 @@ pub async fn answer(
         CompareAsk::Orphans(range) => CompareAnswer::Orphans(sql.orphans_in(table, &range).await?),
         CompareAsk::Unreplicated => CompareAnswer::Unreplicated(sql.unreplicated().await?),
         CompareAsk::OrphansAmong(keys) => CompareAnswer::Orphans(sql.orphans(table, &keys).await?),
+        CompareAsk::DigestSmall(tables) => {
+            super::keyless::apply_arrived(node).await?;
+            CompareAnswer::Digests(sql.digest_small(&tables).await?)
+        }
+        CompareAsk::WithoutOrphans(tables) => {
+            CompareAnswer::Tables(sql.small_without_orphans(&tables).await?)
+        }
     })
 }
 
@@ -128,7 +136,7 @@ async fn compare_all(
     );
     // Behind what was repaired.
     let compared: Vec<String> = tables.iter().map(|table| table.table.clone()).collect();
-    let known = participants.node().status().tables.replicated.clone();
+    let known = BTreeSet::from_iter(participants.node().status().tables.replicated.clone());
     let compared: Vec<String> = compared.into_iter().filter(|t| known.contains(t)).collect();
     let orphans = super::orphans::look(&participants, &compared, wish.eager).await;
     let uncompared = match wish.tables.is_empty() {
@@ -189,17 +197,68 @@ async fn each_table(
     let chosen = choose(participants.node(), &wish.tables);
     let count = chosen.len();
     let mut tables = Vec::with_capacity(count);
-    for (place, table) in chosen.into_iter().enumerate() {
-        let report = match table {
-            Ok(name) => {
-                let place = (place + 1, count, news);
-                one_table((participants, left_out), (kept, wish), &name, place).await
-            }
-            Err((name, why)) => TableReport::failed(&name, why),
-        };
-        tables.push(report);
+    for batch in chosen.chunks(survey::BATCH) {
+        let names = batch.iter().flatten().cloned().collect();
+        let cleared = clear_small((participants, left_out), kept, names).await;
+        if let Some(report) = cleared.values().last() {
+            // Who reads slowly sees fewer lines.
+            let _ = news.try_send(News::Progress {
+                table: report.table.clone(),
+                number: tables.len() + 1,
+                tables: count,
+                rows: report.rows,
+                suspects: 0,
+            });
+        }
+        for table in batch {
+            let place = (tables.len() + 1, count, news);
+            tables.push(match table {
+                Ok(name) => match cleared.get(name) {
+                    Some(report) => report.clone(),
+                    None => one_table((participants, left_out), (kept, wish), name, place).await,
+                },
+                Err((name, why)) => TableReport::failed(name, why.clone()),
+            });
+        }
     }
     tables
+}
+
+/// Finishes those of the tables that are small and equal.
+async fn clear_small(
+    (participants, left_out): (&Participants<'_>, &[String]),
+    kept: &Checkpointer<'_>,
+    mut tables: Vec<String>,
+) -> BTreeMap<String, TableReport> {
+    let node = participants.node();
+    // These await more than a comparison.
+    let Ok(unverified) = node.postgres.unverified_tables().await else {
+        return BTreeMap::new();
+    };
+    tables.retain(|name| {
+        kept.finished(name).is_none() && unverified.iter().all(|one| one.name != *name)
+    });
+    if tables.is_empty() || kept.parted(participants).is_some() {
+        return BTreeMap::new();
+    }
+    let finish = |(name, rows): (String, u64)| {
+        let report = TableReport::compared(
+            &name,
+            Verdict {
+                rows,
+                ..Verdict::default()
+            },
+        );
+        node.rows
+            .update_view(|view| left_out.is_empty() && view.differing.remove(&name));
+        kept.finish(&report);
+        (name, report)
+    };
+    survey::equal(participants, tables)
+        .await
+        .into_iter()
+        .map(finish)
+        .collect()
 }
 
 /// Compares one table, from where it was broken off.

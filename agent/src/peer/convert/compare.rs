@@ -46,6 +46,34 @@ fn range_out(range: &Range) -> wire::KeyRange {
     }
 }
 
+fn tables(names: wire::TableNames) -> Taken<Vec<String>> {
+    let names = counted("compare.tables", names.tables)?;
+    if names.iter().any(|name| name.len() > TABLE_BYTES_MAX) {
+        return bad("compare.tables", "has a name that is too long");
+    }
+    Ok(names)
+}
+
+fn tables_out(names: &[String]) -> wire::TableNames {
+    wire::TableNames {
+        tables: names.to_vec(),
+    }
+}
+
+fn digest(digest: wire::RangeDigest) -> (i64, Digest) {
+    let (rows, hash) = (digest.rows, [digest.first, digest.second]);
+    (digest.shape, Digest { rows, hash })
+}
+
+fn digest_out(shape: i64, digest: &Digest) -> wire::RangeDigest {
+    wire::RangeDigest {
+        shape,
+        rows: digest.rows,
+        first: digest.hash[0],
+        second: digest.hash[1],
+    }
+}
+
 /// The field of a question that is not known here.
 const ASK: &str = "compare.ask";
 
@@ -80,6 +108,8 @@ pub(in crate::peer) fn compare_ask(request: wire::CompareRequest) -> Taken<(Stri
             CompareAsk::OrphansAmong(keys.into_iter().map(key).collect::<Taken<_>>()?)
         }
         Ask::Unreplicated(wire::FenceAsk {}) => CompareAsk::Unreplicated,
+        Ask::DigestSmall(names) => CompareAsk::DigestSmall(tables(names)?),
+        Ask::WithoutOrphans(names) => CompareAsk::WithoutOrphans(tables(names)?),
     };
     Ok((request.table, ask))
 }
@@ -111,6 +141,8 @@ pub(in crate::peer) fn compare_ask_out(table: &str, ask: &CompareAsk) -> wire::C
             keys: keys.iter().map(key_out).collect(),
         }),
         CompareAsk::Unreplicated => Ask::Unreplicated(wire::FenceAsk {}),
+        CompareAsk::DigestSmall(names) => Ask::DigestSmall(tables_out(names)),
+        CompareAsk::WithoutOrphans(names) => Ask::WithoutOrphans(tables_out(names)),
     };
     wire::CompareRequest {
         table: table.to_owned(),
@@ -164,11 +196,18 @@ fn unreplicated_out(found: &Unreplicated) -> wire::Unreplicated {
 /// The answer to it.
 pub(in crate::peer) fn compare_answer(reply: wire::CompareReply) -> Taken<CompareAnswer> {
     Ok(match required("compare.reply", reply.reply)? {
-        Reply::Digest(digest) => {
-            let hash = [digest.first, digest.second];
-            let rows = digest.rows;
-            CompareAnswer::Digest(digest.shape, Digest { rows, hash })
+        Reply::Digest(found) => {
+            let (shape, digest) = digest(found);
+            CompareAnswer::Digest(shape, digest)
         }
+        Reply::Digests(wire::TableDigests { tables }) => {
+            let tables = counted("compare.digests", tables)?.into_iter();
+            let one = |one: wire::TableDigest| {
+                Ok((one.table, digest(required("compare.digest", one.digest)?)))
+            };
+            CompareAnswer::Digests(tables.map(one).collect::<Taken<_>>()?)
+        }
+        Reply::Tables(names) => CompareAnswer::Tables(tables(names)?),
         Reply::Bound(bound) => CompareAnswer::Bound(bound.key.map(key).transpose()?),
         Reply::Rows(wire::HashedRows { rows }) => {
             let rows = counted("compare.rows", rows)?;
@@ -200,12 +239,19 @@ pub(in crate::peer) fn compare_answer(reply: wire::CompareReply) -> Taken<Compar
 /// The answer to it for the wire.
 pub(in crate::peer) fn compare_answer_out(answer: &CompareAnswer) -> wire::CompareReply {
     let reply = match answer {
-        CompareAnswer::Digest(shape, Digest { rows, hash }) => Reply::Digest(wire::RangeDigest {
-            shape: *shape,
-            rows: *rows,
-            first: hash[0],
-            second: hash[1],
-        }),
+        CompareAnswer::Digest(shape, digest) => Reply::Digest(digest_out(*shape, digest)),
+        CompareAnswer::Digests(digests) => {
+            let tables = digests
+                .iter()
+                .map(|(table, (shape, digest))| wire::TableDigest {
+                    table: table.clone(),
+                    digest: Some(digest_out(*shape, digest)),
+                });
+            Reply::Digests(wire::TableDigests {
+                tables: tables.collect(),
+            })
+        }
+        CompareAnswer::Tables(names) => Reply::Tables(tables_out(names)),
         CompareAnswer::Bound(bound) => Reply::Bound(wire::BoundReply {
             key: bound.as_ref().map(key_out),
         }),

@@ -17,6 +17,14 @@ const ROWS_MAX: i64 = 4_000;
 /// A table as it is compared here: it stands for its columns and key, and is equal where those are.
 pub type ComparedTable = i64;
 
+/// Reads the result of a query that counts and hashes rows.
+pub(super) fn digest(row: &Row) -> Result<Digest, SqlError> {
+    Ok(Digest {
+        rows: column::<i64>(WHAT, row, 0)?.unsigned_abs(),
+        hash: [column(WHAT, row, 1)?, column(WHAT, row, 2)?],
+    })
+}
+
 fn hashed(rows: &[Row]) -> Result<BTreeMap<Key, RowHash>, SqlError> {
     let what = WHAT;
     let one = |row: &Row| {
@@ -50,12 +58,8 @@ impl Postgres {
         let row = rows
             .first()
             .ok_or_else(|| unexpected("no row".to_owned()))?;
-        let digest = Digest {
-            rows: column::<i64>(what, row, 0)?.unsigned_abs(),
-            hash: [column(what, row, 1)?, column(what, row, 2)?],
-        };
         self.give_back(session);
-        Ok((queries.shape, digest))
+        Ok((queries.shape, digest(row)?))
     }
 
     /// The key of the row number `step` of a range.

@@ -5,7 +5,7 @@
 use super::queries::queries;
 use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column};
+use crate::postgres::client::session::{Session, SqlError};
 use crate::postgres::copy::source::begin;
 use pgaa_core::verify::{Digest, Key};
 
@@ -20,10 +20,7 @@ async fn digest(session: &Session, table: &str) -> Result<Digest, SqlError> {
         what,
         found: "no row".to_owned(),
     })?;
-    Ok(Digest {
-        rows: column::<i64>(what, row, 0)?.unsigned_abs(),
-        hash: [column(what, row, 1)?, column(what, row, 2)?],
-    })
+    super::compare::digest(row)
 }
 
 impl Postgres {

@@ -2,9 +2,10 @@
 
 use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, SqlError, column, sql};
+use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
 use pgaa_core::rows::Referrers;
 use pgaa_core::verify::{Key, Orphans, Range};
+use std::collections::BTreeSet;
 use tokio_postgres::Row;
 
 /// For messages.
@@ -26,6 +27,24 @@ fn orphans(
     Ok(Some(found).filter(|found| !found.keys.is_empty()))
 }
 
+/// The orphans of these tables in a range of their keys.
+pub(super) async fn in_range(
+    session: &Session,
+    tables: &[String],
+    range: &Range,
+) -> Result<Vec<Orphans>, SqlError> {
+    let sql = sql!("foreign_keys" of columns);
+    let mut found = Vec::new();
+    for row in session.rows(&sql, &[&tables, &false]).await? {
+        let bounds: Params<'_> = &[&range.after, &range.upto];
+        let rows = session
+            .rows_by(WHAT, column(sql.name, &row, 4)?, bounds)
+            .await?;
+        found.extend(orphans(sql.name, &row, &rows)?);
+    }
+    Ok(found)
+}
+
 impl Postgres {
     /// Looks for rows that refer to nothing: rows of `table` with these keys, and rows of other
     /// tables that refer to these keys.
@@ -34,7 +53,7 @@ impl Postgres {
         let sql = sql!("foreign_keys" of columns);
         let flat: Vec<&String> = keys.iter().flatten().collect();
         let mut found = Vec::new();
-        for row in session.rows(&sql, &[&table]).await? {
+        for row in session.rows(&sql, &[&vec![table], &true]).await? {
             let query: String = column(sql.name, &row, 3)?;
             let rows = session.rows_by(WHAT, &query, &[&flat]).await?;
             found.extend(orphans(sql.name, &row, &rows)?);
@@ -46,16 +65,7 @@ impl Postgres {
     /// Looks for rows of `table` in this range of its primary key that refer to nothing.
     pub async fn orphans_in(&self, table: &str, range: &Range) -> Result<Vec<Orphans>, SqlError> {
         let session = self.take(Purpose::Compare).await?;
-        let sql = sql!("foreign_keys" of columns);
-        let mut found = Vec::new();
-        for row in session.rows(&sql, &[&table]).await? {
-            let Some(query) = column::<Option<String>>(sql.name, &row, 4)? else {
-                continue;
-            };
-            let bounds: Params<'_> = &[&range.after, &range.upto];
-            let rows = session.rows_by(WHAT, &query, bounds).await?;
-            found.extend(orphans(sql.name, &row, &rows)?);
-        }
+        let found = in_range(&session, &[table.to_owned()], range).await?;
         self.give_back(session);
         Ok(found)
     }
@@ -64,13 +74,13 @@ impl Postgres {
     pub async fn has_foreign_keys(&self, table: &str) -> Result<bool, SqlError> {
         let rows = self
             .pooled(Purpose::Compare)
-            .rows(&sql!("foreign_keys" of columns), &[&table])
+            .rows(&sql!("foreign_keys" of columns), &[&vec![table], &true])
             .await?;
         Ok(!rows.is_empty())
     }
 
     /// The tables whose rows can be orphans.
-    pub async fn referring_tables(&self) -> Result<Vec<String>, SqlError> {
+    pub async fn referring_tables(&self) -> Result<BTreeSet<String>, SqlError> {
         let sql = sql!("tables_referring");
         let rows = self.pooled(Purpose::Compare).rows(&sql, &[]).await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()

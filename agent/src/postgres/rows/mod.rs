@@ -11,6 +11,7 @@ pub(super) mod queries;
 pub(super) mod queue;
 pub(super) mod repair;
 pub(super) mod structure;
+mod survey;
 pub(super) mod unverified;
 pub(super) mod versions;
 pub(super) mod write_back;

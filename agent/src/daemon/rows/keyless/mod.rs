@@ -8,6 +8,7 @@ pub use report::verify;
 pub use unverified::{announce, findings, queue};
 
 use super::participants::Participants;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
 use crate::peer::{KeylessAnswer, KeylessAsk};
 use anyhow::anyhow;
@@ -21,6 +22,14 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// A failure that lasts longer shows in `status`.
 const FAILING_MAX: Duration = Duration::from_secs(30);
 
+/// Precedes a comparison: a change that has arrived must count like any other.
+pub async fn apply_arrived(node: &AgentState) -> anyhow::Result<()> {
+    if node.postgres.newest_unapplied().await?.is_some() {
+        node.postgres.settle_unapplied(None).await?;
+    }
+    Ok(())
+}
+
 /// This node's part of another's comparison or repair.
 pub async fn answer(
     node: &RowsContext,
@@ -31,9 +40,8 @@ pub async fn answer(
     let mut answer = KeylessAnswer::default();
     match ask {
         KeylessAsk::Buckets(query, page) => {
-            // A change that has arrived must not count as a difference.
-            if page == 0 && sql.newest_unapplied().await?.is_some() {
-                sql.settle_unapplied(None).await?;
+            if page == 0 {
+                apply_arrived(node).await?;
             }
             let part = sql.buckets(table, &query, page).await?;
             (answer.shape, answer.next_page, answer.buckets) =

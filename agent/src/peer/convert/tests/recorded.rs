@@ -297,6 +297,8 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         CompareAsk::Orphans(range),
         CompareAsk::OrphansAmong(vec![key.clone()]),
         CompareAsk::Unreplicated,
+        CompareAsk::DigestSmall(vec![table.to_owned()]),
+        CompareAsk::WithoutOrphans(vec![table.to_owned()]),
     ] {
         note("compare", compare_ask_out(table, &asked).encode_to_vec());
     }
@@ -305,14 +307,14 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         text: "integer".to_owned(),
         within: vec!["table public.orders".to_owned()],
     };
+    let digest = Digest {
+        rows: 3,
+        hash: [4, -4],
+    };
     for told in [
-        CompareAnswer::Digest(
-            -5,
-            Digest {
-                rows: 3,
-                hash: [4, -4],
-            },
-        ),
+        CompareAnswer::Digest(-5, digest),
+        CompareAnswer::Digests([(table.to_owned(), (-5, digest))].into()),
+        CompareAnswer::Tables(vec![table.to_owned()]),
         CompareAnswer::Bound(Some(key.clone())),
         CompareAnswer::Rows([(key.clone(), [2, -2])].into()),
         CompareAnswer::Beat(17),

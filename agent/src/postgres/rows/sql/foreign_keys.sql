@@ -1,25 +1,22 @@
--- Writes the queries that find rows which refer to nothing, for the foreign keys of and to the table
--- $1 ('schema.table', quoted where needed). Replication checks no foreign key: a row that refers to
+-- Writes the queries that find rows which refer to nothing, for the foreign keys of the tables $1
+-- ('schema.table', quoted where needed), and if $2 for those to them. Replication checks no foreign key: a row that refers to
 -- one which another node deletes meanwhile is left without it. Columns: the constraint, the table
 -- that refers, the table that is referred to, and a query ($1 text[], all
 -- columns of the first primary key of that table, of the second, ...) for primary keys of rows that
 -- refer to nothing: among those of these keys, or among those that refer to these keys. A foreign key
 -- to other columns than the primary key is not looked at from that side. Then, for the foreign keys of
--- the table, a query ($1 text[] key behind which, $2 text[] last key) for those in a range of
--- its keys; NULL for the foreign keys to it. Follows columns.sql. Reads only.
-, it AS (
-    SELECT c.oid
-      FROM pg_catalog.pg_class AS c
-      JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-     WHERE c.oid = pg_catalog.to_regclass($1)
-), keys AS (
-    SELECT k.oid, k.conname, k.conrelid, k.confrelid, k.conkey, k.confkey, d.referred
-      FROM it
-     CROSS JOIN (VALUES (true), (false)) AS d(referred)
-      JOIN pg_catalog.pg_constraint AS k
-        ON CASE WHEN d.referred THEN k.confrelid = it.oid
-                                     OR k.confrelid IN (SELECT a.relid FROM pg_catalog.pg_partition_ancestors(it.oid) AS a)
-                ELSE k.conrelid = it.oid END
+-- the tables, a query ($1 text[] key behind which, $2 text[] last key) for those in a range of
+-- its keys; NULL for the foreign keys to them. Follows columns.sql. Reads only.
+-- The subquery runs for each table: joins of all their keys would take quadratic time.
+SELECT q.* FROM pg_catalog.unnest($1::text[]) AS asked(name), pg_catalog.to_regclass(asked.name) AS it(oid), LATERAL (
+WITH keys AS (
+    SELECT k.oid, k.conname, k.conrelid, k.confrelid, k.conkey, k.confkey, k.referred
+      FROM (SELECT k.*, false AS referred FROM pg_catalog.pg_constraint AS k WHERE k.conrelid = it.oid
+             UNION ALL
+            SELECT k.*, true
+              FROM pg_catalog.pg_constraint AS k
+             WHERE $2::bool AND (k.confrelid = it.oid
+                    OR k.confrelid IN (SELECT a.relid FROM pg_catalog.pg_partition_ancestors(it.oid) AS a))) AS k
      WHERE k.contype = 'f'
        -- Those of the partitions that are referred to stand for parts of another one.
        AND NOT EXISTS (SELECT FROM pg_catalog.pg_constraint AS up
@@ -121,3 +118,4 @@ SELECT k.conname::text, c.name, p.name,
   LEFT JOIN refers AS r ON r.oid = k.oid AND r.width = parent.width
  WHERE NOT k.referred OR r.names IS NOT NULL
  ORDER BY 1, 2, k.referred
+) AS q

@@ -1,0 +1,52 @@
+//! Clears small tables in batches, with one question to each member, so that the time of `verify` follows the data and
+//! not the number of tables. A table that isn't cleared gets the full comparison: it is large, differs, has rows in
+//! transit, or a member has failed or is too old for the question.
+
+use super::participants::Participants;
+use crate::peer::{CompareAnswer, CompareAsk};
+use futures_util::future::try_join_all;
+use log::debug;
+use std::collections::BTreeMap;
+
+/// Tables of one question.
+pub const BATCH: usize = 100;
+
+/// All members' answers, or none.
+async fn ask_all(participants: &Participants<'_>, ask: CompareAsk) -> Vec<CompareAnswer> {
+    let nodes = participants.nodes().into_iter();
+    let answers = try_join_all(nodes.map(|of| participants.compare(of, "", ask.clone())));
+    answers.await.unwrap_or_else(|failure| {
+        debug!("small tables are compared one by one: {failure}");
+        Vec::new()
+    })
+}
+
+/// Those of a batch that are small and equal on all members, with their numbers of rows.
+pub async fn equal(participants: &Participants<'_>, batch: Vec<String>) -> BTreeMap<String, u64> {
+    let mut answers = ask_all(participants, CompareAsk::DigestSmall(batch)).await;
+    let Some(CompareAnswer::Digests(digests)) = answers.pop() else {
+        return BTreeMap::new();
+    };
+    let agreed = digests.into_iter().filter(|(table, digest)| {
+        answers.iter().all(
+            |other| matches!(other, CompareAnswer::Digests(other) if other.get(table) == Some(digest)),
+        )
+    });
+    agreed
+        .map(|(table, (_, digest))| (table, digest.rows))
+        .collect()
+}
+
+/// Those of a batch that may violate a foreign key on some member.
+pub async fn may_have_orphans(participants: &Participants<'_>, batch: &[String]) -> Vec<String> {
+    let answers = ask_all(participants, CompareAsk::WithoutOrphans(batch.to_vec())).await;
+    let is_cleared = |table: &String| {
+        let clears = |answer: &CompareAnswer| matches!(answer, CompareAnswer::Tables(cleared) if cleared.contains(table));
+        !answers.is_empty() && answers.iter().all(clears)
+    };
+    batch
+        .iter()
+        .filter(|table| !is_cleared(table))
+        .cloned()
+        .collect()
+}
