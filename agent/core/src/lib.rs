@@ -19,6 +19,7 @@ pub mod guard;
 pub mod history;
 pub mod home;
 pub mod home_lease;
+pub mod idle;
 pub mod ids;
 pub mod join;
 pub mod keyless;

@@ -20,7 +20,7 @@ use pgaa_core::clock::{ClockReading, SourceReport, judge};
 use pgaa_core::time::{Mono, Now, Wall};
 use std::io;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use tokio::time::sleep_until;
+use tokio::time::{Interval, MissedTickBehavior, interval_at, sleep_until};
 
 /// The agent's handle on time. Cheap to copy; every copy counts from the same start.
 #[derive(Debug, Clone, Copy)]
@@ -57,6 +57,14 @@ impl Clocks {
     /// together: what waking costs is the process, not the task.
     pub async fn pulse(&self, period: Duration) {
         sleep_until((self.start + next_multiple(self.start.elapsed(), period)).into()).await;
+    }
+
+    /// Ticks at once, and then with [`Clocks::pulse`].
+    #[must_use]
+    pub fn ticker(&self, period: Duration) -> Interval {
+        let mut ticker = interval_at(self.start.into(), period);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        ticker
     }
 
     /// Milliseconds since 1970 UTC.

@@ -9,7 +9,7 @@ use super::member::{GossipMember, Liveness, MemberView};
 use super::timers::Timers;
 use super::tuning;
 use crate::config::NetworkProfile;
-use foca::{AccumulatingRuntime, Codec, Foca, Header, PostcardCodec};
+use foca::{AccumulatingRuntime, Codec, Foca, Header, Message, PostcardCodec};
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use rand::SeedableRng;
@@ -147,6 +147,10 @@ impl Engine {
             return Ok(());
         }
         let result = self.foca.handle_data(bytes, &mut self.runtime);
+        if matches!(header.message, Message::Ack(_)) {
+            // foca needs the timer back, but does nothing with it now: it isn't worth a wake-up of its own.
+            self.timers.expedite_indirect_probe(&header.src, now);
+        }
         self.settle(now);
         Ok(result?)
     }

@@ -88,6 +88,16 @@ impl Timers {
         self.due.pop().map(|Reverse(due)| due.timer)
     }
 
+    /// Makes the timer for an indirect probe of `member` due at `now`.
+    pub fn expedite_indirect_probe(&mut self, member: &GossipMember, now: Mono) {
+        let timers = self.due.drain().map(|Reverse(due)| {
+            let is_it = matches!(&due.timer, Timer::SendIndirectProbe { probed_id, .. } if probed_id == member);
+            let at = if is_it { due.at.min(now) } else { due.at };
+            Reverse(Due { at, ..due })
+        });
+        self.due = timers.collect::<Vec<_>>().into();
+    }
+
     /// Moves every deadline back by `by`; the order stays.
     pub fn postpone(&mut self, by: Duration) {
         let postponed = self.due.drain().map(|Reverse(due)| {

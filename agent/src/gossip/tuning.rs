@@ -5,6 +5,7 @@
 
 use crate::config::NetworkProfile;
 use foca::{Config, PeriodicParams};
+use pgaa_core::time::Mono;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
@@ -40,6 +41,16 @@ pub fn haste_period(network: NetworkProfile) -> Duration {
         NetworkProfile::Lan => Duration::from_millis(30),
         NetworkProfile::Wan => Duration::from_millis(100),
     }
+}
+
+/// The agent wakes at multiples of this anyway.
+const PULSE_MS: u64 = 500;
+
+/// `at`, or up to `slack` earlier, towards the agent's last wake-up before it.
+#[must_use]
+pub fn coalesced(at: Mono, slack: Duration) -> Mono {
+    let slack_ms = u64::try_from(slack.as_millis()).unwrap_or(u64::MAX);
+    Mono(at.0 - (at.0 % PULSE_MS).min(slack_ms))
 }
 
 /// How often one update is repeated in a cluster of `members`, this one included.

@@ -1,8 +1,8 @@
 //! One look at the local server.
 //!
-//! Cheap at rest: one pipelined round trip. The catalogue of tables, the settings and whatever
-//! else changes seldom are read again when a fingerprint of the system catalogues has changed,
-//! and every [`REREAD`]. Only looks.
+//! Cheap at rest: one pipelined round trip. After a commit, a fingerprint of the system catalogues follows. The
+//! catalogue of tables, the settings and whatever else changes seldom are read again when that has changed, and
+//! every [`REREAD`]. Only looks.
 
 use super::client::purpose::Purpose;
 use super::client::session::{Session, SqlError, chain, column, sql};
@@ -12,7 +12,9 @@ use super::replication::tables::{self, Structure};
 use super::{Postgres, ServerPlace, schema};
 use crate::clock::Clocks;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
-use pgaa_core::observed::{Fact, HeartbeatFacts, PostgresFacts, SlotFacts, SubscriptionFacts};
+use pgaa_core::observed::{
+    Fact, HeartbeatFacts, PostgresFacts, RoleFacts, SlotFacts, SubscriptionFacts,
+};
 use pgaa_core::time::{Mono, Wall};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -42,7 +44,17 @@ pub(super) struct ObservationCache {
     session: Option<ObservationSession>,
     heard: BTreeMap<NodeId, (u64, Mono)>,
     needed: Option<RequiredSettings>,
+    committed: Option<CommittedFacts>,
     slow: Option<SlowFacts>,
+}
+
+/// What only a commit changes.
+struct CommittedFacts {
+    /// [`PostgresFacts::activity`] before they were read, and whether the schema was migrated.
+    version: (i64, bool),
+    read_at: Mono,
+    fingerprint: String,
+    roles: RoleFacts,
 }
 
 struct ObservationSession {
@@ -79,6 +91,7 @@ struct ObservationContext {
 impl ObservationCache {
     /// Makes the next look read everything.
     pub(super) fn forget(&mut self) {
+        self.committed = None;
         self.slow = None;
         self.untrusted_code = None;
         // A connection to the database "postgres" is of no use once ours exists.
@@ -146,17 +159,19 @@ impl Postgres {
             }
         }
         let mut facts = PostgresFacts::default();
-        let (ours, local, slots, subscriptions, heartbeats, fingerprint, roles) = tokio::try_join!(
+        let (ours, local, slots, subscriptions, heartbeats, activity) = tokio::try_join!(
             server(session, &mut facts),
             local(session),
             slots(session),
             subscriptions(session),
             heartbeats(session),
-            fingerprint(session, true),
-            self.roles(session),
+            activity(session),
         )?;
+        let known = watch.committed.take();
+        let committed = self.committed(session, known, activity, glance.now).await?;
         looking.prepared = ours;
-        facts.roles = roles;
+        facts.activity = Some(activity);
+        facts.roles = committed.roles.clone();
         (facts.epoch, facts.local_node) = local;
         facts.slots = slots;
         self.mark_made_anew(&mut facts.slots).await;
@@ -165,10 +180,35 @@ impl Postgres {
         glance.prepared = true;
         // An update of the extension may bring functions that everybody may execute.
         let extension = facts.pglogical.as_deref().unwrap_or_default();
-        let fingerprint = format!("{fingerprint} {extension}");
+        let fingerprint = format!("{} {extension}", committed.fingerprint);
+        watch.committed = Some(committed);
         self.structure(watch, (session, fingerprint), glance, &mut facts)
             .await?;
         Ok(facts)
+    }
+
+    /// From the last look, unless something was committed since.
+    async fn committed(
+        &self,
+        session: &Session,
+        known: Option<CommittedFacts>,
+        activity: i64,
+        now: Mono,
+    ) -> Result<CommittedFacts, SqlError> {
+        let version = (activity, self.inner.migrated.load(Ordering::Relaxed));
+        if let Some(known) =
+            known.filter(|known| known.version == version && now.since(known.read_at) < REREAD)
+        {
+            return Ok(known);
+        }
+        let (fingerprint, roles) =
+            tokio::try_join!(fingerprint(session, true), self.roles(session))?;
+        Ok(CommittedFacts {
+            version,
+            read_at: now,
+            fingerprint,
+            roles,
+        })
     }
 
     /// The slow part: from the last look where nothing says that it has changed.
@@ -384,6 +424,11 @@ fn heard(
         (node, facts)
     };
     found.into_iter().map(stamp).collect()
+}
+
+async fn activity(session: &Session) -> Result<i64, SqlError> {
+    let sql = sql!("activity");
+    column(sql.name, &session.row(&sql, &[]).await?, 0)
 }
 
 async fn fingerprint(session: &Session, prepared: bool) -> Result<String, SqlError> {

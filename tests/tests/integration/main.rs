@@ -23,6 +23,7 @@ mod gate;
 mod grantors;
 mod harness;
 mod home;
+mod idle;
 mod intruders;
 mod join;
 mod judge;

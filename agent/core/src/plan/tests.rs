@@ -4,6 +4,7 @@ mod clock;
 mod fixture;
 mod guard;
 mod history;
+mod idle;
 mod others;
 mod parting;
 mod resync;

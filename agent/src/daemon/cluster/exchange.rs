@@ -36,7 +36,7 @@ const RETRIES_MAX: u32 = 20;
 /// Runs until the task is dropped. `hints` carries nodes whose record is said to be newer than
 /// what we have, and nodes that came back.
 pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
-    let mut periodic = tokio::time::interval(PERIOD);
+    let mut periodic = node.clocks.ticker(PERIOD);
     // The first tick is due at once: after a start everybody is asked.
     let mut running: JoinSet<(NodeId, bool)> = JoinSet::new();
     let mut failures: BTreeMap<NodeId, u32> = BTreeMap::new();

@@ -20,6 +20,7 @@ use pgaa_core::action::Action;
 use pgaa_core::check::check;
 use pgaa_core::clock::distrust::Distrust;
 use pgaa_core::home::HomeAnnouncement;
+use pgaa_core::idle::IdleTimer;
 use pgaa_core::ids::NodeId;
 use pgaa_core::life::Life;
 use pgaa_core::memory::Memory;
@@ -68,6 +69,7 @@ pub struct Reconciler {
     /// When roles were published and applied last.
     roles_carried: Option<Mono>,
     homes: HomeElection,
+    idle: IdleTimer,
 }
 
 /// What one turn has looked at.
@@ -130,6 +132,7 @@ impl Reconciler {
             had_module: false,
             roles_carried: None,
             homes: HomeElection::default(),
+            idle: IdleTimer::default(),
         }
     }
 
@@ -177,6 +180,7 @@ impl Reconciler {
         let node = Arc::clone(&self.node);
         let inputs = observation.inputs(&node, &self.memory);
         let plan = plan(&inputs);
+        node.server.set_idle(self.idle.note(&inputs, &plan));
         if plan.waiting.iter().any(|on| on.kind == "clock") {
             node.for_clock.skew.request_measurement();
         }

@@ -8,7 +8,6 @@ use pgaa_core::record::NodeRecord;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// Between two looks at what the others have.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -18,7 +17,7 @@ pub async fn run(node: Arc<AgentState>) {
     let mut restored = None;
     let mut awaited = None;
     loop {
-        sleep(PERIOD).await;
+        node.clocks.pulse(PERIOD).await;
         let Some(own) = node.server.last_facts().map(|facts| facts.schema_changes) else {
             continue;
         };

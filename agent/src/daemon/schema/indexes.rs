@@ -53,7 +53,7 @@ pub async fn run(node: Arc<SchemaContext>) {
                 pause = AFTER_FAILURE;
             }
         }
-        sleep(PERIOD).await;
+        node.next_poll(PERIOD).await;
     }
 }
 

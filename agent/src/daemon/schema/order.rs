@@ -19,7 +19,6 @@ use pgaa_core::schema::order::{Diverged, SchemaDifference};
 use pgaa_core::state::NodeState;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// Between two checks.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -77,7 +76,7 @@ pub async fn run(node: Arc<SchemaContext>) {
     let mut checked = None;
     let mut difference = SchemaDifference::default();
     loop {
-        sleep(PERIOD).await;
+        node.clocks.pulse(PERIOD).await;
         let own = node.server.last_facts().map(|facts| facts.schema_changes);
         if own == checked || node.cluster.life().stage != Stage::Ready {
             continue;

@@ -6,7 +6,6 @@ use log::warn;
 use pgaa_core::life::Stage;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// Between two looks at what is known of the owners.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -14,7 +13,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// For as long as the agent runs.
 pub async fn run(node: Arc<AgentState>) {
     loop {
-        sleep(PERIOD).await;
+        node.clocks.pulse(PERIOD).await;
         let Some(facts) = node.server.last_facts() else {
             continue;
         };

@@ -8,7 +8,6 @@ use pgaa_core::observed::SequenceFacts;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// Between two looks at what is known of the sequences.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -18,7 +17,7 @@ pub async fn run(node: Arc<AgentState>) {
     // Nothing is left of these: status says what helps.
     let mut spent = BTreeSet::new();
     loop {
-        sleep(PERIOD).await;
+        node.clocks.pulse(PERIOD).await;
         if node.cluster.life().stage != Stage::Ready {
             continue;
         }

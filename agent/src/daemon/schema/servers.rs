@@ -22,6 +22,6 @@ pub async fn run(node: Arc<AgentState>) {
         {
             debug!("the versions of this server are published later: {error}");
         }
-        node.clocks.pulse(PERIOD).await;
+        node.next_poll(PERIOD).await;
     }
 }

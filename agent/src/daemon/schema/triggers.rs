@@ -26,6 +26,6 @@ pub async fn run(node: Arc<AgentState>) {
         if let Err(error) = protect_tables(&node).await {
             debug!("the server module's triggers are checked later: {error}");
         }
-        node.clocks.pulse(PERIOD).await;
+        node.next_poll(PERIOD).await;
     }
 }

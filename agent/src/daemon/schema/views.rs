@@ -19,7 +19,7 @@ pub async fn run(node: Arc<SchemaContext>) {
         if let Err(error) = refresh(&node).await {
             debug!("materialized views are refreshed later: {error}");
         }
-        node.clocks.pulse(PERIOD).await;
+        node.next_poll(PERIOD).await;
     }
 }
 

@@ -19,8 +19,12 @@ use pgaa_core::record::Endpoints;
 use pgaa_core::status::StatusReport;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::sync::watch::Ref;
+
+/// How often tables are polled on an idle node: for retries, and what else depends on time.
+const IDLE_POLL: Duration = Duration::from_secs(10);
 
 /// One agent.
 pub struct AgentState {
@@ -83,6 +87,18 @@ impl AgentState {
             .postgres
             .beat((self.id(), epoch), &members, floor, flush)
             .await?)
+    }
+
+    /// Waits between two polls of tables: for `period`, or on an idle node until a commit ends that.
+    pub async fn next_poll(&self, period: Duration) {
+        let mut idle = self.server.watch_idle();
+        if !*idle.borrow() {
+            return self.clocks.pulse(period).await;
+        }
+        tokio::select! {
+            _ = idle.wait_for(|idle| !*idle) => {}
+            () = self.clocks.pulse(IDLE_POLL) => {}
+        }
     }
 
     /// This node's UUID.

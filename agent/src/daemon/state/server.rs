@@ -33,6 +33,7 @@ pub struct ServerState {
     summary: watch::Sender<LocalFacts>,
     migrated: watch::Sender<bool>,
     forming: watch::Sender<bool>,
+    idle: watch::Sender<bool>,
 }
 
 impl ServerState {
@@ -106,6 +107,16 @@ impl ServerState {
 
     pub fn set_migrated(&self, migrated: bool) {
         self.migrated.send_replace(migrated);
+    }
+
+    /// Is the node idle, by [`pgaa_core::idle`]?
+    pub fn watch_idle(&self) -> watch::Receiver<bool> {
+        self.idle.subscribe()
+    }
+
+    pub fn set_idle(&self, idle: bool) {
+        self.idle
+            .send_if_modified(|was| std::mem::replace(was, idle) != idle);
     }
 
     /// Are edges being made, here or elsewhere, so that somebody waits for heartbeats?

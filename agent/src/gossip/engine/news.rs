@@ -3,10 +3,14 @@
 use super::{Engine, GossipOutput};
 use crate::gossip::member::GossipMember;
 use crate::gossip::tuning;
-use foca::{Codec, Header, Message, OwnedNotification, PostcardCodec};
+use foca::{Codec, Header, Message, OwnedNotification, PostcardCodec, Timer};
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How much earlier a probe may come, so that probes drift to the moments when the agent wakes anyway.
+const PROBE_SLACK: Duration = Duration::from_millis(10);
 
 impl Engine {
     /// Carries what foca wants done over to timers and outputs.
@@ -20,7 +24,14 @@ impl Engine {
             }
         }
         while let Some((after, timer)) = self.runtime.to_schedule() {
-            self.timers.push(now.plus(after), timer);
+            let is_probe = matches!(timer, Timer::ProbeRandomMember(_));
+            let slack = if is_probe {
+                PROBE_SLACK
+            } else {
+                Duration::ZERO
+            };
+            self.timers
+                .push(tuning::coalesced(now.plus(after), slack), timer);
         }
         let mut changed = false;
         while let Some(notification) = self.runtime.to_notify() {

@@ -33,8 +33,9 @@ impl Engine {
             result = result.and(self.outclaim(now, &rival));
             result = result.and(self.forget(now, rival));
         }
-        for addr in self
-            .missing()
+        let missing = self.missing();
+        let is_complete = self.connected && missing.is_empty();
+        for addr in missing
             .into_iter()
             .sample(&mut self.rng, ANNOUNCED_AT_ONCE_MAX)
         {
@@ -52,6 +53,9 @@ impl Engine {
         // all speak at once for ever.
         let spread_ms = self.rng.random_range(0..=period.as_millis() as u64 / 2);
         self.look_at = now.plus(period * 3 / 4 + Duration::from_millis(spread_ms));
+        if is_complete {
+            self.look_at = tuning::coalesced(self.look_at.plus(period / 4), period / 2);
+        }
         self.settle(now);
         result
     }

@@ -236,7 +236,7 @@ fn two_that_have_nothing_to_say_wake_for_probes_alone() {
     let mut pair = [engine(member(1, 1)), engine(member(2, 1))];
     pair[0].announce(Mono(0), member(2, 1).addr).unwrap();
     carry(Mono(0), &mut pair);
-    let mut wakes = 0;
+    let mut wakes = std::collections::BTreeSet::new();
     let mut now = Mono(0);
     while now < Mono(60_000) {
         let next = pair.iter().filter_map(Engine::next_deadline).min().unwrap();
@@ -246,11 +246,10 @@ fn two_that_have_nothing_to_say_wake_for_probes_alone() {
             engine.advance(now).unwrap();
         }
         carry(now, &mut pair);
-        wakes += u32::from(now >= Mono(30_000));
+        wakes.extend(Some(now).filter(|now| *now >= Mono(30_000)));
     }
-    // Two probes a second, each with its time-out, and the looks at who is missing, of both.
-    // Rounds of gossip would be ten more a second.
-    assert!(wakes < 30 * 12, "{wakes} wakes in 30 s");
+    // Two probes a second. An answered probe has no time-out, and all else is due together with a probe.
+    assert!(wakes.len() < 30 * 2 + 5, "{} wakes in 30 s", wakes.len());
     assert!(pair.iter().all(|engine| engine.is_connected()));
     // News wakes at once.
     pair[0].hint(now, 7).unwrap();

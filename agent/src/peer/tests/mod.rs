@@ -314,6 +314,8 @@ impl MeshHost for Host {
                 CompareAnswer::Orphans(vec![orphans(keys.into_iter())])
             }
             CompareAsk::Unreplicated => CompareAnswer::Unreplicated(unreplicated()),
+            CompareAsk::DigestSmall(_) => CompareAnswer::Digests([].into()),
+            CompareAsk::WithoutOrphans(tables) => CompareAnswer::Tables(tables),
         })
     }
 

@@ -205,7 +205,7 @@ async fn retain(node: &Arc<RowsContext>) -> anyhow::Result<()> {
                 advanced = now;
             }
         }
-        node.clocks.pulse(if churns { CHURN } else { PERIOD }).await;
+        node.next_poll(if churns { CHURN } else { PERIOD }).await;
     }
     Ok(())
 }

@@ -141,7 +141,8 @@ pub async fn run(node: Arc<RowsContext>) {
             }
         };
         tokio::select! {
-            () = sleep(pause) => {}
+            () = node.clocks.pulse(REST), if pause == REST => {}
+            () = sleep(pause), if pause != REST => {}
             () = node.rows.queued() => state.look = true,
         }
     }

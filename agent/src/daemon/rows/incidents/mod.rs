@@ -34,7 +34,7 @@ pub async fn run(node: Arc<RowsContext>) {
             {
                 debug!("incidents are counted later: {error:#}");
             }
-            node.clocks.pulse(PERIOD).await;
+            node.next_poll(PERIOD).await;
         }
     };
     let recheck = async {

@@ -82,7 +82,7 @@ async fn repeat<F: Future<Output = anyhow::Result<()>>>(
 ) {
     let mut succeeded = node.clocks.mono();
     loop {
-        node.clocks.pulse(PERIOD).await;
+        node.next_poll(PERIOD).await;
         let ready = *node.server.migrated() && node.cluster.life().stage == Stage::Ready;
         let done = if ready { work().await } else { Ok(()) };
         let now = node.clocks.mono();
