@@ -34,6 +34,9 @@ const REREAD_PAUSE: Duration = Duration::from_millis(500);
 /// long, so that the server has its processors for the migration.
 const REREAD_SHARE: u32 = 8;
 
+/// How old the catalogue may be while nothing is committed: `nextval` takes a transaction ID only once in 32 calls.
+const REREAD_IDLE: Duration = Duration::from_secs(60);
+
 /// How old the list of untrusted code may be: it takes all constraints, defaults and indexes.
 const REREAD_CODE: Duration = Duration::from_secs(60);
 
@@ -48,10 +51,12 @@ pub(super) struct ObservationCache {
     slow: Option<SlowFacts>,
 }
 
+/// [`PostgresFacts::activity`] before something was read, and whether the schema was migrated.
+type Version = (i64, bool);
+
 /// What only a commit changes.
 struct CommittedFacts {
-    /// [`PostgresFacts::activity`] before they were read, and whether the schema was migrated.
-    version: (i64, bool),
+    version: Version,
     read_at: Mono,
     fingerprint: String,
     roles: RoleFacts,
@@ -70,13 +75,20 @@ struct SlowFacts {
     /// As it was at the last look.
     newest: String,
     read_at: Mono,
+    catalog: CatalogFacts,
+    audit: Audit,
+    hba_errors: Vec<String>,
+    backstop_bytes: Option<u64>,
+}
+
+/// The part of them whose cost grows with the number of tables.
+struct CatalogFacts {
+    version: Option<Version>,
+    read_at: Mono,
     /// How long it is not read again while changes go on.
     pause: Duration,
     structure: Structure,
-    audit: Audit,
     access_wrong: Vec<String>,
-    hba_errors: Vec<String>,
-    backstop_bytes: Option<u64>,
 }
 
 /// What one look is made with.
@@ -225,34 +237,22 @@ impl Postgres {
             let rest = match slow.fingerprint == fingerprint {
                 true => REREAD,
                 false if slow.newest == fingerprint => REREAD_PAUSE,
-                false => slow.pause,
+                false => slow.catalog.pause,
             };
             slow.newest.clone_from(&fingerprint);
             age < rest.max(REREAD_PAUSE)
         });
         if !fresh {
-            let begun = glance.clocks.mono();
-            let excluded = &self.inner.excluded_schemas;
-            let ours = (prepared, self.inner.migrated.load(Ordering::Relaxed));
-            let structure =
-                tables::read(session, excluded, ours, facts.local_node.is_some()).await?;
+            let known = watch.slow.take().map(|slow| slow.catalog);
+            let catalog = self.catalog(session, known, glance, facts).await?;
             let (audit, backstop_bytes) = audited(session, watch.needed.as_ref()).await?;
-            let hba_errors = hba_errors(session, facts.version_num).await?;
-            let access_wrong = if prepared {
-                self.wrong_access(session).await?
-            } else {
-                Vec::new()
-            };
-            let took = glance.clocks.mono().since(begun);
             let slow = SlowFacts {
                 newest: fingerprint.clone(),
                 fingerprint,
                 read_at: now,
-                pause: (took * REREAD_SHARE).clamp(REREAD_PAUSE, REREAD),
-                structure,
+                catalog,
                 audit,
-                access_wrong,
-                hba_errors,
+                hba_errors: hba_errors(session, facts.version_num).await?,
                 backstop_bytes,
             };
             watch.slow = Some(slow);
@@ -261,17 +261,18 @@ impl Postgres {
             facts.untrusted_code = self.code(watch, session, now).await?;
         }
         if let Some(slow) = &watch.slow {
-            facts.tables.clone_from(&slow.structure.tables);
-            facts.catalog = slow.structure.catalog;
-            facts.schema_changes = slow.structure.schema_changes;
-            facts.awaits_upgrade = slow.structure.awaits_upgrade;
-            facts.new_owners = slow.structure.new_owners;
-            let triggers = &slow.structure.replica_triggers;
+            let structure = &slow.catalog.structure;
+            facts.tables.clone_from(&structure.tables);
+            facts.catalog = structure.catalog;
+            facts.schema_changes = structure.schema_changes;
+            facts.awaits_upgrade = structure.awaits_upgrade;
+            facts.new_owners = structure.new_owners;
+            let triggers = &structure.replica_triggers;
             facts.replica_triggers.clone_from(triggers);
-            facts.unreplicated.clone_from(&slow.structure.unreplicated);
-            facts.has_rows = slow.structure.has_rows;
+            facts.unreplicated.clone_from(&structure.unreplicated);
+            facts.has_rows = structure.has_rows;
             facts.backstop_bytes = slow.backstop_bytes;
-            facts.access_wrong.clone_from(&slow.access_wrong);
+            facts.access_wrong.clone_from(&slow.catalog.access_wrong);
             facts.drifts.clone_from(&slow.audit.drifts);
             facts.module_problem.clone_from(&slow.audit.module_problem);
             facts
@@ -281,6 +282,44 @@ impl Postgres {
             facts.hba_errors.extend(slow.audit.errors.iter().cloned());
         }
         Ok(())
+    }
+
+    /// From the last reading, unless something was committed since.
+    async fn catalog(
+        &self,
+        session: &Session,
+        known: Option<CatalogFacts>,
+        glance: ObservationContext,
+        facts: &PostgresFacts,
+    ) -> Result<CatalogFacts, SqlError> {
+        let ObservationContext {
+            clocks,
+            now,
+            prepared,
+        } = glance;
+        let migrated = self.inner.migrated.load(Ordering::Relaxed);
+        let version = facts.activity.map(|activity| (activity, migrated));
+        let is_current = |known: &CatalogFacts| {
+            version.is_some() && known.version == version && now.since(known.read_at) < REREAD_IDLE
+        };
+        if let Some(known) = known.filter(is_current) {
+            return Ok(known);
+        }
+        let begun = clocks.mono();
+        let (excluded, in_mesh) = (&self.inner.excluded_schemas, facts.local_node.is_some());
+        let structure = tables::read(session, excluded, (prepared, migrated), in_mesh).await?;
+        let access_wrong = match prepared {
+            true => self.wrong_access(session).await?,
+            false => Vec::new(),
+        };
+        let pause = (clocks.mono().since(begun) * REREAD_SHARE).clamp(REREAD_PAUSE, REREAD);
+        Ok(CatalogFacts {
+            version,
+            read_at: now,
+            pause,
+            structure,
+            access_wrong,
+        })
     }
 
     /// The list of untrusted code, from the last look for a while.

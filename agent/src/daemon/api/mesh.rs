@@ -28,10 +28,14 @@ pub struct MeshService(pub Arc<DaemonContext>);
 
 impl MeshService {
     fn roster(&self) -> Result<Roster, Refusal> {
+        self.with_roster(Roster::clone)
+    }
+
+    fn with_roster<T>(&self, look: impl FnOnce(&Roster) -> T) -> Result<T, Refusal> {
         let text = "this node is in no cluster yet";
         self.0
             .cluster
-            .roster()
+            .with_roster(look)
             .ok_or_else(|| Refusal::new("not_a_member", text))
     }
 }
@@ -39,17 +43,19 @@ impl MeshService {
 #[tonic::async_trait]
 impl MeshHost for MeshService {
     fn admits(&self, from: NodeId, key: Option<KeyPrint>) -> Result<(), Refusal> {
-        let roster = self.roster()?;
+        let (is_removed, known) = self.with_roster(|roster| {
+            let known = roster.records.get(&from).and_then(|record| record.key);
+            (roster.tombstones.contains_key(&from), known)
+        })?;
         if self.0.cluster.life().copied {
             let text = "this machine is a copy of the node that was meant, and stays apart";
             return Err(Refusal::new("apart", text));
         }
-        if roster.tombstones.contains_key(&from) {
+        if is_removed {
             self.0.for_cluster.formation.note_removed_caller(from);
             let text = "this node was removed from the mesh; it can only join as a new one";
             return Err(Refusal::new("removed", text));
         }
-        let known = roster.records.get(&from).and_then(|record| record.key);
         if known.is_some() && known != key {
             let text = "another machine with another key has joined as this node";
             return Err(Refusal::new("other_key", text));
