@@ -5,6 +5,7 @@ pub mod checkpoint;
 pub mod incidents;
 pub mod keyless;
 pub mod log_gap;
+mod member_tables;
 pub mod orphans;
 pub mod participants;
 pub mod pressure;

@@ -2,6 +2,7 @@
 //! comparison. The choices are made in `pgaa_core::verify`.
 
 use super::checkpoint::{BackgroundComparison, Checkpointer, interrupted};
+use super::member_tables::{MemberTables, Overflow};
 use super::participants::Participants;
 use super::survey;
 use crate::daemon::state::agent::AgentState;
@@ -12,27 +13,19 @@ use crate::peer::{CompareAnswer, CompareAsk};
 use crate::postgres::{Flush, QueuedRow};
 use futures_util::future::join_all;
 use log::warn;
-use parking_lot::Mutex;
-use pgaa_core::ids::NodeId;
 use pgaa_core::status::SCHEMA_VERSION;
-use pgaa_core::time::Mono;
 use pgaa_core::verify::{
     ComparisonFailure, ComparisonProgress, ComparisonReport, ComparisonRequest, ComparisonResult,
-    Digest, Key, News, Range, RepairMode, RowHash, TableReport, Tables, UncomparedReport, Verdict,
-    rest_after, verify,
+    News, RepairMode, TableReport, UncomparedReport, Verdict, verify,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
 
 /// How much news may wait for a reader who is slow; progress beyond that is not told.
 const NEWS_MAX: usize = 64;
-
-/// How often the progress is told.
-const TELL_EVERY: Duration = Duration::from_millis(200);
 
 /// This node's part of a comparison.
 pub async fn answer(
@@ -417,213 +410,4 @@ fn choose(node: &AgentState, wanted: &[String]) -> Vec<Result<String, (String, S
         }
     };
     wanted.iter().map(named).collect()
-}
-
-/// What becomes of differing rows when they are too many to keep.
-enum Overflow<'a> {
-    /// The comparison ends.
-    Stop,
-    /// They are repaired at once, and counted.
-    Repair(&'a AtomicUsize),
-    /// They are queued, in the place of this table.
-    Queue(&'a QueuedRow),
-}
-
-/// The members, as a comparison of one table sees them.
-struct MemberTables<'a> {
-    node: &'a Arc<RowsContext>,
-    participants: &'a Participants<'a>,
-    eager: bool,
-    overflow: Overflow<'a>,
-    /// How many rows have overflowed.
-    drained: AtomicUsize,
-    /// How many were compared.
-    rows: AtomicU64,
-    number: usize,
-    count: usize,
-    news: &'a mpsc::Sender<News>,
-    /// What the table looks like here.
-    shape: Mutex<Option<i64>>,
-    rested: Mutex<Mono>,
-    told: Mutex<Option<Mono>>,
-    /// Keeps how far it has come, by what the table looks like.
-    note: &'a (dyn Fn(i64, &ComparisonProgress) + Sync),
-}
-
-impl<'a> MemberTables<'a> {
-    /// What is compared is told to `news`, as table `number` of `count`; with `eager` there are no
-    /// rests. `note` keeps how far it has come.
-    fn new(
-        participants: &'a Participants<'a>,
-        eager: bool,
-        (number, count, news): (usize, usize, &'a mpsc::Sender<News>),
-        note: &'a (dyn Fn(i64, &ComparisonProgress) + Sync),
-    ) -> MemberTables<'a> {
-        let node = participants.node();
-        MemberTables {
-            node,
-            participants,
-            eager,
-            overflow: Overflow::Stop,
-            drained: AtomicUsize::new(0),
-            rows: AtomicU64::new(0),
-            number,
-            count,
-            news,
-            shape: Mutex::new(None),
-            rested: Mutex::new(node.clocks.mono()),
-            told: Mutex::new(None),
-            note,
-        }
-    }
-
-    fn report_progress(&self, table: &str, suspects: usize) {
-        let now = self.node.clocks.mono();
-        let mut told = self.told.lock();
-        if told.is_some_and(|told| now.since(told) < TELL_EVERY) {
-            return;
-        }
-        *told = Some(now);
-        let drained = self.drained.load(Ordering::Relaxed);
-        // Who reads slowly sees fewer lines.
-        let _ = self.news.try_send(News::Progress {
-            table: table.to_owned(),
-            number: self.number,
-            tables: self.count,
-            rows: self.rows.load(Ordering::Relaxed).max(drained as u64),
-            suspects: suspects + drained,
-        });
-    }
-
-    /// Do all that are compared have the same columns and key?
-    fn fits(&self, of: NodeId, table: &str, shape: i64) -> Result<(), ComparisonFailure> {
-        let mut known = self.shape.lock();
-        if *known.get_or_insert(shape) == shape {
-            return Ok(());
-        }
-        Err(ComparisonFailure(format!(
-            "{table} has other columns, or another key, on {}; which: pgaa-agent status",
-            self.participants.name(of)
-        )))
-    }
-}
-
-impl Tables for MemberTables<'_> {
-    fn me(&self) -> NodeId {
-        self.node.id()
-    }
-
-    fn nodes(&self) -> Vec<NodeId> {
-        self.participants.nodes()
-    }
-
-    async fn digest(
-        &self,
-        of: NodeId,
-        table: &str,
-        range: &Range,
-    ) -> Result<Digest, ComparisonFailure> {
-        let CompareAnswer::Digest(shape, digest) = self
-            .participants
-            .compare(of, table, CompareAsk::Digest(range.clone()))
-            .await?
-        else {
-            return Err(self.participants.unfit(of));
-        };
-        self.fits(of, table, shape)?;
-        Ok(digest)
-    }
-
-    async fn bound(
-        &self,
-        of: NodeId,
-        table: &str,
-        range: &Range,
-        step: u64,
-    ) -> Result<Option<Key>, ComparisonFailure> {
-        let ask = CompareAsk::Bound(range.clone(), step);
-        let CompareAnswer::Bound(bound) = self.participants.compare(of, table, ask).await? else {
-            return Err(self.participants.unfit(of));
-        };
-        Ok(bound)
-    }
-
-    async fn rows(
-        &self,
-        of: NodeId,
-        table: &str,
-        range: &Range,
-    ) -> Result<BTreeMap<Key, RowHash>, ComparisonFailure> {
-        let CompareAnswer::Rows(rows) = self
-            .participants
-            .compare(of, table, CompareAsk::Rows(range.clone()))
-            .await?
-        else {
-            return Err(self.participants.unfit(of));
-        };
-        Ok(rows)
-    }
-
-    async fn look(
-        &self,
-        of: NodeId,
-        table: &str,
-        keys: &[Key],
-    ) -> Result<BTreeMap<Key, RowHash>, ComparisonFailure> {
-        let CompareAnswer::Rows(rows) = self
-            .participants
-            .compare(of, table, CompareAsk::Look(keys.to_vec()))
-            .await?
-        else {
-            return Err(self.participants.unfit(of));
-        };
-        Ok(rows)
-    }
-
-    async fn drain(
-        &self,
-        table: &str,
-        suspects: &mut BTreeSet<Key>,
-    ) -> Result<(), ComparisonFailure> {
-        let keys: Vec<Key> = suspects.iter().cloned().collect();
-        match self.overflow {
-            Overflow::Stop => return Ok(()),
-            Overflow::Repair(repaired) => {
-                let count = super::check::repair_batch(self.participants, table, keys).await?;
-                repaired.fetch_add(count, Ordering::Relaxed);
-            }
-            Overflow::Queue(whole) => {
-                let queued = super::check::queue_differing(self.node, whole, keys).await;
-                queued.map_err(|error| ComparisonFailure(error.to_string()))?;
-            }
-        }
-        self.drained
-            .fetch_add(std::mem::take(suspects).len(), Ordering::Relaxed);
-        // Only comparing earns a rest.
-        *self.rested.lock() = self.node.clocks.mono();
-        self.report_progress(table, 0);
-        Ok(())
-    }
-
-    async fn fence(&self) -> Result<(), ComparisonFailure> {
-        self.participants.fence().await
-    }
-
-    async fn rest(&self) {
-        crate::failpoint::reached("range_compared").await;
-        let now = self.node.clocks.mono();
-        let worked = now.since(*self.rested.lock());
-        if !self.eager {
-            sleep(rest_after(worked, super::pressure::of_processors())).await;
-        }
-        *self.rested.lock() = self.node.clocks.mono();
-    }
-
-    fn compared(&self, table: &str, done: &ComparisonProgress) {
-        if let Some(shape) = *self.shape.lock() {
-            (self.note)(shape, done);
-        }
-        self.rows.store(done.rows, Ordering::Relaxed);
-        self.report_progress(table, done.suspects.len());
-    }
 }
