@@ -90,35 +90,22 @@ fn measure() -> Result<()> {
             measure()?;
         }
     }
-    if wanted("verify") {
-        verify::compare()?;
-    }
-    if wanted("repair") {
-        repair::measure()?;
-    }
-    if wanted("keyless") {
-        keyless::measure()?;
-    }
-    if wanted("conflicts") {
-        conflicts::measure()?;
-    }
-    if wanted("copies") {
-        copies::measure()?;
-    }
-    if wanted("migration") {
-        migration::measure()?;
-    }
-    if wanted("rates") {
-        rates::compare()?;
-    }
-    if wanted("stream") {
-        stream::compare()?;
-    }
-    if wanted("tables") {
-        tables::measure()?;
-    }
-    if wanted("sixteen") {
-        sixteen::measure()?;
+    let others: [(&str, Measure); 10] = [
+        ("verify", verify::compare),
+        ("repair", repair::measure),
+        ("keyless", keyless::measure),
+        ("conflicts", conflicts::measure),
+        ("copies", copies::measure),
+        ("migration", migration::measure),
+        ("rates", rates::compare),
+        ("stream", stream::compare),
+        ("tables", tables::measure),
+        ("sixteen", sixteen::measure),
+    ];
+    for (part, measure) in others {
+        if wanted(part) {
+            measure()?;
+        }
     }
     if !wanted("rest") && !wanted("overhead") {
         return Ok(());

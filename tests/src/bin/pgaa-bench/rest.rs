@@ -57,7 +57,7 @@ fn memory(cluster: &Cluster) -> Result<()> {
     report(
         "resident memory of the largest, own + program's",
         &largest.1,
-        "12 MiB",
+        "16 MiB",
     );
     Ok(())
 }
