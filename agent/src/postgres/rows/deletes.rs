@@ -180,10 +180,12 @@ impl Postgres {
         };
         let mut read: PgLsn = column(slot.name, &row, 1)?;
         let end: PgLsn = column(slot.name, &row, 2)?;
+        let retains_too_much: bool = column(slot.name, &row, 3)?;
         let watch = &mut delete_counters.watch;
         if let Some((now, mesh)) = at_rest
             && !watch.must_decode(now, counted, (Lsn(read.into()), Lsn(end.into())), mesh)
             && !deletes.churn
+            && !retains_too_much
         {
             if let Some(unread) = watch
                 .skip(now, mesh)
