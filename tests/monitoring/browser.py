@@ -58,8 +58,9 @@ def check_page(browser):
     browser.get(PAGE)
     browser.execute_script("window.isFirstLoad = true")
     await_true(browser, "document.querySelectorAll('.edge.good').length == 6")
-    assert value(browser, "document.querySelectorAll('.node.good').length") == 3
-    assert value(browser, "document.querySelectorAll('circle.home').length") == 1
+    await_true(browser, "document.querySelectorAll('.node.good').length == 3")
+    # A new mesh replicates some two seconds before a node claims to be its home.
+    await_true(browser, "document.querySelectorAll('circle.home').length == 1")
     assert HOSTILE in value(browser, "document.querySelector('#nodes').textContent")
     show(browser, "ok", 1200)
 
