@@ -124,6 +124,9 @@ fn upgrade_members(
     a.let_go("migrated")?;
     a.start_agent()?;
     await_converged(a)?;
+    // The older agents can't compare small tables in batches. It would not succeed if they were left out.
+    let verified = a.ask_within(120, &["verify", "prices"])?;
+    ensure!(verified.status.success(), "{verified:?}");
     if release == FIRST_RELEASE {
         a.tells("upgrade_pending", "upgraded on")?;
         a.refuses(
