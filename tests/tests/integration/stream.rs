@@ -5,8 +5,10 @@ use anyhow::{Result, ensure};
 use pgaa_agent::clock::Clocks;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::Node;
+use pgaa_tests::process::Daemon;
 use pgaa_tests::scenario::play;
 use std::fs;
+use std::thread::sleep;
 
 fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str) -> Result<()> {
     let answers = |node: &&Node| {
@@ -68,6 +70,53 @@ fn await_skipping(cluster: &Cluster, node: &Node) -> Result<()> {
         .map(drop)
 }
 
+/// From now on, `harness.queued` keeps what the node queues for the row check.
+fn record_queued_rows(node: &Node) -> Result<()> {
+    node.sql_here(
+        "create schema harness; create table harness.queued (relation text, key text);
+         create function harness.note() returns trigger language plpgsql
+             as 'begin insert into harness.queued values (new.relation, new.key); return new; end';
+         create trigger note before insert on pgaa.suspects for each row execute function harness.note()",
+    )
+    .map(drop)
+}
+
+fn write_wal(node: &Node, megabytes: u32) -> Result<()> {
+    node.sql_patiently(&format!(
+        "select count(pg_logical_emit_message(false, '', repeat('x', 1 << 20))) from generate_series(1, {megabytes})"
+    ))
+    .map(drop)
+}
+
+/// The slots that the agent advances itself.
+const OWN_SLOTS: &str = "pg_replication_slots where slot_name in ('pgaa_deletes', 'pgaa_relay')";
+
+/// Asks whether both meet a condition.
+fn own_slots(condition: &str) -> String {
+    format!("select count(*) = 2 from {OWN_SLOTS} and {condition}")
+}
+
+fn own_slot_positions(node: &Node) -> Result<Vec<u64>> {
+    let query = format!("select confirmed_flush_lsn - '0/0' from {OWN_SLOTS} order by slot_name");
+    let found = node.sql(&query)?;
+    found.lines().map(|line| Ok(line.parse()?)).collect()
+}
+
+/// Writes so many megabytes of WAL in each round of two seconds.
+fn slots_take_no_small_step(node: &Node, rounds: u32, megabytes: u32) -> Result<()> {
+    let mut before = own_slot_positions(node)?;
+    for _ in 0..rounds {
+        write_wal(node, megabytes)?;
+        sleep(seconds(2));
+        let now = own_slot_positions(node)?;
+        for step in now.iter().zip(&before).map(|(now, before)| now - before) {
+            ensure!(step == 0 || step > 50 << 20, "{before:?} to {now:?}");
+        }
+        before = now;
+    }
+    Ok(())
+}
+
 fn conflict_lines(node: &Node) -> Result<usize> {
     let mut count = 0;
     for entry in fs::read_dir(node.data_directory().join("log"))? {
@@ -126,18 +175,61 @@ fn deletes_that_race_with_nothing_are_not_queued() -> Result<()> {
         let nodes @ [a, _, _] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema("create table job (id int primary key); insert into job select generate_series(1, 1000)")?;
-        a.sql_here(
-            "create schema harness; create table harness.queued (relation text);
-             create function harness.note() returns trigger language plpgsql
-                 as 'begin insert into harness.queued values (new.relation); return new; end';
-             create trigger note before insert on pgaa.suspects for each row execute function harness.note()",
-        )?;
+        record_queued_rows(a)?;
         await_skipping(cluster, a)?;
         a.application_sql("delete from job where id > 1")?;
         await_answer(cluster, &nodes, "select id from job", "1")?;
         await_deletes_handled(cluster, a)?;
         ensure!(a.sql("select count(*) from harness.queued where relation = 'public.job'")? == "0");
         Ok(())
+    })
+}
+
+/// Each advance of a slot reads the WAL from the start of the oldest open transaction.
+#[test]
+fn slots_rest_during_a_long_transaction_and_release_its_wal_afterwards() -> Result<()> {
+    play(3, |cluster| {
+        let nodes @ [a, b, _] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(
+            "create table job (id int primary key); insert into job values (1), (2)",
+        )?;
+        record_queued_rows(a)?;
+        await_skipping(cluster, a)?;
+        let mut psql = a.application(a, "psql");
+        psql.args(["-Xqc", "insert into job values (3); select pg_sleep(600)"]);
+        let _writer = Daemon::spawn("psql", &mut psql, &a.file("psql.log"))?;
+        let sleepers = "from pg_stat_activity where wait_event = 'PgSleep' and usename = 'app'";
+        await_answer(cluster, &[a], &format!("select count(*) {sleepers}"), "1")?;
+        write_wal(a, 200)?;
+        let passed = own_slots("confirmed_flush_lsn - restart_lsn > 125 << 20");
+        await_answer(cluster, &[a], &passed, "t")?;
+
+        a.sql("alter system set max_wal_size = '32MB'")?;
+        a.sql("select pg_reload_conf()")?;
+        slots_take_no_small_step(a, 4, 12)?;
+        a.sql("alter system reset max_wal_size")?;
+        a.sql("select pg_reload_conf()")?;
+        a.application_sql("delete from job where id = 1")?;
+        slots_take_no_small_step(a, 25, 2)?;
+
+        // A delete that may race is still queued, and the one that was cleared before is not.
+        cluster.net.isolate(b.name())?;
+        a.application_sql("delete from job where id = 2")?;
+        b.application_sql("update job set id = 2 where id = 2")?;
+        let queued = "select distinct key from harness.queued where relation = 'public.job'";
+        await_answer(cluster, &[a], queued, "{2}")?;
+        cluster.net.heal()?;
+
+        a.sql(&format!("select pg_terminate_backend(pid) {sleepers}"))?;
+        let released = own_slots("pg_current_wal_lsn() - restart_lsn < 200 << 20");
+        cluster.eventually(seconds(120), "the WAL is released", |_| {
+            write_wal(a, 1)?;
+            sleep(seconds(1));
+            ensure!(a.sql(&released)? == "t");
+            Ok(())
+        })?;
+        await_answer(cluster, &nodes, "select id from job", "2")
     })
 }
 

@@ -7,6 +7,7 @@ use super::history::json;
 use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::replication::own_slots;
 use pgaa_core::conflicts::undecided::Undecided;
 use pgaa_core::ids::Lsn;
 use pgaa_core::rows::RowValues;
@@ -139,11 +140,9 @@ impl Postgres {
 
     /// The WAL up to there is not needed any more.
     pub async fn release_wal_of_conflicts(&self, upto: Lsn) -> Result<(), SqlError> {
-        let upto = PgLsn::from(upto.0);
-        let sql = sql!(shared "deletes_advance");
-        self.pooled(Purpose::Decode)
-            .rows(&sql, &[&CONFLICTS_SLOT, &upto])
-            .await?;
+        let session = self.take(Purpose::Decode).await?;
+        own_slots::release(&session, CONFLICTS_SLOT, upto.0.into()).await?;
+        self.give_back(session);
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 pub(super) mod durability;
 pub(super) mod edges;
 pub(super) mod heartbeat;
+pub(super) mod own_slots;
 pub(super) mod relay;
 pub(super) mod slot_times;
 pub mod streams;

@@ -2,6 +2,7 @@
 //!
 //! Must not know who is down, nor for how long changes are needed.
 
+use super::own_slots;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use crate::postgres::copy::source::{end_of_script, told};
@@ -34,11 +35,9 @@ impl RelaySlot {
         Ok((end.saturating_sub(start), Lsn(end)))
     }
 
-    /// Releases the changes before a position.
+    /// Releases the changes before a position, unless a long transaction retains their WAL anyway.
     pub async fn advance(&self, to: Lsn) -> Result<(), SqlError> {
-        let to = PgLsn::from(to.0);
-        self.0
-            .rows(&sql!(shared "deletes_advance"), &[&RELAY_SLOT, &to])
+        own_slots::release(&self.0, RELAY_SLOT, to.0.into())
             .await
             .map(drop)
     }

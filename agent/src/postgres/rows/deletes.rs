@@ -11,6 +11,7 @@ use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use crate::postgres::conflicts::undecided::CONFLICTS_SLOT;
+use crate::postgres::replication::own_slots;
 use log::warn;
 use pgaa_core::ids::Lsn;
 use pgaa_core::rows::{
@@ -57,6 +58,8 @@ pub struct Deletes {
 #[derive(Debug, Default)]
 pub(in crate::postgres) struct DeleteCounters {
     watch: DeleteWatch,
+    /// A skip that the slot has not followed yet: the slot's position, and where the skipped WAL ends.
+    deferred: Option<(PgLsn, PgLsn)>,
     /// Relations that were dropped, and when they were many.
     dropped: Option<i64>,
     churned: Option<Mono>,
@@ -178,28 +181,34 @@ impl Postgres {
             deletes.unknown = true;
             return Ok(deletes);
         };
-        let mut read: PgLsn = column(slot.name, &row, 1)?;
+        let confirmed: PgLsn = column(slot.name, &row, 1)?;
+        let deferred = delete_counters.deferred.filter(|(at, _)| *at == confirmed);
+        let mut read = deferred.map_or(confirmed, |(_, skipped)| skipped);
         let end: PgLsn = column(slot.name, &row, 2)?;
-        let retains_too_much: bool = column(slot.name, &row, 3)?;
+        let unread = u64::from(end).saturating_sub(read.into());
+        let retains_too_much = unread > column::<i64>(slot.name, &row, 3)?.unsigned_abs()
+            && own_slots::is_advance_due(&session, DELETES_SLOT, end).await?;
         let watch = &mut delete_counters.watch;
         if let Some((now, mesh)) = at_rest
             && !watch.must_decode(now, counted, (Lsn(read.into()), Lsn(end.into())), mesh)
             && !deletes.churn
             && !retains_too_much
         {
-            if let Some(unread) = watch
-                .skip(now, mesh)
-                .filter(|unread| unread.0 > read.into())
-            {
-                advance(&session, unread.0.into()).await?;
-            }
+            let skipped = watch.skip(now, mesh).map(|upto| PgLsn::from(upto.0));
             if watch.needs_mark() {
                 watch.set_mark(now, Lsn(end.into()), self.applied_positions().await?, mesh);
+            }
+            if let Some(upto) = skipped.filter(|upto| *upto > read) {
+                let advanced = own_slots::release(&session, DELETES_SLOT, upto).await?;
+                delete_counters.deferred = (!advanced).then_some((confirmed, upto));
             }
             self.give_back(session);
             return Ok(deletes);
         }
-        if u64::from(end).saturating_sub(read.into()) > BUSY_BYTES {
+        if read > confirmed {
+            own_slots::advance(&session, DELETES_SLOT, read).await?;
+        }
+        if unread > BUSY_BYTES {
             // Each reading starts at the last such note.
             note_running(&session).await?;
         }
@@ -219,7 +228,7 @@ impl Postgres {
                 Some(upto) if part.changes >= i64::from(CHANGES) => upto,
                 Some(_) | None => end,
             };
-            advance(&session, read).await?;
+            own_slots::advance(&session, DELETES_SLOT, read).await?;
         }
         self.give_back(session);
         if let Some((begun, _)) = at_rest {
@@ -264,11 +273,6 @@ async fn note_running(session: &Session) -> Result<(), SqlError> {
         Ok(_) | Err(SqlError::Refused { .. }) => Ok(()),
         Err(error) => Err(error),
     }
-}
-
-async fn advance(session: &Session, upto: PgLsn) -> Result<(), SqlError> {
-    let sql = sql!(shared "deletes_advance");
-    session.rows(&sql, &[&DELETES_SLOT, &upto]).await.map(drop)
 }
 
 /// A part of the WAL.

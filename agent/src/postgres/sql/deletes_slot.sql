@@ -1,9 +1,8 @@
 -- The slot that remembers this node's own deletes, $1: whether it can still be read, how far it
--- was read, how far the WAL is on disk, and whether it retains more than the server keeps anyway. Reads only.
+-- was read, how far the WAL is on disk, and how many bytes of it the server keeps anyway. Reads only.
 SELECT coalesce(s.wal_status, '') NOT IN ('lost', 'unreserved'),
        coalesce(s.confirmed_flush_lsn, '0/0'),
        pg_catalog.pg_current_wal_flush_lsn(),
-       coalesce(pg_catalog.pg_current_wal_flush_lsn() - s.confirmed_flush_lsn
-                > pg_catalog.pg_size_bytes(pg_catalog.current_setting('max_wal_size')), false)
+       pg_catalog.pg_size_bytes(pg_catalog.current_setting('max_wal_size'))
   FROM pg_catalog.pg_replication_slots AS s
  WHERE s.slot_name = $1 AND s.database = pg_catalog.current_database()

@@ -33,7 +33,7 @@ const ADVANCE_AFTER: [(u64, Duration); 3] = [
     (0, Duration::from_secs(60)),
 ];
 
-/// It never retains more. A member that needs older changes compares all tables instead.
+/// It retains more only during a long transaction. A member that needs older changes compares all tables instead.
 const RETAINED_BYTES_MAX: u64 = 64 << 20;
 
 fn edge(roster: &Roster, subscriber: NodeId, provider: NodeId) -> Option<&EdgeReport> {

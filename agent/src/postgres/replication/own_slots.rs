@@ -1,0 +1,41 @@
+//! Advances the slots that the agent reads itself.
+//!
+//! Each advance reads the WAL from the slot's `restart_lsn`, which can't pass the start of an open transaction. Regular
+//! advances during a long one would take quadratic time and release nothing. So they are deferred, and read at most three
+//! times its WAL in all.
+
+use crate::postgres::client::session::{Session, SqlError, column, sql};
+use tokio_postgres::types::PgLsn;
+
+/// Is an advance worth its cost now?
+pub(in crate::postgres) async fn is_advance_due(
+    session: &Session,
+    slot: &str,
+    upto: PgLsn,
+) -> Result<bool, SqlError> {
+    let sql = sql!("slot_advance_due");
+    column(sql.name, &session.row(&sql, &[&slot, &upto]).await?, 0)
+}
+
+/// Advances a slot, whatever that costs.
+pub(in crate::postgres) async fn advance(
+    session: &Session,
+    slot: &str,
+    upto: PgLsn,
+) -> Result<(), SqlError> {
+    let sql = sql!("slot_advance");
+    session.rows(&sql, &[&slot, &upto]).await.map(drop)
+}
+
+/// Advances a slot if that is due, and returns whether it has.
+pub(in crate::postgres) async fn release(
+    session: &Session,
+    slot: &str,
+    upto: PgLsn,
+) -> Result<bool, SqlError> {
+    let is_due = is_advance_due(session, slot, upto).await?;
+    if is_due {
+        advance(session, slot, upto).await?;
+    }
+    Ok(is_due)
+}
