@@ -125,7 +125,7 @@ fn upgrade_members(
     a.start_agent()?;
     await_converged(a)?;
     // The older agents can't compare small tables in batches. It would not succeed if they were left out.
-    let verified = a.ask_within(120, &["verify", "prices"])?;
+    let verified = a.ask_within(120, &["verify", "taxes"])?;
     ensure!(verified.status.success(), "{verified:?}");
     if release == FIRST_RELEASE {
         a.tells("upgrade_pending", "upgraded on")?;

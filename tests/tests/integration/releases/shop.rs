@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 const SCHEMA: &str = "
     create table public.sales (id serial primary key, receipt uuid not null, paid boolean not null default false);
     create table public.prices (id int primary key, cents int not null);
+    create table public.taxes (country text primary key, percent int not null);
     create table public.versions (number int);
     insert into public.versions values (1);
     create schema harness;
@@ -57,10 +58,14 @@ pub fn create(cluster: &Cluster, nodes: &[&Node], release: &str) -> Result<()> {
     cluster.eventually(seconds(30), "the shop is replicated", |_| {
         for node in nodes {
             let tables = node.status()?.tables.replicated;
-            ensure!(tables == ["public.prices", "public.sales"], "{tables:?}");
+            ensure!(
+                tables == ["public.prices", "public.sales", "public.taxes"],
+                "{tables:?}"
+            );
         }
         Ok(())
     })?;
+    nodes[0].application_sql("insert into public.taxes values ('DE', 19), ('FR', 20)")?;
     nodes[0].application_sql("insert into public.prices values (1, 100), (2, 200)")?;
     await_answer(cluster, nodes, "select count(*) from public.prices", "2")
 }
