@@ -26,7 +26,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
 /// The version of the package that machines begin with.
-pub const VERSION: &str = "0.1.0";
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Machines in a network of their own. Everything is removed when this is dropped: machines
 /// first, then the network, then the disks, then others may run.

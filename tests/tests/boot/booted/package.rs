@@ -13,7 +13,7 @@ use pgaa_tests::release;
 use pgaa_tests::workload::token;
 use std::path::Path;
 
-const NEXT_VERSION: &str = "0.1.1";
+const NEXT_VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "+1");
 
 #[test]
 fn an_existing_server_keeps_what_it_has() -> Result<()> {
