@@ -17,6 +17,7 @@ mod home;
 mod internal_trigger;
 mod mesh_settings;
 mod native;
+mod order;
 mod origin;
 mod own_function;
 mod parameters;
@@ -60,6 +61,7 @@ pub extern "C-unwind" fn _PG_init() {
         GucContext::Internal,
         GucFlags::default(),
     );
+    order::install();
     mesh_settings::install();
     #[cfg(feature = "pg15")]
     supervisor::install();

@@ -48,12 +48,10 @@ fn sequences_are_set_on_any_node_and_give_no_key_twice() -> Result<()> {
         ensure!(added == "0", "setval() has {added} overloads");
         a.sql("create sequence public.secret; grant pg_read_all_data to app")?;
         a.refuses("select setval('secret', 20000000)", "permission denied")?;
-        let shared = a.application_sql("select pgaa.share_value('secret', 20000000, true)")?;
-        ensure!(
-            shared == "f",
-            "a role that may only read has set a sequence"
-        );
-        Ok(())
+        a.refuses(
+            "select pgaa.share_value('secret', 20000000, true)",
+            "permission denied",
+        )
     })
 }
 

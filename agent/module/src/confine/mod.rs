@@ -8,7 +8,7 @@ pub mod settings;
 pub mod statements;
 mod tables;
 
-use crate::worker;
+use crate::{order, worker};
 use function::{Function, Kind};
 use pgrx::{PgSqlErrorCode, ereport, pg_guard, pg_sys};
 use scope::{Identity, Scope};
@@ -84,6 +84,8 @@ struct Saved {
     caller: Identity,
     /// 0 if the function's changes of settings stay.
     settings_level: c_int,
+    /// Is it a user's trigger for a replicated row?
+    is_replica_trigger: bool,
 }
 
 unsafe extern "C-unwind" fn call(info: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
@@ -125,11 +127,17 @@ unsafe extern "C-unwind" fn enter(info: pg_sys::FunctionCallInfo) -> Saved {
     Saved {
         caller,
         settings_level,
+        is_replica_trigger: fired_for.is_some()
+            && function.kind != Kind::Own
+            && order::enter_trigger(),
     }
 }
 
 #[pg_guard]
 extern "C-unwind" fn leave(saved: Saved) {
+    if saved.is_replica_trigger {
+        order::leave_trigger();
+    }
     if saved.settings_level != 0 {
         let keep = Identity::current().scope() != Scope::Confined;
         // SAFETY: ends the level that `enter` has begun.

@@ -3,6 +3,7 @@
 //! PostgreSQL flushes each message of an output plug-in. So each row is a TLS record, a system call, and a wake-up of the
 //! apply worker.
 
+use super::wire::PAYLOAD;
 use std::cell::Cell;
 use std::ffi::{c_char, c_int};
 
@@ -12,23 +13,20 @@ const BATCH_BYTES: usize = 8000;
 /// Of a `CopyData` message.
 const HEADER_BYTES: usize = 5;
 
-/// Where pglogical's message begins in one of the kind `XLogData`.
-const PAYLOAD: usize = 25;
-
 /// `PQcommMethods` of `libpq/libpq.h`.
 #[repr(C)]
 #[derive(Clone, Copy)]
-struct Methods {
-    comm_reset: unsafe extern "C-unwind" fn(),
-    flush: unsafe extern "C-unwind" fn() -> c_int,
-    flush_if_writable: unsafe extern "C-unwind" fn() -> c_int,
-    is_send_pending: unsafe extern "C-unwind" fn() -> bool,
-    putmessage: unsafe extern "C-unwind" fn(c_char, *const c_char, usize) -> c_int,
-    putmessage_noblock: unsafe extern "C-unwind" fn(c_char, *const c_char, usize),
+pub struct Methods {
+    pub comm_reset: unsafe extern "C-unwind" fn(),
+    pub flush: unsafe extern "C-unwind" fn() -> c_int,
+    pub flush_if_writable: unsafe extern "C-unwind" fn() -> c_int,
+    pub is_send_pending: unsafe extern "C-unwind" fn() -> bool,
+    pub putmessage: unsafe extern "C-unwind" fn(c_char, *const c_char, usize) -> c_int,
+    pub putmessage_noblock: unsafe extern "C-unwind" fn(c_char, *const c_char, usize),
 }
 
 unsafe extern "C" {
-    static mut PqCommMethods: *const Methods;
+    pub static mut PqCommMethods: *const Methods;
 }
 
 static mut SOCKET: *const Methods = std::ptr::null();

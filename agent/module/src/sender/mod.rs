@@ -1,10 +1,36 @@
-//! Makes the mesh's WAL senders cheaper: they send rows in batches, and decode several records at a time.
+//! The mesh's WAL senders: they mark and relay transactions (`docs/design/causal-order.md`), send rows in batches, and
+//! decode several records at a time.
 
 mod batch;
+mod ledger;
+mod marks;
 mod read_ahead;
+mod records;
+mod wire;
 
-/// Call it once, in a WAL sender of the mesh.
+use crate::order::{mark, origins};
+use crate::row::bytes;
+use ledger::Ledger;
+use pgrx::pg_sys;
+
+/// Call it once, in a transaction of a WAL sender of the mesh.
 pub fn install() {
     batch::install();
     read_ahead::install();
+    // SAFETY: the result is null or terminated, and is copied at once.
+    let request = unsafe {
+        bytes(pg_sys::GetConfigOption(
+            c"pgaa.stream".as_ptr(),
+            true,
+            false,
+        ))
+    };
+    // A subscriber with an older module asks for nothing, and can't read marks.
+    if let Some(request) = str::from_utf8(&request).ok().and_then(mark::parse_request) {
+        let mut others = origins::read();
+        others.retain(|origin| origin.number != 0);
+        let nodes = others.iter().map(|origin| (origin.number, origin.node));
+        marks::install(Ledger::new(nodes, &request));
+        records::install(others);
+    }
 }

@@ -19,6 +19,8 @@ macro_rules! files {
 /// In the order of installation: a function in the language SQL follows those that it calls.
 const FILES: &[Sql] = files![
     "heartbeat/stamp_arrival",
+    "order/streams",
+    "order/positions",
     "repack/work_objects",
     "repack/row_times",
     "keys/key_index",

@@ -52,6 +52,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0026_repack",
     "0027_discarded_rows",
     "0028_freed_names",
+    "0029_causal_order",
 ];
 
 #[cfg(test)]

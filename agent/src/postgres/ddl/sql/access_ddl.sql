@@ -15,7 +15,7 @@ WITH ours AS MATERIALIZED (
       JOIN pg_catalog.pg_proc AS f ON f.pronamespace = o.oid
      CROSS JOIN LATERAL pg_catalog.aclexplode(
                coalesce(f.proacl, pg_catalog.acldefault('f', f.proowner))) AS a
-     WHERE f.proname NOT IN ('execute_text', 'fills_defaults', 'set_value', 'share_value')
+     WHERE f.proname NOT IN ('execute_text', 'fills_defaults', 'set_value', 'current_position', 'wait_for')
     UNION ALL
     SELECT o.nspname,
            CASE c.relkind WHEN 'S' THEN 'ALL SEQUENCES IN SCHEMA' ELSE 'ALL TABLES IN SCHEMA' END,
@@ -39,22 +39,21 @@ SELECT pg_catalog.format('REVOKE %s ON %s %I FROM %s CASCADE',
  WHERE r.rolsuper IS NOT TRUE
  GROUP BY g.nspname, g.objects
 UNION ALL
--- run_as() calls the first one with the rights of any role, generated columns the second, setval() the others. Nobody else
--- can, without USAGE on their schema.
+-- run_as() calls the first one with the rights of any role, generated columns the second, setval() the third. None of these
+-- has more rights than its caller. The others are for applications.
 SELECT pg_catalog.format('GRANT EXECUTE ON FUNCTION pgaa.%I TO PUBLIC', f.proname)
   FROM pg_catalog.pg_proc AS f
   JOIN ours AS o ON o.oid = f.pronamespace AND o.nspname = 'pgaa'
- WHERE f.proname IN ('execute_text', 'fills_defaults', 'set_value', 'share_value')
+ WHERE f.proname IN ('execute_text', 'fills_defaults', 'set_value', 'current_position', 'wait_for')
    AND (NOT pg_catalog.has_function_privilege('public', f.oid, 'EXECUTE')
         -- What is revoked from all routines takes this one along.
         OR EXISTS (SELECT FROM granted AS g
                      LEFT JOIN pg_catalog.pg_roles AS r ON r.oid = g.grantee
                     WHERE g.nspname = 'pgaa' AND g.objects LIKE 'ALL ROUTINES%' AND r.rolsuper IS NOT TRUE))
 UNION ALL
-SELECT 'GRANT USAGE ON SCHEMA pglogical TO PUBLIC'
+SELECT pg_catalog.format('GRANT USAGE ON SCHEMA %I TO PUBLIC', o.nspname)
   FROM ours AS o
- WHERE o.nspname = 'pglogical'
-   AND NOT pg_catalog.has_schema_privilege('public', o.oid, 'USAGE')
+ WHERE NOT pg_catalog.has_schema_privilege('public', o.oid, 'USAGE')
 UNION ALL
 SELECT pg_catalog.format('ALTER EVENT TRIGGER %I %s', t.evtname, w.wanted)
   FROM pg_catalog.pg_event_trigger AS t

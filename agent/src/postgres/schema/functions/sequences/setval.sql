@@ -65,17 +65,13 @@ END
 $function$;
 
 -- Passes a value of setval() on to all nodes. Returns whether that is all, because it is outside this node's range.
+-- Only the server module calls it, after it has checked the privilege.
 CREATE OR REPLACE FUNCTION pgaa.share_value(sequence regclass, value int8, is_called boolean) RETURNS boolean
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     own pg_catalog.pg_sequence := pgaa.ranged_sequence(sequence);
 BEGIN
-    IF own IS NULL OR value < 1 OR (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u)
-       -- setval() has checked the privilege, but members of pg_read_all_data can call this function directly.
-       OR NOT pg_catalog.has_sequence_privilege(session_user, sequence, 'UPDATE') AND EXISTS (
-              SELECT FROM pg_catalog.pg_roles AS r
-               WHERE pg_catalog.pg_has_role(session_user, r.oid, 'MEMBER')
-                 AND pg_catalog.has_schema_privilege(r.oid, 'pgaa', 'USAGE')) THEN
+    IF own IS NULL OR value < 1 OR (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
         RETURN false;
     END IF;
     PERFORM pgaa.advance_everywhere(sequence, value - CASE WHEN is_called THEN 0 ELSE 1 END);

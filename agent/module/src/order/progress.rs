@@ -1,0 +1,149 @@
+//! How far each other node's transactions are visible here, in shared memory, and the wait for more.
+//!
+//! PostgreSQL advances an origin before the commit is visible, and not at all for a transaction without rows.
+
+use pgrx::{pg_guard, pg_sys};
+use std::ffi::c_long;
+use std::ptr::null_mut;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+/// Origins share these, so that a commit wakes few processes that wait for another one.
+const SIGNALS: usize = 16;
+
+#[repr(C)]
+struct OriginProgress {
+    /// While a commit is in progress, the position before it plus one; else 0.
+    committing: AtomicU64,
+    /// How far the origin's own stream has come, by its marks.
+    reached: AtomicU64,
+}
+
+#[repr(C)]
+struct Shared {
+    signals: [pg_sys::ConditionVariable; SIGNALS],
+    /// The end of the last applied commit in this server's WAL.
+    applied_end: AtomicU64,
+    origins: [OriginProgress; 1 << u16::BITS],
+}
+
+static mut SHARED: *mut Shared = null_mut();
+static mut NEXT_REQUEST: pg_sys::shmem_request_hook_type = None;
+static mut NEXT_STARTUP: pg_sys::shmem_startup_hook_type = None;
+
+pub fn install() {
+    // SAFETY: runs once, in the postmaster's only thread.
+    unsafe {
+        NEXT_REQUEST = pg_sys::shmem_request_hook;
+        pg_sys::shmem_request_hook = Some(request);
+        NEXT_STARTUP = pg_sys::shmem_startup_hook;
+        pg_sys::shmem_startup_hook = Some(startup);
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn request() {
+    // SAFETY: the postmaster calls this where requests are allowed. An error there ends it.
+    unsafe {
+        if let Some(next) = NEXT_REQUEST {
+            next();
+        }
+        pg_sys::RequestAddinShmemSpace(size_of::<Shared>());
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn startup() {
+    // SAFETY: only the postmaster runs, also after a crash. Zeros are valid for all fields.
+    unsafe {
+        if let Some(next) = NEXT_STARTUP {
+            next();
+        }
+        let mut found = false;
+        SHARED =
+            pg_sys::ShmemInitStruct(c"pgaa progress".as_ptr(), size_of::<Shared>(), &mut found)
+                .cast();
+        if !found {
+            SHARED.write_bytes(0, 1);
+            (0..SIGNALS as u16).for_each(|origin| pg_sys::ConditionVariableInit(signal(origin)));
+        }
+    }
+}
+
+fn of(origin: u16) -> &'static OriginProgress {
+    // SAFETY: every process that connects to a database has the shared memory, and the fields are atomic.
+    unsafe { &(*SHARED).origins[usize::from(origin)] }
+}
+
+fn signal(origin: u16) -> *mut pg_sys::ConditionVariable {
+    // SAFETY: only computes an address in the shared memory.
+    unsafe { &raw mut (*SHARED).signals[usize::from(origin) % SIGNALS] }
+}
+
+fn applied_end() -> &'static AtomicU64 {
+    // SAFETY: as in `of`.
+    unsafe { &(*SHARED).applied_end }
+}
+
+/// The origin's own position, which a commit in progress may have advanced.
+pub fn committed(origin: u16) -> u64 {
+    // SAFETY: the function takes its own locks.
+    unsafe { pg_sys::replorigin_get_progress(origin, false) }
+}
+
+/// A new snapshot sees all transactions of the origin up to here.
+pub fn visible(origin: u16) -> u64 {
+    // In this order: a commit sets `committing` before it advances the origin.
+    let committed = committed(origin);
+    let visible = match of(origin).committing.load(SeqCst) {
+        0 => committed,
+        before => committed.min(before - 1),
+    };
+    visible.max(of(origin).reached.load(SeqCst))
+}
+
+/// Once this server's WAL is on disk up to here, no crash takes back what [`visible`] has returned.
+pub fn durable_at() -> u64 {
+    applied_end().load(SeqCst)
+}
+
+/// Only the holder of the origin calls it, and [`end_commit`] afterwards.
+pub fn begin_commit(origin: u16, before: u64) {
+    of(origin).committing.store(before + 1, SeqCst);
+}
+
+/// `local_end`: the end of the commit record, or 0 after an abort.
+pub fn end_commit(origin: u16, local_end: u64) {
+    applied_end().fetch_max(local_end, SeqCst);
+    of(origin).committing.store(0, SeqCst);
+    wake(origin);
+}
+
+pub fn reach(origin: u16, position: u64) {
+    of(origin).reached.fetch_max(position, SeqCst);
+    wake(origin);
+}
+
+fn wake(origin: u16) {
+    // SAFETY: the variable is initialised, and the function raises no error.
+    unsafe { pg_sys::ConditionVariableBroadcast(signal(origin)) }
+}
+
+/// Waits until a position is visible, for `time_ms` at most. Returns whether it is.
+pub fn await_visible(origin: u16, position: u64, time_ms: i64) -> bool {
+    // SAFETY: the usual loop around a condition variable. After an error the abort cancels the sleep.
+    unsafe {
+        let start = pg_sys::GetCurrentTimestamp();
+        pg_sys::ConditionVariablePrepareToSleep(signal(origin));
+        let is_visible = loop {
+            let left_ms = time_ms - (pg_sys::GetCurrentTimestamp() - start).abs() / 1000;
+            let is_visible = visible(origin) >= position;
+            if is_visible || left_ms <= 0 {
+                break is_visible;
+            }
+            let timeout = left_ms.min(i32::MAX.into()) as c_long;
+            pg_sys::ConditionVariableTimedSleep(signal(origin), timeout, pg_sys::PG_WAIT_EXTENSION);
+        };
+        pg_sys::ConditionVariableCancelSleep();
+        is_visible
+    }
+}

@@ -1,0 +1,143 @@
+//! The trigger that takes a mark: it waits for the transaction's causes, and switches to its author's origin.
+
+use super::mark::{Mark, Relayed};
+use super::{Authorship, Knowledge, origins, progress, wait};
+use crate::own_function::own_function;
+use crate::row::{Row, bytes};
+use crate::rule::Commit;
+use crate::{internal_trigger, worker};
+use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
+use std::cell::{Cell, RefCell};
+
+thread_local! {
+    /// The origin of this worker's subscription, once its stream has brought a mark.
+    static PROVIDER: Cell<Option<u16>> = const { Cell::new(None) };
+    /// The mark of the transaction that is being applied.
+    static CURRENT: RefCell<Option<Mark>> = const { RefCell::new(None) };
+}
+
+pub(super) fn provider() -> Option<u16> {
+    PROVIDER.get()
+}
+
+pub(super) fn with_mark<T>(read: impl FnOnce(&Mark) -> Option<T>) -> Option<T> {
+    CURRENT
+        .try_with(|mark| read(mark.try_borrow().ok()?.as_ref()?))
+        .ok()?
+}
+
+pub(super) fn take_mark() -> Option<Mark> {
+    CURRENT.try_with(RefCell::take).ok()?
+}
+
+/// Had the author of the current transaction applied this row version? Needs a transaction.
+pub fn knowledge(version: Commit) -> Knowledge {
+    if version.origin == worker::remote_commit().origin {
+        return Knowledge::Seen;
+    }
+    let seen_until = origins::by_number(version.origin).and_then(|origin| {
+        with_mark(|mark| {
+            let mut seen = mark.provenance.as_ref()?.seen.iter();
+            seen.find(|(node, _)| *node == origin.node)
+                .map(|(_, at)| *at)
+        })
+    });
+    match seen_until {
+        Some(until) if version.at <= until => Knowledge::Seen,
+        Some(_) => Knowledge::Unseen,
+        None => Knowledge::Unknown,
+    }
+}
+
+/// The current transaction in its author's WAL, if its mark says that.
+pub fn authorship() -> Option<Authorship> {
+    with_mark(|mark| Some(mark.provenance.as_ref()?.authorship))
+}
+
+/// Where the current transaction ends in its author's WAL, if it is relayed.
+pub fn relayed_end() -> Option<u64> {
+    with_mark(|mark| Some(mark.relayed?.end))
+}
+
+/// The trigger of `pgaa.stream_mark`. It stores nothing.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn receive_mark(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: the table is checked to be ours, so both columns are texts.
+    let (text, skipped) = unsafe {
+        let trigger = internal_trigger::row_trigger(call);
+        if (*(*trigger.tg_relation).rd_rel).relnamespace != worker::own_schema() {
+            pgrx::error!("this function is a trigger of pgaa.stream_mark");
+        }
+        let row = Row::new(trigger.tg_relation, trigger.tg_trigtuple);
+        let text = row
+            .datum(1)
+            .map(|text| bytes(pg_sys::text_to_cstring(text.cast_mut_ptr())));
+        (text, row.datum(2))
+    };
+    let Some(mark) = text.and_then(|text| Mark::parse(str::from_utf8(&text).ok()?)) else {
+        pgrx::error!("the provider has sent a mark that this server module can't read");
+    };
+    prepare(&mark);
+    CURRENT.set(Some(mark));
+    if let Some(rows) = skipped {
+        let queue = own_function(c"queue_rows", &[pg_sys::TEXTOID]);
+        // SAFETY: the function takes one text, and returns void.
+        unsafe { pg_sys::OidFunctionCall1Coll(queue, pg_sys::DEFAULT_COLLATION_OID, rows) };
+    }
+    0.into()
+}
+
+fn prepare(mark: &Mark) {
+    let provider = PROVIDER.get().unwrap_or(worker::remote_commit().origin);
+    PROVIDER.set(Some(provider));
+    for (node, position) in &mark.after {
+        wait::until_applied(*node, *position);
+    }
+    match mark.relayed {
+        Some(Relayed {
+            author,
+            previous,
+            end,
+        }) => {
+            // The provider may have applied earlier ones before it could relay them.
+            wait::until_applied(author, previous);
+            match origins::by_node(author).filter(|origin| origin.number != 0) {
+                Some(origin) => claim(origin.number, end),
+                None => refuse("this node no longer subscribes to its author"),
+            }
+        }
+        None if mark.provenance.is_some() => claim(provider, mark.reached),
+        // Without a commit of its own pglogical would confirm this position before what it has waited for is on disk.
+        // SAFETY: a variable of this process, which only pglogical reads here.
+        None => unsafe { pg_sys::XactLastCommitEnd = progress::durable_at() },
+    }
+}
+
+/// Takes an origin for the transaction that ends at `end`. An origin has one user, so nobody else applies it meanwhile.
+fn claim(origin: u16, end: u64) {
+    if worker::remote_commit().origin != origin {
+        // SAFETY: the transaction has written nothing yet, and the session has no origin while it has no state for one.
+        unsafe {
+            pg_sys::replorigin_session_reset();
+            pg_sys::replorigin_session_origin = 0;
+            pg_sys::replorigin_session_setup(
+                origin,
+                #[cfg(not(feature = "pg15"))]
+                0,
+            );
+            pg_sys::replorigin_session_origin = origin;
+        }
+    }
+    if progress::committed(origin) >= end {
+        refuse("it has arrived through another stream");
+    }
+}
+
+/// Ends the worker. The next one asks for what is missing then.
+fn refuse(why: &str) {
+    pgrx::ereport!(
+        ERROR,
+        PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("the stream reconnects, because a transaction must not be applied: {why}")
+    );
+}

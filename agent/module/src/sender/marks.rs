@@ -1,0 +1,129 @@
+//! Begins each transaction of a stream with a mark, and announces what the subscriber must have before a keepalive.
+
+use super::batch::{Methods, PqCommMethods};
+use super::ledger::{CommitRecord, Ledger};
+use super::wire::{self, PAYLOAD};
+use crate::order::mark::Mark;
+use pgrx::{pg_guard, pg_sys};
+use std::cell::{Cell, RefCell};
+use std::ffi::c_char;
+
+/// What is known of the stream.
+#[derive(Default)]
+pub struct Stream {
+    pub ledger: Ledger,
+    /// The commit that is being decoded.
+    pub commit: Option<CommitRecord>,
+    /// Has it got its mark?
+    pub is_sent: bool,
+    /// Its `BEGIN`, until the next message shows whether it has rows.
+    begin: Option<Vec<u8>>,
+    knows_mark_table: bool,
+}
+
+static mut NEXT: *const Methods = std::ptr::null();
+
+thread_local! {
+    pub static STREAM: RefCell<Stream> = RefCell::default();
+    /// Between a mark and its commit, when all messages pass unchanged.
+    static IS_IN_TRANSACTION: Cell<bool> = const { Cell::new(false) };
+}
+
+pub fn install(ledger: Ledger) {
+    STREAM.with_borrow_mut(|stream| stream.ledger = ledger);
+    // SAFETY: variables of this process. Both tables live as long as it does.
+    unsafe {
+        NEXT = PqCommMethods;
+        PqCommMethods = Box::leak(Box::new(Methods {
+            putmessage_noblock,
+            ..*NEXT
+        }));
+    }
+}
+
+unsafe extern "C-unwind" fn putmessage_noblock(
+    kind: c_char,
+    message: *const c_char,
+    length: usize,
+) {
+    // SAFETY: the caller passes `length` bytes. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        if kind as u8 == b'd' && length > 0 {
+            if !IS_IN_TRANSACTION.get() && !precede(message, length) {
+                return;
+            }
+            if action(std::slice::from_raw_parts(message.cast(), length)) == Some(b'C') {
+                IS_IN_TRANSACTION.set(false);
+            }
+        }
+        ((*NEXT).putmessage_noblock)(kind, message, length);
+    }
+}
+
+fn action(message: &[u8]) -> Option<u8> {
+    message
+        .get(PAYLOAD)
+        .copied()
+        .filter(|_| message.first() == Some(&b'w'))
+}
+
+/// Sends what must come before a message. Returns whether that one is sent now.
+#[pg_guard]
+unsafe extern "C-unwind" fn precede(message: *const c_char, length: usize) -> bool {
+    // SAFETY: the caller passes `length` bytes.
+    let message = unsafe { std::slice::from_raw_parts(message.cast(), length) };
+    let (added, passes) = STREAM.with_borrow_mut(|stream| stream.precede(message));
+    for message in &added {
+        let (start, length) = (message.as_ptr().cast(), message.len());
+        // SAFETY: PostgreSQL copies the message. The closure owns nothing that an error would have to drop.
+        unsafe {
+            pg_sys::ffi::pg_guard_ffi_boundary(|| {
+                ((*NEXT).putmessage_noblock)(b'd' as c_char, start, length)
+            });
+        }
+    }
+    passes
+}
+
+impl Stream {
+    fn precede(&mut self, message: &[u8]) -> (Vec<Vec<u8>>, bool) {
+        match action(message) {
+            Some(b'B') => {
+                self.begin = Some(wire::data(&[&message[PAYLOAD..]]));
+                (Vec::new(), false)
+            }
+            // The name of an origin means nothing on another node.
+            Some(b'O') => (Vec::new(), false),
+            Some(action) => (self.open(action != b'C').unwrap_or_default(), true),
+            None => (self.announce(message).unwrap_or_default(), true),
+        }
+    }
+
+    fn open(&mut self, has_rows: bool) -> Option<Vec<Vec<u8>>> {
+        let begin = self.begin.take()?;
+        let Some(commit) = self.commit else {
+            pgrx::error!("pglogical has sent a transaction outside of its commit record");
+        };
+        self.is_sent = true;
+        IS_IN_TRANSACTION.set(true);
+        let (mark, skipped) = self.ledger.mark(&commit, has_rows);
+        Some(self.marked(begin, &mark, skipped.as_deref()))
+    }
+
+    fn announce(&mut self, message: &[u8]) -> Option<Vec<Vec<u8>>> {
+        let (position, at) = wire::keepalive(message)?;
+        let mark = self.ledger.announcement(position)?;
+        let (begin, commit) = wire::empty_transaction(position, at);
+        let mut messages = self.marked(begin, &mark, None);
+        messages.push(commit);
+        Some(messages)
+    }
+
+    fn marked(&mut self, begin: Vec<u8>, mark: &Mark, skipped: Option<&[u8]>) -> Vec<Vec<u8>> {
+        let table = (!std::mem::replace(&mut self.knows_mark_table, true)).then(wire::mark_table);
+        [Some(begin), table, Some(wire::insert_mark(mark, skipped))]
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+}

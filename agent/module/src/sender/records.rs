@@ -1,0 +1,238 @@
+//! Reads the WAL records that the marks rest on, and lets the transactions of relayed authors pass pglogical's filter.
+
+use super::ledger::CommitRecord;
+use super::marks::STREAM;
+use crate::order::mark;
+use crate::order::origins::Origin;
+use pgrx::pg_guard;
+use pgrx::pg_sys::{self, LogicalDecodingContext, RmgrIds, XLogRecordBuffer};
+use std::cell::{Cell, RefCell};
+use std::ffi::CStr;
+
+type Decode = unsafe extern "C-unwind" fn(*mut LogicalDecodingContext, *mut XLogRecordBuffer);
+
+/// The resource managers whose decoding is wrapped.
+const WRAPPED: [RmgrIds::Type; 4] = [
+    RmgrIds::RM_XLOG_ID,
+    RmgrIds::RM_XACT_ID,
+    RmgrIds::RM_LOGICALMSG_ID,
+    RmgrIds::RM_STANDBY_ID,
+];
+
+/// `XLOG_RUNNING_XACTS`
+const RUNNING_XACTS: u32 = 0x10;
+
+/// IDs below this one are reserved.
+const FIRST_NORMAL_XID: u32 = 3;
+
+/// `xl_logical_message` of `replication/message.h`. The prefix and the message follow.
+#[repr(C)]
+struct MessageHeader {
+    database: pg_sys::Oid,
+    is_transactional: bool,
+    prefix_bytes: usize,
+    message_bytes: usize,
+}
+
+static mut NEXT: [Option<Decode>; WRAPPED.len()] = [None; WRAPPED.len()];
+static mut NEXT_FILTER: pg_sys::LogicalDecodeFilterByOriginCB = None;
+
+thread_local! {
+    /// The origins whose last commit before this sender's WAL is still to be looked up.
+    static UNSEEDED: RefCell<Vec<Origin>> = const { RefCell::new(Vec::new()) };
+    static IS_FILTERING: Cell<bool> = const { Cell::new(false) };
+}
+
+pub fn install(origins: Vec<Origin>) {
+    UNSEEDED.set(origins);
+    for (place, manager) in WRAPPED.into_iter().enumerate() {
+        // SAFETY: this process has its own copy of the table, with an entry for each resource manager.
+        unsafe {
+            let entry = (&raw mut pg_sys::RmgrTable)
+                .cast::<pg_sys::RmgrData>()
+                .add(manager as usize);
+            NEXT[place] = (*entry).rm_decode.replace(decode);
+        }
+    }
+}
+
+unsafe extern "C-unwind" fn decode(
+    context: *mut LogicalDecodingContext,
+    buffer: *mut XLogRecordBuffer,
+) {
+    // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        let manager: RmgrIds::Type = (*(*(*context).reader).record).header.xl_rmid.into();
+        let is_commit = before(context);
+        let place = WRAPPED.iter().position(|wrapped| *wrapped == manager);
+        if let Some(next) = place.and_then(|place| NEXT[place]) {
+            next(context, buffer);
+        }
+        if is_commit {
+            after_commit();
+        }
+    }
+}
+
+/// Returns whether the record is a commit.
+#[pg_guard]
+unsafe extern "C-unwind" fn before(context: *mut LogicalDecodingContext) -> bool {
+    // SAFETY: the reader has decoded the record, whose data has the type that its manager and kind stand for.
+    unsafe {
+        // A transaction that is sent begins after a record of running transactions, or after a shutdown.
+        start_filtering(context);
+        let record = &*(*(*context).reader).record;
+        let kind = u32::from(record.header.xl_info) & !pg_sys::XLR_INFO_MASK;
+        let operation = kind & pg_sys::XLOG_XACT_OPMASK;
+        match record.header.xl_rmid.into() {
+            RmgrIds::RM_XACT_ID
+                if [pg_sys::XLOG_XACT_COMMIT, pg_sys::XLOG_XACT_COMMIT_PREPARED]
+                    .contains(&operation) =>
+            {
+                let commit = commit_record(&*(*context).reader, record);
+                seed(commit.xid, &[]);
+                STREAM.with_borrow_mut(|stream| {
+                    (stream.commit, stream.is_sent) = (Some(commit), false)
+                });
+                return true;
+            }
+            RmgrIds::RM_LOGICALMSG_ID if record.record_origin != 0 => note_message(record),
+            RmgrIds::RM_STANDBY_ID if kind == RUNNING_XACTS => {
+                let running = &*record.main_data.cast::<pg_sys::xl_running_xacts>();
+                let count = (running.xcnt + running.subxcnt) as usize;
+                seed(running.nextXid.into(), running.xids.as_slice(count));
+            }
+            _ => {}
+        }
+        false
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn after_commit() {
+    STREAM.with_borrow_mut(|stream| {
+        if let Some(commit) = stream.commit.take() {
+            stream.ledger.note_commit(&commit, stream.is_sent);
+        }
+    });
+}
+
+/// # Safety
+///
+/// The record must be a commit.
+unsafe fn commit_record(
+    reader: &pg_sys::XLogReaderState,
+    record: &pg_sys::DecodedXLogRecord,
+) -> CommitRecord {
+    let mut parsed = pg_sys::xl_xact_parsed_commit::default();
+    // SAFETY: the caller's promise.
+    unsafe {
+        pg_sys::ParseCommitRecord(record.header.xl_info, record.main_data.cast(), &mut parsed)
+    };
+    let prepared: u32 = parsed.twophase_xid.into();
+    CommitRecord {
+        origin: record.record_origin,
+        xid: if prepared == 0 {
+            record.header.xl_xid.into()
+        } else {
+            prepared
+        },
+        start: reader.ReadRecPtr,
+        end: reader.EndRecPtr,
+        origin_end: parsed.origin_lsn,
+        origin_at: parsed.origin_timestamp,
+    }
+}
+
+/// # Safety
+///
+/// The record must be a logical message.
+unsafe fn note_message(record: &pg_sys::DecodedXLogRecord) {
+    // SAFETY: the caller's promise. The prefix is terminated.
+    let (prefix, content) = unsafe {
+        let header = record.main_data.cast::<MessageHeader>();
+        if (*header).database != pg_sys::MyDatabaseId || !(*header).is_transactional {
+            return;
+        }
+        let prefix = header.add(1).cast::<u8>();
+        let content =
+            std::slice::from_raw_parts(prefix.add((*header).prefix_bytes), (*header).message_bytes);
+        (CStr::from_ptr(prefix.cast()), content)
+    };
+    let (origin, xid) = (record.record_origin, record.header.xl_xid.into());
+    STREAM.with_borrow_mut(|stream| {
+        let ledger = &mut stream.ledger;
+        if prefix == mark::TRIGGER_END {
+            ledger.note_trigger(origin, None);
+        } else if prefix == mark::RECEIPT {
+            ledger.note_receipt(origin, xid, str::from_utf8(content).unwrap_or_default());
+        } else if prefix == mark::SKIPPED {
+            ledger.note_skipped(origin, xid, content);
+        } else if prefix == mark::TRIGGER_BEGIN {
+            ledger.note_trigger(origin, Some(xid));
+        }
+    });
+}
+
+/// Finds the last commit of each origin among the transactions that had ended where this sender's WAL begins. Heartbeats
+/// keep that search short, unless a node has been silent.
+fn seed(next_xid: u32, running: &[pg_sys::TransactionId]) {
+    let (mut open, mut xid) = (UNSEEDED.take(), next_xid);
+    while !open.is_empty() {
+        xid = xid.wrapping_sub(1);
+        open.retain(|origin| xid.wrapping_sub(origin.created_xid).cast_signed() > 0);
+        let (mut at, mut number) = (0, 0);
+        // SAFETY: the function checks that the ID is within the range that it keeps.
+        let is_committed = xid >= FIRST_NORMAL_XID
+            && unsafe {
+                pg_sys::track_commit_timestamp
+                    && pg_sys::TransactionIdGetCommitTsData(xid.into(), &mut at, &mut number)
+            };
+        if is_committed
+            && open.iter().any(|origin| origin.number == number)
+            && !running.contains(&xid.into())
+        {
+            open.retain(|origin| origin.number != number);
+            STREAM.with_borrow_mut(|stream| stream.ledger.note_seen(number, at));
+        }
+        pgrx::check_for_interrupts!();
+    }
+}
+
+/// # Safety
+///
+/// The context must be the one that is decoding.
+unsafe fn start_filtering(context: *mut LogicalDecodingContext) {
+    if IS_FILTERING.replace(true) {
+        return;
+    }
+    // SAFETY: the caller's promise. pglogical's filter only compares the origin with 0 and with its options.
+    let forwards_all = unsafe {
+        NEXT_FILTER = (*context).callbacks.filter_by_origin_cb.replace(filter);
+        NEXT_FILTER.is_none_or(|next| !next(context, 1))
+    };
+    STREAM.with_borrow_mut(|stream| stream.ledger.forwards_all = forwards_all);
+}
+
+/// Returns whether the current record is left out.
+unsafe extern "C-unwind" fn filter(
+    context: *mut LogicalDecodingContext,
+    origin: pg_sys::RepOriginId,
+) -> bool {
+    // SAFETY: the reader has decoded a record. This frame owns nothing, and nothing in it panics.
+    unsafe {
+        let record = &*(*(*context).reader).record;
+        let passes = STREAM.with_borrow_mut(|stream| match stream.commit {
+            Some(commit) => stream.ledger.relays(&commit),
+            None => stream.ledger.decodes(
+                origin,
+                record.header.xl_xid.into(),
+                record.toplevel_xid.into(),
+            ),
+        });
+        passes.map_or_else(
+            || NEXT_FILTER.is_some_and(|next| next(context, origin)),
+            |passes| !passes,
+        )
+    }
+}

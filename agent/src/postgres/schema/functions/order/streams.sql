@@ -1,0 +1,69 @@
+-- What the server module needs for causal order and relays. docs/design/causal-order.md
+
+-- In apply workers the module replaces this body (agent/module/src/order/receive.rs). Without the module there is no order,
+-- and a relayed transaction would get the wrong author.
+CREATE OR REPLACE FUNCTION pgaa.receive_mark() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    IF NEW.mark NOT LIKE '%;' THEN
+        RAISE EXCEPTION 'a relayed transaction needs pgaa''s server module'
+            USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'pgaa-agent status says how to load it.';
+    END IF;
+    RETURN NULL;
+END
+$function$;
+
+-- This node, with the origin 0, and those that it subscribes to. `digits` stand for a node with one data epoch.
+CREATE OR REPLACE FUNCTION pgaa.stream_nodes() RETURNS TABLE (digits text, origin oid, subscription name, created xid)
+    LANGUAGE sql STABLE AS $function$
+SELECT pg_catalog.substr(n.node_name::text, 6), coalesce(o.roident, 0), s.sub_name, o.xmin
+  FROM pglogical.node AS n
+  LEFT JOIN pglogical.subscription AS s ON s.sub_origin = n.node_id
+  LEFT JOIN pg_catalog.pg_replication_origin AS o ON o.roname = s.sub_slot_name::text
+ WHERE n.node_name::text ~ '^pgaa_[0-9a-f]{8}$'
+   AND (o.roident IS NOT NULL OR n.node_id = (SELECT l.node_id FROM pglogical.local_node AS l))
+$function$;
+
+-- Four numbers for each of them: see Origin in agent/module/src/order/origins.rs.
+CREATE OR REPLACE FUNCTION pgaa.stream_origins() RETURNS int8[]
+    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    RETURN ARRAY(
+        SELECT pg_catalog.unnest(ARRAY[n.origin::int8, ('x' || n.digits)::bit(32)::int8,
+                                       (r.subscription IS NOT NULL AND r.relay IS NULL)::int4::int8,
+                                       coalesce(n.created::text::int8, 0)])
+          FROM pgaa.stream_nodes() AS n
+          LEFT JOIN pgaa.stream_route AS r ON r.subscription = n.subscription);
+END
+$function$;
+
+-- A subscription's connection string without what request_stream() has added.
+CREATE OR REPLACE FUNCTION pgaa.without_request(dsn text) RETURNS text LANGUAGE sql IMMUTABLE AS $function$
+SELECT pg_catalog.regexp_replace(dsn, ' -c pgaa[.]stream=[0-9a-f,.]*''$', '''')
+$function$;
+
+-- An apply worker calls it before it reads its subscription. It asks the provider for marks, and for the transactions of
+-- other nodes behind the positions that are here now. A joining node gets those of all nodes from its source.
+CREATE OR REPLACE FUNCTION pgaa.request_stream() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    own pglogical.subscription;
+    request text;
+BEGIN
+    SELECT s.* INTO own FROM pglogical.subscription AS s JOIN pgaa.stream_nodes() AS n ON n.subscription = s.sub_name
+     WHERE s.sub_id::text = pg_catalog.split_part(pg_catalog.current_setting('application_name'), ':', 2);
+    SELECT pg_catalog.format(' -c pgaa.stream=1%s''', pg_catalog.string_agg(
+               pg_catalog.format(',%s.%s', n.digits, pg_catalog.to_hex((coalesce(t.remote_lsn, '0/0') - '0/0'::pg_lsn)::int8)),
+               '' ORDER BY n.digits))
+      INTO request
+      FROM pgaa.stream_nodes() AS n
+      LEFT JOIN pg_catalog.pg_replication_origin_status AS t ON t.local_id = n.origin
+      LEFT JOIN pgaa.stream_route AS r ON r.subscription = n.subscription
+     WHERE r.relay = own.sub_name OR n.subscription <> own.sub_name AND own.sub_forward_origins <> '{}';
+    PERFORM pg_catalog.set_config('synchronous_commit', 'off', false);
+    -- Whoever has locked the row may be waiting for this worker to end.
+    UPDATE pglogical.node_interface AS i SET if_dsn = pg_catalog.left(pgaa.without_request(i.if_dsn), -1) || request
+     WHERE i.if_id = (SELECT f.if_id FROM pglogical.node_interface AS f
+                       WHERE f.if_id = own.sub_origin_if AND f.if_dsn ~ ' options=''[^'']*''$'
+                         AND pg_catalog.right(f.if_dsn, pg_catalog.length(request)) <> request
+                         FOR UPDATE SKIP LOCKED);
+END
+$function$;
