@@ -2,7 +2,8 @@
 //! shows.
 
 use crate::ids::{NodeId, Ordinal};
-use std::collections::BTreeSet;
+use crate::observed::Route;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// One step on the local node. Nothing here reaches into another node's database: every node
@@ -93,6 +94,13 @@ pub enum Action {
         /// Why, for people.
         because: String,
     },
+    /// Store which providers are relayed or refused.
+    SetRoutes {
+        /// Those that aren't direct, by subscription.
+        routes: BTreeMap<String, Route>,
+        /// For people.
+        summary: String,
+    },
     /// Make a subscription reconnect now, not after pglogical's back-off.
     KickSubscription {
         /// The provider.
@@ -179,6 +187,7 @@ impl fmt::Display for Action {
                 because,
             } => write!(f, "disable subscription {subscription}: {because}"),
             Action::Quarantine { because } => write!(f, "set this node apart: {because}"),
+            Action::SetRoutes { summary, .. } => f.write_str(summary),
             Action::KickSubscription {
                 provider, because, ..
             } => {
@@ -223,6 +232,7 @@ impl Action {
             | Action::EnableSubscription { .. }
             | Action::DisableSubscription { .. }
             | Action::Quarantine { .. }
+            | Action::SetRoutes { .. }
             | Action::KickSubscription { .. }
             | Action::EndStaleSender { .. }
             | Action::AddTable { .. }

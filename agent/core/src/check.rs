@@ -103,6 +103,7 @@ fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), Flaw> {
         | Action::RedirectSubscription { .. }
         | Action::EnableSubscription { .. }
         | Action::DisableSubscription { .. }
+        | Action::SetRoutes { .. }
         | Action::KickSubscription { .. }
         | Action::EndStaleSender { .. }
         | Action::AddTable { .. }

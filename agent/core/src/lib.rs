@@ -32,6 +32,7 @@ pub mod policy;
 pub mod publish;
 pub mod reconcile;
 pub mod record;
+pub mod relay;
 pub mod report;
 pub mod restore;
 pub mod roles;

@@ -5,9 +5,9 @@
 use crate::action::Action;
 use crate::beats;
 use crate::guard::Growth;
-use crate::ids::{DataEpoch, NodeId, pglogical_node_name};
+use crate::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name};
 use crate::life::Stage;
-use crate::observed::{Observed, PostgresFacts, Reach};
+use crate::observed::{Observed, PostgresFacts, Reach, Route};
 use crate::record::EdgeState;
 use crate::roster::Roster;
 use crate::state::NodeState;
@@ -26,6 +26,10 @@ pub struct Memory {
     pub down_since: BTreeMap<String, Mono>,
     /// When each subscription was last kicked, and how often since it last replicated.
     pub kicked: BTreeMap<String, (Mono, u32)>,
+    /// When each subscription's position last rose, or it was enabled or disabled.
+    pub advanced: BTreeMap<String, Advance>,
+    /// The subscriptions whose providers were relayed since their own streams last delivered anything.
+    pub relayed: BTreeMap<String, RelaySpell>,
     /// The newest heartbeat of each node, and when it arrived.
     pub heartbeats: BTreeMap<NodeId, (DataEpoch, u64, Mono)>,
     /// The series of this agent's own heartbeats (see [`crate::beats`]); `None` before it has looked at
@@ -60,6 +64,24 @@ pub struct Memory {
     pub stage_since: Option<Mono>,
 }
 
+/// The last change of a subscription.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Advance {
+    /// When it was observed.
+    pub at: Mono,
+    position: Lsn,
+    enabled: bool,
+}
+
+/// How long and how often a provider was relayed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RelaySpell {
+    /// Since when it is now.
+    pub since: Option<Mono>,
+    /// How often it was before.
+    pub before: u32,
+}
+
 /// What a subscriber that has no worker for its edge from here gave rise to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unread {
@@ -77,6 +99,7 @@ impl Memory {
             return;
         };
         self.note_workers(postgres, now);
+        self.note_progress(postgres, now);
         self.down_since.retain(|name, _| {
             postgres
                 .subscriptions
@@ -129,6 +152,37 @@ impl Memory {
             (now, all.filter(|name| works(name)).cloned().collect())
         });
         inherited.retain(works);
+    }
+
+    fn note_progress(&mut self, postgres: &PostgresFacts, now: Mono) {
+        self.advanced
+            .retain(|name, _| postgres.subscriptions.contains_key(name));
+        self.relayed
+            .retain(|name, _| postgres.subscriptions.contains_key(name));
+        for (name, facts) in &postgres.subscriptions {
+            let (position, enabled) = (facts.position, facts.enabled);
+            let advance = Advance {
+                at: now,
+                position,
+                enabled,
+            };
+            let known = self.advanced.entry(name.clone()).or_insert(advance);
+            let delivers = known.enabled && facts.worker && position > known.position;
+            if (known.position, known.enabled) != (position, enabled) {
+                *known = advance;
+            }
+            if matches!(facts.order.route, Route::Relayed(_)) {
+                self.relayed
+                    .entry(name.clone())
+                    .or_default()
+                    .since
+                    .get_or_insert(now);
+            } else if delivers {
+                self.relayed.remove(name);
+            } else if let Some(spell) = self.relayed.get_mut(name) {
+                spell.before += u32::from(spell.since.take().is_some());
+            }
+        }
     }
 
     fn note_slots(&mut self, postgres: &PostgresFacts, now: Mono) {

@@ -11,6 +11,7 @@ use crate::time::{Mono, Wall};
 use crate::unreplicated::Unreplicated;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Something that was looked at, or could not be.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub struct Observed {
     pub postgres: Fact<PostgresFacts>,
     /// Whether each peer answers, by gossip and by gRPC.
     pub peers: BTreeMap<NodeId, Reach>,
+    /// What probes of providers' servers have shown. Only those that matter to a relay are probed.
+    pub links: BTreeMap<NodeId, Link>,
     /// The file system that holds the WAL.
     pub wal_disk: Fact<DiskFacts>,
     /// Files with what this node held before it was synchronised anew, until somebody removes them.
@@ -49,6 +52,15 @@ pub struct Observed {
     /// When the last look began that found none of the rows named here open any more, own deletes
     /// included; `None` while some are.
     pub settled: Option<Mono>,
+}
+
+/// The way from this node to a provider's server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Link {
+    /// It accepts no connection from here.
+    Broken,
+    /// It answers, and no sender occupies this node's slot.
+    Free,
 }
 
 /// Why an apply worker fails again and again at one transaction.
@@ -119,6 +131,8 @@ pub struct PostgresFacts {
     pub restart_pending: Vec<String>,
     /// Why the server module is not loaded, unless only a restart is missing.
     pub module_problem: Option<ModuleProblem>,
+    /// Has the server a module that applies transactions in causal order, and the schema that this needs?
+    pub is_ordered: bool,
     /// The local pglogical node: name and DSN.
     pub local_node: Option<(String, String)>,
     /// Subscriptions by name.
@@ -210,6 +224,46 @@ pub struct SubscriptionFacts {
     pub dsn: String,
     /// How far of the provider's WAL has been applied.
     pub position: Lsn,
+    /// Its part in causal order.
+    pub order: OrderFacts,
+}
+
+/// How the transactions of a provider reach this node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Route {
+    /// Through its own subscription.
+    #[default]
+    Direct,
+    /// Through the subscription with this name.
+    Relayed(String),
+    /// This node refuses them, and no stream waits for them.
+    Refused,
+}
+
+/// What an apply worker must have before its next transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AwaitedPosition {
+    /// The pglogical node.
+    pub author: String,
+    /// In its WAL.
+    pub position: Lsn,
+    /// For how long the worker has waited.
+    pub time: Duration,
+}
+
+/// A subscription's route, and what its worker does about causal order.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct OrderFacts {
+    /// As stored.
+    pub route: Route,
+    /// The pglogical nodes that its last worker has asked the provider to relay; `None` if it has asked for no marks.
+    pub requested: Option<BTreeSet<String>>,
+    /// What its worker waits for.
+    pub awaited: Option<AwaitedPosition>,
+    /// Is its worker in a transaction, waiting or not?
+    pub is_in_transaction: bool,
+    /// For how long its worker has run.
+    pub worker_age: Duration,
 }
 
 /// One slot on the local node.

@@ -150,6 +150,9 @@ fn make(
         compares_lost: seen.compares_lost,
         copied_percent: seen.copied_percent,
         anomalies: postgres.and_then(|p| p.anomalies),
+        is_ordered: postgres
+            .map(|p| p.is_ordered)
+            .or(previous.map(|r| r.is_ordered))?,
         findings: seen.findings.clone(),
         written_at: seen.now.wall,
     })
@@ -212,8 +215,8 @@ fn settled(record: &NodeRecord) -> NodeRecord {
         edge.lag_ms = None;
         edge.heartbeat = 0;
         // Without a worker it stands still, and is what a provider that comes back has to hear:
-        // one that shows less was rolled back.
-        if edge.state != EdgeState::Down {
+        // one that shows less was rolled back. Members wait for the position of a removed node's edge.
+        if !matches!(edge.state, EdgeState::Down | EdgeState::Disabled) {
             edge.position = Lsn(0);
         }
     }

@@ -94,6 +94,26 @@ pub struct EdgeReport {
     /// Has the provider made a schema change that can never be run here? Then it has to resynchronise.
     #[serde(default)]
     pub refused: bool,
+    /// The peer through which the provider's transactions come instead.
+    #[serde(default)]
+    pub relayed_by: Option<NodeId>,
+}
+
+impl EdgeReport {
+    /// An edge of which nothing else is known.
+    #[must_use]
+    pub fn new(state: EdgeState, detail: &str) -> EdgeReport {
+        EdgeReport {
+            state,
+            lag_ms: None,
+            heartbeat: 0,
+            detail: detail.to_owned(),
+            command: String::new(),
+            position: Lsn(0),
+            refused: false,
+            relayed_by: None,
+        }
+    }
 }
 
 /// The state of a directed edge, subscriber <- provider.
@@ -202,6 +222,9 @@ pub struct NodeRecord {
     /// See [`crate::observed::PostgresFacts::anomalies`].
     #[serde(default)]
     pub anomalies: Option<u64>,
+    /// See [`crate::observed::PostgresFacts::is_ordered`].
+    #[serde(default)]
+    pub is_ordered: bool,
     /// Its problems, for the `status` of the others.
     #[serde(default)]
     pub findings: Vec<Finding>,

@@ -311,6 +311,7 @@ fn edge_row(
         detail: report.map(|r| r.detail.clone()).unwrap_or_default(),
         command: report.map(|r| r.command.clone()).unwrap_or_default(),
         applied: report.map(|r| r.position).unwrap_or_default(),
+        relayed_by: report.and_then(|r| r.relayed_by),
         age_ms: around
             .ages_ms
             .get(&subscriber)

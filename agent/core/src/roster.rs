@@ -404,6 +404,7 @@ mod tests {
             joined: true,
             compares_lost: false,
             anomalies: None,
+            is_ordered: false,
             findings: Vec::new(),
             copied_percent: None,
             written_at: Wall(0),

@@ -304,6 +304,9 @@ pub struct EdgeRow {
     /// How far the subscriber has applied the provider's WAL.
     #[serde(default)]
     pub applied: Lsn,
+    /// The peer through which the provider's transactions come instead.
+    #[serde(default)]
+    pub relayed_by: Option<NodeId>,
     /// How old this row is.
     pub age_ms: u64,
     /// Bytes of WAL the provider retains for this edge, where the reporting node is the provider.

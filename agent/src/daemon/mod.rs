@@ -198,6 +198,7 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
             with(&node.for_conflicts, conflicts::decide_all),
         ),
         ("expiry", with(&node.agent, conflicts::expiry::run)),
+        ("links", with(&node.for_health, health::links::run)),
         ("stalls", with(&node.for_health, health::stalls::run)),
         (
             "transactions",
@@ -244,7 +245,6 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
         ("join", with(&node.for_join, join::run)),
         ("rows", with(for_rows, check::run)),
         ("keyless", with(for_rows, keyless::run)),
-        ("relay", with(for_rows, check::retain_changes)),
         ("incidents", with(for_rows, incidents::run)),
         ("schema lease", with(for_schema, schema::lease::run)),
         ("schema order", with(for_schema, schema::order::run)),

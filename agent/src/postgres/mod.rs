@@ -46,7 +46,6 @@ pub use prepare::DatabaseIdentity;
 pub use replication::durability::{CommitWaits, WaitingCommit};
 pub use replication::edges::{RetiredOrigin, Slot, Subscription};
 pub use replication::heartbeat::Flush;
-pub use replication::relay::RelaySlot;
 pub use replication::streams::ApplyWorker;
 pub use rows::compare::ComparedTable;
 pub use rows::deletes::Deletes;

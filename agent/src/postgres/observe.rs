@@ -8,6 +8,7 @@ use super::client::purpose::Purpose;
 use super::client::session::{Session, SqlError, chain, column, sql};
 use super::instance::audit::{self, Audit, FileRow, SettingRow};
 use super::instance::required::RequiredSettings;
+use super::replication::routes;
 use super::replication::tables::{self, Structure};
 use super::{Postgres, ServerPlace, schema};
 use crate::clock::Clocks;
@@ -171,11 +172,18 @@ impl Postgres {
             }
         }
         let mut facts = PostgresFacts::default();
-        let (ours, local, slots, subscriptions, heartbeats, activity) = tokio::try_join!(
+        let routes = async {
+            match self.inner.migrated.load(Ordering::Relaxed) {
+                true => routes::read(session).await.map(Some),
+                false => Ok(None),
+            }
+        };
+        let (ours, local, slots, subscriptions, routes, heartbeats, activity) = tokio::try_join!(
             server(session, &mut facts),
             local(session),
             slots(session),
             subscriptions(session),
+            routes,
             heartbeats(session),
             activity(session),
         )?;
@@ -188,6 +196,12 @@ impl Postgres {
         facts.slots = slots;
         self.mark_made_anew(&mut facts.slots).await;
         (facts.subscriptions, facts.anomalies) = subscriptions;
+        facts.is_ordered &= routes.is_some();
+        for (name, route) in routes.unwrap_or_default() {
+            if let Some(subscription) = facts.subscriptions.get_mut(&name) {
+                subscription.order.route = route;
+            }
+        }
         facts.heartbeats = heard(&mut watch.heard, heartbeats, glance.now);
         glance.prepared = true;
         // An update of the extension may bring functions that everybody may execute.
@@ -374,6 +388,7 @@ async fn server(session: &Session, facts: &mut PostgresFacts) -> Result<bool, Sq
     facts.system_identifier = column::<i64>(sql.name, &row, 2)?.cast_unsigned();
     facts.wal = lsn(column(sql.name, &row, 3)?);
     facts.pglogical = column(sql.name, &row, 4)?;
+    facts.is_ordered = column(sql.name, &row, 6)?;
     column(sql.name, &row, 5)
 }
 
@@ -423,6 +438,7 @@ async fn subscriptions(
             origin: column(sql.name, row, 7)?,
             dsn: column(sql.name, row, 8)?,
             position: lsn(column(sql.name, row, 9)?),
+            order: routes::order_facts(sql.name, row, 11)?,
         };
         Ok((column(sql.name, row, 0)?, facts))
     };

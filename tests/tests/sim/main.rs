@@ -18,6 +18,7 @@ mod home_lease;
 mod join;
 mod membership;
 mod mesh;
+mod relay;
 mod rows;
 mod schema;
 mod seeds;

@@ -12,9 +12,6 @@ use std::time::Duration;
 /// How long a candidate waits for a stream that doesn't advance.
 const STALL_MAX: Duration = Duration::from_secs(3);
 
-/// How long it waits for the row check, which first has to learn that the former home is down.
-const REPAIR_MAX: Duration = Duration::from_secs(20);
-
 /// How long it waits for its clock to pass the former home's.
 const SKEW_MAX: Duration = Duration::from_secs(3);
 
@@ -212,11 +209,7 @@ async fn open(
         .ok_or(Obstacle::Unable(me))?;
     let own = || async move { hold().await.and(host.positions().await) };
     let needed = fences.furthest();
-    let complete = async {
-        catch_up(host, me, &needed, own).await?;
-        let repaired = holding(host, host.await_repairs(REPAIR_MAX), hold).await;
-        repaired.ok_or(Obstacle::Unrepaired(me))
-    };
+    let complete = catch_up(host, me, &needed, own);
     join(complete, await_followers(host, &fences)).await.0?;
     let fenced = |voter: &NodeId| {
         fences

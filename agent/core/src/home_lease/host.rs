@@ -116,8 +116,6 @@ pub enum Obstacle {
     OtherMode(NodeId),
     /// This node isn't ready, or its server fails.
     Unable(NodeId),
-    /// This node has skipped changes, and their rows are not repaired yet.
-    Unrepaired(NodeId),
     /// A node lacks changes that another member has.
     Behind {
         /// Who lacks them.
@@ -182,8 +180,6 @@ pub trait Host {
     async fn positions(&self) -> Option<Positions>;
     /// A position behind all commits of this node, which its subscribers will reach, and the values of its sequences.
     async fn fence(&self) -> Option<(Lsn, String)>;
-    /// Waits for the repair of rows whose changes this node has skipped so far. Its positions include those changes.
-    async fn await_repairs(&self, at_most: Duration) -> Option<()>;
     /// Advances the local sequences to these values. With `gap` also beyond what a lost home may have used since.
     async fn adopt_sequences(&self, values: Vec<String>, gap: bool) -> Option<()>;
 }

@@ -116,6 +116,8 @@ pub(super) async fn hand_over<H: Host>(
     };
     // Through the source: so it has passed the slot made above.
     arrivals_through(host, held, source, (&others, &through)).await?;
+    // Relayed transactions advance their authors' origins. Only one of the source's own advances that of `through`.
+    arrival(host, held, source, std::slice::from_ref(&through)).await?;
     let until = host.stop(&through).await?;
     host.reached("stopped").await;
     for member in &others {

@@ -341,6 +341,13 @@ pub fn relied_on(record: &NodeRecord) -> bool {
 /// The member to copy from: the wanted one, or the first that lacks nothing and answers, by UUID.
 fn source<H: Host>(host: &H, members: &[OtherMember]) -> Result<OtherMember, JoinFailure> {
     let (reach, roster) = (host.reach(), host.roster()?);
+    // What it still gets of a removed node after the hand-over would never reach this one.
+    if let Some((member, gone)) = crate::plan::follower_of_the_gone(&roster) {
+        let (member, gone) = (roster.name_of(member), roster.name_of(gone));
+        return Err(JoinFailure(format!(
+            "{member} still subscribes to {gone}, which was removed"
+        )));
+    }
     let sound = |member: &&OtherMember| {
         let record = roster.records.get(&member.node);
         record.is_some_and(|record| sound(record, host.me()))

@@ -1,15 +1,16 @@
 //! This node's own subscriptions: it alone creates, enables, kicks and drops them.
 
 use super::history::distrusted;
+use super::relays::{self, Inbound};
 use super::resync::{Loss, diverged, has_diverged, loss};
 use super::{HEARTBEAT_FRESH, Inputs, Plan, View, reach};
 use crate::action::Action;
 use crate::beats;
-use crate::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name, subscription_name};
+use crate::ids::{DataEpoch, Lsn, NodeId, subscription_name};
 use crate::life::Stage;
-use crate::observed::{PostgresFacts, Reach, SubscriptionFacts};
+use crate::observed::{PostgresFacts, Reach, Route, SubscriptionFacts};
 use crate::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord};
-use crate::roster::{Roster, Tombstone};
+use crate::roster::Roster;
 use crate::schema::order::Diverged;
 use crate::state::NodeState;
 use crate::status::{Finding, FindingCode, Health, WaitingOn};
@@ -70,87 +71,6 @@ fn subscription_to(
 ) -> Option<(&String, &SubscriptionFacts)> {
     let name = subscription_name(me, provider);
     postgres.subscriptions.get_key_value(&name)
-}
-
-/// Subscriptions to nodes that are removed. Their origins stay: their numbers would be reused.
-pub(super) fn forget_removed(view: &View<'_>, plan: &mut Plan) {
-    for (node, tombstone) in &view.roster.tombstones {
-        for subscription in remnants(view.postgres, *node, tombstone) {
-            let compare = match duty(view, *node, tombstone) {
-                Duty::Nothing => None,
-                Duty::Compare => Some(tombstone.name.to_string()),
-                Duty::Await => continue,
-            };
-            plan.actions.push(Action::DropSubscription {
-                subscription: subscription.clone(),
-                compare,
-            });
-        }
-    }
-}
-
-/// The subscriptions to a removed node that are still there.
-fn remnants<'a>(
-    postgres: &'a PostgresFacts,
-    node: NodeId,
-    tombstone: &Tombstone,
-) -> impl Iterator<Item = &'a String> {
-    let provider = pglogical_node_name(node, tombstone.epoch);
-    let subscriptions = postgres.subscriptions.iter();
-    subscriptions
-        .filter(move |(_, subscription)| subscription.provider == provider)
-        .map(|(name, _)| name)
-}
-
-/// What a node has to see to before it drops its subscription to one that is gone.
-enum Duty {
-    Nothing,
-    /// Have all tables compared.
-    Compare,
-    /// Wait for others to drop theirs.
-    Await,
-}
-
-/// What a forgotten node wrote last may have reached some members only, and may still be applied there, for as
-/// long as they subscribe to it. So the last that does has all tables compared; that is the lowest of
-/// them, for which it waits. So it is with one that left by force before the rows were compared that it
-/// knew to be open, or while some lacked changes of it. One that has left otherwise was drained.
-fn duty(view: &View<'_>, gone: NodeId, tombstone: &Tombstone) -> Duty {
-    let me = view.inputs.me;
-    if view.inputs.life.stage != Stage::Ready {
-        return Duty::Nothing;
-    }
-    if tombstone.left && !tombstone.unsettled {
-        return Duty::Nothing;
-    }
-    let records = view.roster.records.values();
-    let others = records.filter(|record| record.node != me && follows(record, gone));
-    let others: Vec<&NodeRecord> = others.collect();
-    let is_theirs = |other: &&NodeRecord| other.node < me && other.state == NodeState::Ready;
-    match (others.is_empty(), others.iter().any(is_theirs)) {
-        (true, _) => Duty::Compare,
-        (false, true) => Duty::Nothing,
-        (false, false) => Duty::Await,
-    }
-}
-
-/// May something of this node that is gone still be applied at the member of this record, which
-/// has to be the same as the others?
-fn follows(record: &NodeRecord, gone: NodeId) -> bool {
-    // One that doesn't know yet that it is gone says so of an ordinary edge.
-    let edge = record.edges.get(&gone);
-    record.is_compared() && edge.is_some_and(|edge| edge.state != EdgeState::Missing)
-}
-
-/// A member that still subscribes to a node that is gone, and that node.
-#[must_use]
-pub fn follower_of_the_gone(roster: &Roster) -> Option<(NodeId, NodeId)> {
-    let pairs = roster.tombstones.keys().flat_map(|gone| {
-        let records = roster.records.values();
-        records.map(move |record| (record, *gone))
-    });
-    let mut found = pairs.filter(|(record, gone)| follows(record, *gone));
-    found.next().map(|(record, gone)| (record.node, gone))
 }
 
 /// Creates what is missing and keeps what is there alive.
@@ -214,7 +134,14 @@ fn keep(
         let failure = view.inputs.observed.stuck.get(&provider);
         failure.filter(|f| f.halts).map(|f| f.reason.clone())
     };
-    if let Some(because) = distrusted(view.inputs, record).or_else(undecided) {
+    let relayed = || {
+        matches!(facts.order.route, Route::Relayed(_))
+            .then(|| "a peer relays its changes".to_owned())
+    };
+    if let Some(because) = distrusted(view.inputs, record)
+        .or_else(undecided)
+        .or_else(relayed)
+    {
         if facts.enabled {
             let because = format!("{}: {because}", record.name);
             let subscription = name.clone();
@@ -242,7 +169,7 @@ fn keep(
     }
     if !facts.enabled {
         let sound = facts.origin && facts.sync_status == Some('r') && facts.forwards_nothing;
-        if sound && view.inputs.life.stage != Stage::Leaving {
+        if sound && view.inputs.life.stage != Stage::Leaving && !relays::is_requested(view, facts) {
             let subscription = name.clone();
             plan.actions.push(Action::EnableSubscription {
                 provider,
@@ -339,26 +266,7 @@ pub fn awaits_joiner(inputs: &Inputs<'_>) -> bool {
 #[must_use]
 pub fn recorded_edges(inputs: &Inputs<'_>) -> BTreeMap<NodeId, EdgeReport> {
     let mut edges = edge_reports(inputs);
-    let removed = inputs.roster.iter().flat_map(|r| &r.tombstones);
-    for (node, tombstone) in removed {
-        let postgres = inputs.observed.postgres.known();
-        // While the server can't be seen it may be there.
-        let state = match postgres.map(|seen| remnants(seen, *node, tombstone).count()) {
-            Some(0) => continue,
-            Some(_) => EdgeState::Disabled,
-            None => EdgeState::Unknown,
-        };
-        let report = EdgeReport {
-            state,
-            lag_ms: None,
-            heartbeat: 0,
-            detail: "it is gone".to_owned(),
-            command: String::new(),
-            position: Lsn(0),
-            refused: false,
-        };
-        edges.insert(*node, report);
-    }
+    edges.extend(super::removed::edge_reports(inputs));
     edges
 }
 
@@ -372,21 +280,42 @@ pub fn edge_reports(inputs: &Inputs<'_>) -> BTreeMap<NodeId, EdgeReport> {
         .records
         .values()
         .filter(|record| record.node != inputs.me);
-    others
-        .map(|record| (record.node, edge_report(inputs, record)))
-        .collect()
+    let inbound = View::of(inputs).map(|view| Inbound::of(&view));
+    let report = |record: &NodeRecord| {
+        let mut report = edge_report(inputs, record);
+        if let Some(inbound) = &inbound {
+            explain_order(&mut report, inbound, roster, record.node);
+        }
+        (record.node, report)
+    };
+    others.map(report).collect()
+}
+
+/// A relayed edge is down, so that its provider ends a sender that still occupies the slot.
+fn explain_order(
+    report: &mut EdgeReport,
+    inbound: &Inbound<'_>,
+    roster: &Roster,
+    provider: NodeId,
+) {
+    report.relayed_by = inbound.relay_of(provider);
+    let is_trusted = roster.records.get(&provider).is_some_and(|record| {
+        roster.history.rolled_back(record).is_none() && record.state != NodeState::Quarantined
+    });
+    if !is_trusted || report.state == EdgeState::NeedsResync {
+        return;
+    }
+    if let Some(peer) = report.relayed_by {
+        report.state = EdgeState::Down;
+        report.detail = format!("relayed by {}", roster.name_of(peer));
+    } else if let Some(cause) = inbound.awaited_by(provider) {
+        report.state = EdgeState::Connecting;
+        report.detail = format!("waits for changes of {}", roster.name_of(cause));
+    }
 }
 
 fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
-    let unknown = |detail: &str| EdgeReport {
-        state: EdgeState::Unknown,
-        lag_ms: None,
-        heartbeat: 0,
-        detail: detail.to_owned(),
-        command: String::new(),
-        position: Lsn(0),
-        refused: false,
-    };
+    let unknown = |detail| EdgeReport::new(EdgeState::Unknown, detail);
     let Some(postgres) = inputs.observed.postgres.known() else {
         return unknown("PostgreSQL does not answer");
     };
@@ -436,6 +365,7 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
         position: facts.map_or(Lsn(0), |facts| facts.position),
         refused: state != EdgeState::Replicating
             && diverged(inputs, record) == Some(Diverged::Provider),
+        relayed_by: None,
     }
 }
 
@@ -473,7 +403,7 @@ fn judge(
 }
 
 /// Findings about this node's own edges.
-pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
+pub(super) fn findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Plan) {
     if view.inputs.life.stage != Stage::Ready {
         return;
     }
@@ -496,6 +426,10 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
             continue;
         }
         let down = reach(view.inputs, provider) == Reach::Down;
+        // These have a finding of their own, which names the cause.
+        if !down && report.relayed_by.or(inbound.awaited_by(provider)).is_some() {
+            continue;
+        }
         if let Some(finding) = edge_finding(&name, report.state, ready, down) {
             plan.findings.push(finding);
         }

@@ -72,7 +72,7 @@ pub(super) fn apart(view: &View<'_>, plan: &mut Plan) -> bool {
         return false;
     };
     super::admit(view, plan);
-    super::edges::forget_removed(view, plan);
+    super::removed::forget(view, plan);
     super::slots::forget_removed(view, plan);
     for (name, facts) in &view.postgres.subscriptions {
         if facts.enabled {

@@ -9,17 +9,18 @@ mod guard;
 mod history;
 mod readers;
 mod readiness;
+mod relays;
+mod removed;
 mod resync;
 mod slots;
 #[cfg(test)]
 mod tests;
 
-pub use edges::{
-    awaits_joiner, desired_providers, edge_reports, follower_of_the_gone, recorded_edges,
-};
+pub use edges::{awaits_joiner, desired_providers, edge_reports, recorded_edges};
 pub use guard::{RetainedWal, held, to_give_up};
 pub use history::rolled_back;
 pub use readiness::{slots_for, state_of};
+pub use removed::follower_of_the_gone;
 pub use resync::resync_wanted;
 
 use crate::action::Action;
@@ -255,16 +256,20 @@ fn member(view: &View<'_>, plan: &mut Plan) {
         return;
     }
     admit(view, plan);
-    edges::forget_removed(view, plan);
+    removed::forget(view, plan);
     slots::forget_removed(view, plan);
     guard::watch(view, plan);
     local_node(view, plan);
     slots::create(view, plan);
-    edges::create_and_keep(view, plan);
+    let inbound = relays::Inbound::of(view);
+    if relays::route(&inbound, plan) {
+        edges::create_and_keep(view, plan);
+    }
     slots::end_stale_senders(view, plan);
     tables_into_set(view, plan);
     readiness::advance(view, plan);
-    edges::findings(view, plan);
+    relays::findings(&inbound, plan);
+    edges::findings(view, &inbound, plan);
     readers::findings(view, plan);
     slots::findings(view, plan);
     resync::findings(view, plan);

@@ -192,32 +192,6 @@ impl Changes {
         }
     }
 
-    /// What is to be compared for one line of a transaction that has not arrived here. A delete counts as a microsecond
-    /// earlier, because a later line may write the row again.
-    pub fn missed(
-        line: &str,
-        keys: &BTreeMap<String, Vec<String>>,
-        at_us: i64,
-    ) -> Result<Vec<Suspect>, BadLine> {
-        let mut changes = Changes::default();
-        changes.take(line, keys)?;
-        // Without its key a delete must not count against all rows of the table.
-        for changed in changes.tables.values_mut() {
-            if let ChangedTable::Whole(gone) = changed {
-                *gone = false;
-            }
-        }
-        let emptied = std::mem::take(&mut changes.emptied).into_iter();
-        changes
-            .tables
-            .extend(emptied.map(|table| (table, ChangedTable::Whole(true))));
-        let mut suspects = changes.suspects(at_us);
-        for gone in suspects.iter_mut().filter(|one| one.deleted_us.is_some()) {
-            (gone.deleted_us, gone.skipped_us) = (Some(at_us - 1), Some(at_us - 1));
-        }
-        Ok(suspects)
-    }
-
     /// What is to be compared, of a transaction that was committed at this time, microseconds.
     #[must_use]
     pub fn suspects(&self, at_us: i64) -> Vec<Suspect> {

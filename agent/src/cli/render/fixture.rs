@@ -74,6 +74,7 @@ fn member(n: u8, state: NodeState, reach: Reach, age_ms: u64) -> MemberReport {
 
 fn edge(subscriber: u8, provider: u8, state: EdgeState) -> EdgeRow {
     EdgeRow {
+        relayed_by: None,
         subscriber: node(subscriber),
         provider: node(provider),
         state,

@@ -45,6 +45,7 @@ fn cell(edge: Option<&&EdgeRow>) -> (String, Tint) {
         (false, _) => Tint::Odd,
     };
     let text = match (edge.state, edge.lag_ms) {
+        (EdgeState::Down, _) if edge.relayed_by.is_some() => "relayed".to_owned(),
         (EdgeState::Replicating, Some(lag)) => words::lag(lag),
         (EdgeState::Replicating, None) => "ok".to_owned(),
         (EdgeState::Unknown, _) => "?".to_owned(),

@@ -5,7 +5,6 @@
 use super::bypass::bypass;
 use super::transaction::read;
 use crate::daemon::local::providers::{Edge, edge};
-use crate::daemon::schema::order::is_absent;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ConflictsContext;
 use crate::events::EventKind;
@@ -136,9 +135,6 @@ impl StoppedStream {
         if authors.is_empty() {
             return Ok(node.postgres.restart_worker(&edge.subscription).await?);
         }
-        if authors.iter().all(|author| is_absent(node, *author)) {
-            node.postgres.run_missed_changes(&edge.source).await?;
-        }
         self.awaited = Some(awaited);
         Ok(())
     }
@@ -151,9 +147,6 @@ impl StoppedStream {
         stuck: &Stuck,
     ) -> Result<Option<Unsettled>> {
         let edge = edge(node, provider)?;
-        if stuck.failure.sqlstate == EARLIER_MISSING {
-            node.postgres.run_missed_changes(&edge.source).await?;
-        }
         let (own, mut theirs) = tokio::try_join!(
             node.postgres.schema_progress(),
             edge.source.schema_progress()

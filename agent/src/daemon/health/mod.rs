@@ -1,6 +1,7 @@
-//! Observations that only operators use: why an edge is late, and the facts for `doctor`. Changes nothing.
+//! Observes whether providers can be reached, why an edge is late, and the facts for `doctor`. Changes nothing.
 
 pub mod doctor;
+pub mod links;
 pub mod stalls;
 
 use super::state::context::HealthContext;

@@ -63,7 +63,8 @@ pub async fn run(node: Arc<HealthContext>) {
     }
 }
 
-/// `status` has other findings for a provider that is down, and for a transaction that fails.
+/// `status` has other findings for a provider that is down or relayed, a transaction that fails, and a worker that waits
+/// for another edge.
 fn candidate<'a>(
     node: &HealthContext,
     report: &StatusReport,
@@ -102,7 +103,8 @@ fn candidate<'a>(
     let subscription = facts
         .subscriptions
         .values()
-        .find(|it| it.provider == name)?;
+        .find(|it| it.provider == name)
+        .filter(|it| it.order.awaited.is_none())?;
     let round_trip = Duration::from_micros(clock.map_or(0, |clock| clock.round_trip_us));
     Some(Candidate {
         provider,

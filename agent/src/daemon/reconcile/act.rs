@@ -198,6 +198,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             done(sql.disable(&[subscription.as_str()]).await)
         }
         Action::Quarantine { because } => quarantine(node, because),
+        Action::SetRoutes { routes, .. } => done(sql.set_routes(routes).await),
         Action::KickSubscription { subscription, .. } => done(sql.kick(subscription).await),
         Action::EndStaleSender { slot, .. } => done(sql.end_sender(slot).await),
         Action::AddTable {

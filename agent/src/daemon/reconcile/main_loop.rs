@@ -310,6 +310,7 @@ impl Reconciler {
             catalogs: node.cluster.catalogs(&catalogs, &own),
             observed: Observed {
                 postgres,
+                links: node.for_health.health.links.lock().clone(),
                 wal_disk: wal_disk(node),
                 peers: node.cluster.reach(now.mono),
                 exports: join::exports(node),

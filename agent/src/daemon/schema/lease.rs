@@ -96,6 +96,8 @@ struct LeaseKeeper<'a> {
     uses: i64,
     /// The last lease that transactions could use.
     opened: Term,
+    /// See [`catch_up`].
+    missed: Option<u64>,
     bell: Option<LeaseListener>,
     told: Option<Mono>,
     answers: (mpsc::Sender<VoteReply>, mpsc::Receiver<VoteReply>),
@@ -155,6 +157,7 @@ impl<'a> LeaseKeeper<'a> {
             look: LeaseObservation::default(),
             uses: seen.uses,
             opened: seen.last,
+            missed: None,
             bell: None,
             told: None,
             answers: mpsc::channel(64),
@@ -201,6 +204,9 @@ impl<'a> LeaseKeeper<'a> {
     async fn observe(&mut self, around: &ClaimContext) -> anyhow::Result<()> {
         let holders: Vec<Ordinal> = around.reachable.values().copied().collect();
         let seen = self.node.postgres.look_at_schema_lease(&holders).await?;
+        if seen.waiting && seen.open_us.is_none() {
+            catch_up(self.node, &mut self.missed).await?;
+        }
         self.look = LeaseObservation {
             waiting: seen.waiting,
             used: seen.used || seen.uses != self.uses,
@@ -252,7 +258,6 @@ impl<'a> LeaseKeeper<'a> {
             LeaseAction::Ask(ask) => self.ask(&ask),
             LeaseAction::Open { term, until } => {
                 if std::mem::replace(&mut self.opened, term) != term {
-                    catch_up(node).await?;
                     sql.begin_schema_lease().await?;
                 }
                 let left = until.since(node.clocks.mono()).as_micros();

@@ -1,4 +1,4 @@
-//! Keeps the schema changes in one order when an author is cut off: gets its last ones from other members, and compares
+//! Keeps the schema changes in one order when an author is cut off: waits for its last ones, and compares
 //! the schema where changes were run in another order. `pgaa_core::schema::order` decides.
 
 use crate::daemon::local::providers::provider;
@@ -19,23 +19,24 @@ use pgaa_core::schema::order::{Diverged, SchemaDifference};
 use pgaa_core::state::NodeState;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::sleep;
 
 /// Between two checks.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// The members that answer, and have run more schema changes than `own`.
-fn members_ahead(node: &AgentState, own: u64) -> Vec<NodeId> {
+/// How long a schema change waits for those of others, and how often it checks.
+const CATCH_UP_MAX: Duration = Duration::from_secs(15);
+const CATCH_UP_POLL: Duration = Duration::from_millis(20);
+
+/// Has a member that answers run more schema changes than `own`?
+fn is_behind(node: &AgentState, own: u64) -> bool {
     let reach = node.cluster.reach(node.clocks.mono());
-    let ahead = |r: &&NodeRecord| r.schema_changes > own && reach.get(&r.node) == Some(&Reach::Up);
-    let found = |roster: &Roster| {
-        roster
-            .records
-            .values()
-            .filter(ahead)
-            .map(|r| r.node)
-            .collect()
+    let is_ahead = |r: &NodeRecord| {
+        r.node != node.id() && r.schema_changes > own && reach.get(&r.node) == Some(&Reach::Up)
     };
-    node.cluster.with_roster(found).unwrap_or_default()
+    node.cluster
+        .with_roster(|roster| roster.records.values().any(is_ahead))
+        == Some(true)
 }
 
 /// Can't a node send its changes, because it is down or was removed?
@@ -51,21 +52,24 @@ pub fn is_absent(node: &AgentState, author: NodeId) -> bool {
     down || node.cluster.with_roster(serves) != Some(true)
 }
 
-/// Before this node changes the schema: runs the last changes of a node that is down, if they have reached another
-/// member. Where that fails they count as late.
-pub async fn catch_up(node: &AgentState) -> Result<()> {
-    let own: i64 = node.postgres.schema_progress().await?.newest.values().sum();
-    for member in members_ahead(node, own.unsigned_abs()) {
-        let run = async {
-            node.postgres
-                .run_missed_changes(&provider(node, member)?)
-                .await
-        };
-        if let Err(error) = run.await {
+/// Before this node changes the schema: waits for the changes that another member has, which are relayed if their author is
+/// down. Those that don't arrive count as late. `missed` is the number of own changes at which that has happened.
+pub async fn catch_up(node: &AgentState, missed: &mut Option<u64>) -> Result<()> {
+    let began = node.clocks.mono();
+    let mut own = node
+        .server
+        .last_facts()
+        .map_or(0, |facts| facts.schema_changes);
+    while *missed != Some(own) && is_behind(node, own) {
+        let newest = node.postgres.schema_progress().await?.newest;
+        own = newest.values().sum::<i64>().unsigned_abs();
+        if node.clocks.mono().since(began) > CATCH_UP_MAX {
             warn!(
-                "schema changes that {} has and this node lacks were not run: {error:#}",
-                member.short()
+                "schema changes that another member has run do not arrive here; this node goes on without them"
             );
+            *missed = Some(own);
+        } else if is_behind(node, own) {
+            sleep(CATCH_UP_POLL).await;
         }
     }
     Ok(())

@@ -1,11 +1,16 @@
-//! What is measured only for operators.
+//! What is measured beside the loop.
 
 use parking_lot::Mutex;
+use pgaa_core::ids::NodeId;
+use pgaa_core::observed::Link;
 use pgaa_core::status::Finding;
 use pgaa_core::time::Mono;
+use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub struct HealthState {
+    /// See [`pgaa_core::observed::Observed::links`].
+    pub links: Mutex<BTreeMap<NodeId, Link>>,
     /// Why inbound edges are late.
     pub stalls: Mutex<Vec<Finding>>,
     /// The age of the oldest transaction of an application.

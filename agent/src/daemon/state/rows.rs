@@ -26,7 +26,6 @@ pub struct RowState {
     large_row: tokio::sync::Mutex<Option<LargeRow>>,
     view: watch::Sender<RowsView>,
     settled: watch::Sender<Option<Mono>>,
-    checked: watch::Sender<Option<Mono>>,
     rows_aside: watch::Sender<Vec<(String, i64)>>,
     /// Notified when rows are queued for comparison.
     queued: Notify,
@@ -71,15 +70,6 @@ impl RowState {
 
     pub fn set_settled(&self, settled: Option<Mono>) {
         self.settled.send_replace(settled);
-    }
-
-    /// All rows that were queued before this time are the same on the running nodes, or wait for a person.
-    pub fn checked(&self) -> Option<Mono> {
-        *self.checked.borrow()
-    }
-
-    pub fn set_checked(&self, checked: Mono) {
-        self.checked.send_replace(Some(checked));
     }
 
     pub fn notify_queued(&self) {

@@ -3,9 +3,7 @@
 use parking_lot::Mutex;
 use pgaa_core::founding::DataHeld;
 use pgaa_core::ids::DataEpoch;
-use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::observed::PostgresFacts;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
@@ -28,8 +26,6 @@ pub struct ServerState {
     facts: Mutex<Option<Arc<PostgresFacts>>>,
     /// The series of this agent's heartbeats; 0 before it has looked at its slots and said so.
     series: AtomicU64,
-    /// Up to where the row check has brought the changes of members that are down from other members.
-    relayed: Mutex<BTreeMap<NodeId, Lsn>>,
     summary: watch::Sender<LocalFacts>,
     migrated: watch::Sender<bool>,
     forming: watch::Sender<bool>,
@@ -37,14 +33,6 @@ pub struct ServerState {
 }
 
 impl ServerState {
-    pub fn relayed(&self) -> BTreeMap<NodeId, Lsn> {
-        self.relayed.lock().clone()
-    }
-
-    pub fn set_relayed(&self, relayed: BTreeMap<NodeId, Lsn>) {
-        *self.relayed.lock() = relayed;
-    }
-
     /// The last look at the local server that succeeded.
     #[must_use]
     pub fn last_facts(&self) -> Option<Arc<PostgresFacts>> {

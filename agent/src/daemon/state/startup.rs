@@ -124,6 +124,7 @@ pub(super) fn first_report(
     let observed = Observed {
         postgres: Fact::Unknown("it has not been checked yet".to_owned()),
         peers: BTreeMap::new(),
+        links: BTreeMap::new(),
         wal_disk: Fact::Unknown("it has not been checked yet".to_owned()),
         exports: Vec::new(),
         clock: ClockView::default(),

@@ -67,6 +67,7 @@ pub(super) fn record(record: wire::NodeRecord) -> Taken<NodeRecord> {
         compares_lost: record.compares_lost,
         copied_percent: record.copied_percent,
         anomalies: record.anomalies,
+        is_ordered: record.is_ordered,
         findings: record
             .findings
             .into_iter()
@@ -145,6 +146,7 @@ pub(super) fn record_out(record: &NodeRecord) -> wire::NodeRecord {
         compares_lost: record.compares_lost,
         copied_percent: record.copied_percent,
         anomalies: record.anomalies,
+        is_ordered: record.is_ordered,
         findings: record.findings.iter().map(finding_out).collect(),
     }
 }
@@ -233,6 +235,9 @@ fn edge(edge: wire::Edge) -> Taken<(NodeId, EdgeReport)> {
         command: text("edge.command", edge.command, TEXT_BYTES_MAX)?,
         position: Lsn(edge.position),
         refused: edge.refused,
+        relayed_by: (!edge.relayed_by.is_empty())
+            .then(|| node("edge.relayed_by", &edge.relayed_by))
+            .transpose()?,
     };
     Ok((node("edge.provider", &edge.provider)?, report))
 }
@@ -247,5 +252,6 @@ fn edge_out(provider: NodeId, edge: &EdgeReport) -> wire::Edge {
         command: text_out(&edge.command, TEXT_BYTES_MAX),
         position: edge.position.0,
         refused: edge.refused,
+        relayed_by: edge.relayed_by.map(node_out).unwrap_or_default(),
     }
 }

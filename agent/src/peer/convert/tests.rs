@@ -141,6 +141,7 @@ impl Maker {
             command: self.of(&["", "pgaa-agent events"]).to_owned(),
             position: Lsn(self.0.random()),
             refused: self.0.random(),
+            relayed_by: None,
         }
     }
 
@@ -209,6 +210,7 @@ impl Maker {
             compares_lost: self.0.random(),
             copied_percent: Some(45),
             anomalies: Some(7),
+            is_ordered: false,
             findings: vec![Finding {
                 severity: self.of(&[Health::Degraded, Health::Critical]),
                 code: FindingCode::Clock.into(),

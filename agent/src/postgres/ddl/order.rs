@@ -34,20 +34,6 @@ impl Postgres {
         progress(&column::<String>(sql.name, &row, 0)?)
     }
 
-    /// Runs schema changes that are missing here and that another node has, but for its own: their authors are
-    /// down.
-    pub async fn run_missed_changes(&self, from: &Source) -> anyhow::Result<()> {
-        let session = self.take(Purpose::Long).await?;
-        for query in session.written(&sql!("schema_missed_query"), &[]).await? {
-            let missed = from.ask(&query).await?;
-            let run = sql!("schema_missed_run");
-            session.rows(&run, &[&missed]).await?;
-        }
-        // The statements may have left settings behind.
-        drop(session);
-        Ok(())
-    }
-
     /// How the schema changes of another node's transaction relate to those that were run here.
     pub async fn order_of(&self, changes: &[RowValues]) -> anyhow::Result<Option<ChangeOrder>> {
         let session = self.take(Purpose::Look).await?;

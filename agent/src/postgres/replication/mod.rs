@@ -4,7 +4,7 @@ pub(super) mod durability;
 pub(super) mod edges;
 pub(super) mod heartbeat;
 pub(super) mod own_slots;
-pub(super) mod relay;
+pub(super) mod routes;
 pub(super) mod slot_times;
 pub mod streams;
 pub(super) mod tables;

@@ -135,12 +135,6 @@ impl Postgres {
             .is_some_and(|(reading, _)| *reading > fenced)
     }
 
-    /// Is an application dropping many relations?
-    pub async fn catalog_churns(&self, now: Mono) -> bool {
-        let churned = self.inner.delete_counters.lock().await.churned;
-        churned.is_some_and(|at| now.since(at) < CHURNS)
-    }
-
     /// Names the rows that this node has deleted since it was last asked: with a time, which is
     /// the agent's, and the members' progress, only those that may have raced with something; without these
     /// everything that is on disk is read.

@@ -142,13 +142,6 @@ impl Postgres {
         column(sql.name, &row, 0)
     }
 
-    /// Are rows queued of which this node may have skipped a change?
-    pub async fn has_stale_suspects(&self) -> Result<bool, SqlError> {
-        let sql = sql!("suspects_stale");
-        let row = self.pooled(Purpose::Lease).row(&sql, &[]).await?;
-        column(sql.name, &row, 0)
-    }
-
     /// How many rows are in the list, counted up to `count_max`.
     pub async fn suspects_count(&self, count_max: i64) -> Result<u64, SqlError> {
         let sql = sql!("suspects_count");

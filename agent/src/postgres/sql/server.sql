@@ -7,4 +7,6 @@ SELECT pg_catalog.current_setting('server_version_num')::int4,
             ELSE pg_catalog.pg_current_wal_flush_lsn()
        END,
        (SELECT e.extversion FROM pg_catalog.pg_extension AS e WHERE e.extname = 'pglogical'),
-       pg_catalog.to_regclass('pgaa.heartbeat') IS NOT NULL
+       pg_catalog.to_regclass('pgaa.heartbeat') IS NOT NULL,
+       -- The first module with causal order.
+       coalesce(pg_catalog.current_setting('pgaa.module_version', true)::int4 >= 4, false)

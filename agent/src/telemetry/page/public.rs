@@ -33,6 +33,7 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         Code::BackupUnable => "this node can't keep the backups",
         Code::BackupUnproven => "the verification of a backup has failed",
         Code::ConflictLogGap => "conflicts were not read, so rows may differ",
+        Code::EdgeWaiting => "changes wait for those of another node",
         Code::ConflictUndecided => "an edge has stopped until you decide a conflict",
         Code::HbaError => "PostgreSQL can't read a line of its access rules or settings",
         Code::IndexFailed => "a statement of another node fails here",
@@ -65,6 +66,7 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         | Code::DiskFull
         | Code::EdgeDown
         | Code::EdgeMissing
+        | Code::EdgeRelayed
         | Code::EdgeSlow
         | Code::Exported
         | Code::InsertsOnly

@@ -360,10 +360,6 @@ impl Host for Agent {
             .await
     }
 
-    async fn await_repairs(&self, _at_most: Duration) -> Option<()> {
-        Some(())
-    }
-
     async fn adopt_sequences(&self, _values: Vec<String>, _gap: bool) -> Option<()> {
         Some(())
     }

@@ -242,6 +242,7 @@ impl World {
             postgres: self.look(node),
             peers: self.reach(node),
             exports: Vec::new(),
+            links: BTreeMap::new(),
             wal_disk: Fact::Unknown("nobody looks".to_owned()),
             clock: ClockView::exact(self.nodes.iter().map(|n| n.id)),
             stuck: BTreeMap::new(),

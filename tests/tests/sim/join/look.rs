@@ -86,6 +86,7 @@ impl World {
                 slot: self.slots[node][*provider].clone(),
                 enabled: s.enabled,
                 worker: matches!(s.worker, Worker::Running { .. }),
+                order: pgaa_core::observed::OrderFacts::default(),
                 forwards_nothing: s.forward == Forward::Nothing,
                 sync_status: Some('r'),
                 origin: true,

@@ -76,6 +76,7 @@ fn record(machine: usize, version: u64, joined: bool) -> NodeRecord {
         joined,
         compares_lost: false,
         anomalies: None,
+        is_ordered: false,
         findings: Vec::new(),
         copied_percent: None,
         written_at: Wall(0),

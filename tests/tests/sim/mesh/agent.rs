@@ -226,6 +226,7 @@ impl Agent {
             postgres,
             peers: self.reach(turn.now),
             exports: Vec::new(),
+            links: BTreeMap::new(),
             wal_disk: turn.shared.servers.disk(turn.machine),
             clock: ClockView::exact(self.roster.iter().flat_map(Roster::members)),
             stuck: BTreeMap::new(),

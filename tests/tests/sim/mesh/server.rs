@@ -340,6 +340,7 @@ fn facts(subscription: &Subscription) -> SubscriptionFacts {
         slot: subscription.slot.clone(),
         enabled: subscription.enabled,
         worker: matches!(subscription.worker, Worker::Running { .. }),
+        order: pgaa_core::observed::OrderFacts::default(),
         forwards_nothing: true,
         sync_status: Some('r'),
         origin: true,

@@ -72,6 +72,7 @@ pub(super) fn record(n: u128) -> NodeRecord {
         joined: true,
         compares_lost: false,
         anomalies: None,
+        is_ordered: false,
         findings: Vec::new(),
         copied_percent: None,
         written_at: Wall(0),
@@ -117,6 +118,7 @@ impl World {
                 postgres: Fact::Known(postgres),
                 peers: [2, 3].map(|n| (node(n), Reach::Up)).into_iter().collect(),
                 exports: Vec::new(),
+                links: BTreeMap::new(),
                 wal_disk: Fact::Known(DiskFacts {
                     total_bytes: 100_000_000_000,
                     free_bytes: 60_000_000_000,
@@ -150,6 +152,7 @@ impl World {
                 record.slots_for.insert(*other);
                 let edge = EdgeReport {
                     refused: false,
+                    relayed_by: None,
                     state: EdgeState::Replicating,
                     lag_ms: Some(1),
                     heartbeat: 7,
@@ -262,6 +265,7 @@ pub(super) fn link(postgres: &mut PostgresFacts, n: u128) {
             slot: "slot".to_owned(),
             enabled: true,
             worker: true,
+            order: crate::observed::OrderFacts::default(),
             forwards_nothing: true,
             sync_status: Some('r'),
             origin: true,

@@ -26,9 +26,6 @@ pub(super) const OTHER_MODE: &str = "other_mode";
 /// Between two checks whether transactions have ended.
 const WRITERS_PERIOD: Duration = Duration::from_millis(5);
 
-/// Between two checks whether rows are repaired.
-const REPAIRS_PERIOD: Duration = Duration::from_millis(50);
-
 pub(super) struct LeaseHost<'a> {
     node: &'a FailoverContext,
     /// To the server of the home that this host renews.
@@ -218,11 +215,10 @@ impl Host for LeaseHost<'_> {
             "reading positions",
             self.node.postgres.applied_positions().await,
         )?;
-        let relayed = self.node.server.relayed();
         self.node.cluster.with_roster(|roster| {
             let position = |author: NodeId| {
                 let streamed = applied.get(&pglogical_node_name(author, roster.epoch(author)?));
-                Some((author, *streamed.max(relayed.get(&author))?))
+                Some((author, *streamed?))
             };
             roster.members().into_iter().filter_map(position).collect()
         })
@@ -247,22 +243,6 @@ impl Host for LeaseHost<'_> {
         );
         logged("the fence", beat)?;
         Some((position, logged("reading sequences", sequences)?))
-    }
-
-    async fn await_repairs(&self, at_most: Duration) -> Option<()> {
-        let node = self.node;
-        let repaired = async {
-            node.conflicts.read_log().await;
-            let queued = self.now();
-            // Repaired rows stay in the queue for a while, and so do those that wait for a person.
-            while node.postgres.has_stale_suspects().await? && node.rows.checked() <= Some(queued) {
-                node.rows.notify_queued();
-                sleep(REPAIRS_PERIOD).await;
-            }
-            anyhow::Ok(())
-        };
-        let what = "waiting for repairs";
-        logged(what, logged(what, timeout(at_most, repaired).await)?)
     }
 
     async fn adopt_sequences(&self, values: Vec<String>, gap: bool) -> Option<()> {

@@ -27,10 +27,6 @@ pub(super) fn in_words(node: &AgentState, obstacle: Obstacle) -> String {
             "{} doesn't answer, isn't ready, or awaits a restart",
             name(member)
         ),
-        Obstacle::Unrepaired(member) => format!(
-            "{} has rows that await their repair: see pgaa-agent status there",
-            name(member)
-        ),
         Obstacle::Behind { node, author } => {
             format!("{} lacks changes of {}", name(node), name(author))
         }

@@ -9,7 +9,6 @@ mod manual;
 mod mesh;
 mod queue;
 
-pub use absence::retain_changes;
 pub use manual::{repair_batch, treat};
 pub use queue::queue_differing;
 
@@ -245,8 +244,6 @@ async fn check_queue(
     node.rows.set_settled(settled.then_some(begun));
     if named.is_empty() {
         state.look = false;
-        node.server
-            .set_relayed(state.absences.relayed(participants));
         if node.conflicts.report().gap.is_some() && !state.absences.has_parked() {
             super::log_gap::close_gap(node, None).await?;
         }
@@ -278,9 +275,6 @@ async fn check_queue(
     if left != Remaining::Open && !background_checkpoints.is_empty() {
         whole_table(node, participants, background_checkpoints).await?;
         return Ok(SOON);
-    }
-    if left != Remaining::Open && !backlog {
-        node.rows.set_checked(begun);
     }
     Ok(match left {
         Remaining::ForPeople => FOR_PEOPLE,

@@ -1,9 +1,9 @@
 -- The subscription $1: its provider node's name, the DSN in use, and the name of the provider's
 -- interface that has the DSN $2 already, if there is one. Reads only.
 SELECT n.node_name::text,
-       used.if_dsn,
+       pgaa.without_request(used.if_dsn),
        (SELECT i.if_name::text FROM pglogical.node_interface AS i
-         WHERE i.if_nodeid = n.node_id AND i.if_dsn = $2 LIMIT 1),
+         WHERE i.if_nodeid = n.node_id AND pgaa.without_request(i.if_dsn) = $2 LIMIT 1),
        'pgaa_' || pg_catalog.left(pg_catalog.encode(pg_catalog.sha256(
            pg_catalog.convert_to($2, 'UTF8')), 'hex'), 16)
   FROM pglogical.subscription AS s

@@ -27,26 +27,16 @@ BEGIN
 END
 $function$;
 
--- Waits until all changes are here that the author of this one had: streams of two nodes arrive in any order. Fails after
--- 5 s, or at once if nothing has arrived from the awaited node for so long. The agent then calls run_missed().
+-- Fails unless all changes are here that the author of this one had. Only the stream of a server with an older module can
+-- overtake them, and its worker retries.
 CREATE OR REPLACE FUNCTION pgaa.await_earlier(change pgaa.schema_change) RETURNS void
     LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_hashjoin = off SET enable_mergejoin = off AS $function$
-DECLARE
-    began timestamptz := pg_catalog.clock_timestamp();
-    awaited uuid[];
 BEGIN
-    LOOP
-        awaited := ARRAY(
-            SELECT k.node::uuid FROM pg_catalog.jsonb_each_text(change.known) AS k(node, number)
-             WHERE NOT EXISTS (SELECT FROM pgaa.schema_change AS c WHERE c.node = k.node::uuid AND c.number = k.number::int8));
-        EXIT WHEN awaited = '{}' AND (change.after = 0 OR EXISTS (SELECT FROM pgaa.schema_term AS t WHERE t.term = change.after));
-        IF least(began, (SELECT pg_catalog.min(h.received_at) FROM pgaa.heartbeat AS h WHERE h.node = ANY (awaited)))
-           < pg_catalog.clock_timestamp() - interval '5 s' THEN
-            RAISE EXCEPTION 'schema change %/% waits for earlier ones (lease %)', change.node, change.number, change.after
-                USING ERRCODE = 'PGAA2';
-        END IF;
-        PERFORM pg_catalog.pg_sleep(0.01);
-    END LOOP;
+    IF EXISTS (SELECT FROM pg_catalog.jsonb_each_text(change.known) AS k(node, number)
+                WHERE NOT EXISTS (SELECT FROM pgaa.schema_change AS c WHERE c.node = k.node::uuid AND c.number = k.number::int8)) THEN
+        RAISE EXCEPTION 'schema change %/% waits for earlier ones (lease %)', change.node, change.number, change.after
+            USING ERRCODE = 'PGAA2';
+    END IF;
 END
 $function$;
 
@@ -81,24 +71,5 @@ BEGIN
     IF pgaa.order_of(change) = 'overtaking' THEN
         INSERT INTO pgaa.schema_reordered (node) VALUES (change.node);
     END IF;
-END
-$function$;
-
--- Runs changes that their authors can't send, because they are down: another node has them. The rows of their
--- transactions follow when the authors are back.
-CREATE OR REPLACE FUNCTION pgaa.run_missed(missed jsonb) RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-    one jsonb;
-BEGIN
-    INSERT INTO pgaa.schema_term
-    SELECT t.* FROM pg_catalog.jsonb_populate_recordset(NULL::pgaa.schema_term, nullif(missed -> 'terms', 'null')) AS t
-        ON CONFLICT ON CONSTRAINT schema_term_pkey DO NOTHING;
-    FOR one IN SELECT c.value FROM pg_catalog.jsonb_array_elements(nullif(missed -> 'changes', 'null')) AS c(value) LOOP
-        -- Each statement resets them at its end.
-        PERFORM pg_catalog.set_config('session_replication_role', 'replica', true),
-                pg_catalog.set_config('pgaa.missed', 'on', true);
-        INSERT INTO pgaa.schema_change SELECT c.* FROM pg_catalog.jsonb_populate_record(NULL::pgaa.schema_change, one) AS c;
-    END LOOP;
 END
 $function$;

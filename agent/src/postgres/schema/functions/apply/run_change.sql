@@ -27,9 +27,8 @@ DECLARE
     detail text;
 BEGIN
     -- A node that joins copies this table with all others.
-    IF coalesce(pg_catalog.current_setting('pgaa.missed', true), '') <> 'on'
-       AND NOT EXISTS (SELECT FROM pg_catalog.pg_stat_get_activity(pg_catalog.pg_backend_pid()) AS a
-                        WHERE a.backend_type ~ '^pglogical apply') THEN
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_stat_get_activity(pg_catalog.pg_backend_pid()) AS a
+                    WHERE a.backend_type ~ '^pglogical apply') THEN
         RETURN NEW;
     END IF;
     facts := pgaa.facts_of(NEW);

@@ -7,7 +7,7 @@ DECLARE
         first_words, for_this_node, forget_failed_ones, frees_names, grants_temporary, has_tag, ignores_statement, in_word,
         is_temporary, keep_table_names, last_place, mask, names_nothing, names_temporary, note_caller, note_concurrent,
         note_keyless, note_settings, objects_in, place_of, prepare_restart, refuse_second_migration, relation_in,
-        renames_tables, reuses_name, statement_ends, statement_in, statement_of, statements, stays_here, table_of, token_end,
+        renames_tables, reuses_name, run_missed, statement_ends, statement_in, statement_of, statements, stays_here, table_of, token_end,
         unmask, widen_sequences, widening_of, with_version, without_comments, write_expressions,
         announce_change, keep_dropped_rows, note_unsent, note_values, policies_forced, publish_change, revive_roles,
         run_statement, take_turn}';

@@ -1,0 +1,303 @@
+//! Starts, moves and ends the relay that [`crate::relay`] chooses, and reports edges that wait or are relayed.
+
+use super::history::distrusted;
+use super::resync::diverged;
+use super::{Plan, View};
+use crate::action::Action;
+use crate::ids::{NodeId, pglogical_node_name};
+use crate::life::Stage;
+use crate::observed::{Link, Route, SubscriptionFacts};
+use crate::relay::{self, Relay, STILL, Stream, Streams, Supply, Wait};
+use crate::schema::order::Diverged;
+use crate::status::{Finding, FindingCode, Health, WaitingOn};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A connected worker that gets nothing for this long has a hung sender, or one that a peer has long overtaken.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+
+/// A worker is listed a moment before it has made its request.
+const REQUEST_MAX: Duration = Duration::from_millis(500);
+
+/// The shortest relay doubles from here, while the author's own stream delivers nothing in between.
+const SPELL_MIN: Duration = Duration::from_secs(1);
+const SPELL_DOUBLINGS_MAX: u32 = 5;
+
+/// This node's subscriptions to members and to removed nodes, by provider.
+pub(super) struct Inbound<'a> {
+    view: View<'a>,
+    subscriptions: BTreeMap<NodeId, (&'a String, &'a SubscriptionFacts)>,
+    pub(super) streams: Streams,
+}
+
+impl<'a> Inbound<'a> {
+    pub(super) fn of(view: &View<'a>) -> Inbound<'a> {
+        let members = view
+            .roster
+            .records
+            .values()
+            .map(|record| (record.node, record.epoch));
+        let removed = view
+            .roster
+            .tombstones
+            .iter()
+            .map(|(node, it)| (*node, it.epoch));
+        let nodes: BTreeMap<String, NodeId> = members
+            .chain(removed)
+            .map(|(node, epoch)| (pglogical_node_name(node, epoch), node))
+            .collect();
+        let known = |entry: (&'a String, &'a SubscriptionFacts)| {
+            Some((*nodes.get(&entry.1.provider)?, entry))
+        };
+        let subscriptions: BTreeMap<_, _> = view
+            .postgres
+            .subscriptions
+            .iter()
+            .filter_map(known)
+            .collect();
+        let streams = subscriptions
+            .iter()
+            .map(|(node, it)| (*node, stream(view, &nodes, *node, *it)));
+        Inbound {
+            view: *view,
+            streams: streams.collect(),
+            subscriptions,
+        }
+    }
+
+    /// The peer through which a provider's transactions come.
+    pub(super) fn relay_of(&self, provider: NodeId) -> Option<NodeId> {
+        let Route::Relayed(through) = &self.subscriptions.get(&provider)?.1.order.route else {
+            return None;
+        };
+        self.subscriptions
+            .iter()
+            .find(|(_, (name, _))| *name == through)
+            .map(|(peer, _)| *peer)
+    }
+
+    fn current(&self) -> Option<Relay> {
+        let relayed = || {
+            self.streams
+                .keys()
+                .filter_map(|author| Some((*author, self.relay_of(*author)?)))
+        };
+        Some(Relay {
+            peer: relayed().next()?.1,
+            authors: relayed().map(|(author, _)| author).collect(),
+        })
+    }
+
+    /// The provider whose edge is the first cause, if the edge from this one has been waiting.
+    pub(super) fn awaited_by(&self, provider: NodeId) -> Option<NodeId> {
+        let wait = self.streams.get(&provider)?.wait?;
+        (wait.time >= STILL).then(|| relay::first_cause(&self.streams, provider))
+    }
+
+    /// The routes that aren't direct, by subscription.
+    fn routes(&self, relay: Option<&Relay>) -> BTreeMap<String, Route> {
+        let through = relay.and_then(|relay| Some((relay, self.subscriptions.get(&relay.peer)?.0)));
+        let route = |provider: &NodeId| {
+            let record = self.view.roster.records.get(provider);
+            match through.filter(|(relay, _)| relay.authors.contains(provider)) {
+                Some((_, peer)) => Some(Route::Relayed(peer.clone())),
+                None => (diverged(self.view.inputs, record?) == Some(Diverged::Provider))
+                    .then_some(Route::Refused),
+            }
+        };
+        let routes = self.subscriptions.iter();
+        routes
+            .filter_map(|(provider, (name, _))| Some(((*name).clone(), route(provider)?)))
+            .collect()
+    }
+
+    fn names(&self, nodes: &BTreeSet<NodeId>) -> String {
+        let names: Vec<String> = nodes
+            .iter()
+            .map(|node| self.view.roster.name_of(*node))
+            .collect();
+        names.join(", ")
+    }
+}
+
+fn stream(
+    view: &View<'_>,
+    nodes: &BTreeMap<String, NodeId>,
+    provider: NodeId,
+    (name, facts): (&String, &SubscriptionFacts),
+) -> Stream {
+    let advanced = view.inputs.memory.advanced.get(name);
+    let wait = facts.order.awaited.as_ref().and_then(|awaited| {
+        Some(Wait {
+            author: *nodes.get(&awaited.author)?,
+            position: awaited.position,
+            time: awaited.time,
+        })
+    });
+    let mut stream = Stream {
+        supply: Supply::Available,
+        wait,
+        is_applying: facts.order.is_in_transaction && wait.is_none(),
+        still_for: advanced.map_or(Duration::ZERO, |advance| view.inputs.now.since(advance.at)),
+    };
+    stream.supply = supply(view, provider, (name, facts), &stream);
+    stream
+}
+
+fn supply(
+    view: &View<'_>,
+    provider: NodeId,
+    (name, facts): (&String, &SubscriptionFacts),
+    stream: &Stream,
+) -> Supply {
+    let inputs = view.inputs;
+    let stuck = inputs.observed.stuck.get(&provider);
+    let link = inputs.observed.links.get(&provider);
+    let record = view.roster.records.get(&provider);
+    let serves = record.is_some_and(|record| {
+        distrusted(inputs, record).is_none() && record.slots_for.contains(&inputs.me)
+    });
+    if record.is_some() && stuck.is_some_and(|failure| failure.halts || failure.diverged.is_some())
+    {
+        return Supply::Held;
+    }
+    if !serves || link == Some(&Link::Broken) {
+        return Supply::Unavailable;
+    }
+    let lasts = |since: Option<&crate::time::Mono>, least| {
+        since.is_some_and(|since| inputs.now.since(*since) >= least)
+    };
+    let works = match (&facts.order.route, inputs.memory.relayed.get(name)) {
+        (Route::Relayed(_), spell) => {
+            let least = spell.map_or(SPELL_MIN, |spell| {
+                SPELL_MIN * (1 << spell.before.min(SPELL_DOUBLINGS_MAX))
+            });
+            link == Some(&Link::Free) && lasts(spell.and_then(|spell| spell.since.as_ref()), least)
+        }
+        _ if stuck.is_some() => return Supply::Held,
+        _ if !facts.worker => !lasts(inputs.memory.down_since.get(name), STILL),
+        _ => {
+            facts.order.is_in_transaction || stream.still_for.min(facts.order.worker_age) < IDLE_MAX
+        }
+    };
+    if works {
+        Supply::Available
+    } else {
+        Supply::Unavailable
+    }
+}
+
+/// Returns whether the routes stay as they are.
+pub(super) fn route(inbound: &Inbound<'_>, plan: &mut Plan) -> bool {
+    let view = &inbound.view;
+    if view.inputs.life.stage != Stage::Ready || !view.postgres.is_ordered {
+        return true;
+    }
+    let relay = relay::choose(&inbound.streams, inbound.current().as_ref());
+    let routes = inbound.routes(relay.as_ref());
+    let stored = view
+        .postgres
+        .subscriptions
+        .iter()
+        .map(|(name, facts)| (name, &facts.order.route));
+    if !stored
+        .filter(|(_, route)| **route != Route::Direct)
+        .eq(&routes)
+    {
+        let summary = relay.map_or_else(
+            || "get all changes from their authors".to_owned(),
+            |relay| {
+                format!(
+                    "get the changes of {} through {}",
+                    inbound.names(&relay.authors),
+                    view.roster.name_of(relay.peer)
+                )
+            },
+        );
+        plan.actions.push(Action::SetRoutes { routes, summary });
+        return false;
+    }
+    for (provider, (name, facts)) in &inbound.subscriptions {
+        renew_request(view, plan, *provider, (name, facts));
+    }
+    true
+}
+
+/// A worker tells its provider what to relay when it connects. The authors' own workers must have ended by then.
+fn renew_request(
+    view: &View<'_>,
+    plan: &mut Plan,
+    provider: NodeId,
+    (name, facts): (&String, &SubscriptionFacts),
+) {
+    let all = view.postgres.subscriptions.values();
+    let authors: Vec<_> = all
+        .filter(|it| matches!(&it.order.route, Route::Relayed(peer) if peer == name))
+        .collect();
+    let wanted: BTreeSet<String> = authors.iter().map(|it| it.provider.clone()).collect();
+    if !facts.enabled || !facts.worker || facts.order.requested.as_ref() == Some(&wanted) {
+        return;
+    }
+    let kicked = view.inputs.memory.kicked.get(name);
+    let is_ending = kicked
+        .is_some_and(|(at, _)| view.inputs.now.since(*at) < STILL.min(facts.order.worker_age));
+    if authors.iter().any(|it| it.worker) || facts.order.worker_age < REQUEST_MAX || is_ending {
+        plan.waiting
+            .push(WaitingOn::new("relay", "apply workers to start or end"));
+        return;
+    }
+    plan.actions.push(Action::KickSubscription {
+        provider,
+        subscription: name.clone(),
+        because: "it has to relay other nodes than before",
+    });
+}
+
+/// Does a running worker still relay the provider of this subscription, and so need its origin?
+pub(super) fn is_requested(view: &View<'_>, facts: &SubscriptionFacts) -> bool {
+    let mut running = view.postgres.subscriptions.values().filter(|it| it.worker);
+    running.any(|it| {
+        it.order
+            .requested
+            .iter()
+            .flatten()
+            .any(|author| *author == facts.provider)
+    })
+}
+
+/// One finding for the relay, and one for each edge that others wait for.
+pub(super) fn findings(inbound: &Inbound<'_>, plan: &mut Plan) {
+    let roster = inbound.view.roster;
+    let mut finding = |code: FindingCode, text| {
+        plan.findings.push(Finding {
+            severity: Health::Degraded,
+            code: code.into(),
+            text,
+            command: "pgaa-agent topology".to_owned(),
+        });
+    };
+    if let Some(relay) = inbound.current() {
+        let (authors, peer) = (inbound.names(&relay.authors), roster.name_of(relay.peer));
+        finding(
+            FindingCode::EdgeRelayed,
+            format!("changes from {authors} do not arrive directly: {peer} relays them"),
+        );
+    }
+    let mut waiting: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
+    for provider in inbound.streams.keys() {
+        if let Some(cause) = inbound.awaited_by(*provider) {
+            waiting.entry(cause).or_default().insert(*provider);
+        }
+    }
+    for (cause, providers) in waiting {
+        let (name, providers) = (roster.name_of(cause), inbound.names(&providers));
+        let failure = inbound.view.inputs.observed.stuck.get(&cause);
+        let why = failure.map_or_else(String::new, |failure| format!(": {}", failure.reason));
+        finding(
+            FindingCode::EdgeWaiting,
+            format!(
+                "changes from {providers} wait for changes of {name}, whose edge is the first cause{why}"
+            ),
+        );
+    }
+}

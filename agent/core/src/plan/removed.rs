@@ -1,0 +1,202 @@
+//! Subscriptions to nodes that are removed. Their last transactions may have reached only some members, so each member
+//! stops its subscription, gets the rest by relay, and drops it when all have the same position.
+
+use super::relays::Inbound;
+use super::{Inputs, Plan, View, reach};
+use crate::action::Action;
+use crate::ids::{Lsn, NodeId, pglogical_node_name};
+use crate::life::Stage;
+use crate::observed::{PostgresFacts, Reach, SubscriptionFacts};
+use crate::record::{EdgeReport, EdgeState, NodeRecord};
+use crate::relay::Supply;
+use crate::roster::{Roster, Tombstone};
+use crate::state::NodeState;
+use crate::status::{Finding, FindingCode, Health};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// If nothing is relayed for this long, the peers have applied the rest before their modules could relay it.
+const RELAY_MAX: Duration = Duration::from_secs(90);
+
+/// What a node has to do about its subscription to one that is removed.
+enum Duty {
+    Drop,
+    /// Have all tables compared, and drop it.
+    Compare,
+    /// Stop it, and wait for the position of these members.
+    Equalise(Vec<NodeId>),
+    /// Wait for others to drop theirs.
+    Await,
+}
+
+/// Their origins stay: their numbers would be reused.
+pub(super) fn forget(view: &View<'_>, plan: &mut Plan) {
+    for (node, tombstone) in &view.roster.tombstones {
+        for (subscription, facts) in remnants(view.postgres, *node, tombstone) {
+            let compare = match duty(view, (*node, tombstone), facts) {
+                Duty::Drop => None,
+                Duty::Compare => Some(tombstone.name.to_string()),
+                Duty::Equalise(members) => {
+                    equalise(view, plan, (subscription, facts), (tombstone, &members));
+                    continue;
+                }
+                Duty::Await => continue,
+            };
+            plan.actions.push(Action::DropSubscription {
+                subscription: subscription.clone(),
+                compare,
+            });
+        }
+    }
+}
+
+fn remnants<'a>(
+    postgres: &'a PostgresFacts,
+    node: NodeId,
+    tombstone: &Tombstone,
+) -> impl Iterator<Item = (&'a String, &'a SubscriptionFacts)> {
+    let provider = pglogical_node_name(node, tombstone.epoch);
+    postgres
+        .subscriptions
+        .iter()
+        .filter(move |(_, subscription)| subscription.provider == provider)
+}
+
+fn equalise(
+    view: &View<'_>,
+    plan: &mut Plan,
+    (subscription, facts): (&String, &SubscriptionFacts),
+    (gone, members): (&Tombstone, &[NodeId]),
+) {
+    if facts.enabled {
+        plan.actions.push(Action::DisableSubscription {
+            subscription: subscription.clone(),
+            because: format!("{} was removed", gone.name),
+        });
+    }
+    let mut names: Vec<String> = members
+        .iter()
+        .map(|member| view.roster.name_of(*member))
+        .collect();
+    if names.is_empty() {
+        names.push("its apply worker".to_owned());
+    }
+    plan.findings.push(Finding {
+        severity: Health::Degraded,
+        code: FindingCode::EdgeWaiting.into(),
+        text: format!(
+            "{} was removed, and not all members have its last changes yet: this node waits for {}",
+            gone.name,
+            names.join(", ")
+        ),
+        command: "pgaa-agent node list".to_owned(),
+    });
+}
+
+fn duty(
+    view: &View<'_>,
+    (gone, tombstone): (NodeId, &Tombstone),
+    facts: &SubscriptionFacts,
+) -> Duty {
+    // One that has left without force was drained.
+    if view.inputs.life.stage != Stage::Ready || tombstone.left && !tombstone.unsettled {
+        return Duty::Drop;
+    }
+    let records = view.roster.records.values();
+    let members: Vec<&NodeRecord> = records
+        .filter(|record| record.node != view.inputs.me && record.is_compared())
+        .collect();
+    let followers: Vec<&NodeRecord> = members
+        .iter()
+        .copied()
+        .filter(|record| follows(record, gone))
+        .collect();
+    if !view.postgres.is_ordered || !members.iter().all(|record| record.is_ordered) {
+        return compare_once(view.inputs.me, &followers);
+    }
+    let edges = followers
+        .iter()
+        .filter_map(|record| Some((record.node, record.edges.get(&gone)?)));
+    let is_equal =
+        |edge: &EdgeReport| edge.state == EdgeState::Disabled && edge.position == facts.position;
+    let unequal: Vec<(NodeId, &EdgeReport)> = edges.filter(|(_, edge)| !is_equal(edge)).collect();
+    let is_ahead = |(member, edge): &(NodeId, &EdgeReport)| {
+        edge.position > facts.position && reach(view.inputs, *member) == Reach::Up
+    };
+    if unequal.iter().any(is_ahead) && relay_has_failed(view, gone) {
+        Duty::Compare
+    } else if facts.enabled || facts.worker || !unequal.is_empty() {
+        Duty::Equalise(unequal.iter().map(|(member, _)| *member).collect())
+    } else if tombstone.left {
+        // It took its queue of rows with it.
+        compare_once(view.inputs.me, &followers)
+    } else {
+        Duty::Drop
+    }
+}
+
+fn relay_has_failed(view: &View<'_>, gone: NodeId) -> bool {
+    let streams = Inbound::of(view).streams;
+    streams
+        .get(&gone)
+        .is_some_and(|stream| stream.still_for >= RELAY_MAX)
+        && !streams
+            .values()
+            .any(|stream| stream.is_applying || stream.supply == Supply::Held)
+}
+
+/// The removed node's changes may be applied wherever a member subscribes to it. So the last one that does has all tables
+/// compared; that is the lowest of them, for which it waits.
+fn compare_once(me: NodeId, followers: &[&NodeRecord]) -> Duty {
+    let is_theirs = |other: &&NodeRecord| other.node < me && other.state == NodeState::Ready;
+    match (followers.is_empty(), followers.iter().any(is_theirs)) {
+        (true, _) => Duty::Compare,
+        (false, true) => Duty::Drop,
+        (false, false) => Duty::Await,
+    }
+}
+
+/// May something of this node that is gone still be applied at the member of this record, which
+/// has to be the same as the others?
+fn follows(record: &NodeRecord, gone: NodeId) -> bool {
+    // One that doesn't know yet that it is gone says so of an ordinary edge.
+    let edge = record.edges.get(&gone);
+    record.is_compared() && edge.is_some_and(|edge| edge.state != EdgeState::Missing)
+}
+
+/// A member that still subscribes to a node that is gone, and that node.
+#[must_use]
+pub fn follower_of_the_gone(roster: &Roster) -> Option<(NodeId, NodeId)> {
+    let pairs = roster.tombstones.keys().flat_map(|gone| {
+        let records = roster.records.values();
+        records.map(move |record| (record, *gone))
+    });
+    let mut found = pairs.filter(|(record, gone)| follows(record, *gone));
+    found.next().map(|(record, gone)| (record.node, gone))
+}
+
+/// What this node's record says of the edges from removed nodes, until they are dropped. `Disabled` promises that the
+/// position rises by relay alone.
+pub(super) fn edge_reports(inputs: &Inputs<'_>) -> BTreeMap<NodeId, EdgeReport> {
+    let report = |(node, tombstone): (&NodeId, &Tombstone)| {
+        let (state, position) = match inputs.observed.postgres.known() {
+            Some(postgres) => match remnants(postgres, *node, tombstone).next()?.1 {
+                facts if facts.enabled || facts.worker => (EdgeState::Connecting, facts.position),
+                facts => (EdgeState::Disabled, facts.position),
+            },
+            // While the server can't be seen it may be there.
+            None => (EdgeState::Unknown, Lsn(0)),
+        };
+        let report = EdgeReport {
+            position,
+            ..EdgeReport::new(state, "it is gone")
+        };
+        Some((*node, report))
+    };
+    inputs
+        .roster
+        .iter()
+        .flat_map(|roster| &roster.tombstones)
+        .filter_map(report)
+        .collect()
+}

@@ -1,0 +1,110 @@
+//! Probes the servers of providers that a stream waits for, that are relayed, or that relay. At rest it probes none.
+//!
+//! Gossip can't tell this: it reaches a member through others, and doesn't use PostgreSQL's port.
+
+use crate::daemon::local::providers;
+use crate::daemon::state::context::HealthContext;
+use futures_util::future::join_all;
+use pgaa_core::ids::{NodeId, pglogical_node_name};
+use pgaa_core::observed::{Link, PostgresFacts, Route, SubscriptionFacts};
+use pgaa_core::roster::Roster;
+use pgaa_core::stall::SenderObservation;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+/// The least time between two probes.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// How long the kernel of a provider may take to accept a connection, beyond two round trips.
+const ACCEPT_MAX: Duration = Duration::from_millis(500);
+
+/// How long its server may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+struct Target {
+    node: NodeId,
+    address: SocketAddr,
+    /// Its slot for this node, while it is relayed.
+    slot: Option<String>,
+}
+
+/// For as long as the agent runs.
+pub async fn run(node: Arc<HealthContext>) {
+    let mut reports = node.watch_status();
+    while reports.changed().await.is_ok() {
+        let found = node
+            .server
+            .last_facts()
+            .and_then(|facts| node.cluster.with_roster(|roster| targets(roster, &facts)));
+        let targets = found.unwrap_or_default();
+        let probed = join_all(targets.iter().map(|target| probe(&node, target))).await;
+        let links: BTreeMap<NodeId, Link> = targets
+            .iter()
+            .zip(probed)
+            .filter_map(|(target, link)| Some((target.node, link?)))
+            .collect();
+        if std::mem::replace(&mut *node.health.links.lock(), links.clone()) != links {
+            node.cluster.changed.notify_one();
+        }
+        if !targets.is_empty() {
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+fn targets(roster: &Roster, facts: &PostgresFacts) -> Vec<Target> {
+    let orders = || facts.subscriptions.values().map(|it| &it.order);
+    let is_relayed = |it: &SubscriptionFacts| matches!(it.order.route, Route::Relayed(_));
+    let matters = |(name, it): &(&String, &SubscriptionFacts)| {
+        is_relayed(it)
+            || orders().any(|order| matches!(&order.route, Route::Relayed(peer) if peer == *name))
+            || orders().any(|order| {
+                order
+                    .awaited
+                    .as_ref()
+                    .is_some_and(|awaited| awaited.author == it.provider)
+            })
+    };
+    let target = |(_, it): (&String, &SubscriptionFacts)| {
+        let mut records = roster.records.values();
+        let record =
+            records.find(|record| pglogical_node_name(record.node, record.epoch) == it.provider)?;
+        Some(Target {
+            node: record.node,
+            address: record.endpoints.postgres,
+            slot: is_relayed(it).then(|| it.slot.clone()),
+        })
+    };
+    facts
+        .subscriptions
+        .iter()
+        .filter(matters)
+        .filter_map(target)
+        .collect()
+}
+
+async fn probe(node: &HealthContext, target: &Target) -> Option<Link> {
+    let round_trip_us = {
+        let status = node.status();
+        let mut rows = status.clock.rows.iter();
+        rows.find(|row| (row.from, row.to) == (node.id(), target.node))
+            .map_or(0, |row| row.round_trip_us)
+    };
+    let patience = ACCEPT_MAX + 2 * Duration::from_micros(round_trip_us);
+    if !matches!(
+        timeout(patience, TcpStream::connect(target.address)).await,
+        Ok(Ok(_))
+    ) {
+        return Some(Link::Broken);
+    }
+    let (slot, server) = (
+        target.slot.as_ref()?,
+        providers::server(node, target.node).ok()?,
+    );
+    let sender = timeout(ANSWER_MAX + 4 * patience, server.sender(slot)).await;
+    (sender == Ok(SenderObservation::Answered(None))).then_some(Link::Free)
+}

@@ -1,0 +1,79 @@
+//! The table `pgaa.stream_route`, and what apply workers show of causal order.
+//!
+//! Must not know why a provider is relayed.
+
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Session, SqlError, column, sql};
+use pgaa_core::observed::{AwaitedPosition, OrderFacts, Route};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio_postgres::Row;
+
+/// The routes that aren't direct, by subscription.
+pub(in crate::postgres) async fn read(
+    session: &Session,
+) -> Result<BTreeMap<String, Route>, SqlError> {
+    let sql = sql!("routes");
+    let route = |row: &Row| {
+        let relay: Option<String> = column(sql.name, row, 1)?;
+        Ok((
+            column(sql.name, row, 0)?,
+            relay.map_or(Route::Refused, Route::Relayed),
+        ))
+    };
+    session.rows(&sql, &[]).await?.iter().map(route).collect()
+}
+
+/// Reads the columns of `subscriptions.sql` from `first` on.
+pub(in crate::postgres) fn order_facts(
+    what: &'static str,
+    row: &Row,
+    first: usize,
+) -> Result<OrderFacts, SqlError> {
+    let request: Option<String> = column(what, row, first)?;
+    let activity: Option<String> = column(what, row, first + 1)?;
+    let age = |place| {
+        let ms: Option<i64> = column(what, row, place)?;
+        Ok::<_, SqlError>(ms.map(|ms| Duration::from_millis(ms.max(0).unsigned_abs())))
+    };
+    let transaction_age = age(first + 2)?;
+    let author = |entry: &str| Some(format!("pgaa_{}", entry.split_once('.')?.0));
+    Ok(OrderFacts {
+        route: Route::Direct,
+        requested: request.map(|request| request.split(',').filter_map(author).collect()),
+        awaited: activity
+            .and_then(|activity| awaited(&activity, transaction_age.unwrap_or_default())),
+        is_in_transaction: transaction_age.is_some(),
+        worker_age: age(first + 3)?.unwrap_or_default(),
+    })
+}
+
+/// Reads the activity that `module/src/order/wait.rs` reports.
+fn awaited(activity: &str, time: Duration) -> Option<AwaitedPosition> {
+    let (author, position) = activity
+        .strip_prefix("waiting for ")?
+        .split_once(" to reach ")?;
+    Some(AwaitedPosition {
+        author: author.to_owned(),
+        position: position.parse().ok()?,
+        time,
+    })
+}
+
+impl Postgres {
+    /// Replaces all routes that aren't direct. Workers read them when they start.
+    pub async fn set_routes(&self, routes: &BTreeMap<String, Route>) -> Result<(), SqlError> {
+        let relay = |route: &Route| match route {
+            Route::Relayed(peer) => Some(peer.clone()),
+            Route::Direct | Route::Refused => None,
+        };
+        let subscriptions: Vec<&String> = routes.keys().collect();
+        let relays: Vec<Option<String>> = routes.values().map(relay).collect();
+        let session = self.pooled(Purpose::Change);
+        session
+            .rows(&sql!("routes_set"), &[&subscriptions, &relays])
+            .await
+            .map(drop)
+    }
+}

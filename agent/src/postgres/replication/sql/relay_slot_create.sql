@@ -1,2 +1,0 @@
--- Creates the slot $1, which ends with this session. It waits for transactions that are running.
-SELECT pg_catalog.pg_create_logical_replication_slot($1, 'test_decoding', true)
