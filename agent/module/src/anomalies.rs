@@ -2,12 +2,12 @@
 //!
 //! The agent reads the count as the parameter `pgaa.anomalies`. Only whether it changes matters.
 
+use crate::parameters;
 use crate::row::bytes;
-use crate::{parameters, worker};
 use pgrx::{
     GucContext, GucFlags, GucRegistry, GucSetting, PgAtomic, pg_guard, pg_shmem_init, pg_sys,
 };
-use std::ffi::{CStr, CString, c_char, c_int};
+use std::ffi::{CStr, CString, c_char};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
@@ -17,8 +17,6 @@ static COUNT: PgAtomic<AtomicU64> = unsafe { PgAtomic::new(c"pgaa anomalies") };
 static SHOWN: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
 
 const NAME: &CStr = c"pgaa.anomalies";
-
-static mut NEXT: pg_sys::emit_log_hook_type = None;
 
 #[allow(
     clippy::undocumented_unsafe_blocks,
@@ -50,8 +48,6 @@ pub fn install() {
         if let Some(parameter) = parameters::all().into_iter().find(is_ours) {
             (*parameter.cast::<pg_sys::config_string>()).show_hook = Some(show);
         }
-        NEXT = pg_sys::emit_log_hook;
-        pg_sys::emit_log_hook = Some(emit);
     }
 }
 
@@ -70,27 +66,5 @@ extern "C-unwind" fn show() -> *const c_char {
             0
         };
         pg_sys::pstrdup(CString::new(count.to_string()).unwrap_or_default().as_ptr())
-    }
-}
-
-/// Every conflict and every error of an apply worker counts.
-unsafe extern "C-unwind" fn emit(error: *mut pg_sys::ErrorData) {
-    // SAFETY: the message is null or terminated. An apply worker has shared memory, so nothing here panics.
-    unsafe {
-        let message = (*error).message;
-        let is_conflict = || {
-            !message.is_null()
-                && CStr::from_ptr(message)
-                    .to_bytes()
-                    .starts_with(b"CONFLICT: ")
-        };
-        if worker::applies_for_mesh()
-            && ((*error).elevel >= pg_sys::PGERROR as c_int || is_conflict())
-        {
-            note();
-        }
-        if let Some(next) = NEXT {
-            next(error);
-        }
     }
 }

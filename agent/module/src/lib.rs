@@ -7,7 +7,7 @@ mod anomalies;
 mod changes;
 mod commits;
 mod confine;
-mod conflict_log;
+mod conflicts;
 mod copies;
 mod deferred;
 mod executor;
@@ -78,6 +78,6 @@ pub extern "C-unwind" fn _PG_init() {
     gate::install();
     home::install();
     copies::install();
-    routine::install();
     anomalies::install();
+    conflicts::install();
 }

@@ -34,7 +34,10 @@ const PINNED_IN_WORKERS: &[(&CStr, &CStr)] = &[
     // Values arrive as text.
     (c"array_nulls", c"on"),
     (c"xmloption", c"content"),
-    // The agent reads keys from the workers' conflict messages.
+    // Our trigger decides conflicts, and the log hook takes pglogical's reports.
+    (c"pglogical.conflict_resolution", c"apply_remote"),
+    (c"pglogical.conflict_log_level", c"log"),
+    // Keys and rows of conflicts are stored as text.
     (c"bytea_output", c"hex"),
     (c"datestyle", c"ISO"),
     (c"extra_float_digits", c"1"),
@@ -74,6 +77,11 @@ extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *
         restore_server_values();
         let in_workers = PINNED_IN_WORKERS.iter().filter(|_| is_worker);
         PINNED_EVERYWHERE.iter().chain(in_workers).for_each(pin);
+    }
+    // The log hook sees only what would be logged.
+    // SAFETY: copies a variable of this process.
+    if is_worker && unsafe { pg_sys::log_min_messages } >= pg_sys::WARNING as i32 {
+        pin(&(c"log_min_messages", c"warning"));
     }
 }
 

@@ -16,19 +16,55 @@ pub struct Row {
     tuple: pg_sys::HeapTuple,
 }
 
-/// A column of a row.
-pub struct Field {
+/// The names of a table.
+pub struct Shape {
+    pub schema: Vec<u8>,
+    pub table: Vec<u8>,
+    /// Both, quoted where necessary.
+    pub quoted: Vec<u8>,
+    /// The index that identifies rows.
+    pub index: Vec<u8>,
+    /// Without the dropped ones.
+    pub columns: Vec<Column>,
+    /// The places of that index's columns among these.
+    pub key: Vec<usize>,
+}
+
+pub struct Column {
     pub name: Vec<u8>,
     pub type_name: Vec<u8>,
-    pub value: Value,
+    number: i16,
+    type_oid: pg_sys::Oid,
 }
 
 /// The value of a column.
+#[derive(PartialEq, Eq)]
 pub enum Value {
     Null,
-    /// Stored out of line, and not fetched.
-    External,
     Text(Vec<u8>),
+    /// Only its beginning.
+    Cut(Vec<u8>),
+    /// Stored out of line. An update that leaves such a value alone doesn't send it.
+    Unchanged,
+    TooLarge,
+}
+
+impl Shape {
+    /// `None` if no table has this qualified name.
+    pub fn named(quoted: &[u8]) -> Option<Shape> {
+        let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
+        // SAFETY: PostgreSQL copies the name. The table is open while it is described, which reads no row.
+        unsafe {
+            let name = pg_sys::cstring_to_text_with_len(quoted.as_ptr().cast(), quoted.len() as _);
+            let name = pg_sys::makeRangeVarFromNameList(pg_sys::textToQualifiedNameList(name));
+            let table = pg_sys::relation_openrv_extended(name, lock, true);
+            (!table.is_null()).then(|| {
+                let shape = Row::new(table, std::ptr::null_mut()).shape();
+                pg_sys::relation_close(table, lock);
+                shape
+            })
+        }
+    }
 }
 
 impl Row {
@@ -69,10 +105,43 @@ impl Row {
         }
     }
 
-    /// The name of the index that identifies rows.
-    pub fn index_name(self) -> Vec<u8> {
-        // SAFETY: a catalog lookup.
-        unsafe { bytes(pg_sys::get_rel_name(self.key_index().unwrap_or_default())) }
+    pub fn shape(self) -> Shape {
+        let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
+        // SAFETY: the table is open, so it keeps its descriptor, and its schema exists. Names are terminated.
+        unsafe {
+            let class = &*(*self.table).rd_rel;
+            let schema = pg_sys::get_namespace_name(class.relnamespace);
+            let table = class.relname.data.as_ptr();
+            let column = |column: &pg_sys::FormData_pg_attribute| Column {
+                name: bytes(column.attname.data.as_ptr()),
+                type_name: type_name(column.atttypid),
+                number: column.attnum,
+                type_oid: column.atttypid,
+            };
+            let all = PgTupleDesc::from_pg_unchecked((*self.table).rd_att);
+            let mut shape = Shape {
+                schema: bytes(schema),
+                table: bytes(table),
+                quoted: self.table_name(),
+                index: Vec::new(),
+                columns: all
+                    .iter()
+                    .filter(|it| !it.attisdropped)
+                    .map(column)
+                    .collect(),
+                key: Vec::new(),
+            };
+            if let Some(key) = self.key_index() {
+                let index = pg_sys::index_open(key, lock);
+                let form = (*index).rd_index;
+                let numbers = (*form).indkey.values.as_slice((*form).indnkeyatts as usize);
+                let place = |number: &i16| shape.columns.iter().position(|it| it.number == *number);
+                shape.key = numbers.iter().filter_map(place).collect();
+                shape.index = bytes((*(*index).rd_rel).relname.data.as_ptr());
+                pg_sys::index_close(index, lock);
+            }
+            shape
+        }
     }
 
     fn key_index(self) -> Option<pg_sys::Oid> {
@@ -124,35 +193,42 @@ impl Row {
         }
     }
 
-    /// All columns, in their order.
-    pub fn fields(self) -> Vec<Field> {
-        // SAFETY: the open table keeps its descriptor, and this wrapper doesn't release it.
-        let columns = unsafe { PgTupleDesc::from_pg_unchecked((*self.table).rd_att) };
-        let field = |column: &pg_sys::FormData_pg_attribute| Field {
-            // SAFETY: names are terminated.
-            name: unsafe { bytes(column.attname.data.as_ptr()) },
-            type_name: type_name(column.atttypid),
-            value: self.value(column),
+    /// The values of its key, and those of the other columns that fit into `bytes_max`. The values of a row that
+    /// `is_stored` are fetched.
+    pub fn values(self, shape: &Shape, bytes_max: usize, is_stored: bool) -> Vec<Value> {
+        let mut left = bytes_max;
+        let value = |(place, column): (usize, &Column)| {
+            if shape.key.contains(&place) {
+                return self.value(column, usize::MAX, true);
+            }
+            let value = self.value(column, left, is_stored);
+            if let Value::Text(text) = &value {
+                left -= text.len();
+            }
+            value
         };
-        columns
-            .iter()
-            .filter(|column| !column.attisdropped)
-            .map(field)
-            .collect()
+        shape.columns.iter().enumerate().map(value).collect()
     }
 
-    fn value(self, column: &pg_sys::FormData_pg_attribute) -> Value {
-        let Some(datum) = self.datum(column.attnum) else {
+    fn value(self, column: &Column, bytes_max: usize, fetches: bool) -> Value {
+        let Some(datum) = self.datum(column.number) else {
             return Value::Null;
         };
         let (mut output, mut varlena) = (pg_sys::InvalidOid, false);
         // SAFETY: the datum has the column's type, and is dereferenced only if that is a varlena.
-        unsafe {
-            pg_sys::getTypeOutputInfo(column.atttypid, &mut output, &mut varlena);
-            if varlena && pgrx::varatt_is_1b_e(datum.cast_mut_ptr()) {
-                return Value::External;
+        let text = unsafe {
+            pg_sys::getTypeOutputInfo(column.type_oid, &mut output, &mut varlena);
+            if varlena && !fetches && pgrx::varatt_is_1b_e(datum.cast_mut_ptr()) {
+                return Value::Unchanged;
             }
-            Value::Text(bytes(pg_sys::OidOutputFunctionCall(output, datum)))
+            if varlena && pg_sys::toast_raw_datum_size(datum) > bytes_max {
+                return Value::TooLarge;
+            }
+            bytes(pg_sys::OidOutputFunctionCall(output, datum))
+        };
+        match text.len() > bytes_max {
+            true => Value::TooLarge,
+            false => Value::Text(text),
         }
     }
 

@@ -18,36 +18,55 @@ pub enum Age {
     Unknown,
 }
 
-/// What happens to the change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
-    Apply,
-    /// The nodes may decide differently, so the agents must compare the row.
-    ApplyAndLog,
-    KeepLocal,
+/// A replicated change of one row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Action {
+    Insert,
+    Update,
+    Delete,
 }
 
-/// The later commit wins. Changes of one stream arrive in their true order, whatever their times are.
-pub fn decide(local: Age, remote: Commit) -> Verdict {
-    match local {
-        Age::Exact(local) if local.origin == remote.origin => Verdict::Apply,
-        Age::Exact(Commit { at, .. }) | Age::NotAfter(at) if at < remote.at => Verdict::Apply,
-        Age::Exact(local) if local.at > remote.at => Verdict::KeepLocal,
-        Age::Exact(_) | Age::NotAfter(_) | Age::Unknown => Verdict::ApplyAndLog,
+/// What happens to the change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Verdict {
+    pub applies: bool,
+    /// Does it get a row in `pgaa.conflict_history`?
+    pub is_recorded: bool,
+    /// May the nodes differ afterwards, so that the agents must compare the row?
+    pub is_queued: bool,
+    /// Had neither author seen the other's write? `None` if that is unknown.
+    pub concurrent: Option<bool>,
+}
+
+/// A change replaces what its author had seen, whatever the times are. Otherwise the later commit wins.
+pub fn decide(action: Action, (local, was_seen): (Age, Option<bool>), remote: Commit) -> Verdict {
+    let (is_older, is_newer, origin) = match local {
+        Age::Exact(it) => (it.at < remote.at, it.at > remote.at, Some(it.origin)),
+        Age::NotAfter(at) => (at < remote.at, false, None),
+        Age::Unknown => (false, false, None),
+    };
+    // An author who has a row doesn't insert its key.
+    let is_plain = action != Action::Insert && (is_older || origin == Some(remote.origin));
+    let is_recorded = was_seen.map_or(!is_plain, |was_seen| !was_seen);
+    // This node wrote its own row before the change arrived, and after that was committed.
+    let by_time = (is_newer && origin == Some(0)).then_some(true);
+    Verdict {
+        applies: was_seen == Some(true) || !is_newer,
+        is_recorded,
+        // All nodes take the later of two updates by themselves.
+        is_queued: !is_plain || is_recorded && action == Action::Delete,
+        concurrent: was_seen.map(|was_seen| !was_seen).or(by_time),
     }
 }
 
-/// A transaction takes its commit time a moment before it takes its place in the WAL, microseconds.
-const COMMIT_US_MAX: i64 = 100_000;
+/// The rows that a join copies have a commit time before this one.
+const COPIED_BEFORE_US: i64 = 2 * 86_400_000_000;
 
-/// Is it certain that the author of a change had the local row version? `horizon`: it had all commits before that time.
-pub fn was_known(local: Age, remote: Commit, horizon: Option<i64>) -> bool {
+/// Is the row version older than this node's part in the mesh? If it has met a conflict, other nodes see that.
+pub fn is_ancient(local: Age, remote: Commit) -> bool {
     match local {
-        Age::Exact(local) if local.origin == remote.origin => true,
-        Age::Exact(Commit { at, .. }) | Age::NotAfter(at) => {
-            at < remote.at
-                && horizon.is_some_and(|horizon| at < horizon.saturating_sub(COMMIT_US_MAX))
-        }
+        Age::Exact(commit) => commit.at < COPIED_BEFORE_US,
+        Age::NotAfter(at) => at < remote.at,
         Age::Unknown => false,
     }
 }
@@ -61,54 +80,69 @@ pub fn is_reused(xid: u32, next: u64) -> bool {
 mod tests {
     use super::*;
 
-    #[test]
-    fn an_author_had_its_own_rows_and_those_before_its_horizon() {
-        let (remote, horizon) = (
-            Commit {
-                at: 9_000_000,
-                origin: 1,
-            },
-            Some(5_000_000),
-        );
-        let of = |origin, at| Age::Exact(Commit { at, origin });
-        assert!(was_known(of(1, 8_000_000), remote, None));
-        assert!(was_known(of(2, 4_000_000), remote, horizon));
-        assert!(!was_known(of(2, 4_000_000), remote, None));
-        assert!(!was_known(of(2, 4_999_999), remote, horizon));
-        assert!(!was_known(of(0, 9_500_000), remote, Some(20_000_000)));
-        assert!(!was_known(Age::Unknown, remote, horizon));
-    }
-
     const REMOTE: Commit = Commit { at: 100, origin: 1 };
 
     fn exact(at: i64, origin: u16) -> Age {
         Age::Exact(Commit { at, origin })
     }
 
-    #[test]
-    fn the_later_commit_wins() {
-        for origin in [0, 2] {
-            assert_eq!(decide(exact(99, origin), REMOTE), Verdict::Apply);
-            assert_eq!(decide(exact(101, origin), REMOTE), Verdict::KeepLocal);
-        }
-        assert_eq!(decide(Age::NotAfter(99), REMOTE), Verdict::Apply);
+    /// Whether it is applied, recorded and queued.
+    fn outcome(action: Action, local: Age, was_seen: Option<bool>) -> [bool; 3] {
+        let verdict = decide(action, (local, was_seen), REMOTE);
+        [verdict.applies, verdict.is_recorded, verdict.is_queued]
     }
 
     #[test]
-    fn a_stream_never_conflicts_with_itself() {
-        assert_eq!(decide(exact(101, REMOTE.origin), REMOTE), Verdict::Apply);
+    fn what_the_author_had_seen_is_replaced_without_a_record() {
+        for action in [Action::Update, Action::Delete] {
+            assert_eq!(
+                outcome(action, exact(99, 2), Some(true)),
+                [true, false, false]
+            );
+            assert_eq!(
+                outcome(action, exact(101, 1), Some(true)),
+                [true, false, false]
+            );
+            assert_eq!(
+                outcome(action, exact(101, 2), Some(true)),
+                [true, false, true]
+            );
+        }
+        assert_eq!(
+            outcome(Action::Insert, exact(99, 2), Some(true)),
+            [true, false, true]
+        );
     }
 
     #[test]
-    fn ties_and_unknown_ages_are_logged() {
-        for age in [
-            exact(100, 0),
-            Age::NotAfter(100),
-            Age::NotAfter(101),
-            Age::Unknown,
-        ] {
-            assert_eq!(decide(age, REMOTE), Verdict::ApplyAndLog);
+    fn of_concurrent_writes_the_later_wins_and_each_is_recorded() {
+        for action in [Action::Insert, Action::Update, Action::Delete] {
+            let is_queued = action != Action::Update;
+            assert_eq!(
+                outcome(action, exact(99, 0), Some(false)),
+                [true, true, is_queued]
+            );
+            assert_eq!(outcome(action, exact(100, 0), Some(false)), [true; 3]);
+            assert_eq!(
+                outcome(action, exact(101, 2), Some(false)),
+                [false, true, true]
+            );
         }
+    }
+
+    #[test]
+    fn without_knowledge_only_an_older_row_is_routine() {
+        for age in [exact(99, 0), Age::NotAfter(99)] {
+            assert_eq!(outcome(Action::Update, age, None), [true, false, false]);
+            assert_eq!(outcome(Action::Insert, age, None), [true; 3]);
+        }
+        for age in [exact(100, 0), Age::NotAfter(101), Age::Unknown] {
+            assert_eq!(outcome(Action::Update, age, None), [true; 3]);
+        }
+        assert_eq!(
+            outcome(Action::Delete, exact(101, 2), None),
+            [false, true, true]
+        );
     }
 
     #[test]

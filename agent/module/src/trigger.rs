@@ -1,12 +1,13 @@
-//! The row trigger that keeps a replicated change from destroying a newer or a different row.
+//! The row trigger that decides between a replicated change and the row that it has found.
 //!
 //! In the catalog its function is PL/pgSQL that lets every change pass. Apply workers run [`keep_newer`] in its
 //! place. So no database or dump refers to this library.
 
+use crate::conflicts::{self, Meeting};
+use crate::order::{self, Knowledge};
 use crate::row::Row;
-use crate::rule::{self, Age, Commit, Verdict};
-use crate::worker::{self, Action};
-use crate::{anomalies, commits, conflict_log, internal_trigger, routine};
+use crate::rule::{self, Action, Age, Commit, Verdict};
+use crate::{anomalies, commits, internal_trigger, routine, worker};
 use pgrx::{pg_guard, pg_sys};
 use std::ptr::null_mut;
 
@@ -17,70 +18,77 @@ pub unsafe extern "C-unwind" fn keep_newer(call: pg_sys::FunctionCallInfo) -> pg
         let trigger = internal_trigger::row_trigger(call);
         let (old, new) = (trigger.tg_trigtuple, trigger.tg_newtuple);
         let local = Row::new(trigger.tg_relation, old);
-        let result = if pgrx::trigger_fired_by_update(trigger.tg_event) {
-            allows_update(local, Row::new(trigger.tg_relation, new)).then_some(new)
-        } else {
-            allows_delete(local).then_some(old)
+        let remote = pgrx::trigger_fired_by_update(trigger.tg_event)
+            .then(|| Row::new(trigger.tg_relation, new));
+        let age = commits::age(local.raw_xmin(), local.is_frozen());
+        // Only the triggers of our own tables are not internal.
+        let applies = match (*trigger.tg_trigger).tgisinternal {
+            true => allows(local, age, remote, conflicts::take_insert(local).as_deref()),
+            false => worker::action().is_none() || decide(Action::Update, age).applies,
         };
+        conflicts::store_if_many();
+        if let (true, Some(_), Age::Exact(commit)) = (applies, remote, age)
+            && commit.origin != worker::remote_commit().origin
+        {
+            routine::hide_commit_times();
+        }
+        let result = applies.then(|| remote.unwrap_or(local).tuple());
         result.unwrap_or(null_mut()).into()
     }
 }
 
-fn allows_update(local: Row, remote: Row) -> bool {
-    // Two rows collide on a unique value. pglogical has logged both, and the row check decides between them.
-    if local.differs_in_key(remote) && worker::action() == Some(Action::Insert) {
-        return false;
-    }
-    let age = commits::age(local.raw_xmin(), local.is_frozen());
-    // pglogical knows this age too, and decides by itself.
-    if let (false, Age::Exact(commit)) = (local.is_frozen(), age) {
-        if commit.origin != worker::remote_commit().origin && routine::author_had(age) {
-            routine::count(local, commit.origin);
-            // SAFETY: this is a row trigger.
-            unsafe { routine::hide_commit_times() };
-        }
-        return true;
-    }
-    conclude(
-        rule::decide(age, worker::remote_commit()),
+/// Decides on a change of a row with a key, and records a conflict. A delete has no remote row. An insert has the
+/// index by which it has found the local one.
+pub fn allows(local: Row, age: Age, remote: Option<Row>, index: Option<&[u8]>) -> bool {
+    let action = match (remote, index) {
+        (Some(_), Some(_)) => Action::Insert,
+        (Some(_), None) => Action::Update,
+        (None, _) => Action::Delete,
+    };
+    let mut verdict = decide(action, age);
+    // Two rows collide on a unique value. Both are queued, and the row check decides between them.
+    let collides = index.is_some() && remote.is_some_and(|remote| local.differs_in_key(remote));
+    verdict.is_recorded |= collides;
+    conflicts::note(&Meeting {
+        action,
+        verdict,
         local,
         age,
-        Some(remote),
-    )
+        remote,
+        index,
+        collides,
+    });
+    if let (Action::Update, false, Age::Exact(commit)) = (action, verdict.is_recorded, age)
+        && commit.origin != worker::remote_commit().origin
+    {
+        conflicts::count_routine(local, commit.origin);
+    }
+    verdict.applies && !collides
 }
 
-fn allows_delete(local: Row) -> bool {
-    let age = commits::age(local.raw_xmin(), local.is_frozen());
-    conclude(
-        decide_delete(age, worker::remote_commit()),
-        local,
-        age,
-        None,
-    )
+fn decide(action: Action, age: Age) -> Verdict {
+    decide_for(action, age, worker::remote_commit())
 }
 
-/// May this commit remove a row version of this age?
-pub fn decide_delete(age: Age, remote: Commit) -> Verdict {
-    if !routine::author_had(age) {
+/// May a change of this commit replace a row version of this age?
+pub fn decide_for(action: Action, age: Age, remote: Commit) -> Verdict {
+    let is_current = worker::applies_for_mesh() && remote == worker::remote_commit();
+    let was_seen = match age {
+        Age::Exact(local) if local.origin == remote.origin => Some(true),
+        Age::Exact(local) if is_current => match order::knowledge(local) {
+            Knowledge::Seen => Some(true),
+            Knowledge::Unseen => Some(false),
+            Knowledge::Unknown => None,
+        },
+        Age::Exact(_) | Age::NotAfter(_) | Age::Unknown => None,
+    };
+    let mut verdict = rule::decide(action, (age, was_seen), remote);
+    if action == Action::Delete && was_seen != Some(true) && !rule::is_ancient(age, remote) {
         anomalies::note();
     }
-    match (rule::decide(age, remote), age) {
-        // A migration that rewrites a table must not bring back the rows that were deleted meanwhile.
-        (Verdict::KeepLocal, Age::Exact(commit)) if commits::changed_schema(commit.at) => {
-            Verdict::ApplyAndLog
-        }
-        (verdict, _) => verdict,
+    // A migration that rewrites a table must not bring back the rows that were deleted meanwhile.
+    if let (Action::Delete, false, Age::Exact(commit)) = (action, verdict.applies, age) {
+        verdict.applies = commits::changed_schema(commit.at);
     }
-}
-
-/// Logs the conflict, if there is one. Returns whether the change is applied.
-fn conclude(verdict: Verdict, local: Row, age: Age, remote: Option<Row>) -> bool {
-    if verdict == Verdict::Apply {
-        return true;
-    }
-    let Some(action) = worker::action() else {
-        return true;
-    };
-    conflict_log::write(action, verdict, local, age, remote);
-    verdict != Verdict::KeepLocal
+    verdict
 }

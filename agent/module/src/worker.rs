@@ -1,6 +1,7 @@
 //! Recognises the mesh's apply workers, and tells what they are applying.
 
-use crate::rule::Commit;
+use crate::row::bytes;
+use crate::rule::{Action, Commit};
 use pgrx::{pg_guard, pg_sys};
 use std::cell::Cell;
 use std::ffi::{CStr, c_void};
@@ -9,25 +10,6 @@ use std::ptr::null_mut;
 thread_local! {
     /// Does this apply worker belong to the mesh? `None` in other processes, and before it streams.
     static IN_MESH: Cell<Option<bool>> = const { Cell::new(None) };
-}
-
-/// A replicated change of one row.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
-    Insert,
-    Update,
-    Delete,
-}
-
-impl Action {
-    /// As in pglogical's messages.
-    pub fn word(self) -> &'static str {
-        match self {
-            Action::Insert => "INSERT",
-            Action::Update => "UPDATE",
-            Action::Delete => "DELETE",
-        }
-    }
 }
 
 pub fn install() {
@@ -60,17 +42,26 @@ pub fn remote_commit() -> Commit {
 /// What pglogical is applying; `None` within a function or statement that it has called. An `INSERT` that meets a
 /// row fires update triggers, and only the error context tells the two apart. Too slow for every row.
 pub fn action() -> Option<Action> {
+    Some(match context().strip_prefix(b"apply ")?.get(..6)? {
+        b"INSERT" => Action::Insert,
+        b"UPDATE" => Action::Update,
+        // pglogical calls a delete "(unknown action)".
+        _ => Action::Delete,
+    })
+}
+
+/// The context that an error would have now.
+pub fn context() -> Vec<u8> {
     // SAFETY: the result is null, or a string in the current memory context.
-    let context = unsafe {
-        let text = pg_sys::GetErrorContextStack();
-        (!text.is_null()).then(|| CStr::from_ptr(text))?
-    };
-    let rest = context.to_bytes().strip_prefix(b"apply ")?;
-    let named = [Action::Insert, Action::Update]
-        .into_iter()
-        .find(|action| rest.starts_with(action.word().as_bytes()));
-    // pglogical calls a delete "(unknown action)".
-    Some(named.unwrap_or(Action::Delete))
+    unsafe { bytes(pg_sys::GetErrorContextStack()) }
+}
+
+/// pglogical's number of the subscription, in the apply workers of all databases.
+pub fn subscription() -> Option<u32> {
+    // SAFETY: the entry is null or lives as long as the process, and its names are terminated.
+    let name = unsafe { CStr::from_ptr(pg_sys::MyBgworkerEntry.as_ref()?.bgw_name.as_ptr()) };
+    let numbers = name.to_str().ok()?.strip_prefix("pglogical apply ")?;
+    numbers.split_once(':')?.1.parse().ok()
 }
 
 /// An apply worker commits the transaction that sets up its origin before it receives the first change.

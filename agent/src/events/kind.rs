@@ -100,12 +100,12 @@ pub enum EventKind {
     IncidentDecided,
     /// A conflict was resolved by `apply_remote` or by an operator.
     ConflictDecided,
-    /// The later commit won a conflict that `apply_remote` or an operator was to resolve, because the older row was no
-    /// longer available.
+    /// The later commit won a conflict that `apply_remote` or an operator was to resolve, because the older row was too
+    /// large.
     ConflictLeft,
     /// Conflicts were resolved while two clocks differed too much.
     ConflictsDistrusted,
-    /// Lines of the server's log were removed before the agent read them. Comparing all tables finds the affected rows.
+    /// PostgreSQL ran without this version of the server module, so conflicts were not recorded. All tables are compared.
     ConflictLogGap,
     /// This node's recent deletes can't be read, so whole tables are compared.
     DeletesUnknown,

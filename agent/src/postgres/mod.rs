@@ -28,7 +28,6 @@ pub use client::spool::Spool;
 pub use client::wire::{ServerRefusal, WireError};
 pub use conflicts::expiry::{Expired, Expiry};
 pub use conflicts::skip::SkippedTransaction;
-pub use conflicts::undecided::CONFLICTS_SLOT;
 pub use copy::join::{CopyInto, CopySession};
 pub use copy::source::{
     DecodedTransaction, Snapshot, SnapshotReader, Source, SourceError, SourceTable,

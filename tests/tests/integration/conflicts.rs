@@ -1,4 +1,4 @@
-//! Conflicts in the server's log become rows and counts, each exactly once.
+//! A conflict is recorded exactly if neither author had seen the other's write, with both rows, and counted once.
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
@@ -6,10 +6,6 @@ use pgaa_core::conflicts::report::ConflictReport;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play;
-use std::fs;
-use std::path::PathBuf;
-use std::thread::sleep;
-use std::time::Duration;
 
 const ITEMS: &str = "create table public.items (id int primary key, note text not null,
                                                 \"odd name\" text)";
@@ -17,73 +13,13 @@ const ITEMS: &str = "create table public.items (id int primary key, note text no
 /// Rows that both nodes write.
 const ROWS: u32 = 500;
 
-/// Longer than it takes to see that a heartbeat is late.
-const OUTAGE: Duration = Duration::from_secs(4);
-
-/// JSON files of a node's log.
-fn logs(node: &Node) -> Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(node.data_directory().join("log"))?;
-    let paths = entries.map(|entry| Ok(entry?.path()));
-    let mut json = paths
-        .filter(|path| {
-            path.as_ref()
-                .is_ok_and(|p: &PathBuf| p.extension().is_some_and(|end| end == "json"))
-        })
-        .collect::<Result<Vec<_>>>()?;
-    json.sort();
-    Ok(json)
-}
-
-/// Lines about conflicts in all files, and those among them that must have a row.
-fn lines(node: &Node) -> Result<(usize, usize)> {
-    let (mut all, mut named) = (0, 0);
-    for path in logs(node)? {
-        let bytes = fs::read(&path)?;
-        let text = String::from_utf8_lossy(&bytes);
-        // What stands behind the last line break is no line yet.
-        let whole = text.rsplit_once('\n').map_or("", |(whole, _)| whole);
-        for line in whole.lines() {
-            // The agents' own table is nobody's data.
-            let ours = line.contains(" on relation pgaa.");
-            if let Some((_, counted)) = line.split_once("\"message\":\"routine updates: ") {
-                all += counted
-                    .split(' ')
-                    .next()
-                    .unwrap_or_default()
-                    .parse::<usize>()?;
-            }
-            if line.contains("\"message\":\"CONFLICT: remote ") && !ours {
-                all += 1;
-                let plain = line.contains("CONFLICT: remote UPDATE")
-                    && line.contains("Resolution: apply_remote.");
-                named += usize::from(!plain);
-            }
-        }
-    }
-    Ok((all, named))
-}
-
-/// What the database says: lines that were counted, and rows that must be there.
-fn stored(node: &Node) -> Result<(usize, usize)> {
-    let text = node.sql(
-        "select (select coalesce(sum(lines), 0) from pgaa.conflict_tally),
-                (select count(*) from pgaa.conflict_history
-                  where conflict_type <> 'apply_error'
-                    and not (conflict_type = 'update_update'
-                             and conflict_resolution = 'apply_remote'))",
-    )?;
-    let (all, named) = text.split_once('|').context("no counts")?;
-    Ok((all.parse()?, named.parse()?))
-}
-
-fn all_stored(node: &Node) -> Result<()> {
-    let (logged, stored) = (lines(node)?, stored(node)?);
-    ensure!(
-        logged == stored,
-        "{}: {logged:?} lines in the log, {stored:?} in the database",
-        node.name()
-    );
-    Ok(())
+fn await_answer(cluster: &Cluster, node: &Node, query: &str, expected: &str) -> Result<()> {
+    let answers = |_: &Cluster| {
+        let found = node.sql(query)?;
+        ensure!(found == expected, "{}: {found}", node.name());
+        Ok(())
+    };
+    cluster.eventually(RECOVERY_MAX, query, answers).map(drop)
 }
 
 fn same_rows(cluster: &Cluster) -> Result<()> {
@@ -115,76 +51,53 @@ fn assemble(cluster: &Cluster) -> Result<()> {
 #[test]
 fn conflicts_are_told_once_and_true_ones_from_ordinary_updates() -> Result<()> {
     play(2, |cluster| {
-        assemble(cluster)?;
         let [a, b] = cluster.each()?;
+        assemble(cluster)?;
         ordinary_updates(cluster, [a, b])?;
         outage(cluster, [a, b])?;
-        told(a)?;
         cluster.eventually(seconds(15), "status counts them", |_| {
             let conflicts = a.status()?.conflicts;
-            let all = conflicts.reading && conflicts.hour.conflicts >= 22;
-            ensure!(all, "{conflicts:?}");
+            ensure!(
+                conflicts.reading && conflicts.hour.conflicts == 23,
+                "{conflicts:?}"
+            );
             Ok(())
         })?;
+        told(a)?;
         what_was_counted_lasts(cluster, [a, b])
     })
 }
 
-/// Each row is updated by the node that did not write it last, and has seen it.
+/// Each row is updated by the node that did not write it last, as soon as that has it.
 fn ordinary_updates(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
-    for (node, other) in [(b, a), (a, b), (b, a)] {
-        // Longer than any change takes: whoever writes now has seen it.
-        cluster.eventually(seconds(10), "the last write is old", |_| {
-            let age = "select count(*) from public.items as i
-                where pg_xact_commit_timestamp(i.xmin) > now() - interval '2 s'";
-            let young = node.sql(age)?;
-            ensure!(young == "0", "{young} rows are younger");
-            Ok(())
-        })?;
-        node.application_sql(&format!(
-            "update public.items set note = note || '{}'",
-            node.name()
-        ))?;
+    for node in [b, a, b] {
+        let name = node.name();
+        node.application_sql(&format!("update public.items set note = note || '{name}'"))?;
         cluster.eventually(seconds(30), "the updates have arrived", same_rows)?;
-        cluster.eventually(seconds(30), "the lines are read", |_| all_stored(other))?;
     }
-    cluster.eventually(seconds(30), "two rounds are counted on a", |_| {
-        let (on_a, _) = stored(a)?;
-        ensure!(on_a >= 2 * ROWS as usize, "{on_a}");
-        Ok(())
-    })?;
-    let true_ones = a.sql(
-        "select coalesce(string_agg(h::text, E'\\n'), '')
-           from (select * from pgaa.conflict_history limit 5) as h",
-    )?;
-    ensure!(
-        true_ones.is_empty(),
-        "ordinary updates count as conflicts:\n{true_ones}"
-    );
+    for (node, expected) in [(a, "1000|0|0"), (b, "500|0|0")] {
+        let counts = "select sum(lines), sum(conflicts) + sum(unsure), (select count(*) from pgaa.conflict_history)
+                        from pgaa.conflict_tally";
+        await_answer(cluster, node, counts, expected)?;
+    }
     Ok(())
 }
 
 /// Both nodes write the same rows while they can't see one another.
 fn outage(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
     cluster.net.cut("a", "b")?;
-    let long = "x".repeat(34);
     for node in [a, b] {
         let name = node.name();
         node.application_sql(&format!(
             "update public.items set note = '{name}' where id <= 20;
-             insert into public.items values (9001, '{long}éé{name} \"odd name[text]:no', 'odd name[text]:');
+             insert into public.items values (9001, repeat('é', 20000) || E'\"\\\\\\n{name}', repeat('x', 30000));
              delete from public.items where id = 30"
         ))?;
     }
     b.application_sql("delete from public.items where id = 40")?;
-    a.application_sql("update public.items set note = 'late' where id = 40")?;
-    // Lags are sampled: only an outage that lasts is seen by the node that wrote first as well.
-    sleep(OUTAGE);
+    a.application_sql("update public.items set note = repeat('é', 30) where id = 40")?;
     cluster.net.heal()?;
-    cluster.eventually(RECOVERY_MAX, "the lines of the outage are read", |_| {
-        for node in [a, b] {
-            all_stored(node)?;
-        }
+    cluster.eventually(RECOVERY_MAX, "the conflicts are recorded", |_| {
         kinds(
             a,
             "insert_insert 1, update_update 20, delete_missing 1, delete_update 1",
@@ -194,14 +107,34 @@ fn outage(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
             "insert_insert 1, update_update 20, delete_missing 1, update_missing 1",
         )
     })?;
-    let keys = a.sql(
-        "select string_agg(distinct object_key, ',') from pgaa.conflict_history
-          where conflict_type = 'insert_insert' and concurrent and clock_trusted
-            and remote_node_name = 'b' and local_tuple_origin_name = 'a'
-            and local_tuple ->> 'note' like 'xxxxxxxx%...'",
+    let inserts = "select object_key, object_index, conflict_resolution, local_tuple_origin_name, remote_node_name,
+                          local_tuple ->> 'note' = repeat('é', 20000) || E'\"\\\\\\n' || local_tuple_origin_name,
+                          remote_tuple ->> 'note' = repeat('é', 20000) || E'\"\\\\\\n' || remote_node_name,
+                          remote_tuple ->> 'odd name', clock_trusted
+                     from pgaa.conflict_history where conflict_type = 'insert_insert'";
+    await_answer(
+        cluster,
+        a,
+        inserts,
+        "id=9001|items_pkey|apply_remote|a|b|t|t|(not shown)|t",
     )?;
-    ensure!(keys == "id=9001", "the key of the two inserts is {keys:?}");
-    Ok(())
+    await_answer(
+        cluster,
+        b,
+        inserts,
+        "id=9001|items_pkey|keep_local|b|a|t|t|(not shown)|t",
+    )?;
+    let missing = "select object_key, remote_tuple ->> 'note' from pgaa.conflict_history where conflict_type = 'update_missing'";
+    await_answer(cluster, b, missing, &format!("id=40|{}...", "é".repeat(17)))?;
+    await_answer(
+        cluster,
+        b,
+        "select note = repeat('é', 30) from public.items where id = 40",
+        "t",
+    )?;
+    cluster
+        .eventually(RECOVERY_MAX, "the rows are the same", same_rows)
+        .map(drop)
 }
 
 fn kinds(node: &Node, expected: &str) -> Result<()> {
@@ -254,100 +187,79 @@ fn told(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Writes all rows, one after the other: a statement for all of them may meet one from the other node
-/// that has locked some, and waits for others.
-fn rewrite(node: &Node, note: &str) -> Result<()> {
-    let each = format!(
-        "do $$ begin for i in 1..{ROWS} loop
-             update public.items set note = '{note}' where id = i; commit;
-         end loop; end $$"
-    );
-    node.sql(&each).map(drop)
-}
-
-/// Rotation, kill -9 of the agent and of the server, while lines come in.
+/// Conflicts that arrive without an agent, in a server that logs next to nothing, survive a crash of that server.
 fn what_was_counted_lasts(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
-    for round in 0..6 {
-        for node in [b, a] {
-            rewrite(node, &format!("{} {round}", node.name()))?;
-        }
-        match round {
-            1 | 4 => {
-                a.kill9_agent()?;
-                a.start_agent()?;
-            }
-            2 => {
-                a.kill9_agent()?;
-                a.sql("select pg_rotate_logfile()")?;
-                rewrite(b, "unseen")?;
-                a.sql("select pg_rotate_logfile()")?;
-                a.start_agent()?;
-            }
-            3 => {
-                a.kill9_postmaster()?;
-                a.start_postgres()?;
-                cluster.eventually(seconds(30), "the server answers", |_| {
-                    a.sql("select 1").map(drop)
-                })?;
-            }
-            _ => {
-                a.sql("select pg_rotate_logfile()")?;
-            }
-        }
+    const UPDATES: &str =
+        "select count(*) from pgaa.conflict_history where object_key ~ '^id=[1-4][0-9][0-9]$'";
+    a.kill9_agent()?;
+    for setting in [
+        "log_min_messages = panic",
+        "log_error_verbosity = terse",
+        "pglogical.conflict_log_level = debug5",
+    ] {
+        a.sql(&format!("alter system set {setting}"))?;
     }
-    cluster.eventually(RECOVERY_MAX, "the rows are the same", same_rows)?;
-    cluster.eventually(RECOVERY_MAX, "every line counts once", |_| {
-        all_stored(a)?;
-        all_stored(b)
-    })?;
-    let files = logs(a)?.len();
-    ensure!(files >= 3, "the log was rotated into {files} files only");
-    let (all, named) = stored(a)?;
-    println!("{all} lines in {files} files, {named} of them with a row of their own");
+    cluster.net.cut("a", "b")?;
+    a.application_sql("update public.items set note = 'lost' where id between 100 and 299")?;
+    a.application_sql("delete from public.items where id between 300 and 499")?;
+    b.application_sql("update public.items set note = 'won' where id between 100 and 499")?;
+    for is_healed in [false, true] {
+        a.kill9_postmaster()?;
+        if !is_healed {
+            cluster.net.heal()?;
+        }
+        a.start_postgres()?;
+        await_answer(cluster, a, UPDATES, "400")?;
+    }
+    a.start_agent()?;
+    for node in [a, b] {
+        await_answer(
+            cluster,
+            node,
+            "select count(*) from public.items where note = 'won'",
+            "400",
+        )?;
+        await_answer(
+            cluster,
+            node,
+            "select sum(conflicts) from pgaa.conflict_tally",
+            "423",
+        )?;
+        await_answer(cluster, node, UPDATES, "400")?;
+    }
     Ok(())
 }
 
+/// pglogical neither quotes nor completes the values of a change that finds no row.
 #[test]
-fn lines_that_nobody_read_are_told_and_all_tables_compared() -> Result<()> {
+fn a_missing_row_is_repaired_whatever_its_key_looks_like() -> Result<()> {
     play(2, |cluster| {
-        assemble(cluster)?;
-        let [a, b] = cluster.each()?;
-        b.application_sql("update public.items set note = 'b'")?;
-        cluster.eventually(seconds(30), "the lines are read", |_| {
-            ensure!(stored(a)?.0 > 0, "nothing is counted");
-            all_stored(a)
-        })?;
-        a.stop_agent()?;
-        a.application_sql("update public.items set note = 'a'")?;
-        cluster.eventually(seconds(30), "the rows are the same", same_rows)?;
-        b.application_sql("update public.items set note = 'b again'")?;
-        cluster.eventually(seconds(30), "the rows are the same", same_rows)?;
-        let read = logs(a)?;
-        a.sql("select pg_rotate_logfile()")?;
-        cluster.eventually(seconds(10), "the log is rotated", |_| {
-            ensure!(logs(a)?.len() > read.len(), "still {read:?}");
-            Ok(())
-        })?;
-        for path in &read {
-            fs::remove_file(path)?;
-        }
-        a.start_agent()?;
-        cluster.eventually(RECOVERY_MAX, "a says that lines are gone", |_| {
-            let events = a.order(&["events"])?;
-            ensure!(events.contains("conflict_log_gap"), "{events}");
-            Ok(())
-        })?;
-        cluster.eventually(RECOVERY_MAX, "the mesh is whole", Cluster::assembled)?;
-        cluster.eventually(
-            RECOVERY_MAX,
-            "all tables were compared by themselves",
-            |_| {
-                let status = a.status()?;
-                let told = status.findings.iter().any(|f| f.code == "conflict_log_gap");
-                ensure!(!told && status.rows.is_clean(), "{:?}", status.findings);
-                Ok(())
-            },
+        let nodes @ [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(
+            "create table \"a b\" (k text primary key, v text);
+             insert into \"a b\" values ('x v[text]:y'), (repeat('ü', 40)), ('(null)')",
         )?;
-        same_rows(cluster)
+        await_answer(cluster, b, "select count(*) from \"a b\"", "3")?;
+        cluster.net.cut("a", "b")?;
+        b.application_sql("delete from \"a b\"")?;
+        a.application_sql("update \"a b\" set v = 'later'")?;
+        cluster.net.heal()?;
+        for node in nodes {
+            await_answer(
+                cluster,
+                node,
+                "select count(*) from \"a b\" where v = 'later'",
+                "3",
+            )?;
+        }
+        let recorded = "select string_agg(coalesce(object_key, json_typeof(remote_tuple)), ' ' order by conflict_id)
+                          from pgaa.conflict_history where conflict_type = 'update_missing'";
+        await_answer(
+            cluster,
+            b,
+            recorded,
+            &format!("string k={}... object", "ü".repeat(17)),
+        )
     })
 }

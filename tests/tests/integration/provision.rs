@@ -61,8 +61,8 @@ fn first_start(place: &Place) -> Result<()> {
     ensure!(found.restart_pending.is_empty(), "{found:?}");
     let checked = place.sql("show data_checksums")?;
     ensure!(checked == "on", "data_checksums is {checked}");
-    let log = place.sql("select pg_read_file(pg_current_logfile('jsonlog'), 0, 1)")?;
-    ensure!(log == "{", "no JSON log: {log}");
+    let log = place.sql("show log_destination")?;
+    ensure!(log == "stderr", "the server logs to {log}");
     place.make_roles()?;
     place.sql("create extension pglogical")?;
     gate_holds(place)?;

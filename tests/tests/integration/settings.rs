@@ -103,7 +103,7 @@ fn inherits_only_what_users_rely_on(node: &Node) -> Result<()> {
         let inherited = run(psql.args(["-XqAt", "-d", database, "-c", INHERITED]))?;
         ensure!(inherited == "none", "{database} inherits {inherited}");
     }
-    let log = "select substring(pg_read_file(pg_current_logfile('jsonlog')) from 'the worker inherits: ([^.%]*)[.]')";
+    let log = "select substring(pg_read_file(pg_current_logfile()) from 'the worker inherits: ([^.%]*)[.]')";
     let inherited = node.sql_in("postgres", log)?;
     ensure!(inherited == "TimeZone", "the worker inherits {inherited:?}");
     Ok(())

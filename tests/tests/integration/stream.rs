@@ -21,29 +21,6 @@ fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str)
         .map(drop)
 }
 
-/// Waits until `observer` knows that `author` has all that is committed now.
-fn await_horizon(cluster: &Cluster, author: &Node, observer: &Node) -> Result<()> {
-    let (now, id) = (
-        author.sql("select now()")?,
-        author.sql("select node from pgaa.local")?,
-    );
-    await_answer(
-        cluster,
-        &[author],
-        &format!(
-            "select received_at > '{now}'::timestamptz + '1 s' from pgaa.heartbeat where node = '{id}'"
-        ),
-        "t",
-    )?;
-    let now = author.sql("select now()")?;
-    await_answer(
-        cluster,
-        &[observer],
-        &format!("select sent_at > '{now}' from pgaa.heartbeat where node = '{id}'"),
-        "t",
-    )
-}
-
 /// Waits until a node has decoded or skipped its WAL up to now.
 fn await_deletes_handled(cluster: &Cluster, node: &Node) -> Result<()> {
     let end = node.sql("select pg_current_wal_lsn()")?;
@@ -121,7 +98,7 @@ fn conflict_lines(node: &Node) -> Result<usize> {
     let mut count = 0;
     for entry in fs::read_dir(node.data_directory().join("log"))? {
         count += String::from_utf8_lossy(&fs::read(entry?.path())?)
-            .matches("CONFLICT: remote UPDATE on relation public")
+            .matches("CONFLICT: ")
             .count();
     }
     Ok(count)
@@ -133,9 +110,7 @@ fn routine_updates_are_counted_without_log_lines_and_conflicts_are_recorded() ->
         let nodes @ [a, b, c] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema("create table item (id int primary key, note text); insert into item select generate_series(1, 5000), 'a'")?;
-        for observer in [a, c] {
-            await_horizon(cluster, b, observer)?;
-        }
+        await_answer(cluster, &nodes, "select count(*) from item", "5000")?;
         b.application_sql("update item set note = repeat('b', id % 9000 * 3)")?;
         await_answer(
             cluster,
@@ -165,7 +140,9 @@ fn routine_updates_are_counted_without_log_lines_and_conflicts_are_recorded() ->
             &nodes,
             "select count(*) from pgaa.conflict_history where conflict_type = 'update_update'",
             "1",
-        )
+        )?;
+        ensure!(conflict_lines(a)? + conflict_lines(b)? + conflict_lines(c)? == 0);
+        Ok(())
     })
 }
 

@@ -278,10 +278,7 @@ fn logged(node: &Node, text: &str) -> Result<usize> {
     let mut count = 0;
     for file in fs::read_dir(node.data_directory().join("log"))? {
         let path = file?.path();
-        if path
-            .extension()
-            .is_some_and(|extension| extension == "json")
-        {
+        if path.extension().is_some_and(|extension| extension == "log") {
             count += fs::read_to_string(path)?.matches(text).count();
         }
     }

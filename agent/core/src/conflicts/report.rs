@@ -12,7 +12,7 @@ pub const SCHEMA_VERSION: u32 = 1;
 /// Conflicts that this node met in some time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counts {
-    /// Lines about conflicts.
+    /// Changes that met a row of another node, or none.
     pub lines: u64,
     /// Those in which neither node knew of the other's change.
     pub conflicts: u64,
@@ -27,7 +27,7 @@ pub struct Counts {
 /// In the status.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ConflictsReport {
-    /// Are conflicts read?
+    /// Are conflicts recorded?
     pub reading: bool,
     /// If not, why; ends in the next step.
     pub off: Option<String>,
@@ -35,12 +35,12 @@ pub struct ConflictsReport {
     pub hour: Counts,
     /// In the last day.
     pub day: Counts,
-    /// How many conflicts the agent has read since it started.
+    /// How many conflicts the agent has counted since it started.
     #[serde(default)]
     pub since_start: u64,
-    /// Bytes of the log that are not read yet.
+    /// Always 0. It stays for those who read the JSON.
     pub behind_bytes: u64,
-    /// Why rows may differ that nobody has named, until all tables were compared.
+    /// Always `None`, likewise.
     pub gap: Option<String>,
 }
 
@@ -80,7 +80,7 @@ pub struct ConflictReport {
     pub conflicts: Vec<ShownConflict>,
     /// What would make them fewer.
     pub advice: Vec<String>,
-    /// Why conflicts are not read, if they aren't.
+    /// Why conflicts are not recorded, if they aren't.
     pub off: Option<String>,
 }
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// pglogical tries again after 180 s at the latest: one that is silent for longer is over it.
-const SILENT_MAX: Duration = Duration::from_secs(240);
+pub const SILENT_MAX: Duration = Duration::from_secs(240);
 
 /// Why the agent doesn't go past a transaction by itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Unsettled {
 pub struct Stuck {
     /// The last failure.
     pub failure: Failure,
-    /// Whose changes they are, where the log says so.
+    /// Whose stream it is, where that is known.
     pub provider: Option<NodeId>,
     /// Since when it fails at this transaction.
     pub since: Mono,
@@ -87,7 +87,7 @@ impl Stuck {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StuckEdges {
     edges: BTreeMap<u32, Stuck>,
-    /// The last transaction that each has left behind: the log may tell of it late.
+    /// The last transaction that each has left behind: its last error may be read late.
     passed: BTreeMap<u32, Lsn>,
 }
 
@@ -121,13 +121,16 @@ impl StuckEdges {
         self.passed.insert(subscription, commit);
     }
 
-    /// Forgets those that have got over it: `applied` says how far a node's changes have been
-    /// applied here.
-    pub fn settle(&mut self, now: Mono, applied: impl Fn(NodeId) -> Option<Lsn>) {
+    /// Forgets those that have got over it: `applied` says how far the changes of an origin have been applied here.
+    pub fn settle(&mut self, now: Mono, applied: impl Fn(u32) -> Option<Lsn>) {
         self.edges.retain(|_, stuck| {
-            let commit = stuck.failure.commit.map(|commit| commit.lsn);
-            let passed = stuck.provider.and_then(&applied).zip(commit);
-            now.since(stuck.last) < SILENT_MAX && passed.is_none_or(|(at, commit)| at <= commit)
+            let is_passed = stuck.failure.commit.is_some_and(|commit| {
+                // A relayed transaction may also come from its author, or from another node.
+                let by_author = commit.relayed_end.zip(applied(commit.origin));
+                applied(stuck.failure.stream_origin) > Some(commit.lsn)
+                    || by_author.is_some_and(|(end, at)| at >= end)
+            });
+            now.since(stuck.last) < SILENT_MAX && !is_passed
         });
     }
 
@@ -335,7 +338,7 @@ fn command(stuck: &Stuck, own: &str, name: Option<&str>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Commit, CommitStamp};
+    use super::super::Commit;
     use super::*;
     use uuid::Uuid;
 
@@ -343,6 +346,7 @@ mod tests {
         Failure {
             logged: 0,
             subscription: 7,
+            stream_origin: 3,
             sqlstate: "23505".to_owned(),
             message: "duplicate key value violates unique constraint \"u_mail_key\"".to_owned(),
             detail: "Key (mail)=(x) already exists.".to_owned(),
@@ -351,9 +355,9 @@ mod tests {
             commit: Some(Commit {
                 lsn: Lsn(lsn),
                 xid: 744,
-                at: CommitStamp(0),
-                action: 2,
+                at_us: 0,
                 origin: 3,
+                relayed_end: None,
             }),
         }
     }
@@ -457,11 +461,25 @@ mod tests {
     }
 
     #[test]
-    fn what_the_log_tells_late_is_ignored() {
+    fn a_relayed_transaction_is_over_when_its_author_or_its_stream_has_passed_it() {
+        let mut relayed = failure(100);
+        let commit = relayed.commit.as_mut().unwrap();
+        (commit.origin, commit.relayed_end) = (4, Some(Lsn(5_000)));
+        for (stream, author, is_over) in [(100, 4_999, false), (100, 5_000, true), (101, 0, true)] {
+            let mut edges = StuckEdges::default();
+            edges.note(relayed.clone(), None, Mono(0));
+            edges.settle(Mono(0), |origin| {
+                Some(Lsn(if origin == 3 { stream } else { author }))
+            });
+            assert_eq!(edges.is_empty(), is_over, "{stream} {author}");
+        }
+    }
+
+    #[test]
+    fn an_error_that_is_read_late_is_ignored() {
         let provider = NodeId(Uuid::from_u128(2));
         let mut edges = StuckEdges::default();
         edges.passed(7, Lsn(300));
-        // A line of the log that was read late.
         edges.note(failure(300), Some(provider), Mono(9_100));
         assert!(edges.is_empty());
         edges.note(failure(301), Some(provider), Mono(9_200));

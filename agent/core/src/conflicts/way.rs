@@ -9,9 +9,6 @@ use crate::schema::order::{ChangeOrder, Diverged};
 /// How often a transaction is tried that met others, or a lock: that may pass by itself.
 const TRIES_MAX: u32 = 4;
 
-/// How often it is tried while a schema change is on its way. That may be behind it in the same stream.
-const SCHEMA_TRIES: u32 = 10;
-
 /// The SQLSTATE of a schema change that waits for earlier ones, which have not come from their author.
 pub const EARLIER_MISSING: &str = "PGAA2";
 
@@ -24,8 +21,6 @@ pub struct StuckTransaction<'a> {
     pub times: u32,
     /// Which row wins in a conflict.
     pub policy: ConflictResolution,
-    /// Is a schema change of another node still to be run here? The transaction may need it.
-    pub schema_behind: bool,
     /// Was it written before its node ran a schema change that is here already?
     pub late: bool,
     /// Is a unique index being created here concurrently? pglogical can't read it before it is ready.
@@ -80,10 +75,6 @@ pub fn way(obstacle: &StuckTransaction<'_>) -> StuckRemedy {
         return StuckRemedy::TryAgain(
             "it changes the schema, and such a transaction is never skipped",
         );
-    }
-    if obstacle.schema_behind && lacks_structure(obstacle.sqlstate) && obstacle.times < SCHEMA_TRIES
-    {
-        return StuckRemedy::TryAgain("it may need a schema change that is still to be run here");
     }
     if lacks_structure(obstacle.sqlstate) && !obstacle.late && obstacle.times == 1 {
         return StuckRemedy::TryAgain("the schema change that it needs may have arrived meanwhile");
@@ -149,7 +140,6 @@ mod tests {
             sqlstate,
             times: 1,
             policy: ConflictResolution::LastUpdateWins,
-            schema_behind: false,
             late: true,
             index_unfinished: false,
             changes_schema: false,
@@ -220,11 +210,6 @@ mod tests {
 
     #[test]
     fn a_transaction_that_needs_a_schema_change_waits_for_it() {
-        let early = StuckTransaction {
-            schema_behind: true,
-            ..obstacle("42P01")
-        };
-        assert!(is_retried(&early));
         let arrived = |times| StuckTransaction {
             times,
             late: false,
@@ -236,14 +221,11 @@ mod tests {
 
     #[test]
     fn a_schema_change_is_never_skipped() {
-        for schema_behind in [false, true] {
-            let change = StuckTransaction {
-                schema_behind,
-                changes_schema: true,
-                ..obstacle("42P07")
-            };
-            assert!(is_retried(&change));
-        }
+        let change = StuckTransaction {
+            changes_schema: true,
+            ..obstacle("42P07")
+        };
+        assert!(is_retried(&change));
     }
 
     #[test]

@@ -6,9 +6,8 @@ use super::scan::{Access, find_and_lock};
 use super::table::{Table, Values};
 use super::write::{as_owner, write};
 use crate::row::Row;
-use crate::rule::{self, Age, Commit, Verdict};
-use crate::worker::{self, Action};
-use crate::{commits, conflict_log, internal_trigger, routine, trigger};
+use crate::rule::{Action, Commit};
+use crate::{commits, conflicts, internal_trigger, trigger, worker};
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
 use std::ptr::null_mut;
 
@@ -31,6 +30,7 @@ pub unsafe extern "C-unwind" fn receive_row_change(
         };
         // For a joining node, which receives the changes of all members from this one.
         message::emit(message);
+        conflicts::store_if_many();
         let name =
             pg_sys::makeRangeVarFromNameList(pg_sys::textToQualifiedNameList(name.cast_mut_ptr()));
         let oid = pg_sys::RangeVarGetRelidExtended(
@@ -92,34 +92,15 @@ fn receive(table: &Table, old: &RowText, new: Option<&RowText>) -> bool {
     }
 }
 
-/// Decides and logs as for a table with a primary key, so the agents treat both alike.
+/// Decides and records as for a table with a primary key, so the agents treat both alike.
 fn by_key(table: &Table, key: &Access, old: &Values<'_>, new: Option<&Values<'_>>) {
     let action = new.map_or(Action::Delete, |_| Action::Update);
     let Some(local) = find_and_lock(table, || key.clone().find(table, |_| true)) else {
-        return conflict_log::write_missing(action, table.form(new.unwrap_or(old), None));
+        return conflicts::note_missing(action, table.form(new.unwrap_or(old), None));
     };
     let remote = new.map(|new| table.form(new, Some(local)));
-    let (age, commit) = (
-        commits::age(local.raw_xmin(), local.is_frozen()),
-        worker::remote_commit(),
-    );
-    let verdict = match remote {
-        Some(_) => rule::decide(age, commit),
-        None => trigger::decide_delete(age, commit),
-    };
-    let other_author = match age {
-        Age::Exact(local) if remote.is_some() && local.origin != commit.origin => {
-            Some(local.origin)
-        }
-        Age::Exact(_) | Age::NotAfter(_) | Age::Unknown => None,
-    };
-    match (verdict, other_author.filter(|_| !local.is_frozen())) {
-        (Verdict::Apply, None) => {}
-        (Verdict::Apply, Some(origin)) if routine::author_had(age) => routine::count(local, origin),
-        // Only the agent can tell whether any other update is a conflict.
-        _ => conflict_log::write(action, verdict, local, age, remote),
-    }
-    if verdict != Verdict::KeepLocal {
+    let age = commits::age(local.raw_xmin(), local.is_frozen());
+    if trigger::allows(local, age, remote, None) {
         write(table, Some(local), remote);
     }
 }
@@ -127,8 +108,8 @@ fn by_key(table: &Table, key: &Access, old: &Values<'_>, new: Option<&Values<'_>
 /// Changes one of the equal rows, but none that was written after the change.
 fn by_values(table: &Table, old: &Values<'_>, new: Option<&Values<'_>>, commit: Commit) -> bool {
     let is_older = |row: Row| {
-        trigger::decide_delete(commits::age(row.raw_xmin(), row.is_frozen()), commit)
-            != Verdict::KeepLocal
+        let age = commits::age(row.raw_xmin(), row.is_frozen());
+        trigger::decide_for(Action::Delete, age, commit).applies
     };
     with_history(table.oid(), |history| {
         let Some(local) = history.find(table, old, is_older) else {

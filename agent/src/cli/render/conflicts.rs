@@ -115,13 +115,6 @@ pub fn brief(page: &mut Page, report: &ConflictsReport) {
     );
     page.heading("CONFLICTS", &remark);
     page.paragraph("  last day: ", Tint::Plain, &sum(&report.day));
-    if report.behind_bytes > 0 {
-        let text = format!(
-            "{} of the log are still to be read",
-            words::bytes(report.behind_bytes)
-        );
-        page.paragraph("  ", Tint::Odd, &text);
-    }
     if report.day.conflicts > 0 {
         page.paragraph("  -> ", Tint::Plain, "pgaa-agent conflict list");
     }

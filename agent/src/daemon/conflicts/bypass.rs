@@ -11,6 +11,7 @@ use crate::daemon::state::context::ConflictsContext;
 use crate::events::EventKind;
 use crate::postgres::SkippedTransaction;
 use pgaa_core::conflicts::Commit;
+use pgaa_core::ids::Lsn;
 use pgaa_core::rows::{ChangedTable, Changes, NamedBy, ROW_CHANGES, Suspect};
 use pgaa_core::verify::Key;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,12 +34,15 @@ pub(super) async fn bypass(
     if later_count > 0 {
         told += &format!("; likewise those of {later_count} transactions behind it");
     }
-    let mut changed = changes.suspects(commit.at.0);
+    let mut changed = changes.suspects(commit.at_us);
     changed.extend(later);
     let mut passed = SkippedTransaction {
-        commit: commit.lsn,
-        end,
-        at_us: commit.at.0,
+        origin: commit.origin,
+        commit: commit
+            .relayed_end
+            .map_or(commit.lsn, |end| Lsn(end.0.saturating_sub(1))),
+        end: commit.relayed_end.unwrap_or(end),
+        at_us: commit.at_us,
         emptied: changes.emptied.iter().cloned().collect(),
         changed: canonical(node, changed).await?,
         inserted: inserted.map(|rows| (rows, changes.rewritten.clone())),

@@ -10,21 +10,16 @@ use crate::daemon::state::context::ConflictsContext;
 use crate::events::EventKind;
 use anyhow::Result;
 use futures_util::future::join_all;
-use log::debug;
 use pgaa_core::conflicts::Commit;
 use pgaa_core::conflicts::stuck::{Stuck, StuckEdges, Unsettled};
 use pgaa_core::conflicts::way::{EARLIER_MISSING, StuckRemedy, StuckTransaction, way};
 use pgaa_core::ids::{Lsn, NodeId};
-use pgaa_core::schema::order::{ChangeOrder, SchemaProgress};
+use pgaa_core::schema::order::ChangeOrder;
 use pgaa_core::time::Mono;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::sleep;
-
-/// Between two checks whether the schema changes have arrived that a stream waits for.
-const AWAITING: Duration = Duration::from_millis(100);
 
 /// Late transactions are skipped together, in so many bytes of WAL at most.
 const LATE_BYTES_MAX: u64 = 64 << 20;
@@ -43,10 +38,8 @@ pub async fn run(node: Arc<ConflictsContext>) {
             .iter_mut()
             .map(|(number, stream)| stream.turn(&node, *number, edges.get(number)));
         join_all(turns).await;
-        let awaits = streams.values().any(|stream| stream.awaited.is_some());
-        tokio::select! {
-            changed = stuck.changed() => if changed.is_err() { return },
-            () = sleep(AWAITING), if awaits => {}
+        if stuck.changed().await.is_err() {
+            return;
         }
     }
 }
@@ -56,8 +49,6 @@ pub async fn run(node: Arc<ConflictsContext>) {
 struct StoppedStream {
     tries: SkipAttempts,
     row: SkipStreak,
-    /// The changes of third nodes that the provider has run, while some of them are missing here.
-    awaited: Option<SchemaProgress>,
 }
 
 impl StoppedStream {
@@ -69,7 +60,7 @@ impl StoppedStream {
     ) {
         let at = stuck.and_then(|stuck| Some((stuck, stuck.provider?, stuck.failure.commit?)));
         let Some((stuck, provider, commit)) = at else {
-            (self.tries, self.awaited) = (SkipAttempts::default(), None);
+            self.tries = SkipAttempts::default();
             return;
         };
         if self.tries.commit != commit.lsn {
@@ -79,9 +70,6 @@ impl StoppedStream {
             };
         }
         if !self.tries.is_due(stuck.times) {
-            if let Err(error) = self.resume(node, provider).await {
-                debug!("a stream waits for schema changes until its next attempt: {error:#}");
-            }
             return;
         }
         crate::failpoint::reached("transaction_failed").await;
@@ -124,21 +112,6 @@ impl StoppedStream {
         });
     }
 
-    /// Restarts the stream as soon as the schema changes are here that it waits for. Those of a node that is down
-    /// come from the provider.
-    async fn resume(&mut self, node: &ConflictsContext, provider: NodeId) -> Result<()> {
-        let Some(awaited) = self.awaited.take() else {
-            return Ok(());
-        };
-        let edge = edge(node, provider)?;
-        let authors = node.postgres.schema_progress().await?.lacks(&awaited);
-        if authors.is_empty() {
-            return Ok(node.postgres.restart_worker(&edge.subscription).await?);
-        }
-        self.awaited = Some(awaited);
-        Ok(())
-    }
-
     /// Goes past the transaction, or returns why not.
     async fn settle(
         &mut self,
@@ -147,19 +120,15 @@ impl StoppedStream {
         stuck: &Stuck,
     ) -> Result<Option<Unsettled>> {
         let edge = edge(node, provider)?;
-        let (own, mut theirs) = tokio::try_join!(
+        let (own, theirs) = tokio::try_join!(
             node.postgres.schema_progress(),
             edge.source.schema_progress()
         )?;
         let late_bytes = theirs.late_until(&own).0.saturating_sub(commit.lsn.0);
-        // The provider's own changes come in the same stream: those behind the transaction wait for it.
-        theirs.newest.remove(&provider);
-        self.awaited = Some(theirs).filter(|theirs| !own.lacks(theirs).is_empty());
         let obstacle = StuckTransaction {
             sqlstate: &stuck.failure.sqlstate,
             times: stuck.times,
             policy: node.settings.policy.conflict_resolution,
-            schema_behind: self.awaited.is_some(),
             late: late_bytes > 0,
             index_unfinished: node.postgres.has_unfinished_index().await?,
             changes_schema: stuck.failure.sqlstate == EARLIER_MISSING,
@@ -170,13 +139,11 @@ impl StoppedStream {
             .row
             .later(node.clocks.mono())
             .max(late_bytes.min(LATE_BYTES_MAX));
+        // The provider's WAL doesn't show where other relayed transactions end in their author's.
+        let later = commit.relayed_end.map_or(later, |_| 0);
         let unsettled = skip_if_allowed(node, (&edge, commit, later), stuck, obstacle).await?;
         // The second attempt follows at once. Behind a change that waits for a lock other sessions come first.
-        if unsettled.is_some()
-            && stuck.times == 1
-            && self.awaited.is_none()
-            && !stuck.waits_for_lock()
-        {
+        if unsettled.is_some() && stuck.times == 1 && !stuck.waits_for_lock() {
             node.postgres.restart_worker(&edge.subscription).await?;
         }
         Ok(unsettled)
@@ -330,7 +297,7 @@ mod tests {
             .filter(|failures| tries.is_due(*failures))
             .collect();
         assert_eq!(due, [1, 2, 3, 4, 6, 10, 18, 34]);
-        // An agent that was away reads of many failures at once.
+        // Many failures may have passed unseen.
         assert!(SkipAttempts::default().is_due(1_000));
     }
 }

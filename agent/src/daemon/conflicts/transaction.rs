@@ -58,11 +58,11 @@ pub(super) async fn read(
             failed.get_or_insert(error);
         }
         if text.starts_with("COMMIT") {
-            contents.close(told.at, told.committed_us.unwrap_or(commit.at.0));
+            contents.close(told.at, told.committed_us.unwrap_or(commit.at_us));
         }
     };
     edge.source
-        .read_transaction(&edge.slot, (commit.lsn, commit.xid), later, take)
+        .read_transaction(&edge.slot, commit, later, take)
         .await
         .with_context(|| format!("{} doesn't know what it has changed", edge.provider))?;
     if let Some(error) = failed {

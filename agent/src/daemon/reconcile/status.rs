@@ -229,24 +229,22 @@ fn undecided_conflicts(node: &DaemonContext) -> Vec<Finding> {
     undecided.iter().map(finding).collect()
 }
 
-/// Conflicts that nobody reads, or has read.
+/// Conflicts that nobody records. `restart_pending` or `module_missing` has the severity of the cause.
 fn unread_conflicts(node: &DaemonContext) -> Vec<Finding> {
-    let conflicts = node.for_conflicts.conflicts.report();
-    let finding = |code: FindingCode, text: String, command: &str| Finding {
-        severity: Health::Degraded,
-        code: code.into(),
-        text,
-        command: command.to_owned(),
+    let finding = |why| Finding {
+        severity: Health::Ok,
+        code: FindingCode::ConflictLogOff.into(),
+        text: format!("conflicts are not recorded: {why}"),
+        command: "pgaa-agent node restart".to_owned(),
     };
-    let off = conflicts.off.as_ref().map(|why| {
-        let text = format!("conflicts are not read: {why}");
-        finding(FindingCode::ConflictLogOff, text, "pgaa-agent provision")
-    });
-    let gap = conflicts.gap.as_ref().map(|why| {
-        let text = format!("rows may differ unseen: {why}");
-        finding(FindingCode::ConflictLogGap, text, "pgaa-agent verify")
-    });
-    off.into_iter().chain(gap).collect()
+    Vec::from_iter(
+        node.for_conflicts
+            .conflicts
+            .report()
+            .off
+            .as_ref()
+            .map(finding),
+    )
 }
 
 /// A token that is valid for longer than this is one that somebody wanted for later machines.

@@ -4,7 +4,6 @@ pub mod check;
 pub mod checkpoint;
 pub mod incidents;
 pub mod keyless;
-pub mod log_gap;
 mod member_tables;
 pub mod orphans;
 pub mod participants;

@@ -21,7 +21,6 @@ use pgaa_core::verify::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// How much news may wait for a reader who is slow; progress beyond that is not told.
@@ -113,7 +112,6 @@ async fn compare_all(
     news: &mpsc::Sender<News>,
 ) {
     let (mut participants, left_out) = Participants::gather(node);
-    let at_once = before.is_none();
     let wish = before.as_ref().map_or(wish, |before| before.wish.clone());
     if let Some(name) = &wish.from {
         participants.choose(name);
@@ -152,15 +150,6 @@ async fn compare_all(
         let text =
             format!("a comparison of all nodes found {rows} rows that differ: pgaa-agent verify");
         node.event(EventKind::RowsDiffer, text);
-    }
-    // One that goes on says nothing of what came apart in its earlier part since.
-    let whole = at_once && wish.tables.is_empty() && report.left_out.is_empty();
-    let mut found = report.tables.iter().map(TableReport::finding);
-    if whole && found.all(|one| one == ComparisonResult::Equal) {
-        let took = Duration::from_millis(report.took_ms);
-        if let Err(error) = super::log_gap::close_gap(node, Some(took)).await {
-            warn!("the gap in the log stays noted: {error:#}");
-        }
     }
     // Whoever asked has gone: the event stays.
     let _ = news.send(News::Report(Box::new(report))).await;

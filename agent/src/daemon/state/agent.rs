@@ -79,14 +79,7 @@ impl AgentState {
         let floor = self
             .beat_floor()
             .context("this agent has not checked its slots yet; try again in a moment")?;
-        let members = self
-            .cluster
-            .with_roster(|roster| Vec::from_iter(roster.members()))
-            .unwrap_or_default();
-        Ok(self
-            .postgres
-            .beat((self.id(), epoch), &members, floor, flush)
-            .await?)
+        Ok(self.postgres.beat((self.id(), epoch), floor, flush).await?)
     }
 
     /// Waits between two polls of tables: for `period`, or on an idle node until a commit ends that.

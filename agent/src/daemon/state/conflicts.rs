@@ -19,8 +19,6 @@ pub struct ConflictState {
     errors: Mutex<BTreeMap<u32, String>>,
     /// Notified of a conflict that isn't left to the later commit.
     found: Notify,
-    /// How often another task has asked for the log to be read, and how many of these requests are done.
-    reads: watch::Sender<(u64, u64)>,
 }
 
 impl ConflictState {
@@ -61,27 +59,6 @@ impl ConflictState {
 
     pub fn update_stuck(&self, update: impl FnOnce(&mut StuckEdges) -> bool) -> bool {
         self.stuck.send_if_modified(update)
-    }
-
-    /// Returns when the rows of all conflicts that the server's log has now are queued.
-    pub async fn read_log(&self) {
-        self.reads.send_modify(|(requested, _)| *requested += 1);
-        let (request, mut reads) = (self.reads_requested(), self.reads.subscribe());
-        let _ = reads.wait_for(|(_, done)| *done >= request).await;
-    }
-
-    pub fn reads_requested(&self) -> u64 {
-        self.reads.borrow().0
-    }
-
-    /// Returns when there are more requests than these.
-    pub async fn read_requested(&self, known: u64) {
-        let mut reads = self.reads.subscribe();
-        let _ = reads.wait_for(|(requested, _)| *requested > known).await;
-    }
-
-    pub fn finish_reads(&self, requests: u64) {
-        self.reads.send_modify(|(_, done)| *done = requests);
     }
 
     pub fn note_error(&self, failure: &Failure) {

@@ -54,15 +54,11 @@ context!(FailoverContext {
     failover: FailoverState,
     home_lease: HomeLeaseState,
     rows: RowState,
-    conflicts: ConflictState,
 });
 
 context!(BackupContext { backups: Backups });
 
-context!(RowsContext {
-    rows: RowState,
-    conflicts: ConflictState,
-});
+context!(RowsContext { rows: RowState });
 
 context!(SchemaContext {
     schema: SchemaState,

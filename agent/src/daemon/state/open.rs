@@ -47,7 +47,6 @@ impl DaemonContext {
         let for_rows = Arc::new(RowsContext {
             agent: Arc::clone(&agent),
             rows: Arc::clone(&rows),
-            conflicts: Arc::clone(&conflicts),
         });
         let schema_votes = SchemaVotes::open(directory, clocks.mono())?;
         let for_schema = Arc::new(SchemaContext {
@@ -73,7 +72,6 @@ impl DaemonContext {
                 failover: Arc::default(),
                 home_lease: Arc::new(HomeLeaseState::open(directory, agent.id(), clocks.mono())?),
                 rows: Arc::clone(&rows),
-                conflicts: Arc::clone(&conflicts),
             }),
             for_backup: Arc::new(BackupContext {
                 agent: Arc::clone(&agent),

@@ -34,7 +34,7 @@ pub(in crate::postgres) enum Purpose {
     WriteBack,
     /// Refreshing a materialized view, as its owner.
     Refresh,
-    /// What was read in the log: what a crash takes back is read again.
+    /// Conflicts from the inbox: what a crash takes back is read again.
     Record,
     /// The schema lease. What is published of it needn't be flushed: it reaches the disk before any
     /// transaction that uses it.

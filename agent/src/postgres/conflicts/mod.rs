@@ -2,5 +2,6 @@
 
 pub mod expiry;
 pub mod history;
+pub mod inbox;
 pub(super) mod skip;
 pub(super) mod undecided;

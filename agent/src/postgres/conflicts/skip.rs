@@ -31,7 +31,9 @@ const BATCH_BYTES: usize = 1 << 20;
 /// A transaction of a provider that a subscription is to leave behind.
 #[derive(Debug)]
 pub struct SkippedTransaction {
-    /// Its commit, there.
+    /// The number of its author's origin.
+    pub origin: u32,
+    /// Its commit, in its author's WAL.
     pub commit: Lsn,
     /// Its end, there.
     pub end: Lsn,
@@ -68,7 +70,7 @@ impl Postgres {
         });
         for _ in 0..PASS_TRIES {
             self.rest(name).await?;
-            match self.pass_at_rest(name, passed).await {
+            match self.pass_at_rest(passed).await {
                 // Its worker runs still, or again.
                 Err(SqlError::Refused { sqlstate, .. }) if sqlstate == IN_USE => {
                     tokio::time::sleep(PASS_PAUSE).await;
@@ -93,12 +95,11 @@ impl Postgres {
 
     async fn pass_at_rest(
         &self,
-        name: &str,
         passed: &SkippedTransaction,
     ) -> Result<BTreeSet<String>, SqlError> {
         // Code of users may run in it: it ends here.
         let session = self.open(Purpose::Apply).await?;
-        let full = pass_in(&session, name, passed).await?;
+        let full = pass_in(&session, passed).await?;
         // The worker waits for the origin.
         session
             .script(WHAT, sql!(shared "applying_over").text)
@@ -112,13 +113,11 @@ const WHAT: &str = "passing a transaction";
 
 async fn pass_in(
     session: &Session,
-    name: &str,
     passed: &SkippedTransaction,
 ) -> Result<BTreeSet<String>, SqlError> {
     session.begin().await?;
-    session.row(&sql!("applying_session"), &[&name]).await?;
-    let sql = sql!("subscription_position");
-    let row = session.row(&sql, &[&name]).await?;
+    let (sql, origin) = (sql!("applying_session"), i64::from(passed.origin));
+    let row = session.row(&sql, &[&origin]).await?;
     let position: PgLsn = column(sql.name, &row, 0)?;
     if u64::from(position) > passed.commit.0 {
         return Err(SqlError::Unexpected {
@@ -127,11 +126,14 @@ async fn pass_in(
         });
     }
     // Before any code of users has run in this session.
-    queue::name(session, &passed.changed).await?;
-    let changed = queue::as_json(&passed.changed)?;
-    session
-        .rows(&sql!("conflict_skipped"), &[&changed, &name])
-        .await?;
+    if !passed.changed.is_empty() {
+        let changed = queue::as_json(&passed.changed)?;
+        queue::name_json(session, &changed).await?;
+        session
+            .rows(&sql!("conflict_skipped"), &[&changed, &origin])
+            .await?;
+        session.rows(&sql!("skipped_message"), &[&changed]).await?;
+    }
     let mut inserts = BTreeMap::new();
     if let Some((rows, without)) = &passed.inserted {
         for table in rows.tables().difference(without) {

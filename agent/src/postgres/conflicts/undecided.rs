@@ -1,34 +1,16 @@
-//! Conflicts that wait for a decision (`pgaa.undecided`), and the older rows of them: their authors keep the WAL that
-//! tells these rows for a while.
+//! Conflicts that wait for a decision (`pgaa.undecided`).
 //!
 //! Must not know who decides.
 
-use super::history::json;
 use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
-use crate::postgres::replication::own_slots;
+use crate::postgres::client::session::{SqlError, column, sql};
 use pgaa_core::conflicts::undecided::Undecided;
-use pgaa_core::ids::Lsn;
 use pgaa_core::rows::RowValues;
 use pgaa_core::verify::Key;
-use tokio_postgres::types::PgLsn;
 
-/// The slot that keeps the WAL.
-pub const CONFLICTS_SLOT: &str = "pgaa_conflicts";
-
-/// Adds conflicts, in whichever transaction the session is in.
-pub(in crate::postgres) async fn add(
-    session: &Session,
-    undecided: &[Undecided],
-) -> Result<(), SqlError> {
-    if undecided.is_empty() {
-        return Ok(());
-    }
-    let sql = sql!("undecided_insert");
-    let rows = json(sql.name, undecided)?;
-    session.rows(&sql, &[&rows]).await.map(drop)
-}
+/// Earlier releases read older rows through this slot.
+const RETIRED_SLOT: &str = "pgaa_conflicts";
 
 /// A row as PostgreSQL reads it: `(5,"a ""b""",)`.
 fn row_text(columns: &[String], values: &RowValues) -> String {
@@ -58,16 +40,6 @@ impl Postgres {
         rows.iter().map(one).collect()
     }
 
-    /// Keeps the older row of one.
-    pub async fn keep_older_row(&self, id: i64, row: &RowValues) -> Result<(), SqlError> {
-        let sql = sql!("undecided_row");
-        let row = json(sql.name, row)?;
-        self.pooled(Purpose::Change)
-            .rows(&sql, &[&id, &row])
-            .await?;
-        Ok(())
-    }
-
     /// Forgets one that is decided; without a number all of them.
     pub async fn forget_undecided(&self, id: Option<i64>) -> Result<(), SqlError> {
         self.pooled(Purpose::Change)
@@ -85,13 +57,9 @@ impl Postgres {
         key: &Key,
         unless_changed: bool,
     ) -> Result<bool, SqlError> {
-        let table = (one.schema.clone(), one.table.clone());
-        let shapes = self.shapes(std::slice::from_ref(&table)).await?;
-        let shape = shapes.get(&table).ok_or_else(|| SqlError::Unexpected {
-            what: "deciding a conflict",
-            found: format!("there is no table {} any more", one.quoted),
-        })?;
-        let columns: Vec<String> = shape.columns.iter().map(|c| c.name.clone()).collect();
+        let sql = sql!("table_columns");
+        let row = self.pooled(Purpose::Look).row(&sql, &[&one.quoted]).await?;
+        let columns: Vec<String> = column(sql.name, &row, 0)?;
         let found = self
             .whole_rows(&one.quoted, std::slice::from_ref(key))
             .await?;
@@ -105,7 +73,7 @@ impl Postgres {
                 return Ok(false);
             }
             Some(later) => {
-                // Large values that the older change has left as they were are not in the WAL.
+                // Large values that the older change has left as they were were not sent.
                 let mut values: RowValues = serde_json::from_str(&later.values).unwrap_or_default();
                 values.extend(older.clone());
                 let (row, seen) = (row_text(&columns, &values), later.xmin.clone());
@@ -115,41 +83,10 @@ impl Postgres {
         Ok(!written.is_empty())
     }
 
-    /// Keeps the WAL from here on that others may ask for. Returns up to where all of them have it now.
-    pub async fn keep_wal_of_conflicts(&self) -> Result<Lsn, SqlError> {
-        let session = self.take(Purpose::Long).await?;
-        let slot = sql!(shared "deletes_slot");
-        let found = session.maybe(&slot, &[&CONFLICTS_SLOT]).await?;
-        let readable = match &found {
-            Some(row) => column::<bool>(slot.name, row, 0)?,
-            None => false,
-        };
-        if !readable {
-            session
-                .rows(&sql!(shared "slot_drop"), &[&CONFLICTS_SLOT])
-                .await?;
-            let create = sql!(shared "deletes_slot_create");
-            session.rows(&create, &[&CONFLICTS_SLOT]).await?;
-        }
-        let sql = sql!("confirmed_by_all");
-        let row = session.row(&sql, &[]).await?;
-        self.give_back(session);
-        let confirmed: PgLsn = column(sql.name, &row, 0)?;
-        Ok(Lsn(confirmed.into()))
-    }
-
-    /// The WAL up to there is not needed any more.
-    pub async fn release_wal_of_conflicts(&self, upto: Lsn) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Decode).await?;
-        own_slots::release(&session, CONFLICTS_SLOT, upto.0.into()).await?;
-        self.give_back(session);
-        Ok(())
-    }
-
-    /// Nobody asks for older rows any more.
-    pub async fn forget_wal_of_conflicts(&self) -> Result<(), SqlError> {
+    /// Drops the slot of an earlier release, which nobody advances any more.
+    pub async fn drop_retired_slot(&self) -> Result<(), SqlError> {
         self.pooled(Purpose::Change)
-            .rows(&sql!(shared "slot_drop"), &[&CONFLICTS_SLOT])
+            .rows(&sql!(shared "slot_drop"), &[&RETIRED_SLOT])
             .await?;
         Ok(())
     }

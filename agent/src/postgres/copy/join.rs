@@ -6,7 +6,6 @@ use super::source::SourceTable;
 use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
-use crate::postgres::conflicts::undecided::CONFLICTS_SLOT;
 use crate::postgres::rows::deletes::DELETES_SLOT;
 use bytes::Bytes;
 use futures_util::SinkExt;
@@ -299,9 +298,9 @@ impl Postgres {
         let sql = sql!("epoch_renew");
         let renewed = session.row(&sql, &[]).await?;
         session.commit().await?;
-        for slot in [DELETES_SLOT, CONFLICTS_SLOT] {
-            session.rows(&sql!(shared "slot_drop"), &[&slot]).await?;
-        }
+        session
+            .rows(&sql!(shared "slot_drop"), &[&DELETES_SLOT])
+            .await?;
         self.give_back(session);
         self.inner.watch.lock().await.forget();
         column(sql.name, &renewed, 0).map(DataEpoch)

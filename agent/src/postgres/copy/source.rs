@@ -12,6 +12,7 @@ use crate::postgres::client::pinned;
 use crate::postgres::client::session::APPLICATION_NAME;
 use crate::postgres::client::wire::{Wire, WireError};
 use bytes::Bytes;
+use pgaa_core::conflicts::Commit;
 use pgaa_core::ids::Lsn;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -230,14 +231,15 @@ impl Source {
     pub async fn read_transaction(
         &self,
         slot: &str,
-        (commit, xid): (Lsn, u32),
+        commit: Commit,
         later: u64,
         mut take: impl FnMut(DecodedTransaction) + Send,
     ) -> Result<(), SourceError> {
         let values = [
             ("slot", slot.to_owned()),
-            ("commit", commit.to_string()),
-            ("xid", xid.to_string()),
+            ("commit", commit.lsn.to_string()),
+            ("xid", commit.xid.to_string()),
+            ("local", commit.relayed_end.is_none().to_string()),
             ("later", later.to_string()),
         ];
         let script = include_str!("sql/export_transaction.sql");

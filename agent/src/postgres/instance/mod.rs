@@ -8,7 +8,6 @@ pub mod hba;
 pub mod ident;
 pub(super) mod inspect;
 pub mod layout;
-pub mod log_files;
 pub mod owner;
 pub mod owner_password;
 pub mod provision;

@@ -26,7 +26,6 @@ impl Postgres {
     pub async fn beat(
         &self,
         (node, epoch): (NodeId, DataEpoch),
-        members: &[NodeId],
         floor: u64,
         flush: Flush,
     ) -> Result<u64, SqlError> {
@@ -40,10 +39,9 @@ impl Postgres {
             Flush::Later => "off",
             Flush::Now => "local",
         };
-        let members: Vec<_> = members.iter().map(|member| member.0).collect();
         let floor = i64::try_from(floor).unwrap_or(i64::MAX - 1);
         let row = session
-            .row(&sql, &[&node.0, &epoch.0, &floor, &flush, &members])
+            .row(&sql, &[&node.0, &epoch.0, &floor, &flush])
             .await?;
         let number: i64 = column(sql.name, &row, 0)?;
         *kept = Some(session);

@@ -10,7 +10,6 @@ use super::queue;
 use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
-use crate::postgres::conflicts::undecided::CONFLICTS_SLOT;
 use crate::postgres::replication::own_slots;
 use log::warn;
 use pgaa_core::ids::Lsn;
@@ -101,13 +100,13 @@ impl Postgres {
         Ok(!from_birth)
     }
 
-    /// Drops what own deletes and older rows of conflicts are read from, with the WAL that it holds back.
+    /// Drops what own deletes are read from, with the WAL that it holds back.
     pub async fn forget_deletes(&self) -> Result<(), SqlError> {
         let _nobody_reads = self.inner.delete_counters.lock().await;
         let session = self.take(Purpose::Change).await?;
-        for slot in [DELETES_SLOT, CONFLICTS_SLOT] {
-            session.rows(&sql!(shared "slot_drop"), &[&slot]).await?;
-        }
+        session
+            .rows(&sql!(shared "slot_drop"), &[&DELETES_SLOT])
+            .await?;
         self.give_back(session);
         Ok(())
     }

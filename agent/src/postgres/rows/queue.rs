@@ -80,9 +80,15 @@ pub(in crate::postgres) async fn name(
     if suspects.is_empty() {
         return Ok(());
     }
-    let sql = sql!("suspects_name");
-    let named = as_json(suspects)?;
-    session.rows(&sql, &[&named]).await.map(drop)
+    name_json(session, &as_json(suspects)?).await
+}
+
+/// The same for a list that is JSON already.
+pub(in crate::postgres) async fn name_json(session: &Session, named: &str) -> Result<(), SqlError> {
+    session
+        .rows(&sql!("suspects_name"), &[&named])
+        .await
+        .map(drop)
 }
 
 /// Names all replicated tables, likewise. Asks the server which they are: an agent that has just

@@ -27,6 +27,7 @@ const FILES: &[Sql] = files![
     "keyless/row_changes",
     "keyless/unapplied",
     "keys/triggers",
+    "conflicts/record",
     "security/run_as",
     "security/applied_code",
     "security/why_refused",

@@ -53,6 +53,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0027_discarded_rows",
     "0028_freed_names",
     "0029_causal_order",
+    "0030_conflict_inbox",
 ];
 
 #[cfg(test)]

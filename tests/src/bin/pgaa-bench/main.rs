@@ -1,12 +1,11 @@
 //! `make bench`: what the agent costs and gains, all measured in one run on one machine.
 //!
 //! Formation and overhead are ratios of two things that were measured side by side; absolute
-//! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `repair`, `keyless`, `conflicts`,
+//! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `repair`, `keyless`,
 //! `copies`, `migration`, `rates`, `stream`, `tables`, `sixteen`,
 //! `rest` and `overhead` measure a part alone; `admission`, `copy`, `pause` and `crossed` those
 //! of `join`. Must not decide whether anything passed: machines differ.
 
-mod conflicts;
 mod copies;
 mod cpu;
 mod formation;
@@ -37,7 +36,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone.
-const PARTS: [&str; 18] = [
+const PARTS: [&str; 17] = [
     "formation",
     "join",
     "admission",
@@ -47,7 +46,6 @@ const PARTS: [&str; 18] = [
     "verify",
     "repair",
     "keyless",
-    "conflicts",
     "copies",
     "migration",
     "rates",
@@ -90,11 +88,10 @@ fn measure() -> Result<()> {
             measure()?;
         }
     }
-    let others: [(&str, Measure); 10] = [
+    let others: [(&str, Measure); 9] = [
         ("verify", verify::compare),
         ("repair", repair::measure),
         ("keyless", keyless::measure),
-        ("conflicts", conflicts::measure),
         ("copies", copies::measure),
         ("migration", migration::measure),
         ("rates", rates::compare),

@@ -12,7 +12,6 @@ use pgaa_tests::command::{as_server, run};
 use pgaa_tests::node::{DATABASE, Node};
 use pgaa_tests::server::SERVER_BIN;
 use std::collections::BTreeMap;
-use std::fs;
 
 /// Blocks of four rounds: with, without, without, with. A machine that gets slower or faster
 /// during a block does so for both alike.
@@ -205,19 +204,17 @@ fn sessions(cluster: &Cluster) -> Result<BTreeMap<u32, f64>> {
     Ok(used)
 }
 
-/// A load that conflicts would measure how conflicts are resolved and logged. (Each edge logs one
-/// while it is made: the first heartbeat replaces one that was never sent.)
+/// A load that conflicts would measure how conflicts are resolved and recorded.
 fn no_conflicts(cluster: &Cluster) -> Result<()> {
     for node in cluster.nodes() {
-        for entry in fs::read_dir(node.data_directory().join("log"))? {
-            // Cut values may leave half a character behind.
-            let log = String::from_utf8_lossy(&fs::read(entry?.path())?).into_owned();
-            let of_the_load = |line: &&str| {
-                line.contains("\"CONFLICT: ") && line.contains("relation public.pgbench")
-            };
-            if let Some(line) = log.lines().find(of_the_load) {
-                bail!("{} has logged a conflict: {line}", node.name());
-            }
+        if node.sql("select to_regclass('pgaa.conflict_history') is null")? == "t" {
+            continue;
+        }
+        let found = node.sql(
+            "select h from pgaa.conflict_history as h where object_name ~ '^pgbench' limit 1",
+        )?;
+        if !found.is_empty() {
+            bail!("{} has recorded a conflict: {found}", node.name());
         }
     }
     Ok(())

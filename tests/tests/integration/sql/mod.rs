@@ -107,7 +107,7 @@ impl Mesh {
         let (node, epoch) = self.who[index];
         Ok(self
             .postgres(index)
-            .beat((node, epoch), &[], 0, Flush::Now)
+            .beat((node, epoch), 0, Flush::Now)
             .await?)
     }
 

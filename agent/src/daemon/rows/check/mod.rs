@@ -244,9 +244,6 @@ async fn check_queue(
     node.rows.set_settled(settled.then_some(begun));
     if named.is_empty() {
         state.look = false;
-        if node.conflicts.report().gap.is_some() && !state.absences.has_parked() {
-            super::log_gap::close_gap(node, None).await?;
-        }
         return Ok(idle);
     }
     if !absence::can_decide(participants) {

@@ -1,4 +1,4 @@
--- Records the rows that transactions of the subscription $2 have changed and this node has skipped: $1 as for
+-- Records the rows that transactions of the origin $2 have changed and this node has skipped: $1 as for
 -- suspects_name. pglogical reports no conflict for them.
 WITH skipped AS MATERIALIZED (
     SELECT pg_catalog.to_regclass(j.named ->> 'table') AS relation, j.named -> 'key' AS key,
@@ -13,10 +13,7 @@ SELECT pg_catalog.now(), n.nspname, c.relname,
          CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS k(attnum, place)
           JOIN pg_catalog.pg_attribute AS a ON a.attrelid = x.indrelid AND a.attnum = k.attnum
          WHERE x.indexrelid = pgaa.key_index(c.oid)),
-       (SELECT k.node FROM pglogical.subscription AS b
-          JOIN pg_catalog.pg_replication_origin AS o ON o.roname = b.sub_slot_name::text
-          JOIN pgaa.origin_node AS k ON k.number = o.roident::int8
-         WHERE b.sub_name = $2::name),
+       (SELECT k.node FROM pgaa.origin_node AS k WHERE k.number = $2::int8),
        s.committed_at, 'skipped_change', 'skip'
   FROM skipped AS s
   JOIN pg_catalog.pg_class AS c ON c.oid = s.relation

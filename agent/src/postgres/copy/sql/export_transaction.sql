@@ -5,7 +5,7 @@
 -- Of the :later bytes of WAL behind it, the transactions follow that have changed the same tables, and all
 -- between them; but none from the first on that has changed the schema, roles or the like, or emptied a table.
 -- All are recorded with the first one's commit time. So none follows that has a row change, which needs its own time
--- to find its row.
+-- to find its row. Unless :'local', the provider has only applied the transaction, and no other follows.
 SELECT pg_catalog.format('pgaa_read_%s', pg_catalog.pg_backend_pid()) AS copy
 \gset
 SELECT pg_catalog.pg_copy_logical_replication_slot(:'slot', :'copy', true, 'test_decoding')
@@ -14,7 +14,8 @@ SELECT pg_catalog.pg_copy_logical_replication_slot(:'slot', :'copy', true, 'test
 WITH change AS MATERIALIZED (
     SELECT pg_catalog.row_number() OVER () AS place, c.lsn, c.xid::text AS xid, c.data
       FROM pg_catalog.pg_logical_slot_peek_changes(
-               :'copy', (:'commit'::pg_lsn + 1 + :later), NULL, 'only-local', 'on') AS c
+               :'copy', (:'commit'::pg_lsn + 1 + :later), NULL, 'only-local', :'local') AS c
+     WHERE NOT pg_catalog.starts_with(c.data, 'message: ') AND (:'local' OR c.xid::text = :'xid')
 ), transaction AS MATERIALIZED (
     SELECT c.xid, pg_catalog.min(c.place) AS first, pg_catalog.max(c.place) AS last,
            pg_catalog.array_agg(DISTINCT pg_catalog.split_part(c.data, ': ', 1))

@@ -183,12 +183,7 @@ impl<'a> List<'a> {
         self.exactly(
             "pglogical.conflict_resolution",
             "last_update_wins",
-            "no other keeps all nodes equal; cluster.conflict_resolution is decided afterwards",
-        );
-        self.exactly(
-            "pglogical.conflict_log_level",
-            "log",
-            "conflicts are known from the log alone",
+            "holds while the server module isn't loaded; cluster.conflict_resolution is decided afterwards",
         );
         self.exactly(
             "pglogical.synchronous_commit",
@@ -249,101 +244,17 @@ impl<'a> List<'a> {
         }
     }
 
-    /// The JSON log, which is the only place where conflicts are told.
+    /// Debian rotates a server's log. Elsewhere it would grow without end, unless the operator has configured it.
     fn logging(&mut self) {
-        self.mute_settings();
-        let collected = self.foreign_value("logging_collector").is_some_and(is_on);
-        let by_hand: Vec<String> = LOGGING
-            .iter()
-            .filter_map(|name| Some(format!("{name} ({})", self.foreign(name)?.place())))
-            .collect();
-        if collected {
-            self.collected_by_hand();
-        } else if by_hand.is_empty() {
-            self.own_log();
-        } else {
-            let why = format!("logging was configured by hand: {}", by_hand.join(", "));
-            let remedy =
-                "set logging_collector = on and add jsonlog to log_destination, then restart";
-            self.note(CONFLICT_LOG, why, remedy);
-        }
-    }
-
-    /// What keeps conflicts, or their rows, out of every log.
-    fn mute_settings(&mut self) {
-        let says = |name: &str, words: &[&str]| {
-            self.foreign_value(name)
-                .is_some_and(|value| words.iter().any(|word| value.eq_ignore_ascii_case(word)))
-        };
-        let terse = says("log_error_verbosity", &["terse"]);
-        let quiet = says("log_min_messages", &["fatal", "panic"]);
-        if terse {
-            let why = "log_error_verbosity is terse, so conflicts are logged without their rows";
-            self.note(
-                CONFLICT_LOG,
-                why.to_owned(),
-                "set log_error_verbosity = default",
-            );
-        }
-        if quiet {
-            let why = "log_min_messages keeps conflicts out of the log";
-            self.note(
-                CONFLICT_LOG,
-                why.to_owned(),
-                "set log_min_messages = warning",
-            );
-        }
-    }
-
-    /// The operator's own logging collector: its list of destinations is added to. A file that
-    /// takes a whole day's lines could not be bounded, so then nothing is added.
-    fn collected_by_hand(&mut self) {
-        let theirs = self.foreign_value("log_destination").unwrap_or("stderr");
-        let json = split_list(theirs).iter().any(|entry| entry == "jsonlog");
-        let name = self.foreign("log_filename");
-        if let Some(name) = name.filter(|set| !json && !set.value.contains("%S")) {
-            let why = format!(
-                "log_filename ({}) has no %S, so a JSON log could not be rotated by its size",
-                name.place()
-            );
-            let remedy = "set log_filename = 'postgresql-%Y-%m-%d_%H%M%S.log', or add jsonlog to \
-                          log_destination yourself; then pgaa-agent provision";
-            self.note(CONFLICT_LOG, why, remedy);
+        let is_by_hand = LOGGING.iter().any(|name| self.foreign(name).is_some());
+        if is_by_hand || matches!(self.inputs.kind, LayoutKind::Debian { .. }) {
             return;
         }
-        self.with_element("log_destination", "stderr", "jsonlog", JSON_REASON);
-    }
-
-    /// A directory of files of a bounded size, the oldest of which the agent removes: conflicts
-    /// are a line of a kilobyte each, and every one is there twice, for people and in JSON.
-    fn own_log(&mut self) {
-        self.with_element("log_destination", "stderr", "jsonlog", JSON_REASON);
-        self.exactly("logging_collector", "on", "writes the JSON log");
-        let directory = match self.inputs.kind {
-            LayoutKind::Debian { version, name } => format!("/var/log/postgresql/{version}-{name}"),
-            LayoutKind::Bare => "log".to_owned(),
-        };
-        self.exactly(
-            "log_directory",
-            &directory,
-            "of its own, so that old files in it can be removed: the agent keeps half a gigabyte",
-        );
-        self.exactly(
-            "log_filename",
-            "postgresql-%Y-%m-%d_%H%M%S.log",
-            "a new name for each file",
-        );
-        self.add(
-            "log_rotation_size",
-            Some("16MB".to_owned()),
-            Rule::OneOf(vec!["16384".to_owned()]),
-            "small files can be removed one by one",
-        );
-        self.exactly(
-            "log_truncate_on_rotation",
-            "off",
-            "nothing is lost before it was read",
-        );
+        let why = "a file for each day of the week, so that the log doesn't grow without end";
+        self.exactly("logging_collector", "on", why);
+        self.exactly("log_filename", "postgresql-%a.log", why);
+        self.exactly("log_rotation_size", "0", why);
+        self.exactly("log_truncate_on_rotation", "on", why);
     }
 
     fn wal(&mut self) {
@@ -558,10 +469,6 @@ const WORKERS_SPARE: u32 = 12;
 /// PostgreSQL's default, below which bdr#233 was seen.
 const SENDER_TIMEOUT_MS_MIN: i64 = 60_000;
 
-/// The feature that is off when conflicts can't be read.
-const CONFLICT_LOG: &str = "conflict log";
-/// Why there is a JSON log.
-const JSON_REASON: &str = "the agent reads conflicts from the JSON log";
 /// Who sets one of these has an opinion on logging.
 const LOGGING: [&str; 6] = [
     "logging_collector",

@@ -104,14 +104,7 @@ fn a_fresh_server_gets_everything() {
         ("max_wal_senders", "20"),
         ("max_worker_processes", "28"),
         ("pglogical.conflict_resolution", "last_update_wins"),
-        ("pglogical.conflict_log_level", "log"),
         ("pglogical.synchronous_commit", "off"),
-        ("log_destination", "stderr, jsonlog"),
-        ("logging_collector", "on"),
-        ("log_directory", "/var/log/postgresql/15-main"),
-        ("log_filename", "postgresql-%Y-%m-%d_%H%M%S.log"),
-        ("log_rotation_size", "16MB"),
-        ("log_truncate_on_rotation", "off"),
         ("archive_mode", "on"),
         ("archive_command", "/bin/true"),
         ("ssl", "on"),
@@ -214,43 +207,12 @@ fn a_foreign_archive_is_left_alone() {
 }
 
 #[test]
-fn logging_by_hand_is_left_alone_or_added_to() {
-    let syslog = with("log_destination = 'syslog'");
-    assert_eq!(features(&syslog), ["conflict log"]);
-    assert_eq!(
-        (
-            syslog.item("log_destination"),
-            syslog.item("logging_collector")
-        ),
-        (None, None)
-    );
-    let collected = with("logging_collector = on\nlog_destination = 'csvlog'\nlog_directory='/x'");
-    assert_eq!(
-        value(&collected, "log_destination"),
-        Some("csvlog, jsonlog")
-    );
-    assert_eq!(
-        (collected.item("log_directory"), features(&collected)),
-        (None, vec![])
-    );
-    for quiet in ["log_error_verbosity = terse", "log_min_messages = FATAL"] {
-        assert_eq!(features(&with(quiet)), ["conflict log"], "{quiet}");
+fn the_log_is_left_to_debian_or_the_operator() {
+    for foreign in ["", "log_destination = 'syslog'", "log_min_messages = FATAL"] {
+        let needed = with(foreign);
+        assert_eq!(needed.item("logging_collector"), None);
+        assert_eq!(features(&needed), Vec::<&str>::new());
     }
-    let rotated = with("log_rotation_size = 1GB");
-    assert_eq!(features(&rotated), ["conflict log"]);
-    assert_eq!(rotated.item("logging_collector"), None);
-}
-
-#[test]
-fn a_log_that_would_grow_all_day_is_not_begun() {
-    let by_day = "logging_collector = on\nlog_filename = 'postgresql-%a.log'\n";
-    let unbounded = with(by_day);
-    assert_eq!(unbounded.item("log_destination"), None);
-    assert_eq!(features(&unbounded), ["conflict log"]);
-    // The operator has decided on the size of it.
-    let theirs = with(&format!("{by_day}log_destination = 'jsonlog'"));
-    assert_eq!(value(&theirs, "log_destination"), Some("jsonlog"));
-    assert_eq!(features(&theirs), Vec::<&str>::new());
 }
 
 #[test]

@@ -5,8 +5,6 @@ use anyhow::{Result, ensure};
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{as_server, run};
 use pgaa_tests::node::Node;
-use std::thread::sleep;
-use std::time::Duration;
 
 const SETTINGS: &str =
     "shared_buffers = 512MB\nmax_wal_size = 8GB\ncheckpoint_timeout = 1h\nautovacuum = off\n";
@@ -162,9 +160,7 @@ impl System {
             );
             await_true(node, &is_read)?;
             await_true(node, "not exists (select from pgaa.suspects)")?;
-            while node.status()?.conflicts.behind_bytes > 0 {
-                sleep(Duration::from_secs(1));
-            }
+            await_true(node, "not exists (select from pgaa.conflict_inbox)")?;
         }
         Ok(())
     }

@@ -1,0 +1,134 @@
+//! What the server module leaves for the agent: the entries of `pgaa.conflict_inbox`, and the errors of apply workers.
+//!
+//! Must not know what is done about either.
+
+use crate::postgres::Postgres;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{SqlError, column, sql};
+use crate::postgres::rows::queue;
+use pgaa_core::clock::distrust::Period;
+use pgaa_core::conflicts::Failure;
+use pgaa_core::ids::NodeId;
+use pgaa_core::rows::NamedBy;
+use serde::Serialize;
+
+/// Entries that one transaction takes.
+const BATCH: i64 = 2_000;
+
+/// What the module has now.
+#[derive(Debug)]
+pub struct ModuleNews {
+    /// Is the inbox not empty?
+    pub has_entries: bool,
+    /// The last errors of each worker; `None` if the module that the server has loaded records nothing.
+    pub failures: Option<Vec<Failure>>,
+}
+
+/// What only the agent knows about the entries.
+#[derive(Debug, Serialize)]
+pub struct InboxContext {
+    /// Whose the origins are; 0 is this node.
+    pub nodes: Vec<OriginOwner>,
+    /// When clocks were too far apart.
+    pub distrust: Vec<Period>,
+    /// Are conflicts not left to the later commit?
+    pub needs_older_row: bool,
+    /// Does only the home write?
+    pub has_one_writer: bool,
+    /// Is that this node?
+    pub is_home: bool,
+}
+
+/// The node of an origin.
+#[derive(Debug, Clone, Serialize)]
+pub struct OriginOwner {
+    /// The origin's number.
+    pub origin: u32,
+    /// The node.
+    pub node: NodeId,
+    /// Its name.
+    pub name: String,
+}
+
+/// What was taken from the inbox.
+#[derive(Debug)]
+pub struct Taken {
+    /// May more be left?
+    pub is_full: bool,
+    /// The number of conflicts.
+    pub conflicts: u64,
+    /// Were rows queued for comparison?
+    pub has_queued: bool,
+    /// Do conflicts wait for a decision?
+    pub has_undecided: bool,
+    /// Were all tables queued, after a time in which no conflicts were recorded?
+    pub had_gap: bool,
+}
+
+impl Postgres {
+    /// Asks the module.
+    pub async fn module_news(&self) -> Result<ModuleNews, SqlError> {
+        let sql = sql!("conflict_news");
+        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let failures = column::<Option<&str>>(sql.name, &row, 1)?.map(serde_json::from_str);
+        Ok(ModuleNews {
+            has_entries: column(sql.name, &row, 0)?,
+            failures: failures.transpose().map_err(|error| SqlError::Unexpected {
+                what: sql.name,
+                found: error.to_string(),
+            })?,
+        })
+    }
+
+    /// Has all tables compared once conflicts are recorded again.
+    pub async fn note_conflict_gap(&self) -> Result<(), SqlError> {
+        let session = self.pooled(Purpose::Change);
+        session.rows(&sql!("conflict_gap"), &[]).await.map(drop)
+    }
+
+    /// Adds a failed transaction of `author` to the history.
+    pub async fn record_failure(
+        &self,
+        failure: &Failure,
+        author: Option<&OriginOwner>,
+    ) -> Result<(), SqlError> {
+        let (node, name) = author.map(|it| (it.node.0, &it.name)).unzip();
+        let failure = queue::as_json(failure)?;
+        self.pooled(Purpose::Record)
+            .rows(&sql!("conflict_failure"), &[&failure, &node, &name])
+            .await
+            .map(drop)
+    }
+
+    /// Counts and queues the oldest entries, in the transaction that removes them.
+    pub async fn take_inbox(&self, context: &InboxContext) -> Result<Taken, SqlError> {
+        let session = self.take(Purpose::Record).await?;
+        session.begin().await?;
+        let (sql, context) = (sql!("conflict_inbox_take"), queue::as_json(context)?);
+        let row = session.row(&sql, &[&context, &BATCH]).await?;
+        let count = |place| column::<i64>(sql.name, &row, place);
+        let had_gap = column(sql.name, &row, 3)?;
+        let suspects: Option<&str> = column(sql.name, &row, 4)?;
+        if let Some(suspects) = suspects {
+            queue::name_json(&session, suspects).await?;
+        }
+        let skipped: Vec<&str> = column(sql.name, &row, 5)?;
+        for (rows, origin) in skipped.iter().zip(column::<Vec<i64>>(sql.name, &row, 6)?) {
+            session
+                .rows(&sql!("conflict_skipped"), &[rows, &origin])
+                .await?;
+        }
+        if had_gap {
+            queue::name_all(&session, NamedBy::Conflict).await?;
+        }
+        session.commit().await?;
+        self.give_back(session);
+        Ok(Taken {
+            is_full: count(0)? == BATCH,
+            conflicts: count(1)?.unsigned_abs(),
+            has_queued: had_gap || suspects.is_some(),
+            has_undecided: count(2)? > 0,
+            had_gap,
+        })
+    }
+}
