@@ -263,3 +263,25 @@ fn a_missing_row_is_repaired_whatever_its_key_looks_like() -> Result<()> {
         )
     })
 }
+
+/// Without the trigger pglogical applies every change, whatever its age.
+#[test]
+fn a_table_that_lacked_the_trigger_is_compared() -> Result<()> {
+    play(2, |cluster| {
+        let nodes @ [a, b] = cluster.each()?;
+        assemble(cluster)?;
+        nodes.iter().try_for_each(|node| node.stop_agent())?;
+        cluster.net.cut("a", "b")?;
+        for (node, note) in [(a, "older"), (b, "newer")] {
+            node.sql_here("alter table public.items disable trigger all")?;
+            node.application_sql(&format!("insert into public.items values (0, '{note}')"))?;
+        }
+        cluster.net.heal()?;
+        let note = "select note from public.items where id = 0";
+        await_answer(cluster, b, note, "older")?;
+        nodes.iter().try_for_each(|node| node.start_agent())?;
+        nodes
+            .iter()
+            .try_for_each(|node| await_answer(cluster, node, note, "newer"))
+    })
+}

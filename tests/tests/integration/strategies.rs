@@ -112,7 +112,14 @@ fn under_apply_remote_the_older_row_wins() -> Result<()> {
         all_have(cluster, "early9000", STATES)?;
         collide(cluster, [c, a], 2)?;
         all_have(cluster, "early9000,early9000", STATES)?;
-        a.application_sql("insert into orders values (12, 'of a')")?;
+        // The history doesn't have all of such a row.
+        for other in [b, c] {
+            cluster.net.cut(a.name(), other.name())?;
+        }
+        a.application_sql("insert into orders values (12, 'large', repeat('x', 500000))")?;
+        b.application_sql("insert into orders values (12, 'small', '')")?;
+        cluster.net.heal()?;
+        all_have(cluster, 500_000, "sum(length(note)) filter (where id = 12)")?;
         all_have(cluster, 10, "count(*)")
     })
 }
