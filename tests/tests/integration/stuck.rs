@@ -84,6 +84,42 @@ fn a_transaction_that_can_not_be_applied_is_named_exported_and_skipped() -> Resu
     })
 }
 
+/// The link between a and c is broken, so b relays. First c can't apply a transaction of a, then b can't.
+#[test]
+fn a_relayed_transaction_is_skipped_and_a_skipped_one_is_relayed() -> Result<()> {
+    play(3, |cluster| {
+        let nodes @ [a, b, c] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(PEOPLE)?;
+        a.application_sql("insert into people values (1, 'one'), (2, 'two'), (3, 'three')")?;
+        let all_have = |rows| {
+            let check = |_: &Cluster| nodes.iter().try_for_each(|node| has(node, rows));
+            cluster.eventually(RECOVERY_MAX, rows, check).map(drop)
+        };
+        all_have("1 one,2 two,3 three")?;
+        cluster.net.cut("a", "c")?;
+        for (refuses, id) in [(c, 2), (b, 3)] {
+            refuses.sql_unsent(&format!("update people set mail = 'new{id}' where id = 1"))?;
+            a.application_sql(&format!(
+                "update people set mail = 'new{id}' where id = {id}"
+            ))?;
+            a.application_sql(&format!("insert into people values (1{id}, 'next{id}')"))?;
+            let skipped = format!(
+                "select count(*), (select count(*) from people where id = 1{id}) from pgaa.conflict_history
+                  where conflict_type = 'skipped_change' and object_key = 'id={id}' and remote_node = '{}'",
+                a.sql("select node from pgaa.local")?
+            );
+            cluster.eventually(RECOVERY_MAX, "c has skipped it, and has the next", |_| {
+                let found = c.sql(&skipped)?;
+                ensure!(found == "1|1", "{found}");
+                Ok(())
+            })?;
+        }
+        cluster.net.heal()?;
+        all_have("1 one,2 new2,3 new3,12 next2,13 next3")
+    })
+}
+
 #[test]
 fn two_rows_with_one_unique_value_are_settled_alike_on_all_nodes() -> Result<()> {
     play(3, |cluster| {

@@ -53,7 +53,6 @@ context!(ClusterContext {
 context!(FailoverContext {
     failover: FailoverState,
     home_lease: HomeLeaseState,
-    rows: RowState,
 });
 
 context!(BackupContext { backups: Backups });

@@ -71,7 +71,6 @@ impl DaemonContext {
                 agent: Arc::clone(&agent),
                 failover: Arc::default(),
                 home_lease: Arc::new(HomeLeaseState::open(directory, agent.id(), clocks.mono())?),
-                rows: Arc::clone(&rows),
             }),
             for_backup: Arc::new(BackupContext {
                 agent: Arc::clone(&agent),
