@@ -2,9 +2,10 @@
 //!
 //! Must not ask the agents to compare or repair anything before the verdict.
 
-use super::NODES;
 use super::journal::{self, Counts};
+use super::model::order::{Read, Receipt};
 use super::model::{Key, Row};
+use super::reads;
 use super::records::{self, Record};
 use super::tables::{ROW_JSON, Table};
 use super::trial::{Trial, poll};
@@ -23,6 +24,7 @@ struct NodeSnapshot {
     name: String,
     rows: BTreeMap<Key, Row>,
     journal: Counts,
+    read: Read,
     reports_journal: bool,
     healthy: bool,
     quiet: bool,
@@ -54,10 +56,12 @@ pub fn await_verdict(trial: &Trial) -> Result<()> {
 pub fn decide_journal(trial: &Trial) -> Result<()> {
     let (chosen, table) = (read_journal(trial, 1)?, trial.tables.journal());
     poll(RECOVERY_MAX, || {
-        if [read_journal(trial, 0)?, read_journal(trial, 2)?]
-            .iter()
-            .any(|rows| *rows != chosen)
-        {
+        let journals = trial
+            .running()
+            .into_iter()
+            .map(|node| read_journal(trial, node));
+        let journals: Vec<Counts> = journals.collect::<Result<_>>()?;
+        if journals.iter().any(|rows| *rows != chosen) {
             let output = trial.node(0).ask(&[
                 "verify",
                 "--repair",
@@ -72,13 +76,9 @@ pub fn decide_journal(trial: &Trial) -> Result<()> {
 }
 
 fn read_journal(trial: &Trial, node: usize) -> Result<Counts> {
-    let query = format!(
-        "select json_build_array(id, null, version) from {}",
-        trial.tables.journal()
-    );
-    let mut counts = Counts::new();
-    journal::count(&mut counts, trial.query(node, &query)?)?;
-    Ok(counts)
+    let rows = trial.query(node, &journal::query(&trial.tables.journal()))?;
+    let changes = rows.iter().map(|text| serde_json::from_str(text));
+    Ok(journal::count(&changes.collect::<Result<Vec<_>, _>>()?))
 }
 
 /// Status has to return to "ok". Otherwise a permanent warning would satisfy the other checks.
@@ -121,6 +121,7 @@ impl NodeSnapshot {
             name: trial.node(node).name().to_owned(),
             rows,
             journal: read_journal(trial, node)?,
+            read: reads::read(trial, node)?,
             reports_journal: status.rows.diverged.contains(&trial.tables.journal()),
             healthy: is_healthy(&status),
             quiet: status.rows.waiting == 0,
@@ -143,11 +144,21 @@ impl MeshSnapshot {
     fn violations(&self, trial: &Trial) -> Violations {
         let mut found = Violations::new();
         self.check_rows(trial, &mut found);
+        let mut skipped = records::skipped(trial, &self.records);
         // A dead node's records can't be read, and status warns of it anyway.
-        if self.nodes.len() == NODES {
+        if self.nodes.len() == trial.size() {
             self.check_records(trial, &mut found);
+            self.check_conflicts(trial, &skipped, &mut found);
             self.check_status(&mut found);
-            self.check_journal(trial, &mut found);
+            // Until now the rows without a key of a skipped transaction could wait for the dead node.
+            skipped.clear();
+        }
+        self.check_transactions(trial, &skipped, &mut found);
+        self.check_journal(trial, &skipped, &mut found);
+        if self.needless_records(trial).next().is_some() {
+            found
+                .entry("conflict, repair or incident in a calm seed")
+                .or_default();
         }
         if self.nodes.iter().any(|node| !node.quiet) {
             found.entry("rows are still queued").or_default();
@@ -194,17 +205,79 @@ impl MeshSnapshot {
         }
     }
 
-    fn check_journal(&self, trial: &Trial, found: &mut Violations) {
-        let differs = self
-            .nodes
+    /// A write that was concurrent with nothing must not be recorded as a conflict.
+    fn check_conflicts(&self, trial: &Trial, skipped: &BTreeSet<Receipt>, found: &mut Violations) {
+        let keys: BTreeSet<Key> = trial.history.writes.iter().map(|write| write.key).collect();
+        for key in keys {
+            if trial
+                .commits
+                .writers(key)
+                .any(|one| skipped.contains(&one.receipt))
+            {
+                continue;
+            }
+            for commit in trial.commits.undisputed(key) {
+                if self.records.iter().any(|one| one.accuses(commit, key)) {
+                    found
+                        .entry("conflict without concurrency")
+                        .or_default()
+                        .insert(key);
+                }
+            }
+        }
+    }
+
+    /// A calm seed may queue rows for comparison, and must record nothing else.
+    fn needless_records(&self, trial: &Trial) -> impl Iterator<Item = &Record> {
+        let calm = trial.calm;
+        self.records
             .iter()
-            .any(|node| node.journal != self.nodes[0].journal);
+            .filter(move |one| calm && one.source != "suspects")
+    }
+
+    /// Every node has every transaction, whole and once, except those that may still be `pending`.
+    fn check_transactions(
+        &self,
+        trial: &Trial,
+        pending: &BTreeSet<Receipt>,
+        found: &mut Violations,
+    ) {
+        for NodeSnapshot { read, .. } in &self.nodes {
+            if trial
+                .commits
+                .sent()
+                .any(|one| !read.receipts.contains(&one.receipt))
+            {
+                found.entry("a transaction is missing").or_default();
+            }
+            for anomaly in trial.commits.anomalies(read) {
+                if !anomaly.receipts.iter().any(|one| pending.contains(one)) {
+                    found.entry(anomaly.kind).or_default();
+                }
+            }
+        }
+    }
+
+    fn check_journal(&self, trial: &Trial, pending: &BTreeSet<Receipt>, found: &mut Violations) {
+        let expected = journal::count(trial.commits.sent().flat_map(|one| &one.journal));
+        let waiting = trial
+            .commits
+            .sent()
+            .filter(|one| pending.contains(&one.receipt));
+        let waiting = waiting
+            .flat_map(|one| &one.journal)
+            .map(|change| change.0)
+            .collect();
+        let differs = self.nodes.len() == trial.size()
+            && self
+                .nodes
+                .iter()
+                .any(|node| node.journal != self.nodes[0].journal);
         for node in &self.nodes {
             if differs && (node.healthy || !node.reports_journal) {
                 found.entry("the journal differs unreported").or_default();
             }
-            // A destroyed node's last commits stay on the nodes that have got them.
-            if trial.destroyed.is_none() && !trial.journal.wrong_entries(&node.journal).is_empty() {
+            if !journal::wrong_entries(&expected, &node.journal).is_subset(&waiting) {
                 found.entry("the journal has wrong rows").or_default();
             }
         }
@@ -236,6 +309,12 @@ impl MeshSnapshot {
 
     /// Prints the violations, and fails with a summary if there are any.
     fn report(&self, trial: &Trial) -> Result<()> {
+        for record in self.needless_records(trial).take(EXAMPLES_MAX) {
+            eprintln!(
+                "----- {} pgaa.{}: {}",
+                record.node, record.source, record.columns
+            );
+        }
         let mut summary = Vec::new();
         for (kind, keys) in self.violations(trial) {
             for &key in keys.iter().take(EXAMPLES_MAX) {

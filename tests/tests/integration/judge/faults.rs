@@ -1,11 +1,13 @@
 //! The faults, each with the writes that happen during it. Each ends with all nodes running.
 //!
+//! Must not wait for commits to reach a node while a stream to it is late.
 //! Must not kill a server during a transaction of the workload: every outcome has to be known.
 
+use super::catalog::Step;
 use super::session::Session;
 use super::tables::Table;
 use super::trial::{Trial, poll};
-use super::{NODES, checks};
+use super::{checks, reads};
 use crate::RECOVERY_MAX;
 use anyhow::Result;
 use rand::RngExt;
@@ -20,6 +22,9 @@ const TRANSACTIONS: usize = 30;
 pub enum Fault {
     LateStreams,
     Partition,
+    BrokenLink,
+    Truncate,
+    Migration,
     AgentKill,
     ServerKill,
     Rename,
@@ -27,32 +32,53 @@ pub enum Fault {
     ReplacedNode,
 }
 
+/// The first faults of consecutive seeds. Their number is odd, so each occurs in calm seeds and in others.
+const FIRST_FAULTS: [Fault; 15] = [
+    Fault::Migration,
+    Fault::BrokenLink,
+    Fault::DeadNode,
+    Fault::LateStreams,
+    Fault::ServerKill,
+    Fault::DeadNode,
+    Fault::LateStreams,
+    Fault::Migration,
+    Fault::LateStreams,
+    Fault::Truncate,
+    Fault::LateStreams,
+    Fault::ReplacedNode,
+    Fault::LateStreams,
+    Fault::DeadNode,
+    Fault::LateStreams,
+];
+
 /// Chooses three faults. Only the first can be an expensive one.
-pub fn choose(trial: &mut Trial) -> Vec<Fault> {
-    let mut faults = vec![match trial.random.random_range(0..100) {
-        0..5 => Fault::ReplacedNode,
-        5..20 => Fault::DeadNode,
-        20..25 => Fault::ServerKill,
-        // Database settings reach only the workers and agent sessions that start afterwards.
-        _ if trial.odd_settings => Fault::ServerKill,
-        _ => Fault::LateStreams,
-    }];
+pub fn choose(trial: &mut Trial, seed: u64) -> Vec<Fault> {
+    let mut faults = vec![FIRST_FAULTS[seed as usize % FIRST_FAULTS.len()]];
+    // Database settings reach only the workers and agent sessions that start afterwards.
+    if trial.odd_settings && matches!(faults[0], Fault::LateStreams) {
+        faults[0] = Fault::ServerKill;
+    }
     faults.extend((0..2).map(|_| match trial.random.random_range(0..100) {
-        0..30 => Fault::LateStreams,
-        30..75 => Fault::Partition,
-        75..85 => Fault::AgentKill,
+        0..25 => Fault::LateStreams,
+        25..60 => Fault::Partition,
+        60..68 => Fault::BrokenLink,
+        68..78 => Fault::Truncate,
+        78..88 => Fault::AgentKill,
         _ => Fault::Rename,
     }));
     faults
 }
 
 pub fn inject(trial: &mut Trial, fault: Fault) -> Result<()> {
-    let mut nodes: [usize; NODES] = [0, 1, 2];
+    let mut nodes = trial.running();
     nodes.shuffle(&mut trial.random);
-    let [victim, other, _] = nodes;
+    let (victim, other, third) = (nodes[0], nodes[1], nodes[2]);
     match fault {
         Fault::LateStreams => late_streams(trial),
         Fault::Partition => partition(trial, victim, other),
+        Fault::BrokenLink => broken_link(trial, victim, other),
+        Fault::Truncate => truncate(trial, [victim, other, third]),
+        Fault::Migration => migration(trial, [victim, other, third]),
         Fault::AgentKill => {
             trial.note(victim, "loses its agent");
             trial.node(victim).kill9_agent()?;
@@ -62,8 +88,8 @@ pub fn inject(trial: &mut Trial, fault: Fault) -> Result<()> {
         }
         Fault::ServerKill => server_kill(trial, victim, other),
         Fault::Rename => rename(trial, victim),
-        Fault::DeadNode => dead_node(trial, nodes, false),
-        Fault::ReplacedNode => dead_node(trial, nodes, true),
+        Fault::DeadNode => dead_node(trial, victim, &nodes[1..], false),
+        Fault::ReplacedNode => dead_node(trial, victim, &nodes[1..], true),
     }
 }
 
@@ -73,7 +99,7 @@ fn delay(trial: &mut Trial, sender: usize, receiver: usize) -> Result<Session> {
         sender,
         &format!("-> {} is late", trial.node(receiver).name()),
     );
-    let (marker, id) = (trial.tables.marker(), sender * NODES + receiver);
+    let (marker, id) = (trial.tables.marker(), sender * trial.size() + receiver);
     let lock = Session::open(trial.node(receiver))?;
     lock.query(&format!(
         "begin; select id from {marker} where id = {id} for update"
@@ -140,6 +166,60 @@ fn partition(trial: &mut Trial, victim: usize, other: usize) -> Result<()> {
     trial.cluster.net.heal()
 }
 
+/// Two living nodes can't reach each other. Their commits must arrive through a third.
+fn broken_link(trial: &mut Trial, victim: usize, other: usize) -> Result<()> {
+    cut(trial, victim, other)?;
+    for _ in 0..2 {
+        trial.write(TRANSACTIONS)?;
+        trial.await_streams()?;
+    }
+    trial.note(victim, "is reachable again");
+    trial.cluster.net.heal()?;
+    trial.write(TRANSACTIONS)
+}
+
+/// The writer inserts, the author runs these steps on those rows, and the writer inserts again.
+fn change_catalog(trial: &mut Trial, writer: usize, author: usize, steps: &[Step]) -> Result<()> {
+    trial.write(TRANSACTIONS / 2)?;
+    trial.change_catalog(writer, Step::Insert)?;
+    trial.await_commits(&[writer], &[author])?;
+    for step in steps {
+        trial.change_catalog(author, *step)?;
+    }
+    trial.await_commits(&[author], &[writer])?;
+    trial.change_catalog(writer, Step::Insert)?;
+    trial.write(TRANSACTIONS / 2)
+}
+
+/// The victim is offered a `TRUNCATE` before the rows that it removes, or after the next ones.
+fn truncate(trial: &mut Trial, [victim, writer, author]: [usize; 3]) -> Result<()> {
+    let sender = if trial.random.random_bool(0.5) {
+        writer
+    } else {
+        author
+    };
+    let _lock = delay(trial, sender, victim)?;
+    change_catalog(trial, writer, author, &[Step::Truncate])?;
+    trial.note(victim, "has no late stream any more");
+    Ok(())
+}
+
+/// The victim is down across a migration. It returns to the author's stream before the writer's.
+fn migration(trial: &mut Trial, [victim, writer, author]: [usize; 3]) -> Result<()> {
+    kill_server(trial, victim)?;
+    change_catalog(trial, writer, author, &[Step::Migrate, Step::Truncate])?;
+    cut(trial, victim, writer)?;
+    trial.note(victim, "starts its server");
+    trial.node(victim).start_postgres()?;
+    trial.connect(victim)?;
+    if trial.random.random_bool(0.5) {
+        trial.await_commits(&[author], &[victim])?;
+    }
+    trial.write(TRANSACTIONS)?;
+    trial.note(victim, "is reachable again");
+    trial.cluster.net.heal()
+}
+
 /// Vacuums a random table on each running node.
 fn vacuum(trial: &mut Trial) -> Result<()> {
     const COMMANDS: [&str; 4] = ["vacuum", "vacuum analyze", "vacuum freeze", "vacuum full"];
@@ -190,32 +270,41 @@ fn rename(trial: &mut Trial, author: usize) -> Result<()> {
 }
 
 /// The victim sends some commits to one node and some to none. The survivors are judged without it.
-fn dead_node(
-    trial: &mut Trial,
-    [victim, ahead, behind]: [usize; NODES],
-    destroy: bool,
-) -> Result<()> {
-    if trial.random.random_bool(0.6) {
-        cut(trial, victim, behind)?;
+fn dead_node(trial: &mut Trial, victim: usize, survivors: &[usize], destroy: bool) -> Result<()> {
+    if trial.random.random_bool(0.8) {
+        let (ahead, behind) = survivors.split_at(1);
+        behind
+            .iter()
+            .try_for_each(|node| cut(trial, victim, *node))?;
         trial.write_on(&[victim], TRANSACTIONS / 2)?;
-        trial.await_stream(victim, &[ahead])?;
+        trial.await_commits(&[victim], ahead)?;
     }
     trial.note(victim, "is isolated");
     trial.cluster.net.isolate(trial.node(victim).name())?;
-    let sent = trial.history.writes.len();
+    let (sent, sent_commits) = (trial.history.writes.len(), trial.commits.0.len());
     trial.write_on(&[victim], TRANSACTIONS / 3)?;
     kill_server(trial, victim)?;
     trial.node(victim).kill9_agent()?;
     let unsent = trial.history.writes.split_off(sent);
+    trial.commits.0[sent_commits..]
+        .iter_mut()
+        .for_each(|one| one.unsent = true);
     late_streams(trial)?;
-    trial.await_stream(ahead, &[behind])?;
-    trial.await_stream(behind, &[ahead])?;
+    trial.await_streams()?;
+    // This is the first fault, so the victim has had nothing to skip.
+    reads::check(trial)?;
     checks::await_verdict(trial)?;
     if destroy {
+        trial.commits.0.retain(|one| !one.unsent);
         trial.destroyed = Some((victim, trial.history.writes[sent - 1].committed_us));
-        return replace(trial, victim, [ahead, behind]);
+        return replace(trial, victim, survivors);
     }
     trial.note(victim, "returns");
+    trial
+        .commits
+        .0
+        .iter_mut()
+        .for_each(|one| one.unsent = false);
     trial.history.writes.extend(unsent);
     trial.history.writes.sort_by_key(|write| write.version);
     trial.cluster.net.heal()?;
@@ -225,9 +314,10 @@ fn dead_node(
 }
 
 /// Removes a dead node. An empty one joins in its place while the others write.
-fn replace(trial: &mut Trial, victim: usize, survivors: [usize; 2]) -> Result<()> {
+fn replace(trial: &mut Trial, victim: usize, survivors: &[usize]) -> Result<()> {
     let (cluster, dead) = (trial.cluster, trial.node(victim));
-    let survivors = survivors.map(|node| trial.node(node));
+    let survivors: Vec<_> = survivors.iter().map(|node| trial.node(*node)).collect();
+    let subscriptions = (survivors.len() - 1).to_string();
     trial.note(victim, "is removed, and joins with an empty disk");
     poll(RECOVERY_MAX, || {
         survivors[0].order(&["node", "remove", dead.name()])
@@ -236,12 +326,16 @@ fn replace(trial: &mut Trial, victim: usize, survivors: [usize; 2]) -> Result<()
     for node in survivors {
         poll(RECOVERY_MAX, || {
             let count = node.sql("select count(*) from pglogical.subscription")?;
-            anyhow::ensure!(count == "1", "{} has {count} subscriptions", node.name());
+            anyhow::ensure!(
+                count == subscriptions,
+                "{} has {count} subscriptions",
+                node.name()
+            );
             Ok(())
         })?;
     }
     cluster.net.heal()?;
-    dead.replace_disk(&cluster.config(NODES))?;
+    dead.replace_disk(&cluster.config(trial.size()))?;
     cluster.boot(&[dead])?;
     for _ in 0..TRANSACTIONS {
         trial.write(2)?;

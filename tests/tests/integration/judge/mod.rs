@@ -2,12 +2,14 @@
 //!
 //! `docs/design/judge.md` describes it. Must not use the agent's own comparison of rows.
 
+mod catalog;
 mod checks;
 mod faults;
 mod journal;
 mod model;
+mod reads;
 mod records;
-mod session;
+pub mod session;
 mod tables;
 mod trial;
 mod workload;
@@ -21,19 +23,36 @@ use std::env;
 use std::ops::Range;
 use trial::Trial;
 
-/// The smallest mesh in which one stream can overtake another.
-const NODES: usize = 3;
-
-/// These take about a minute.
+/// A migration in a calm seed, a broken link, and a dead node in a calm seed: about a minute.
 const DEFAULT_SEEDS: Range<u64> = 0..3;
+
+/// The sizes of the meshes. Three is the smallest in which one stream can overtake another.
+const SIZES: [usize; 2] = [3, 5];
+
+/// Seven has no factor in common with the periods of calm seeds and of first faults.
+fn size_of(seed: u64) -> usize {
+    SIZES[usize::from(seed % 7 == 6)]
+}
 
 #[test]
 fn every_row_is_right_after_random_writes_and_faults() -> Result<()> {
-    let mut seeds = seeds().context("JUDGE_SEEDS must be a range such as 0..100")?;
+    let seeds = seeds().context("JUDGE_SEEDS must be a range such as 0..100")?;
     let mut failed = Vec::new();
-    while !seeds.is_empty() {
+    for size in SIZES {
+        let group = seeds.clone().filter(|seed| size_of(*seed) == size);
+        failed.extend(run_group(size, group)?);
+    }
+    ensure!(failed.is_empty(), "these seeds failed: {failed:?}");
+    Ok(())
+}
+
+/// Runs seeds on one mesh, and on a new one after each failure. Returns those that failed.
+fn run_group(size: usize, seeds: impl Iterator<Item = u64>) -> Result<Vec<u64>> {
+    let mut seeds = seeds.peekable();
+    let mut failed = Vec::new();
+    while seeds.peek().is_some() {
         let mut current = None;
-        let outcome = play(NODES, |cluster| {
+        let outcome = play(size, |cluster| {
             cluster.await_assembly(ASSEMBLY_MAX)?;
             seeds.try_for_each(|seed| {
                 current = Some(seed);
@@ -45,8 +64,7 @@ fn every_row_is_right_after_random_writes_and_faults() -> Result<()> {
             failed.push(current.ok_or(error)?);
         }
     }
-    ensure!(failed.is_empty(), "these seeds failed: {failed:?}");
-    Ok(())
+    Ok(failed)
 }
 
 fn seeds() -> Option<Range<u64>> {
@@ -63,7 +81,7 @@ fn run_seed(cluster: &Cluster, seed: u64) -> Result<()> {
     let clocks = Clocks::start();
     let start = clocks.mono();
     let mut trial = Trial::new(cluster, seed);
-    let faults = faults::choose(&mut trial);
+    let faults = faults::choose(&mut trial, seed);
     let outcome = trial.run(&faults);
     let verdict = match &outcome {
         Ok(()) => "ok".to_owned(),
@@ -73,8 +91,11 @@ fn run_seed(cluster: &Cluster, seed: u64) -> Result<()> {
         }
     };
     println!(
-        "seed {seed}: {} s, {} writes, {} lost a conflict, {faults:?}: {verdict}",
+        "seed {seed}: {} s, {} nodes{}, {} reads, {} writes, {} lost a conflict, {faults:?}: {verdict}",
         clocks.mono().since(start).as_secs(),
+        trial.size(),
+        if trial.calm { ", calm" } else { "" },
+        trial.reads.count,
         trial.history.writes.len(),
         trial.history.losers().count(),
     );

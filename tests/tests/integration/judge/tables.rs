@@ -94,6 +94,21 @@ impl Tables {
         format!("{}.journal", self.schemas[0])
     }
 
+    /// The schema of the tables that keep their names.
+    pub fn fixed_schema(&self) -> String {
+        format!("{}fixed", self.prefix)
+    }
+
+    /// Each transaction begins by inserting its number here.
+    pub fn receipts(&self) -> String {
+        format!("{}.receipt", self.fixed_schema())
+    }
+
+    /// Transactions end by inserting their number here. The table has no key.
+    pub fn traces(&self) -> String {
+        format!("{}.trace", self.fixed_schema())
+    }
+
     /// The table whose rows delay streams and show their progress. It is not judged.
     pub fn marker(&self) -> String {
         format!("public.{}marker", self.prefix)
@@ -124,7 +139,13 @@ impl Tables {
             self.journal(),
             super::journal::COLUMNS
         );
-        format!("{sql} create table {} (id int primary key)", self.marker())
+        sql += &format!(
+            "create schema {}; create table {} (id int primary key); create table {} (id int);",
+            self.fixed_schema(),
+            self.receipts(),
+            self.traces()
+        );
+        format!("{sql} create table {} (id int primary key);", self.marker())
     }
 
     pub fn swap_schemas(&mut self) -> String {
@@ -144,8 +165,9 @@ impl Tables {
 
     pub fn drop_all(&self) -> String {
         format!(
-            "drop schema {} cascade; drop table {}",
+            "drop schema {}, {} cascade; drop table {}",
             self.schemas.join(", "),
+            self.fixed_schema(),
             self.marker()
         )
     }

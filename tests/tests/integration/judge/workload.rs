@@ -1,8 +1,8 @@
 //! Random transactions, and the writes that they have committed.
 //!
-//! Random choices must not depend on a server's answers: a seed always sends the same statements.
+//! Random choices must not depend on a server's answers: a seed always draws the same statements.
 
-use super::journal::Journal;
+use super::model::order::{self, Claim, Commit};
 use super::model::{Key, Row, Version, Write};
 use super::session::Session;
 use super::tables::{ROW_JSON, Table, Tables, spellings};
@@ -33,6 +33,16 @@ pub struct Statement {
     version: Version,
     operation: Operation,
     sql: String,
+    pub claims: Vec<Claim>,
+}
+
+#[derive(Default)]
+pub struct Transaction {
+    pub statements: Vec<Statement>,
+    /// The entry of the table without a key that it changes, and the statement.
+    pub entry: Option<(Version, String)>,
+    /// Statements that change the catalog, and its text afterwards.
+    pub catalog: Option<(String, String)>,
 }
 
 /// Each seed omits some features, because the repair that one causes can hide a bug in another.
@@ -114,25 +124,26 @@ impl Workload {
     }
 
     /// The values of `mail`, `account` and `body`. Other rows compete for a contested address.
-    fn values(&mut self, table: Table, contested: bool) -> String {
+    fn values(&mut self, table: Table, contested: bool) -> (String, Option<Claim>) {
         let (version, first) = (self.version, self.first_index);
         match table {
             Table::Document | Table::Draft | Table::Captured if self.large_values => {
-                format!("null, null, repeat('{version:>10}', 1000)")
+                (format!("null, null, repeat('{version:>10}', 1000)"), None)
             }
             Table::Document | Table::Draft | Table::Calendar | Table::Member | Table::Captured => {
-                format!("null, null, '{version}'")
+                (format!("null, null, '{version}'"), None)
             }
             Table::Account if contested => {
-                format!(
-                    "'shared{}', null, null",
-                    first + self.random.random_range(0..3_usize)
+                let mail = first + self.random.random_range(0..3_usize);
+                (
+                    format!("'shared{mail}', null, null"),
+                    Some(Claim::Mail(mail)),
                 )
             }
-            Table::Account => format!("'own{version}', null, null"),
+            Table::Account => (format!("'own{version}', null, null"), None),
             Table::Purchase => {
-                let index = first + self.random.random_range(0..INITIAL_KEYS);
-                format!("null, {}, null", Table::Account.key(index))
+                let account = Table::Account.key(first + self.random.random_range(0..INITIAL_KEYS));
+                (format!("null, {account}, null"), Some(Claim::Row(account)))
             }
         }
     }
@@ -147,7 +158,7 @@ impl Workload {
         self.version += 1;
         let version = self.version;
         let (name, id) = (tables.name(Table::of(key)), spellings(key).remove(0));
-        let values = self.values(Table::of(key), contested);
+        let (values, claim) = self.values(Table::of(key), contested);
         let insert = format!("insert into {name} as t values ('{id}', {version}, null, {values})");
         let touch = format!("set version = {version}, previous = t.version");
         let update = format!("{touch}, (mail, account, body) = ({values})");
@@ -163,49 +174,76 @@ impl Workload {
             version,
             operation,
             sql: format!("{change} returning {ROW_JSON};"),
+            claims: claim.into_iter().chain([Claim::Row(key)]).collect(),
         }
     }
 }
 
-/// Runs one transaction and returns its writes: none if the server has rejected it.
-pub fn commit(
-    session: &Session,
-    node: usize,
-    statements: &[Statement],
-    (journal, entry): (&mut Journal, &str),
-) -> Result<Vec<Write>> {
-    let sql: String = statements.iter().map(|one| one.sql.as_str()).collect();
-    let mut rows = match session.query(&format!("{sql} {entry} select pg_current_xact_id()::xid")) {
-        Err(error) if is_rejection(&error) => return Ok(Vec::new()),
-        answer => answer?,
-    };
-    let xid = rows.pop().context("no transaction ID")?;
-    journal.record(rows.extract_if(.., |row| row.starts_with('[')))?;
-    let time =
-        format!("select (extract(epoch from pg_xact_commit_timestamp('{xid}')) * 1e6)::int8");
-    let committed_us: i64 = session.query(&time)?.concat().parse()?;
-    let mut writes = Vec::new();
-    for text in rows {
-        let row: Row = serde_json::from_str(&text)?;
-        let statement = statements
-            .iter()
-            .find(|one| one.key == row.key)
-            .context(text)?;
+impl Transaction {
+    /// Returns the receipts that it sees, then the rows that it writes, then its transaction ID.
+    fn sql(&self, tables: &Tables, commit: &Commit) -> String {
+        let (receipts, receipt) = (tables.receipts(), commit.receipt);
+        let mut sql = format!(
+            "select to_json(array(select id from {receipts})); insert into {receipts} values ({receipt});"
+        );
+        sql.extend(self.statements.iter().map(|one| one.sql.as_str()));
+        sql.extend(self.entry.iter().map(|(_, sql)| sql.as_str()));
+        sql.extend(self.catalog.iter().map(|(sql, _)| sql.as_str()));
+        if commit.traced {
+            sql += &format!("insert into {} values ({receipt});", tables.traces());
+        }
+        sql + "select pg_current_xact_id()::xid"
+    }
+
+    /// Runs it, and completes `commit`. Returns its writes, or `None` if the server has rejected it.
+    pub fn run(
+        self,
+        session: &Session,
+        tables: &Tables,
+        commit: &mut Commit,
+    ) -> Result<Option<Vec<Write>>> {
+        let mut rows = match session.query(&self.sql(tables, commit)) {
+            Err(error) if is_rejection(&error) => return Ok(None),
+            answer => answer?,
+        };
+        let xid = rows.pop().context("no transaction ID")?;
+        let time =
+            format!("select (extract(epoch from pg_xact_commit_timestamp('{xid}')) * 1e6)::int8");
+        commit.committed_us = session.query(&time)?.concat().parse()?;
+        commit.saw = serde_json::from_str(&rows.remove(0))?;
+        let mut writes = Vec::new();
+        for text in rows {
+            if text.starts_with('[') {
+                commit.journal.push(serde_json::from_str(&text)?);
+            } else {
+                writes.push(self.write(serde_json::from_str(&text)?, commit)?);
+            }
+        }
+        commit.versions = order::versions(&writes);
+        let claims = self.statements.into_iter().flat_map(|one| one.claims);
+        let entry = self.entry.map(|(id, _)| Claim::Entry(id));
+        commit.claims = claims.chain(entry).collect();
+        commit.catalog = self.catalog.map(|(_, text)| text);
+        Ok(Some(writes))
+    }
+
+    fn write(&self, row: Row, commit: &Commit) -> Result<Write> {
+        let statement = self.statements.iter().find(|one| one.key == row.key);
+        let statement = statement.with_context(|| format!("no statement has written {row:?}"))?;
         let deleted = statement.operation == Operation::Delete;
-        writes.push(Write {
+        Ok(Write {
             key: row.key,
             version: statement.version,
-            node,
-            committed_us,
+            node: commit.node,
+            committed_us: commit.committed_us,
             replaced: if deleted {
                 Some(row.version)
             } else {
                 row.previous
             },
             row: (!deleted).then_some(row),
-        });
+        })
     }
-    Ok(writes)
 }
 
 /// Applications expect constraint violations (class 23), deadlocks and serialization failures (40).

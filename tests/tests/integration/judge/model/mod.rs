@@ -2,6 +2,7 @@
 //!
 //! Must not do I/O, and must not share code with the agent.
 
+pub mod order;
 mod tests;
 
 use serde::Deserialize;

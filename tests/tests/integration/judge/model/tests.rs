@@ -1,5 +1,6 @@
 //! The model on small histories, without servers.
 
+use super::order::{Claim, Commit, Commits, Read, Receipt};
 use super::{Collision, History, Key, Row, Version, Write};
 
 /// Each step is a key, the replaced version and the unique value, which is empty for a delete.
@@ -85,4 +86,50 @@ fn a_write_loses_only_to_authors_who_have_not_seen_it() {
         let losers: Vec<Version> = past.losers().map(|write| write.version).collect();
         assert_eq!(losers, loser.as_slice(), "{second:?}, {third:?}");
     }
+}
+
+/// Transactions that write key 1, each given by the receipts that it saw. Receipts and versions count from 0.
+fn commits(saw: &[&[Receipt]]) -> Commits {
+    let commits = saw.iter().zip(0_u32..).map(|(saw, receipt)| Commit {
+        receipt,
+        saw: saw.iter().copied().collect(),
+        traced: true,
+        claims: vec![Claim::Row(1)],
+        versions: vec![(1, Some(receipt))],
+        ..Commit::default()
+    });
+    Commits(commits.collect())
+}
+
+#[test]
+fn a_read_shows_whole_transactions_with_their_causes() {
+    let past = commits(&[&[], &[0], &[0]]);
+    let unexplained = "rows that the visible transactions don't explain";
+    for (receipts, traces, version, kind) in [
+        (&[0, 2][..], &[0, 2][..], 2, None),
+        (&[1], &[1], 1, Some("effect without its cause")),
+        (&[0, 1], &[0], 1, Some("part of a transaction")),
+        (&[0], &[0, 1], 0, Some("part of a transaction")),
+        (&[0], &[0, 0], 0, Some("transaction applied twice")),
+        (&[0, 1], &[0, 1], 0, Some(unexplained)),
+    ] {
+        let read = Read {
+            receipts: receipts.iter().copied().collect(),
+            traces: traces.to_vec(),
+            catalog: String::new(),
+            versions: Some([version].into()),
+            journal: Some(Vec::new()),
+        };
+        let kinds: Vec<_> = past.anomalies(&read).iter().map(|one| one.kind).collect();
+        assert_eq!(kinds, kind.as_slice(), "{read:?}");
+    }
+}
+
+#[test]
+fn writes_are_undisputed_until_two_are_concurrent() {
+    let past = commits(&[&[], &[0], &[0, 1], &[0, 1], &[0, 1, 2, 3]]);
+    let undisputed: Vec<_> = past.undisputed(1).iter().map(|one| one.receipt).collect();
+    assert_eq!(undisputed, [0, 1]);
+    assert!(!past.is_settled(Claim::Row(1), &[0, 1, 2, 4].into()));
+    assert!(past.is_settled(Claim::Row(2), &[].into()));
 }
