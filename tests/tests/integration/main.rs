@@ -35,6 +35,7 @@ mod late_rows;
 mod leaving;
 mod monitoring;
 mod old_names;
+mod order;
 mod ordinary;
 mod other_databases;
 mod own_functions;

@@ -12,7 +12,7 @@ use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play;
 
 /// Plays a scenario on three nodes that have this schema and its rows.
-fn play_with(
+pub fn play_with(
     schema: &str,
     scenario: impl FnOnce(&Cluster, [&Node; 3]) -> Result<()>,
 ) -> Result<()> {
@@ -26,7 +26,7 @@ fn play_with(
 }
 
 /// Waits until an application gets this answer on all of these nodes.
-fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str) -> Result<()> {
+pub fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str) -> Result<()> {
     let answers = |node: &&Node| {
         let found = node.application_sql(query)?.replace('\n', " ");
         ensure!(found == expected, "{} has {found}", node.name());
@@ -38,7 +38,7 @@ fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str)
 }
 
 /// Waits until these nodes have compared all queued rows.
-fn await_checked(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
+pub fn await_checked(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
     let checked = |node: &&Node| {
         let rows = node.status()?.rows;
         ensure!(rows.is_clean(), "{}: {rows:?}", node.name());
