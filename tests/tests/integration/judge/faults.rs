@@ -212,9 +212,7 @@ fn migration(trial: &mut Trial, [victim, writer, author]: [usize; 3]) -> Result<
     trial.note(victim, "starts its server");
     trial.node(victim).start_postgres()?;
     trial.connect(victim)?;
-    if trial.random.random_bool(0.5) {
-        trial.await_commits(&[author], &[victim])?;
-    }
+    trial.await_commits(&[author], &[victim])?;
     trial.write(TRANSACTIONS)?;
     trial.note(victim, "is reachable again");
     trial.cluster.net.heal()
