@@ -99,11 +99,20 @@ impl Network {
         .map(drop)
     }
 
-    /// Cuts the line between two nodes in both directions.
+    /// Cuts the line between two nodes in both directions. Their changes then arrive through a third
+    /// node: writes that must be concurrent need [`Network::isolate`].
     pub fn cut(&self, a: &str, b: &str) -> Result<()> {
         let mut cuts = self.lock();
         cuts.insert((a.to_owned(), b.to_owned()));
         cuts.insert((b.to_owned(), a.to_owned()));
+        self.apply(&cuts)
+    }
+
+    /// Restores the line between two nodes; other cuts stay.
+    pub fn reconnect(&self, a: &str, b: &str) -> Result<()> {
+        let mut cuts = self.lock();
+        cuts.remove(&(a.to_owned(), b.to_owned()));
+        cuts.remove(&(b.to_owned(), a.to_owned()));
         self.apply(&cuts)
     }
 

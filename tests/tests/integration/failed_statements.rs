@@ -72,8 +72,9 @@ fn all_receivers_are_copied_from_the_author_and_keep_their_writes() -> Result<()
         )?;
         let refused = b.order(&["node", "reinit", "b"]);
         ensure!(refused.is_err(), "a healthy node is emptied");
+        cluster.change_schema(crate::late_stream::SCHEMA)?;
         // These changes are older than the statement, and reach its author after it.
-        cluster.net.cut(a.name(), b.name())?;
+        let lock = crate::late_stream::hold(b, a)?;
         b.application_sql(
             "update stock set amount = '10' where id in (1, 2); delete from stock where id = 3",
         )?;
@@ -84,7 +85,7 @@ fn all_receivers_are_copied_from_the_author_and_keep_their_writes() -> Result<()
         a.application_sql(
             "update stock set amount = 20 where id = 2; insert into stock values (6, 6)",
         )?;
-        cluster.net.heal()?;
+        drop(lock);
         b.application_sql("insert into stock values (7, '7')")?;
         c.application_sql("update stock set amount = '40' where id = 4")?;
         // The author skips this transaction for the sake of a row that doesn't last.

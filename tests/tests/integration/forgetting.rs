@@ -169,16 +169,16 @@ fn what_a_dead_node_wrote_last_is_on_all_others() -> Result<()> {
         let [a, b, c, d] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         create_orders(cluster)?;
-        cluster.net.cut("b", "c")?;
-        cluster.net.cut("d", "c")?;
+        cluster.net.partition(&[&["a", "c"], &["b", "d"]])?;
         write_orders(c, 10)?;
         cluster.eventually(seconds(30), "a has what c wrote", |_| hold_orders(a, 10))?;
         c.kill9_agent()?;
         c.kill9_postmaster()?;
-        // Afterwards the kernel may still deliver what a dead server had sent.
         hold_orders(b, 0)?;
         hold_orders(d, 0)?;
-        cluster.net.heal()?;
+        // Not with c: the kernel would deliver what the dead server had written to its sockets.
+        cluster.net.reconnect("a", "b")?;
+        cluster.net.reconnect("a", "d")?;
         cluster.eventually(seconds(30), "c is forgotten", |_| {
             a.order(&["node", "remove", "c"]).map(drop)
         })?;

@@ -1,7 +1,7 @@
 //! Leaving: what the node alone has or knows is settled before it goes.
 
 use crate::resync::{drop_slot, slot};
-use crate::{ASSEMBLY_MAX, seconds};
+use crate::{ASSEMBLY_MAX, late_stream, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::record::EdgeState;
 use pgaa_tests::node::Node;
@@ -17,24 +17,24 @@ fn value(node: &Node, expected: &str) -> Result<()> {
     Ok(())
 }
 
-/// Two nodes that are apart write one row, the third deletes it last, and the two get each other's
-/// version after the delete. Only the third knows that neither may stay.
+/// One node inserts a row. Another inserts and deletes it later, without having seen that. The first
+/// version reaches two nodes after the delete, and only the node that deleted knows that it may not stay.
 #[test]
 fn a_node_that_leaves_settles_what_it_deleted() -> Result<()> {
     play(3, |cluster| {
         let [a, b, c] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         create_orders(cluster)?;
-        cluster.net.cut("a", "b")?;
+        cluster.change_schema(late_stream::SCHEMA)?;
+        let locks = [late_stream::hold(a, b)?, late_stream::hold(a, c)?];
         let insert = |node: &Node, note: &str| {
             node.application_sql(&format!(
                 "insert into public.orders values ('{ID}', '{note}', 1)"
             ))
         };
-        insert(b, "first")?;
-        cluster.eventually(seconds(30), "c has the first", |_| value(c, "first"))?;
-        insert(a, "second")?;
-        cluster.eventually(seconds(30), "c has the second", |_| value(c, "second"))?;
+        insert(a, "first")?;
+        insert(c, "second")?;
+        cluster.eventually(seconds(30), "a has the second", |_| value(a, "second"))?;
         c.application_sql("delete from public.orders")?;
         cluster.eventually(seconds(30), "the row is gone", |_| {
             value(a, "none")?;
@@ -47,7 +47,7 @@ fn a_node_that_leaves_settles_what_it_deleted() -> Result<()> {
             ensure!(told, "{waiting:?}");
             Ok(())
         })?;
-        cluster.net.heal()?;
+        drop(locks);
         c.order(&["wait", "--for=left", "--timeout=60s"])?;
         c.sql("set role app; drop table public.orders")?;
         cluster.eventually(seconds(60), "c is gone, and the row", |cluster| {

@@ -32,6 +32,7 @@ mod keys;
 mod large;
 mod last_write;
 mod late_rows;
+mod late_stream;
 mod leaving;
 mod monitoring;
 mod old_names;

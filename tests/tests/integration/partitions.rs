@@ -7,7 +7,7 @@ use pgaa_core::record::EdgeState;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play;
-use pgaa_tests::workload::{await_convergence, create_orders, hold_orders, write_orders};
+use pgaa_tests::workload::{await_convergence, create_orders, write_orders};
 
 #[test]
 fn halves_and_one_way_cuts_heal() -> Result<()> {
@@ -22,22 +22,25 @@ fn halves_and_one_way_cuts_heal() -> Result<()> {
             misses(a, c)?;
             misses(d, b)
         })?;
+        cluster.eventually(seconds(60), "c says that nothing comes from a", |_| {
+            gets_nothing(c, a)
+        })?;
         write_everywhere(cluster, 10)?;
         heal(cluster, 40)?;
 
         cluster.net.cut_one_way("a", "c")?;
         write_everywhere(cluster, 10)?;
-        cluster.eventually(seconds(60), "c says that nothing comes from a", |_| {
-            gets_nothing(c, a)
+        cluster.eventually(seconds(60), "c says that a's changes are relayed", |_| {
+            c.tells("edge_relayed", "")
         })?;
-        cluster.eventually(seconds(30), "b and d have all rows", |_| {
-            hold_orders(b, 80)?;
-            hold_orders(d, 80)
-        })?;
+        await_convergence(cluster, 80)?;
         heal(cluster, 80)?;
 
-        let after = self::slots(cluster)?;
-        ensure!(slots == after, "slots changed from\n{slots}\nto\n{after}");
+        cluster.eventually(RECOVERY_MAX, "the slots are those of before", |cluster| {
+            let after = self::slots(cluster)?;
+            ensure!(slots == after, "slots changed from\n{slots}\nto\n{after}");
+            Ok(())
+        })?;
         Ok(())
     })
 }

@@ -97,7 +97,7 @@ fn repacked_rows_defeat_only_the_changes_that_are_older() -> Result<()> {
         cluster.administer("create extension pg_repack; create extension amcheck")?;
         cluster.change_schema(SCHEMA)?;
         // The changes of b reach a after the swap.
-        cluster.net.cut(a.name(), b.name())?;
+        cluster.net.isolate(b.name())?;
         write_both(
             b,
             "update $t set v = 'older' where id = 1; delete from $t where id = 2",

@@ -65,7 +65,7 @@ fn diverge(cluster: &Cluster, [deleter, updater]: [&Node; 2]) -> Result<()> {
         ensure!(updater.sql(DIVERGED)? == "0");
         Ok(())
     })?;
-    cluster.net.cut(deleter.name(), updater.name())?;
+    cluster.net.isolate(deleter.name())?;
     deleter.application_sql("delete from public.crossed where id = -1")?;
     updater.application_sql("update public.crossed set value = 7 where id = -1")?;
     cluster.net.heal()
@@ -111,6 +111,9 @@ fn rows_that_a_cut_has_set_apart_are_repaired() -> Result<()> {
         add_load(&mut load, &nodes, 100)?;
         sleep(seconds(3));
         cluster.net.cut(a.name(), b.name())?;
+        sleep(seconds(5));
+        // Until now the third node has relayed.
+        cluster.net.isolate(a.name())?;
         sleep(seconds(10));
         cluster.net.heal()?;
         diverge(cluster, [a, b])?;
@@ -161,7 +164,7 @@ fn rows_that_a_wrong_clock_has_ordered_are_the_same_everywhere() -> Result<()> {
         sleep(seconds(2));
         b.shift_clock(60.0)?;
         sleep(seconds(4));
-        cluster.net.cut(a.name(), b.name())?;
+        cluster.net.isolate(a.name())?;
         sleep(seconds(5));
         cluster.net.heal()?;
         sleep(seconds(2));

@@ -362,21 +362,21 @@ pub fn await_index(cluster: &Cluster, nodes: &[&Node], name: &str) -> Result<()>
     Ok(())
 }
 
-/// What one node has written to a table reaches another one only when the next table has its name.
+/// What one node has written to a table reaches the others only when the next table has its name.
 #[test]
 fn rows_of_a_dropped_table_stay_out_of_the_next_one() -> Result<()> {
     play(3, |cluster| {
         let [a, b, c] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema("create table work (id int primary key)")?;
-        cluster.net.cut(b.name(), c.name())?;
+        cluster.net.isolate(b.name())?;
         b.application_sql("insert into work values (7)")?;
-        await_rows(cluster, &[a], "7")?;
         a.application_sql("drop table work")?;
         a.application_sql("create table work (id int primary key)")?;
         a.application_sql("insert into work values (1)")?;
-        await_rows(cluster, &[a, b, c], "1")?;
+        await_rows(cluster, &[a, c], "1")?;
         cluster.net.heal()?;
+        await_rows(cluster, &[b], "1")?;
         // It arrives behind the late row.
         b.application_sql("insert into work values (8)")?;
         await_rows(cluster, &[a, b, c], "1 8")?;
@@ -401,7 +401,8 @@ fn late_values_that_a_new_type_can_not_take_are_kept_aside() -> Result<()> {
         )?;
         a.application_sql("insert into work values (1, '10')")?;
         await_rows(cluster, &[a, b, c], "1")?;
-        cluster.net.cut(a.name(), c.name())?;
+        cluster.change_schema(crate::late_stream::SCHEMA)?;
+        let lock = crate::late_stream::hold(c, a)?;
         c.application_sql("insert into work values (7, 'none'), (8, '80')")?;
         let in_parts =
             "insert into part values (7, 'north', 'none'), (8, 'north', '80'), (7, 'south', 'nil');
@@ -412,7 +413,7 @@ fn late_values_that_a_new_type_can_not_take_are_kept_aside() -> Result<()> {
         a.application_sql("alter table part alter amount type int using amount::int")?;
         // This one meets the rows of both partitions, one after the other.
         a.application_sql("alter table stock add check (id < 50)")?;
-        cluster.net.heal()?;
+        drop(lock);
         c.application_sql("insert into work values (9, '90')")?;
         await_rows(cluster, &[a, b, c], "1 8 9")?;
         await_equality(cluster, a)?;

@@ -167,18 +167,21 @@ fn the_author_of_a_late_change_that_fails_exports_its_rows_and_is_resynchronised
 fn a_change_of_a_dead_node_comes_from_another() -> Result<()> {
     play(3, |cluster| {
         let [a, b, c] = prepare(cluster)?;
-        for (id, lacking, rows) in [(1, c, "(1,,x)"), (2, b, "(1,,x,) (2,,,x)")] {
+        for (id, having, lacking, rows) in [(1, b, c, "(1,,x)"), (2, c, b, "(1,,x,) (2,,,x)")] {
             let change = format!(
                 "alter table work add note text; insert into work (id, note) values ({id}, 'x')"
             );
+            // Otherwise the change would be relayed while its author lives.
+            cluster.net.cut("b", "c")?;
             commit_unsent(cluster, a, &[lacking], &change)?;
-            cluster.await_schema_on(a, &[if id == 1 { b } else { c }])?;
+            cluster.await_schema_on(a, &[having])?;
             a.kill9_agent()?;
             a.kill9_postmaster()?;
             ensure!(
                 lacking.sql("select note from public.work").is_err(),
                 "it has the change already"
             );
+            cluster.net.reconnect("b", "c")?;
             b.application_sql(&format!("alter table work rename note to remark{id}"))?;
             cluster.await_schema_on(b, &[c])?;
             cluster.net.heal()?;

@@ -95,7 +95,7 @@ fn a_right_that_another_node_revokes_meanwhile_stops_no_stream() -> Result<()> {
         ))?;
         let owner = "select datdba::regrole from pg_database where datname = current_database()";
         await_answer(cluster, owner, "keeper")?;
-        cluster.net.cut("a", "c")?;
+        cluster.net.isolate("c")?;
         c.sql(&format!(
             "revoke team from app; revoke create on database {DATABASE} from app"
         ))?;

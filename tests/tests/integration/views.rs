@@ -95,7 +95,7 @@ fn a_refresh_reaches_all_nodes_also_from_one_that_is_cut_off() -> Result<()> {
         await_rows(cluster, &all, &[("twice", "(30)")])?;
         cluster.change_schema("alter materialized view twice rename to doubled")?;
 
-        // The request arrives before a row that its author had.
+        // The request waits for a row that its author had.
         cluster.net.cut(b.name(), c.name())?;
         b.application_sql("insert into shop.sale values (5, 16)")?;
         await_rows(
@@ -104,7 +104,7 @@ fn a_refresh_reaches_all_nodes_also_from_one_that_is_cut_off() -> Result<()> {
             &[("(select count(*) from shop.sale)", "(5)")],
         )?;
         a.application_sql("insert into shop.sale values (6, 32); select refresh_all()")?;
-        await_total(cluster, &[c], 47)?;
+        await_total(cluster, &[c], 63)?;
         cluster.net.heal()?;
         await_total(cluster, &all, 63)?;
 

@@ -217,7 +217,7 @@ fn a_home_outlives_its_agent_but_not_its_majority() -> Result<()> {
 }
 
 #[test]
-fn a_node_that_got_a_claim_before_its_job_does_not_grant_it_again() -> Result<()> {
+fn a_node_that_lacks_a_job_and_its_claim_does_not_grant_it_again() -> Result<()> {
     const CLAIM: &str = "with taken as (update job set is_open = false where is_open returning id)
                          insert into claim (job) select id from taken";
     play_with(HOME_MODE, |cluster, members, _| {
@@ -233,11 +233,12 @@ fn a_node_that_got_a_claim_before_its_job_does_not_grant_it_again() -> Result<()
         first.application_sql("insert into slow values (1); insert into job values (1, true)")?;
         first.order(&["home", "move", second.name()])?;
         second.application_sql(CLAIM)?;
-        let skipped = "select count(*) from pgaa.suspects where relation = 'public.job'";
-        cluster.eventually(RECOVERY_MAX, "the claim has overtaken the job", |_| {
-            ensure!(third.sql(skipped)? == "1");
-            Ok(())
-        })?;
+        let claims = "select count(*) from claim";
+        await_answer(cluster, &[first], claims, "1")?;
+        ensure!(
+            third.application_sql(claims)? == "0",
+            "the claim has overtaken the job"
+        );
 
         let mut worker = Session::open(third)?;
         thread::scope(|scope| {

@@ -36,7 +36,7 @@ fn changes_that_find_no_row_converge_or_are_reported() -> Result<()> {
         let all = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema(SCHEMA)?;
-        for case in [overtaking, skipped, deleted_twice, updated_twice, damaged] {
+        for case in [relayed, skipped, deleted_twice, updated_twice, damaged] {
             case(cluster, all)?;
             await_ok(cluster, &all)?;
         }
@@ -44,7 +44,8 @@ fn changes_that_find_no_row_converge_or_are_reported() -> Result<()> {
     })
 }
 
-fn overtaking(cluster: &Cluster, all @ [a, b, c]: [&Node; 3]) -> Result<()> {
+/// Changes wait for the rows that their author had.
+fn relayed(cluster: &Cluster, all @ [a, b, c]: [&Node; 3]) -> Result<()> {
     cluster.net.cut("a", "c")?;
     write_all(
         a,
@@ -55,7 +56,11 @@ fn overtaking(cluster: &Cluster, all @ [a, b, c]: [&Node; 3]) -> Result<()> {
         b,
         "delete from $t where id = 4; update $t set v = 'x'; update $t set v = 'b'; insert into $t values (5, 'b')",
     )?;
-    await_all(cluster, &[c], "(5,b)")?;
+    await_rows(cluster, &[c], "(select * from log where id = 5)", "(5,b)")?;
+    for table in TABLES {
+        let found = c.application_sql(&format!("select id, v from {table} order by id"))?;
+        ensure!(found == "1|b\n2|b\n3|b\n5|b", "{table}: {found}");
+    }
     cluster.net.heal()?;
     await_all(cluster, &all, "(1,b) (2,b) (3,b) (5,b)")
 }
@@ -72,7 +77,7 @@ fn skipped(cluster: &Cluster, all @ [a, _, c]: [&Node; 3]) -> Result<()> {
 
 /// The late delete must not hit the equal row that was inserted after it.
 fn deleted_twice(cluster: &Cluster, all @ [a, b, _]: [&Node; 3]) -> Result<()> {
-    cluster.net.cut("a", "b")?;
+    cluster.net.isolate("a")?;
     write_all(a, "delete from $t where id > 2")?;
     write_all(
         b,
@@ -86,7 +91,7 @@ fn deleted_twice(cluster: &Cluster, all @ [a, b, _]: [&Node; 3]) -> Result<()> {
 }
 
 fn updated_twice(cluster: &Cluster, all @ [a, b, c]: [&Node; 3]) -> Result<()> {
-    cluster.net.cut("a", "b")?;
+    cluster.net.isolate("a")?;
     write_all(
         a,
         "update $t set v = 'older' where id <> 2; delete from $t where id = 2",
@@ -135,15 +140,15 @@ fn a_change_behind_skipped_transactions_finds_its_row() -> Result<()> {
         )?;
         a.application_sql("insert into account select i, i from generate_series(1, 9) i")?;
         crate::last_write::await_rows(cluster, &all, &[("(select count(*) from account)", "(9)")])?;
-        crate::last_write::apart(cluster, [b, c], || {
-            b.sql_unsent("insert into account select -i, -i from generate_series(1, 4) i")?;
-            for id in 1..=4 {
-                c.application_sql(&format!("update account set mail = -id where id = {id}"))?;
-            }
-            a.application_sql("insert into log values (1, 'old')")?;
-            await_rows(cluster, &all, "log", "(1,old)")?;
-            c.application_sql("update account set mail = 99 where id = 9; update log set v = 'new'")
-        })?;
+        cluster.net.isolate("b")?;
+        b.sql_unsent("insert into account select -i, -i from generate_series(1, 4) i")?;
+        for id in 1..=4 {
+            c.application_sql(&format!("update account set mail = -id where id = {id}"))?;
+        }
+        a.application_sql("insert into log values (1, 'old')")?;
+        await_rows(cluster, &[a, c], "log", "(1,old)")?;
+        c.application_sql("update account set mail = 99 where id = 9; update log set v = 'new'")?;
+        cluster.net.heal()?;
         await_rows(cluster, &all, "log", "(1,new)")
     })
 }

@@ -83,7 +83,7 @@ pub fn store(cluster: &Cluster, [a, b, _]: [&Node; 3]) -> Result<Stored> {
     let token = created
         .split_whitespace()
         .find(|word| word.starts_with("pgaa1."));
-    cluster.net.cut("a", "b")?;
+    cluster.net.isolate("a")?;
     a.application_sql("update public.prices set cents = 101 where id = 1")?;
     b.application_sql("update public.prices set cents = 102 where id = 1")?;
     cluster.net.heal()?;

@@ -56,16 +56,16 @@ fn many_rows_and_many_large_ones_are_all_repaired() -> Result<()> {
 }
 
 #[test]
-fn a_delete_of_many_rows_that_overtakes_an_insert_is_not_undone() -> Result<()> {
+fn a_delete_of_many_rows_is_not_undone_by_an_older_insert() -> Result<()> {
     let schema =
         "create table t (id int primary key); insert into t select generate_series(1, 100100)";
     play_with(schema, |cluster, all @ [a, b, c]| {
         let count = "select count(*) from t";
-        cluster.net.cut("b", "c")?;
+        cluster.net.isolate("b")?;
         b.application_sql("insert into t values (200000)")?;
-        await_answer(cluster, &[a], count, "100101")?;
+        a.application_sql("insert into t values (200000)")?;
         a.application_sql("delete from t")?;
-        await_answer(cluster, &[b, c], count, "0")?;
+        await_answer(cluster, &[c], count, "0")?;
         cluster.net.heal()?;
         b.ask_within(90, &["wait", "--for=converged", "--timeout=80s"])?;
         super::await_checked(cluster, &all)?;

@@ -45,7 +45,7 @@ fn skipped_transactions_are_settled_without_a_dead_node() -> Result<()> {
 }
 
 #[test]
-fn what_a_dead_node_sent_to_one_reaches_the_other_and_is_compared_again_on_its_return() -> Result<()>
+fn what_a_dead_node_sent_to_one_reaches_the_other_and_the_rest_follows_on_its_return() -> Result<()>
 {
     play_with(SHOP, |cluster, all @ [a, b, c]| {
         b.application_sql("update accounts set mail = 'of b' where id = 2")?;
@@ -62,7 +62,7 @@ fn what_a_dead_node_sent_to_one_reaches_the_other_and_is_compared_again_on_its_r
         kill(c)?;
         // Not healed yet: the kernel would deliver what the dead server had written to its sockets.
         await_answer(cluster, &[a, b], ACCOUNTS, sent)?;
-        // When c is back, b receives the insert of this row for the first time.
+        // When c is back, b must not apply the insert of this row again.
         a.application_sql("delete from accounts where id = 5")?;
         await_checked(cluster, &[a, b])?;
         cluster.net.heal()?;

@@ -12,7 +12,7 @@ use serde_json::Value;
 /// Neither writer knows of the other; the second is later.
 fn concurrently(cluster: &Cluster, on_a: &str, on_b: &str) -> Result<()> {
     let [a, b, _] = cluster.each()?;
-    cluster.net.cut("a", "b")?;
+    cluster.net.isolate("a")?;
     a.application_sql(on_a)?;
     b.application_sql(on_b)?;
     cluster.net.heal()

@@ -52,7 +52,7 @@ pub fn await_checked(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
 }
 
 #[test]
-fn an_update_that_overtakes_a_large_value_loses_neither() -> Result<()> {
+fn an_update_does_not_overtake_the_large_value_that_it_keeps() -> Result<()> {
     let schema = "create table pages (id int primary key, title text, body text);
         alter table pages alter body set storage external;
         insert into pages values (1, 'old', repeat('o', 10000))";
@@ -62,7 +62,8 @@ fn an_update_that_overtakes_a_large_value_loses_neither() -> Result<()> {
         a.application_sql("update pages set body = repeat('n', 10000)")?;
         await_answer(cluster, &[b], page, "old|n")?;
         b.application_sql("update pages set title = 'new'")?;
-        await_answer(cluster, &[c], page, "new|o")?;
+        await_answer(cluster, &[c], "select title from pages", "new")?;
+        ensure!(c.application_sql(page)? == "new|n", "c has the old value");
         cluster.net.heal()?;
         await_answer(cluster, &all, page, "new|n")
     })
