@@ -1,5 +1,6 @@
 //! Forgetting: dead nodes, living ones, and each half of a partition the other.
 
+use crate::judge::session::Session;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::observed::Reach;
@@ -197,7 +198,7 @@ fn what_a_dead_node_wrote_last_is_on_all_others() -> Result<()> {
     })
 }
 
-/// What a dead node wrote last may be on one other node only, until all tables are compared.
+/// What a dead node wrote last may be on one other node only, until that has relayed it.
 #[test]
 fn what_a_dead_node_wrote_last_is_waited_for() -> Result<()> {
     play(3, |cluster| {
@@ -205,26 +206,37 @@ fn what_a_dead_node_wrote_last_is_waited_for() -> Result<()> {
         cluster.await_assembly(ASSEMBLY_MAX)?;
         a.application_sql("create table public.kept (id int primary key)")?;
         cluster.await_schema(a)?;
+        // b can't apply the row, whoever sends it.
+        let lock = Session::open(b)?;
+        lock.query("begin; lock table public.kept")?;
+        cluster.net.cut("b", "c")?;
+        c.application_sql("insert into public.kept values (1)")?;
+        let has_row = |node: &Node| {
+            let found = node.application_sql("table public.kept")?;
+            ensure!(found == "1", "{} has {found:?}", node.name());
+            Ok(())
+        };
+        cluster.eventually(seconds(30), "a has the row", |_| has_row(a))?;
         c.kill9_agent()?;
         c.kill9_postmaster()?;
-        let converged = ["wait", "--for=converged", "--timeout=4s"];
-        std::thread::scope(|scope| {
-            // Nobody can compare the table meanwhile.
-            let lock = "begin; lock table public.kept; select pg_sleep(20); commit";
-            let locked = scope.spawn(|| b.application_sql(lock));
-            cluster.eventually(seconds(15), "the dead node is removed", |_| {
-                a.order(&["node", "remove", "c"]).map(drop)
-            })?;
-            refused(a, &converged, "still compares what a removed node")?;
-            let status = String::from_utf8(b.ask(&["status"])?.stdout)?;
-            let words: Vec<&str> = status.split_whitespace().collect();
-            let warned = words.join(" ").contains("stop no other node before");
-            ensure!(warned, "{status}");
-            locked.join().expect("it does not panic").map(drop)
+        cluster.eventually(seconds(30), "the dead node is removed", |_| {
+            a.order(&["node", "remove", "c"]).map(drop)
         })?;
-        cluster.eventually(RECOVERY_MAX, "all is compared", |_| {
+        let converged = ["wait", "--for=converged", "--timeout=4s"];
+        for node in [a, b] {
+            cluster.eventually(seconds(30), "status warns", |_| {
+                node.tells("edge_waiting", "not all members have its last changes")
+            })?;
+            ensure!(
+                node.order(&converged).is_err(),
+                "{} has converged",
+                node.name()
+            );
+        }
+        drop(lock);
+        cluster.eventually(RECOVERY_MAX, "the mesh has converged", |_| {
             a.order(&converged).map(drop)
         })?;
-        Ok(())
+        has_row(b)
     })
 }

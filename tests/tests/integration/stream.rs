@@ -65,30 +65,31 @@ fn write_wal(node: &Node, megabytes: u32) -> Result<()> {
     .map(drop)
 }
 
-/// The slots that the agent advances itself.
-const OWN_SLOTS: &str = "pg_replication_slots where slot_name in ('pgaa_deletes', 'pgaa_relay')";
+/// The slot that the agent advances itself.
+const OWN_SLOT: &str = "pg_replication_slots where slot_name = 'pgaa_deletes'";
 
-/// Asks whether both meet a condition.
-fn own_slots(condition: &str) -> String {
-    format!("select count(*) = 2 from {OWN_SLOTS} and {condition}")
+/// Asks whether it meets a condition.
+fn own_slot(condition: &str) -> String {
+    format!("select {condition} from {OWN_SLOT}")
 }
 
-fn own_slot_positions(node: &Node) -> Result<Vec<u64>> {
-    let query = format!("select confirmed_flush_lsn - '0/0' from {OWN_SLOTS} order by slot_name");
-    let found = node.sql(&query)?;
-    found.lines().map(|line| Ok(line.parse()?)).collect()
+fn own_slot_position(node: &Node) -> Result<u64> {
+    Ok(node
+        .sql(&own_slot("confirmed_flush_lsn - '0/0'"))?
+        .parse()?)
 }
 
 /// Writes so many megabytes of WAL in each round of two seconds.
 fn slots_take_no_small_step(node: &Node, rounds: u32, megabytes: u32) -> Result<()> {
-    let mut before = own_slot_positions(node)?;
+    let mut before = own_slot_position(node)?;
     for _ in 0..rounds {
         write_wal(node, megabytes)?;
         sleep(seconds(2));
-        let now = own_slot_positions(node)?;
-        for step in now.iter().zip(&before).map(|(now, before)| now - before) {
-            ensure!(step == 0 || step > 50 << 20, "{before:?} to {now:?}");
-        }
+        let now = own_slot_position(node)?;
+        ensure!(
+            now == before || now - before > 50 << 20,
+            "{before} to {now}"
+        );
         before = now;
     }
     Ok(())
@@ -179,7 +180,7 @@ fn slots_rest_during_a_long_transaction_and_release_its_wal_afterwards() -> Resu
         let sleepers = "from pg_stat_activity where wait_event = 'PgSleep' and usename = 'app'";
         await_answer(cluster, &[a], &format!("select count(*) {sleepers}"), "1")?;
         write_wal(a, 200)?;
-        let passed = own_slots("confirmed_flush_lsn - restart_lsn > 125 << 20");
+        let passed = own_slot("confirmed_flush_lsn - restart_lsn > 125 << 20");
         await_answer(cluster, &[a], &passed, "t")?;
 
         a.sql("alter system set max_wal_size = '32MB'")?;
@@ -199,7 +200,7 @@ fn slots_rest_during_a_long_transaction_and_release_its_wal_afterwards() -> Resu
         cluster.net.heal()?;
 
         a.sql(&format!("select pg_terminate_backend(pid) {sleepers}"))?;
-        let released = own_slots("pg_current_wal_lsn() - restart_lsn < 200 << 20");
+        let released = own_slot("pg_current_wal_lsn() - restart_lsn < 200 << 20");
         cluster.eventually(seconds(120), "the WAL is released", |_| {
             write_wal(a, 1)?;
             sleep(seconds(1));

@@ -47,7 +47,8 @@ impl Session {
             .with_context(|| statements.to_owned())?
         {
             if let SimpleQueryMessage::Row(row) = message {
-                values.push(row.get(0).unwrap_or_default().to_owned());
+                let first = row.try_get(0).ok().flatten();
+                values.push(first.unwrap_or_default().to_owned());
             }
         }
         Ok(values)
