@@ -71,10 +71,13 @@ fn watch(node: &Node, condition: &str, query: &str, expected: &str) -> Result<()
 
 /// No node has a conflict, a repair or an incident, after all queued rows were compared.
 fn ensure_nothing_recorded(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
+    // A worker that loses its connection leaves an error without a transaction.
+    const CONFLICTS: &str =
+        "conflict_history where conflict_type <> 'apply_error' or remote_commit_time is not null";
     await_checked(cluster, nodes)?;
     for node in nodes {
-        for table in ["conflict_history", "repairs", "incident"] {
-            let found = node.sql(&format!("select to_json(r) from pgaa.{table} as r limit 3"))?;
+        for table in [CONFLICTS, "repairs", "incident"] {
+            let found = node.sql(&format!("select * from pgaa.{table} limit 3"))?;
             ensure!(found.is_empty(), "{}: pgaa.{table}: {found}", node.name());
         }
     }
