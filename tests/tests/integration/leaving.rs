@@ -76,8 +76,8 @@ fn lacks(node: &Node, subscriber: &Node, provider: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Two have lost their slots on each other. The one is not let go while the other lacks what it wrote;
-/// by force it goes, and the other gets that from the third, without a command.
+/// Two have lost their slots on each other. The one may not leave while the other lacks its stream;
+/// by force it goes, and the other gets its last rows from the third, without a command.
 #[test]
 fn what_a_member_lacks_holds_a_node_back() -> Result<()> {
     play(3, |cluster| {
@@ -107,7 +107,8 @@ fn what_a_member_lacks_holds_a_node_back() -> Result<()> {
             !refused.status.success() && said.contains("lacks changes of this node"),
             "{said}"
         );
-        hold_orders(b, 10)?;
+        cluster.eventually(seconds(30), "c has relayed", |_| hold_orders(b, 20))?;
+        write_orders(a, 10)?;
         a.order(&["node", "leave", "--force"])?;
         a.order(&["wait", "--for=left", "--timeout=60s"])?;
         // Nobody else runs its roles' functions any more.
@@ -119,8 +120,8 @@ fn what_a_member_lacks_holds_a_node_back() -> Result<()> {
         cluster
             .eventually(seconds(60), "b has what a wrote", |cluster| {
                 cluster.assembled_among(&[b, c])?;
-                hold_orders(b, 20)?;
-                hold_orders(c, 20)
+                hold_orders(b, 30)?;
+                hold_orders(c, 30)
             })
             .map(drop)
     })

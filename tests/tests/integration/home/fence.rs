@@ -243,9 +243,12 @@ fn a_node_that_lacks_a_job_and_its_claim_does_not_grant_it_again() -> Result<()>
         let mut worker = Session::open(third)?;
         thread::scope(|scope| {
             let moved = scope.spawn(|| second.order(&["home", "move", third.name()]));
-            cluster.eventually(seconds(10), "the move has begun", |_| {
-                second.refuses("update job set id = id where false", third.name())
-            })?;
+            // The successor has to apply its backlog first.
+            for _ in 0..3 {
+                thread::sleep(seconds(1));
+                worker.expect(CLAIM, "25006")?;
+            }
+            ensure!(!moved.is_finished(), "the move has not waited");
             blocker.expect("commit", "00000")?;
             while !moved.is_finished() && worker.state_of(CLAIM)? == "25006" {}
             worker.expect(CLAIM, "00000")?;
