@@ -409,6 +409,7 @@ impl World {
             | Action::WriteSettings
             | Action::RestartPostgres { .. }
             | Action::GiveUpSlot { .. }
+            | Action::SetRoutes { .. }
             | Action::Checkpoint
             | Action::EnsureLocalNode
             | Action::RedirectSubscription { .. }

@@ -153,6 +153,7 @@ fn one(
         }
         Action::WriteSettings
         | Action::RestartPostgres { .. }
+        | Action::SetRoutes { .. }
         | Action::AnnounceLeaving { .. }
         | Action::FinishLeaving => {
             turn.shared
