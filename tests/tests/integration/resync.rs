@@ -162,6 +162,8 @@ fn make_slot_anew(cluster: &Cluster, unaware: &Node) -> Result<()> {
     // Until the others are back c can't be synchronised anew: the gap can be looked at.
     unaware.stop_agent()?;
     b.stop_agent()?;
+    // Otherwise b would relay the rows of the gap.
+    cluster.net.cut("b", "c")?;
     drop_slot(a, &slot)?;
     write_orders(a, 10)?;
     a.sql(&format!(
@@ -173,7 +175,7 @@ fn make_slot_anew(cluster: &Cluster, unaware: &Node) -> Result<()> {
         ensure!(rows == "11", "{rows} rows");
         Ok(())
     })?;
-    Ok(())
+    cluster.net.heal()
 }
 
 /// What is between the two slots never arrives, and nothing but the agent says so.
