@@ -80,11 +80,16 @@ fn under_error_a_person_decides() -> Result<()> {
             Ok(())
         })?;
         a.application_sql("insert into orders values (10, 'of a')")?;
-        c.application_sql("insert into orders values (11, 'of c')")?;
-        cluster.eventually(seconds(20), "the others go on", |_| {
-            ensure!(count(a)? == "11" && count(c)? == "11" && count(b)? == "10");
+        cluster.eventually(seconds(20), "c has the row of a", |_| {
+            ensure!(count(c)? == "10");
             Ok(())
         })?;
+        c.application_sql("insert into orders values (11, 'of c')")?;
+        cluster.eventually(seconds(20), "the others go on, and b waits", |_| {
+            ensure!(count(a)? == "11" && count(c)? == "11");
+            b.tells("edge_waiting", "a conflict waits for a decision")
+        })?;
+        ensure!(count(b)? == "9", "b has applied what follows a's changes");
         ensure!(
             !b.ask(&["conflict", "decide", "77", "keep-local"])?
                 .status
