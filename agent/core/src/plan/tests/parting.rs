@@ -110,6 +110,9 @@ fn a_subscription_to_one_that_is_gone_is_told() {
     let told = |world: &World| {
         world.with_inputs(|inputs| recorded_edges(inputs).get(&node(3)).map(|edge| edge.state))
     };
+    assert_eq!(told(&world), Some(EdgeState::Connecting));
+    let stopped = world.postgres_mut().subscriptions.values_mut();
+    stopped.for_each(|facts| (facts.enabled, facts.worker) = (false, false));
     assert_eq!(told(&world), Some(EdgeState::Disabled));
     world.postgres_mut().subscriptions.clear();
     assert_eq!(told(&world), None);

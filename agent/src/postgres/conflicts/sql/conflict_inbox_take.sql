@@ -10,7 +10,7 @@ WITH context AS MATERIALIZED (
     SELECT d.pair, pg_catalog.tstzrange(pg_catalog.to_timestamp(d."from" / 1000.0),
                pg_catalog.to_timestamp((greatest(d.until, d."from") + 1) / 1000.0)
                    + CASE WHEN d.until IS NOT NULL THEN interval '0' END) AS period
-      FROM context AS c, pg_catalog.json_to_recordset(c.distrust) AS d(pair uuid[], "from" int8, until int8)
+      FROM context AS c, pg_catalog.json_to_recordset(c.distrust) AS d(pair uuid[], "from" pg_catalog.int8, until int8)
 ), taken AS (
     DELETE FROM pgaa.conflict_inbox AS i
      WHERE i.id = ANY (ARRAY(SELECT o.id FROM pgaa.conflict_inbox AS o ORDER BY o.id LIMIT $2::int8))

@@ -46,9 +46,9 @@ BEGIN
     END LOOP;
     -- pglogical no longer compares commit times, and several nodes may write one row of these.
     FOREACH name IN ARRAY '{incident, incident_decision, role, schema_change, schema_term, sequence_value, server}'::text[] LOOP
-        EXECUTE pg_catalog.format('CREATE TRIGGER keep_newer BEFORE UPDATE ON pgaa.%1$I '
+        EXECUTE pg_catalog.format('CREATE TRIGGER keep_newer BEFORE %2$s ON pgaa.%1$I '
                                   'FOR EACH ROW EXECUTE FUNCTION pgaa.keep_newer_v1(); '
-                                  'ALTER TABLE pgaa.%1$I ENABLE REPLICA TRIGGER keep_newer', name);
+                                  'ALTER TABLE pgaa.%1$I ENABLE REPLICA TRIGGER keep_newer', name, 'UPDATE');
     END LOOP;
 END
 $migration$;

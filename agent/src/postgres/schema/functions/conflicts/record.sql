@@ -7,8 +7,8 @@ CREATE OR REPLACE FUNCTION pgaa.record_conflicts(entries text) RETURNS void
 BEGIN
     WITH entry AS MATERIALIZED (
         SELECT e.*, CASE WHEN e.remote_tuple IS NOT NULL
-                         THEN nextval('pgaa.conflict_history_conflict_id_seq') END AS conflict_id
-          FROM json_to_recordset(entries::json) AS e(
+                         THEN pg_catalog.nextval('pgaa.conflict_history_conflict_id_seq') END AS conflict_id
+          FROM pg_catalog.json_to_recordset(entries::json) AS e(
                schema text, "table" text, index text, key text[], key_text text, kind text, resolution text,
                concurrent boolean, amount int8, origin int4, xid text, lsn pg_lsn, remote_us int8, remote_tuple json,
                local_origin int4, local_xid text, local_us int8, local_tuple json, older_row json, suspects json)
@@ -22,7 +22,7 @@ BEGIN
             remote_node, remote_node_name, remote_txid, remote_commit_time, remote_commit_lsn, conflict_type,
             conflict_resolution, local_tuple, remote_tuple, local_tuple_xmin, local_tuple_origin, local_tuple_origin_name,
             local_commit_time, concurrent) OVERRIDING SYSTEM VALUE
-        SELECT e.conflict_id, pg_current_xact_id()::xid, clock_timestamp(), e.schema, e."table", e.index, e.key_text,
+        SELECT e.conflict_id, pg_catalog.pg_current_xact_id()::xid, pg_catalog.clock_timestamp(), e.schema, e."table", e.index, e.key_text,
                r.node, r.name, e.xid::xid, 'epoch'::timestamptz + e.remote_us * interval '1 microsecond', e.lsn, e.kind,
                e.resolution, e.local_tuple, e.remote_tuple, e.local_xid::xid, l.node, l.name,
                'epoch'::timestamptz + e.local_us * interval '1 microsecond', e.concurrent

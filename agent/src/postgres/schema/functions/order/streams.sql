@@ -48,8 +48,8 @@ DECLARE
     own pglogical.subscription;
     request text;
 BEGIN
-    SELECT s.* INTO own FROM pglogical.subscription AS s JOIN pgaa.stream_nodes() AS n ON n.subscription = s.sub_name
-     WHERE s.sub_id::text = pg_catalog.split_part(pg_catalog.current_setting('application_name'), ':', 2);
+    own := (SELECT s FROM pglogical.subscription AS s JOIN pgaa.stream_nodes() AS n ON n.subscription = s.sub_name
+             WHERE s.sub_id::text = pg_catalog.split_part(pg_catalog.current_setting('application_name'), ':', 2));
     SELECT pg_catalog.format(' -c pgaa.stream=1%s''', pg_catalog.string_agg(
                pg_catalog.format(',%s.%s', n.digits, pg_catalog.to_hex((coalesce(t.remote_lsn, '0/0') - '0/0'::pg_lsn)::int8)),
                '' ORDER BY n.digits))
