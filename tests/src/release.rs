@@ -28,9 +28,16 @@ pub fn built(commit: &str) -> Result<PathBuf> {
     Ok(String::from_utf8(done.stdout)?.trim().into())
 }
 
-/// Replaces the agent's program on a node, as a package does. A running agent stays the old one.
+/// Replaces the agent's program on a node and adds its server modules, as a package does. A running agent stays the old one.
 pub fn install(node: &Node, program: &Path) -> Result<()> {
     let next = node.file("pgaa-agent.new");
     fs::copy(program, &next)?;
+    let beside = fs::read_dir(program.parent().context("the program is in no directory")?)?;
+    for file in beside {
+        let name = file?.file_name().to_string_lossy().into_owned();
+        if name.starts_with("pgaa-module-") {
+            fs::copy(program.with_file_name(&name), node.file(&name))?;
+        }
+    }
     Ok(fs::rename(next, node.agent_program())?)
 }

@@ -1,7 +1,7 @@
 //! This node's own subscriptions: it alone creates, enables, kicks and drops them.
 
 use super::history::distrusted;
-use super::relays::{self, Inbound};
+use super::relays::Inbound;
 use super::resync::{Loss, diverged, has_diverged, loss};
 use super::{HEARTBEAT_FRESH, Inputs, Plan, View, reach};
 use crate::action::Action;
@@ -169,7 +169,7 @@ fn keep(
     }
     if !facts.enabled {
         let sound = facts.origin && facts.sync_status == Some('r') && facts.forwards_nothing;
-        if sound && view.inputs.life.stage != Stage::Leaving && !relays::is_requested(view, facts) {
+        if sound && view.inputs.life.stage != Stage::Leaving {
             let subscription = name.clone();
             plan.actions.push(Action::EnableSubscription {
                 provider,

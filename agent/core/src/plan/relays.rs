@@ -253,18 +253,6 @@ fn renew_request(
     });
 }
 
-/// Does a running worker still relay the provider of this subscription, and so need its origin?
-pub(super) fn is_requested(view: &View<'_>, facts: &SubscriptionFacts) -> bool {
-    let mut running = view.postgres.subscriptions.values().filter(|it| it.worker);
-    running.any(|it| {
-        it.order
-            .requested
-            .iter()
-            .flatten()
-            .any(|author| *author == facts.provider)
-    })
-}
-
 /// One finding for the relay, and one for each edge that others wait for.
 pub(super) fn findings(inbound: &Inbound<'_>, plan: &mut Plan) {
     let roster = inbound.view.roster;

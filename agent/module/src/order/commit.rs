@@ -121,14 +121,8 @@ extern "C-unwind" fn on_release(
     }
     if let Some(origin) = COMMITTING.take() {
         // SAFETY: copies a variable of this process.
-        progress::end_commit(
-            origin,
-            if is_commit {
-                unsafe { pg_sys::XactLastCommitEnd }
-            } else {
-                0
-            },
-        );
+        let end = unsafe { pg_sys::XactLastCommitEnd };
+        progress::end_commit(origin, if is_commit { end } else { 0 });
     }
     if let Some(provider) = receive::provider() {
         // SAFETY: a variable of this process. pglogical's own transactions must not store it for another origin.

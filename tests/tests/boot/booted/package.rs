@@ -68,7 +68,10 @@ fn an_upgrade_under_load_breaks_no_edge() -> Result<()> {
 
 /// The upgrade asks for one restart, which brings the server module and its triggers.
 fn loads_the_module(yard: &Yard, machine: &Machine) -> Result<()> {
-    ensure!(machine.status()?.node.restart_pending == ["shared_preload_libraries"]);
+    let mut pending = machine.status()?.node.restart_pending;
+    // Releases before 0.2.0 had a log of their own.
+    pending.retain(|setting| setting != "logging_collector");
+    ensure!(pending == ["shared_preload_libraries"], "{pending:?}");
     machine.run("pgaa-agent", &["node", "restart"])?;
     yard.eventually(seconds(60), "the module is loaded", || {
         machine.sql("show pgaa.module_version")?;

@@ -149,7 +149,10 @@ fn load_module(cluster: &Cluster, node: &Node) -> Result<()> {
     cluster.eventually(seconds(30), "status asks for a restart", |_| {
         node.tells("restart_pending", "shared_preload_libraries")
     })?;
-    let loaded = "select count(*) from pg_settings where name = 'pgaa.module_version'";
+    let version = include_str!("../../../../agent/module/VERSION").trim();
+    let loaded = &format!(
+        "select count(*) from pg_settings where name = 'pgaa.module_version' and setting = '{version}'"
+    );
     ensure!(node.sql(loaded)? == "0", "PostgreSQL was restarted unasked");
     node.stop_postgres()?;
     node.start_postgres()?;
