@@ -19,6 +19,9 @@ const SCHEMA: &str = "
     create schema harness;
     create table harness.committed (id bigint, receipt uuid)";
 
+/// Releases that replicate only the inserts of a table without a key.
+const INSERTS_ONLY: [&str; 2] = [FIRST_RELEASE, "e6dc4b3"];
+
 /// One transaction of the application.
 pub const SALE: (&str, &str) = (
     "sale",
@@ -55,13 +58,14 @@ pub fn create(cluster: &Cluster, nodes: &[&Node], release: &str) -> Result<()> {
     } else {
         nodes[0].application_sql(SCHEMA)?;
     }
+    let mut expected = vec!["public.prices", "public.sales", "public.taxes"];
+    if !INSERTS_ONLY.contains(&release) {
+        expected.push("public.versions");
+    }
     cluster.eventually(seconds(30), "the shop is replicated", |_| {
         for node in nodes {
             let tables = node.status()?.tables.replicated;
-            ensure!(
-                tables == ["public.prices", "public.sales", "public.taxes"],
-                "{tables:?}"
-            );
+            ensure!(tables == expected, "{tables:?}");
         }
         Ok(())
     })?;
