@@ -211,9 +211,10 @@ pub fn upgrade_module(settings: &Settings) -> Result<bool, ProvisionError> {
     else {
         return Ok(false);
     };
-    install_module(settings, owner)?;
+    // Another version of the module may need other settings.
+    let replaced = install_module(settings, owner)?.is_some();
     let listed = String::from_utf8_lossy(&ours).contains(library::FILE);
-    if listed || Library::find(settings, owner)?.preload(owner)?.is_err() {
+    if (listed && !replaced) || Library::find(settings, owner)?.preload(owner)?.is_err() {
         return Ok(false);
     }
     write_conf(settings).map(|(_, done)| !done.is_empty())
