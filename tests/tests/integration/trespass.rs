@@ -139,7 +139,7 @@ const ESCAPES: &[(&str, &str)] = &[
     ),
     (
         "alter function pgaa.execute_text security definer",
-        "permission denied",
+        "must be owner",
     ),
     (
         "execute 'declare c cursor with hold for select spy.note(''cursor'')'",
