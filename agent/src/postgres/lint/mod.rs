@@ -120,7 +120,6 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "casts to pgaa",
         "rows of our own tables",
     ),
-    ("order.sql", "casts to pgaa", "rows of our own tables"),
     (
         "columns.sql",
         "casts a value of any type",
