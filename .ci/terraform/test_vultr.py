@@ -19,6 +19,7 @@ from fake_vultr import DEBIAN_12, DEBIAN_13, FakeVultr
 ROOT = Path(__file__).resolve().parents[2]
 RELEASES = re.findall(r"^\w+", (ROOT / "tests/releases/commits").read_text(), re.MULTILINE)
 NEED_CONVERSION = ["9a1ae08", "e6dc4b3"]
+WITHOUT_OWNER = ["9a1ae08", "e6dc4b3"]
 CURRENT = os.environ.get("MODULES_FROM")
 TERRAFORM = os.environ["TERRAFORM"]
 VARIABLES = {
@@ -203,7 +204,12 @@ class Upgrade(Deployment):
                 self.assertEqual(self.token("shop-04"), token)
                 self.assertEqual(self.machines()["shop-04"]["os_id"], image)
                 self.assertIn(f" {setting} = 4\n", self.machines()["shop-04"]["user_data"])
-                self.assertNotIn("owner", self.machines()["shop-04"]["user_data"].replace('"owner":', ""))
+                added = self.machines()["shop-04"]["user_data"].replace('"owner":', "")
+                if release in WITHOUT_OWNER:
+                    self.assertNotIn("owner", added)
+                else:
+                    self.assertIn(' owner = "shop"\n', added)
+                    self.assertIn(re.search(r"//shop:(\w+)@", self.connection_string())[1], added)
                 self.assert_not_printed(token)
 
     def test_two_meshes_as_child_modules(self):
