@@ -2,8 +2,8 @@
 //!
 //! The agent reads the count as the parameter `pgaa.anomalies`. Only whether it changes matters.
 
-use crate::parameters;
 use crate::row::bytes;
+use crate::{parameters, worker};
 use pgrx::{
     GucContext, GucFlags, GucRegistry, GucSetting, PgAtomic, pg_guard, pg_shmem_init, pg_sys,
 };
@@ -54,6 +54,14 @@ pub fn install() {
 /// Counts one. It precedes the commit, so whoever sees the stream's new position sees the new count.
 pub fn note() {
     COUNT.get().fetch_add(1, Ordering::SeqCst);
+}
+
+/// Counts one if this process is an apply worker of the mesh.
+#[pg_guard]
+pub extern "C-unwind" fn note_if_applying() {
+    if worker::applies_for_mesh() {
+        note();
+    }
 }
 
 #[pg_guard]

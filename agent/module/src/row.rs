@@ -165,6 +165,20 @@ impl Row {
         pgrx::itemptr::item_pointer_get_both(unsafe { (*self.tuple).t_self })
     }
 
+    /// Does a foreign key refer to its table?
+    pub fn is_referenced(self) -> bool {
+        // SAFETY: the table is open, and PostgreSQL makes a descriptor only for one trigger or more.
+        unsafe {
+            (*self.table).trigdesc.as_ref().is_some_and(|all| {
+                std::slice::from_raw_parts(all.triggers, all.numtriggers as usize)
+                    .iter()
+                    .any(|it| {
+                        pg_sys::RI_FKey_trigger_type(it.tgfoid) == pg_sys::RI_TRIGGER_PK as i32
+                    })
+            })
+        }
+    }
+
     /// Does a row of the same table have another key? The index decides: 1.0 and 1.00 are one key.
     pub fn differs_in_key(self, other: Row) -> bool {
         let lock = pg_sys::RowExclusiveLock as pg_sys::LOCKMODE;

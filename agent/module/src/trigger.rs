@@ -49,6 +49,10 @@ pub fn allows(local: Row, age: Age, remote: Option<Row>, index: Option<&[u8]>) -
     // Two rows collide on a unique value. Both are queued, and the row check decides between them.
     let collides = index.is_some() && remote.is_some_and(|remote| local.differs_in_key(remote));
     verdict.is_recorded |= collides;
+    // A concurrent transaction may have added a row that refers to this one.
+    if local.is_referenced() && remote.is_none_or(|remote| local.differs_in_key(remote)) {
+        anomalies::note();
+    }
     conflicts::note(&Meeting {
         action,
         verdict,

@@ -1,9 +1,8 @@
 //! Rows that may not be the same on all nodes: who is right about them, and repairing the others.
 //!
-//! pglogical keeps no order between streams: whenever they are unequally behind, an update or a
-//! delete overtakes its insert and is skipped. The rows it may have happened to are *suspects*:
-//! those that a conflict named, and those that a node has deleted itself. They are compared on all
-//! nodes behind a fence and, where they differ, made equal by one rule (`rule`).
+//! Concurrent writes of one key can leave nodes different: an update meets a delete, or two rows get one unique value. The
+//! rows it may have happened to are *suspects*: those that a conflict named, and those that a node has deleted itself. They
+//! are compared on all nodes behind a fence and, where they differ, made equal by one rule (`rule`).
 //!
 //! Must not know how a row is read or written.
 
@@ -15,6 +14,7 @@ pub mod incident;
 mod races;
 mod referrers;
 mod repair;
+mod replay;
 mod rivals;
 mod row_change;
 mod rule;
@@ -27,8 +27,9 @@ pub use check::{
     RowValues, Rows, ValuePart, check,
 };
 pub use decoded::{DecodedChange, DecodedRow, decode, written};
-pub use races::{DeleteWatch, MeshProgress};
+pub use races::{DeleteWatch, MeshProgress, WalStep};
 pub use referrers::Referrers;
+pub use replay::{Replay, ReplayedRow};
 pub use rivals::{key_of, outlives};
 pub use row_change::{ROW_CHANGES, row_change};
 pub use rule::{Reason, Ruling, judge};

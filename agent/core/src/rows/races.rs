@@ -1,161 +1,127 @@
 //! Which WAL must be decoded for this node's own deletes, and which can be skipped: see `docs/design/row-check.md`.
 //!
-//! Must not know how deletes are counted or read.
+//! Must not know how anomalies are counted, or how deletes are read.
 
-use crate::ids::{Lsn, NodeId, pglogical_node_name};
+use crate::ids::{Lsn, NodeId};
 use crate::roster::Roster;
 use crate::time::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// PostgreSQL's counters may be so much late (`PGSTAT_IDLE_INTERVAL` and some reserve): what was
-/// written before, with nothing counted since, holds no delete.
-const COUNTED_WITHIN: Duration = Duration::from_secs(15);
+/// A slot releases WAL only as often as the server logs its running transactions, so more advances would gain nothing.
+const SKIP_PERIOD: Duration = Duration::from_secs(15);
 
-/// What is counted already may be on disk only so much later (three times `wal_writer_delay`, where
-/// commits don't wait for the disk, and much reserve).
-const WRITTEN_WITHIN: Duration = Duration::from_secs(3);
+/// When the first fence after an anomaly has passed, all records are newer than the anomaly. When the second has, this node has
+/// every write that was involved, and its later deletes race with none of them.
+const FENCES_AFTER_ANOMALY: u8 = 2;
 
-/// Deletes are read after all if the members' records don't clear them within this time.
-const CLEARED_WITHIN: Duration = Duration::from_secs(45);
+/// Positions in the WAL of members.
+type Positions = BTreeMap<NodeId, Lsn>;
 
-/// Positions in the WAL of members, by their names in pglogical.
-type Positions = BTreeMap<String, Lsn>;
-
-/// What the members' records say about the changes that they have applied.
+/// What the members' records say about the changes that they have written and applied.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MeshProgress {
-    /// This node's name in pglogical.
-    me: String,
     /// Each member's count of anomalies, and its schema changes; `None` if one doesn't count.
-    anomalies: Option<BTreeMap<NodeId, (u64, u64)>>,
+    pub anomalies: Option<BTreeMap<NodeId, (u64, u64)>>,
+    /// Where each member's WAL ends.
+    pub written: Positions,
     /// How far all other members have applied each one's changes.
-    applied: Positions,
-    /// Is an edge far behind? PostgreSQL doesn't count changed keys as deletes, and their conflicts may then come much later.
-    is_late: bool,
+    pub applied: Positions,
 }
 
 impl MeshProgress {
     /// Reads the records.
     #[must_use]
-    pub fn of(roster: &Roster, me: NodeId, is_late: bool) -> MeshProgress {
+    pub fn of(roster: &Roster) -> MeshProgress {
         let members = roster.members();
-        let name = |node: NodeId| Some(pglogical_node_name(node, roster.epoch(node)?));
         let anomalies = |node: &NodeId| {
-            let record = roster.records.get(node)?;
+            let record = roster.records.get(node).filter(|it| it.is_ordered)?;
             Some((*node, (record.anomalies?, record.schema_changes)))
         };
+        let written = |node: &NodeId| Some((*node, roster.records.get(node)?.wal));
         let least = |provider: &NodeId| {
             let others = members.iter().filter(|member| *member != provider);
             let position = |member| Some(roster.records.get(member)?.edges.get(provider)?.position);
-            Some((name(*provider)?, others.map(position).min()??))
+            let least = others.map(position).min().unwrap_or(Some(Lsn(u64::MAX)));
+            Some((*provider, least?))
         };
         MeshProgress {
-            me: name(me).unwrap_or_default(),
             anomalies: members.iter().map(anomalies).collect(),
+            written: members.iter().filter_map(written).collect(),
             applied: members.iter().filter_map(least).collect(),
-            is_late,
         }
     }
 
-    fn has_applied(&self, needed: &Positions) -> bool {
+    fn has_passed(&self, needed: &Positions) -> bool {
         needed
             .iter()
-            .all(|(name, position)| self.applied.get(name) >= Some(position))
+            .all(|(node, position)| self.applied.get(node) > Some(position))
     }
 }
 
-/// A position of the WAL up to which it may be skipped later.
-#[derive(Debug)]
-struct Mark {
-    at: Mono,
-    end: Lsn,
-    /// All that this node had committed or applied then.
-    had: Positions,
+/// What becomes of the WAL that was neither decoded nor skipped yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WalStep {
+    /// Its deletes may have raced with something.
+    Decode,
+    /// Up to here, each delete has removed the same row version on all nodes.
+    Skip(Lsn),
+    /// That is not known yet.
+    Retain,
 }
 
-/// Follows the server's counters.
+/// It has passed when all members have applied something behind each of these positions; heartbeats see to that.
+#[derive(Debug)]
+struct Fence {
+    set_at: Mono,
+    positions: Positions,
+}
+
+/// Follows the members' counts of anomalies.
 #[derive(Debug, Default)]
 pub struct DeleteWatch {
-    /// Deletes that are always read, with a digest of the tables' files; and all other deletes.
-    counted: Option<((i64, i64), i64)>,
-    /// When each of the two last changed, until the WAL that can hold that is read or skipped.
-    must_read: Option<Mono>,
-    may_skip: Option<Mono>,
     anomalies: Option<BTreeMap<NodeId, (u64, u64)>>,
+    /// The last anomaly is over when so many fences have passed.
+    fences_due: u8,
     /// Deletes before this position may have raced with something.
     raced_until: Lsn,
-    mark: Option<Mark>,
+    fence: Option<Fence>,
 }
 
 impl DeleteWatch {
-    /// Notes the counters, and returns whether the WAL from `read` to `end` must be decoded now. They must have been read
-    /// before `end`.
-    pub fn must_decode(
+    /// Decides on the WAL of the node `me` from `read` to `end`. `end` must have been read after `mesh`.
+    pub fn step(
         &mut self,
-        now: Mono,
-        counted: ((i64, i64), i64),
+        (me, now): (NodeId, Mono),
         (read, end): (Lsn, Lsn),
         mesh: &MeshProgress,
-    ) -> bool {
-        let before = self.counted.replace(counted);
-        if before.map(|it| it.0) != Some(counted.0) {
-            self.must_read = Some(now);
-        }
-        if before.map(|it| it.1) != Some(counted.1) || mesh.is_late {
-            self.may_skip = Some(now);
-        }
+    ) -> WalStep {
         if mesh.anomalies.is_none() || mesh.anomalies != self.anomalies {
             self.anomalies.clone_from(&mesh.anomalies);
-            self.raced_until = end;
+            (self.fences_due, self.fence) = (FENCES_AFTER_ANOMALY, None);
         }
-        let is_overdue = self
-            .mark
-            .as_ref()
-            .is_some_and(|mark| now.since(mark.at) > CLEARED_WITHIN);
-        if read < self.raced_until || is_overdue {
-            self.must_read = self.must_read.max(self.may_skip.take());
-        }
-        if self.must_read.is_some() {
-            self.mark = None;
-        }
-        self.must_read.is_some()
-    }
-
-    /// All WAL was decoded that was on disk then.
-    pub fn note_decoded(&mut self, begun: Mono) {
-        let is_later = |counted: &Mono| begun.since(*counted) < WRITTEN_WITHIN;
-        (self.must_read, self.may_skip) = (
-            self.must_read.filter(is_later),
-            self.may_skip.filter(is_later),
-        );
-    }
-
-    /// While nothing must be decoded: up to where the WAL can be skipped now.
-    pub fn skip(&mut self, now: Mono, mesh: &MeshProgress) -> Option<Lsn> {
-        let is_clear = |mark: &mut Mark| {
-            now.since(mark.at) >= COUNTED_WITHIN
-                && (self.may_skip.is_none() || mesh.has_applied(&mark.had))
-        };
-        let mark = self.mark.take_if(is_clear)?;
-        self.note_decoded(mark.at);
-        Some(mark.end)
-    }
-
-    /// Is [`DeleteWatch::set_mark`] due?
-    #[must_use]
-    pub fn needs_mark(&self) -> bool {
-        self.mark.is_none()
-    }
-
-    /// `applied` must have been read after `end`.
-    pub fn set_mark(&mut self, now: Mono, end: Lsn, mut applied: Positions, mesh: &MeshProgress) {
-        applied.insert(mesh.me.clone(), end);
-        self.mark = Some(Mark {
-            at: now,
-            end,
-            had: applied,
+        let is_racing = self.fences_due > 0;
+        let passed = self.fence.take_if(|fence| {
+            (is_racing || now.since(fence.set_at) >= SKIP_PERIOD)
+                && mesh.has_passed(&fence.positions)
         });
+        if is_racing {
+            self.raced_until = end;
+            self.fences_due -= u8::from(passed.is_some());
+        }
+        self.fence.get_or_insert_with(|| {
+            let mut positions = mesh.written.clone();
+            positions.insert(me, end);
+            Fence {
+                set_at: now,
+                positions,
+            }
+        });
+        match passed.and_then(|fence| fence.positions.get(&me).copied()) {
+            _ if read < self.raced_until => WalStep::Decode,
+            Some(cleared) if cleared > read => WalStep::Skip(cleared),
+            Some(_) | None => WalStep::Retain,
+        }
     }
 }
 
@@ -164,92 +130,69 @@ mod tests {
     use super::*;
     use uuid::Uuid;
 
-    /// All members have this node's changes up to `own`, and another one's up to `other`.
-    fn mesh(anomalies: u64, own: u64, other: u64) -> MeshProgress {
+    const ME: NodeId = NodeId(Uuid::from_u128(1));
+    const OTHER: NodeId = NodeId(Uuid::from_u128(2));
+
+    /// The other node has written up to `written`. All have passed `other` in its WAL, and `own` in this node's.
+    fn mesh(anomalies: u64, written: u64, [own, other]: [u64; 2]) -> MeshProgress {
         MeshProgress {
-            me: "a".into(),
-            anomalies: Some([(NodeId(Uuid::nil()), (anomalies, 0))].into()),
-            applied: [("a".into(), Lsn(own)), ("b".into(), Lsn(other))].into(),
-            is_late: false,
+            anomalies: Some([(OTHER, (anomalies, 0))].into()),
+            written: [(OTHER, Lsn(written))].into(),
+            applied: [(ME, Lsn(own + 1)), (OTHER, Lsn(other + 1))].into(),
         }
     }
 
-    const WAL: (Lsn, Lsn) = (Lsn(100), Lsn(200));
+    fn step(watch: &mut DeleteWatch, at_s: u64, wal: [u64; 2], mesh: &MeshProgress) -> WalStep {
+        watch.step((ME, Mono(at_s * 1000)), (Lsn(wal[0]), Lsn(wal[1])), mesh)
+    }
 
-    /// It has decoded up to 100, and at 10 s found deletes up to 200, with the other node's changes up to 50.
+    /// It has decoded up to 100. At 15 s its WAL ended at 200, and the other node's at 50.
     fn pending() -> DeleteWatch {
-        let (mut watch, quiet) = (DeleteWatch::default(), mesh(0, 100, 0));
-        assert!(watch.must_decode(Mono(0), ((0, 0), 0), (Lsn(0), Lsn(100)), &quiet));
-        watch.note_decoded(Mono(5_000));
-        assert!(!watch.must_decode(Mono(10_000), ((0, 0), 9), WAL, &quiet));
-        watch.set_mark(
-            Mono(10_000),
-            Lsn(200),
-            [("b".into(), Lsn(50))].into(),
-            &quiet,
-        );
+        let mut watch = DeleteWatch::default();
+        for _ in 0..=FENCES_AFTER_ANOMALY {
+            let found = step(&mut watch, 0, [0, 100], &mesh(0, 0, [100, 0]));
+            assert_eq!(found, WalStep::Decode);
+        }
+        let found = step(&mut watch, 15, [100, 200], &mesh(0, 50, [100, 0]));
+        assert_eq!(found, WalStep::Retain);
         watch
     }
 
     #[test]
-    fn deletes_are_skipped_when_all_members_have_all_that_their_node_had() {
-        assert_eq!(
-            pending().skip(Mono(25_000), &mesh(0, 200, 50)),
-            Some(Lsn(200))
-        );
-        assert_eq!(pending().skip(Mono(24_000), &mesh(0, 200, 50)), None);
-        assert_eq!(pending().skip(Mono(25_000), &mesh(0, 199, 50)), None);
-        assert_eq!(pending().skip(Mono(25_000), &mesh(0, 200, 49)), None);
+    fn deletes_are_skipped_when_all_members_have_applied_the_fence() {
+        let at = |at_s, applied| step(&mut pending(), at_s, [100, 300], &mesh(0, 60, applied));
+        assert_eq!(at(30, [200, 50]), WalStep::Skip(Lsn(200)));
+        assert_eq!(at(29, [200, 50]), WalStep::Retain);
+        assert_eq!(at(3_600, [199, 50]), WalStep::Retain);
+        assert_eq!(at(3_600, [200, 49]), WalStep::Retain);
     }
 
     #[test]
-    fn deletes_are_decoded_after_an_anomaly_or_a_long_wait() {
+    fn deletes_are_decoded_after_an_anomaly_and_beside_a_member_that_counts_none() {
         let uncounted = MeshProgress {
             anomalies: None,
-            ..mesh(0, 200, 50)
+            ..mesh(0, 50, [200, 50])
         };
-        assert!(!pending().must_decode(Mono(55_000), ((0, 0), 9), WAL, &mesh(0, 0, 0)));
-        assert!(pending().must_decode(Mono(56_000), ((0, 0), 9), WAL, &mesh(0, 0, 0)));
-        assert!(pending().must_decode(Mono(12_000), ((0, 0), 9), WAL, &mesh(1, 200, 50)));
-        assert!(pending().must_decode(Mono(12_000), ((0, 0), 9), WAL, &uncounted));
-        assert!(pending().must_decode(Mono(12_000), ((1, 0), 9), WAL, &mesh(0, 200, 50)));
+        for mesh in [mesh(1, 50, [200, 50]), uncounted] {
+            assert_eq!(step(&mut pending(), 30, [100, 300], &mesh), WalStep::Decode);
+        }
     }
 
     #[test]
-    fn while_an_edge_is_late_any_wal_may_hold_a_changed_key() {
-        let (mut watch, behind) = (pending(), mesh(0, 100, 0));
-        watch.note_decoded(Mono(14_000));
-        assert!(!watch.must_decode(
-            Mono(15_000),
-            ((0, 0), 9),
-            WAL,
-            &MeshProgress {
-                is_late: true,
-                ..behind.clone()
-            }
-        ));
-        assert_eq!(watch.skip(Mono(30_000), &behind), None);
-        assert!(watch.must_decode(Mono(32_000), ((0, 0), 9), WAL, &mesh(1, 200, 50)));
-    }
-
-    #[test]
-    fn an_anomaly_also_counts_for_deletes_that_are_counted_late() {
+    fn an_anomaly_lasts_until_this_node_has_the_writes_that_were_involved() {
         let mut watch = pending();
-        watch.note_decoded(Mono(20_000));
-        assert!(!watch.must_decode(Mono(21_000), ((0, 0), 9), WAL, &mesh(1, 200, 50)));
-        assert!(watch.must_decode(Mono(23_000), ((0, 0), 10), WAL, &mesh(1, 200, 50)));
-    }
-
-    #[test]
-    fn nothing_is_skipped_before_all_was_decoded_that_was_counted() {
-        let mut watch = pending();
-        let mut decodes_again = |begun| {
-            watch.note_decoded(Mono(begun));
-            watch.must_decode(Mono(begun), ((1, 0), 9), WAL, &mesh(0, 0, 0))
-        };
-        assert!(decodes_again(11_000));
-        // It may not have been on disk yet.
-        assert!(decodes_again(12_000));
-        assert!(!decodes_again(60_000));
+        // The record with the new count may have an older position than that of the write, which is 70.
+        let steps = [
+            ([100, 300], mesh(1, 50, [200, 50]), WalStep::Decode),
+            ([300, 400], mesh(1, 80, [300, 50]), WalStep::Decode),
+            ([400, 500], mesh(1, 80, [400, 60]), WalStep::Decode),
+            ([500, 600], mesh(1, 80, [500, 80]), WalStep::Decode),
+            ([600, 700], mesh(1, 80, [500, 80]), WalStep::Retain),
+            ([600, 700], mesh(1, 80, [600, 80]), WalStep::Retain),
+            ([600, 700], mesh(1, 80, [700, 80]), WalStep::Skip(Lsn(700))),
+        ];
+        for (turn, (wal, mesh, wanted)) in (1..).zip(steps) {
+            assert_eq!(step(&mut watch, 100 * turn, wal, &mesh), wanted, "{turn}");
+        }
     }
 }

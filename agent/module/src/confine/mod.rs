@@ -8,7 +8,7 @@ pub mod settings;
 pub mod statements;
 mod tables;
 
-use crate::{order, worker};
+use crate::{anomalies, order, worker};
 use function::{Function, Kind};
 use pgrx::{PgSqlErrorCode, ereport, pg_guard, pg_sys};
 use scope::{Identity, Scope};
@@ -124,12 +124,15 @@ unsafe extern "C-unwind" fn enter(info: pg_sys::FunctionCallInfo) -> Saved {
         _ => settings::enter(&function, callee.role, callee.role != caller.role),
     };
     callee.assume();
+    let is_user_trigger = fired_for.is_some() && function.kind != Kind::Own;
+    if is_user_trigger {
+        // It may suppress a delete.
+        anomalies::note_if_applying();
+    }
     Saved {
         caller,
         settings_level,
-        is_replica_trigger: fired_for.is_some()
-            && function.kind != Kind::Own
-            && order::enter_trigger(),
+        is_replica_trigger: is_user_trigger && order::enter_trigger(),
     }
 }
 

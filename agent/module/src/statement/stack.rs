@@ -6,6 +6,7 @@ use super::session::{self, Settings};
 use super::temporary::{self, Subject};
 use super::tree::{self, Node};
 use super::{adapt, parser};
+use crate::anomalies;
 use crate::confine::scope::{Identity, Scope};
 use crate::own_function::call_own_function;
 use crate::row::bytes;
@@ -273,6 +274,10 @@ unsafe extern "C-unwind" fn on_access(
         && session::may_read_settings(object)
     {
         note_reader();
+    }
+    // It also removes rows that its author didn't have.
+    if access == pg_sys::ObjectAccessType::OAT_TRUNCATE {
+        anomalies::note_if_applying();
     }
 }
 

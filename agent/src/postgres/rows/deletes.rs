@@ -12,10 +12,10 @@ use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use crate::postgres::replication::own_slots;
 use log::warn;
-use pgaa_core::ids::Lsn;
+use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::rows::{
-    DecodedChange, DecodedRow, DeleteWatch, MeshProgress, NamedBy, Suspect, decode, key_of,
-    row_change, written,
+    DecodedChange, DecodedRow, DeleteWatch, MeshProgress, NamedBy, Suspect, WalStep, decode,
+    key_of, row_change, written,
 };
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +53,7 @@ pub struct Deletes {
     pub churn: bool,
 }
 
-/// What the counters said when, to leave alone WAL in which nothing is deleted.
+/// What is remembered between two readings.
 #[derive(Debug, Default)]
 pub(in crate::postgres) struct DeleteCounters {
     watch: DeleteWatch,
@@ -134,12 +134,12 @@ impl Postgres {
             .is_some_and(|(reading, _)| *reading > fenced)
     }
 
-    /// Names the rows that this node has deleted since it was last asked: with a time, which is
-    /// the agent's, and the members' progress, only those that may have raced with something; without these
+    /// Names the rows that this node has deleted since it was last asked: with this node, the agent's
+    /// time and the members' progress, only those that may have raced with something; without these
     /// everything that is on disk is read.
     pub async fn name_deletes(
         &self,
-        at_rest: Option<(Mono, &MeshProgress)>,
+        at_rest: Option<(NodeId, Mono, &MeshProgress)>,
     ) -> Result<Deletes, SqlError> {
         let readings = &self.inner.delete_readings;
         let before = readings.load(Ordering::SeqCst);
@@ -158,11 +158,8 @@ impl Postgres {
         let session = self.take(Purpose::Decode).await?;
         let slot = sql!(shared "deletes_slot");
         let mut deletes = Deletes::default();
-        // Before the position: what is counted here must not lie behind it.
-        let mut counted = ((0, 0), 0);
-        if let Some((now, _)) = at_rest {
+        if let Some((_, now, _)) = at_rest {
             deletes.churn = delete_counters.churns(&session, now).await?;
-            counted = count(&session).await?;
         }
         let found = session.maybe(&slot, &[&DELETES_SLOT]).await?;
         let readable = match &found {
@@ -181,17 +178,14 @@ impl Postgres {
         let unread = u64::from(end).saturating_sub(read.into());
         let retains_too_much = unread > column::<i64>(slot.name, &row, 3)?.unsigned_abs()
             && own_slots::is_advance_due(&session, DELETES_SLOT, end).await?;
-        let watch = &mut delete_counters.watch;
-        if let Some((now, mesh)) = at_rest
-            && !watch.must_decode(now, counted, (Lsn(read.into()), Lsn(end.into())), mesh)
-            && !deletes.churn
-            && !retains_too_much
-        {
-            let skipped = watch.skip(now, mesh).map(|upto| PgLsn::from(upto.0));
-            if watch.needs_mark() {
-                watch.set_mark(now, Lsn(end.into()), self.applied_positions().await?, mesh);
-            }
-            if let Some(upto) = skipped.filter(|upto| *upto > read) {
+        let inserted: PgLsn = column(slot.name, &row, 4)?;
+        let step = at_rest.map_or(WalStep::Decode, |(me, now, mesh)| {
+            let wal = (Lsn(read.into()), Lsn(inserted.into()));
+            delete_counters.watch.step((me, now), wal, mesh)
+        });
+        if step != WalStep::Decode && !deletes.churn && !retains_too_much {
+            if let WalStep::Skip(upto) = step {
+                let upto = PgLsn::from(upto.0);
                 let advanced = own_slots::release(&session, DELETES_SLOT, upto).await?;
                 delete_counters.deferred = (!advanced).then_some((confirmed, upto));
             }
@@ -224,9 +218,6 @@ impl Postgres {
             own_slots::advance(&session, DELETES_SLOT, read).await?;
         }
         self.give_back(session);
-        if let Some((begun, _)) = at_rest {
-            delete_counters.watch.note_decoded(begun);
-        }
         delete_counters.finished = Some((reading, deletes.clone()));
         Ok(deletes)
     }
@@ -247,14 +238,6 @@ impl DeleteCounters {
         }
         Ok(churns)
     }
-}
-
-/// The counters for [`DeleteWatch::must_decode`].
-async fn count(session: &Session) -> Result<((i64, i64), i64), SqlError> {
-    let sql = sql!("deletes_counted");
-    let row = session.row(&sql, &[]).await?;
-    let number = |index| column(sql.name, &row, index);
-    Ok(((number(0)?, number(1)?), number(2)?))
 }
 
 /// Slots hold back old versions of catalogue rows until they have read which transactions run. The server

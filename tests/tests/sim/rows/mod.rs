@@ -1,7 +1,8 @@
-//! The row check against a model of pglogical that has its flaws: whatever applications do to the
+//! The row check against a model of pglogical, with and without the module: whatever applications do to the
 //! same keys on three to five nodes, and whatever is cut meanwhile, all nodes are equal after the
 //! last heal and check, and no check undoes what was written last.
 
+mod races;
 mod world;
 
 use crate::seeds::{Run, Tally, try_all};
@@ -83,8 +84,9 @@ impl Rows for Mesh {
         keys: &[Key],
     ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
         others().await;
-        let world = held(&self.world);
+        let mut world = held(&self.world);
         answers(&world, place(of))?;
+        world.decode(place(of));
         let (first, now_us) = (&self.looked_us, world.now_us);
         let _ = first.compare_exchange(0, now_us, Ordering::Relaxed, Ordering::Relaxed);
         let seen = keys.iter().map(|key| world.seen(place(of), key)).collect();
@@ -264,10 +266,11 @@ struct Story {
 }
 
 impl Story {
-    fn new(seed: u64, traced: bool) -> Story {
+    fn new(seed: u64, traced: bool, is_ordered: bool) -> Story {
         let mut rng = StdRng::seed_from_u64(seed);
         let count = rng.random_range(3..=5);
         let mut world = World::new(count, seed, traced);
+        world.is_ordered = is_ordered;
         world.slower = [1, 10, 50][rng.random_range(0..3)];
         world.late = rng.random_bool(0.4);
         if rng.random_bool(0.15) {
@@ -330,6 +333,27 @@ impl Story {
             38..45 => self.deliver(),
             45..65 => self.check(),
             _ => self.apply(),
+        }
+    }
+
+    /// With the module: records spread, agents take their turns, and at times nobody writes for a while.
+    fn watch(&mut self) {
+        if !held(&self.world).is_ordered {
+            return;
+        }
+        let turns = if self.rng.random_bool(0.03) { 60 } else { 1 };
+        for _ in 0..turns {
+            let to = self.any();
+            for of in 0..self.checkers.len() {
+                if self.rng.random_bool(0.7) {
+                    held(&self.world).gossip(of, to);
+                }
+            }
+            held(&self.world).watch(to);
+            held(&self.world).now_us += 100;
+            for _ in 0..self.checkers.len() {
+                self.apply();
+            }
         }
     }
 
@@ -410,13 +434,16 @@ impl Story {
         loop {
             held(&self.world).late &= steps < late_for;
             self.part(STEPS);
+            if self.has_unread_deletes() {
+                self.watch();
+            }
             self.drain()?;
             let open = {
                 let world = held(&self.world);
                 let mut members = world.members().into_iter();
                 !world.has_parted() || members.any(|at| !world.nodes[at].suspects.is_empty())
             };
-            if !open && self.checkers.iter().all(Option::is_none) {
+            if !open && !self.has_unread_deletes() && self.checkers.iter().all(Option::is_none) {
                 break;
             }
             self.check();
@@ -439,6 +466,14 @@ impl Story {
             world.deliver(place);
         }
         Ok(())
+    }
+
+    fn has_unread_deletes(&self) -> bool {
+        let world = held(&self.world);
+        world
+            .members()
+            .into_iter()
+            .any(|at| world.has_unread_deletes(at))
     }
 
     /// All that was sent arrives.
@@ -532,10 +567,11 @@ fn overtaken(world: &World, key: &Key, newest: &Done) -> bool {
         })
 }
 
-fn run(seed: u64, traced: bool) -> Run {
-    let mut story = Story::new(seed, traced);
+fn run(seed: u64, traced: bool, is_ordered: bool) -> Run {
+    let mut story = Story::new(seed, traced, is_ordered);
     for step in 0..STEPS {
         story.step();
+        story.watch();
         story.part(step);
     }
     let verdict = story.judge();
@@ -548,22 +584,47 @@ fn run(seed: u64, traced: bool) -> Run {
 }
 
 #[test]
+fn in_causal_order_all_nodes_are_equal_although_deletes_are_forgotten() {
+    let tally = try_all("rows::in_causal", &[], 1_000, |seed, traced| {
+        run(seed, traced, true)
+    });
+    assert_happened(
+        &tally,
+        &[
+            "rows repaired",
+            "deletes that were never decoded",
+            "nodes that left",
+            "nodes that were forgotten",
+        ],
+    );
+}
+
+#[test]
 fn all_nodes_are_equal_after_the_last_check() {
-    let tally = try_all("rows::", &[901, 1628], 2_000, run);
-    for what in [
-        "rows repaired",
-        "rows seen to be equal",
-        "checks broken off",
-        "inserts that met a rival",
-        "repairs that met a rival",
-        "streams that stood still",
-        "changes that stopped a stream and were skipped",
-        "other changes that were skipped",
-        "orders that arrived after the last check",
-        "stories with a wrong clock",
-        "nodes that left",
-        "nodes that were forgotten",
-    ] {
+    let tally = try_all("rows::all", &[901, 1628], 2_000, |seed, traced| {
+        run(seed, traced, false)
+    });
+    assert_happened(
+        &tally,
+        &[
+            "rows repaired",
+            "rows seen to be equal",
+            "checks broken off",
+            "inserts that met a rival",
+            "repairs that met a rival",
+            "streams that stood still",
+            "changes that stopped a stream and were skipped",
+            "other changes that were skipped",
+            "orders that arrived after the last check",
+            "stories with a wrong clock",
+            "nodes that left",
+            "nodes that were forgotten",
+        ],
+    );
+}
+
+fn assert_happened(tally: &Tally, events: &[&str]) {
+    for what in events {
         let happened = tally.get(what).is_some_and(|count| *count > 0);
         assert!(
             happened || std::env::var_os("SEED").is_some(),

@@ -1,8 +1,8 @@
-//! Nodes with one small table, replicated as pglogical does it: each stream in its own order, none
-//! in the order of another, and no delete knows its time where it arrives. What pglogical does with
-//! a change that arrives is in `apply`.
+//! Nodes with one small table. Without the module each stream has its own order, and no delete knows its time where it
+//! arrives (`apply`). With it they have causal order (`ordered`).
 
 mod apply;
+mod ordered;
 mod parting;
 
 use crate::seeds::Tally;
@@ -75,12 +75,14 @@ enum Change {
     Insert(Key, i64, Stamp),
     Update(Key, i64, Stamp),
     Delete(Key),
+    Heartbeat,
 }
 
 impl Change {
-    fn key(&self) -> &Key {
+    fn key(&self) -> Option<&Key> {
         match self {
-            Change::Insert(key, ..) | Change::Update(key, ..) | Change::Delete(key) => key,
+            Change::Insert(key, ..) | Change::Update(key, ..) | Change::Delete(key) => Some(key),
+            Change::Heartbeat => None,
         }
     }
 }
@@ -113,6 +115,7 @@ pub struct Node {
     sent: Vec<(Change, Stamp)>,
     /// How much of each other node's changes it has applied.
     applied: BTreeMap<usize, usize>,
+    pub ordering: ordered::Ordering,
 }
 
 /// All of them.
@@ -120,6 +123,8 @@ pub struct Node {
 pub struct World {
     /// The nodes.
     pub nodes: Vec<Node>,
+    /// Have their servers the module?
+    pub is_ordered: bool,
     /// True time, microseconds.
     pub now_us: i64,
     /// By how much each node's clock is wrong.
@@ -168,6 +173,7 @@ impl World {
     pub fn new(count: usize, seed: u64, traced: bool) -> World {
         World {
             nodes: (0..count).map(|_| Node::default()).collect(),
+            is_ordered: false,
             now_us: 1_000_000_000,
             ahead_us: vec![0; count],
             slower: 1,
@@ -215,10 +221,7 @@ impl World {
         if self.is_shut(at) {
             return;
         }
-        let stamp = Stamp {
-            at_us: self.now_us + self.ahead_us[at],
-            author: id(at),
-        };
+        let stamp = self.stamp(at);
         let mut done = self.done.get(key).into_iter().flatten();
         if done.any(|one| one.stamp == stamp) {
             // No server commits twice to one row within a microsecond.
@@ -228,7 +231,6 @@ impl World {
         let change = match (there, write) {
             (true, Write::Delete) => {
                 self.nodes[at].rows.remove(key);
-                self.name(at, key, Some(stamp.at_us));
                 Change::Delete(key.clone())
             }
             (_, Write::Delete) => return,
@@ -249,7 +251,23 @@ impl World {
         let history = self.done.entry(key.clone()).or_default();
         history.push(Done { stamp, content });
         self.note(|| format!("{at} writes {change:?}"));
-        self.nodes[at].sent.push((change, stamp));
+        self.send(at, change, stamp);
+        if !self.is_ordered {
+            self.decode(at);
+        }
+    }
+
+    fn stamp(&self, at: usize) -> Stamp {
+        Stamp {
+            at_us: self.now_us + self.ahead_us[at],
+            author: id(at),
+        }
+    }
+
+    fn send(&mut self, at: usize, change: Change, stamp: Stamp) {
+        let node = &mut self.nodes[at];
+        node.sent.push((change, stamp));
+        node.ordering.marks.push(node.applied.clone());
     }
 
     /// Another row with the value of the unique column that this content has.
@@ -279,6 +297,7 @@ impl World {
         pairs
             .filter(|pair| pair.0 != pair.1 && !self.cut.contains(pair))
             .filter(|(from, to)| self.arrived(*from, *to) < self.reach(*from, *to))
+            .filter(|(from, to)| self.is_due(*from, *to))
             .collect()
     }
 

@@ -68,9 +68,6 @@ const ROUND_MAX: i64 = 5_000;
 /// `status` counts the queued rows up to this number.
 const COUNTED_MAX: i64 = 1_000_000;
 
-/// An edge with more lag is far behind, milliseconds.
-const LATE_MS: i64 = 3_000;
-
 /// This node's part of another's check.
 pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::Result<CheckAnswer> {
     let sql = &node.postgres;
@@ -182,14 +179,14 @@ async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result
     }
     let begun = node.clocks.mono();
     let leaves = life.stage == Stage::Leaving;
-    let (is_late, is_down) = edge_trouble(node);
+    let may_skip = !leaves && !is_any_edge_down(node);
     let progress = node
         .cluster
-        .with_roster(|roster| MeshProgress::of(roster, node.id(), is_late))
+        .with_roster(MeshProgress::of)
         .unwrap_or_default();
     let deletes = node
         .postgres
-        .name_deletes((!leaves && !is_down).then_some((begun, &progress)))
+        .name_deletes(may_skip.then_some((node.id(), begun, &progress)))
         .await?;
     state.remembered = !deletes.unknown;
     if node.postgres.take_truncated().await {
@@ -342,17 +339,10 @@ async fn waiting(node: &AgentState, taken: usize) -> anyhow::Result<u64> {
     Ok(node.postgres.suspects_count(COUNTED_MAX).await?)
 }
 
-/// Is any edge far behind, and is any down?
-fn edge_trouble(node: &AgentState) -> (bool, bool) {
-    let report = node.status();
-    let is_late =
-        |edge: &EdgeRow| edge.state == EdgeState::Connecting || edge.lag_ms > Some(LATE_MS);
+fn is_any_edge_down(node: &AgentState) -> bool {
     let is_down =
         |edge: &EdgeRow| !matches!(edge.state, EdgeState::Replicating | EdgeState::Connecting);
-    (
-        report.edges.iter().any(is_late),
-        report.edges.iter().any(is_down),
-    )
+    node.status().edges.iter().any(is_down)
 }
 
 /// Takes rows out of the queue that are equal on all nodes of the circle.

@@ -5,7 +5,7 @@ use pgaa_core::rows::Stamp;
 use pgaa_core::verify::Key;
 
 /// The row that has the value which a change brings.
-struct Rival(Key);
+pub(super) struct Rival(Key);
 
 impl World {
     /// The next change of a stream is applied, as pglogical does it. What it logs is named; of
@@ -15,7 +15,12 @@ impl World {
         let next = self.arrived(from, to);
         let change = self.nodes[from].sent[next].0.clone();
         self.note(|| format!("{to} applies {change:?} of {from}"));
-        if let Err(Rival(rival)) = self.change(to, &change) {
+        let outcome = match self.is_ordered {
+            true => self.change_in_order(from, to),
+            false => self.change(to, &change),
+        };
+        if let Err(Rival(rival)) = outcome {
+            self.nodes[to].ordering.anomalies += 1;
             self.note(|| format!("{to} can't: {rival:?} has the value"));
             if self.stuck.insert((from, to)) {
                 self.count("streams that stood still");
@@ -30,6 +35,7 @@ impl World {
         match change {
             Change::Insert(key, content, stamp) => self.insert(to, key, (*content, *stamp)),
             Change::Update(key, content, stamp) => self.update(to, key, (*content, *stamp)),
+            Change::Heartbeat => Ok(()),
             // Whatever is there goes, and nothing is logged of it.
             Change::Delete(key) => {
                 if self.nodes[to].rows.remove(key).is_none() {
@@ -83,7 +89,7 @@ impl World {
         }
     }
 
-    fn replace(&mut self, to: usize, key: &Key, new: (i64, Stamp)) -> Result<(), Rival> {
+    pub(super) fn replace(&mut self, to: usize, key: &Key, new: (i64, Stamp)) -> Result<(), Rival> {
         if let Some(rival) = self.rival(to, key, new.0) {
             return Err(Rival(rival));
         }
@@ -96,11 +102,15 @@ impl World {
     pub fn go_past(&mut self, (from, to): (usize, usize)) {
         let next = self.arrived(from, to);
         let (change, stamp) = self.nodes[from].sent[next].clone();
+        let Some(key) = change.key() else {
+            return self.apply(from, to);
+        };
+        self.nodes[to].ordering.anomalies += 1;
         self.note(|| format!("{to} goes past {change:?} of {from}"));
         let gone = matches!(change, Change::Delete(_));
-        self.name(to, change.key(), gone.then_some(stamp.at_us));
+        self.name(to, key, gone.then_some(stamp.at_us));
         let suspects = &mut self.nodes[to].suspects;
-        let suspect = suspects.entry(change.key().clone()).or_default();
+        let suspect = suspects.entry(key.clone()).or_default();
         suspect.skipped_us = suspect.skipped_us.max(Some(stamp.at_us));
         let kind = match self.stuck.remove(&(from, to)) {
             true => "changes that stopped a stream and were skipped",

@@ -60,6 +60,11 @@ impl World {
             let reach = self.rng.random_range(from..=sent);
             parting.reaches.insert(*to, reach);
         }
+        if self.is_ordered {
+            // The others get it by relay.
+            let most = parting.reaches.values().copied().max().unwrap_or(0);
+            parting.reaches.values_mut().for_each(|reach| *reach = most);
+        }
         self.note(|| format!("{parting:?}"));
         self.parting = Some(parting);
     }
@@ -71,6 +76,7 @@ impl World {
         };
         let who = parting.who;
         if !parting.gone {
+            self.decode(who);
             let sent = self.nodes[who].sent.len();
             let mut others = parting.followers.iter();
             let drained = others.all(|to| self.arrived(who, *to) == sent);
@@ -89,10 +95,12 @@ impl World {
         let lower = others.first().is_some_and(|lowest| *lowest < at);
         let last = others.is_empty();
         let dies = parting.how == How::Dies;
+        let is_behind = self.is_ordered && self.arrived(who, at) < self.reach(who, at);
+        let compares = !self.is_ordered;
         let Some(now) = self.parting.as_mut().filter(|_| at != who) else {
             return;
         };
-        if now.removed.insert(at) || !parting.followers.contains(&at) {
+        if now.removed.insert(at) || !parting.followers.contains(&at) || is_behind {
             return;
         }
         // The lowest waits for the others.
@@ -103,7 +111,7 @@ impl World {
         self.note(|| format!("{at} drops its subscription to {who}"));
         if dies && last {
             self.count("nodes that were forgotten");
-            for key in keys {
+            for key in keys.iter().filter(|_| compares) {
                 self.name(at, key, None);
             }
         }
@@ -180,7 +188,7 @@ impl World {
             false => usize::MAX,
         };
         let sent = self.nodes[who].sent.iter().skip(arrived);
-        sent.map(|(change, stamp)| (change.key().clone(), *stamp))
+        sent.filter_map(|(change, stamp)| Some((change.key()?.clone(), *stamp)))
             .collect()
     }
 
