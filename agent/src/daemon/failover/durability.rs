@@ -33,8 +33,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// How long a commit may hold up replication: longer than an answer takes from another continent.
 const IN_THE_WAY_MAX: Duration = Duration::from_millis(500);
 
-/// Before settings that had no effect are written again: another task may have written older ones at the
-/// same moment.
+/// Before settings that had no effect are written again: the probe before a start of the server may have written
+/// older ones at the same moment.
 const REWRITE: Duration = Duration::from_secs(60);
 
 /// How long the server may take to read its settings.

@@ -26,6 +26,7 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use thiserror::Error;
 
 /// Our file, below the configuration directory. Debian's clusters include `conf.d`.
@@ -159,6 +160,9 @@ pub fn provision(settings: &Settings) -> Result<ProvisionReport, ProvisionError>
 /// and what was changed. Also the probe before each start of the server: it keeps
 /// `output_plugin_libraries` right when the minor version changes.
 pub fn write_conf(settings: &Settings) -> Result<(RequiredSettings, Vec<String>), ProvisionError> {
+    // Several tasks call this, and the text that was computed last must be the one that stays.
+    static WRITING: Mutex<()> = Mutex::new(());
+    let _alone = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
     let server = Server::new(&settings.postgres)?;
     let needed = needed_now(settings)?;
     let header = match server.kind() {
