@@ -243,9 +243,9 @@ fn a_node_that_lacks_a_job_and_its_claim_does_not_grant_it_again() -> Result<()>
         let mut worker = Session::open(third)?;
         thread::scope(|scope| {
             let moved = scope.spawn(|| second.order(&["home", "move", third.name()]));
-            // The successor has to apply its backlog first.
+            // The successor has to apply its backlog first. A move is refused if that stalls for three seconds.
             for _ in 0..3 {
-                thread::sleep(seconds(1));
+                thread::sleep(seconds(1) / 3);
                 worker.expect(CLAIM, "25006")?;
             }
             ensure!(!moved.is_finished(), "the move has not waited");
