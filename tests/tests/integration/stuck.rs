@@ -120,6 +120,55 @@ fn a_relayed_transaction_is_skipped_and_a_skipped_one_is_relayed() -> Result<()>
     })
 }
 
+/// Asks how many transactions have written these rows of `people`, when, and what.
+fn commits_of(ids: &str) -> String {
+    format!(
+        "select count(distinct xmin::text), min(pg_xact_commit_timestamp(xmin)),
+                string_agg(concat_ws(' ', id, note), ',' order by id) from people where id in ({ids})"
+    )
+}
+
+#[test]
+fn the_other_rows_of_a_skipped_transaction_become_visible_together() -> Result<()> {
+    play(3, |cluster| {
+        let nodes @ [a, b, c] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(&format!(
+            "{PEOPLE} insert into people select i, 'p' || i from generate_series(1, 6) as i"
+        ))?;
+        // c gets b's stand-in, and can't apply that either.
+        cluster.net.cut("a", "c")?;
+        b.sql_unsent("update people set mail = 'new' where id = 1")?;
+        c.sql_unsent("update people set phone = 'new' where id = 1")?;
+        a.application_sql(
+            "begin; update people set note = 'first' where id in (2, 3); update people set mail = 'new' where id = 2;
+             update people set note = 'it''s' where id in (3, 4); delete from people where id = 5;
+             update people set phone = 'new' where id = 6; insert into people values (7, 'p5', 'added'); commit",
+        )?;
+        let query = commits_of("3, 4, 5, 7");
+        let wanted = a.sql(&query)?;
+        ensure!(wanted.ends_with("|3 it's,4 it's,7 added"), "{wanted}");
+        for node in [b, c] {
+            cluster.eventually(RECOVERY_MAX, "one commit has written the rows", |_| {
+                let found = node.sql(&query)?;
+                ensure!(found == wanted, "{}: {found}", node.name());
+                Ok(())
+            })?;
+        }
+        let skipped = c.sql(
+            "select count(*) from pgaa.conflict_history where conflict_type = 'skipped_change' and object_key = 'id=2'",
+        )?;
+        ensure!(
+            skipped == "1",
+            "c has queued the row that b refused {skipped} times"
+        );
+        cluster.net.heal()?;
+        let rows = "1 p1,2 new,3 p3,4 p4,6 p6,7 p5";
+        let all_have = |_: &Cluster| nodes.iter().try_for_each(|node| has(node, rows));
+        cluster.eventually(RECOVERY_MAX, rows, all_have).map(drop)
+    })
+}
+
 #[test]
 fn two_rows_with_one_unique_value_are_settled_alike_on_all_nodes() -> Result<()> {
     play(3, |cluster| {

@@ -33,6 +33,14 @@ pub struct StuckTransaction<'a> {
     pub changes_rows: bool,
 }
 
+impl StuckTransaction<'_> {
+    /// Was it written for the schema that is here? Then only a constraint or a trigger refuses some of its rows.
+    #[must_use]
+    pub fn fits_schema(&self) -> bool {
+        !self.late && (self.sqlstate.starts_with("23") || self.sqlstate.starts_with("P0"))
+    }
+}
+
 /// What is done, and why it isn't skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StuckRemedy {

@@ -24,6 +24,7 @@ pub(super) async fn bypass(
 ) -> anyhow::Result<String> {
     let Contents {
         changes,
+        replay,
         later,
         later_count,
         inserted,
@@ -45,6 +46,7 @@ pub(super) async fn bypass(
         at_us: commit.at_us,
         emptied: changes.emptied.iter().cloned().collect(),
         changed: canonical(node, changed).await?,
+        replayed: replay.into_rows(),
         inserted: inserted.map(|rows| (rows, changes.rewritten.clone())),
     };
     let is_compared =

@@ -14,6 +14,7 @@ use pgaa_core::conflicts::Commit;
 use pgaa_core::conflicts::stuck::{Stuck, StuckEdges, Unsettled};
 use pgaa_core::conflicts::way::{EARLIER_MISSING, StuckRemedy, StuckTransaction, way};
 use pgaa_core::ids::{Lsn, NodeId};
+use pgaa_core::rows::Replay;
 use pgaa_core::schema::order::ChangeOrder;
 use pgaa_core::time::Mono;
 use std::collections::BTreeMap;
@@ -241,7 +242,7 @@ async fn skip_if_allowed(
     if let Some(unsettled) = why_not(&obstacle) {
         return Ok(Some(unsettled));
     }
-    let contents = read(node, (edge, commit), later, |_| Ok(())).await?;
+    let mut contents = read(node, (edge, commit), later, |_| Ok(())).await?;
     obstacle.order = node.postgres.order_of(&contents.changes.schema).await?;
     // Only rows are left of a transaction whose statements a third node has passed on.
     obstacle.changes_schema =
@@ -249,6 +250,9 @@ async fn skip_if_allowed(
     obstacle.changes_rows = !contents.changes.tables.is_empty();
     if let Some(unsettled) = why_not(&obstacle) {
         return Ok(Some(unsettled));
+    }
+    if !obstacle.fits_schema() {
+        contents.replay = Replay::default();
     }
     let queued = bypass(node, (edge, commit), contents).await?;
     let text = format!(

@@ -13,6 +13,7 @@ use crate::events::{EventKind, Severity};
 use anyhow::{Context, bail, ensure};
 use pgaa_core::conflicts::Commit;
 use pgaa_core::ids::{Lsn, NodeId};
+use pgaa_core::rows::Replay;
 use serde_json::json;
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -35,7 +36,7 @@ pub async fn skip(
     let path = export_file(node, &name, commit)?;
     let unwritable = || format!("{} can't be written", path.display());
     let mut export = BufWriter::new(File::create(&path).with_context(unwritable)?);
-    let contents = read(node, (&edge, commit), 0, |line| writeln!(export, "{line}"))
+    let mut contents = read(node, (&edge, commit), 0, |line| writeln!(export, "{line}"))
         .await
         .with_context(|| format!("it is not skipped; is {name} reachable?"))?;
     let export = export.into_inner().map_err(|error| error.into_error());
@@ -48,6 +49,8 @@ pub async fn skip(
          correct here what status shows, and it is applied",
         commit.xid
     );
+    // The operator wants none of it applied before the row check.
+    contents.replay = Replay::default();
     let end = contents.end;
     let queued = bypass(node, (&edge, commit), contents).await?;
     node.conflicts

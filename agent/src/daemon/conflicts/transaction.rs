@@ -10,14 +10,21 @@ use crate::postgres::{DecodedTransaction, Spool};
 use anyhow::{Context, ensure};
 use pgaa_core::conflicts::Commit;
 use pgaa_core::ids::Lsn;
-use pgaa_core::rows::{Changes, Suspect};
+use pgaa_core::rows::{Changes, Replay, Suspect};
 use std::collections::BTreeMap;
 use std::path::Path;
+
+/// How `test_decoding` prints the message with which a stand-in names the rows that it has queued.
+const QUEUED_ROWS: &str = "message: transactional: 1 prefix: pgaa.skipped, ";
 
 /// What a transaction has changed.
 pub(super) struct Contents {
     pub(super) changes: Changes,
-    /// The rows that transactions behind it have changed, which are left behind with it.
+    /// What it has made of its rows.
+    pub(super) replay: Replay,
+    /// Has it queued rows before it did anything else? Only a stand-in does, and no user can forge that.
+    is_stand_in: Option<bool>,
+    /// The rows that transactions behind it have changed, which are left behind with it, and those that it has queued.
     pub(super) later: Vec<Suspect>,
     /// How many these are.
     pub(super) later_count: usize,
@@ -44,6 +51,8 @@ pub(super) async fn read(
     let waiting = directory.join(format!("{}-{}.rows", edge.provider, commit.xid));
     let mut contents = Contents {
         changes: Changes::default(),
+        replay: Replay::default(),
+        is_stand_in: None,
         later: Vec::new(),
         later_count: 0,
         open: Changes::default(),
@@ -109,6 +118,23 @@ impl Contents {
         (line, keys): (&str, &BTreeMap<String, Vec<String>>),
         waiting: &Path,
     ) -> anyhow::Result<()> {
+        if !line.starts_with("BEGIN") {
+            self.is_stand_in
+                .get_or_insert(line.starts_with("table pgaa.suspects: "));
+        }
+        if let Some((_, rows)) = line
+            .strip_prefix(QUEUED_ROWS)
+            .and_then(|rest| rest.split_once(" content:"))
+        {
+            if self.is_stand_in.replace(false) == Some(true) {
+                self.later
+                    .extend(serde_json::from_str::<Vec<Suspect>>(rows)?);
+            }
+            return Ok(());
+        }
+        if self.end == Lsn(0) {
+            self.replay.take(line, keys)?;
+        }
         let Some(row) = self.open.take(line, keys)? else {
             return Ok(());
         };

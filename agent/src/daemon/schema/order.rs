@@ -65,7 +65,7 @@ pub async fn catch_up(node: &AgentState, missed: &mut Option<u64>) -> Result<()>
         own = newest.values().sum::<i64>().unsigned_abs();
         if node.clocks.mono().since(began) > CATCH_UP_MAX {
             warn!(
-                "schema changes that another member has run do not arrive here; this node goes on without them"
+                "schema changes that another member has run have not arrived; this node no longer waits for them"
             );
             *missed = Some(own);
         } else if is_behind(node, own) {

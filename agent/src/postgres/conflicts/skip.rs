@@ -9,7 +9,7 @@ use crate::postgres::client::session::{Session, SqlError, column, sql};
 use crate::postgres::client::spool::Spool;
 use crate::postgres::rows::queue;
 use pgaa_core::ids::Lsn;
-use pgaa_core::rows::{RowValues, Suspect};
+use pgaa_core::rows::{ReplayedRow, RowValues, Suspect};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio_postgres::types::{PgLsn, ToSql};
@@ -45,6 +45,8 @@ pub struct SkippedTransaction {
     pub inserted: Option<(Spool, BTreeSet<String>)>,
     /// The rows that it has changed: they are queued in the same transaction that leaves it behind.
     pub changed: Vec<Suspect>,
+    /// Those of them that are also written in its place, as far as this server takes them.
+    pub replayed: Vec<ReplayedRow>,
 }
 
 /// The query that inserts rows into a table, and the columns whose values it takes.
@@ -146,6 +148,12 @@ async fn pass_in(
             let statement: String = column(written.name, &row, 0)?;
             session.script("emptying tables", &statement).await?;
         }
+    }
+    if !passed.replayed.is_empty() {
+        let rows = queue::as_json(&passed.replayed)?;
+        session
+            .rows(&sql!("replay_rows"), &[&rows, &passed.at_us])
+            .await?;
     }
     let full = match &passed.inserted {
         Some((rows, _)) => insert_all(session, rows, &inserts).await?,

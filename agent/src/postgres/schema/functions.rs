@@ -28,6 +28,7 @@ const FILES: &[Sql] = files![
     "keyless/unapplied",
     "keys/triggers",
     "conflicts/record",
+    "conflicts/replay",
     "security/run_as",
     "security/applied_code",
     "security/why_refused",

@@ -15,7 +15,9 @@ WITH change AS MATERIALIZED (
     SELECT pg_catalog.row_number() OVER () AS place, c.lsn, c.xid::text AS xid, c.data
       FROM pg_catalog.pg_logical_slot_peek_changes(
                :'copy', (:'commit'::pg_lsn + 1 + :later), NULL, 'only-local', :'local') AS c
-     WHERE NOT pg_catalog.starts_with(c.data, 'message: ') AND (:'local' OR c.xid::text = :'xid')
+     WHERE (:'local' OR c.xid::text = :'xid')
+       AND (NOT pg_catalog.starts_with(c.data, 'message: ')
+            OR NOT :'local' AND pg_catalog.starts_with(c.data, 'message: transactional: 1 prefix: pgaa.skipped, '))
 ), transaction AS MATERIALIZED (
     SELECT c.xid, pg_catalog.min(c.place) AS first, pg_catalog.max(c.place) AS last,
            pg_catalog.array_agg(DISTINCT pg_catalog.split_part(c.data, ': ', 1))
