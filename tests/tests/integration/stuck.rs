@@ -120,14 +120,6 @@ fn a_relayed_transaction_is_skipped_and_a_skipped_one_is_relayed() -> Result<()>
     })
 }
 
-/// Asks how many transactions have written these rows of `people`, when, and what.
-fn commits_of(ids: &str) -> String {
-    format!(
-        "select count(distinct xmin::text), min(pg_xact_commit_timestamp(xmin)),
-                string_agg(concat_ws(' ', id, note), ',' order by id) from people where id in ({ids})"
-    )
-}
-
 #[test]
 fn the_other_rows_of_a_skipped_transaction_become_visible_together() -> Result<()> {
     play(3, |cluster| {
@@ -145,12 +137,13 @@ fn the_other_rows_of_a_skipped_transaction_become_visible_together() -> Result<(
              update people set note = 'it''s' where id in (3, 4); delete from people where id = 5;
              update people set phone = 'new' where id = 6; insert into people values (7, 'p5', 'added'); commit",
         )?;
-        let query = commits_of("3, 4, 5, 7");
-        let wanted = a.sql(&query)?;
+        let query = "select count(distinct pg_xact_commit_timestamp(xmin)), min(pg_xact_commit_timestamp(xmin)),
+                            string_agg(concat_ws(' ', id, note), ',' order by id) from people where id in (3, 4, 5, 7)";
+        let wanted = a.sql(query)?;
         ensure!(wanted.ends_with("|3 it's,4 it's,7 added"), "{wanted}");
         for node in [b, c] {
             cluster.eventually(RECOVERY_MAX, "one commit has written the rows", |_| {
-                let found = node.sql(&query)?;
+                let found = node.sql(query)?;
                 ensure!(found == wanted, "{}: {found}", node.name());
                 Ok(())
             })?;
@@ -165,7 +158,17 @@ fn the_other_rows_of_a_skipped_transaction_become_visible_together() -> Result<(
         cluster.net.heal()?;
         let rows = "1 p1,2 new,3 p3,4 p4,6 p6,7 p5";
         let all_have = |_: &Cluster| nodes.iter().try_for_each(|node| has(node, rows));
-        cluster.eventually(RECOVERY_MAX, rows, all_have).map(drop)
+        cluster.eventually(RECOVERY_MAX, rows, all_have)?;
+        for node in nodes {
+            let repaired =
+                node.sql("select count(*) from pgaa.repairs where key && '{3,4,5,7}'")?;
+            ensure!(
+                repaired == "0",
+                "{} has repaired {repaired} of them",
+                node.name()
+            );
+        }
+        Ok(())
     })
 }
 
