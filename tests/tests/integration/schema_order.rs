@@ -66,7 +66,7 @@ fn await_rows(cluster: &Cluster, wanted: &str) -> Result<()> {
 }
 
 /// How often each node was resynchronised.
-fn ensure_resynchronised(cluster: &Cluster, wanted: [usize; 3]) -> Result<()> {
+fn ensure_resynchronised<const N: usize>(cluster: &Cluster, wanted: [usize; N]) -> Result<()> {
     for (node, wanted) in cluster.nodes().iter().zip(wanted) {
         let findings = node.status()?.findings;
         let found = findings.iter().filter(|one| one.code == "exported").count();
@@ -190,6 +190,34 @@ fn a_change_of_a_dead_node_comes_from_another() -> Result<()> {
             await_rows(cluster, rows)?;
         }
         ensure_resynchronised(cluster, [0, 0, 0])
+    })
+}
+
+/// The node that relays it has run it before the majority's change, as its author has.
+#[test]
+fn a_relayed_late_change_that_fails_resynchronises_only_the_nodes_that_ran_it() -> Result<()> {
+    play(5, |cluster| {
+        let [a, b, c, d, e] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table work (id int primary key, size int)")?;
+        for other in [b, d, e] {
+            cluster.net.cut(c.name(), other.name())?;
+        }
+        commit_unsent(cluster, a, &[b, d, e], "alter table work add x int")?;
+        cluster.await_schema_on(a, &[c])?;
+        a.kill9_agent()?;
+        a.kill9_postmaster()?;
+        b.application_sql(
+            "alter table work add x text default 'b'; insert into work values (1, 0)",
+        )?;
+        cluster.net.heal()?;
+        cluster.eventually(seconds(90), "b refuses what c relays", |_| {
+            b.tells("apply_stuck", "its node was cut off")
+        })?;
+        a.start_postgres()?;
+        a.start_agent()?;
+        await_rows(cluster, "(1,0,b)")?;
+        ensure_resynchronised(cluster, [1, 0, 1, 0, 0])
     })
 }
 
