@@ -2,7 +2,7 @@
 //!
 //! Formation and overhead are ratios of two things that were measured side by side; absolute
 //! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `repair`, `keyless`,
-//! `copies`, `migration`, `rates`, `stream`, `tables`, `sixteen`,
+//! `copies`, `migration`, `rates`, `stream`, `order`, `tables`, `sixteen`,
 //! `rest` and `overhead` measure a part alone; `admission`, `copy`, `pause` and `crossed` those
 //! of `join`. Must not decide whether anything passed: machines differ.
 
@@ -12,6 +12,7 @@ mod formation;
 mod join;
 mod keyless;
 mod migration;
+mod order;
 mod overhead;
 mod pause;
 mod rates;
@@ -24,6 +25,7 @@ mod tables;
 mod verify;
 
 use anyhow::{Result, bail};
+use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play;
 use pgaa_tests::stale::be_alone;
 use std::process::ExitCode;
@@ -36,7 +38,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone.
-const PARTS: [&str; 17] = [
+const PARTS: [&str; 18] = [
     "formation",
     "join",
     "admission",
@@ -50,6 +52,7 @@ const PARTS: [&str; 17] = [
     "migration",
     "rates",
     "stream",
+    "order",
     "tables",
     "sixteen",
     "rest",
@@ -88,7 +91,7 @@ fn measure() -> Result<()> {
             measure()?;
         }
     }
-    let others: [(&str, Measure); 9] = [
+    let others: [(&str, Measure); 10] = [
         ("verify", verify::compare),
         ("repair", repair::measure),
         ("keyless", keyless::measure),
@@ -96,6 +99,7 @@ fn measure() -> Result<()> {
         ("migration", migration::measure),
         ("rates", rates::compare),
         ("stream", stream::compare),
+        ("order", order::measure),
         ("tables", tables::measure),
         ("sixteen", sixteen::measure),
     ];
@@ -128,4 +132,12 @@ fn report(what: &str, value: &str, goal: &str) {
 fn median(values: &mut [f64]) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+}
+
+/// Waits in one session: starting one for each check would count as the system's work.
+fn await_true(node: &Node, condition: &str) -> Result<()> {
+    let wait = format!(
+        "do $$ begin while not ({condition}) loop commit; perform pg_sleep(0.05); end loop; end $$"
+    );
+    node.sql_patiently(&wait).map(drop)
 }

@@ -5,7 +5,7 @@
 
 mod systems;
 
-use crate::report;
+use crate::{await_true, report};
 use anyhow::{Context, Result};
 use pgaa_agent::clock::Clocks;
 use pgaa_tests::cluster::Cluster;
@@ -17,7 +17,7 @@ use std::env::var;
 use std::fs;
 use std::thread::sleep;
 use std::time::Duration;
-use systems::{System, await_true};
+use systems::System;
 
 /// For how long the cost of doing nothing is measured. It is subtracted from each job.
 const IDLE: Duration = Duration::from_secs(15);

@@ -1,6 +1,6 @@
 //! The three systems that are compared, each on three nodes with TLS.
 
-use crate::{NEVER, cpu};
+use crate::{NEVER, await_true, cpu};
 use anyhow::{Result, ensure};
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{as_server, run};
@@ -171,12 +171,4 @@ fn dsn(node: &Node) -> String {
         "host={} dbname=shop user=postgres sslmode=require",
         node.address()
     )
-}
-
-/// Waits in one session: starting one for each check would count as the system's work.
-pub fn await_true(node: &Node, condition: &str) -> Result<()> {
-    let wait = format!(
-        "do $$ begin while not ({condition}) loop commit; perform pg_sleep(0.05); end loop; end $$"
-    );
-    node.sql_patiently(&wait).map(drop)
 }
