@@ -31,6 +31,8 @@ const PINNED_IN_WORKERS: &[(&CStr, &CStr)] = &[
     (c"idle_in_transaction_session_timeout", c"0"),
     (c"lock_timeout", c"0"),
     (c"statement_timeout", c"0"),
+    // Our catalog queries have high estimates and few rows. Compiling one takes a fifth of a second.
+    (c"jit", c"off"),
     // Values arrive as text.
     (c"array_nulls", c"on"),
     (c"xmloption", c"content"),
