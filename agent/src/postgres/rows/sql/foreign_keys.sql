@@ -79,6 +79,8 @@ WITH keys AS (
      GROUP BY keys.oid
 ), names AS (
     SELECT c.oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name,
+           -- A foreign key binds partitions, but no other children.
+           pg_catalog.format('%s%I.%I', CASE c.relkind WHEN 'r' THEN 'ONLY ' END, n.nspname, c.relname) AS source,
            -- For a format.
            pg_catalog.replace(pg_catalog.pg_get_userbyid(c.relowner), '%', '%%') AS owner,
            EXISTS (SELECT FROM coded WHERE coded.oid = c.oid) AS coded
@@ -90,17 +92,17 @@ SELECT k.conname::text, c.name, p.name,
        pg_catalog.format(w.one, pg_catalog.format(
            'SELECT ARRAY[%s] FROM %s AS c WHERE (%s) IN (SELECT %s FROM %s) AND %s '
            'AND NOT EXISTS (SELECT FROM %s AS p WHERE %s) LIMIT 1000',
-           child.texts, c.name,
+           child.texts, c.source,
            CASE WHEN k.referred THEN r.names ELSE child.names END,
            CASE WHEN k.referred THEN r.given ELSE child.given END,
            CASE WHEN k.referred THEN parent.asked ELSE child.asked END,
-           pairs.whole, p.name, pairs.same)),
+           pairs.whole, p.source, pairs.same)),
        CASE WHEN NOT k.referred THEN pg_catalog.format(w.range, pg_catalog.format(
            'SELECT ARRAY[%s] FROM %s AS c '
            'WHERE ($1::text[] IS NULL OR (%s) > (%s)) AND ($2::text[] IS NULL OR (%s) <= (%s)) AND %s '
            'AND NOT EXISTS (SELECT FROM %s AS p WHERE %s) LIMIT 1000',
-           child.texts, c.name, child.names, child.after, child.names, child.upto,
-           pairs.whole, p.name, pairs.same)) END
+           child.texts, c.source, child.names, child.after, child.names, child.upto,
+           pairs.whole, p.source, pairs.same)) END
   FROM keys AS k
   JOIN pairs ON pairs.oid = k.oid AND pairs.referred = k.referred
   JOIN names AS c ON c.oid = k.conrelid

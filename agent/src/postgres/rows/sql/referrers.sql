@@ -27,6 +27,8 @@
 ), keys AS (
     SELECT k.oid, k.conname, k.conrelid, k.confdeltype,
            pg_catalog.format('%I.%I', n.nspname, c.relname) AS child,
+           -- A foreign key binds partitions, but no other children.
+           CASE c.relkind WHEN 'r' THEN 'ONLY ' END AS alone,
            pg_catalog.pg_get_userbyid(c.relowner) AS owner,
            EXISTS (SELECT FROM coded WHERE coded.oid IN (c.oid, it.oid)) AS coded,
            pg_catalog.bool_and(p.place IS NOT NULL) AS by_key,
@@ -55,7 +57,7 @@
      -- Those of partitions that refer stand in the one of the whole table.
      WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_constraint AS up
                         WHERE up.oid = k.conparentid AND up.confrelid = k.confrelid)
-     GROUP BY k.oid, k.conname, k.conrelid, k.confdeltype, n.nspname, c.relname, c.relowner, c.oid, it.oid
+     GROUP BY k.oid, k.conname, k.conrelid, k.confdeltype, n.nspname, c.relname, c.relkind, c.relowner, c.oid, it.oid
 )
 SELECT k.conname::text, k.child,
        CASE WHEN k.coded THEN pg_catalog.format(
@@ -71,7 +73,7 @@ SELECT k.conname::text, k.child,
  CROSS JOIN pk
  CROSS JOIN LATERAL (SELECT pg_catalog.format('SELECT pg_catalog.count(*) FROM '
            '(SELECT FROM %s AS c WHERE %s%s LIMIT 1000) AS w',
-           k.child,
+           pg_catalog.concat(k.alone, k.child),
            CASE WHEN k.by_key THEN k.keyed
                 ELSE pg_catalog.format('EXISTS (SELECT FROM ONLY %s AS p WHERE %s AND %s)',
                          it.name, pk.there, k.joined) END,
