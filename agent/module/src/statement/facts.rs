@@ -103,6 +103,7 @@ impl Facts {
                     self.add_name("defines", index.idxname);
                 }
                 Node::CreateTable(create) => self.add_models(create),
+                Node::CreateTableAs(create) => self.flag("no_data", (*create.into).skipData),
                 Node::Drop(drop) => self.add_drop(drop),
                 Node::Rename(rename) => {
                     self.add_move(rename.renameType, rename.relation, rename.subname);

@@ -1,18 +1,30 @@
 -- What another node's statement needs, and this node may lack. agent/module/src/statement/adapt.rs changes the statement itself.
 
--- Fills materialized views that a statement reads. Their REFRESH may not have been run here yet.
+-- Fills materialized views that a statement reads, also through views. Their REFRESH may not have been run here yet.
 CREATE OR REPLACE FUNCTION pgaa.fill_named_views(facts jsonb) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     empty record;
 BEGIN
     FOR empty IN
+        WITH RECURSIVE needed(oid, depth) AS (
+            SELECT c.oid, 0 FROM pg_catalog.pg_class AS c
+             WHERE c.relkind IN ('v', 'm') AND c.relname = ANY (pgaa.fact_values(facts, 'names')::name[])
+             UNION
+            SELECT d.refobjid, n.depth + 1
+              FROM needed AS n
+              JOIN pg_catalog.pg_class AS c ON c.oid = n.oid AND (c.relkind = 'v' OR NOT c.relispopulated)
+              JOIN pg_catalog.pg_rewrite AS r ON r.ev_class = n.oid AND r.ev_type = '1'
+              JOIN pg_catalog.pg_depend AS d ON d.classid = 'pg_catalog.pg_rewrite'::regclass AND d.objid = r.oid
+               AND d.refclassid = 'pg_catalog.pg_class'::regclass AND d.refobjid <> n.oid
+             -- Views can refer to each other.
+             WHERE n.depth < 100
+        )
         SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name, pg_catalog.pg_get_userbyid(c.relowner) AS owner
-          FROM pg_catalog.pg_class AS c
+          FROM (SELECT e.oid, pg_catalog.max(e.depth) AS depth FROM needed AS e GROUP BY e.oid) AS w
+          JOIN pg_catalog.pg_class AS c ON c.oid = w.oid AND c.relkind = 'm' AND NOT c.relispopulated
           JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-         WHERE c.relkind = 'm' AND NOT c.relispopulated
-           AND c.relname = ANY (pgaa.fact_values(facts, 'names')::name[])
-         ORDER BY c.oid
+         ORDER BY w.depth DESC, c.oid
     LOOP
         PERFORM FROM pgaa.run_as(empty.owner, NULL, 'REFRESH MATERIALIZED VIEW ' || empty.name, NULL, NULL, NULL);
     END LOOP;

@@ -31,7 +31,7 @@ BEGIN
     IF change.tag = 'DROP TABLE' THEN
         PERFORM pgaa.keep_dropped_rows(facts, seen);
     END IF;
-    IF change.tag = 'CREATE MATERIALIZED VIEW' THEN
+    IF change.tag = 'CREATE MATERIALIZED VIEW' AND NOT facts ? 'no_data' THEN
         PERFORM pgaa.fill_named_views(facts);
     END IF;
     -- Whoever writes to them now has late rows.

@@ -32,7 +32,7 @@ BEGIN
         PERFORM pgaa.refuse_repeated_migration(pgaa.statement_text());
     END IF;
     PERFORM pgaa.refuse_on_newer_server();
-    IF pg_catalog.starts_with(tag, 'DROP') AND pgaa.have_new_owners(pgaa.named_objects(facts)) THEN
+    IF tag = 'DROP OWNED' OR pg_catalog.starts_with(tag, 'DROP') AND pgaa.have_new_owners(pgaa.named_objects(facts)) THEN
         PERFORM pgaa.publish_owners();
     END IF;
     IF facts ? 'renames_tables' THEN

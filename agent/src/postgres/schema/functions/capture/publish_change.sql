@@ -64,7 +64,7 @@ BEGIN
     END IF;
     owned := coalesce(objects, CASE WHEN tag !~ '^(DROP|GRANT|REVOKE|COMMENT)' THEN
                  ARRAY(SELECT c.objid FROM pg_catalog.pg_event_trigger_ddl_commands() AS c) END);
-    IF tag = 'DROP OWNED' OR owned IS NOT NULL AND (
+    IF owned IS NOT NULL AND (
            tag <> 'CREATE TABLE' AND pgaa.have_new_owners(owned) OR pgaa.schemas_have_new_owners(objects)) THEN
         IF tag = 'CREATE SCHEMA' OR facts ? 'sets_owner' THEN
             PERFORM pgaa.note_owners(owned);

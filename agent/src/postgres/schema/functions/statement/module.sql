@@ -54,7 +54,7 @@ $function$;
 --   like, like_including    the tables of LIKE clauses, and of those that include something, quoted
 --   detaches                the partition, quoted
 --   flags                   cascade, concurrently, conditional (IF [NOT] EXISTS), installs (an extension), large_object,
---                           or_replace, renames, renames_tables, sets_logged, sets_owner, using_index, version
+--                           no_data, or_replace, renames, renames_tables, sets_logged, sets_owner, using_index, version
 CREATE OR REPLACE FUNCTION pgaa.describe(statement text, standard_strings boolean) RETURNS jsonb
     LANGUAGE plpgsql STABLE STRICT AS $function$
 BEGIN
