@@ -38,11 +38,9 @@ fn rows_of_all_kinds_are_those_of_a_single_server() -> Result<()> {
             cluster.eventually(seconds(60), &title, |cluster| same_rows(cluster, &expected))?;
         }
         for node in cluster.nodes() {
-            // pglogical truncates tables one by one, so the agent leads it past TRUNCATE ... CASCADE. The worker that it
-            // starts then may find that the one before hasn't ended yet.
             let stopped = node.sql(
                 "select string_agg(error_message, '; ') from pgaa.conflict_history
-                  where conflict_type = 'apply_error' and error_message !~ '^(cannot truncate a table referenced|replication origin with ID)'",
+                  where conflict_type = 'apply_error'",
             )?;
             ensure!(stopped.is_empty(), "{}: {stopped}", node.name());
             let took = crate::large::peak_mb(node)?;

@@ -52,6 +52,7 @@ mod resync;
 mod roles;
 mod rollback;
 mod rows;
+mod same_result;
 mod schema_changes;
 mod schema_lease;
 mod schema_order;

@@ -6,6 +6,7 @@ mod ledger;
 mod marks;
 mod read_ahead;
 mod records;
+mod truncate;
 mod wire;
 
 use crate::order::{mark, origins};

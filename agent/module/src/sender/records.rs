@@ -2,6 +2,7 @@
 
 use super::ledger::CommitRecord;
 use super::marks::STREAM;
+use super::truncate;
 use crate::order::mark;
 use crate::order::origins::Origin;
 use pgrx::pg_guard;
@@ -208,6 +209,7 @@ unsafe fn start_filtering(context: *mut LogicalDecodingContext) {
     }
     // SAFETY: the caller's promise. pglogical's filter only compares the origin with 0 and with its options.
     let forwards_all = unsafe {
+        truncate::install(&mut (*context).callbacks);
         NEXT_FILTER = (*context).callbacks.filter_by_origin_cb.replace(filter);
         NEXT_FILTER.is_none_or(|next| !next(context, 1))
     };

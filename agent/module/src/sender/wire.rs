@@ -8,6 +8,9 @@ pub const PAYLOAD: usize = 25;
 /// Stands for `pgaa.stream_mark`. No table has this OID.
 const MARK_TABLE: [u8; 4] = 1_u32.to_be_bytes();
 
+/// The same for `pgaa.stream_truncate`.
+const TRUNCATE_TABLE: [u8; 4] = 2_u32.to_be_bytes();
+
 /// An `XLogData` message without a position, so that the subscriber confirms none for it.
 pub fn data(parts: &[&[u8]]) -> Vec<u8> {
     let mut message =
@@ -28,17 +31,39 @@ pub fn mark_table() -> Vec<u8> {
 
 pub fn insert_mark(mark: &Mark, skipped: Option<&[u8]>) -> Vec<u8> {
     let mut message = data(&[b"I\0", &MARK_TABLE, b"NT\0\x02"]);
-    for value in [Some(mark.text().as_bytes()), skipped] {
-        let Some(text) = value else {
-            message.push(b'n');
-            continue;
-        };
-        message.push(b't');
-        message.extend((text.len() as u32 + 1).to_be_bytes());
-        message.extend_from_slice(text);
-        message.push(0);
-    }
+    push_value(&mut message, Some(mark.text().as_bytes()));
+    push_value(&mut message, skipped);
     message
+}
+
+/// pglogical's messages that describe the table, and insert these names into it as a `text[]`.
+pub fn truncate(names: &[Vec<u8>]) -> [Vec<u8>; 2] {
+    let quoted = |name: &Vec<u8>| {
+        let escaped = name.iter().flat_map(|byte| {
+            b"\"\\"
+                .contains(byte)
+                .then_some(b'\\')
+                .into_iter()
+                .chain([*byte])
+        });
+        [b'"'].into_iter().chain(escaped).chain([b'"']).collect()
+    };
+    let elements: Vec<Vec<u8>> = names.iter().map(quoted).collect();
+    let array = [b"{", &elements.join(&b',')[..], b"}"].concat();
+    let table = b"\x05pgaa\0\x10stream_truncate\0A\0\x01C\0N\0\x07tables\0";
+    let mut insert = [b"I\0", &TRUNCATE_TABLE[..], b"NT\0\x01"].concat();
+    push_value(&mut insert, Some(&array));
+    [[b"R\0", &TRUNCATE_TABLE[..], table].concat(), insert]
+}
+
+fn push_value(message: &mut Vec<u8>, value: Option<&[u8]>) {
+    let Some(text) = value else {
+        return message.push(b'n');
+    };
+    message.push(b't');
+    message.extend((text.len() as u32 + 1).to_be_bytes());
+    message.extend_from_slice(text);
+    message.push(0);
 }
 
 /// `BEGIN` and `COMMIT` of a transaction that ends at a position, and has no ID.

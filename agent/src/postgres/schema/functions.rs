@@ -59,6 +59,7 @@ const FILES: &[Sql] = files![
     "apply/renamed_tables",
     "apply/guarded_names",
     "apply/way_out",
+    "apply/truncate",
     "incidents/record",
     "incidents/statements",
     "roles/items",

@@ -1,10 +1,16 @@
--- Migration 29: causal order and relays. Runs once, in a transaction. Neither table is replicated.
+-- Migration 29: causal order and relays. Runs once, in a transaction. None of the tables is replicated.
 
 -- Senders add an insert into this table to each transaction. Its trigger stores nothing.
 CREATE TABLE pgaa.stream_mark (mark text, skipped text);
 CREATE FUNCTION pgaa.receive_mark() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
 CREATE TRIGGER receive BEFORE INSERT ON pgaa.stream_mark FOR EACH ROW EXECUTE FUNCTION pgaa.receive_mark();
 ALTER TABLE pgaa.stream_mark ENABLE REPLICA TRIGGER receive;
+
+-- The same for each TRUNCATE, with the quoted names of its tables.
+CREATE TABLE pgaa.stream_truncate (tables text[]);
+CREATE FUNCTION pgaa.receive_truncate() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+CREATE TRIGGER receive BEFORE INSERT ON pgaa.stream_truncate FOR EACH ROW EXECUTE FUNCTION pgaa.receive_truncate();
+ALTER TABLE pgaa.stream_truncate ENABLE REPLICA TRIGGER receive;
 
 -- The subscriptions whose providers' transactions come through the subscription `relay` instead. Without a relay this
 -- node refuses them, and no stream waits for them.
