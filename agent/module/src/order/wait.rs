@@ -1,4 +1,4 @@
-//! An apply worker's wait for another node's transactions. It holds no snapshot and no row lock meanwhile.
+//! An apply worker's wait for another node's transactions. It holds no snapshot and no row lock meanwhile, and nothing waits for it.
 
 use super::mark::Node;
 use super::origins::{self, Origin};
@@ -48,6 +48,10 @@ pub fn until_applied(node: Node, position: u64) {
     };
     // SAFETY: pglogical has pushed one snapshot for this row, and doesn't use it. It gets another one back.
     unsafe { pg_sys::PopActiveSnapshot() };
+    // CREATE INDEX CONCURRENTLY waits for the end of each transaction that it has seen with a snapshot, and the awaited
+    // stream may wait for that index.
+    // SAFETY: the transaction has used no table of users yet. An abort releases the lock only if it is held.
+    unsafe { pg_sys::VirtualXactLockTableCleanup() };
     let mut is_reported = false;
     while !sleep(origin, position) {
         if !std::mem::replace(&mut is_reported, true) {
@@ -65,10 +69,27 @@ pub fn until_applied(node: Node, position: u64) {
     if is_reported {
         report(String::new());
     }
-    // SAFETY: replaces the snapshot that was popped. The awaited transactions may have changed the schema.
+    // SAFETY: replaces the lock and the snapshot. The awaited transactions may have changed the schema.
     unsafe {
+        pg_sys::VirtualXactLockTableInsert(virtual_id(&*pg_sys::MyProc));
         pg_sys::AcceptInvalidationMessages();
         pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
+    }
+}
+
+#[cfg(any(feature = "pg15", feature = "pg16"))]
+fn virtual_id(process: &pg_sys::PGPROC) -> pg_sys::VirtualTransactionId {
+    pg_sys::VirtualTransactionId {
+        backendId: process.backendId,
+        localTransactionId: process.lxid,
+    }
+}
+
+#[cfg(not(any(feature = "pg15", feature = "pg16")))]
+fn virtual_id(process: &pg_sys::PGPROC) -> pg_sys::VirtualTransactionId {
+    pg_sys::VirtualTransactionId {
+        procNumber: process.vxid.procNumber,
+        localTransactionId: process.vxid.lxid,
     }
 }
 

@@ -40,6 +40,12 @@ fn an_edge_that_waits_names_the_blocked_one() -> Result<()> {
             ensure!(detail.contains("waits for changes of a"), "{edge}");
             Ok(())
         })?;
+        // CREATE INDEX CONCURRENTLY would wait for this lock.
+        let awaitable = c.sql(
+            "select count(*), count(l.pid) from pg_stat_activity as a
+               left join pg_locks as l on l.pid = a.pid and l.locktype = 'virtualxid' where query ^@ 'waiting for pgaa_'",
+        )?;
+        ensure!(awaitable == "1|0", "{awaitable}");
         // Local commits don't wait.
         c.application_sql("insert into note values (3, 0)")?;
         await_answer(cluster, &[a, b], NOTES, "1|1 2|1 3|0")?;
