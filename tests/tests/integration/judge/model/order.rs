@@ -118,15 +118,27 @@ impl Commits {
         found
     }
 
-    /// The transactions that have written this key before any two of them were concurrent.
+    /// The transactions that have written this key before any two of them were concurrent, or one of them had taken a unique
+    /// value concurrently with another transaction.
     pub fn undisputed(&self, key: Key) -> Vec<&Commit> {
         let writers: Vec<_> = self.writers(key).collect();
         let is_seen_by_all_later = |(place, one): &(usize, &&Commit)| {
             let mut later = writers[place + 1..].iter();
-            later.all(|other| other.saw.contains(&one.receipt))
+            later.all(|other| other.saw.contains(&one.receipt)) && !self.has_rival(one)
         };
         let prefix = writers.iter().enumerate().take_while(is_seen_by_all_later);
         prefix.map(|(_, one)| *one).collect()
+    }
+
+    fn has_rival(&self, commit: &Commit) -> bool {
+        let is_concurrent = |other: &&Commit| {
+            other.receipt != commit.receipt
+                && !other.saw.contains(&commit.receipt)
+                && !commit.saw.contains(&other.receipt)
+        };
+        let concurrent = self.0.iter().filter(is_concurrent);
+        let mut claims = concurrent.flat_map(|other| &other.claims);
+        claims.any(|claim| matches!(claim, Claim::Mail(_)) && commit.claims.contains(claim))
     }
 
     pub fn writers(&self, key: Key) -> impl Iterator<Item = &Commit> {
