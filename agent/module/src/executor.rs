@@ -1,10 +1,11 @@
-//! The hooks around the executor: they apply the home's lease, and hide our trigger from SQL statements.
+//! The hooks around the executor: they apply the home's lease, renew the capture's snapshots, and hide our trigger from SQL statements.
 //!
 //! PostgreSQL locks each row before it changes it if the table has a `BEFORE` row trigger, even one that doesn't
 //! fire. pglogical doesn't call `ExecutorStart`, so it still sees the trigger.
 
 use crate::home;
 use crate::internal_trigger::{KEEP_NEWER, hide, send_last};
+use crate::statement::snapshot;
 use pgrx::pg_sys;
 use std::ffi::c_int;
 use std::slice;
@@ -42,13 +43,15 @@ unsafe extern "C-unwind" fn run(
 ) {
     // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
     home::explaining(|| unsafe {
-        NEXT_RUN.unwrap_or(standard_ExecutorRun)(
-            query,
-            direction,
-            count,
-            #[cfg(not(feature = "pg18"))]
-            once,
-        );
+        snapshot::with_active(query, || {
+            NEXT_RUN.unwrap_or(standard_ExecutorRun)(
+                query,
+                direction,
+                count,
+                #[cfg(not(feature = "pg18"))]
+                once,
+            );
+        });
     });
 }
 
@@ -57,7 +60,10 @@ unsafe extern "C-unwind" fn start(query: *mut pg_sys::QueryDesc, flags: c_int) {
     // statement's ResultRelInfos, each with its own copy of the table's triggers.
     unsafe {
         home::fence();
-        home::explaining(|| NEXT.unwrap_or(standard_ExecutorStart)(query, flags));
+        snapshot::renew(query);
+        snapshot::with_active(query, || {
+            home::explaining(|| NEXT.unwrap_or(standard_ExecutorStart)(query, flags));
+        });
         let state = (*query).estate.as_ref();
         let Some(targets) = state.and_then(|state| state.es_opened_result_relations.as_ref())
         else {

@@ -4,6 +4,7 @@
 //! for the agent. Each hook calls its predecessor outside of `pg_guard`, which would rewrite that one's errors.
 
 mod anomalies;
+mod arrival;
 mod changes;
 mod commits;
 mod confine;
@@ -12,7 +13,6 @@ mod copies;
 mod deferred;
 mod executor;
 mod gate;
-mod generated;
 mod home;
 mod internal_trigger;
 mod mesh_settings;
@@ -73,6 +73,7 @@ pub extern "C-unwind" fn _PG_init() {
     deferred::install();
     executor::install();
     statement::stack::install();
+    statement::event_triggers::install();
     utility::install();
     setval::install();
     gate::install();

@@ -25,8 +25,6 @@ fn named(name: &[u8]) -> Option<Function> {
         b"replace_defer_trigger" => crate::deferred::trigger::replace,
         b"freeze_copy" => crate::row_time::freeze_copy,
         b"run_as" => crate::run_as::run_as,
-        b"fills_defaults" => crate::generated::fills_defaults,
-        b"with_guard" => crate::generated::with_guard,
         b"describe_home" => crate::home::calls::describe_home,
         b"enter_home_phase" => crate::home::calls::enter_home_phase,
         b"renew_home" => crate::home::calls::renew_home,

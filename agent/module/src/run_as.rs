@@ -94,6 +94,7 @@ unsafe fn inner_call(outer: pg_sys::FunctionCallInfo) -> pg_sys::FunctionCallInf
 #[pg_guard]
 extern "C-unwind" fn leave(frame: Frame) {
     frame.caller.assume();
+    crate::statement::clock::restore();
     // SAFETY: does what RESET ALL does.
     unsafe { pg_sys::ResetAllOptions() };
     set_local(c"search_path", c"pg_catalog, pg_temp");

@@ -74,6 +74,9 @@ extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *
         && entry_point() == Some(b"pglogical_apply_main")
     {
         IN_MESH.set(Some(own_schema() != pg_sys::InvalidOid));
+        if applies_for_mesh() {
+            crate::arrival::install();
+        }
     }
 }
 

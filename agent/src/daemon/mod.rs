@@ -256,7 +256,7 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
         ("schema locks", with(for_schema, schema::locks::run)),
         ("sequences", with(agent, schema::ranges::run)),
         ("owners", with(agent, schema::owners::run)),
-        ("generated", with(agent, schema::generated::run)),
+        ("structure", with(for_schema, schema::structure::run)),
         ("backup", with(&node.for_backup, backup::run)),
         ("founding", with(for_cluster, founding::run)),
     ] {

@@ -53,6 +53,22 @@ const CHANGES: &[Change] = &[
         answer: "2:2",
     },
     Change {
+        name: "a materialized view takes the name",
+        before: "create table total (id int primary key)",
+        late: "insert into total values (2)",
+        change: "alter table total rename to total_base; create materialized view total as select 1 as id",
+        query: "select (select string_agg(id::text, ' ') from public.total), (select id from public.total_base)",
+        answer: "1|2",
+    },
+    Change {
+        name: "the table gets a generated column",
+        before: "create table line (id int primary key, net int); insert into line values (1, 1)",
+        late: "update line set net = 10 where id = 1; insert into line values (2, 2)",
+        change: "alter table line add gross int generated always as (net * 2) stored",
+        query: "select string_agg(id || ':' || gross, ' ' order by id) from public.line",
+        answer: "1:20 2:4",
+    },
+    Change {
         name: "the table becomes a partition",
         before: "create table fact (id int primary key, v int); insert into fact values (1, 1)",
         late: "update fact set v = 10 where id = 1; insert into fact values (2, 2)",
@@ -118,17 +134,6 @@ fn late_rows_follow_their_tables() -> Result<()> {
                 Ok(())
             })?;
         }
-        // Views and partitioned tables are as they were defined again.
-        cluster.eventually(seconds(20), "no trigger of the agent is left", |_| {
-            for node in [a, b, c] {
-                let left = node.sql(
-                    "select (select count(*) from pg_trigger where tgname = 'pgaa_leave_out'), relhasindex, relreplident
-                       from pg_class where oid = 'public.fact'::regclass",
-                )?;
-                ensure!(left == "0|t|d", "{}: {left}", node.name());
-            }
-            Ok(())
-        })?;
         // pglogical's workers crash the whole server where they do.
         for node in [a, b, c] {
             let steady = node.sql(
@@ -215,24 +220,31 @@ fn no_row_is_lost_while_a_table_is_replaced() -> Result<()> {
     })
 }
 
-/// `LIKE` copies the expression that guards a new generated column against late rows. If a partitioned table kept
-/// it, a joining node could not attach the partitions.
+/// Late rows can arrive for as long as a member is down.
 #[test]
-fn a_copied_generated_column_gets_its_own_expression_back() -> Result<()> {
-    play(1, |cluster| {
-        let [a] = cluster.each()?;
+fn the_catalog_has_nothing_against_late_rows() -> Result<()> {
+    play(3, |cluster| {
+        let [a, b, c] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table whole (id int); create table total (id int)")?;
+        c.stop_postgres()?;
         a.application_sql(
-            "create table plain (id int primary key, twice int generated always as (id * 2) stored);
+            "drop table whole, total;
+             create table plain (id int primary key, twice int generated always as (id * 2) stored);
              create table whole (like plain including all) partition by range (id);
-             create table part partition of whole default",
+             create table part partition of whole default;
+             create table copy (like whole including all);
+             create materialized view total as select 1; drop materialized view total",
         )?;
-        cluster.eventually(seconds(30), "the expressions are restored", |_| {
-            let found = a.application_sql(
-                "select distinct generation_expression from information_schema.columns where column_name = 'twice'",
+        cluster.await_schema_on(a, &[b])?;
+        for node in [a, b] {
+            let found = node.application_sql(
+                "select string_agg(distinct generation_expression, ' '),
+                        (select count(*) from pg_class where relname in ('whole', 'copy') and relhasindex)
+                   from information_schema.columns where column_name = 'twice'",
             )?;
-            ensure!(found == "(id * 2)", "{found}");
-            Ok(())
-        }).map(drop)
+            ensure!(found == "(id * 2)|2", "{}: {found}", node.name());
+        }
+        Ok(())
     })
 }

@@ -1,10 +1,13 @@
 //! Statements whose result on the other nodes must be the author's, without an error or an alarm.
 
 use crate::verify::verify;
-use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
+use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_core::status::Health;
 use pgaa_core::verify::ComparisonResult;
 use pgaa_tests::cluster::Cluster;
+use pgaa_tests::command::run;
+use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play;
 
 fn await_everywhere(cluster: &Cluster, query: &str, wanted: &str) -> Result<()> {
@@ -106,5 +109,193 @@ fn views_owners_and_inherited_rows_are_as_on_their_author() -> Result<()> {
         ensure!(report.finding() == ComparisonResult::Equal, "{report:?}");
         a.order(&["verify"])?;
         ensure_undisturbed(cluster)
+    })
+}
+
+#[test]
+fn expressions_have_their_authors_values() -> Result<()> {
+    play(3, |cluster| {
+        let [a, _, c] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        c.stop_postgres()?;
+        for statement in [
+            "create table item (id int primary key, mail text); insert into item values (1, 'A');
+             create table event (at timestamptz) partition by range (at); create table lot (id int) partition by list (id)",
+            "alter table item add made timestamptz default 'now' check (made <= 'now')",
+            "create view recent as select * from item where made >= 'now'",
+            "create index concurrently old on item (id) where made < 'now'",
+            "create table past partition of event for values from (minvalue) to (clock_timestamp()) with (fillfactor = 90)",
+            "create table drawn (id int); alter table lot attach partition drawn for values in (pg_backend_pid(), (random() * -1e6))",
+            // PostgreSQL inlines the function, and so finds that it is immutable.
+            "create function canonical(text) returns text language sql as 'select lower($1)';
+             create index on item (canonical(mail)); alter table item add lower text generated always as (canonical(mail)) stored",
+            "create index concurrently on item (canonical(lower))",
+            "create domain address as text; create domain work_address as address;
+             create table person (id int primary key, mail address, others work_address[], name text);
+             insert into person values (1, 'unknown', '{none}', 'old');
+             alter domain address add check (value ~ '@') not valid; update person set name = 'new'",
+        ] {
+            a.application_sql(statement)?;
+        }
+        c.start_postgres()?;
+        let query = "select item::text, (select name from person), pg_get_viewdef('recent'),
+                            (select string_agg(pg_get_expr(relpartbound, oid), ' ' order by relname) from pg_class),
+                            (select string_agg(indexdef, ' ' order by indexname) from pg_indexes where tablename = 'item'),
+                            (select pg_get_constraintdef(oid) from pg_constraint where conname = 'item_made_check') from item";
+        let wanted = a.application_sql(query)?;
+        ensure!(wanted.contains(",a)|new|"), "{wanted}");
+        await_everywhere(cluster, query, &wanted)?;
+        c.refuses("insert into person values (2, 'unknown')", "address_check")
+    })
+}
+
+#[test]
+fn later_statements_wait_for_a_concurrent_index_without_an_alarm() -> Result<()> {
+    play(3, |cluster| {
+        let [a, _, c] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(
+            "create type state as enum ('open', 'done'); create table job (id int primary key, state state, note int)",
+        )?;
+        c.stop_postgres()?;
+        for statement in [
+            "create index concurrently job_open on job (id) where state = 'open'",
+            "alter type state rename value 'open' to 'new'",
+            "create index concurrently job_note on job (note)",
+            "alter table job drop note",
+            "alter table job add note text",
+        ] {
+            a.application_sql(statement)?;
+        }
+        c.start_postgres()?;
+        cluster.await_schema_within(RECOVERY_MAX * 2, a)?;
+        let indexes = "select string_agg(indexname, ' ' order by indexname) from pg_indexes where tablename = 'job'";
+        await_everywhere(cluster, indexes, "job_open job_pkey")?;
+        for node in cluster.nodes() {
+            let events = node.order(&["events"])?;
+            ensure!(!events.contains("apply_stuck"), "{events}");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_migration_may_change_a_table_that_is_newer_than_its_snapshot() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        let migration = "begin isolation level repeatable read; set statement_timeout = '60 s'; select 1;
+            do $$ begin loop
+                begin lock item in access share mode; exit; exception when undefined_table then perform pg_sleep(0.1); end;
+            end loop; end $$";
+        let mut psql = b.application(b, "psql");
+        psql.args(["-Xq", "-v", "ON_ERROR_STOP=1", "-c", migration]);
+        psql.args([
+            "-c",
+            "alter table item add made float default random(); commit",
+        ]);
+        std::thread::scope(|scope| {
+            let migrating = scope.spawn(|| run(&mut psql));
+            cluster.eventually(RECOVERY_MAX, "it has its snapshot", |_| {
+                let sleeping = "select count(*) from pg_stat_activity where usename = 'app' and wait_event = 'PgSleep'";
+                ensure!(b.sql(sleeping)? == "1");
+                Ok(())
+            })?;
+            a.application_sql(
+                "create table item (id int primary key); insert into item values (1), (2)",
+            )?;
+            migrating.join().expect("it does not panic")
+        })?;
+        let rows = "select count(made), sum(made) from item";
+        let wanted = b.application_sql(rows)?;
+        ensure!(wanted.starts_with("2|"), "{wanted}");
+        await_everywhere(cluster, rows, &wanted)?;
+        let sets =
+            b.sql("select string_agg(set_name, ' ') from pglogical.tables where relname = 'item'")?;
+        ensure!(sets == "default", "{sets}");
+        ensure_undisturbed(cluster)
+    })
+}
+
+/// Those that begin with `a` fire before ours, those with `z` after them.
+const EVENT_TRIGGERS: &str = "
+    create table public.audit (event text, tag text);
+    create function public.audit() returns event_trigger language plpgsql security definer as
+        'begin insert into public.audit values (tg_event, tg_tag); end';
+    create function public.protect() returns event_trigger language plpgsql as $$ declare made record; begin
+        for made in select * from pg_event_trigger_ddl_commands() where command_tag = 'CREATE TABLE' loop
+            execute format('alter table %s enable row level security', made.object_identity);
+            execute format('insert into %s (id) values (0)', made.object_identity);
+        end loop; end $$;
+    create function public.make_way() returns event_trigger language plpgsql as
+        'begin drop view if exists public.shown; end';
+    create function public.mourn() returns event_trigger language plpgsql as $$ begin
+        if to_regclass('public.secret') is not null then
+            execute format('comment on table public.secret is %L', concat(obj_description('public.secret'::regclass), tg_tag, ';'));
+        end if; end $$;
+    create event trigger a_protect on ddl_command_end when tag in ('CREATE TABLE') execute function public.protect();
+    create event trigger z_make_way on ddl_command_start when tag in ('ALTER TABLE') execute function public.make_way();
+    create event trigger a_mourn on sql_drop execute function public.mourn();
+    create event trigger unnamed on ddl_command_end when tag in ('CREATE VIEW') execute function public.audit();
+    alter event trigger unnamed rename to z_audit; alter event trigger z_audit enable always;
+    create event trigger gone on ddl_command_start execute function public.audit(); drop event trigger gone";
+
+#[test]
+fn event_triggers_replicate_and_what_they_do_happens_once() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        a.sql(&format!(
+            "{EVENT_TRIGGERS}; grant select on public.audit to app"
+        ))?;
+        cluster.await_schema(a)?;
+        b.application_sql(
+            "create table secret (id int primary key, size int, old int); create view shown as select size from secret;
+             alter table secret alter size type bigint; alter table secret drop old",
+        )?;
+        let query = "select relrowsecurity, obj_description(oid), to_regclass('shown'), (select count(*) from secret),
+                            (select string_agg(tag, ' ') from audit),
+                            (select string_agg(evtname || evtenabled::text, ' ' order by evtname) from pg_event_trigger
+                              where evtname !~ '^pgaa_')
+                       from pg_class where relname = 'secret'";
+        let wanted =
+            "t|DROP VIEW;ALTER TABLE;||1|CREATE VIEW|a_mournO a_protectO z_auditA z_make_wayO";
+        await_everywhere(cluster, query, wanted)?;
+        ensure_undisturbed(cluster)
+    })
+}
+
+#[test]
+fn a_lasting_difference_of_definitions_shows_on_all_nodes_until_it_is_corrected() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table item (id int primary key, name text); create index by_name on item (name)")?;
+        b.sql_here("drop index public.by_name")?;
+        cluster.change_schema("alter table item add size int")?;
+        let problems = |node: &Node| -> Result<Vec<String>> {
+            let findings = node.status()?.findings.into_iter();
+            let findings = findings.filter(|it| it.severity > Health::Ok && it.code != "clock");
+            Ok(findings.map(|it| it.text).collect())
+        };
+        cluster.eventually(seconds(90), "both nodes name the index", |_| {
+            for node in [a, b] {
+                let found = problems(node)?.concat();
+                ensure!(
+                    found.contains("index public.by_name") && found.contains("missing on b"),
+                    "{found}"
+                );
+            }
+            Ok(())
+        })?;
+        b.sql_here("create index by_name on public.item (name)")?;
+        let is_over = |_: &Cluster| {
+            let found = [problems(a)?, problems(b)?].concat();
+            ensure!(found.is_empty(), "{found:?}");
+            Ok(())
+        };
+        cluster
+            .eventually(seconds(90), "the finding ends", is_over)
+            .map(drop)
     })
 }

@@ -67,6 +67,21 @@ impl Stuck {
         self.failure.sqlstate == LOCK_TIMEOUT
     }
 
+    /// Is it a schema change that waits for the agent to build an earlier index?
+    #[must_use]
+    pub fn waits_for_index(&self) -> bool {
+        let failure = &self.failure;
+        failure.sqlstate == "55000"
+            && failure.relation.as_deref() == Some("pgaa.schema_change")
+            && !failure.detail.contains(STATEMENT)
+    }
+
+    /// Does it only wait, for a lock or an index?
+    #[must_use]
+    pub fn waits(&self) -> bool {
+        self.waits_for_lock() || self.waits_for_index()
+    }
+
     /// Who is resynchronised because of it.
     #[must_use]
     pub fn diverged(&self) -> Option<Diverged> {
@@ -187,7 +202,7 @@ impl StuckEdges {
         let one = |stuck: &Stuck| {
             let name = stuck.provider.map(names);
             let held = stuck.provider.and_then(held);
-            let (severity, code) = match stuck.waits_for_lock() {
+            let (severity, code) = match stuck.waits() {
                 true => (Health::Degraded, FindingCode::SchemaWaits),
                 false => (Health::Critical, FindingCode::ApplyStuck),
             };
@@ -211,13 +226,17 @@ impl StuckEdges {
     ) -> BTreeMap<NodeId, ApplyFailure> {
         let one = |stuck: &Stuck| {
             let provider = stuck.provider?;
-            let reason = match stuck.waits_for_lock() {
-                true => format!("a schema change waits for {}", lock(stuck)),
+            let reason = match stuck.waits() {
+                true => format!("a schema change waits for {}", awaited(stuck)),
                 false => format!("{} fails: {}", change(&stuck.failure), message(stuck)),
             };
             let failure = ApplyFailure {
                 reason,
-                command: command(stuck, own, Some(&names(provider))),
+                // With a command the other nodes report it as critical.
+                command: match stuck.waits_for_index() {
+                    true => String::new(),
+                    false => command(stuck, own, Some(&names(provider))),
+                },
                 halts: false,
                 diverged: stuck.diverged(),
             };
@@ -261,8 +280,9 @@ fn message(stuck: &Stuck) -> String {
 }
 
 /// "a lock of shop (process 4711, active: SELECT 1)"
-fn lock(stuck: &Stuck) -> String {
+fn awaited(stuck: &Stuck) -> String {
     match stuck.lock_holders.is_empty() {
+        _ if stuck.waits_for_index() => "an index that is being built".to_owned(),
         true => "a lock".to_owned(),
         false => format!("a lock of {}", stuck.lock_holders.join(" and of ")),
     }
@@ -270,12 +290,12 @@ fn lock(stuck: &Stuck) -> String {
 
 fn text(stuck: &Stuck, name: Option<&str>, held: Option<&str>, now: Mono) -> String {
     let whose = name.unwrap_or("another node");
-    if stuck.waits_for_lock() {
+    if stuck.waits() {
         return format!(
             "a schema change of {whose} has been waiting for {} s, and all later changes of {whose} with it: \
              for {}",
             now.since(stuck.since).as_secs(),
-            lock(stuck)
+            awaited(stuck)
         );
     }
     let mut text = format!(
@@ -295,6 +315,9 @@ fn text(stuck: &Stuck, name: Option<&str>, held: Option<&str>, now: Mono) -> Str
 fn command(stuck: &Stuck, own: &str, name: Option<&str>) -> String {
     if stuck.waits_for_lock() {
         return "end that transaction; else the agent does after postgres.schema_wait_s".to_owned();
+    }
+    if stuck.waits_for_index() {
+        return "nothing: it runs when the index is ready".to_owned();
     }
     if stuck.diverged().is_some() {
         return "nothing: the agents see to it; pgaa-agent schema log shows the changes".to_owned();

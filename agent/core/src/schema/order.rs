@@ -8,8 +8,8 @@ use crate::time::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Schemas that differ for so long, while no change arrives, stay different. Generated columns have other
-/// expressions for some seconds after a change.
+/// Schemas that differ for so long, while no change arrives, stay different. Owners and roles follow a change
+/// by some seconds.
 const DIFFERENT_MAX: Duration = Duration::from_secs(15);
 
 /// Which schema changes a server has run.

@@ -68,6 +68,7 @@ pub enum FindingCode {
     RowsSetAside,
     RowsSplit,
     RowsUnchecked,
+    SchemaDiffers,
     SchemaLease,
     SchemaQueued,
     SchemaRefused,

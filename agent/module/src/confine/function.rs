@@ -5,8 +5,10 @@ use crate::worker;
 use pgrx::pg_sys;
 use std::ffi::CStr;
 
-/// `INTERNALlanguageId` and `ClanguageId`.
-const COMPILED: [u32; 2] = [12, 13];
+/// Is it `INTERNALlanguageId` or `ClanguageId`?
+pub fn is_compiled(language: pg_sys::Oid) -> bool {
+    [12, 13].contains(&language.to_u32())
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -49,8 +51,8 @@ impl Function {
             let (column, mut is_null) = (pg_sys::Anum_pg_proc_proconfig as i16, false);
             let clauses = pg_sys::SysCacheGetAttr(cache, entry, column, &raw mut is_null);
             let clauses = settings::List::new((!is_null).then_some(clauses));
-            let is_skipped = COMPILED.contains(&row.prolang.to_u32())
-                || row.prokind as u8 == pg_sys::PROKIND_PROCEDURE;
+            let is_skipped =
+                is_compiled(row.prolang) || row.prokind as u8 == pg_sys::PROKIND_PROCEDURE;
             let found = (!is_skipped).then(|| Function::new(row, &clauses, is_own));
             pg_sys::ReleaseSysCache(entry);
             found

@@ -8,7 +8,9 @@ pub mod settings;
 pub mod statements;
 mod tables;
 
+use crate::statement::volatility;
 use crate::{anomalies, order, worker};
+pub use function::is_compiled;
 use function::{Function, Kind};
 use pgrx::{PgSqlErrorCode, ereport, pg_guard, pg_sys};
 use scope::{Identity, Scope};
@@ -44,8 +46,13 @@ unsafe extern "C-unwind" fn needs_hook(function: pg_sys::Oid) -> bool {
 /// The planner inlines no such function. Expressions are cached, so the mesh's processes answer alike in all scopes.
 #[pg_guard]
 extern "C-unwind" fn is_watched(function: pg_sys::Oid) -> bool {
-    (scope::is_mesh_process() || Identity::current().scope() != Scope::Application)
-        && Function::find(function).is_some_and(|found| found.kind != Kind::Own)
+    let is_watched = (scope::is_mesh_process()
+        || Identity::current().scope() != Scope::Application)
+        && Function::find(function).is_some_and(|found| found.kind != Kind::Own);
+    if is_watched && scope::is_mesh_process() {
+        volatility::assume_immutable(function);
+    }
+    is_watched
 }
 
 /// The hook's end event comes after PostgreSQL has made a function's `SET` commands permanent. So this wraps the call.

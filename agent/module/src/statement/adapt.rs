@@ -72,7 +72,7 @@ fn is_existing_role(role: Node) -> bool {
     unsafe { pg_sys::get_rolespec_oid(role, true) != pg_sys::InvalidOid }
 }
 
-fn is_set(name: &CStr) -> bool {
+pub fn is_set(name: &CStr) -> bool {
     // SAFETY: the value is null or a string.
     unsafe { !bytes(pg_sys::GetConfigOption(name.as_ptr(), true, false)).is_empty() }
 }

@@ -1,5 +1,6 @@
 //! What the SQL functions need to know of a statement. `functions/statement/module.sql` lists the facts.
 
+use super::event_triggers;
 use super::parser::Token;
 use super::tree::{self, Node, RelationName};
 use crate::row::bytes;
@@ -20,6 +21,12 @@ impl Facts {
             unsafe {
                 for target in tree::targets(*statement) {
                     facts.add("relations", target.quoted());
+                }
+                for name in event_triggers::named_by(*statement) {
+                    facts.add("event_triggers", name);
+                }
+                if let Some((partition, _)) = tree::computed_bound(*statement) {
+                    facts.add("computed_bound", partition.quoted());
                 }
                 facts.add_statement(*statement);
             }

@@ -3,10 +3,14 @@
 
 mod adapt;
 pub mod calls;
+pub mod clock;
+pub mod event_triggers;
 mod facts;
 mod parser;
 mod portable;
 mod session;
+pub mod snapshot;
 pub mod stack;
 mod temporary;
-mod tree;
+pub mod tree;
+pub mod volatility;

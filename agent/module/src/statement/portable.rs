@@ -11,7 +11,8 @@ use std::ops::Range;
 pub struct PortableText {
     /// One for each token: the space before it, and the token.
     pieces: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The tokens that the SQL functions may replace: the `ON` of an index without a name, and each `LIKE` clause.
+    /// The tokens that the SQL functions may replace: the `ON` of an index without a name, each `LIKE` clause, and a
+    /// computed partition bound.
     slots: Vec<Range<usize>>,
 }
 
@@ -34,6 +35,10 @@ impl PortableText {
             for place in session_users(statement).into_iter().filter_map(at) {
                 let name = pg_sys::GetUserNameFromId(pg_sys::GetSessionUserId(), false);
                 portable.pieces[place].1 = bytes(pg_sys::quote_identifier(name));
+            }
+            if let Some((_, bound)) = tree::computed_bound(statement) {
+                let clause = at(bound.location).and_then(|first| portable.bound_clause(first));
+                portable.slots.extend(clause);
             }
             // The other nodes drop and detach in the ordinary way, within the transaction of their stream.
             match tree::node(statement) {
@@ -86,6 +91,20 @@ impl PortableText {
         let rest = self.pieces[name..].iter();
         let length = rest.take_while(|(_, token)| token != b"," && token != b")");
         name.saturating_sub(1)..name + length.count()
+    }
+
+    /// The tokens of the `FOR VALUES` clause in which this one is `IN` or `FROM`.
+    fn bound_clause(&self, first: usize) -> Option<Range<usize>> {
+        let is = |place: usize, word: &[u8]| {
+            let piece = self.pieces.get(place);
+            piece.is_some_and(|(_, token)| token.eq_ignore_ascii_case(word))
+        };
+        let mut depth = 0;
+        let last = (first..self.pieces.len()).find(|place| {
+            depth += i32::from(is(*place, b"(")) - i32::from(is(*place, b")"));
+            depth == 0 && is(*place, b")") && !is(place + 1, b"to")
+        })?;
+        Some(first.checked_sub(2)?..last + 1)
     }
 
     /// The text, in which each slot that has a replacement is replaced.

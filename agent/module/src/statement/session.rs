@@ -1,5 +1,6 @@
 //! The settings that travel with a statement.
 
+use super::clock;
 use super::tree::{self, Node};
 use crate::parameters;
 use crate::row::bytes;
@@ -49,9 +50,10 @@ impl Settings {
         let mut basic: Vec<_> = MEANINGFUL.iter().map(|name| entry(name)).collect();
         let value = if standard_strings { "on" } else { "off" };
         basic.push(format!("standard_conforming_strings={value}").into_bytes());
+        let evaluating = EVALUATING.iter().map(|name| entry(name));
         Settings {
             basic,
-            evaluating: EVALUATING.iter().map(|name| entry(name)).collect(),
+            evaluating: evaluating.chain([clock::entry()]).collect(),
             custom: custom_names().iter().map(|name| entry(name)).collect(),
         }
     }
@@ -84,6 +86,9 @@ pub fn adopt(entry: &[u8], role: Oid) {
     let (Some(Ok(name)), Some(Ok(value))) = (parts.next(), parts.next()) else {
         return;
     };
+    if name.as_c_str() == clock::SETTING {
+        return clock::adopt(value.as_bytes());
+    }
     // Setting timezone_abbreviations reads a file, even if the value stays.
     let is_known = MEANINGFUL.contains(&name.as_c_str()) && self::entry(&name) == entry;
     if is_known || name.as_c_str() == c"search_path" || is_ours(name.as_bytes()) {

@@ -5,9 +5,9 @@ use super::portable::PortableText;
 use super::session::{self, Settings};
 use super::temporary::{self, Subject};
 use super::tree::{self, Node};
-use super::{adapt, parser};
+use super::{adapt, clock, event_triggers, parser, volatility};
 use crate::anomalies;
-use crate::confine::scope::{Identity, Scope};
+use crate::confine::scope::{self, Identity, Scope};
 use crate::own_function::call_own_function;
 use crate::row::bytes;
 use pgrx::pg_guard;
@@ -38,6 +38,8 @@ struct Frame {
     /// A concurrent statement has several transactions.
     has_committed: bool,
     captured: Option<Rc<Captured>>,
+    /// While a user's event trigger fires for it: has that changed the schema?
+    event_trigger: Option<bool>,
 }
 
 /// What the event triggers know of a statement.
@@ -82,11 +84,22 @@ pub unsafe extern "C-unwind" fn enter(
     // SAFETY: reads the statement. A schema change runs in a transaction.
     unsafe {
         let statement = (*planned).utilityStmt;
+        let fires_none = !event_triggers::named_by(statement).is_empty();
         if creates_table_unseen(statement) {
             call_own_function(c"refuse_explained_table");
         } else if context != pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND
-            && pg_sys::command_tag_event_trigger_ok(pg_sys::CreateCommandTag(statement))
+            && (fires_none
+                || pg_sys::command_tag_event_trigger_ok(pg_sys::CreateCommandTag(statement)))
         {
+            with_innermost(|outer| outer.event_trigger = outer.event_trigger.and(Some(true)));
+            if frames_before == 0 && scope::is_mesh_process() {
+                // The agent builds another node's index in a session with that statement's settings.
+                clock::adopt(&bytes(pg_sys::GetConfigOption(
+                    clock::SETTING.as_ptr(),
+                    true,
+                    false,
+                )));
+            }
             if frames_before == 0 && adapt::is_replicated() {
                 planned = adapt::adapted(planned);
             }
@@ -102,8 +115,14 @@ pub unsafe extern "C-unwind" fn enter(
                 reads_settings: session::copies_settings(statement),
                 has_committed: false,
                 captured: None,
+                event_trigger: None,
             };
             FRAMES.with_borrow_mut(|frames| frames.push(frame));
+            let is_users = Identity::current().scope() == Scope::Application;
+            if fires_none && is_users && !scope::is_mesh_process() {
+                captured();
+                call_own_function(c"capture_event_trigger");
+            }
         }
     }
     Entered {
@@ -115,6 +134,57 @@ pub unsafe extern "C-unwind" fn enter(
 #[pg_guard]
 pub extern "C-unwind" fn leave(entered: Entered) {
     FRAMES.with_borrow_mut(|frames| frames.truncate(entered.frames_before));
+    volatility::restore();
+}
+
+pub fn has_frames() -> bool {
+    FRAMES.with_borrow(|frames| !frames.is_empty())
+}
+
+/// Is the innermost statement one that may check whether an expression is immutable?
+pub fn checks_volatility() -> bool {
+    use NodeTag::{T_AlterTableStmt, T_CreateSchemaStmt, T_CreateStmt, T_IndexStmt};
+    // SAFETY: the statement is running.
+    let tag = with_innermost(|frame| unsafe { (*(*frame.planned).utilityStmt).type_ });
+    matches!(
+        tag,
+        Some(T_AlterTableStmt | T_CreateSchemaStmt | T_CreateStmt | T_IndexStmt)
+    )
+}
+
+/// Have our event triggers begun with the innermost statement, and not finished?
+pub fn is_being_captured() -> bool {
+    with_innermost(|frame| frame.captured.is_some() && !frame.is_closed) == Some(true)
+}
+
+/// A user's event trigger fires. What it runs before the statement is no part of that. Returns the argument of
+/// [`leave_event_trigger`].
+pub fn enter_event_trigger(is_before: bool) -> bool {
+    let enter = |frame: &mut Frame| {
+        let was_closed = frame.is_closed;
+        frame.is_closed |= is_before;
+        frame.event_trigger = Some(false);
+        was_closed
+    };
+    with_innermost(enter) == Some(true)
+}
+
+/// Returns whether the trigger has changed the schema.
+pub fn leave_event_trigger(was_closed: bool) -> bool {
+    let leave = |frame: &mut Frame| {
+        frame.is_closed = was_closed;
+        frame.event_trigger.take()
+    };
+    with_innermost(leave).flatten() == Some(true)
+}
+
+/// Has a user's event trigger run the innermost statement itself?
+fn is_triggered() -> bool {
+    FRAMES.with_borrow(|frames| {
+        let mut outer = frames.iter().rev().skip(1);
+        let cause = outer.find(|frame| frame.event_trigger.is_some() || !frame.is_closed);
+        cause.is_some_and(|frame| frame.event_trigger.is_some())
+    })
 }
 
 /// `EXPLAIN ANALYZE CREATE TABLE AS` fires no event trigger.
@@ -194,6 +264,9 @@ unsafe fn capture(
         let mut facts = Facts::of(&[statement], &tokens);
         facts.add("author", bytes(pg_sys::GetUserNameFromId(role, false)));
         facts.add("path", bytes(pg_sys::namespace_search_path));
+        let tag = pg_sys::GetCommandTagName(pg_sys::CreateCommandTag(statement));
+        facts.add("tag", bytes(tag));
+        facts.flag("triggered", is_triggered());
         facts.flag("mixed", subject == Subject::Mixed);
         facts.flag("temporary", subject == Subject::Temporary);
         if subject == Subject::Unknown {
@@ -226,7 +299,11 @@ unsafe fn own_text(planned: &pg_sys::PlannedStmt, source: *const c_char) -> (usi
 #[pg_guard]
 extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
     match event {
-        pg_sys::XactEvent::XACT_EVENT_ABORT => FRAMES.with_borrow_mut(Vec::clear),
+        pg_sys::XactEvent::XACT_EVENT_ABORT => {
+            FRAMES.with_borrow_mut(Vec::clear);
+            volatility::restore();
+            clock::restore();
+        }
         // CREATE INDEX CONCURRENTLY commits its definition long before the event trigger that would refuse it.
         pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT if first_commit_of_index() => {
             call_own_function(c"refuse_untrusted_index");
@@ -254,6 +331,8 @@ extern "C-unwind" fn on_subtransaction(
 ) {
     if event == pg_sys::SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
         FRAMES.with_borrow_mut(|frames| frames.retain(|frame| frame.subtransaction < ended));
+        volatility::restore();
+        clock::on_rollback(ended);
     }
 }
 

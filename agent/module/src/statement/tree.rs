@@ -31,6 +31,7 @@ nodes! {
     AlterDefaultPrivileges(AlterDefaultPrivilegesStmt) = T_AlterDefaultPrivilegesStmt,
     AlterDomain(AlterDomainStmt) = T_AlterDomainStmt,
     AlterEnum(AlterEnumStmt) = T_AlterEnumStmt,
+    AlterEventTrigger(AlterEventTrigStmt) = T_AlterEventTrigStmt,
     AlterExtension(AlterExtensionStmt) = T_AlterExtensionStmt,
     AlterFunction(AlterFunctionStmt) = T_AlterFunctionStmt,
     AlterOwner(AlterOwnerStmt) = T_AlterOwnerStmt,
@@ -43,6 +44,7 @@ nodes! {
     Command(AlterTableCmd) = T_AlterTableCmd,
     Comment(CommentStmt) = T_CommentStmt,
     Constraint(Constraint) = T_Constraint,
+    CreateEventTrigger(CreateEventTrigStmt) = T_CreateEventTrigStmt,
     CreateExtension(CreateExtensionStmt) = T_CreateExtensionStmt,
     CreateFunction(CreateFunctionStmt) = T_CreateFunctionStmt,
     CreateIndex(IndexStmt) = T_IndexStmt,
@@ -194,6 +196,30 @@ pub unsafe fn created<'a>(statement: *mut pg_sys::Node) -> Option<&'a pg_sys::Ra
             Node::CreateView(create) => create.view.as_ref(),
             _ => None,
         }
+    }
+}
+
+/// The partition that a statement creates or attaches, if its bound has an expression.
+pub unsafe fn computed_bound<'a>(
+    statement: *mut pg_sys::Node,
+) -> Option<(RelationName, &'a pg_sys::PartitionBoundSpec)> {
+    // SAFETY: follows pointers of the tree.
+    unsafe {
+        let (partition, bound) = match node(statement) {
+            Node::CreateTable(create) => (create.relation, create.partbound),
+            Node::AlterTable(alter) => match node(commands(alter).first()?.def) {
+                Node::Partition(attached) => (attached.name, attached.bound),
+                _ => return None,
+            },
+            _ => return None,
+        };
+        let bound = bound.as_ref()?;
+        let lists = [bound.listdatums, bound.lowerdatums, bound.upperdatums];
+        let mut values = lists.into_iter().flat_map(|list| pointers(list));
+        // MINVALUE and MAXVALUE are read as columns.
+        values
+            .any(|value| !matches!((*value).type_, NodeTag::T_A_Const | NodeTag::T_ColumnRef))
+            .then(|| (RelationName::of(&*partition), bound))
     }
 }
 

@@ -101,10 +101,7 @@ impl StoppedStream {
                 .modify_stuck(|edges| edges.passed(subscription, self.tries.commit));
             return;
         };
-        if !stuck.waits_for_lock()
-            && stuck.times > 1
-            && !std::mem::replace(&mut self.tries.told, true)
-        {
+        if !stuck.waits() && stuck.times > 1 && !std::mem::replace(&mut self.tries.told, true) {
             report_stuck(node, stuck);
         }
         node.conflicts.update_stuck(|edges| {
@@ -144,7 +141,7 @@ impl StoppedStream {
         let later = commit.relayed_end.map_or(later, |_| 0);
         let unsettled = skip_if_allowed(node, (&edge, commit, later), stuck, obstacle).await?;
         // The second attempt follows at once. Behind a change that waits for a lock other sessions come first.
-        if unsettled.is_some() && stuck.times == 1 && !stuck.waits_for_lock() {
+        if unsettled.is_some() && stuck.times == 1 && !stuck.waits() {
             node.postgres.restart_worker(&edge.subscription).await?;
         }
         Ok(unsettled)

@@ -26,8 +26,8 @@ fn source_server(node: &AgentState, dsn: String) -> anyhow::Result<Source> {
     Ok(Source::new(&node.settings, dsn, local))
 }
 
-/// After a schema change generated columns have another expression on the source, for some seconds. For longer, if a
-/// member is away: then this node gets that one, which gives the same values.
+/// After a schema change generated columns have another expression on a source with an older module, usually for some
+/// seconds. If it stays, this node gets that one, which gives the same values.
 async fn await_definitions(node: &AgentState, server: &Source) {
     let changed = "SELECT pg_catalog.count(*) FROM pgaa.schema_generated";
     let begun = node.clocks.mono();

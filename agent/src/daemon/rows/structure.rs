@@ -25,7 +25,7 @@ const WHOLE_CHARACTERS: u32 = 500_000;
 const OLD_CHARACTERS: u32 = 10_000;
 
 /// Compares the structure of these tables or, where none is named, of everything.
-pub async fn compare(participants: &Participants<'_>, tables: &[String]) -> StructureReport {
+pub async fn report(participants: &Participants<'_>, tables: &[String]) -> StructureReport {
     let nodes = participants.nodes();
     let outcome = structure(&Members {
         participants,
@@ -34,7 +34,12 @@ pub async fn compare(participants: &Participants<'_>, tables: &[String]) -> Stru
         normal: Mutex::default(),
     })
     .await;
-    let report = StructureReport::compared(outcome, |node| participants.name(node));
+    StructureReport::compared(outcome, |node| participants.name(node))
+}
+
+/// The same for an operator: a difference is an event.
+pub async fn compare(participants: &Participants<'_>, tables: &[String]) -> StructureReport {
+    let report = report(participants, tables).await;
     let count = report.different.len() + report.more;
     if count > 0 {
         let text = format!(

@@ -1,7 +1,6 @@
 //! Changes of the schema, which travel between the nodes.
 
 pub mod failed_statement;
-pub mod generated;
 pub mod history;
 pub mod indexes;
 pub mod lease;
@@ -11,6 +10,7 @@ pub mod owners;
 pub mod ranges;
 mod report;
 pub mod servers;
+pub mod structure;
 pub mod triggers;
 pub mod views;
 

@@ -21,6 +21,7 @@ pub struct SchemaState {
     index_work: watch::Sender<IndexWork>,
     stale_views: watch::Sender<BTreeMap<String, String>>,
     differing_member: watch::Sender<Option<NodeId>>,
+    differences: watch::Sender<Option<String>>,
 }
 
 impl SchemaState {
@@ -30,6 +31,7 @@ impl SchemaState {
             index_work: Default::default(),
             stale_views: Default::default(),
             differing_member: Default::default(),
+            differences: Default::default(),
         }
     }
 
@@ -65,5 +67,14 @@ impl SchemaState {
 
     pub fn set_differing_member(&self, differing_member: Option<NodeId>) {
         self.differing_member.send_replace(differing_member);
+    }
+
+    /// The definitions in which the nodes differ, for people.
+    pub fn differences(&self) -> Option<String> {
+        self.differences.borrow().clone()
+    }
+
+    pub fn set_differences(&self, differences: Option<String>) {
+        self.differences.send_replace(differences);
     }
 }

@@ -133,17 +133,6 @@ impl Postgres {
         rows.iter().map(one).collect()
     }
 
-    /// Removes what keeps late rows from crashing pglogical, if there are no more schema changes than these.
-    pub async fn restore_generated(&self, changes: u64) -> Result<bool, SqlError> {
-        let sql = sql!("generated_restore");
-        let row = self
-            .pooled(Purpose::Change)
-            .row(&sql, &[&changes.cast_signed()])
-            .await?;
-        let restored = column(sql.name, &row, 0)?;
-        Ok(restored)
-    }
-
     /// Queues rows for comparison that this node wrote to a table while another node changed it: on some
     /// nodes they arrive after the change. Returns whether a table is still to come, because it may be
     /// changed once more.

@@ -5,7 +5,7 @@
 -- Can be repeated.
 BEGIN;
 SET LOCAL session_replication_role = replica;
--- For a while after a schema change, generated columns call a function of ours.
+-- In backups of earlier releases, generated columns may call a function of ours.
 DO $guards$
 BEGIN
     IF pg_catalog.to_regproc('pgaa.restore_generated') IS NOT NULL THEN

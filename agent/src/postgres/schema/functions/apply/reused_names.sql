@@ -8,16 +8,14 @@ DECLARE
     one record;
 BEGIN
     FOR one IN
-        SELECT c.oid, c.relkind, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
+        SELECT c.oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
           FROM pg_catalog.pg_namespace AS n
           JOIN pg_catalog.pg_class AS c ON c.relnamespace = n.oid
          WHERE pg_catalog.age(n.xmin) <= 0 AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pgaa', 'pglogical')
-           AND c.relkind IN ('r', 'v', 'm', 'p', 'f') AND c.relpersistence = 'p'
+           AND c.relkind = 'r' AND c.relpersistence = 'p'
          ORDER BY c.oid
     LOOP
-        IF one.relkind <> 'r' THEN
-            PERFORM pgaa.guard_names(ARRAY[one.oid]) FROM pgaa.former_table AS f WHERE f.name = one.name;
-        ELSIF EXISTS (SELECT FROM pglogical.replication_set_table AS t WHERE t.set_reloid = one.oid) THEN
+        IF EXISTS (SELECT FROM pglogical.replication_set_table AS t WHERE t.set_reloid = one.oid) THEN
             -- A writer that committed after the rename would send its rows under the old name.
             EXECUTE pg_catalog.format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', one.name);
             -- WAL senders and apply workers cache a table's schema name with its definition.

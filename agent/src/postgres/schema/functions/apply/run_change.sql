@@ -70,7 +70,13 @@ BEGIN
             END IF;
             cleared := cleared || relation;
         WHEN syntax_error_or_access_rule_violation OR invalid_schema_name OR object_not_in_prerequisite_state THEN
-            IF NEW.tag = 'UPDATE' THEN
+            IF SQLSTATE = '42P17' AND NOT facts ? 'assume_immutable' THEN
+                -- See agent/module/src/statement/volatility.rs.
+                facts := facts || '{"assume_immutable": []}';
+                CONTINUE;
+            ELSIF SQLSTATE = '55000' AND pgaa.awaits_index(NEW.tag, facts) THEN
+                RAISE;
+            ELSIF NEW.tag = 'UPDATE' THEN
                 -- The values of a new column. Their owner may have no right to write them.
                 PERFORM pgaa.compare_whole(NEW.rewritten[1]);
                 EXIT;

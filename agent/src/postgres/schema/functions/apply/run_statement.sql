@@ -13,16 +13,20 @@ BEGIN
           AND pgaa.abandon_failed_changes(facts) AND facts ? 'detaches' THEN
         RETURN;
     END IF;
-    IF (change.tag IN ('DROP INDEX', 'ALTER INDEX') OR facts ? 'using_index'
-        -- They are created by the names of their table and columns.
-        OR change.tag IN ('ALTER TABLE', 'ALTER SCHEMA') AND facts ? 'renames')
-       AND EXISTS (SELECT FROM pgaa.schema_index AS i WHERE i.problem IS NULL) THEN
-        RAISE EXCEPTION 'indexes that were created before are not ready yet'
-            USING ERRCODE = 'object_not_in_prerequisite_state';
-    END IF;
     IF change.tag = 'CREATE INDEX' AND facts ? 'concurrently' THEN
         INSERT INTO pgaa.schema_index (node, number) VALUES (change.node, change.number);
         RETURN;
+    ELSIF pgaa.awaits_index(change.tag, facts) THEN
+        -- Not a wait here: the build would wait for this transaction.
+        RAISE EXCEPTION 'indexes that were created before are not ready yet'
+            USING ERRCODE = 'object_not_in_prerequisite_state';
+    ELSIF facts ? 'event_triggers' THEN
+        -- Earlier releases left each node its own.
+        IF change.tag = 'CREATE EVENT TRIGGER' THEN
+            EXECUTE pg_catalog.format('DROP EVENT TRIGGER IF EXISTS %I', pgaa.fact(facts, 'event_triggers'));
+        ELSIF NOT EXISTS (SELECT FROM pg_catalog.pg_event_trigger AS t WHERE facts -> 'event_triggers' ? t.evtname::text) THEN
+            RETURN;
+        END IF;
     END IF;
     IF change.tag = 'ALTER TABLE' AND facts ? 'renames_tables' THEN
         renamed := pgaa.target_name(facts);
@@ -74,6 +78,9 @@ BEGIN
     PERFORM pg_catalog.set_config('lock_timeout', '3s', true);
     PERFORM pg_catalog.set_config('pgaa.author', change.ordinal::text, true), pg_catalog.set_config('pgaa.seen', seen, true),
             pg_catalog.set_config('pgaa.keeps_range', CASE WHEN keeps_range THEN 'on' ELSE '' END, true);
+    IF facts ? 'assume_immutable' THEN
+        PERFORM pg_catalog.set_config('pgaa.assume_immutable', 'on', true);
+    END IF;
     PERFORM FROM pgaa.run_as(change.author, pgaa.fact(facts, 'path'), change.statement, NULL, NULL, NULL);
     PERFORM pg_catalog.set_config('pgaa.author', '', true);
     IF change.tag = 'DROP TABLE' THEN

@@ -39,6 +39,8 @@ BEGIN
         IF pgaa.remembered('outer') IN ('CREATE TABLE AS', 'SELECT INTO') AND found.permanent > 0 THEN
             RAISE EXCEPTION 'the query of this % changes the schema', pgaa.remembered('outer')
                 USING ERRCODE = 'feature_not_supported', HINT = 'Call the function that does so in a statement before it.';
+        ELSIF found.permanent > 0 THEN
+            PERFORM pgaa.postpone_triggered(tag, found.objects, found.created);
         END IF;
         RETURN;
     END IF;
@@ -57,6 +59,9 @@ BEGIN
         PERFORM pgaa.note_changed_tables(relations);
     ELSIF NOT applied AND (pgaa.names_no_objects(tag) OR found.permanent > 0) THEN
         PERFORM pgaa.publish_change(tag, pgaa.statement_text(), found.objects, found.created, found.temporary > 0);
+    END IF;
+    IF NOT applied THEN
+        PERFORM pgaa.publish_postponed();
     END IF;
 END
 $function$;
@@ -90,8 +95,10 @@ AS $function$
 DECLARE
     found record;
 BEGIN
-    IF NOT pg_catalog.starts_with(tag, 'DROP') OR pgaa.names_no_objects(tag) OR pgaa.statement_depth() > 1
-       OR pgaa.schema_is_local() THEN
+    IF NOT pg_catalog.starts_with(tag, 'DROP') OR pgaa.names_no_objects(tag) OR pgaa.schema_is_local() THEN
+        RETURN;
+    ELSIF pgaa.statement_depth() > 1 THEN
+        PERFORM pgaa.postpone_triggered(tag, NULL, NULL);
         RETURN;
     END IF;
     SELECT pg_catalog.string_agg(o.object_identity, ', ') FILTER (WHERE NOT o.is_temporary) AS permanent,
@@ -122,6 +129,9 @@ BEGIN
     ELSIF EXISTS (SELECT FROM pg_catalog.pg_event_trigger_dropped_objects() AS o
                    WHERE o.original AND NOT o.is_temporary) THEN
         PERFORM pgaa.refuse_while_joining(TG_TAG, true), pgaa.follow_drop(TG_TAG);
+    END IF;
+    IF pg_catalog.starts_with(TG_TAG, 'DROP') AND NOT pgaa.names_no_objects(TG_TAG) THEN
+        PERFORM pgaa.close_statement();
     END IF;
 END
 $function$;

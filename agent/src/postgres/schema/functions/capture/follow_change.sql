@@ -34,9 +34,15 @@ BEGIN
     END IF;
     IF new.tables THEN
         PERFORM pgaa.note_reused_names(tag, relations);
+    END IF;
+    PERFORM pgaa.guard_deferrable(relations);
+    -- A server with an older module has kept these functions of its release, and needs them against late rows.
+    IF new.tables AND pg_catalog.to_regproc('pgaa.guard_names') IS NOT NULL THEN
         PERFORM pgaa.guard_names(relations);
     END IF;
-    PERFORM pgaa.guard_generated(relations);
+    IF pg_catalog.to_regproc('pgaa.guard_generated') IS NOT NULL THEN
+        PERFORM pgaa.guard_generated(relations);
+    END IF;
     FOR sequence IN
         -- An existing one has no range yet, or lost it to widening_of(). ALTER SEQUENCE writes its other rows anew.
         SELECT s.seqrelid, s.seqmin = 1 AND s.seqmax > pgaa.range_width(s.seqtypid) AND NOT made.now AS used,

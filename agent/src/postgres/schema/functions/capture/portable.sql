@@ -25,6 +25,18 @@ BEGIN
 END
 $function$;
 
+-- A partition's bound with its values, for a statement with these settings.
+CREATE OR REPLACE FUNCTION pgaa.bound_of(part oid, settings text[]) RETURNS text
+    LANGUAGE plpgsql SET datestyle = 'ISO' SET intervalstyle = 'postgres' SET extra_float_digits = 1
+    SET standard_conforming_strings = on AS $function$
+BEGIN
+    IF 'standard_conforming_strings=off' = ANY (settings) THEN
+        SET LOCAL standard_conforming_strings = off;
+    END IF;
+    RETURN (SELECT pg_catalog.pg_get_expr(c.relpartbound, c.oid) FROM pg_catalog.pg_class AS c WHERE c.oid = part);
+END
+$function$;
+
 -- DETACH PARTITION CONCURRENTLY leaves a CHECK constraint behind, unless the partition has one that says the same. The
 -- ordinary DETACH, which the other nodes run, doesn't.
 CREATE OR REPLACE FUNCTION pgaa.detached_check(detached oid) RETURNS text LANGUAGE plpgsql AS $function$

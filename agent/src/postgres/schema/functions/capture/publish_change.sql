@@ -47,6 +47,9 @@ BEGIN
     END IF;
     IF queried THEN
         statement := pgaa.set_rows_aside(objects[1]);
+    ELSIF facts ? 'computed_bound' THEN
+        statement := pgaa.statement_text(ARRAY[
+            pgaa.bound_of(pgaa.resolve(facts, pgaa.fact(facts, 'computed_bound')), settings)]);
     ELSIF facts ? 'like' THEN
         statement := pgaa.statement_text(ARRAY(
             SELECT pgaa.columns_like(facts, l.name) FROM pg_catalog.jsonb_array_elements_text(facts -> 'like') AS l(name)));

@@ -17,6 +17,8 @@ $function$;
 
 -- The facts of describe(), and these:
 --   author, path         the role that runs it, and its search path
+--   tag                  its command tag
+--   triggered            a user's event trigger runs it
 --   temporary, mixed     all of its relations are temporary or missing; some are temporary
 --   mentions_temporary   it has no relations, and one of its names is that of a temporary one
 CREATE OR REPLACE FUNCTION pgaa.statement_facts() RETURNS jsonb LANGUAGE plpgsql AS $function$
@@ -26,7 +28,7 @@ END
 $function$;
 
 -- Its text for other nodes: without comments, SESSION_USER as a role, and CONCURRENTLY in DROP and DETACH. Elements that
--- are not NULL replace the word ON of an index without a name, or the LIKE clauses of a table.
+-- are not NULL replace the word ON of an index without a name, the LIKE clauses of a table, or a computed bound.
 CREATE OR REPLACE FUNCTION pgaa.statement_text(replacements text[] DEFAULT NULL) RETURNS text LANGUAGE plpgsql AS $function$
 BEGIN
     RETURN NULL;
@@ -53,6 +55,8 @@ $function$;
 --   old_name, new_name      of what it renames or moves to another schema
 --   like, like_including    the tables of LIKE clauses, and of those that include something, quoted
 --   detaches                the partition, quoted
+--   computed_bound          the partition, quoted, if its bound has an expression
+--   event_triggers          those that it defines or drops
 --   flags                   cascade, concurrently, conditional (IF [NOT] EXISTS), installs (an extension), large_object,
 --                           no_data, or_replace, renames, renames_tables, sets_logged, sets_owner, using_index, version
 CREATE OR REPLACE FUNCTION pgaa.describe(statement text, standard_strings boolean) RETURNS jsonb

@@ -9,6 +9,7 @@ DECLARE
         note_keyless, note_settings, objects_in, place_of, prepare_restart, refuse_second_migration, relation_in,
         renames_tables, reuses_name, run_missed, statement_ends, statement_in, statement_of, statements, stays_here, table_of, token_end,
         unmask, widen_sequences, widening_of, with_version, without_comments, write_expressions,
+        forget_expressions, guard_generated, guard_names, leave_out, release_names, restore_after, restore_generated, with_guard,
         announce_change, keep_dropped_rows, note_unsent, note_values, policies_forced, publish_change, revive_roles,
         run_statement, take_turn}';
     retired oid[] := ARRAY(SELECT f.oid FROM pg_catalog.pg_proc AS f
@@ -20,6 +21,10 @@ BEGIN
         INSERT INTO pgaa.freed_name (name, of_table, by_rename, freed_at)
         SELECT '', true, false, pg_catalog.max(c.changed_at) FROM pgaa.schema_change AS c
          WHERE pgaa.frees_names(c.tag, c.statement) HAVING pg_catalog.count(*) > 0;
+    END IF;
+    -- Earlier releases kept late rows from pglogical by changes of the catalog.
+    IF pg_catalog.to_regproc('pgaa.restore_generated') IS NOT NULL THEN
+        PERFORM pgaa.restore_generated();
     END IF;
     FOR member IN
         SELECT o.type, o.identity
@@ -47,3 +52,6 @@ BEGIN
     END;
 END
 $retired$;
+
+-- A node that joined an earlier release may have copied a call of it in a generated column.
+CREATE OR REPLACE FUNCTION pgaa.fills_defaults() RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN false; END';

@@ -1,0 +1,93 @@
+//! Adapts how pglogical reads a row in the mesh's apply workers: see `docs/design/server-module.md`.
+//!
+//! A row that was written before a schema change can meet a relation that pglogical doesn't expect, and would crash the
+//! server. It has no hook there, so three of its calls into PostgreSQL lead here instead.
+
+mod domains;
+mod imports;
+
+use crate::row::Row;
+use pgrx::pg_sys::{self, Datum, Oid, RangeVar, Relation};
+use pgrx::{PgSqlErrorCode, PgTupleDesc, pg_guard};
+use std::ffi::{c_char, c_int};
+use std::ptr::null_mut;
+
+// Not pgrx's wrappers, which have other addresses and would raise errors again without their context.
+unsafe extern "C-unwind" {
+    fn table_openrv(name: *const RangeVar, lock: pg_sys::LOCKMODE) -> Relation;
+    fn build_column_default(table: Relation, column: c_int) -> *mut pg_sys::Node;
+    fn OidInputFunctionCall(function: Oid, text: *mut c_char, kind: Oid, modifier: i32) -> Datum;
+}
+
+/// Call it once, before the worker's first change.
+pub fn install() {
+    domains::install();
+    let calls: [(*const (), *const ()); 3] = [
+        (table_openrv as _, open_table as _),
+        (build_column_default as _, column_default as _),
+        (OidInputFunctionCall as _, read_value as _),
+    ];
+    for (function, replacement) in calls {
+        // SAFETY: each replacement has the signature of its function.
+        if let Err(error) = unsafe { imports::redirect(function, replacement) } {
+            pgrx::error!("pgaa's server module doesn't support this build of pglogical: {error}");
+        }
+    }
+}
+
+/// pglogical looks a name up again after each change of its relation.
+unsafe extern "C-unwind" fn open_table(name: *const RangeVar, lock: pg_sys::LOCKMODE) -> Relation {
+    // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        let relation = table_openrv(name, lock);
+        if (*(*relation).rd_rel).relkind as u8 != pg_sys::RELKIND_RELATION {
+            refuse(relation);
+        }
+        relation
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn refuse(relation: Relation) {
+    // SAFETY: the relation is open.
+    let name = unsafe { Row::new(relation, null_mut()) }.table_name();
+    pgrx::ereport!(
+        ERROR,
+        PgSqlErrorCode::ERRCODE_UNDEFINED_TABLE,
+        format!(
+            "{} is no longer an ordinary table",
+            String::from_utf8_lossy(&name)
+        )
+    );
+}
+
+/// pglogical evaluates the default of a missing column without a row, which a generated column needs. The column stays
+/// null until the row check compares the late rows.
+unsafe extern "C-unwind" fn column_default(table: Relation, column: c_int) -> *mut pg_sys::Node {
+    // SAFETY: the table is open and has this column. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        match is_generated(table, column) {
+            true => null_mut(),
+            false => build_column_default(table, column),
+        }
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn is_generated(table: Relation, column: c_int) -> bool {
+    // SAFETY: the table is open.
+    let columns = unsafe { PgTupleDesc::from_pg_unchecked((*table).rd_att) };
+    let column = columns.get(column as usize - 1);
+    column.is_some_and(|column| column.attgenerated != 0)
+}
+
+unsafe extern "C-unwind" fn read_value(
+    function: Oid,
+    text: *mut c_char,
+    kind: Oid,
+    modifier: i32,
+) -> Datum {
+    domains::skip_unvalidated_checks();
+    // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
+    unsafe { OidInputFunctionCall(function, text, kind, modifier) }
+}

@@ -1,0 +1,157 @@
+//! Compares the nodes' definitions after schema changes and joins, and reports a difference that lasts.
+//!
+//! One node compares all that answer. The others show its finding as a member's problem.
+
+use crate::daemon::local::providers::provider;
+use crate::daemon::rows::participants::Participants;
+use crate::daemon::rows::structure;
+use crate::daemon::state::context::SchemaContext;
+use anyhow::{Context, Result, ensure};
+use log::debug;
+use pgaa_core::ids::{DataEpoch, NodeId};
+use pgaa_core::observed::Reach;
+use pgaa_core::record::NodeRecord;
+use pgaa_core::schema::order::SchemaDifference;
+use pgaa_core::state::NodeState;
+use pgaa_core::status::{Finding, FindingCode, Health};
+use pgaa_core::verify::{DifferentPiece, StructureReport};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// The schema must be unchanged for one period before it is compared.
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// These belong to the server, and nodes may differ in them on purpose.
+const OF_THE_SERVER: [&str; 4] = ["role", "membership", "setting", "database"];
+
+/// So many objects are named.
+const NAMED_MAX: usize = 3;
+
+/// Nodes that have run the same number of schema changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Settled {
+    nodes: Vec<(NodeId, DataEpoch)>,
+    changes: u64,
+}
+
+/// For as long as the agent runs.
+pub async fn run(node: Arc<SchemaContext>) {
+    let (mut previous, mut equal) = (None, None);
+    let mut difference = SchemaDifference::default();
+    loop {
+        node.clocks.pulse(PERIOD).await;
+        let current = settled(&node);
+        let is_steady = std::mem::replace(&mut previous, current.clone()) == current;
+        let Some(current) = current.filter(|now| is_steady && equal.as_ref() != Some(now)) else {
+            difference = SchemaDifference::default();
+            continue;
+        };
+        if current.nodes.first().map(|(first, _)| *first) != Some(node.id()) {
+            node.schema.set_differences(None);
+            continue;
+        }
+        let began = node.clocks.mono();
+        match compare(&node, &current).await {
+            Ok(None) => {
+                equal = Some(current);
+                node.schema.set_differences(None);
+            }
+            Ok(found) => {
+                let changes = (current.changes, current.changes);
+                let lasts = difference.lasts(changes, node.clocks.mono());
+                if lasts && settled(&node) == Some(current) {
+                    node.schema.set_differences(found);
+                    // A difference may stay for good, and a large schema takes long to read.
+                    sleep(node.clocks.mono().since(began) * 3).await;
+                }
+            }
+            Err(error) => debug!("the definitions are compared later: {error:#}"),
+        }
+    }
+}
+
+/// The ready members that answer. `None` while a change is in transit, or during an upgrade: other versions print definitions
+/// differently.
+fn settled(node: &SchemaContext) -> Option<Settled> {
+    let reach = node.cluster.reach(node.clocks.mono());
+    let answers = |id: NodeId| id == node.id() || reach.get(&id) == Some(&Reach::Up);
+    node.cluster.with_roster(|roster| {
+        let own = roster.records.get(&node.id())?;
+        let all = roster.records.values();
+        let ready: Vec<&NodeRecord> = all
+            .filter(|it| it.state == NodeState::Ready && answers(it.node))
+            .collect();
+        let major = |record: &NodeRecord| record.versions.postgres / 10_000;
+        let is_alike = |it: &&NodeRecord| {
+            it.schema_changes == own.schema_changes && it.is_ordered && major(it) == major(own)
+        };
+        ready.iter().all(is_alike).then(|| Settled {
+            nodes: ready.iter().map(|it| (it.node, it.epoch)).collect(),
+            changes: own.schema_changes,
+        })
+    })?
+}
+
+/// Returns what differs, for people.
+async fn compare(node: &SchemaContext, settled: &Settled) -> Result<Option<String>> {
+    let participants = Participants::gather(&node.for_rows).0;
+    let mut report = structure::report(&participants, &[]).await;
+    ensure!(report.left_out.is_empty(), "{}", report.left_out.join("; "));
+    report.different.retain(counts);
+    if report.different.is_empty() {
+        return Ok(None);
+    }
+    for (other, _) in settled.nodes.iter().filter(|(id, _)| *id != node.id()) {
+        let server = provider(node, *other)?;
+        let columns = node.postgres.has_columns_like(&server).await?;
+        columns.context("indexes are being built")?;
+    }
+    Ok(Some(describe(&report)))
+}
+
+/// `CREATE INDEX CONCURRENTLY` has an invalid index on its node alone while it runs, and after it has failed.
+fn counts(piece: &DifferentPiece) -> bool {
+    let of_database = ["owner", "privileges"].contains(&piece.kind.as_str())
+        && piece.name.starts_with("database ");
+    let mut definitions = piece.definitions.iter();
+    !OF_THE_SERVER.contains(&piece.kind.as_str())
+        && !of_database
+        && !(piece.kind == "index" && definitions.any(|it| it.ends_with("(not valid)")))
+}
+
+/// "index public.by_name (a, b / c)": the nodes are grouped by what they have.
+fn describe(report: &StructureReport) -> String {
+    let one = |piece: &DifferentPiece| {
+        let mut groups: Vec<(Option<char>, Vec<&str>)> = Vec::new();
+        for (held, name) in piece.held.iter().zip(&report.nodes) {
+            match groups.iter_mut().find(|(other, _)| other == held) {
+                Some((_, names)) => names.push(name),
+                None => groups.push((*held, vec![name])),
+            }
+        }
+        let group = |(held, names): &(Option<char>, Vec<&str>)| {
+            let missing = if held.is_none() { "missing on " } else { "" };
+            format!("{missing}{}", names.join(", "))
+        };
+        let groups: Vec<String> = groups.iter().map(group).collect();
+        format!("{} {} ({})", piece.kind, piece.name, groups.join(" / "))
+    };
+    let mut named: Vec<String> = report.different.iter().take(NAMED_MAX).map(one).collect();
+    let more = report.different.len() - named.len() + report.more;
+    named.extend((more > 0).then(|| format!("{more} more")));
+    named.join("; ")
+}
+
+/// What `status` says of it.
+pub(super) fn finding(node: &SchemaContext) -> Option<Finding> {
+    let differences = node.schema.differences()?;
+    Some(Finding {
+        severity: Health::Degraded,
+        code: FindingCode::SchemaDiffers.into(),
+        text: format!("the nodes have different definitions: {differences}"),
+        command: "pgaa-agent verify shows them; on the node that is wrong, correct them as a superuser after SET \
+                  pgaa.replicate_schema = off"
+            .to_owned(),
+    })
+}
