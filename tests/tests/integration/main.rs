@@ -54,6 +54,7 @@ mod rollback;
 mod rows;
 mod same_result;
 mod schema_changes;
+mod schema_judge;
 mod schema_lease;
 mod schema_order;
 mod schema_rules;

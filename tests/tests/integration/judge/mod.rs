@@ -36,7 +36,7 @@ fn size_of(seed: u64) -> usize {
 
 #[test]
 fn every_row_is_right_after_random_writes_and_faults() -> Result<()> {
-    let seeds = seeds().context("JUDGE_SEEDS must be a range such as 0..100")?;
+    let seeds = seeds(DEFAULT_SEEDS)?;
     let mut failed = Vec::new();
     for size in SIZES {
         let group = seeds.clone().filter(|seed| size_of(*seed) == size);
@@ -67,13 +67,16 @@ fn run_group(size: usize, seeds: impl Iterator<Item = u64>) -> Result<Vec<u64>> 
     Ok(failed)
 }
 
-fn seeds() -> Option<Range<u64>> {
+/// Those of `JUDGE_SEEDS`, if it is set.
+pub fn seeds(default: Range<u64>) -> Result<Range<u64>> {
     let Ok(text) = env::var("JUDGE_SEEDS") else {
-        return Some(DEFAULT_SEEDS);
+        return Ok(default);
     };
-    let (start, end) = text.split_once("..")?;
-    let seeds = start.parse::<u64>().ok()?..end.parse().ok()?;
-    (!seeds.is_empty()).then_some(seeds)
+    let range = text.split_once("..");
+    let seeds = range.and_then(|(start, end)| Some(start.parse().ok()?..end.parse().ok()?));
+    seeds
+        .filter(|seeds: &Range<u64>| !seeds.is_empty())
+        .context("JUDGE_SEEDS must be a range such as 0..100")
 }
 
 /// Prints one line to standard output. The details of a failure go to standard error.
