@@ -236,7 +236,7 @@ pub enum Route {
     Direct,
     /// Through the subscription with this name.
     Relayed(String),
-    /// This node refuses them, and no stream waits for them.
+    /// This node refuses them or can't apply them, and no stream waits for them.
     Refused,
 }
 

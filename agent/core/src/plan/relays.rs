@@ -8,7 +8,6 @@ use crate::ids::{NodeId, pglogical_node_name};
 use crate::life::Stage;
 use crate::observed::{Link, Route, SubscriptionFacts};
 use crate::relay::{self, Relay, STILL, Stream, Streams, Supply, Wait};
-use crate::schema::order::Diverged;
 use crate::status::{Finding, FindingCode, Health, WaitingOn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -101,8 +100,8 @@ impl<'a> Inbound<'a> {
             let record = self.view.roster.records.get(provider);
             match through.filter(|(relay, _)| relay.authors.contains(provider)) {
                 Some((_, peer)) => Some(Route::Relayed(peer.clone())),
-                None => (diverged(self.view.inputs, record?) == Some(Diverged::Provider))
-                    .then_some(Route::Refused),
+                // One of the two is resynchronised, which needs the other edges to replicate.
+                None => diverged(self.view.inputs, record?).map(|_| Route::Refused),
             }
         };
         let routes = self.subscriptions.iter();
