@@ -92,7 +92,9 @@ pub unsafe extern "C-unwind" fn enter(
                 || pg_sys::command_tag_event_trigger_ok(pg_sys::CreateCommandTag(statement)))
         {
             with_innermost(|outer| outer.event_trigger = outer.event_trigger.and(Some(true)));
-            if frames_before == 0 && scope::is_mesh_process() {
+            if scope::is_mesh_process()
+                && matches!(tree::node(statement), Node::CreateIndex(index) if index.concurrent)
+            {
                 // The agent builds another node's index in a session with that statement's settings.
                 clock::adopt(&bytes(pg_sys::GetConfigOption(
                     clock::SETTING.as_ptr(),

@@ -115,9 +115,8 @@ fn counts(piece: &DifferentPiece) -> bool {
     let of_database = ["owner", "privileges"].contains(&piece.kind.as_str())
         && piece.name.starts_with("database ");
     let mut definitions = piece.definitions.iter();
-    !OF_THE_SERVER.contains(&piece.kind.as_str())
-        && !of_database
-        && !(piece.kind == "index" && definitions.any(|it| it.ends_with("(not valid)")))
+    let is_unfinished = piece.kind == "index" && definitions.any(|it| it.ends_with("(not valid)"));
+    !(OF_THE_SERVER.contains(&piece.kind.as_str()) || of_database || is_unfinished)
 }
 
 /// "index public.by_name (a, b / c)": the nodes are grouped by what they have.

@@ -72,7 +72,9 @@ fn skipped(cluster: &Cluster, all @ [a, _, c]: [&Node; 3]) -> Result<()> {
         "insert into picky values (0); delete from picky; delete from $t where id = 5;
         insert into $t values (6, 'a'); update $t set id = 4 where id = 6",
     )?;
-    await_all(cluster, &all, "(1,b) (2,b) (3,b) (4,a)")
+    await_all(cluster, &all, "(1,b) (2,b) (3,b) (4,a)")?;
+    c.sql_here("alter table public.picky drop constraint picky_id_check")
+        .map(drop)
 }
 
 /// The late delete must not hit the equal row that was inserted after it.
