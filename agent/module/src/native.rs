@@ -17,6 +17,7 @@ fn named(name: &[u8]) -> Option<Function> {
         b"replace_trigger" => internal_trigger::replace_trigger,
         b"keep_newer_v1" if worker::applies_for_mesh() => trigger::keep_newer,
         b"receive_mark" if worker::applies_for_mesh() => crate::order::receive_mark,
+        b"seen_by_author" if worker::applies_for_mesh() => crate::order::seen_by_author,
         b"flush_wal" => crate::order::position::flush_wal,
         b"await_origin" => crate::order::position::await_origin,
         b"apply_errors" => crate::conflicts::failure::apply_errors,

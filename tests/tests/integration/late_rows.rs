@@ -248,3 +248,25 @@ fn the_catalog_has_nothing_against_late_rows() -> Result<()> {
         Ok(())
     })
 }
+
+/// If its node wrote such a row again, that could overwrite a later update of another node.
+#[test]
+fn a_row_that_the_author_had_is_not_late() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table item (id int primary key)")?;
+        let written = b.application_sql(
+            "begin; insert into item values (1) returning xmin; commit; select pgaa.current_position()",
+        )?;
+        let (writer, position) = written.split_once('\n').context("no position")?;
+        a.application_sql(&format!(
+            "select pgaa.wait_for('{position}'); alter table item rename to article"
+        ))?;
+        cluster.await_schema(a)?;
+        let found =
+            b.sql("select xmin, (select count(*) from pgaa.schema_late_row) from public.article")?;
+        ensure!(found == format!("{writer}|0"), "{found}, not {writer}");
+        Ok(())
+    })
+}

@@ -11,7 +11,7 @@ mod receive;
 mod wait;
 
 pub use commit::{enter_trigger, leave_trigger};
-pub use receive::{authorship, knowledge, receive_mark, relayed_end};
+pub use receive::{authorship, knowledge, receive_mark, relayed_end, seen_by_author};
 
 /// Had the author of a transaction applied a row version when it committed?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -35,18 +35,28 @@ pub fn knowledge(version: Commit) -> Knowledge {
     if version.origin == worker::remote_commit().origin {
         return Knowledge::Seen;
     }
-    let seen_until = origins::by_number(version.origin).and_then(|origin| {
-        with_mark(|mark| {
-            let mut seen = mark.provenance.as_ref()?.seen.iter();
-            seen.find(|(node, _)| *node == origin.node)
-                .map(|(_, at)| *at)
-        })
-    });
-    match seen_until {
+    match seen_until(version.origin) {
         Some(until) if version.at <= until => Knowledge::Seen,
         Some(_) => Knowledge::Unseen,
         None => Knowledge::Unknown,
     }
+}
+
+/// The latest commit time of an origin that the author of the current transaction had applied.
+fn seen_until(origin: u16) -> Option<pg_sys::TimestampTz> {
+    let origin = origins::by_number(origin)?;
+    with_mark(|mark| {
+        let mut seen = mark.provenance.as_ref()?.seen.iter();
+        seen.find(|(node, _)| *node == origin.node)
+            .map(|(_, at)| *at)
+    })
+}
+
+/// `pgaa.seen_by_author()`
+#[pg_guard]
+pub unsafe extern "C-unwind" fn seen_by_author(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: the call is in progress.
+    seen_until(0).map_or_else(|| unsafe { pgrx::pg_return_null(call) }, Into::into)
 }
 
 /// The current transaction in its author's WAL, if its mark says that.

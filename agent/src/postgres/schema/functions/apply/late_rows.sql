@@ -1,9 +1,17 @@
 -- Rows of this node that the author of a schema change didn't know.
 
+-- The time of this node's latest commit that the author of the current transaction had applied; NULL in a stream without
+-- marks. The module replaces this body.
+CREATE OR REPLACE FUNCTION pgaa.seen_by_author() RETURNS timestamptz LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+
 -- On receivers, before a table is written anew: keeps in mind which rows of this node its author may not
 -- have known as they are (see pgaa.schema_late_row).
 CREATE OR REPLACE FUNCTION pgaa.keep_late_rows(name text, seen text) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    -- The author has locked the table until its commit. Concurrent commits can take their times in another order than the WAL's.
+    exact timestamptz := pgaa.seen_by_author();
+    since timestamptz := coalesce(exact - interval '5 ms', seen::timestamptz - interval '1 s');
 BEGIN
     INSERT INTO pgaa.schema_late_row (relation, key)
     SELECT k.relation, r.key
@@ -17,9 +25,10 @@ BEGIN
              GROUP BY c.oid) AS k
      CROSS JOIN LATERAL pgaa.run_as(k.owner, NULL, pg_catalog.format(
                'SELECT ARRAY[%s] FROM ONLY %s AS t '
-               'WHERE pg_catalog.pg_xact_commit_timestamp(t.xmin) >= ($1)[1]::timestamptz - interval ''1 s'' '
+               'WHERE pg_catalog.pg_xact_commit_timestamp(t.xmin) >= ($1)[1]::timestamptz '
+               'AND pg_catalog.pg_xact_commit_timestamp(t.xmin) IS DISTINCT FROM ($1)[2]::timestamptz '
                'AND (pg_catalog.pg_xact_commit_timestamp_origin(t.xmin)).roident = 0', k.key, name),
-               ARRAY[seen], NULL, NULL) AS r(key);
+               ARRAY[since::text, exact::text], NULL, NULL) AS r(key);
 END
 $function$;
 
