@@ -72,6 +72,8 @@ impl Daemon {
     /// `kill -9`; then what is left of its descendants goes too, as systemd clears a unit's
     /// control group before it starts the unit again.
     pub fn kill9(mut self) -> Result<()> {
+        // It must start no child while they are listed.
+        self.signal(Signal::SIGSTOP)?;
         let children = descendants(self.pid())?;
         self.signal(Signal::SIGKILL)?;
         self.child.wait()?;

@@ -126,11 +126,21 @@ fn stream(
     (name, facts): (&String, &SubscriptionFacts),
 ) -> Stream {
     let advanced = view.inputs.memory.advanced.get(name);
+    // Its worker has waited since before it was chosen as the relay. That is no reason to choose another one.
+    let is_new_relay = view.postgres.subscriptions.values().any(|author| {
+        let requested = facts.order.requested.as_ref();
+        matches!(&author.order.route, Route::Relayed(peer) if peer == name)
+            && requested.is_some_and(|authors| !authors.contains(&author.provider))
+    });
     let wait = facts.order.awaited.as_ref().and_then(|awaited| {
         Some(Wait {
             author: *nodes.get(&awaited.author)?,
             position: awaited.position,
-            time: awaited.time,
+            time: if is_new_relay {
+                Duration::ZERO
+            } else {
+                awaited.time
+            },
         })
     });
     let mut stream = Stream {

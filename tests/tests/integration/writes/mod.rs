@@ -68,3 +68,25 @@ fn an_update_does_not_overtake_the_large_value_that_it_keeps() -> Result<()> {
         await_answer(cluster, &all, page, "new|n")
     })
 }
+
+/// The worker applies such a change as the table's owner, and looks up an origin that it doesn't know.
+#[test]
+fn rows_with_a_full_replica_identity_are_updated_whatever_their_origin() -> Result<()> {
+    play(2, |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(
+            "create table whole (id int primary key, v text); alter table whole replica identity full",
+        )?;
+        for node in all {
+            node.sql_unsent("insert into public.whole values (1, 'old')")?;
+        }
+        // For a second after a lookup the worker makes no other one.
+        std::thread::sleep(seconds(2));
+        a.application_sql("update whole set v = 'new'")?;
+        crate::last_write::await_rows(cluster, &all, &[("whole", "(1,new)")])?;
+        let errors = b.sql("select string_agg(error_message, '; ') from pgaa.conflict_history")?;
+        ensure!(errors.is_empty(), "{errors}");
+        Ok(())
+    })
+}

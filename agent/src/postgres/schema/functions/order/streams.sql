@@ -23,9 +23,10 @@ SELECT pg_catalog.substr(n.node_name::text, 6), coalesce(o.roident, 0), s.sub_na
    AND (o.roident IS NOT NULL OR n.node_id = (SELECT l.node_id FROM pglogical.local_node AS l))
 $function$;
 
--- Four numbers for each of them: see Origin in agent/module/src/order/origins.rs.
+-- Four numbers for each of them: see Origin in agent/module/src/order/origins.rs. A worker also asks while it applies a row
+-- as the table's owner.
 CREATE OR REPLACE FUNCTION pgaa.stream_origins() RETURNS int8[]
-    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+    LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     RETURN ARRAY(
         SELECT pg_catalog.unnest(ARRAY[n.origin::int8, ('x' || n.digits)::bit(32)::int8,
