@@ -49,6 +49,19 @@ const LOCK_TIMEOUT: &str = "55P03";
 /// In the detail of an error it precedes the statement of a schema change (`pgaa.fail_change()`).
 const STATEMENT: &str = "Statement: ";
 
+/// The agent takes up to this long to notice and build a small index.
+const INDEX_WAIT_USUAL: Duration = Duration::from_secs(10);
+
+impl Failure {
+    /// Is it a schema change that waits for the agent to build an earlier index?
+    #[must_use]
+    pub fn waits_for_index(&self) -> bool {
+        self.sqlstate == "55000"
+            && self.relation.as_deref() == Some("pgaa.schema_change")
+            && !self.detail.contains(STATEMENT)
+    }
+}
+
 impl Stuck {
     /// Is it a transaction that changes the schema, and that no waiting helps?
     fn is_failed_statement(&self) -> bool {
@@ -70,10 +83,7 @@ impl Stuck {
     /// Is it a schema change that waits for the agent to build an earlier index?
     #[must_use]
     pub fn waits_for_index(&self) -> bool {
-        let failure = &self.failure;
-        failure.sqlstate == "55000"
-            && failure.relation.as_deref() == Some("pgaa.schema_change")
-            && !failure.detail.contains(STATEMENT)
+        self.failure.waits_for_index()
     }
 
     /// Does it only wait, for a lock or an index?
@@ -203,6 +213,9 @@ impl StuckEdges {
             let name = stuck.provider.map(names);
             let held = stuck.provider.and_then(held);
             let (severity, code) = match stuck.waits() {
+                true if stuck.waits_for_index() && now.since(stuck.since) < INDEX_WAIT_USUAL => {
+                    (Health::Ok, FindingCode::SchemaWaits)
+                }
                 true => (Health::Degraded, FindingCode::SchemaWaits),
                 false => (Health::Critical, FindingCode::ApplyStuck),
             };

@@ -207,7 +207,7 @@ impl ConflictReader {
         self.read_owners().await?;
         let age_ms = self.node.clocks.wall().0.abs_diff(failure.logged / 1000);
         let is_recent = before.is_some() || Duration::from_millis(age_ms) < SILENT_MAX;
-        if is_recent && before.is_none_or(|(_, lsn)| lsn != noted.1) {
+        if is_recent && !failure.waits_for_index() && before.is_none_or(|(_, lsn)| lsn != noted.1) {
             let author = self.owner(commit.origin);
             self.node.postgres.record_failure(&failure, author).await?;
         }

@@ -15,6 +15,7 @@ use pgaa_core::life::Stage;
 use pgaa_core::observed::{ApplyFailure, Reach};
 use pgaa_core::record::{EdgeState, NodeRecord};
 use pgaa_core::roster::Roster;
+use pgaa_core::schema::lease::claim::LeaseObstacle;
 use pgaa_core::schema::order::{Diverged, SchemaDifference};
 use pgaa_core::state::NodeState;
 use std::sync::Arc;
@@ -28,15 +29,19 @@ const PERIOD: Duration = Duration::from_secs(2);
 const CATCH_UP_MAX: Duration = Duration::from_secs(15);
 const CATCH_UP_POLL: Duration = Duration::from_millis(20);
 
-/// Has a member that answers run more schema changes than `own`?
-fn is_behind(node: &AgentState, own: u64) -> bool {
+/// A member that answers, and has run more schema changes than `own`.
+fn member_ahead(node: &AgentState, own: u64) -> Option<NodeId> {
     let reach = node.cluster.reach(node.clocks.mono());
     let is_ahead = |r: &NodeRecord| {
         r.node != node.id() && r.schema_changes > own && reach.get(&r.node) == Some(&Reach::Up)
     };
-    node.cluster
-        .with_roster(|roster| roster.records.values().any(is_ahead))
-        == Some(true)
+    node.cluster.with_roster(|roster| {
+        roster
+            .records
+            .values()
+            .find(|it| is_ahead(it))
+            .map(|it| it.node)
+    })?
 }
 
 /// Can't a node send its changes, because it is down or was removed?
@@ -54,13 +59,13 @@ pub fn is_absent(node: &AgentState, author: NodeId) -> bool {
 
 /// Before this node changes the schema: waits for the changes that another member has, which are relayed if their author is
 /// down. Those that don't arrive count as late. `missed` is the number of own changes at which that has happened.
-pub async fn catch_up(node: &AgentState, missed: &mut Option<u64>) -> Result<()> {
+pub async fn catch_up(node: &SchemaContext, missed: &mut Option<u64>) -> Result<()> {
     let began = node.clocks.mono();
     let mut own = node
         .server
         .last_facts()
         .map_or(0, |facts| facts.schema_changes);
-    while *missed != Some(own) && is_behind(node, own) {
+    while *missed != Some(own) && member_ahead(node, own).is_some() {
         let newest = node.postgres.schema_progress().await?.newest;
         own = newest.values().sum::<i64>().unsigned_abs();
         if node.clocks.mono().since(began) > CATCH_UP_MAX {
@@ -68,7 +73,11 @@ pub async fn catch_up(node: &AgentState, missed: &mut Option<u64>) -> Result<()>
                 "schema changes that another member has run have not arrived; this node no longer waits for them"
             );
             *missed = Some(own);
-        } else if is_behind(node, own) {
+        } else if let Some(ahead) = member_ahead(node, own) {
+            node.schema
+                .votes
+                .obstacle
+                .send_replace(Some(LeaseObstacle::Behind(ahead)));
             sleep(CATCH_UP_POLL).await;
         }
     }

@@ -34,15 +34,22 @@ pub(in crate::postgres) async fn read(
 ) -> Result<Structure, SqlError> {
     let sql = sql!("tables");
     let in_full = migrated && sends_row_changes(session).await?;
-    let rows = session.rows(&sql, &[excluded, &in_full]).await?;
-    let replicated = match prepared {
-        true => members(session).await?,
-        false => BTreeSet::new(),
+    // In one snapshot: nodes that have the same changes compare their tables.
+    session
+        .script("begin", "BEGIN ISOLATION LEVEL REPEATABLE READ")
+        .await?;
+    let snapshot = async {
+        let rows = session.rows(&sql, &[excluded, &in_full]).await?;
+        let replicated = match prepared {
+            true => members(session).await?,
+            false => BTreeSet::new(),
+        };
+        let number = if migrated { changes(session).await? } else { 0 };
+        Ok::<_, SqlError>((rows, replicated, number))
     };
-    let (schema_changes, new_owners) = match migrated {
-        true => (changes(session).await?, new_owners(session).await?),
-        false => (0, false),
-    };
+    let (read, ended) = (snapshot.await, session.commit().await);
+    let ((rows, replicated, schema_changes), ()) = (read?, ended?);
+    let new_owners = migrated && new_owners(session).await?;
     let mut feeding = plain_sequences(session, excluded, migrated).await?;
     let mut tables = Vec::with_capacity(rows.len());
     let mut oids = Vec::with_capacity(rows.len());
