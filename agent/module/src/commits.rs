@@ -1,9 +1,10 @@
 //! Looks up when a row was written, and whether by a schema change. Needs a transaction.
 
 use crate::rule::{self, Age, Commit};
-use crate::{routine, worker};
+use crate::{routine, schema_version, worker};
 use pgrx::pg_sys;
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::ptr::null_mut;
 
 #[cfg(any(feature = "pg15", feature = "pg16"))]
@@ -20,8 +21,8 @@ const SEARCH_MAX: u32 = 1000;
 thread_local! {
     /// The oldest ID with a commit time, and where the search from there has stopped.
     static SEARCHED: Cell<(u32, u32)> = const { Cell::new((0, 0)) };
-    /// The last argument and result of [`changed_schema`]: one migration writes many rows.
-    static LAST_ANSWER: Cell<Option<(i64, bool)>> = const { Cell::new(None) };
+    /// The commit times of schema changes, and the count of invalidations when they were read.
+    static SCHEMA_TIMES: Cell<Option<(u64, BTreeSet<i64>)>> = const { Cell::new(None) };
 }
 
 /// The age of a row with this raw xmin, which freezing preserves.
@@ -74,19 +75,21 @@ fn oldest_local_commit() -> Option<i64> {
 /// Has the transaction with this commit time changed the schema? Unlike its ID, the time is also that of its
 /// subtransactions and of repairs.
 pub fn changed_schema(at: i64) -> bool {
-    let known = LAST_ANSWER.get().filter(|(asked, _)| *asked == at);
-    let answer = known.map_or_else(|| is_in_schema_log(at), |(_, answer)| answer);
-    LAST_ANSWER.set(Some((at, answer)));
+    let now = schema_version::invalidations();
+    let known = SCHEMA_TIMES.take().filter(|(read_at, _)| *read_at == now);
+    let times = known.map_or_else(schema_times, |(_, times)| times);
+    let answer = times.contains(&at);
+    SCHEMA_TIMES.set(Some((now, times)));
     answer
 }
 
-fn is_in_schema_log(at: i64) -> bool {
+fn schema_times() -> BTreeSet<i64> {
     let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
     // SAFETY: a scan of a locked, ordinary table. Each tuple is read before the next is fetched.
     unsafe {
         let oid = pg_sys::get_relname_relid(c"schema_change".as_ptr(), worker::own_schema());
         if pg_sys::get_rel_relkind(oid).to_ne_bytes() != [pg_sys::RELKIND_RELATION] {
-            return false;
+            return BTreeSet::new();
         }
         let log = pg_sys::table_open(oid, lock);
         // The worker's own snapshot is too old if it has waited for the migration's locks.
@@ -95,7 +98,8 @@ fn is_in_schema_log(at: i64) -> bool {
             pg_sys::systable_beginscan(log, pg_sys::InvalidOid, false, snapshot, 0, null_mut());
         let found = std::iter::from_fn(|| pg_sys::systable_getnext(scan).as_ref())
             .filter_map(|tuple| commit_of((*tuple.t_data).t_choice.t_heap.t_xmin.into()))
-            .any(|commit| commit.at == at);
+            .map(|commit| commit.at)
+            .collect();
         pg_sys::systable_endscan(scan);
         pg_sys::table_close(log, lock);
         found

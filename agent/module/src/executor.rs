@@ -5,7 +5,7 @@
 
 use crate::home;
 use crate::internal_trigger::{KEEP_NEWER, hide, send_last};
-use crate::statement::snapshot;
+use crate::statement::{queried, snapshot};
 use pgrx::pg_sys;
 use std::ffi::c_int;
 use std::slice;
@@ -60,6 +60,7 @@ unsafe extern "C-unwind" fn start(query: *mut pg_sys::QueryDesc, flags: c_int) {
     // statement's ResultRelInfos, each with its own copy of the table's triggers.
     unsafe {
         home::fence();
+        queried::note(&*(*query).plannedstmt);
         snapshot::renew(query);
         snapshot::with_active(query, || {
             home::explaining(|| NEXT.unwrap_or(standard_ExecutorStart)(query, flags));

@@ -101,6 +101,11 @@ pub fn send_last(triggers: &mut pg_sys::TriggerDesc) {
     }
 }
 
+/// Do the table's updates and deletes travel through `pgaa.row_change`?
+pub fn sends_changes(triggers: &mut pg_sys::TriggerDesc) -> bool {
+    all(triggers).iter().any(|trigger| is_ours(trigger, SEND))
+}
+
 fn all(triggers: &mut pg_sys::TriggerDesc) -> &mut [pg_sys::Trigger] {
     // SAFETY: PostgreSQL makes a descriptor only for one trigger or more.
     unsafe { std::slice::from_raw_parts_mut(triggers.triggers, triggers.numtriggers as usize) }

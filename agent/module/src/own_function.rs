@@ -34,11 +34,33 @@ pub fn find_own_function(name: &CStr, arguments: &[Oid]) -> Option<Oid> {
 /// Calls a function without arguments, if the database has it. Needs a transaction.
 pub fn call_own_function(name: &CStr) {
     if let Some(function) = find_own_function(name, &[]) {
-        // SAFETY: the function takes no argument. After an error the rollback removes the snapshot.
-        unsafe {
-            pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
-            pg_sys::OidFunctionCall0Coll(function, pg_sys::InvalidOid);
-            pg_sys::PopActiveSnapshot();
+        // SAFETY: the function takes no argument.
+        unsafe { call_with(function, &[]) };
+    }
+}
+
+/// Calls a function with a snapshot. `None` stands for null.
+///
+/// # Safety
+///
+/// The arguments must have the function's types.
+pub unsafe fn call_with(function: Oid, arguments: &[pg_sys::Datum]) -> Option<pg_sys::Datum> {
+    let size = size_of::<pg_sys::FunctionCallInfoBaseData>()
+        + arguments.len() * size_of::<pg_sys::NullableDatum>();
+    // SAFETY: the call has room for the arguments. After an error the rollback removes the snapshot.
+    unsafe {
+        let call: pg_sys::FunctionCallInfo = pg_sys::palloc0(size).cast();
+        (*call).flinfo = pg_sys::palloc0(size_of::<pg_sys::FmgrInfo>()).cast();
+        pg_sys::fmgr_info(function, (*call).flinfo);
+        (*call).fncollation = pg_sys::DEFAULT_COLLATION_OID;
+        (*call).nargs = arguments.len() as i16;
+        for (place, value) in arguments.iter().enumerate() {
+            (*(*call).args.as_mut_ptr().add(place)).value = *value;
         }
+        let body = (*(*call).flinfo).fn_addr?;
+        pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
+        let result = pg_sys::ffi::pg_guard_ffi_boundary(|| body(call));
+        pg_sys::PopActiveSnapshot();
+        (!(*call).isnull).then_some(result)
     }
 }

@@ -86,13 +86,15 @@ pub fn decide_for(action: Action, age: Age, remote: Commit) -> Verdict {
         },
         Age::Exact(_) | Age::NotAfter(_) | Age::Unknown => None,
     };
-    let mut verdict = rule::decide(action, (age, was_seen), remote);
+    // A migration that rewrites a table hides when its rows were written. That must not defeat a late change.
+    let is_rewritten = was_seen != Some(true)
+        && !rule::is_ancient(age, remote)
+        && matches!(age, Age::Exact(commit) if commits::changed_schema(commit.at));
+    let mut verdict = rule::decide(action, (age, was_seen.filter(|_| !is_rewritten)), remote);
+    verdict.applies |= is_rewritten;
+    verdict.concurrent.take_if(|_| is_rewritten);
     if action == Action::Delete && was_seen != Some(true) && !rule::is_ancient(age, remote) {
         anomalies::note();
-    }
-    // A migration that rewrites a table must not bring back the rows that were deleted meanwhile.
-    if let (Action::Delete, false, Age::Exact(commit)) = (action, verdict.applies, age) {
-        verdict.applies = commits::changed_schema(commit.at);
     }
     verdict
 }

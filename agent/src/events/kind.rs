@@ -122,8 +122,8 @@ pub enum EventKind {
     SchemaWithout,
     /// A transaction blocked another node's schema change for longer than `postgres.schema_wait_s`, and was terminated.
     TransactionEnded,
-    /// Rows that were written during another node's schema change didn't fit, or were dropped with their table. They
-    /// are only in this node's `pgaa.repairs`: reinsert what you need.
+    /// Rows that were written during another node's schema change didn't pass it unchanged. This node's
+    /// `pgaa.repairs` has them as they were.
     RowsSetAside,
     /// Another node's statement fails here: see the status code of the same name.
     IndexFailed,

@@ -299,3 +299,62 @@ fn a_lasting_difference_of_definitions_shows_on_all_nodes_until_it_is_corrected(
             .map(drop)
     })
 }
+
+#[test]
+fn tablespaces_role_clauses_and_reassigned_types_stop_no_stream() -> Result<()> {
+    play(2, |cluster| {
+        let [a, _] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        a.sql("create role former; grant former to app; grant create on schema public to former")?;
+        a.sql("alter system set allow_in_place_tablespaces = on")?;
+        a.sql("select pg_reload_conf()")?;
+        cluster.eventually(seconds(10), "there is a tablespace", |_| {
+            a.sql("create tablespace fast owner app location ''")
+                .map(drop)
+        })?;
+        for statement in [
+            "create table item (id int primary key using index tablespace fast) tablespace fast",
+            "create index on item (id) tablespace fast; alter table all in tablespace fast set tablespace pg_default",
+            "alter table item set tablespace fast; insert into item values (1)",
+            "create function who() returns text language sql set role = former return current_user",
+            "set role former; create type span as range (subtype = int)",
+            "reassign owned by former to app",
+            "drop owned by former",
+        ] {
+            a.application_sql(statement)?;
+        }
+        a.refuses(
+            "create table rules as select ev_action from pg_rewrite",
+            "internal type",
+        )?;
+        cluster.await_schema(a)?;
+        await_everywhere(
+            cluster,
+            "select id, who(), span_multirange(span(1, 2)) from item",
+            "1|former|{[1,2)}",
+        )?;
+        ensure_undisturbed(cluster)
+    })
+}
+
+/// Both sessions on `b` wait for the index, whose build would wait for their snapshots.
+#[test]
+fn a_migration_continues_on_a_node_that_has_yet_to_build_an_index() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table job (id int primary key, note int)")?;
+        a.application_sql("create index concurrently first on job (note)")?;
+        a.application_sql("alter table job rename note to remark")?;
+        let position = a.application_sql("select pgaa.current_position()")?;
+        b.application_sql(&format!("select pgaa.wait_for('{position}', '25 s')"))?;
+        a.application_sql("create index concurrently second on job (remark)")?;
+        b.application_sql("alter table job rename remark to comment")?;
+        await_everywhere(
+            cluster,
+            "select count(*) from pg_indexes where indexdef ~ '[(]comment'",
+            "2",
+        )?;
+        ensure_undisturbed(cluster)
+    })
+}

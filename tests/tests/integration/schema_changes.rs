@@ -458,9 +458,13 @@ fn a_partition_is_split(cluster: &Cluster, author: &Node, other: &Node) -> Resul
         writing.join().expect("it does not panic")
     })?;
     cluster.await_schema(author)?;
-    let kept =
-        other.sql("select before ->> 'id' from pgaa.repairs where relation = 'public.rest'")?;
-    ensure!(kept == "2", "kept aside: {kept:?}");
+    cluster.eventually(seconds(30), "the row is kept as an incident", |_| {
+        let kept = other.sql(
+            "select lost_row ->> 'id' from pgaa.open_incidents() where relation = 'public.rest'",
+        )?;
+        ensure!(kept == "2", "kept aside: {kept:?}");
+        Ok(())
+    })?;
     Ok(())
 }
 

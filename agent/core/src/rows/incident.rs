@@ -21,6 +21,8 @@ pub struct IncidentCounts {
     pub split: u64,
     /// Rows of which a former home's change arrived after a later home had changed them.
     pub late: u64,
+    /// Changes of rows that were concurrent with a change of their table, and could not simply be carried over.
+    pub set_aside: u64,
 }
 
 impl IncidentCounts {
@@ -51,6 +53,12 @@ impl IncidentCounts {
                 Health::Degraded,
                 FindingCode::LateCommits,
                 "rows that missed a late commit of a former home, whose other rows were applied",
+            ),
+            (
+                self.set_aside,
+                Health::Degraded,
+                FindingCode::RowsSetAside,
+                "rows that were written while another node changed their table, and need a decision",
             ),
             (
                 self.undone,

@@ -31,7 +31,7 @@ pub unsafe fn redirect(function: *const (), replacement: *const ()) -> Result<()
             .iter()
             .flat_map(|it| (it.start.next_multiple_of(word)..=it.end - word).step_by(word));
         let entry = addresses
-            .find(|address| *(*address as *const *const ()) == function)
+            .find(|address| !function.is_null() && *(*address as *const *const ()) == function)
             .ok_or_else(|| Error::other("it doesn't import a function"))?;
         let page_size = libc::sysconf(libc::_SC_PAGESIZE) as usize;
         let page_of = |address: usize| address - address % page_size;

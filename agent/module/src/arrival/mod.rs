@@ -1,15 +1,18 @@
 //! Adapts how pglogical reads a row in the mesh's apply workers: see `docs/design/server-module.md`.
 //!
-//! A row that was written before a schema change can meet a relation that pglogical doesn't expect, and would crash the
-//! server. It has no hook there, so three of its calls into PostgreSQL lead here instead.
+//! A row that was written before a schema change can meet a relation that pglogical doesn't expect. It has no hook there,
+//! so four of its calls into libpq and PostgreSQL lead here instead.
 
 mod domains;
 mod imports;
+pub mod late;
+pub mod protocol;
 
 use crate::row::Row;
+use crate::sender::wire::PAYLOAD;
 use pgrx::pg_sys::{self, Datum, Oid, RangeVar, Relation};
 use pgrx::{PgSqlErrorCode, PgTupleDesc, pg_guard};
-use std::ffi::{c_char, c_int};
+use std::ffi::{c_char, c_int, c_void};
 use std::ptr::null_mut;
 
 // Not pgrx's wrappers, which have other addresses and would raise errors again without their context.
@@ -19,10 +22,21 @@ unsafe extern "C-unwind" {
     fn OidInputFunctionCall(function: Oid, text: *mut c_char, kind: Oid, modifier: i32) -> Datum;
 }
 
+type GetCopyData = unsafe extern "C" fn(*mut c_void, *mut *mut u8, c_int) -> c_int;
+
+static mut GET_COPY_DATA: Option<GetCopyData> = None;
+
 /// Call it once, before the worker's first change.
 pub fn install() {
     domains::install();
-    let calls: [(*const (), *const ()); 3] = [
+    // SAFETY: pglogical has loaded libpq, whose function has this signature. The variable is this process's.
+    let get_copy_data = unsafe {
+        let address = libc::dlsym(libc::RTLD_DEFAULT, c"PQgetCopyData".as_ptr());
+        GET_COPY_DATA = std::mem::transmute::<*mut c_void, Option<GetCopyData>>(address);
+        address
+    };
+    let calls: [(*const (), *const ()); 4] = [
+        (get_copy_data as _, next_message as _),
         (table_openrv as _, open_table as _),
         (build_column_default as _, column_default as _),
         (OidInputFunctionCall as _, read_value as _),
@@ -33,6 +47,28 @@ pub fn install() {
             pgrx::error!("pgaa's server module doesn't support this build of pglogical: {error}");
         }
     }
+}
+
+unsafe extern "C-unwind" fn next_message(
+    connection: *mut c_void,
+    message: *mut *mut u8,
+    is_async: c_int,
+) -> c_int {
+    // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        let length = GET_COPY_DATA.map_or(-2, |next| next(connection, message, is_async));
+        if length > PAYLOAD as c_int && **message == b'w' && is_taken(*message, length as usize) {
+            // pglogical ignores messages of unknown kinds.
+            **message = 0;
+        }
+        length
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn is_taken(message: *const u8, length: usize) -> bool {
+    // SAFETY: libpq has returned so many bytes.
+    late::take(unsafe { &std::slice::from_raw_parts(message, length)[PAYLOAD..] })
 }
 
 /// pglogical looks a name up again after each change of its relation.

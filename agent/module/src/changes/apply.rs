@@ -5,10 +5,12 @@ use super::message::{self, RowText, decode};
 use super::scan::{Access, find_and_lock};
 use super::table::{Table, Values};
 use super::write::{as_owner, write};
+use crate::arrival::{late, protocol::RowChange};
 use crate::row::Row;
 use crate::rule::{Action, Commit};
 use crate::{commits, conflicts, internal_trigger, trigger, worker};
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
+use std::ffi::CStr;
 use std::ptr::null_mut;
 
 /// The first trigger of `pgaa.row_change`. It passes a change on to the second if that has found no row.
@@ -28,6 +30,19 @@ pub unsafe extern "C-unwind" fn receive_row_change(
         else {
             pgrx::error!("a replicated change has no table or no old row");
         };
+        let (old, new) = (decode(old), new.map(|new| decode(new)));
+        let change = || {
+            Some(RowChange {
+                old: Some(old.clone()),
+                new: new.clone(),
+            })
+        };
+        if late::carry(
+            CStr::from_ptr(pg_sys::text_to_cstring(name.cast_mut_ptr())),
+            change,
+        ) {
+            return 0.into();
+        }
         // For a joining node, which receives the changes of all members from this one.
         message::emit(message);
         conflicts::store_if_many();
@@ -40,7 +55,6 @@ pub unsafe extern "C-unwind" fn receive_row_change(
             None,
             null_mut(),
         );
-        let (old, new) = (decode(old), new.map(|new| decode(new)));
         match as_owner(oid, |table| receive(table, &old, new.as_ref())) {
             true => 0.into(),
             false => row.tuple().into(),

@@ -2,6 +2,7 @@
 
 mod apply;
 mod cache;
+mod late;
 mod message;
 mod scan;
 mod search;
@@ -11,4 +12,6 @@ mod write;
 
 pub use apply::{apply_row_change, receive_row_change};
 pub use cache::{install, key_index};
+pub use late::write_late_row;
+pub use message::{RowText, decode, encode, text};
 pub use send::send_row_change;

@@ -6,11 +6,11 @@
 use super::cache::key_index;
 use super::message::{self, encode};
 use super::table::Table;
+use super::write::fits_partition;
 use crate::row::Row;
 use crate::{internal_trigger, worker};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::{CStr, CString};
-use std::ptr::null_mut;
 
 /// With these every session prints values that any other reads back exactly.
 const OUTPUT: [(&CStr, &CStr); 6] = [
@@ -33,14 +33,16 @@ pub unsafe extern "C-unwind" fn send_row_change(call: pg_sys::FunctionCallInfo) 
             .then(|| Row::new(table, trigger.tg_newtuple));
         // Every node runs a replicated statement or a replica trigger itself.
         let sends = (*trigger.tg_trigger).tgisinternal && !worker::applies_for_mesh();
-        if sends && !(new.is_some() && leaves_partition(trigger)) {
-            send(&Table::new(table), old, new);
+        let table = Table::new(table);
+        // PostgreSQL turns an update that leaves the partition into a delete and an insert, which are sent as such.
+        if sends && new.is_none_or(|new| fits_partition(&table, new)) {
+            send(&table, old, new);
         }
         new.unwrap_or(old).tuple().into()
     }
 }
 
-fn send(table: &Table, old: Row, new: Option<Row>) {
+pub fn send(table: &Table, old: Row, new: Option<Row>) {
     let frees_key =
         key_index(table.oid()).is_some() && new.is_none_or(|new| old.differs_in_key(new));
     // SAFETY: an error ends the level of settings with the transaction. The message has the types of its columns.
@@ -62,21 +64,5 @@ fn send(table: &Table, old: Row, new: Option<Row>) {
         let [old, new] = [Some(old), new].map(|row| Some(encode(&table.print(row?))));
         pg_sys::AtEOXact_GUC(true, level);
         message::emit([Some(frees_key.into()), Some(name), old, new]);
-    }
-}
-
-/// Will PostgreSQL turn this update into a delete and an insert? Both are then sent as such.
-fn leaves_partition(update: &pg_sys::TriggerData) -> bool {
-    // SAFETY: an update has a new row. The compiled constraint ends with the executor's state.
-    unsafe {
-        if !(*(*update.tg_relation).rd_rel).relispartition {
-            return false;
-        }
-        let mut target = pg_sys::ResultRelInfo::default();
-        pg_sys::InitResultRelInfo(&mut target, update.tg_relation, 0, null_mut(), 0);
-        let state = pg_sys::CreateExecutorState();
-        let fits = pg_sys::ExecPartitionCheck(&mut target, update.tg_newslot, state, false);
-        pg_sys::FreeExecutorState(state);
-        !fits
     }
 }

@@ -4,6 +4,7 @@ use super::message::{RowText, split};
 use crate::row::Row;
 use pgrx::{PgTupleDesc, pg_sys};
 use std::ffi::{CStr, CString};
+use std::ptr::null_mut;
 
 /// A table that stays open and locked while this value is used.
 pub struct Table {
@@ -16,6 +17,8 @@ pub struct Column {
     pub number: i16,
     name: CString,
     type_oid: pg_sys::Oid,
+    /// Differs from that for a domain.
+    declared_type: pg_sys::Oid,
     modifier: i32,
     output: pg_sys::Oid,
 }
@@ -60,6 +63,42 @@ impl Table {
         row.iter().filter_map(one).collect()
     }
 
+    /// Raises an error if a value violates its domain.
+    pub fn check_domains(&self, values: &Values<'_>) {
+        for (column, value) in values
+            .iter()
+            .filter(|(it, _)| it.declared_type != it.type_oid)
+        {
+            let (datum, domain) = (value.unwrap_or(0.into()), column.declared_type);
+            // SAFETY: the value has the domain's base type.
+            unsafe { pg_sys::domain_check(datum, value.is_none(), domain, null_mut(), null_mut()) };
+        }
+    }
+
+    /// Adds the defaults of the other columns.
+    pub fn with_defaults<'a>(&'a self, mut values: Values<'a>) -> Values<'a> {
+        for column in &self.columns {
+            if values
+                .iter()
+                .all(|(given, _)| given.number != column.number)
+            {
+                values.push((column, self.default_of(column)));
+            }
+        }
+        values
+    }
+
+    fn default_of(&self, column: &Column) -> Option<pg_sys::Datum> {
+        // SAFETY: the table has this column. The result of `evaluate_expr` is a constant in the current memory context.
+        unsafe {
+            let default = pg_sys::build_column_default(self.relation, column.number.into());
+            let planned = pg_sys::expression_planner(default.cast::<pg_sys::Expr>().as_mut()?);
+            let value = pg_sys::evaluate_expr(planned, column.type_oid, -1, pg_sys::InvalidOid);
+            let value = &*value.cast::<pg_sys::Const>();
+            (!value.constisnull).then_some(value.constvalue)
+        }
+    }
+
     /// A row with these values. Its other columns are those of `base`, or null.
     pub fn form(&self, values: &Values<'_>, base: Option<Row>) -> Row {
         // SAFETY: there is one value for each column of the descriptor, of that column's type.
@@ -95,6 +134,7 @@ impl Column {
                 number: attribute.attnum,
                 name,
                 type_oid,
+                declared_type: attribute.atttypid,
                 modifier,
                 output,
             }

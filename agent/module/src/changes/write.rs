@@ -65,6 +65,25 @@ pub fn write(table: &Table, old: Option<Row>, new: Option<Row>) -> Option<Row> {
     }
 }
 
+/// Always true unless the table is a partition.
+pub fn fits_partition(table: &Table, row: Row) -> bool {
+    // SAFETY: the table is open. The slot and the compiled constraint end with the executor's state.
+    unsafe {
+        if !(*(*table.relation).rd_rel).relispartition {
+            return true;
+        }
+        let mut target = pg_sys::ResultRelInfo::default();
+        pg_sys::InitResultRelInfo(&mut target, table.relation, 0, null_mut(), 0);
+        let state = pg_sys::CreateExecutorState();
+        let slot = pg_sys::table_slot_create(table.relation, &raw mut (*state).es_tupleTable);
+        pg_sys::ExecForceStoreHeapTuple(row.tuple(), slot, false);
+        let fits = pg_sys::ExecPartitionCheck(&mut target, slot, state, false);
+        pg_sys::ExecResetTupleTable((*state).es_tupleTable, true);
+        pg_sys::FreeExecutorState(state);
+        fits
+    }
+}
+
 /// Opens a table and works on it as its owner, who can't become another role or leave a setting behind.
 pub fn as_owner<T>(oid: pg_sys::Oid, work: impl FnOnce(&Table) -> T) -> T {
     let (mut user, mut context) = (pg_sys::InvalidOid, 0);

@@ -171,6 +171,15 @@ pub fn parse(shape: &Shape, text: &[u8]) -> Option<Vec<Value>> {
     )
 }
 
+/// Queues rows that have met no conflict.
+pub fn queued(rows: impl Iterator<Item = Row>) -> Json {
+    let one = |row: Row| {
+        let shape = row.shape();
+        suspect(&shape, Some(&row.values(&shape, 0, false)), None)
+    };
+    json::object([("suspects", json::array(rows.map(one)))])
+}
+
 /// Queues a whole table. `missing` counts changes that have found no row, and aren't recorded one by one.
 pub fn whole_table(shape: &Shape, origin: u16, missing: Option<(Action, u64)>) -> Json {
     let mut fields = names(shape);

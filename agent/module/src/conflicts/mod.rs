@@ -92,6 +92,11 @@ pub fn note_missing(action: Action, remote: Row) {
     add(|| entry::missing_row(action, remote));
 }
 
+/// Queues rows for comparison.
+pub fn queue(rows: impl Iterator<Item = Row>) {
+    add(|| entry::queued(rows));
+}
+
 fn add(entry: impl FnOnce() -> Json) {
     anomalies::note();
     let entry = with_own_memory(entry);

@@ -11,7 +11,7 @@ mod receive;
 mod wait;
 
 pub use commit::{enter_trigger, leave_trigger};
-pub use receive::{authorship, knowledge, receive_mark, relayed_end, seen_by_author};
+pub use receive::{applied_by_author, authorship, knowledge, receive_mark, relayed_end};
 
 /// Had the author of a transaction applied a row version when it committed?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! The functions behind `pgaa.current_position()` and `pgaa.wait_for()`.
 
 use super::progress;
+use crate::index_builds::ignore_snapshots;
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
 
 /// `SizeOfXLogShortPHD` and `SizeOfXLogLongPHD`
@@ -53,7 +54,10 @@ pub unsafe extern "C-unwind" fn await_origin(call: pg_sys::FunctionCallInfo) -> 
             "this transaction keeps its snapshot, and would not see what it has waited for: call pgaa.wait_for() before BEGIN"
         );
     }
-    progress::await_visible(origin as u16, target, time_ms.cast_signed()).into()
+    ignore_snapshots(progress::visible(origin as u16) < target);
+    let is_visible = progress::await_visible(origin as u16, target, time_ms.cast_signed());
+    ignore_snapshots(false);
+    is_visible.into()
 }
 
 #[cfg(test)]

@@ -52,11 +52,14 @@ fn seen_until(origin: u16) -> Option<pg_sys::TimestampTz> {
     })
 }
 
-/// `pgaa.seen_by_author()`
+/// `pgaa.applied_by_author(origin)`
 #[pg_guard]
-pub unsafe extern "C-unwind" fn seen_by_author(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: the call is in progress.
-    seen_until(0).map_or_else(|| unsafe { pgrx::pg_return_null(call) }, Into::into)
+pub unsafe extern "C-unwind" fn applied_by_author(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: the function is strict, and takes an OID.
+    unsafe {
+        let origin = pgrx::pg_getarg_datum_raw(call, 0).value() as u16;
+        seen_until(origin).map_or_else(|| pgrx::pg_return_null(call), Into::into)
+    }
 }
 
 /// The current transaction in its author's WAL, if its mark says that.

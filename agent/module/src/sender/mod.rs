@@ -7,7 +7,8 @@ mod marks;
 mod read_ahead;
 mod records;
 mod truncate;
-mod wire;
+mod version;
+pub mod wire;
 
 use crate::order::{mark, origins};
 use crate::row::bytes;
@@ -33,5 +34,19 @@ pub fn install() {
         let nodes = others.iter().map(|origin| (origin.number, origin.node));
         marks::install(Ledger::new(nodes, &request));
         records::install(others);
+    }
+}
+
+/// Adds one of pglogical's messages to the stream.
+///
+/// # Safety
+///
+/// Call it from a callback of the output plug-in.
+unsafe fn emit(context: *mut pg_sys::LogicalDecodingContext, message: &[u8]) {
+    // SAFETY: PostgreSQL copies the message.
+    unsafe {
+        pg_sys::OutputPluginPrepareWrite(context, true);
+        pg_sys::appendBinaryStringInfo((*context).out, message.as_ptr().cast(), message.len() as _);
+        pg_sys::OutputPluginWrite(context, true);
     }
 }

@@ -3,7 +3,7 @@
 //! pglogical queues a message for each table when the statement ends, and its receiver empties the table's children too. Those
 //! messages are left out for a subscriber that gets ours.
 
-use super::wire;
+use super::{version, wire};
 use crate::row::{Row, bytes};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, Relation, ReorderBufferChange, ReorderBufferTXN};
@@ -38,6 +38,7 @@ unsafe extern "C-unwind" fn on_change(
         if let Some(next) = NEXT_CHANGE
             && !(name == c"queue" && is_queued_truncate(table, change))
         {
+            version::announce(context, table);
             next(context, transaction, table, change);
         }
     }
@@ -81,14 +82,9 @@ unsafe extern "C-unwind" fn send(
         if names.is_empty() {
             return;
         }
+        version::announce(context, *tables);
         for message in wire::truncate(&names) {
-            pg_sys::OutputPluginPrepareWrite(context, true);
-            pg_sys::appendBinaryStringInfo(
-                (*context).out,
-                message.as_ptr().cast(),
-                message.len() as c_int,
-            );
-            pg_sys::OutputPluginWrite(context, true);
+            super::emit(context, &message);
         }
     }
 }

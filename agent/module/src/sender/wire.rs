@@ -11,6 +11,13 @@ const MARK_TABLE: [u8; 4] = 1_u32.to_be_bytes();
 /// The same for `pgaa.stream_truncate`.
 const TRUNCATE_TABLE: [u8; 4] = 2_u32.to_be_bytes();
 
+/// Describes a table without a name or columns. pglogical ignores the version that follows.
+pub const SCHEMA_VERSION: &[u8] = b"R\0\0\0\0\x03\x01\0\x01\0A\0\0";
+
+pub fn schema_version(version: &str) -> Vec<u8> {
+    [SCHEMA_VERSION, version.as_bytes()].concat()
+}
+
 /// An `XLogData` message without a position, so that the subscriber confirms none for it.
 pub fn data(parts: &[&[u8]]) -> Vec<u8> {
     let mut message =

@@ -19,7 +19,10 @@ pub unsafe fn adapted(planned: *mut pg_sys::PlannedStmt) -> *mut pg_sys::Planned
     // SAFETY: changes only the copy, whose lists hold nodes.
     unsafe {
         let copy: *mut pg_sys::PlannedStmt = pg_sys::copyObjectImpl(planned.cast()).cast();
+        super::tablespaces::adapt(tree::node((*copy).utilityStmt));
         match tree::node((*copy).utilityStmt) {
+            Node::CreateFunction(create) => super::role_clause::permit(create.options, false),
+            Node::AlterFunction(alter) => super::role_clause::permit(alter.actions, true),
             Node::Drop(drop) => drop.missing_ok = true,
             Node::DropUserMapping(drop) => drop.missing_ok = true,
             Node::DropOwned(drop) => drop.roles = filtered(drop.roles, is_existing_role),

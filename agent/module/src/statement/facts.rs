@@ -34,6 +34,35 @@ impl Facts {
         facts
     }
 
+    /// The text of `USING` for each retyped column, or an empty one.
+    pub unsafe fn add_conversions(
+        &mut self,
+        statement: *mut pg_sys::Node,
+        text: &[u8],
+        tokens: &[Token],
+    ) {
+        // SAFETY: reads the tree.
+        let Node::AlterTable(alter) = (unsafe { tree::node(statement) }) else {
+            return;
+        };
+        let mut depth = 0;
+        let clauses = tokens.split(|token| {
+            let sign = &text[token.span.clone()];
+            depth +=
+                i32::from(matches!(sign, b"(" | b"[")) - i32::from(matches!(sign, b")" | b"]"));
+            depth == 0 && matches!(sign, b"," | b";")
+        });
+        for (command, clause) in tree::commands(alter).into_iter().zip(clauses) {
+            if command.subtype == AlterTableType::AT_AlterColumnType {
+                let first = clause.iter().skip_while(|token| !token.is("using")).nth(1);
+                let span = first
+                    .zip(clause.last())
+                    .map(|(first, last)| first.span.start..last.span.end);
+                self.add("conversions", text[span.unwrap_or_default()].to_vec());
+            }
+        }
+    }
+
     pub fn add(&mut self, fact: &'static str, value: Vec<u8>) {
         self.0.entry(fact).or_default().push(value);
     }
@@ -201,6 +230,7 @@ impl Facts {
                         self.add_sequence_options(options, commands.len() == 1);
                     }
                     (Kind::AT_AttachPartition, Node::Partition(attached)) => {
+                        self.add("attaches", RelationName::of(&*attached.name).quoted());
                         self.add_name("defines", (*attached.name).relname);
                     }
                     (Kind::AT_DetachPartition, Node::Partition(detached)) => {

@@ -5,11 +5,11 @@ use super::portable::PortableText;
 use super::session::{self, Settings};
 use super::temporary::{self, Subject};
 use super::tree::{self, Node};
-use super::{adapt, clock, event_triggers, parser, volatility};
-use crate::anomalies;
+use super::{adapt, clock, event_triggers, parser, role_clause, volatility};
 use crate::confine::scope::{self, Identity, Scope};
 use crate::own_function::call_own_function;
 use crate::row::bytes;
+use crate::{anomalies, index_builds};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, NodeTag, Oid};
 use std::cell::RefCell;
@@ -101,6 +101,7 @@ pub unsafe extern "C-unwind" fn enter(
                     true,
                     false,
                 )));
+                planned = adapt::adapted(planned);
             }
             if frames_before == 0 && adapt::is_replicated() {
                 planned = adapt::adapted(planned);
@@ -137,6 +138,7 @@ pub unsafe extern "C-unwind" fn enter(
 pub extern "C-unwind" fn leave(entered: Entered) {
     FRAMES.with_borrow_mut(|frames| frames.truncate(entered.frames_before));
     volatility::restore();
+    role_clause::restore();
 }
 
 pub fn has_frames() -> bool {
@@ -264,6 +266,7 @@ unsafe fn capture(
         let standard_strings = parser::standard_strings_of(&text, statement);
         let tokens = standard_strings.map_or_else(Vec::new, |value| parser::scan(&text, value));
         let mut facts = Facts::of(&[statement], &tokens);
+        facts.add_conversions(statement, text.as_bytes(), &tokens);
         facts.add("author", bytes(pg_sys::GetUserNameFromId(role, false)));
         facts.add("path", bytes(pg_sys::namespace_search_path));
         let tag = pg_sys::GetCommandTagName(pg_sys::CreateCommandTag(statement));
@@ -300,11 +303,14 @@ unsafe fn own_text(planned: &pg_sys::PlannedStmt, source: *const c_char) -> (usi
 
 #[pg_guard]
 extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+    super::queried::clear();
     match event {
         pg_sys::XactEvent::XACT_EVENT_ABORT => {
             FRAMES.with_borrow_mut(Vec::clear);
             volatility::restore();
+            role_clause::restore();
             clock::restore();
+            index_builds::ignore_snapshots(false);
         }
         // CREATE INDEX CONCURRENTLY commits its definition long before the event trigger that would refuse it.
         pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT if first_commit_of_index() => {
@@ -334,7 +340,9 @@ extern "C-unwind" fn on_subtransaction(
     if event == pg_sys::SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
         FRAMES.with_borrow_mut(|frames| frames.retain(|frame| frame.subtransaction < ended));
         volatility::restore();
+        role_clause::restore();
         clock::on_rollback(ended);
+        index_builds::ignore_snapshots(false);
     }
 }
 

@@ -9,10 +9,10 @@ use pgaa_core::status::{Finding, FindingCode, Health};
 pub async fn report(node: &RowsContext, last: &mut Option<i64>) -> Result<(), SqlError> {
     let (tables, newest) = node.postgres.rows_taken_away(last.unwrap_or(0)).await?;
     let news = last.replace(newest).is_some();
-    for (table, count) in tables.into_iter().filter(|_| news) {
+    for (table, count) in tables.into_iter().filter(|(_, count)| news && *count > 0) {
         let text = format!(
-            "{count} rows of {table} that this node has written meanwhile don't fit a schema change of another node, \
-             or went with their table: select * from pgaa.repairs"
+            "{count} rows of {table} were written during a schema change of another node, and didn't pass it unchanged: \
+             select * from pgaa.repairs"
         );
         node.event(EventKind::RowsSetAside, text);
     }

@@ -4,25 +4,11 @@
 
 use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
-use crate::postgres::rows::queries::{WHAT, queries_if_any};
+use crate::postgres::client::session::{SqlError, column, sql};
 use crate::postgres::rows::queue;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{NamedBy, Suspect};
-use pgaa_core::verify::Key;
 use std::collections::BTreeSet;
-
-/// With more rows written meanwhile the table is compared as a whole.
-const WRITTEN_MAX: i64 = 100_000;
-
-/// A table that another node has changed.
-struct Changed {
-    table: String,
-    oid: u32,
-    since_us: i64,
-    changed_us: i64,
-    due: bool,
-}
 
 /// A schema change, for people.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,22 +79,23 @@ impl Postgres {
         Ok(())
     }
 
-    /// Has a schema change of another node left rows that are to be sent or compared?
-    pub async fn late_rows_wait(&self) -> Result<bool, SqlError> {
+    /// Have late rows left something to do, or to report behind this number in `pgaa.repairs`?
+    pub async fn late_rows_wait(&self, reported: i64) -> Result<bool, SqlError> {
         let sql = sql!("late_rows_wait");
-        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pooled(Purpose::Look).row(&sql, &[&reported]).await?;
         column(sql.name, &row, 0)
     }
 
-    /// Writes rows once more that a schema change of another node has made look older than they are.
-    /// Returns how many there were.
-    pub async fn send_late_rows(&self) -> Result<u64, SqlError> {
-        let sql = sql!("late_rows_send");
-        let row = self.pooled(Purpose::Long).maybe(&sql, &[]).await?;
-        let sent = row
-            .map(|row| column::<i64>(sql.name, &row, 0))
-            .transpose()?;
-        Ok(sent.unwrap_or(0).unsigned_abs())
+    /// Repeats late changes of replaced tables, and queues the tables that schema changes have left to the row check.
+    pub async fn settle_late_rows(&self) -> Result<(), SqlError> {
+        let session = self.take(Purpose::Long).await?;
+        session.begin().await?;
+        let tables = session.written(&sql!("late_rows_settle"), &[]).await?;
+        let whole = |table: &String| Suspect::whole(table, NamedBy::Schema);
+        queue::name(&session, &tables.iter().map(whole).collect::<Vec<_>>()).await?;
+        session.commit().await?;
+        self.give_back(session);
+        Ok(())
     }
 
     /// The rows that schema changes of other nodes have taken away here, behind this number in `pgaa.repairs`: how
@@ -132,65 +119,4 @@ impl Postgres {
         let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(one).collect()
     }
-
-    /// Queues rows for comparison that this node wrote to a table while another node changed it: on some
-    /// nodes they arrive after the change. Returns whether a table is still to come, because it may be
-    /// changed once more.
-    pub async fn name_rows_of_changed_tables(&self) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::CompareWhole).await?;
-        let changed = changed(&session).await?;
-        for one in changed.iter().filter(|one| one.due) {
-            let suspects = written(&session, one).await?;
-            session.begin().await?;
-            queue::name(&session, &suspects).await?;
-            let values: crate::postgres::client::session::Params<'_> = &[&one.oid, &one.changed_us];
-            session.rows(&sql!("changed_table_done"), values).await?;
-            session.commit().await?;
-        }
-        self.give_back(session);
-        Ok(changed.iter().any(|one| !one.due))
-    }
-}
-
-async fn changed(session: &Session) -> Result<Vec<Changed>, SqlError> {
-    let sql = sql!("changed_tables");
-    let rows = session.rows(&sql, &[]).await?;
-    let one = |row| {
-        Ok(Changed {
-            table: column(sql.name, row, 0)?,
-            oid: column(sql.name, row, 1)?,
-            since_us: column(sql.name, row, 2)?,
-            changed_us: column(sql.name, row, 3)?,
-            due: column(sql.name, row, 4)?,
-        })
-    };
-    rows.iter().map(one).collect()
-}
-
-/// The rows that this node has written since the author of the change last knew its rows.
-async fn written(session: &Session, changed: &Changed) -> Result<Vec<Suspect>, SqlError> {
-    // Dropped since, or without a key.
-    let Some(queries) = queries_if_any(session, &changed.table).await? else {
-        return Ok(vec![Suspect::whole(&changed.table, NamedBy::Schema)]);
-    };
-    if changed.since_us == 0 {
-        return Ok(vec![Suspect::whole(&changed.table, NamedBy::Schema)]);
-    }
-    let asked = vec![changed.since_us.to_string(), (WRITTEN_MAX + 1).to_string()];
-    let rows = session.rows_by(WHAT, &queries.written, &[&asked]).await?;
-    if i64::try_from(rows.len()).is_ok_and(|count| count > WRITTEN_MAX) {
-        return Ok(vec![Suspect::whole(&changed.table, NamedBy::Schema)]);
-    }
-    let one = |row| {
-        Ok(Suspect {
-            moved_to: None,
-            table: changed.table.clone(),
-            key: column::<Key>(WHAT, row, 0)?,
-            cut: false,
-            by: NamedBy::Schema,
-            deleted_us: None,
-            skipped_us: None,
-        })
-    };
-    rows.iter().map(one).collect()
 }

@@ -41,24 +41,9 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "runs on other nodes, as the role that changes the table",
     ),
     (
-        "dropped_tables.sql",
-        "casts a value of any type",
-        "runs as the role that owns the table",
-    ),
-    (
-        "dropped_tables.sql",
-        "calls row_to_json, which runs casts",
-        "runs as the role that owns the table",
-    ),
-    (
-        "late_rows.sql",
-        "casts a value of any type",
-        "runs as the role that owns the table",
-    ),
-    (
-        "late_rows.sql",
+        "table_steps.sql",
         "casts to any type",
-        "runs as the role that owns the table",
+        "runs as the role that has changed the table",
     ),
     (
         "row_times.sql",
@@ -79,41 +64,6 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "way_out.sql",
         "casts to any type",
         "runs as the role that owns the table",
-    ),
-    (
-        "misfit_rows.sql",
-        "casts to any type",
-        "runs as the role that owns the table",
-    ),
-    (
-        "misfit_rows.sql",
-        "calls row_to_json, which runs casts",
-        "runs as the role that owns the table",
-    ),
-    (
-        "misfit_rows.sql",
-        "calls jsonb_populate_record, which runs casts",
-        "runs as the role that owns the table",
-    ),
-    (
-        "misfit_rows.sql",
-        "casts origin, which may be of any type",
-        "an array of texts",
-    ),
-    (
-        "misfit_rows.sql",
-        "casts since, which may be of any type",
-        "an array of texts",
-    ),
-    (
-        "misfit_rows.sql",
-        "casts tableoid, which may be of any type",
-        "PostgreSQL's own column",
-    ),
-    (
-        "misfit_rows.sql",
-        "casts regclass, which may be of any type",
-        "the same",
     ),
     (
         "schema_change_order.sql",

@@ -24,6 +24,7 @@ const TYPES: &[&str] = &[
     "int2",
     "int4",
     "int8",
+    "int8multirange",
     "integer",
     "json",
     "jsonb",

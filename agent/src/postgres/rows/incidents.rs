@@ -28,6 +28,9 @@ pub struct Incident {
     pub other_table: String,
     /// The key of the other row; an orphan has none.
     pub other_key: Option<Key>,
+    /// What has happened to a late row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// The version that lost a collision.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_row: Option<RowValues>,
@@ -57,6 +60,7 @@ impl Postgres {
             orphan: count(2)?,
             split: count(3)?,
             late: count(5)?,
+            set_aside: count(6)?,
         };
         Ok((counts, column(sql.name, &row, 4)?))
     }

@@ -20,7 +20,6 @@ pub(in crate::postgres) struct Queries {
     pub(in crate::postgres) values: String,
     pub(in crate::postgres) rivals: String,
     pub(in crate::postgres) part: String,
-    pub(in crate::postgres) written: String,
     pub(in crate::postgres) insert: String,
     /// `None` where each row needs a statement of its own.
     pub(in crate::postgres) insert_many: Option<String>,
@@ -86,7 +85,7 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
     let reading: Vec<String> = column(sql.name, &row, 2)?;
     let repairing: Vec<Option<String>> = column(sql.name, &row, 3)?;
     let (Ok(reading), Ok([insert, update, delete, insert_many])) = (
-        <[String; 11]>::try_from(reading),
+        <[String; 10]>::try_from(reading),
         <[_; 4]>::try_from(repairing),
     ) else {
         return Err(unexpected("another number of queries".to_owned()));
@@ -102,7 +101,6 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
         values,
         rivals,
         part,
-        written,
     ] = reading;
     let missing = || unexpected("a query is missing".to_owned());
     Ok(Some(Queries {
@@ -118,7 +116,6 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
         values,
         rivals,
         part,
-        written,
         insert: insert.ok_or_else(missing)?,
         insert_many,
         update,
@@ -140,12 +137,15 @@ pub(in crate::postgres) async fn canonical(
     queries: &Queries,
     keys: &[Key],
 ) -> Result<Vec<Key>, SqlError> {
-    let flat: Vec<&String> = keys.iter().flatten().collect();
-    let rows = session.rows_by(WHAT, &queries.canonical, &[&flat]).await?;
-    let found: Vec<Key> = rows
-        .iter()
-        .map(|row| column(WHAT, row, 0))
-        .collect::<Result<_, _>>()?;
+    // PostgreSQL finds an element of a text[] by reading all before it.
+    const KEYS_AT_ONCE: usize = 500;
+    let mut found: Vec<Key> = Vec::with_capacity(keys.len());
+    for keys in keys.chunks(KEYS_AT_ONCE) {
+        let flat: Vec<&String> = keys.iter().flatten().collect();
+        for row in session.rows_by(WHAT, &queries.canonical, &[&flat]).await? {
+            found.push(column(WHAT, &row, 0)?);
+        }
+    }
     match found.len() == keys.len() {
         true => Ok(found),
         false => Err(unexpected("a key has another number of columns".to_owned())),

@@ -54,6 +54,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0028_freed_names",
     "0029_causal_order",
     "0030_conflict_inbox",
+    "0031_late_rows",
 ];
 
 #[cfg(test)]

@@ -86,7 +86,7 @@ fn late_and_early_rows_keep_their_meaning_when_names_swap() -> Result<()> {
             c.application_sql(&insert(2))?;
             await_rows(cluster, &[b], &[("(select id from pair)", "(1) (2)")])
         })?;
-        // A late row stays in its table, and also belongs to the one that has replaced it.
+        // A late row stays in its table.
         await_rows(
             cluster,
             &all,
@@ -94,9 +94,9 @@ fn late_and_early_rows_keep_their_meaning_when_names_swap() -> Result<()> {
                 ("pair", "(1,first,second) (2,first,second)"),
                 ("hand", "(1,{right}) (2,{left})"),
                 ("next.t", "(1)"),
-                ("live.t", "(1)"),
+                ("live.t", ""),
                 ("green", "(1)"),
-                ("blue", "(1)"),
+                ("blue", ""),
             ],
         )
     })

@@ -91,8 +91,6 @@ pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::R
             CheckAnswer::Part(sql.value_part(table, &version, (&column, from)).await?)
         }
         CheckAsk::Repair(repairs) => {
-            // Whoever ordered these took late rows for older than they are.
-            sql.send_late_rows().await?;
             CheckAnswer::Repaired(large::repair(node, table, repairs).await?)
         }
         CheckAsk::Keyless(ask) => {
@@ -116,6 +114,7 @@ pub async fn run(node: Arc<RowsContext>) {
         look: true,
         schema_changes: 0,
         set_aside: None,
+        failing: FailingTables::default(),
         absences: absence::Absences::default(),
     };
     let mut failing = None;
@@ -150,12 +149,16 @@ struct CheckState {
     remembered: bool,
     /// Something may be in the list.
     look: bool,
-    /// The schema changes that leave nothing to be queued any more.
+    /// The schema changes that were here at the last turn.
     schema_changes: u64,
     /// The last row that a schema change has taken away.
     set_aside: Option<i64>,
     absences: absence::Absences,
+    failing: FailingTables,
 }
+
+/// Since when the comparisons of these tables have failed. That is usual for a moment while one is dropped or changed.
+type FailingTables = BTreeMap<String, Mono>;
 
 /// One turn. Returns how long to rest.
 async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result<Duration> {
@@ -196,16 +199,16 @@ async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result
     let rest = if deletes.churn { CHURN } else { REST };
     // One that leaves goes when a look says that nothing is left.
     state.look |= deletes.named > 0 || leaves;
-    // The number may be some seconds old: with many tables it takes long to read them.
-    if state.schema_changes != schema_changes || node.postgres.late_rows_wait().await? {
-        node.postgres.send_late_rows().await?;
+    // A schema change may have queued rows.
+    state.look |= std::mem::replace(&mut state.schema_changes, schema_changes) != schema_changes;
+    if node
+        .postgres
+        .late_rows_wait(state.set_aside.unwrap_or(0))
+        .await?
+    {
+        node.postgres.settle_late_rows().await?;
         set_aside::report(node, &mut state.set_aside).await?;
-        let more = node.postgres.name_rows_of_changed_tables().await?;
-        // The schema change may have named some by itself.
         state.look = true;
-        if !more {
-            state.schema_changes = schema_changes;
-        }
     }
     set_aside::look(node).await?;
     state.look |= life.stage == Stage::Ready && by_schedule(node).await?;
@@ -241,6 +244,7 @@ async fn check_queue(
     node.rows.set_settled(settled.then_some(begun));
     if named.is_empty() {
         state.look = false;
+        state.failing.clear();
         return Ok(idle);
     }
     if !absence::can_decide(participants) {
@@ -264,7 +268,7 @@ async fn check_queue(
         named.into_iter().partition(QueuedRow::is_whole);
     let left = match rows.is_empty() {
         true => Remaining::ForPeople,
-        false => round(node, participants, rows).await?,
+        false => round(node, participants, rows, &mut state.failing).await?,
     };
     if left != Remaining::Open && !background_checkpoints.is_empty() {
         whole_table(node, participants, background_checkpoints).await?;
@@ -374,6 +378,7 @@ async fn round(
     node: &Arc<RowsContext>,
     participants: &Participants<'_>,
     named: Vec<QueuedRow>,
+    failing: &mut FailingTables,
 ) -> anyhow::Result<Remaining> {
     let named = with_present_keys(node, named).await?;
     let (cut, exact): (Vec<QueuedRow>, Vec<QueuedRow>) = named.into_iter().partition(|one| one.cut);
@@ -386,7 +391,7 @@ async fn round(
     let took = node.clocks.mono().since(began);
     debug!("{} queued rows were compared in {took:?}", exact.len());
     super::incidents::find(participants, &exact, &rounds).await?;
-    conclude(participants, exact, &rounds).await?;
+    conclude(participants, exact, &rounds, failing).await?;
     Ok(match rounds.values().all(CheckedTable::stands) {
         false => Remaining::Open,
         true if rounds.values().any(CheckedTable::has_problems) => Remaining::ForPeople,
@@ -403,6 +408,7 @@ async fn conclude(
     participants: &Participants<'_>,
     checked: Vec<QueuedRow>,
     rounds: &BTreeMap<String, CheckedTable>,
+    failing: &mut FailingTables,
 ) -> anyhow::Result<()> {
     let node = participants.node();
     let (mut settled, mut over, mut open) = (Vec::new(), Vec::new(), Vec::new());
@@ -433,7 +439,12 @@ async fn conclude(
         }
         let one = |(key, why): (&Key, &String)| format!("{table} {}: {why}", key.join(", "));
         problems.extend(round.problems.iter().map(one));
-        problems.extend(round.failed.iter().map(|why| format!("{table}: {why}")));
+        let now = node.clocks.mono();
+        let since = failing.remove(table).unwrap_or(now);
+        if let Some(why) = &round.failed {
+            failing.insert(table.clone(), since);
+            problems.extend((now.since(since) > FAILING_MAX).then(|| format!("{table}: {why}")));
+        }
         for (gone, stays) in &round.outlived {
             let text = format!(
                 "rows {} and {} of {table} can't both exist (unique index or exclusion constraint); the \

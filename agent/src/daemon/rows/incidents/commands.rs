@@ -62,6 +62,7 @@ fn summary(incident: &Incident) -> String {
         incident.key.join(", "),
         incident.other_key.clone().unwrap_or_default().join(", "),
     );
+    let reason = incident.reason.as_deref().unwrap_or_default();
     let what = match incident.kind.as_str() {
         "removed" => format!("was removed: ({other}) has its unique value"),
         "undone" => format!("lost an update: ({other}) has the unique value"),
@@ -71,9 +72,17 @@ fn summary(incident: &Incident) -> String {
             "missed a late commit of a former home: pgaa-agent conflict list shows both versions"
                 .to_owned()
         }
+        "late_doubt" => format!("was changed during a schema change; check it: {reason}"),
+        "late_insert" | "late_update" | "late_delete" => {
+            format!("missed a {}: {reason}", incident.kind.replace('_', " "))
+        }
         unknown => unknown.to_owned(),
     };
     format!("{id}  {table} ({key}) {what}")
+}
+
+fn is_restorable(incident: &Incident) -> bool {
+    incident.lost_row.is_some() && !matches!(incident.kind.as_str(), "late_delete" | "late_doubt")
 }
 
 async fn list(node: &AgentState) -> anyhow::Result<ActOutcome> {
@@ -126,7 +135,7 @@ async fn show(node: &AgentState, incident: &Incident) -> anyhow::Result<ActOutco
     lines.push(format!(
         "\nTo leave the rows as they are: pgaa-agent conflict accept {id}"
     ));
-    if incident.lost_row.is_some() {
+    if is_restorable(incident) {
         lines.push(format!(
             "To write the lost version back: pgaa-agent conflict restore {id} --value COLUMN=TEXT"
         ));
@@ -167,7 +176,7 @@ async fn restore(
     let id = incident.id;
     prepare_decision(node).await?;
     ensure!(
-        incident.lost_row.is_some(),
+        is_restorable(incident),
         "incident {id} has lost no row: correct the rows with SQL, or accept it"
     );
     let exists = node
@@ -176,7 +185,7 @@ async fn restore(
         .await?
         .is_some();
     ensure!(
-        exists || incident.kind == "removed",
+        exists || matches!(incident.kind.as_str(), "removed" | "late_insert"),
         "the row was deleted since: insert it with SQL, or accept incident {id}"
     );
     let restored = node

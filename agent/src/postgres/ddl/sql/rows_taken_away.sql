@@ -1,7 +1,6 @@
--- The rows that schema changes of other nodes have taken away here, behind the number $1 in pgaa.repairs: how many of which
--- table, and the newest number.
-SELECT r.relation, pg_catalog.count(*), pg_catalog.max(r.id)
+-- The entries of pgaa.repairs behind the number $1, by table: how many are of late rows, and the newest number.
+SELECT r.relation, pg_catalog.count(*) FILTER (WHERE r.rule LIKE '%schema change of another node%'), pg_catalog.max(r.id)
   FROM pgaa.repairs AS r
- WHERE r.id > $1 AND r.rule LIKE '%schema change of another node%'
+ WHERE r.id > $1
  GROUP BY r.relation
  ORDER BY r.relation

@@ -3,6 +3,7 @@
 SELECT pg_catalog.json_build_object(
            'id', i.id, 'kind', i.kind, 'recorded_at', i.recorded_at, 'table', pgaa.present_name(i.relation), 'key', i.key,
            'other_table', pgaa.present_name(i.other_relation), 'other_key', i.other_key,
+           'reason', CASE WHEN i.kind ^@ 'late_' THEN i.kept_row ->> 'reason' END,
            'lost_row', CASE WHEN i.id = $1::int8 THEN i.lost_row END)::text
   FROM pgaa.open_incidents() AS i
  WHERE i.id = coalesce($1::int8, i.id) AND i.kind = coalesce($2::text, i.kind)

@@ -16,8 +16,6 @@
 --     expressions and its predicate are evaluated for the row that is given as well, but where they read a
 --     generated column;
 --   part ($1 key, $2 a column, a character's number from 1, how many): xmin, this part of the value;
---   written ($1 microseconds since 1970, how many): the keys of rows that this node has written itself
---     since then;
 --   insert, update (NULL for a table that has only its key) and delete, which repair one row: see below;
 --   insert_many (NULL where rules, deferrable constraints or code of users need single rows): like insert, for
 --     rows of one commit. $1 is a JSON array of their values, $2 to $7 are $4 to $9 of insert. Returns their keys;
@@ -100,7 +98,12 @@
                SELECT FROM defined AS d
                 WHERE d.class = 'pg_catalog.pg_constraint'::regclass
                   AND pg_catalog.pg_get_constraintdef(d.oid) ~ '_to_xml|ts_stat|ts_rewrite'
-           ) AS of_users
+           ) OR i.replaces AS of_users, i.replaces
+      -- UPDATE can't set an identity that is GENERATED ALWAYS. The statement that replaces the row can't be a subquery.
+      FROM (SELECT EXISTS (SELECT FROM it
+                             JOIN pg_catalog.pg_index AS x ON x.indexrelid = it.key
+                             JOIN columns AS a ON a.attrelid = it.oid AND a.attidentity = 'a'
+                            WHERE a.attnum <> ALL (x.indkey[0:x.indnkeyatts - 1]))) AS i(replaces)
 ), cols AS (
     SELECT pg_catalog.string_agg(
                CASE WHEN a.atttypid IN ('bool'::regtype, 'bytea'::regtype, 'int2'::regtype,
@@ -233,7 +236,7 @@
                                     x.indnkeyatts) AS value) AS y
      WHERE k.place <= x.indnkeyatts
 ), parts AS (
-    SELECT it.name, it.owner, code.of_users, ruled.so AS ruled, cols.list, cols.shape, cols.shown, uniques.same,
+    SELECT it.name, it.owner, code.of_users, code.replaces, ruled.so AS ruled, cols.list, cols.shape, cols.shown, uniques.same,
            coalesce(uniques.deferrable, false) AS deferrable,
            pk.list AS key, pk.compared, pk.texts, pk.names AS key_names, pk.named, pk.begins, pk.canonical,
            r.texts AS values, r.bytes, r.named_texts, r.names, r.repaired, r.listed, r.sets, r.list AS columns,
@@ -296,12 +299,7 @@
        (10, '{int8,text}', pg_catalog.format('SELECT y.x, pg_catalog.substr(y.t, '
            '($2::text[])[2]::int4, ($2::text[])[3]::int4) FROM (SELECT xmin::text::int8 AS x, '
            'CASE ($2::text[])[1] %s END AS t FROM ONLY %s WHERE %s OFFSET 0) AS y',
-           p.named_texts, p.name, p.keyed)),
-       (11, '{text[]}', pg_catalog.format('SELECT ARRAY[%s] FROM ONLY %s '
-           'WHERE pg_catalog.pg_xact_commit_timestamp(xmin) '
-           '>= ''epoch''::timestamptz + ($1::text[])[1]::int8 * interval ''1 microsecond'' '
-           'AND (pg_catalog.pg_xact_commit_timestamp_origin(xmin)).roident = 0 '
-           'LIMIT ($1::text[])[2]::int8', p.texts, p.name))
+           p.named_texts, p.name, p.keyed))
            ) AS r(place, types, query)
 ), repairing(place, query) AS (
     SELECT r.*
@@ -313,7 +311,11 @@
            'RETURNING ARRAY[NULL, %s]', p.name, p.names, p.repaired, p.due,
            CASE WHEN p.ruled THEN pg_catalog.format('AND NOT EXISTS (SELECT FROM ONLY %s WHERE %s)', p.name, p.keyed)
                 ELSE pg_catalog.format('ON CONFLICT (%s) DO NOTHING', p.key) END, p.shown)),
-       (2, CASE WHEN p.sets IS NOT NULL THEN pg_catalog.format('UPDATE ONLY %s AS pgaa_row SET %s '
+       (2, CASE WHEN p.replaces AND NOT p.ruled THEN pg_catalog.format('WITH pgaa_old AS (DELETE FROM ONLY %1$s AS pgaa_row '
+           'USING %2$s WHERE %3$s AND pgaa_row.ctid = pgaa_held.pgaa_place RETURNING pgaa_held.pgaa_was) '
+           'INSERT INTO %1$s AS pgaa_row (%4$s) OVERRIDING SYSTEM VALUE SELECT %5$s FROM pgaa_old '
+           'RETURNING ARRAY[(TABLE pgaa_old), %6$s]', p.name, h.row, p.keyed, p.names, p.repaired, p.shown)
+           WHEN p.sets IS NOT NULL THEN pg_catalog.format('UPDATE ONLY %s AS pgaa_row SET %s '
            'FROM %s WHERE %s AND pgaa_row.ctid = pgaa_held.pgaa_place '
            'RETURNING ARRAY[pgaa_held.pgaa_was, %s]', p.name, p.sets, h.row, p.keyed, p.shown) END),
        (3, pg_catalog.format('DELETE FROM ONLY %s AS pgaa_row USING %s '

@@ -1,4 +1,4 @@
--- Rows may arrive under the former name of a table.
+-- Queued rows and incidents follow a table that gets another name or key.
 
 -- What a table is called now that had this name once. Another table may have got the name.
 CREATE OR REPLACE FUNCTION pgaa.present_name(former text) RETURNS text
@@ -41,7 +41,7 @@ IF NOT EXISTS (SELECT FROM pgaa.suspects) THEN
     RETURN;
 END IF;
 WITH queued AS MATERIALIZED (
-    -- What is queued of a new table is of a dropped one: see note_reused_names().
+    -- What is queued of a new table is of a dropped one.
     SELECT s.relation, s.digest, pg_catalog.age(t.xmin) <= 0 AS dropped
       FROM pg_catalog.pg_index AS x
       JOIN pg_catalog.pg_class AS c ON c.oid = x.indrelid
@@ -64,21 +64,17 @@ SELECT o.relation, pg_catalog.md5('[]true')::uuid, '{}', true, 'schema', pg_cata
 END
 $function$;
 
--- New tables with a name that another one had lately are compared as a whole: what was written to that one may still
--- arrive, and meets the new one.
-CREATE OR REPLACE FUNCTION pgaa.note_reused_names(tag text, relations oid[]) RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-BEGIN
-INSERT INTO pgaa.schema_changed_table (relation, since)
-SELECT c.oid, '-infinity'
+-- Before a statement that renames tables: notes which table each name means.
+CREATE OR REPLACE FUNCTION pgaa.keep_former_names(facts jsonb) RETURNS void
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+DELETE FROM pgaa.former_table AS f WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_class AS c WHERE c.oid = f.relation);
+INSERT INTO pgaa.former_table AS f (name, relation)
+SELECT pg_catalog.format('%I.%I', n.nspname, c.relname), c.oid
   FROM pg_catalog.pg_class AS c
-  JOIN pg_catalog.pg_type AS t ON t.oid = c.reltype AND pg_catalog.age(t.xmin) <= 0
- WHERE c.oid = ANY (relations) AND c.relkind = 'r' AND c.relpersistence = 'p'
-   AND pgaa.has_former_name(c.relname)
-    ON CONFLICT ON CONSTRAINT schema_changed_table_pkey DO UPDATE SET since = excluded.since;
--- One that is renamed replaces the old one, and what was written to that late belongs to it.
-IF FOUND AND tag !~ '^ALTER' THEN
-    PERFORM pgaa.queue_dropped_rows(relations);
-END IF;
-END
+  JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+ WHERE c.relkind = 'r' AND c.relpersistence = 'p'
+   AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pgaa', 'pglogical')
+    ON CONFLICT (name) DO UPDATE SET relation = excluded.relation, noted_at = excluded.noted_at
+ WHERE f.relation <> excluded.relation
+    OR facts -> 'old_name' ?| pg_catalog.parse_ident(excluded.name);
 $function$;

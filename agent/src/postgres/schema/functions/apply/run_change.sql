@@ -16,12 +16,14 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.run_change() RETURNS trigger
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-    seen text := coalesce((SELECT NEW.seen ->> l.node::text FROM pgaa.local AS l), '-infinity');
     facts jsonb;
     schema text;
     relation text;
     forced regclass;
-    cleared text[] := '{}';
+    failed pg_catalog.pg_class;
+    attempts text[] := '{}';
+    last_entry int8;
+    has_run boolean := false;
     lent text[];
     item text;
     detail text;
@@ -35,16 +37,19 @@ BEGIN
     IF NOT pgaa.take_turn(NEW, facts) THEN
         RETURN NULL;
     END IF;
+    -- Each node runs the statement, so the rows that it writes aren't relayed (agent/module/src/order/mark.rs).
+    PERFORM pg_catalog.pg_logical_emit_message(true, 'pgaa.trigger_begin', '');
     LOOP
         BEGIN
             forced := CASE WHEN NEW.tag IN ('INSERT', 'UPDATE', 'DELETE') THEN pgaa.policies_forced(NEW, facts) END;
             IF forced IS NOT NULL THEN
                 EXECUTE pg_catalog.format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', forced);
             END IF;
-            PERFORM pgaa.run_statement(NEW, facts, seen);
+            PERFORM pgaa.run_statement(NEW, facts);
             IF forced IS NOT NULL THEN
                 EXECUTE pg_catalog.format('ALTER TABLE %s FORCE ROW LEVEL SECURITY', forced);
             END IF;
+            has_run := true;
             EXIT;
         EXCEPTION
         -- The second: a value that its author didn't know, and that a cast or an expression can't take.
@@ -58,17 +63,19 @@ BEGIN
                 EXIT;
             END IF;
             -- Code of the author may have written the error: it must not name tables of others.
-            IF relation = ANY (cleared)
-               OR NOT EXISTS (SELECT FROM pg_catalog.pg_class AS c
-                               WHERE c.oid = pg_catalog.to_regclass(relation)
-                                 AND pg_catalog.pg_has_role(NEW.author, c.relowner, 'USAGE'))
-               OR NOT pgaa.make_way(relation, NEW, NEW.tag = 'ALTER TABLE' AND relation = pgaa.target_name(facts)
-                                                   AND facts ? 'primary_key') THEN
+            failed := (SELECT c FROM pg_catalog.pg_class AS c
+                        WHERE c.oid = pg_catalog.to_regclass(relation) AND pg_catalog.pg_has_role(NEW.author, c.relowner, 'USAGE')
+                          AND pg_catalog.cardinality(pg_catalog.array_positions(attempts, relation)) < 5);
+            attempts := attempts || relation;
+            last_entry := coalesce(last_entry, (SELECT pg_catalog.max(r.id) FROM pgaa.repairs AS r), 0);
+            IF failed.relkind = 'm' AND pg_catalog.cardinality(attempts) = 1 THEN
+                PERFORM FROM pgaa.run_as(pg_catalog.pg_get_userbyid(failed.relowner), NULL, 'REFRESH MATERIALIZED VIEW ' || relation, NULL, NULL, NULL);
+            ELSIF failed.oid IS NULL OR failed.relkind NOT IN ('r', 'p')
+                  OR NOT pgaa.remove_suspects(failed.oid, NEW, facts ? 'primary_key' AND failed.oid = pgaa.target_of(facts)) THEN
                 -- The agent tries it beside the streams, and says which rows have to be corrected.
                 INSERT INTO pgaa.schema_index (node, number, problem) VALUES (NEW.node, NEW.number, SQLERRM);
                 EXIT;
             END IF;
-            cleared := cleared || relation;
         WHEN syntax_error_or_access_rule_violation OR invalid_schema_name OR object_not_in_prerequisite_state THEN
             IF SQLSTATE = '42P17' AND NOT facts ? 'assume_immutable' THEN
                 -- See agent/module/src/statement/volatility.rs.
@@ -106,10 +113,8 @@ BEGIN
     FOREACH item IN ARRAY coalesce(lent, '{}') LOOP
         EXECUTE pgaa.role_statement(NEW.author, item, NULL);
     END LOOP;
-    IF cleared <> '{}' THEN
-        PERFORM pgaa.put_back();
-    END IF;
-    PERFORM pgaa.note_freed_names(NEW.tag, facts), pgaa.note_order(NEW);
+    PERFORM pgaa.return_suspects(NEW, has_run, last_entry) WHERE last_entry IS NOT NULL;
+    PERFORM pg_catalog.pg_logical_emit_message(true, 'pgaa.trigger_end', ''), pgaa.note_order(NEW);
     RETURN NEW;
 END
 $function$;

@@ -1,12 +1,27 @@
+-- The route of a table's changes in the current stream if they are late (late/route.sql). The module replaces this body.
+CREATE OR REPLACE FUNCTION pgaa.route_in_stream(name text) RETURNS text LANGUAGE plpgsql STRICT AS 'BEGIN RETURN NULL; END';
+
 -- The trigger of pgaa.stream_truncate: empties the tables that one TRUNCATE of another node has emptied
 -- (agent/module/src/sender/truncate.rs).
 CREATE OR REPLACE FUNCTION pgaa.receive_truncate() RETURNS trigger
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-    emptied regclass[] := ARRAY(SELECT r.oid FROM pg_catalog.unnest(NEW.tables) AS t(name), pg_catalog.to_regclass(t.name) AS r(oid)
-                                 WHERE pgaa.set_of(r.oid) IS NOT NULL);
+    emptied regclass[] := '{}';
+    name text;
+    route jsonb;
     cascades boolean;
 BEGIN
+    FOREACH name IN ARRAY NEW.tables LOOP
+        route := pgaa.route_in_stream(name);
+        IF route ->> 'copy' IS NOT NULL THEN
+            PERFORM pgaa.keep_late_row(pgaa.incident_id('late', name, '{}', route ->> 'copied_at'), 'late_doubt', route ->> 'copy', NULL, NULL,
+                                       'its table was truncated, but not the copy that has replaced it');
+        END IF;
+        name := CASE WHEN route IS NULL THEN name ELSE route ->> 'target' END;
+        IF pgaa.set_of(pg_catalog.to_regclass(name)) IS NOT NULL THEN
+            emptied := emptied || pg_catalog.to_regclass(name);
+        END IF;
+    END LOOP;
     IF emptied = '{}' THEN
         RETURN NULL;
     END IF;

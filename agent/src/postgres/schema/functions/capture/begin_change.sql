@@ -19,13 +19,22 @@ BEGIN
                   HINT = 'Copy the rows as an application does: pg_dump --data-only --inserts, for example. A superuser '
                          'can keep the subscription to this node: SET pgaa.replicate_schema = off.';
     END IF;
-    PERFORM pgaa.remember('outer', tag), pgaa.remember('rewritten', ''), pgaa.remember('unsent', '');
+    PERFORM pgaa.remember('outer', tag), pgaa.remember('rewritten', ''), pgaa.remember('unsent', ''), pgaa.remember('dropped', '');
     -- If it changes a permanent object after all, it waits for the lease at its end.
     IF facts ?| '{temporary, mentions_temporary}' THEN
         RETURN;
     END IF;
     held := pgaa.schema_lease_held();
+    PERFORM pgaa.unblock_index_builds(true);
     term := pgaa.need_schema_lease(NOT facts ? 'concurrently');
+    -- This node may have yet to build an index of another one. Once a build runs, its locks keep the order.
+    FOR attempt IN 1 .. 600 LOOP
+        EXIT WHEN NOT pgaa.awaits_index(tag, facts);
+        EXIT WHEN NOT EXISTS (SELECT FROM pgaa.schema_index AS i WHERE i.problem IS NULL AND NOT EXISTS (
+                                  SELECT FROM pg_catalog.pg_index AS x WHERE NOT x.indisvalid AND x.indexrelid <> ALL (i.known)));
+        PERFORM pg_catalog.pg_sleep(0.05);
+    END LOOP;
+    PERFORM pgaa.unblock_index_builds(false);
     IF term = 0 THEN
         RETURN;
     ELSIF term IS DISTINCT FROM held AND NOT facts ?| '{conditional, or_replace}' THEN
@@ -34,6 +43,9 @@ BEGIN
     PERFORM pgaa.refuse_on_newer_server();
     IF tag = 'DROP OWNED' OR pg_catalog.starts_with(tag, 'DROP') AND pgaa.have_new_owners(pgaa.named_objects(facts)) THEN
         PERFORM pgaa.publish_owners();
+    END IF;
+    IF facts ?| '{renames, retyped}' AND facts ? 'relations' THEN
+        PERFORM pgaa.note_old_shape(pgaa.target_of(facts));
     END IF;
     IF facts ? 'renames_tables' THEN
         PERFORM pgaa.keep_former_names(facts);

@@ -30,19 +30,28 @@ BEGIN
 END
 $function$;
 
--- Writes a statement for the other nodes. To be called after need_schema_lease().
-CREATE OR REPLACE FUNCTION pgaa.record_change(
-    author name, settings text[], tag text, statement text, rewritten text[]) RETURNS void
-    LANGUAGE plpgsql AS $function$
+-- Writes a statement for the other nodes, with its steps (table_steps.sql). To be called after need_schema_lease().
+CREATE OR REPLACE FUNCTION pgaa.record_steps(author name, settings text[], tag text, statement text, rewritten text[], steps jsonb)
+    RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    own_number int8 := pgaa.next_change_number();
 BEGIN
     INSERT INTO pgaa.schema_change
            (node, number, term, after, known, ordinal, author, rights, tag, statement, settings, rewritten, seen)
-    SELECT c.node, pgaa.next_change_number(), c.term, c.after, c.known, c.ordinal,
+    SELECT c.node, own_number, c.term, c.after, c.known, c.ordinal,
            author, pgaa.rights_of(author, 'USAGE'), tag, statement, settings, coalesce(rewritten, '{}'),
            (SELECT coalesce(pg_catalog.jsonb_object_agg(h.node, h.sent_at), '{}') FROM pgaa.heartbeat AS h)
+           -- Not a column: older members could not apply the row.
+           || CASE WHEN steps IS NULL THEN '{}' ELSE pg_catalog.jsonb_build_object('steps', steps) END
       FROM pgaa.schema_commit AS c;
     IF NOT FOUND THEN
         RAISE EXCEPTION 'this transaction has no schema lease' USING ERRCODE = 'object_not_in_prerequisite_state';
+    ELSIF (steps @? '$[*].to' OR steps @? '$[*].dropped') AND coalesce(pgaa.remembered('first_removal'), '') = '' THEN
+        PERFORM pgaa.remember('first_removal', own_number::text);
     END IF;
 END
 $function$;
+
+-- The same for a statement that changes no table.
+CREATE OR REPLACE FUNCTION pgaa.record_change(author name, settings text[], tag text, statement text, rewritten text[]) RETURNS void
+    LANGUAGE sql RETURN pgaa.record_steps(author, settings, tag, statement, rewritten, NULL);

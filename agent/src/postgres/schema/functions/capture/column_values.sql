@@ -135,6 +135,8 @@ BEGIN
             statements := statements || ARRAY[one.name, pg_catalog.concat(
                 -- Rows that are not known here keep these values: each node has others.
                 one.counted, one.always || 'BY DEFAULT; ', statement, '; ' || one.always || 'ALWAYS')];
+        ELSIF pg_catalog.pg_relation_size(one.name) > 0 THEN
+            PERFORM pgaa.compare_whole(one.name);
         END IF;
     END LOOP;
     IF statements <> '{}' THEN

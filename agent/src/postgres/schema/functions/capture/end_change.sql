@@ -44,10 +44,6 @@ BEGIN
         END IF;
         RETURN;
     END IF;
-    IF applied AND tag = 'ALTER TYPE' THEN
-        PERFORM pgaa.note_changed_tables(pgaa.relations_using(
-                    ARRAY(SELECT c.objid FROM pg_catalog.pg_event_trigger_ddl_commands() AS c)));
-    END IF;
     IF applied AND coalesce(found.objects, found.created) IS NOT NULL AND NOT pgaa.leaves_rows_alone(tag) THEN
         relations := pgaa.with_heirs(found.objects);
         IF tag <> 'CREATE INDEX' THEN
@@ -56,7 +52,12 @@ BEGIN
             PERFORM pgaa.follow_change(tag, relations, found.created, author::int4);
             PERFORM pg_catalog.set_config('pgaa.author', author, true);
         END IF;
-        PERFORM pgaa.note_changed_tables(relations);
+        -- A member with an older module neither marks late rows nor carries them over.
+        IF tag <> 'CREATE INDEX' AND EXISTS (
+               SELECT FROM pgaa.server AS s, pgaa.local AS l
+                WHERE s.node = ANY (l.members) AND coalesce(s.extensions -> 'pgaa module' ->> 0, '') IN ('', '1', '2', '3')) THEN
+            PERFORM pgaa.compare_whole(pgaa.name_of(r.oid)) FROM pg_catalog.unnest(relations) AS r(oid);
+        END IF;
     ELSIF NOT applied AND (pgaa.names_no_objects(tag) OR found.permanent > 0) THEN
         PERFORM pgaa.publish_change(tag, pgaa.statement_text(), found.objects, found.created, found.temporary > 0);
     END IF;
@@ -95,6 +96,7 @@ AS $function$
 DECLARE
     found record;
 BEGIN
+    PERFORM pgaa.note_dropped();
     IF NOT pg_catalog.starts_with(tag, 'DROP') OR pgaa.names_no_objects(tag) OR pgaa.schema_is_local() THEN
         RETURN;
     ELSIF pgaa.statement_depth() > 1 THEN

@@ -32,13 +32,10 @@ BEGIN
     IF new.keys THEN
         PERFORM pgaa.replace_keys(relations);
     END IF;
-    IF new.tables THEN
-        PERFORM pgaa.note_reused_names(tag, relations);
-    END IF;
     PERFORM pgaa.guard_deferrable(relations);
     -- A server with an older module has kept these functions of its release, and needs them against late rows.
     IF new.tables AND pg_catalog.to_regproc('pgaa.guard_names') IS NOT NULL THEN
-        PERFORM pgaa.guard_names(relations);
+        PERFORM pgaa.note_reused_names(tag, relations), pgaa.guard_names(relations);
     END IF;
     IF pg_catalog.to_regproc('pgaa.guard_generated') IS NOT NULL THEN
         PERFORM pgaa.guard_generated(relations);

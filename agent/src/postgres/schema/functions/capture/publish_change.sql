@@ -8,6 +8,7 @@ DECLARE
     settings text[];
     roles text;
     owned oid[];
+    steps jsonb;
 BEGIN
     -- Event triggers are told of no objects of a GRANT. Each node has its own large objects.
     IF tag IN ('GRANT', 'REVOKE') AND facts ? 'temporary' OR facts ? 'large_object' OR pgaa.need_schema_lease() = 0 THEN
@@ -75,9 +76,9 @@ BEGIN
             PERFORM pgaa.publish_owners();
         END IF;
     END IF;
-    PERFORM pgaa.record_change(author, settings, tag, statement,
-        pg_catalog.string_to_array(nullif(pgaa.remembered('rewritten'), ''), pg_catalog.chr(10)));
-    PERFORM pgaa.note_freed_names(tag, facts);
+    steps := pgaa.table_steps(tag, facts, objects);
+    PERFORM pgaa.pause_writers(tag, steps), pgaa.record_steps(author, settings, tag, statement,
+        pg_catalog.string_to_array(nullif(pgaa.remembered('rewritten'), ''), pg_catalog.chr(10)), steps);
     IF tag = 'ALTER TABLE' AND facts ? 'retyped' THEN
         PERFORM pgaa.spread_sequence(s.name) FROM pgaa.narrowed_sequences(objects) AS s(name);
     END IF;
@@ -91,9 +92,7 @@ BEGIN
           WHERE c.statement IS NOT NULL;
     END IF;
     IF facts ? 'renames_tables' THEN
-        PERFORM pgaa.remember('renamed', (coalesce(nullif(pgaa.remembered('renamed'), ''), '{}')::oid[] || objects)::text);
         PERFORM pgaa.rename_suspects();
-        PERFORM pgaa.follow_renamed_schemas() WHERE tag = 'ALTER SCHEMA';
     END IF;
     -- An index changes nothing of what this is about, and many statements are about no relation.
     IF tag <> 'CREATE INDEX' AND coalesce(objects, created) IS NOT NULL AND NOT pgaa.leaves_rows_alone(tag) THEN

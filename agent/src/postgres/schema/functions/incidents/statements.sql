@@ -18,8 +18,8 @@ DECLARE
 BEGIN
     owner := (SELECT pg_catalog.pg_get_userbyid(c.relowner) FROM pg_catalog.pg_class AS c WHERE c.oid = target);
     statement := pg_catalog.format(
-               CASE incident.kind WHEN 'removed' THEN 'INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES (%s)'
-                                  ELSE 'UPDATE ONLY %s AS t SET (%s) = ROW(%s) WHERE %s' END,
+               CASE WHEN incident.kind IN ('removed', 'late_insert') THEN 'INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES (%s)'
+                    ELSE 'UPDATE ONLY %s AS t SET (%s) = ROW(%s) WHERE %s' END,
                target, pg_catalog.string_agg(pg_catalog.quote_ident(v.key), ', '),
                pg_catalog.string_agg(pg_catalog.quote_nullable(v.value), ', '), pgaa.row_condition(target, incident.key))
       FROM (SELECT n.key, n.value FROM pg_catalog.json_each_text(changes) AS n
@@ -28,7 +28,7 @@ BEGIN
               FROM pg_catalog.json_each_text(incident.lost_row) AS l
               JOIN pg_catalog.pg_attribute AS a ON a.attrelid = target AND a.attname = l.key AND a.attgenerated = ''
              WHERE changes -> l.key IS NULL
-               AND (incident.kind = 'removed' OR l.value IS DISTINCT FROM incident.kept_row ->> l.key)) AS v;
+               AND (incident.kind <> 'undone' OR l.value IS DISTINCT FROM incident.kept_row ->> l.key)) AS v;
 END
 $function$;
 

@@ -11,9 +11,15 @@ END
 $function$;
 
 -- The schema of its work tables; 0 without the extension.
-CREATE OR REPLACE FUNCTION pgaa.repack_schema() RETURNS oid LANGUAGE sql STABLE
-    RETURN coalesce((SELECT pg_catalog.to_regnamespace('repack')::oid FROM pg_catalog.pg_extension AS e
-                      WHERE e.extname = 'pg_repack'), 0);
+CREATE OR REPLACE FUNCTION pgaa.repack_schema() RETURNS oid LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    IF pg_catalog.to_regnamespace('repack') IS NULL THEN
+        RETURN 0;
+    END IF;
+    RETURN coalesce((SELECT pg_catalog.to_regnamespace('repack') FROM pg_catalog.pg_extension AS e
+                      WHERE e.extname OPERATOR(pg_catalog.=) 'pg_repack'), 0);
+END
+$function$;
 
 -- Is this object the trigger of a run of pg_repack? Only a superuser can have created its log table.
 CREATE OR REPLACE FUNCTION pgaa.is_repack_trigger(class oid, id oid) RETURNS boolean LANGUAGE sql STABLE

@@ -89,7 +89,9 @@ BEGIN
             SELECT t.tableoid, t.oid, t.typowner, t.typnamespace
               FROM pg_catalog.pg_type AS t
               LEFT JOIN pg_catalog.pg_class AS c ON c.oid = t.typrelid
-             WHERE t.typtype IN ('e', 'd', 'r') OR c.relkind = 'c'
+             WHERE t.typtype IN ('e', 'd', 'r') OR c.relkind = 'c' OR t.typtype = 'b' AND t.typarray <> 0
+                -- Later it follows its range.
+                OR t.typtype = 'm' AND pg_catalog.current_setting('server_version_num')::int4 < 170000
              UNION ALL SELECT x.tableoid, x.oid, x.nspowner, x.oid FROM pg_catalog.pg_namespace AS x
              UNION ALL SELECT x.tableoid, x.oid, x.proowner, x.pronamespace FROM pg_catalog.pg_proc AS x
              UNION ALL SELECT x.tableoid, x.oid, x.collowner, x.collnamespace FROM pg_catalog.pg_collation AS x

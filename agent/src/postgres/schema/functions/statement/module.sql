@@ -17,6 +17,7 @@ $function$;
 
 -- The facts of describe(), and these:
 --   author, path         the role that runs it, and its search path
+--   conversions          the text of USING for each retyped column, or an empty one
 --   tag                  its command tag
 --   triggered            a user's event trigger runs it
 --   temporary, mixed     all of its relations are temporary or missing; some are temporary
@@ -54,7 +55,7 @@ $function$;
 --   identity, starts        the column, and the values of START and RESTART if that is all that it sets of the limits
 --   old_name, new_name      of what it renames or moves to another schema
 --   like, like_including    the tables of LIKE clauses, and of those that include something, quoted
---   detaches                the partition, quoted
+--   attaches, detaches      the partition, quoted
 --   computed_bound          the partition, quoted, if its bound has an expression
 --   event_triggers          those that it defines or drops
 --   flags                   cascade, concurrently, conditional (IF [NOT] EXISTS), installs (an extension), large_object,
@@ -78,3 +79,6 @@ CREATE OR REPLACE FUNCTION pgaa.invalidate_relation(relation oid) RETURNS void L
 BEGIN
 END
 $function$;
+
+-- Has a query of this transaction used the table?
+CREATE OR REPLACE FUNCTION pgaa.has_queried(relation oid) RETURNS boolean LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';

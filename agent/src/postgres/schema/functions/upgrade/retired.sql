@@ -10,18 +10,15 @@ DECLARE
         renames_tables, reuses_name, run_missed, statement_ends, statement_in, statement_of, statements, stays_here, table_of, token_end,
         unmask, widen_sequences, widening_of, with_version, without_comments, write_expressions,
         forget_expressions, guard_generated, guard_names, leave_out, release_names, restore_after, restore_generated, with_guard,
-        announce_change, keep_dropped_rows, note_unsent, note_values, policies_forced, publish_change, revive_roles,
+        end_streams_waiting_for, follow_renamed_schemas, has_former_name, keep_dropped_rows, keep_late_rows, keys_of, make_way,
+        missed_since, note_changed_tables, note_freed_names, note_reused_names, put_back, put_into_partition, queue_dropped_rows,
+        send_late_rows, was_renamed,
+        announce_change, note_unsent, note_values, policies_forced, publish_change, revive_roles,
         run_statement, take_turn}';
     retired oid[] := ARRAY(SELECT f.oid FROM pg_catalog.pg_proc AS f
                             WHERE f.pronamespace = 'pgaa'::regnamespace AND f.proname = ANY (names));
     member record;
 BEGIN
-    -- Earlier releases looked for freed names in the log of changes.
-    IF pg_catalog.to_regproc('pgaa.frees_names') IS NOT NULL THEN
-        INSERT INTO pgaa.freed_name (name, of_table, by_rename, freed_at)
-        SELECT '', true, false, pg_catalog.max(c.changed_at) FROM pgaa.schema_change AS c
-         WHERE pgaa.frees_names(c.tag, c.statement) HAVING pg_catalog.count(*) > 0;
-    END IF;
     -- Earlier releases kept late rows from pglogical by changes of the catalog.
     IF pg_catalog.to_regproc('pgaa.restore_generated') IS NOT NULL THEN
         PERFORM pgaa.restore_generated();

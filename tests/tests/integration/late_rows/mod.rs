@@ -1,5 +1,7 @@
 //! What one node writes to a table while another gives its name to something else, or its rows another place.
 
+mod partition;
+
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_tests::cluster::Cluster;

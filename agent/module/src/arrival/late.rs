@@ -1,0 +1,195 @@
+//! Takes rows out of the stream that were written without a change of their table, and hands them to `pgaa.carry_row()`: see
+//! `docs/design/late-rows.md`.
+
+use super::protocol::{Reader, RemoteTable, RowChange};
+use crate::changes::{decode, encode, text};
+use crate::own_function::{call_with, find_own_function, own_function};
+use crate::sender::wire::SCHEMA_VERSION;
+use crate::{conflicts, schema_version, worker};
+use pgrx::pg_sys::{self, INT8OID, TEXTARRAYOID, TEXTOID, TIMESTAMPTZOID};
+use pgrx::{PgMemoryContexts, pg_guard};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ffi::{CStr, CString};
+use std::ptr::null_mut;
+use std::rc::Rc;
+
+/// The result of `pgaa.late_route()`.
+#[derive(Clone)]
+struct Route {
+    /// The table that takes the rows now.
+    target: CString,
+    /// `None` if they aren't late.
+    steps: Option<Rc<CStr>>,
+}
+
+#[derive(Default)]
+struct Stream {
+    tables: BTreeMap<usize, Rc<RemoteTable>>,
+    /// Empty if the provider's module is too old.
+    provider_version: CString,
+    own_version: String,
+    /// The count of invalidations when that was read.
+    read_at: Option<u64>,
+    /// By the provider's name of the table, for these two versions.
+    routes: BTreeMap<CString, Route>,
+    /// The last table of this transaction, if its rows aren't late. It is locked, so that holds until the commit.
+    current_table: Option<usize>,
+    /// How many late rows of each table this transaction has had.
+    carried: BTreeMap<CString, i64>,
+}
+
+// No call into PostgreSQL is made while it is borrowed.
+thread_local! {
+    static STREAM: RefCell<Stream> = RefCell::default();
+}
+
+/// Returns whether one of pglogical's messages was a late row, and is applied.
+pub fn take(message: &[u8]) -> bool {
+    let mut reader = Reader(message);
+    let Some((kind, number)) = reader.header() else {
+        return false;
+    };
+    let table = STREAM.with_borrow_mut(|stream| {
+        match (kind, message.strip_prefix(SCHEMA_VERSION)) {
+            (_, Some(version)) => {
+                stream.provider_version = CString::new(version).unwrap_or_default();
+                stream.read_at = None;
+                stream.routes.clear();
+            }
+            (b'R', None) => stream
+                .tables
+                .extend(reader.table().map(|it| (number, it.into()))),
+            (b'I' | b'U' | b'D', None) if stream.current_table == Some(number) => return None,
+            (b'I' | b'U' | b'D', None) => return stream.tables.get(&number).cloned(),
+            _ => stream.carried.clear(),
+        }
+        stream.current_table = None;
+        None
+    });
+    let Some(table) = table.filter(|it| ![c"pgaa", c"pglogical"].contains(&&*it.schema)) else {
+        return false;
+    };
+    // SAFETY: both names are terminated, and the result is used within its memory context.
+    let is_late = unsafe {
+        PgMemoryContexts::new("pgaa late row").switch_to(|_| {
+            let name =
+                pg_sys::quote_qualified_identifier(table.schema.as_ptr(), table.name.as_ptr());
+            carry(CStr::from_ptr(name), || reader.change(kind, &table))
+        })
+    };
+    STREAM.with_borrow_mut(|stream| stream.current_table = (!is_late).then_some(number));
+    is_late
+}
+
+/// Applies a change if it is late, and returns whether it was. `table` is quoted and qualified.
+pub fn carry(table: &CStr, change: impl FnOnce() -> Option<RowChange>) -> bool {
+    let Some((steps, change)) = route(table).steps.and_then(|it| Some((it, change()?))) else {
+        return false;
+    };
+    let place = STREAM.with_borrow_mut(|stream| {
+        let count = stream.carried.entry(table.to_owned()).or_default();
+        *count += 1;
+        *count
+    });
+    let types = [TEXTOID, TEXTARRAYOID, TEXTARRAYOID, TIMESTAMPTZOID, INT8OID];
+    let arguments = [
+        text(&steps),
+        encode(&change.old.unwrap_or_default()),
+        encode(&change.new.unwrap_or_default()),
+        worker::remote_commit().at.into(),
+        place.into(),
+    ];
+    // SAFETY: the arguments have these types.
+    unsafe { call_with(own_function(c"carry_row", &types), &arguments) };
+    conflicts::store_if_many();
+    true
+}
+
+/// `pgaa.route_in_stream(name)`
+#[pg_guard]
+pub unsafe extern "C-unwind" fn route_in_stream(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: the function is strict, and takes a text.
+    unsafe {
+        let name = pg_sys::text_to_cstring(pgrx::pg_getarg_datum_raw(call, 0).cast_mut_ptr());
+        let steps = route(CStr::from_ptr(name)).steps;
+        steps.map_or_else(|| pgrx::pg_return_null(call), |steps| text(&steps))
+    }
+}
+
+/// Locks the target. The worker may wait for a schema change then, which gives the rows another route.
+fn route(table: &CStr) -> Route {
+    let direct = || Route {
+        target: table.to_owned(),
+        steps: None,
+    };
+    if STREAM.with_borrow(|stream| stream.provider_version.is_empty()) {
+        return direct();
+    }
+    refresh_version();
+    loop {
+        let known = STREAM.with_borrow(|stream| {
+            let is_same = stream.provider_version.as_bytes() == stream.own_version.as_bytes();
+            is_same
+                .then(direct)
+                .or_else(|| stream.routes.get(table).cloned())
+        });
+        let route = known.unwrap_or_else(|| {
+            let found = look_up(table).unwrap_or_else(direct);
+            STREAM.with_borrow_mut(|stream| stream.routes.insert(table.to_owned(), found.clone()));
+            found
+        });
+        lock(&route.target);
+        if !refresh_version() {
+            return route;
+        }
+    }
+}
+
+/// Returns whether this node's version has changed.
+fn refresh_version() -> bool {
+    let now = schema_version::invalidations();
+    if STREAM.with_borrow_mut(|stream| stream.read_at.replace(now)) == Some(now) {
+        return false;
+    }
+    // SAFETY: a mark has begun the transaction. After an error the rollback removes the snapshot.
+    let version = unsafe {
+        pg_sys::PushActiveSnapshot(pg_sys::GetLatestSnapshot());
+        let version = schema_version::read(pg_sys::GetActiveSnapshot());
+        pg_sys::PopActiveSnapshot();
+        version
+    };
+    STREAM.with_borrow_mut(|stream| {
+        let has_changed = stream.own_version != version;
+        stream.routes.retain(|_, _| !has_changed);
+        stream.own_version = version;
+        has_changed
+    })
+}
+
+fn look_up(table: &CStr) -> Option<Route> {
+    let function = find_own_function(c"late_route", &[TEXTOID, TEXTOID])?;
+    let version = STREAM.with_borrow(|stream| stream.provider_version.clone());
+    // SAFETY: the function takes two texts, and returns a text[].
+    let (target, steps) =
+        unsafe { decode(call_with(function, &[text(table), text(&version)])?) }.pop()?;
+    Some(Route {
+        target,
+        steps: steps.map(Rc::from),
+    })
+}
+
+/// Does nothing if no relation has this name.
+fn lock(table: &CStr) {
+    // SAFETY: PostgreSQL parses a copy of the name.
+    unsafe {
+        let parts = pg_sys::textToQualifiedNameList(text(table).cast_mut_ptr());
+        pg_sys::RangeVarGetRelidExtended(
+            pg_sys::makeRangeVarFromNameList(parts),
+            pg_sys::RowExclusiveLock as pg_sys::LOCKMODE,
+            pg_sys::RVROption::RVR_MISSING_OK,
+            None,
+            null_mut(),
+        );
+    }
+}

@@ -1,0 +1,138 @@
+//! Writes a late row that has been converted to its table's present columns.
+
+use super::cache::{key_index, with_history};
+use super::message::{RowText, decode, encode};
+use super::scan::{Access, find_and_lock};
+use super::send::send;
+use super::table::{Table, Values};
+use super::write::{as_owner, fits_partition, write};
+use crate::row::Row;
+use crate::rule::{Action, Commit};
+use crate::{commits, conflicts, internal_trigger, trigger, worker};
+use pgrx::{pg_guard, pg_sys};
+
+/// `pgaa.write_late_row(relation, old_row, new_row, not_after, is_last_try)`
+#[pg_guard]
+pub unsafe extern "C-unwind" fn write_late_row(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: the arguments have the types of the function's declaration.
+    unsafe {
+        let [oid, old, new, not_after, is_last_try] =
+            [0, 1, 2, 3, 4].map(|place| pgrx::pg_getarg_datum(call, place));
+        let (Some(oid), true) = (oid, pg_sys::superuser()) else {
+            pgrx::error!("this function needs a table and a superuser");
+        };
+        let rows = [old, new].map(|row| row.map(|row| decode(row)));
+        let rest = as_owner((oid.value() as u32).into(), |table| {
+            let writer = LateWriter {
+                table,
+                not_after: not_after.map(|at| at.value() as i64),
+                is_last_try: is_last_try.is_some_and(|it| it.value() != 0),
+            };
+            let [old, new] = rows.map(|row| Some(table.parse(&row?)));
+            new.iter().for_each(|new| table.check_domains(new));
+            match old {
+                Some(old) => writer.change(&old, new.as_ref()),
+                None => new.map(|new| writer.insert(&table.with_defaults(new))),
+            }
+        });
+        rest.map_or_else(|| pgrx::pg_return_null(call), |rest| encode(&rest))
+    }
+}
+
+/// Its methods return the new row if that belongs to another partition, and else an empty one.
+struct LateWriter<'a> {
+    table: &'a Table,
+    /// `None` for a row of the stream, whose conflicts are resolved as usual.
+    not_after: Option<i64>,
+    is_last_try: bool,
+}
+
+impl LateWriter<'_> {
+    fn key(&self, values: &Values<'_>) -> Option<Access> {
+        let index = key_index(self.table.oid()).filter(|_| self.not_after.is_none())?;
+        Access::by_index(index, values)
+    }
+
+    fn find(&self, key: &Access) -> Option<Row> {
+        find_and_lock(self.table, || key.clone().find(self.table, |_| true))
+    }
+
+    fn insert(&self, values: &Values<'_>) -> RowText {
+        let row = self.table.form(values, None);
+        if !fits_partition(self.table, row) {
+            return self.table.print(row);
+        }
+        let local = self.key(values).and_then(|key| self.find(&key));
+        if local.is_none_or(|local| wins(Some(row), local, Some(&local.shape().index))) {
+            self.store(local, Some(row));
+        }
+        RowText::new()
+    }
+
+    /// `None` if the row is missing.
+    fn change(&self, old: &Values<'_>, new: Option<&Values<'_>>) -> Option<RowText> {
+        let (table, key) = (self.table, self.key(old));
+        let local = key
+            .as_ref()
+            .map_or_else(|| self.find_by_values(old), |key| self.find(key));
+        if local.is_none() && key.is_some() && self.is_last_try {
+            let action = new.map_or(Action::Delete, |_| Action::Update);
+            conflicts::note_missing(action, table.form(new.unwrap_or(old), None));
+            return Some(RowText::new());
+        }
+        let (local, remote) = (local?, new.map(|new| table.form(new, local)));
+        if key.is_some() && !wins(remote, local, None) {
+            return Some(RowText::new());
+        }
+        let moved = remote
+            .filter(|row| !fits_partition(table, *row))
+            .map(|row| table.print(row));
+        if let Some(stored) = self.store(Some(local), remote.filter(|_| moved.is_none())) {
+            with_history(table.oid(), |history| history.add(old, stored));
+        }
+        Some(moved.unwrap_or_default())
+    }
+
+    fn find_by_values(&self, old: &Values<'_>) -> Option<Row> {
+        // No row has this origin.
+        let bound = self.not_after.map(|at| Commit {
+            at,
+            origin: u16::MAX,
+        });
+        let commit = bound.unwrap_or_else(worker::remote_commit);
+        let is_older = |row: Row| {
+            let age = commits::age(row.raw_xmin(), row.is_frozen());
+            trigger::decide_for(Action::Delete, age, commit).applies
+        };
+        let find = || {
+            with_history(self.table.oid(), |history| {
+                history.find(self.table, old, is_older)
+            })
+        };
+        (!old.is_empty()).then(find)?
+    }
+
+    fn store(&self, old: Option<Row>, new: Option<Row>) -> Option<Row> {
+        // SAFETY: the table is open.
+        let triggers = unsafe { (*self.table.relation).trigdesc.as_mut() };
+        if let Some(old) = old
+            && triggers.is_some_and(internal_trigger::sends_changes)
+        {
+            send(self.table, old, new);
+        }
+        // Nodes that had the row before the schema change may have made something else of it.
+        if worker::applies_for_mesh() {
+            conflicts::queue(old.into_iter().chain(new));
+        }
+        write(self.table, old, new)
+    }
+}
+
+fn wins(remote: Option<Row>, local: Row, index: Option<&[u8]>) -> bool {
+    trigger::allows(
+        local,
+        commits::age(local.raw_xmin(), local.is_frozen()),
+        remote,
+        index,
+    )
+}

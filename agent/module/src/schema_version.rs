@@ -1,0 +1,129 @@
+//! Which schema changes a snapshot sees: see `docs/design/late-rows.md`.
+
+use crate::row::Row;
+use crate::worker;
+use pgrx::pg_guard;
+use pgrx::pg_sys::{self, Relation, Snapshot};
+use std::cell::Cell;
+use std::fmt::Write;
+
+/// Concurrent transactions can commit their changes out of order. So many of a node's newest ones are searched for gaps.
+const SEARCHED_MAX: usize = 1000;
+
+type Uuid = [u8; 16];
+
+thread_local! {
+    static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
+}
+
+pub fn install() {
+    // SAFETY: the callback takes no argument, and the library is never unloaded.
+    unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into()) }
+}
+
+#[pg_guard]
+extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, _table: pg_sys::Oid) {
+    INVALIDATIONS.set(INVALIDATIONS.get() + 1);
+}
+
+/// Rises whenever this process learns that a relation has changed.
+pub fn invalidations() -> u64 {
+    INVALIDATIONS.get()
+}
+
+/// A JSON object: for each node that has changes, the numbers that are missing, as a multirange. Empty before migration 31.
+///
+/// # Safety
+///
+/// The snapshot must be active or historic.
+pub unsafe fn read(snapshot: Snapshot) -> String {
+    let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
+    // SAFETY: both relations are open during the scans. Only a catalog table can be read as of an earlier time.
+    unsafe {
+        let [log, key] = [c"schema_change", c"schema_change_pkey"]
+            .map(|name| pg_sys::get_relname_relid(name.as_ptr(), worker::own_schema()));
+        if key == pg_sys::InvalidOid {
+            return String::new();
+        }
+        let log = pg_sys::table_open(log, lock);
+        let options = (*log).rd_options.cast::<pg_sys::StdRdOptions>().as_ref();
+        let mut version = String::new();
+        if options.is_some_and(|options| options.user_catalog_table) {
+            let key = pg_sys::index_open(key, lock);
+            let (mut below, mut members) = ([u8::MAX; 16], Vec::new());
+            while let Some((node, numbers)) = newest_changes([log, key], snapshot, &below) {
+                let name = pgrx::Uuid::from_bytes(node);
+                members.push(format!("\"{name}\":\"{}\"", missing(&numbers)));
+                below = node;
+            }
+            pg_sys::index_close(key, lock);
+            version = format!("{{{}}}", members.join(","));
+        }
+        pg_sys::table_close(log, lock);
+        version
+    }
+}
+
+/// The next node below this one, and its numbers in descending order: those of its last lease and one more, or 0 if there is
+/// no more. A lease outlasts its transactions, so earlier ones have no gaps that could be filled.
+unsafe fn newest_changes(
+    [log, index]: [Relation; 2],
+    snapshot: Snapshot,
+    below: &Uuid,
+) -> Option<(Uuid, Vec<u64>)> {
+    let mut key = pg_sys::ScanKeyData::default();
+    // SAFETY: the first columns are a uuid and two int8. Each row is read before the next is fetched.
+    unsafe {
+        let less = pg_sys::BTLessStrategyNumber as u16;
+        pg_sys::ScanKeyInit(
+            &mut key,
+            1,
+            less,
+            pg_sys::F_UUID_LT.into(),
+            below.as_ptr().into(),
+        );
+        let scan = pg_sys::systable_beginscan_ordered(log, index, snapshot, 1, &mut key);
+        let next = || {
+            let backward = pg_sys::ScanDirection::BackwardScanDirection;
+            let row = Row::new(
+                log,
+                pg_sys::systable_getnext_ordered(scan, backward).as_mut()?,
+            );
+            let node = *row.datum(1)?.cast_mut_ptr::<Uuid>();
+            Some((node, row.datum(2)?.value() as u64, row.datum(3)?.value()))
+        };
+        let found = next().map(|(node, newest, last_term)| {
+            let mut numbers = vec![newest];
+            while numbers.len() < SEARCHED_MAX {
+                let earlier = next().filter(|(of, ..)| *of == node);
+                numbers.push(earlier.map_or(0, |(_, number, _)| number));
+                if earlier.is_none_or(|(.., term)| term != last_term) {
+                    break;
+                }
+            }
+            (node, numbers)
+        });
+        pg_sys::systable_endscan_ordered(scan);
+        found
+    }
+}
+
+/// All that lies above or between these descending numbers.
+fn missing(numbers: &[u64]) -> String {
+    let mut ranges = format!("{{({},)", numbers.first().unwrap_or(&0));
+    for pair in numbers.windows(2).filter(|pair| pair[0] > pair[1] + 1) {
+        let _ = write!(ranges, ",({},{})", pair[1], pair[0]);
+    }
+    ranges + "}"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_was_overtaken_is_missing() {
+        assert_eq!(missing(&[2, 1, 0]), "{(2,)}");
+        assert_eq!(missing(&[9, 8, 5, 4, 0]), "{(9,),(5,8),(0,4)}");
+    }
+}

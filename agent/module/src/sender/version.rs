@@ -1,0 +1,44 @@
+//! Tells the subscriber which schema changes this node had when it wrote a row.
+
+use super::wire;
+use crate::schema_version;
+use pgrx::pg_sys::{self, LogicalDecodingContext, Relation};
+use pgrx::{PgMemoryContexts, pg_guard};
+use std::cell::{Cell, RefCell};
+use std::ffi::CStr;
+
+thread_local! {
+    /// What distinguishes the historic snapshot that was read last.
+    static READ_WITH: Cell<[u32; 5]> = const { Cell::new([0; 5]) };
+    static SENT: RefCell<String> = const { RefCell::new(String::new()) };
+}
+
+/// Call it before a change of this table is sent.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn announce(context: *mut LogicalDecodingContext, table: Relation) {
+    // SAFETY: during a callback of the output plug-in the table is open, and the catalog's snapshot is the historic one.
+    unsafe {
+        let snapshot = pg_sys::GetCatalogSnapshot(pg_sys::RelationRelationId);
+        let it = &*snapshot;
+        let own_xid = if it.subxcnt > 0 {
+            (*it.subxip).into()
+        } else {
+            0
+        };
+        let identity = [it.xmin.into(), it.xmax.into(), it.xcnt, own_xid, it.curcid];
+        let class = &*(*table).rd_rel;
+        let is_ours = || {
+            class.relnamespace == crate::worker::own_schema()
+                && CStr::from_ptr(class.relname.data.as_ptr()) != c"row_change"
+        };
+        if READ_WITH.get() == identity || is_ours() {
+            return;
+        }
+        READ_WITH.set(identity);
+        let version =
+            PgMemoryContexts::new("pgaa version").switch_to(|_| schema_version::read(snapshot));
+        if SENT.replace(version.clone()) != version {
+            super::emit(context, &wire::schema_version(&version));
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Tablespaces belong to each server. Where another node's statement names one that it can't use here, it gets the database's.
+
+use super::tree::{self, Node};
+use pgrx::pg_sys::{self, AlterTableType};
+use std::ffi::c_char;
+use std::ptr::null_mut;
+
+/// Changes the tree.
+pub unsafe fn adapt(node: Node) {
+    // SAFETY: follows pointers of the tree. Catalog lookups.
+    unsafe {
+        let default = || pg_sys::get_tablespace_name(pg_sys::MyDatabaseTableSpace);
+        let each = |list| tree::nodes(list).for_each(|part| adapt(part));
+        match node {
+            Node::CreateSchema(create) => each(create.schemaElts),
+            Node::AlterTable(alter) => each(alter.cmds),
+            Node::Column(column) => each(column.constraints),
+            Node::CreateTable(create) => {
+                replace(&mut create.tablespacename, null_mut());
+                each(create.tableElts);
+            }
+            Node::CreateTableAs(create) => replace(&mut (*create.into).tableSpaceName, null_mut()),
+            Node::CreateIndex(index) => replace(&mut index.tableSpace, null_mut()),
+            Node::Constraint(constraint) => replace(&mut constraint.indexspace, null_mut()),
+            Node::Command(set) if set.subtype == AlterTableType::AT_SetTableSpace => {
+                replace(&mut set.name, default())
+            }
+            Node::Command(command) => adapt(tree::node(command.def)),
+            Node::MoveAll(all) => {
+                replace(&mut all.new_tablespacename, default());
+                replace(&mut all.orig_tablespacename, all.new_tablespacename);
+            }
+            _ => {}
+        }
+    }
+}
+
+unsafe fn replace(name: &mut *mut c_char, instead: *mut c_char) {
+    if name.is_null() {
+        return;
+    }
+    // SAFETY: catalog lookups. The function takes an OID and a text, and returns null for an unknown tablespace.
+    let is_usable = unsafe {
+        let oid = pg_sys::get_tablespace_oid(*name, true);
+        let arguments = [Some(oid.into()), Some(crate::changes::text(c"CREATE"))];
+        oid == pg_sys::MyDatabaseTableSpace
+            || oid != pg_sys::InvalidOid
+                && pgrx::direct_function_call(pg_sys::has_tablespace_privilege_id, &arguments)
+                    == Some(true)
+    };
+    if !is_usable {
+        *name = instead;
+    }
+}
