@@ -5,6 +5,8 @@
 
 mod anomalies;
 mod arrival;
+#[cfg(feature = "pg15")]
+mod barriers;
 mod changes;
 mod commits;
 mod confine;
@@ -22,6 +24,7 @@ mod order;
 mod origin;
 mod own_function;
 mod parameters;
+mod result_relation;
 mod routine;
 mod row;
 mod row_time;
@@ -31,8 +34,8 @@ mod schema_version;
 mod sender;
 mod setval;
 mod statement;
-#[cfg(feature = "pg15")]
 mod supervisor;
+mod timer;
 mod trigger;
 mod utility;
 mod worker;
@@ -65,7 +68,6 @@ pub extern "C-unwind" fn _PG_init() {
     );
     order::install();
     mesh_settings::install();
-    #[cfg(feature = "pg15")]
     supervisor::install();
     origin::install();
     worker::install();

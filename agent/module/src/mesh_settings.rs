@@ -8,8 +8,9 @@ use crate::{origin, parameters, sender, worker};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, GucContext, GucSource};
 use std::cell::Cell;
-use std::ffi::{CStr, c_void};
+use std::ffi::{CStr, c_int, c_void};
 use std::ptr::null_mut;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Users' constraints, indexes and schema changes may rely on these, and on custom settings.
 const KEPT: [&[u8]; 4] = [
@@ -54,6 +55,9 @@ const PINNED_EVERYWHERE: &[(&CStr, &CStr)] = &[
     (c"transaction_timeout", c"0"),
 ];
 
+/// At first too, because a signal may have come before its handler.
+static IS_RELOAD_PENDING: AtomicBool = AtomicBool::new(true);
+
 thread_local! {
     static IS_CONNECTED: Cell<bool> = const { Cell::new(false) };
 }
@@ -84,6 +88,23 @@ extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *
     // SAFETY: copies a variable of this process.
     if is_worker && unsafe { pg_sys::log_min_messages } >= pg_sys::WARNING as i32 {
         pin(&(c"log_min_messages", c"warning"));
+    }
+}
+
+/// pglogical's workers ignore `SIGHUP`, and would keep the write mode with which they started.
+pub fn watch_reloads() {
+    extern "C" fn on_signal(_signal: c_int) {
+        IS_RELOAD_PENDING.store(true, Relaxed);
+    }
+    // SAFETY: the handler only sets a flag.
+    unsafe { libc::signal(libc::SIGHUP, on_signal as extern "C" fn(c_int) as usize) };
+}
+
+/// Call it between two transactions.
+pub fn reload_if_asked() {
+    if IS_RELOAD_PENDING.swap(false, Relaxed) {
+        // SAFETY: as any process does after SIGHUP.
+        unsafe { pg_sys::ProcessConfigFile(GucContext::PGC_SIGHUP) }
     }
 }
 

@@ -148,7 +148,9 @@ impl Row {
         // SAFETY: the table is open. The first call also fills rd_pkindex.
         unsafe {
             let identity = pg_sys::RelationGetReplicaIndex(self.table);
-            let is_primary = identity != pg_sys::InvalidOid && identity == (*self.table).rd_pkindex;
+            let is_primary = identity != pg_sys::InvalidOid
+                && identity == (*self.table).rd_pkindex
+                && is_btree(identity);
             is_primary
                 .then_some(identity)
                 .or_else(|| crate::changes::key_index((*self.table).rd_id))
@@ -250,6 +252,15 @@ impl Row {
         let column = NonZeroUsize::new(column.try_into().ok()?)?;
         // SAFETY: the callers take the column's number from this table's catalog entries.
         unsafe { pgrx::heap_getattr_raw(self.tuple, column, (*self.table).rd_att) }
+    }
+}
+
+/// A key with `WITHOUT OVERLAPS` is not.
+fn is_btree(index: pg_sys::Oid) -> bool {
+    // SAFETY: the table is locked, so its index exists.
+    unsafe {
+        (*pgrx::PgRelation::with_lock(index, pg_sys::AccessShareLock as _).rd_rel).relam
+            == pg_sys::BTREE_AM_OID
     }
 }
 

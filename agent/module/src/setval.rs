@@ -133,6 +133,7 @@ pub unsafe extern "C-unwind" fn set_value(call: pg_sys::FunctionCallInfo) -> pg_
     // SAFETY: the function is strict, and has the arguments of setval(). This frame owns nothing, so an error may jump
     // over it.
     unsafe {
+        crate::home::fence();
         match is_for_another_node(call) {
             true => pgrx::pg_getarg_datum_raw(call, 1),
             false => setval3_oid(call),

@@ -42,6 +42,7 @@ unsafe extern "C-unwind" fn run(
     // over it; the rollback then removes the statement from the stack.
     unsafe {
         home::fence_utility((*planned).utilityStmt);
+        crate::copies::note_statement((*planned).utilityStmt);
         confine::statements::check((*planned).utilityStmt);
         let entered = statement::stack::enter(planned, text, context);
         home::explaining(|| {

@@ -76,6 +76,7 @@ extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *
         IN_MESH.set(Some(own_schema() != pg_sys::InvalidOid));
         if applies_for_mesh() {
             crate::arrival::install();
+            crate::mesh_settings::watch_reloads();
         }
     }
 }

@@ -14,6 +14,7 @@ mod deferrable;
 mod demo;
 mod django;
 mod durability;
+mod every_backend;
 mod every_row;
 mod expelling;
 mod failed_statements;

@@ -323,6 +323,7 @@ fn tablespaces_role_clauses_and_reassigned_types_stop_no_stream() -> Result<()> 
         ] {
             a.application_sql(statement)?;
         }
+        a.sql("select set_config(name, 'off', false) from pg_settings where name = 'event_triggers'; alter table public.item rename id to key")?;
         a.refuses(
             "create table rules as select ev_action from pg_rewrite",
             "internal type",
@@ -330,7 +331,7 @@ fn tablespaces_role_clauses_and_reassigned_types_stop_no_stream() -> Result<()> 
         cluster.await_schema(a)?;
         await_everywhere(
             cluster,
-            "select id, who(), span_multirange(span(1, 2)) from item",
+            "select key, who(), span_multirange(span(1, 2)) from item",
             "1|former|{[1,2)}",
         )?;
         ensure_undisturbed(cluster)

@@ -59,7 +59,8 @@ pub fn of_mesh(facts: &MeshFacts<'_>) -> Checkup {
         database.keys(),
         facts
             .check("sequences")
-            .or_ok("no two nodes generate the same key, and none is running out"),
+            .or_ok("no two nodes generate the same key, and none is running out. Applications that need rising or dense keys, \
+             such as Synapse and MediaWiki's updater, need writes.mode = \"home\""),
         database.large_objects(),
         database.unreplicated(),
         database.long_transactions(),

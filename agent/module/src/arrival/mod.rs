@@ -68,7 +68,11 @@ unsafe extern "C-unwind" fn next_message(
 #[pg_guard]
 unsafe extern "C-unwind" fn is_taken(message: *const u8, length: usize) -> bool {
     // SAFETY: libpq has returned so many bytes.
-    late::take(unsafe { &std::slice::from_raw_parts(message, length)[PAYLOAD..] })
+    let message = unsafe { &std::slice::from_raw_parts(message, length)[PAYLOAD..] };
+    if message.starts_with(b"B") {
+        crate::mesh_settings::reload_if_asked();
+    }
+    late::take(message)
 }
 
 /// pglogical looks a name up again after each change of its relation.

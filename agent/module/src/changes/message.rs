@@ -87,10 +87,10 @@ pub unsafe fn emit(message: Message) {
         }
         let tuple =
             pg_sys::heap_form_tuple((*table).rd_att, values.as_mut_ptr(), nulls.as_mut_ptr());
-        pg_sys::simple_heap_insert(table, tuple);
-        // A command doesn't see its own insert.
-        pg_sys::CommandCounterIncrement();
-        pg_sys::simple_heap_delete(table, &raw mut (*tuple).t_self);
+        // PostgreSQL keeps each pair of the commands that insert and delete a row in memory. So all messages have the same.
+        pg_sys::heap_insert(table, tuple, 0, 0, null_mut());
+        let (place, mut failure) = (&raw mut (*tuple).t_self, pg_sys::TM_FailureData::default());
+        pg_sys::heap_delete(table, place, 1, null_mut(), true, &mut failure, false);
         pg_sys::table_close(table, pg_sys::NoLock as i32);
     }
 }

@@ -3,6 +3,7 @@
 
 use super::table::Table;
 use crate::internal_trigger;
+use crate::result_relation::result_relation;
 use crate::row::Row;
 use pgrx::pg_sys;
 use std::ptr::null_mut;
@@ -13,12 +14,9 @@ pub fn write(table: &Table, old: Option<Row>, new: Option<Row>) -> Option<Row> {
     unsafe {
         let state = pg_sys::CreateExecutorState();
         (*state).es_output_cid = pg_sys::GetCurrentCommandId(true);
-        let (mut target, mut recheck) = (
-            pg_sys::ResultRelInfo::default(),
-            pg_sys::EPQState::default(),
-        );
-        pg_sys::InitResultRelInfo(&mut target, table.relation, 0, null_mut(), 0);
-        if let Some(triggers) = target.ri_TrigDesc.as_mut() {
+        let mut recheck = pg_sys::EPQState::default();
+        let target = result_relation(state, table.relation);
+        if let Some(triggers) = (*target).ri_TrigDesc.as_mut() {
             internal_trigger::hide(
                 triggers,
                 &[internal_trigger::KEEP_NEWER, internal_trigger::SEND],
@@ -34,15 +32,13 @@ pub fn write(table: &Table, old: Option<Row>, new: Option<Row>) -> Option<Row> {
         pg_sys::PushActiveSnapshot(pg_sys::GetLatestSnapshot());
         (*state).es_snapshot = pg_sys::GetActiveSnapshot();
         pg_sys::AfterTriggerBeginQuery();
-        pg_sys::ExecOpenIndices(&mut target, false);
+        pg_sys::ExecOpenIndices(target, false);
         match (old, new) {
             (Some(old), Some(new)) => {
-                pg_sys::ExecSimpleRelationUpdate(&mut target, state, &mut recheck, old, new)
+                pg_sys::ExecSimpleRelationUpdate(target, state, &mut recheck, old, new)
             }
-            (Some(old), None) => {
-                pg_sys::ExecSimpleRelationDelete(&mut target, state, &mut recheck, old)
-            }
-            (None, Some(new)) => pg_sys::ExecSimpleRelationInsert(&mut target, state, new),
+            (Some(old), None) => pg_sys::ExecSimpleRelationDelete(target, state, &mut recheck, old),
+            (None, Some(new)) => pg_sys::ExecSimpleRelationInsert(target, state, new),
             (None, None) => {}
         }
         // A replica trigger may have skipped the row.
@@ -54,7 +50,7 @@ pub fn write(table: &Table, old: Option<Row>, new: Option<Row>) -> Option<Row> {
                 (*tuple).t_self = (*slot).tts_tid;
                 Row::new(table.relation, tuple)
             });
-        pg_sys::ExecCloseIndices(&mut target);
+        pg_sys::ExecCloseIndices(target);
         pg_sys::AfterTriggerEndQuery(state);
         pg_sys::ExecCloseResultRelations(state);
         pg_sys::ExecResetTupleTable((*state).es_tupleTable, false);
@@ -72,12 +68,11 @@ pub fn fits_partition(table: &Table, row: Row) -> bool {
         if !(*(*table.relation).rd_rel).relispartition {
             return true;
         }
-        let mut target = pg_sys::ResultRelInfo::default();
-        pg_sys::InitResultRelInfo(&mut target, table.relation, 0, null_mut(), 0);
         let state = pg_sys::CreateExecutorState();
+        let target = result_relation(state, table.relation);
         let slot = pg_sys::table_slot_create(table.relation, &raw mut (*state).es_tupleTable);
         pg_sys::ExecForceStoreHeapTuple(row.tuple(), slot, false);
-        let fits = pg_sys::ExecPartitionCheck(&mut target, slot, state, false);
+        let fits = pg_sys::ExecPartitionCheck(target, slot, state, false);
         pg_sys::ExecResetTupleTable((*state).es_tupleTable, true);
         pg_sys::FreeExecutorState(state);
         fits

@@ -169,6 +169,7 @@ impl Pending {
 unsafe extern "C-unwind" fn on_message(message: *mut pg_sys::ErrorData) {
     // SAFETY: the texts are null or terminated. Nothing here reads a catalog or raises an error.
     unsafe {
+        crate::copies::note_message(&*message);
         if (*message).elevel >= pg_sys::PGERROR as c_int {
             failure::note(&*message);
         } else if worker::applies_for_mesh()

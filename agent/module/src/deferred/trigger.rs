@@ -3,6 +3,7 @@
 use super::{for_each_index, watch};
 use crate::confine::scope::{Identity, Scope};
 use crate::own_function::own_function;
+use crate::result_relation::result_relation;
 use crate::worker;
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::{CStr, c_char, c_int};
@@ -100,14 +101,13 @@ unsafe fn insert(table: pg_sys::Relation, row: pg_sys::HeapTuple) {
     // SAFETY: what PostgreSQL's own apply worker does, for a row of this open table.
     unsafe {
         let state = pg_sys::CreateExecutorState();
-        let mut target = pg_sys::ResultRelInfo::default();
-        pg_sys::InitResultRelInfo(&mut target, table, 0, null_mut(), 0);
+        let target = result_relation(state, table);
         let slot = pg_sys::table_slot_create(table, &raw mut (*state).es_tupleTable);
         pg_sys::ExecForceStoreHeapTuple(row, slot, false);
         pg_sys::AfterTriggerBeginQuery();
-        pg_sys::ExecOpenIndices(&mut target, false);
-        pg_sys::ExecSimpleRelationInsert(&mut target, state, slot);
-        pg_sys::ExecCloseIndices(&mut target);
+        pg_sys::ExecOpenIndices(target, false);
+        pg_sys::ExecSimpleRelationInsert(target, state, slot);
+        pg_sys::ExecCloseIndices(target);
         pg_sys::AfterTriggerEndQuery(state);
         pg_sys::ExecCloseResultRelations(state);
         pg_sys::ExecResetTupleTable((*state).es_tupleTable, false);
@@ -130,12 +130,11 @@ unsafe fn conflicts_immediately(table: pg_sys::Relation, row: *mut pg_sys::Tuple
             return false;
         }
         let state = pg_sys::CreateExecutorState();
-        let mut target = pg_sys::ResultRelInfo::default();
         let mut other = pg_sys::ItemPointerData::default();
-        pg_sys::InitResultRelInfo(&mut target, table, 0, null_mut(), 0);
-        pg_sys::ExecOpenIndices(&mut target, true);
+        let target = result_relation(state, table);
+        pg_sys::ExecOpenIndices(target, true);
         let is_free = pg_sys::ExecCheckIndexConstraints(
-            &mut target,
+            target,
             row,
             state,
             &mut other,
@@ -143,7 +142,7 @@ unsafe fn conflicts_immediately(table: pg_sys::Relation, row: *mut pg_sys::Tuple
             &mut pg_sys::ItemPointerData::default(),
             indexes,
         );
-        pg_sys::ExecCloseIndices(&mut target);
+        pg_sys::ExecCloseIndices(target);
         pg_sys::FreeExecutorState(state);
         !is_free
     }

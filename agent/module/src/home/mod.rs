@@ -1,9 +1,12 @@
 //! Lets applications write only while this server is the home: see `docs/design/home-lease.md`.
 
 pub mod calls;
+mod functions;
 mod lease;
 mod session;
+pub mod ties;
 
+pub use functions::fence_function;
 pub use session::{acknowledge, explaining, fence, fence_utility};
 
 use lease::Lease;

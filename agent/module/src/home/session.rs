@@ -1,9 +1,10 @@
 //! Makes an application's transactions read-only, and withholds its commits, unless the lease covers them.
 
-use super::{SHARED, now};
+use super::{SHARED, now, ties};
 use crate::confine::scope;
 use crate::row::bytes;
-use crate::{mesh_settings, parameters};
+use crate::{mesh_settings, parameters, worker};
+use pgrx::PgMemoryContexts;
 use pgrx::pg_sys::{self, NodeTag, XactEvent};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PgSqlErrorCode, ereport, pg_guard};
 use std::cell::{Cell, OnceCell};
@@ -13,6 +14,9 @@ use std::ptr::null_mut;
 static DATABASE: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
 static ROLES: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
 static ALL_ROLES: GucSetting<bool> = GucSetting::<bool>::new(false);
+
+/// The parameter `transaction_read_only`.
+static mut READ_ONLY: *mut pg_sys::config_bool = null_mut();
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Transaction {
@@ -73,7 +77,10 @@ pub fn install() {
             let parameter = parameter.cast::<pg_sys::config_bool>();
             match bytes((*parameter).gen_.name).as_slice() {
                 b"default_transaction_read_only" => (*parameter).show_hook = Some(show_default),
-                b"transaction_read_only" => (*parameter).show_hook = Some(show_current),
+                b"transaction_read_only" => {
+                    (*parameter).show_hook = Some(show_current);
+                    READ_ONLY = parameter;
+                }
                 _ => {}
             }
         }
@@ -93,16 +100,44 @@ fn is_fenced() -> bool {
     };
     // SAFETY: variables of this process, and catalog lookups.
     unsafe {
-        if pg_sys::MyBackendType != pg_sys::BackendType::B_BACKEND || scope::is_mesh_process() {
+        if !runs_applications() || scope::is_mesh_process() {
             return false;
         }
         if IS_MESH.with(|known| *known.get_or_init(mesh_settings::is_mesh_connection)) {
             return false;
         }
-        let name = pg_sys::get_database_name(pg_sys::MyDatabaseId);
-        !name.is_null()
-            && bytes(name) == database.as_bytes()
-            && (ALL_ROLES.get() || has_home_role())
+        // A query can start another one for each of its rows.
+        PgMemoryContexts::new("pgaa fence").switch_to(|_| {
+            let name = pg_sys::get_database_name(pg_sys::MyDatabaseId);
+            !name.is_null()
+                && bytes(name) == database.as_bytes()
+                && (ALL_ROLES.get() || has_home_role())
+        })
+    }
+}
+
+/// Sessions of clients do, and background workers such as pg_cron's jobs. Its launcher only logs them, and a parallel worker
+/// is covered by its leader.
+fn runs_applications() -> bool {
+    let is_foreign = |name: &[u8]| {
+        !name.starts_with(b"pglogical_")
+            && ![&b"ParallelWorkerMain"[..], b"PgCronLauncherMain"].contains(&name)
+    };
+    // SAFETY: copies variables of this process.
+    let (kind, database) = unsafe { (pg_sys::MyBackendType, pg_sys::MyDatabaseId) };
+    kind == pg_sys::BackendType::B_BACKEND
+        || database != pg_sys::InvalidOid && worker::entry_point().is_some_and(is_foreign)
+}
+
+/// Since PostgreSQL 16 the creator of a role is a member that can only administer it.
+fn can_act_as(user: pg_sys::Oid, role: pg_sys::Oid) -> bool {
+    // SAFETY: catalog lookups.
+    unsafe {
+        #[cfg(not(feature = "pg15"))]
+        if !pg_sys::has_privs_of_role(user, role) && !pg_sys::member_can_set_role(user, role) {
+            return false;
+        }
+        pg_sys::is_member_of_role_nosuper(user, role)
     }
 }
 
@@ -124,10 +159,7 @@ fn has_home_role() -> bool {
         let names = std::slice::from_raw_parts(names.elements, names.length as usize);
         names.iter().any(|name| {
             let role = pg_sys::get_role_oid(name.ptr_value.cast(), true);
-            role != pg_sys::InvalidOid
-                && users
-                    .iter()
-                    .any(|user| pg_sys::is_member_of_role_nosuper(*user, role))
+            role != pg_sys::InvalidOid && users.iter().any(|user| can_act_as(*user, role))
         })
     }
 }
@@ -138,6 +170,7 @@ pub extern "C-unwind" fn fence() {
     thread_local! {
         static LAST_TERM: Cell<u64> = const { Cell::new(0) };
     }
+    ties::check();
     let state = match TRANSACTION.get() {
         Transaction::Unfenced => {
             let applies = is_fenced();
@@ -154,25 +187,51 @@ pub extern "C-unwind" fn fence() {
         }
         Transaction::Admitted(term) if !covers(term) => {
             // It stays admitted, so that its commit is checked.
-            // SAFETY: sets a variable of this process.
-            unsafe { pg_sys::XactReadOnly = true };
-            return;
+            return make_read_only();
         }
         state => state,
     };
     TRANSACTION.set(state);
     if state == Transaction::ReadOnly {
-        // SAFETY: sets a variable of this process, which the next transaction resets.
-        unsafe { pg_sys::XactReadOnly = true };
+        make_read_only();
+    }
+}
+
+/// PostgreSQL 15 lets `set_config()` reset the parameter in the middle of a statement.
+fn make_read_only() {
+    // SAFETY: sets variables of this process, which the end of the transaction resets.
+    unsafe { (pg_sys::XactReadOnly, (*READ_ONLY).reset_val) = (true, true) };
+}
+
+/// Raises an error unless this transaction may write. Returns its term, if the lease applies to it.
+pub(super) fn require_home(what: &str) -> Option<u64> {
+    fence();
+    match TRANSACTION.get() {
+        Transaction::Unfenced => None,
+        Transaction::Admitted(term) | Transaction::Committing(term) if covers(term) => Some(term),
+        _ => {
+            let code = PgSqlErrorCode::ERRCODE_READ_ONLY_SQL_TRANSACTION;
+            ereport!(
+                ERROR,
+                code,
+                format!("cannot {what} in a read-only transaction"),
+                explanation()
+            );
+        }
     }
 }
 
 /// The same for a utility statement. Those that control transactions also run in a failed one, which can't read catalogs.
 pub unsafe fn fence_utility(statement: *const pg_sys::Node) {
     // SAFETY: the caller passes a parse tree.
-    if unsafe { (*statement).type_ } != NodeTag::T_TransactionStmt {
+    let tag = unsafe { (*statement).type_ };
+    if tag != NodeTag::T_TransactionStmt {
         fence();
     }
+    if let (NodeTag::T_ListenStmt, Transaction::Admitted(term)) = (tag, TRANSACTION.get()) {
+        ties::tie(term, ties::Until::Disconnect);
+    }
+    ties::check();
 }
 
 fn covers(term: u64) -> bool {
@@ -184,6 +243,17 @@ extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_vo
     // SAFETY: reads a variable of this process.
     let has_written =
         || unsafe { pg_sys::GetTopTransactionIdIfAny() } != pg_sys::InvalidTransactionId;
+    if [
+        XactEvent::XACT_EVENT_COMMIT,
+        XactEvent::XACT_EVENT_ABORT,
+        XactEvent::XACT_EVENT_PREPARE,
+    ]
+    .contains(&event)
+    {
+        // SAFETY: a variable of this process.
+        unsafe { (*READ_ONLY).reset_val = false };
+        ties::end_transaction();
+    }
     match (event, TRANSACTION.get()) {
         // The first transaction is that of the login, after which the client is told whether it can write.
         (XactEvent::XACT_EVENT_PRE_COMMIT, _) if IS_FENCED.get().is_none() => {
@@ -228,19 +298,8 @@ pub fn acknowledge() {
     if let Transaction::Committing(term) = TRANSACTION.get() {
         TRANSACTION.set(Transaction::Unfenced);
         if !covers(term) {
-            withhold_acknowledgement();
+            crate::copies::withhold_acknowledgement();
         }
-    }
-}
-
-/// The commit has waited for its copies beyond the lease, so the next home may lack it. It can't fail any more: the session
-/// ends without an answer, as when PostgreSQL terminates one that waits for a standby.
-fn withhold_acknowledgement() {
-    // SAFETY: sets variables of this process, as SyncRepWaitForLSN() and die() do.
-    unsafe {
-        pg_sys::whereToSendOutput = pg_sys::CommandDest::DestNone;
-        pg_sys::ProcDiePending = 1;
-        pg_sys::InterruptPending = 1;
     }
 }
 

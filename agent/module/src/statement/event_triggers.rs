@@ -20,6 +20,8 @@ static mut NEXT_HOOK: pg_sys::fmgr_hook_type = None;
 thread_local! {
     /// The code that [`fire`] stands in for. Nothing runs between the hook and that call.
     static CALLED: Cell<pg_sys::PGFunction> = const { Cell::new(None) };
+    /// Is `event_triggers` on only for ours?
+    static IS_FORCED: Cell<bool> = const { Cell::new(false) };
 }
 
 pub fn install() {
@@ -29,6 +31,17 @@ pub fn install() {
         pg_sys::needs_fmgr_hook = Some(needs_hook);
         NEXT_HOOK = pg_sys::fmgr_hook;
         pg_sys::fmgr_hook = Some(around_call);
+    }
+}
+
+/// Call it when the stack of statements has changed. `SET event_triggers = off` must not keep a statement from the other nodes.
+pub fn keep_own_enabled() {
+    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+    // SAFETY: a variable of this process. A rollback restores its settings after this.
+    unsafe {
+        let is_off = IS_FORCED.get() || !pg_sys::event_triggers;
+        IS_FORCED.set(is_off && stack::has_frames());
+        pg_sys::event_triggers = !is_off || IS_FORCED.get();
     }
 }
 
@@ -111,7 +124,10 @@ unsafe extern "C-unwind" fn fire(call: FunctionCallInfo) -> Datum {
             false => return called(call),
         };
         // The statement is another node's, or one of our own.
-        if scope::is_mesh_process() || Identity::current().scope() != Scope::Application {
+        if scope::is_mesh_process()
+            || Identity::current().scope() != Scope::Application
+            || IS_FORCED.get()
+        {
             return Datum::null();
         }
         let is_start = event == c"ddl_command_start";

@@ -121,6 +121,7 @@ pub unsafe extern "C-unwind" fn enter(
                 event_trigger: None,
             };
             FRAMES.with_borrow_mut(|frames| frames.push(frame));
+            event_triggers::keep_own_enabled();
             let is_users = Identity::current().scope() == Scope::Application;
             if fires_none && is_users && !scope::is_mesh_process() {
                 captured();
@@ -137,8 +138,14 @@ pub unsafe extern "C-unwind" fn enter(
 #[pg_guard]
 pub extern "C-unwind" fn leave(entered: Entered) {
     FRAMES.with_borrow_mut(|frames| frames.truncate(entered.frames_before));
+    restore_overrides();
+}
+
+/// After a statement, or its failure.
+fn restore_overrides() {
     volatility::restore();
     role_clause::restore();
+    event_triggers::keep_own_enabled();
 }
 
 pub fn has_frames() -> bool {
@@ -307,8 +314,7 @@ extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *
     match event {
         pg_sys::XactEvent::XACT_EVENT_ABORT => {
             FRAMES.with_borrow_mut(Vec::clear);
-            volatility::restore();
-            role_clause::restore();
+            restore_overrides();
             clock::restore();
             index_builds::ignore_snapshots(false);
         }
@@ -339,9 +345,9 @@ extern "C-unwind" fn on_subtransaction(
 ) {
     if event == pg_sys::SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
         FRAMES.with_borrow_mut(|frames| frames.retain(|frame| frame.subtransaction < ended));
-        volatility::restore();
-        role_clause::restore();
+        restore_overrides();
         clock::on_rollback(ended);
+        crate::home::ties::check();
         index_builds::ignore_snapshots(false);
     }
 }
@@ -363,6 +369,9 @@ unsafe extern "C-unwind" fn on_access(
         && session::may_read_settings(object)
     {
         note_reader();
+    }
+    if access == pg_sys::ObjectAccessType::OAT_FUNCTION_EXECUTE {
+        crate::home::fence_function(object);
     }
     // It also removes rows that its author didn't have.
     if access == pg_sys::ObjectAccessType::OAT_TRUNCATE {

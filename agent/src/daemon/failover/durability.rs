@@ -146,7 +146,9 @@ impl DurabilityKeeper {
 
     /// Has the server wait for these, and no others.
     async fn keep(&mut self, standbys: &str, waits: &CommitWaits, now: Mono) -> anyhow::Result<()> {
-        if waits.standbys == standbys && written(&self.node)? == standbys {
+        // `strict` may have changed since the agent's last start.
+        let is_current = self.written_at.is_some() || standbys.is_empty();
+        if is_current && waits.standbys == standbys && written(&self.node)? == standbys {
             self.differs_since = None;
             return Ok(());
         }

@@ -100,10 +100,11 @@ fn leased(
     announcement: HomeAnnouncement,
 ) -> (HomeAnnouncement, HomeReport) {
     // Missing copies are no reason to hand over: a successor would have to confirm the same commits.
-    node.home_lease.set_readiness(match takes_writes(inputs) {
-        true => Readiness::Able,
-        false => Readiness::Unable,
-    });
+    node.home_lease
+        .set_readiness(match takes_writes(inputs) && !is_disk_full(node) {
+            true => Readiness::Able,
+            false => Readiness::Unable,
+        });
     let mesh = node.home_lease.standing().0.home;
     let record = |home: &NodeId| inputs.roster?.records.get(home);
     let site =
@@ -121,6 +122,15 @@ pub fn withheld(node: &FailoverContext) -> Option<String> {
         Some(format!("durability.strict: {}", blocked.in_words()))
     };
     draining.or_else(blocked)
+}
+
+/// Heartbeats still commit then, because they fit into existing pages, but no table can grow.
+pub(super) fn is_disk_full(node: &FailoverContext) -> bool {
+    const FREE_BYTES_MIN: u64 = 1 << 20;
+    let disk = nix::sys::statvfs::statvfs(&node.settings.postgres.data_dir.join("base"));
+    disk.is_ok_and(|disk| {
+        disk.blocks_available().saturating_mul(disk.fragment_size()) < FREE_BYTES_MIN
+    })
 }
 
 fn takes_writes(inputs: &Inputs<'_>) -> bool {

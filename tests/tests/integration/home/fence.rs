@@ -82,9 +82,18 @@ fn only_the_home_takes_writes_and_keys_rise_when_it_moves() -> Result<()> {
             "copy note from stdin",
             "do $$ begin commit; update note set text = 'x'; end $$",
             "create table other (id int)",
+            "do $$ declare key int; begin commit; key := nextval('loose'); end $$",
+            "select lo_from_bytea(0, 'x')",
+            "select pg_try_advisory_lock(1)",
+            "select pg_advisory_xact_lock_shared(1, 2)",
         ] {
             second.refuses(statements, &named)?;
         }
+        // PostgreSQL 16 refuses the reset itself.
+        second.refuses(
+            "select set_config('transaction_read_only', null, true), nextval('loose')",
+            "only",
+        )?;
         await_answer(cluster, members, "select count(*) from note", "1")?;
 
         let (mut old, mut new, mut locker) = (
@@ -95,6 +104,9 @@ fn only_the_home_takes_writes_and_keys_rise_when_it_moves() -> Result<()> {
         old.expect("select nextval('loose')", "00000")?;
         new.expect(INSERT, "25006")?;
         locker.expect("select pg_advisory_lock(1)", "00000")?;
+        let mut listener = Session::open(first)?;
+        listener.expect("listen jobs; select 1 / 0", "22012")?;
+        old.expect("select pg_advisory_xact_lock(2)", "00000")?;
         // A transaction that is open when the move begins may finish.
         old.expect(&format!("begin; {INSERT}"), "00000")?;
         thread::scope(|scope| {
@@ -117,6 +129,7 @@ fn only_the_home_takes_writes_and_keys_rise_when_it_moves() -> Result<()> {
             "select count(*) from pg_locks where locktype = 'advisory'",
             "0",
         )?;
+        listener.expect("select 1", "")?;
 
         for (key, next) in (4..).zip([third, first, second, first]) {
             next.order(&["home", "move", next.name()])?;

@@ -3,6 +3,7 @@
 mod bank;
 mod fence;
 mod replacement;
+mod trouble;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Context, Result, ensure};

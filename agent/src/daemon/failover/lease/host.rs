@@ -1,7 +1,7 @@
 //! This node as the protocol in `pgaa_core::home_lease` sees it. Makes no choices.
 
 use crate::config::{NetworkProfile, WriteMode};
-use crate::daemon::failover::pings;
+use crate::daemon::failover::{home::is_disk_full, pings};
 use crate::daemon::local::providers;
 use crate::daemon::state::context::FailoverContext;
 use crate::peer::PeerError;
@@ -235,6 +235,11 @@ impl Host for LeaseHost<'_> {
         if life.quarantined.is_some() || !matches!(life.stage, Stage::Ready | Stage::Leaving) {
             // Its streams may have stopped, and it takes no writes.
             return Some((Lsn::default(), "{}".to_owned()));
+        }
+        if is_disk_full(self.node) {
+            // Its streams may have stopped too. As after a crash, the next home has what any other member has.
+            let sequences = self.node.postgres.sequence_values().await;
+            return Some((Lsn::default(), logged("reading sequences", sequences)?));
         }
         let position = logged("the fence", self.node.postgres.insert_position().await)?;
         let (beat, sequences) = tokio::join!(

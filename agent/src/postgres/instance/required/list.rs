@@ -213,6 +213,13 @@ impl<'a> List<'a> {
             "subscribers confirm it when they have applied a commit; what is on their disks (on) they tell \
              half a second later",
         );
+        if self.inputs.settings.policy.durability.strict {
+            self.exactly(
+                "pgaa.strict_copies",
+                "on",
+                "a commit whose wait is cancelled must not return",
+            );
+        }
         let standbys = self.inputs.standbys;
         self.exactly(
             "synchronous_standby_names",

@@ -33,7 +33,7 @@ SELECT c.oid,
         FROM pg_catalog.pg_index AS x
         CROSS JOIN LATERAL pg_catalog.unnest(x.indkey) WITH ORDINALITY AS k(attnum, place)
         JOIN pg_catalog.pg_attribute AS a ON a.attrelid = x.indrelid AND a.attnum = k.attnum
-       WHERE x.indrelid = c.oid AND x.indisprimary AND x.indimmediate AND x.indisvalid
+       WHERE x.indrelid = c.oid AND x.indisprimary AND x.indimmediate AND NOT x.indisexclusion AND x.indisvalid
          AND k.place <= x.indnkeyatts
   ) AS pk ON true
  WHERE c.relkind = 'r'

@@ -14,7 +14,7 @@ SELECT found.kind, pg_catalog.count(*),
                  WHEN c.relpersistence = 'u' THEN 'unlogged'
                  WHEN $2::boolean THEN NULL
                  WHEN NOT EXISTS (SELECT FROM pg_catalog.pg_index AS x
-                                   WHERE x.indrelid = c.oid AND x.indisprimary AND x.indimmediate
+                                   WHERE x.indrelid = c.oid AND x.indisprimary AND x.indimmediate AND NOT x.indisexclusion
                                      AND x.indisvalid) THEN 'no_primary_key'
                  WHEN c.relreplident NOT IN ('d', 'i') THEN 'replica_identity'
                END AS kind,

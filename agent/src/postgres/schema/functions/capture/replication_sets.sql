@@ -30,7 +30,7 @@ BEGIN
         SELECT c.oid, pgaa.set_of(c.oid) AS had,
                CASE WHEN c.relpersistence <> 'p' THEN NULL
                     WHEN EXISTS (SELECT FROM pg_catalog.pg_index AS x
-                                  WHERE x.indrelid = c.oid AND x.indisprimary AND x.indimmediate
+                                  WHERE x.indrelid = c.oid AND x.indisprimary AND x.indimmediate AND NOT x.indisexclusion
                                     -- Another index would leave the key out of deletes, and can be dropped.
                                     AND (c.relreplident = 'd' OR c.relreplident = 'i' AND (
                                          x.indisreplident OR NOT l.sends_row_changes)))

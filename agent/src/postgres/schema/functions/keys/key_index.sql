@@ -3,7 +3,7 @@
 CREATE OR REPLACE FUNCTION pgaa.key_index(relation oid) RETURNS oid LANGUAGE plpgsql STABLE AS $function$
 DECLARE
     found oid := (SELECT x.indexrelid FROM pg_catalog.pg_index AS x
-                   WHERE x.indrelid = relation AND x.indisprimary AND x.indimmediate);
+                   WHERE x.indrelid = relation AND x.indisprimary AND x.indimmediate AND NOT x.indisexclusion);
 BEGIN
     IF found IS NOT NULL THEN
         RETURN found;
@@ -19,7 +19,8 @@ BEGIN
                     WHERE a.attnotnull AND a.attgenerated = '' AND o.opcdefault
                       AND a.attcollation = x.indcollation[k.place]) AS c
              WHERE x.indrelid = relation AND x.indisunique AND x.indimmediate AND x.indisvalid AND x.indpred IS NULL
-               AND c.usable = x.indnkeyatts
+               -- A key WITHOUT OVERLAPS is no B-tree.
+               AND NOT x.indisexclusion AND c.usable = x.indnkeyatts
              ORDER BY x.indisreplident DESC, x.indnkeyatts, c.names, x.indexrelid
              LIMIT 1);
 END

@@ -1,0 +1,109 @@
+//! Commits that lack their copies, a full disk, and the way back to `mode = "any"`.
+
+use super::{HOME_MODE, await_answer, await_home, others, play_with};
+use crate::judge::session::Session;
+use crate::{RECOVERY_MAX, seconds};
+use anyhow::{Result, ensure};
+use pgaa_tests::command::call;
+use pgaa_tests::disk::SmallDisk;
+use std::{fs, thread};
+
+#[test]
+fn a_commit_returns_only_with_its_copies() -> Result<()> {
+    play_with(
+        "[durability]\ncopies = 2\nstrict = true\n",
+        |cluster, members, _| {
+            let writer = members[0];
+            writer.stop_postgres()?;
+            writer.amend("postgresql.conf", "max_prepared_transactions = 5\n")?;
+            writer.start_postgres()?;
+            cluster.eventually(RECOVERY_MAX, "the node is back", |it| {
+                it.assembled_among(members)
+            })?;
+            let session = Session::open(writer)?;
+            session.query("create table paid (id int primary key)")?;
+            session.query(
+                "begin; truncate paid; insert into paid values (1); prepare transaction 'one'",
+            )?;
+            session.query("commit prepared 'one'")?;
+            await_answer(cluster, members, "select id from paid", "1")?;
+
+            let locks = [Session::open(members[1])?, Session::open(members[2])?];
+            for lock in &locks {
+                lock.query("begin; lock paid")?;
+            }
+            session.query("begin; insert into paid values (2); prepare transaction 'two'")?;
+            thread::scope(|scope| {
+                for statement in ["commit prepared 'two'", "insert into paid values (3)"] {
+                    let commit =
+                        scope.spawn(|| writer.refuses(statement, "connection to server was lost"));
+                    cluster.eventually(seconds(10), "its wait is cancelled", |_| {
+                    let cancel = "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep' and usename = user";
+                    ensure!(writer.application_sql(cancel)? == "t");
+                    Ok(())
+                })?;
+                    commit.join().expect("it does not panic")?;
+                }
+                Ok(())
+            })
+        },
+    )
+}
+
+#[test]
+fn a_home_with_a_full_disk_hands_over() -> Result<()> {
+    play_with(HOME_MODE, |cluster, members, _| {
+        let full = others(members, await_home(cluster, members)?)[0];
+        let (tables, moved) = (full.data_directory().join("base"), full.file("base"));
+        full.stop_postgres()?;
+        fs::rename(&tables, &moved)?;
+        let _disk = SmallDisk::mount(&tables, 64)?;
+        call(
+            "cp",
+            &["-aT", &moved.to_string_lossy(), &tables.to_string_lossy()],
+        )?;
+        full.start_postgres()?;
+        cluster.eventually(RECOVERY_MAX, "it is the home", |_| {
+            full.order(&["home", "move", full.name()]).map(drop)
+        })?;
+        full.application_sql("create table note (id int primary key)")?;
+        cluster.await_schema_on(full, members)?;
+        ensure!(fs::write(tables.join("filler"), vec![1; 64 << 20]).is_err());
+        let rest = others(members, full);
+        await_home(cluster, &rest)?.application_sql("insert into note values (1)")?;
+        await_answer(cluster, &rest, "select id from note", "1")
+    })
+}
+
+#[test]
+fn each_node_has_its_own_keys_after_a_return_to_any() -> Result<()> {
+    play_with(HOME_MODE, |cluster, members, _| {
+        let home = await_home(cluster, members)?;
+        home.application_sql(
+            "create table before (id serial primary key); insert into before default values",
+        )?;
+        for node in members {
+            node.stop_agent()?;
+            node.configure_agent(&cluster.config(3))?;
+            node.start_agent()?;
+        }
+        await_answer(cluster, members, "show pgaa.home_only", "off")?;
+        cluster.eventually(RECOVERY_MAX, "all are back", |it| {
+            it.assembled_among(members)
+        })?;
+        home.order(&["sequences", "fix"])?;
+        home.application_sql("create table after (id serial primary key)")?;
+        cluster.await_schema_on(home, members)?;
+        for node in members {
+            node.application_sql(
+                "insert into before default values; insert into after default values",
+            )?;
+        }
+        await_answer(
+            cluster,
+            members,
+            "select (select count(*) from before), count(*) from after",
+            "4|3",
+        )
+    })
+}
