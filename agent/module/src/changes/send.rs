@@ -8,6 +8,7 @@ use super::message::{self, encode};
 use super::table::Table;
 use super::write::fits_partition;
 use crate::row::Row;
+use crate::rule::Action;
 use crate::{internal_trigger, worker};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::{CStr, CString};
@@ -31,8 +32,10 @@ pub unsafe extern "C-unwind" fn send_row_change(call: pg_sys::FunctionCallInfo) 
         let old = Row::new(table, trigger.tg_trigtuple);
         let new = pgrx::trigger_fired_by_update(trigger.tg_event)
             .then(|| Row::new(table, trigger.tg_newtuple));
-        // Every node runs a replicated statement or a replica trigger itself.
-        let sends = (*trigger.tg_trigger).tgisinternal && !worker::applies_for_mesh();
+        // Every node runs a replicated statement or a replica trigger itself. But pglogical turns an insert that meets a row into an
+        // update, and a relay must pass that on.
+        let sends = (*trigger.tg_trigger).tgisinternal
+            && (!worker::applies_for_mesh() || worker::action() == Some(Action::Insert));
         let table = Table::new(table);
         // PostgreSQL turns an update that leaves the partition into a delete and an insert, which are sent as such.
         if sends && new.is_none_or(|new| fits_partition(&table, new)) {

@@ -39,11 +39,8 @@ pub fn tie(term: u64, until: Until) {
 pub fn check() {
     if TERM.load(SeqCst) != 0 {
         // SAFETY: the handler takes no lock and allocates nothing.
-        TIMER.with(|timer| {
-            timer
-                .get_or_init(|| unsafe { Timer::new(end_if_void) })
-                .start(CHECK_MS)
-        });
+        let register = || unsafe { Timer::new(end_if_void) };
+        TIMER.with(|timer| timer.get_or_init(register).start(CHECK_MS));
         end_if_void();
     }
 }

@@ -4,9 +4,10 @@ use super::{
     BALANCED, BANK, TRANSFERS, all_transfer, await_answer, await_direct, await_relay,
     ensure_nothing_recorded, play_with, transfer, watch,
 };
+use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_tests::scenario::play_unstarted;
+use pgaa_tests::scenario::{play, play_unstarted};
 use std::thread;
 
 #[test]
@@ -120,5 +121,24 @@ fn schema_changes_are_relayed_and_a_node_that_began_to_join_meanwhile_gets_all()
             );
         }
         ensure_nothing_recorded(cluster, &all)
+    })
+}
+
+/// The relaying node stores that insert as an update, which pglogical doesn't send without a primary key.
+#[test]
+fn an_insert_that_replaces_a_row_on_the_relay_is_passed_on() -> Result<()> {
+    play(3, |cluster| {
+        let all @ [a, b, c] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table member (id int not null unique, v text)")?;
+        cluster.net.isolate(c.name())?;
+        b.application_sql("insert into member values (1, 'older')")?;
+        await_rows(cluster, &[a], &[("member", "(1,older)")])?;
+        c.application_sql("insert into member values (1, 'newer')")?;
+        c.application_sql("insert into member values (2, 'behind')")?;
+        cluster.net.reconnect(a.name(), c.name())?;
+        await_rows(cluster, &[b], &[("(select id from member)", "(1) (2)")])?;
+        ensure!(b.application_sql("select v from member where id = 1")? == "newer");
+        await_rows(cluster, &all, &[("member", "(1,newer) (2,behind)")])
     })
 }
