@@ -11,6 +11,9 @@ pub type RowText = Vec<(CString, Option<CString>)>;
 /// `frees_key`, `relation`, `old_row`, `new_row`
 pub type Message = [Option<pg_sys::Datum>; 4];
 
+/// A little less than `TOAST_TUPLE_THRESHOLD`.
+const INLINE_BYTES_MAX: u32 = 2000;
+
 const ALIGNMENT: c_char = pg_sys::TYPALIGN_INT as c_char;
 
 pub fn text(value: &CStr) -> pg_sys::Datum {
@@ -89,6 +92,10 @@ pub unsafe fn emit(message: Message) {
             pg_sys::heap_form_tuple((*table).rd_att, values.as_mut_ptr(), nulls.as_mut_ptr());
         // PostgreSQL keeps each pair of the commands that insert and delete a row in memory. So all messages have the same.
         pg_sys::heap_insert(table, tuple, 0, 0, null_mut());
+        if (*tuple).t_len > INLINE_BYTES_MAX {
+            // Its values may be in the TOAST table, where a command doesn't see its own insert.
+            pg_sys::CommandCounterIncrement();
+        }
         let (place, mut failure) = (&raw mut (*tuple).t_self, pg_sys::TM_FailureData::default());
         pg_sys::heap_delete(table, place, 1, null_mut(), true, &mut failure, false);
         pg_sys::table_close(table, pg_sys::NoLock as i32);

@@ -55,6 +55,8 @@ fn a_home_with_a_full_disk_hands_over() -> Result<()> {
     play_with(HOME_MODE, |cluster, members, _| {
         let full = others(members, await_home(cluster, members)?)[0];
         let (tables, moved) = (full.data_directory().join("base"), full.file("base"));
+        // A node's processes see the mounts that there were at their start.
+        full.stop_agent()?;
         full.stop_postgres()?;
         fs::rename(&tables, &moved)?;
         let _disk = SmallDisk::mount(&tables, 64)?;
@@ -63,6 +65,7 @@ fn a_home_with_a_full_disk_hands_over() -> Result<()> {
             &["-aT", &moved.to_string_lossy(), &tables.to_string_lossy()],
         )?;
         full.start_postgres()?;
+        full.start_agent()?;
         cluster.eventually(RECOVERY_MAX, "it is the home", |_| {
             full.order(&["home", "move", full.name()]).map(drop)
         })?;
