@@ -277,7 +277,7 @@ fn a_dropped_role_that_owns_something_waits(cluster: &Cluster, a: &Node, b: &Nod
 
 /// Both nodes change one role while they don't see each other.
 fn changes_meet(cluster: &Cluster, a: &Node, b: &Node) -> Result<()> {
-    cluster.net.cut("a", "b")?;
+    cluster.net.isolate("a")?;
     a.sql(
         "alter role late password 'first' createdb; grant staff to late; create role twin createdb",
     )?;

@@ -52,7 +52,7 @@ fn all_have(cluster: &Cluster, wanted: impl ToString, expression: &str) -> Resul
 
 /// Two nodes that don't hear of each other change the same row: first `early`, then `late`.
 fn collide(cluster: &Cluster, [early, late]: [&Node; 2], id: u32) -> Result<()> {
-    cluster.net.cut(early.name(), late.name())?;
+    cluster.net.isolate(early.name())?;
     for (node, state, note) in [(early, "early", "a, \"b\" \\ "), (late, "late", "")] {
         node.application_sql(&format!(
             "update orders set state = '{state}', note = repeat('{note}', 1000) where id = {id}"

@@ -194,7 +194,7 @@ fn two_rows_with_one_unique_value_are_settled_alike_on_all_nodes() -> Result<()>
              insert into public.rooms values (1, 'one'), (2, 'two')",
         )?;
         cluster.eventually(seconds(30), "all have the rows", |_| same(&nodes).map(drop))?;
-        cluster.net.cut("a", "b")?;
+        cluster.net.isolate("a")?;
         take_values(a, b)?;
         cluster.net.heal()?;
         cluster.eventually(SETTLED_MAX, "the mesh is whole, untouched by hand", |cl| {

@@ -16,7 +16,9 @@ pub fn apart<T>(
     [one, other]: [&Node; 2],
     writes: impl FnOnce() -> Result<T>,
 ) -> Result<()> {
-    cluster.net.cut(one.name(), other.name())?;
+    // A third node would relay between them.
+    cluster.net.isolate(one.name())?;
+    cluster.net.isolate(other.name())?;
     writes()?;
     cluster.net.heal()
 }

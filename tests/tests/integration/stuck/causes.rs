@@ -161,7 +161,7 @@ fn reload(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
 /// Rows that can't exist together are written on two nodes: the newer ones stay.
 fn collide(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
     let [a, b, c] = *nodes;
-    cluster.net.cut("a", "b")?;
+    cluster.net.isolate("a")?;
     a.application_sql("insert into public.bookings values (1, '[1,5)'), (3, '[20,30)')")?;
     a.application_sql("insert into public.codes values (1, 7, null), (3, 8, null)")?;
     sleep(seconds(1));
