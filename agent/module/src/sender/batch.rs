@@ -34,6 +34,7 @@ static mut SOCKET: *const Methods = std::ptr::null();
 thread_local! {
     /// What waits in the send buffer for the rest of its transaction.
     static HELD_BYTES: Cell<usize> = const { Cell::new(0) };
+    static HOLDS_COMMITS: Cell<bool> = const { Cell::new(false) };
     static IS_STREAMING: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -56,6 +57,19 @@ pub fn is_streaming() -> bool {
     IS_STREAMING.get()
 }
 
+/// Lets a commit wait for the next transactions. The caller must [`release`] it before the sender waits.
+pub fn hold_commits(holds: bool) {
+    HOLDS_COMMITS.set(holds);
+}
+
+/// Sends what is held. The sender notices a full or broken socket when it flushes next.
+pub fn release() {
+    if HELD_BYTES.replace(0) > 0 {
+        // SAFETY: as the sender itself does between two records.
+        unsafe { ((*SOCKET).flush_if_writable)() };
+    }
+}
+
 unsafe extern "C-unwind" fn putmessage(
     kind: c_char,
     message: *const c_char,
@@ -65,18 +79,19 @@ unsafe extern "C-unwind" fn putmessage(
     // ReadyForQuery
     if kind as u8 == b'Z' {
         IS_STREAMING.set(false);
+        HOLDS_COMMITS.set(false);
     }
     // SAFETY: passes the call on.
     unsafe { ((*SOCKET).putmessage)(kind, message, length) }
 }
 
-/// Is it a message of pglogical that its transaction's commit will follow?
-fn precedes_commit(kind: u8, message: &[u8]) -> bool {
+/// Is it a message of pglogical that a flush will follow soon?
+fn can_wait(kind: u8, message: &[u8]) -> bool {
     kind == b'd'
         && message.first() == Some(&b'w')
-        && message
-            .get(PAYLOAD)
-            .is_some_and(|action| b"BORIUD".contains(action))
+        && message.get(PAYLOAD).is_some_and(|action| {
+            b"BORIUD".contains(action) || *action == b'C' && HOLDS_COMMITS.get()
+        })
 }
 
 unsafe extern "C-unwind" fn putmessage_noblock(
@@ -88,7 +103,7 @@ unsafe extern "C-unwind" fn putmessage_noblock(
     unsafe {
         IS_STREAMING.set(true);
         let mut holds = length > 0
-            && precedes_commit(
+            && can_wait(
                 kind as u8,
                 std::slice::from_raw_parts(message.cast(), length),
             );
@@ -125,10 +140,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commits_and_keepalives_are_never_held() {
+    fn keepalives_are_never_held_and_commits_only_on_request() {
         let data = |action: u8| [&[b'w'; PAYLOAD][..], &[action]].concat();
-        assert!(precedes_commit(b'd', &data(b'I')));
-        assert!(!precedes_commit(b'd', &data(b'C')) && !precedes_commit(b'd', &data(b'S')));
-        assert!(!precedes_commit(b'd', &[b'k'; 18]) && !precedes_commit(b'E', &data(b'I')));
+        assert!(can_wait(b'd', &data(b'I')));
+        assert!(!can_wait(b'd', &data(b'C')) && !can_wait(b'd', &data(b'S')));
+        assert!(!can_wait(b'd', &[b'k'; 18]) && !can_wait(b'E', &data(b'I')));
+        hold_commits(true);
+        assert!(can_wait(b'd', &data(b'C')) && !can_wait(b'd', &[b'k'; 18]));
     }
 }

@@ -4,6 +4,7 @@
 mod batch;
 mod ledger;
 mod marks;
+mod pace;
 mod read_ahead;
 mod records;
 mod truncate;

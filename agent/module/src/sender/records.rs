@@ -2,7 +2,7 @@
 
 use super::ledger::CommitRecord;
 use super::marks::STREAM;
-use super::truncate;
+use super::{pace, truncate};
 use crate::order::mark;
 use crate::order::origins::Origin;
 use pgrx::pg_guard;
@@ -92,6 +92,7 @@ unsafe extern "C-unwind" fn before(context: *mut LogicalDecodingContext) -> bool
             {
                 let commit = commit_record(&*(*context).reader, record);
                 seed(commit.xid, &[]);
+                pace::note_commit(&mut *(*context).reader);
                 STREAM.with_borrow_mut(|stream| {
                     (stream.commit, stream.is_sent) = (Some(commit), false)
                 });
