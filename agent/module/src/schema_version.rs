@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::fmt::Write;
 
 /// Concurrent transactions can commit their changes out of order. So many of a node's newest ones are searched for gaps.
+/// `pgaa.restate_overtaken()` covers the older ones.
 const SEARCHED_MAX: usize = 1000;
 
 type Uuid = [u8; 16];

@@ -46,4 +46,6 @@ pub struct Failure {
     pub relation: Option<String>,
     /// The transaction, where there was one.
     pub commit: Option<Commit>,
+    /// The schema changes that its provider had, if this node had others: `docs/design/late-rows.md`.
+    pub schema_version: Option<String>,
 }

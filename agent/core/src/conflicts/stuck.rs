@@ -388,6 +388,7 @@ mod tests {
             detail: "Key (mail)=(x) already exists.".to_owned(),
             action: Some("INSERT".to_owned()),
             relation: Some("public.u".to_owned()),
+            schema_version: None,
             commit: Some(Commit {
                 lsn: Lsn(lsn),
                 xid: 744,

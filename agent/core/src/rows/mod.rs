@@ -18,6 +18,7 @@ mod replay;
 mod rivals;
 mod row_change;
 mod rule;
+mod stranded;
 #[cfg(test)]
 mod tests;
 
@@ -33,6 +34,7 @@ pub use replay::{Replay, ReplayedRow};
 pub use rivals::{key_of, outlives};
 pub use row_change::{ROW_CHANGES, row_change};
 pub use rule::{Reason, Ruling, judge};
+pub use stranded::{Picked, StrandedTables};
 
 use crate::ids::NodeId;
 use crate::status::TablesReport;

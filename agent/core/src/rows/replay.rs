@@ -6,14 +6,14 @@
 use super::decoded::{BadLine, DecodedChange, decode, written};
 use super::rivals::key_of;
 use super::{Key, ROW_CHANGES, RowValues, row_change};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A larger transaction is left to the row check.
 const BYTES_MAX: usize = 16 << 20;
 
 /// What a transaction has made of one row.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplayedRow {
     /// schema.table, quoted where needed.
     pub table: String,

@@ -106,6 +106,16 @@ pub fn carry(table: &CStr, change: impl FnOnce() -> Option<RowChange>) -> bool {
     true
 }
 
+/// The provider's version, if it isn't this node's. It can be called while an error is raised.
+pub fn other_version() -> Option<Vec<u8>> {
+    let read = |stream: &RefCell<Stream>| {
+        let stream = stream.try_borrow().ok()?;
+        let version = stream.provider_version.as_bytes();
+        (!version.is_empty() && version != stream.own_version.as_bytes()).then(|| version.to_vec())
+    };
+    STREAM.try_with(read).ok()?
+}
+
 /// `pgaa.route_in_stream(name)`
 #[pg_guard]
 pub unsafe extern "C-unwind" fn route_in_stream(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {

@@ -2,6 +2,7 @@
 
 use super::json::{self, Json};
 use super::message;
+use crate::arrival::late;
 use crate::row::bytes;
 use crate::{anomalies, order, worker};
 use pgrx::pg_sys::{self, XactEvent};
@@ -14,7 +15,10 @@ const ERRORS_MAX: usize = 128;
 /// Of a message, a detail or a name. Applications' values may make them long.
 const TEXT_BYTES_MAX: usize = 500;
 
-const JSON_BYTES_MAX: usize = 2048;
+/// Enough for 50 nodes that have changed the schema.
+const VERSION_BYTES_MAX: usize = 2500;
+
+const JSON_BYTES_MAX: usize = 5120;
 
 #[derive(Clone, Copy)]
 struct Error {
@@ -143,6 +147,8 @@ fn describe(
         ]);
         fields.extend([("action", json::text(context.action)), ("commit", commit)]);
         fields.extend(context.table.map(|table| ("relation", json::text(table))));
+        let version = late::other_version().filter(|it| it.len() <= VERSION_BYTES_MAX);
+        fields.extend(version.map(|version| ("schema_version", json::text(version))));
     }
     json::object(fields)
 }

@@ -28,6 +28,7 @@ pub(super) async fn bypass(
         later,
         later_count,
         inserted,
+        stranded,
         end,
         ..
     } = contents;
@@ -47,6 +48,7 @@ pub(super) async fn bypass(
         emptied: changes.emptied.iter().cloned().collect(),
         changed: canonical(node, changed).await?,
         replayed: replay.into_rows(),
+        stranded,
         inserted: inserted.map(|rows| (rows, changes.rewritten.clone())),
     };
     let is_compared =

@@ -138,7 +138,9 @@ impl StoppedStream {
             .later(node.clocks.mono())
             .max(late_bytes.min(LATE_BYTES_MAX));
         // The provider's WAL doesn't show where other relayed transactions end in their author's.
-        let later = commit.relayed_end.map_or(later, |_| 0);
+        // The worker carries the late rows of the next ones over itself.
+        let is_alone = commit.relayed_end.is_some() || stuck.failure.schema_version.is_some();
+        let later = if is_alone { 0 } else { later };
         let unsettled = skip_if_allowed(node, (&edge, commit, later), stuck, obstacle).await?;
         // The second attempt follows at once. Behind a change that waits for a lock other sessions come first.
         if unsettled.is_some() && stuck.times == 1 && !stuck.waits() {
@@ -239,7 +241,8 @@ async fn skip_if_allowed(
     if let Some(unsettled) = why_not(&obstacle) {
         return Ok(Some(unsettled));
     }
-    let mut contents = read(node, (edge, commit), later, |_| Ok(())).await?;
+    let version = stuck.failure.schema_version.as_deref();
+    let mut contents = read(node, (edge, commit), later, version, |_| Ok(())).await?;
     obstacle.order = node.postgres.order_of(&contents.changes.schema).await?;
     // Only rows are left of a transaction whose statements a third node has passed on.
     obstacle.changes_schema =

@@ -11,7 +11,7 @@ use crate::daemon::state::context::ConflictsContext;
 use crate::durable;
 use crate::events::{EventKind, Severity};
 use anyhow::{Context, bail, ensure};
-use pgaa_core::conflicts::Commit;
+use pgaa_core::conflicts::{Commit, Failure};
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::rows::Replay;
 use serde_json::json;
@@ -31,14 +31,17 @@ pub async fn skip(
     let roster = roster.context("this node is in no cluster: nothing is applied here")?;
     let target = membership::find(&roster, provider)?;
     let name = roster.name_of(target);
-    let (subscription, commit) = stuck_at(node, target, &name, which)?;
+    let (failure, commit) = stuck_at(node, target, &name, which)?;
+    let (subscription, version) = (failure.subscription, failure.schema_version.as_deref());
     let edge = edge(node, target)?;
     let path = export_file(node, &name, commit)?;
     let unwritable = || format!("{} can't be written", path.display());
     let mut export = BufWriter::new(File::create(&path).with_context(unwritable)?);
-    let mut contents = read(node, (&edge, commit), 0, |line| writeln!(export, "{line}"))
-        .await
-        .with_context(|| format!("it is not skipped; is {name} reachable?"))?;
+    let mut contents = read(node, (&edge, commit), 0, version, |line| {
+        writeln!(export, "{line}")
+    })
+    .await
+    .with_context(|| format!("it is not skipped; is {name} reachable?"))?;
     let export = export.into_inner().map_err(|error| error.into_error());
     export
         .and_then(|file| file.sync_all())
@@ -73,18 +76,18 @@ pub async fn skip(
     Ok(ActOutcome::done(text).with_json(document))
 }
 
-/// pglogical's number of the subscription and the transaction that stops its worker, if it is the one that
+/// The worker's error and the transaction that stops it, if it is the one that
 /// was named: no other may be skipped.
 fn stuck_at(
     node: &ConflictsContext,
     target: NodeId,
     name: &str,
     which: &str,
-) -> anyhow::Result<(u32, Commit)> {
+) -> anyhow::Result<(Failure, Commit)> {
     let stuck = node.conflicts.stuck();
     let failure = stuck.of(target).map(|stuck| &stuck.failure);
-    let found = failure.and_then(|failure| Some((failure.subscription, failure.commit?)));
-    let Some((subscription, commit)) = found else {
+    let found = failure.and_then(|failure| Some((failure.clone(), failure.commit?)));
+    let Some((failure, commit)) = found else {
         bail!("no transaction of {name} is stuck here: pgaa-agent status");
     };
     let named = match which.parse::<Lsn>() {
@@ -99,7 +102,7 @@ fn stuck_at(
         commit.lsn,
         commit.lsn
     );
-    Ok((subscription, commit))
+    Ok((failure, commit))
 }
 
 fn export_file(node: &AgentState, name: &str, commit: Commit) -> anyhow::Result<PathBuf> {

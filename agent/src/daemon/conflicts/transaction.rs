@@ -10,7 +10,7 @@ use crate::postgres::{DecodedTransaction, Spool};
 use anyhow::{Context, ensure};
 use pgaa_core::conflicts::Commit;
 use pgaa_core::ids::Lsn;
-use pgaa_core::rows::{Changes, Replay, Suspect};
+use pgaa_core::rows::{Changes, Picked, Replay, ReplayedRow, StrandedTables, Suspect};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -32,16 +32,19 @@ pub(super) struct Contents {
     open: Changes,
     /// Rows that must be inserted where it is not applied.
     pub(super) inserted: Option<Spool>,
+    /// Its late changes that become incidents, and the schema version that they were written with.
+    pub(super) stranded: Option<(Spool<ReplayedRow>, String)>,
     /// Where the last one ends in their provider's WAL.
     pub(super) end: Lsn,
 }
 
 /// Has the provider tell it, with transactions that have changed the same tables in the `later` bytes of WAL
-/// behind it. `keep` gets each line as well.
+/// behind it. `version` is that of its failure. `keep` gets each line as well.
 pub(super) async fn read(
     node: &AgentState,
     (edge, commit): (&Edge, Commit),
     later: u64,
+    version: Option<&str>,
     mut keep: impl FnMut(&str) -> std::io::Result<()> + Send,
 ) -> anyhow::Result<Contents> {
     let keys = node.postgres.replicated_keys().await?;
@@ -57,12 +60,26 @@ pub(super) async fn read(
         later_count: 0,
         open: Changes::default(),
         inserted: None,
+        stranded: None,
         end: Lsn(0),
     };
+    let mut stranded = StrandedTables::default();
+    if let Some(version) = version {
+        stranded = StrandedTables::new(node.postgres.stranded_tables(version).await?);
+        let rows = Spool::create(&waiting.with_extension("late"))?;
+        contents.stranded = Some((rows, version.to_owned()));
+    }
     let mut failed = None;
     let take = |told: DecodedTransaction| {
+        let picked = stranded.pick(&told.text);
         let text = with_present_name(told.text, &former);
-        let taken = contents.take((&text, &keys), &waiting);
+        let taken = match (picked, &mut contents.stranded) {
+            (Ok(Picked::Change(row)), Some((rows, _))) => {
+                rows.add(&row.table, &row).map_err(Into::into)
+            }
+            (Ok(Picked::Nothing), _) => Ok(()),
+            _ => contents.take((&text, &keys), &waiting),
+        };
         if let Err(error) = taken.and_then(|()| Ok(keep(&text)?)) {
             failed.get_or_insert(error);
         }
@@ -83,6 +100,9 @@ pub(super) async fn read(
         edge.provider
     );
     if let Some(rows) = &mut contents.inserted {
+        rows.finish()?;
+    }
+    if let Some((rows, _)) = &mut contents.stranded {
         rows.finish()?;
     }
     Ok(contents)

@@ -3,24 +3,28 @@
 //! Must not know why they wait.
 
 use pgaa_core::rows::RowValues;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::marker::PhantomData;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// The file. It is removed with this value, unless it is kept.
 #[derive(Debug)]
-pub struct Spool {
+pub struct Spool<Row = RowValues> {
     path: PathBuf,
     kept: bool,
     file: BufWriter<File>,
     tables: BTreeSet<String>,
+    row: PhantomData<Row>,
 }
 
-impl Spool {
+impl<Row: Serialize + DeserializeOwned> Spool<Row> {
     /// Begins an empty one.
-    pub fn create(path: &Path) -> io::Result<Spool> {
+    pub fn create(path: &Path) -> io::Result<Spool<Row>> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(0o600);
         Ok(Spool {
@@ -28,11 +32,12 @@ impl Spool {
             kept: false,
             file: BufWriter::new(options.open(path)?),
             tables: BTreeSet::new(),
+            row: PhantomData,
         })
     }
 
     /// Adds a row of a table: schema.table, quoted where needed.
-    pub fn add(&mut self, table: &str, values: &RowValues) -> io::Result<()> {
+    pub fn add(&mut self, table: &str, values: &Row) -> io::Result<()> {
         if !self.tables.contains(table) {
             self.tables.insert(table.to_owned());
         }
@@ -59,15 +64,13 @@ impl Spool {
     }
 
     /// The rows with their tables, in their order.
-    pub fn read(
-        &self,
-    ) -> io::Result<impl Iterator<Item = io::Result<(String, RowValues)>> + use<>> {
+    pub fn read(&self) -> io::Result<impl Iterator<Item = io::Result<(String, Row)>> + use<Row>> {
         let lines = BufReader::new(File::open(&self.path)?).lines();
         Ok(lines.map(|line| Ok(serde_json::from_str(&line?)?)))
     }
 }
 
-impl Drop for Spool {
+impl<Row> Drop for Spool<Row> {
     fn drop(&mut self) {
         if !self.kept
             && let Err(error) = std::fs::remove_file(&self.path)

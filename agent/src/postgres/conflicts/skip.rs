@@ -47,6 +47,8 @@ pub struct SkippedTransaction {
     pub changed: Vec<Suspect>,
     /// Those of them that are also written in its place, as far as this server takes them.
     pub replayed: Vec<ReplayedRow>,
+    /// Its late changes that become incidents, and the schema version that they were written with.
+    pub stranded: Option<(Spool<ReplayedRow>, String)>,
 }
 
 /// The query that inserts rows into a table, and the columns whose values it takes.
@@ -86,6 +88,13 @@ impl Postgres {
         // Somebody may have enabled it meanwhile: its worker has failed then, and the next would wait.
         self.restart_worker(name).await?;
         done
+    }
+
+    /// The tables whose rows can't be left to the row check if they were written with this schema version.
+    pub async fn stranded_tables(&self, version: &str) -> Result<BTreeSet<String>, SqlError> {
+        let sql = sql!("stranded_tables");
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[&version]).await?;
+        rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
     /// Starts the apply worker of a subscription again after it has failed. pglogical itself would wait.
@@ -136,6 +145,9 @@ async fn pass_in(
             .await?;
         session.rows(&sql!("skipped_message"), &[&changed]).await?;
     }
+    if let Some((rows, version)) = &passed.stranded {
+        keep_stranded(session, rows, version, passed.at_us).await?;
+    }
     let mut inserts = BTreeMap::new();
     if let Some((rows, without)) = &passed.inserted {
         for table in rows.tables().difference(without) {
@@ -167,6 +179,37 @@ async fn pass_in(
     Ok(full)
 }
 
+fn unreadable(error: std::io::Error) -> SqlError {
+    SqlError::Unexpected {
+        what: WHAT,
+        found: format!("rows that wait to be inserted can't be read: {error}"),
+    }
+}
+
+async fn keep_stranded(
+    session: &Session,
+    rows: &Spool<ReplayedRow>,
+    version: &str,
+    at_us: i64,
+) -> Result<(), SqlError> {
+    let mut rows = rows.read().map_err(unreadable)?.peekable();
+    let (mut batch, mut bytes, mut earlier) = (Vec::new(), 0, 0_i64);
+    while let Some(row) = rows.next() {
+        let row = queue::as_json(&row.map_err(unreadable)?.1)?;
+        bytes += row.len();
+        batch.push(row);
+        if bytes >= BATCH_BYTES || rows.peek().is_none() {
+            let changes = format!("[{}]", batch.join(","));
+            let sql = sql!("keep_stranded_rows");
+            session
+                .rows(&sql, &[&changes, &earlier, &version, &at_us])
+                .await?;
+            (earlier, bytes) = (earlier + batch.drain(..).count() as i64, 0);
+        }
+    }
+    Ok(())
+}
+
 /// `None` where there is no such table.
 async fn insert(session: &Session, table: &str) -> Result<Option<Insert>, SqlError> {
     let sql = sql!("inserting_query" of columns);
@@ -184,10 +227,6 @@ async fn insert_all(
     rows: &Spool,
     inserts: &BTreeMap<&str, Option<Insert>>,
 ) -> Result<BTreeSet<String>, SqlError> {
-    let unreadable = |error: std::io::Error| SqlError::Unexpected {
-        what: WHAT,
-        found: format!("rows that wait to be inserted can't be read: {error}"),
-    };
     let (mut batch, mut full) = (Batch::default(), BTreeSet::new());
     for row in rows.read().map_err(unreadable)? {
         let (table, values) = row.map_err(unreadable)?;

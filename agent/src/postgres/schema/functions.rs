@@ -92,6 +92,7 @@ const MODULE_FILES: &[Sql] = files![
     "late/route",
     "late/carry",
     "late/misfits",
+    "late/skipped",
     "apply/adapt_statement",
     "apply/failed_statements",
     "apply/run_statement",

@@ -2,6 +2,8 @@
 
 mod partition;
 
+use crate::judge::session::Session;
+use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_tests::cluster::Cluster;
@@ -251,24 +253,31 @@ fn the_catalog_has_nothing_against_late_rows() -> Result<()> {
     })
 }
 
-/// If its node wrote such a row again, that could overwrite a later update of another node.
+/// The row would be converted twice otherwise.
 #[test]
-fn a_row_that_the_author_had_is_not_late() -> Result<()> {
+fn a_row_is_late_only_if_its_node_lacked_the_change() -> Result<()> {
     play(2, |cluster| {
-        let [a, b] = cluster.each()?;
+        let all @ [a, b] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
-        cluster.change_schema("create table item (id int primary key)")?;
-        let written = b.application_sql(
-            "begin; insert into item values (1) returning xmin; commit; select pgaa.current_position()",
+        cluster.change_schema(
+            "create table item (id int primary key, v int); create table busy (id int)",
         )?;
-        let (writer, position) = written.split_once('\n').context("no position")?;
-        a.application_sql(&format!(
-            "select pgaa.wait_for('{position}'); alter table item rename to article"
-        ))?;
+        // Over a thousand changes with higher numbers commit before the conversion, and b has them all.
+        let converting = Session::open(a)?;
+        converting.query("begin; alter table item alter v type bigint using v * 100")?;
+        let position = a.application_sql(
+            "do $$ begin for i in 1..1100 loop comment on table busy is 'x'; end loop; end $$;
+             commit; select pgaa.current_position()",
+        )?;
+        b.application_sql(&format!("select pgaa.wait_for('{position}', '60 s')"))?;
+        b.application_sql("insert into item values (1, 1)")?;
+        converting.query("commit")?;
         cluster.await_schema(a)?;
-        let found =
-            b.sql("select xmin, (select count(*) from pgaa.schema_late_row) from public.article")?;
-        ensure!(found == format!("{writer}|0"), "{found}, not {writer}");
+        b.application_sql("insert into item values (2, 2)")?;
+        await_rows(cluster, &all, &[("item", "(1,100) (2,2)")])?;
+        for node in all {
+            ensure!(node.sql("select count(*) from pgaa.repairs")? == "0");
+        }
         Ok(())
     })
 }

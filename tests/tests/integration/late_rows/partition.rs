@@ -175,6 +175,35 @@ fn late_rows_are_carried_over_or_kept_as_incidents() -> Result<()> {
     })
 }
 
+#[test]
+fn late_rows_of_a_skipped_transaction_are_kept() -> Result<()> {
+    play(3, |cluster| {
+        let all @ [a, b, c] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(
+            "create table person (id int primary key, mail text unique); insert into person values (1, 'a'), (2, 'b');
+             create table gone (id int primary key, v int); create table again (id int, v int); insert into again values (1, 1)",
+        )?;
+        cluster.net.isolate(b.name())?;
+        a.application_sql("update person set mail = 'x' where id = 1")?;
+        a.application_sql("drop table gone, again; create table again (id int, v int)")?;
+        cluster.await_schema_on(a, &[c])?;
+        b.application_sql(
+            "begin; insert into gone values (3, 3); update person set mail = 'x' where id = 2;
+             insert into again values (4, 4); update again set v = 5 where id = 1; commit",
+        )?;
+        cluster.net.heal()?;
+        await_incidents(cluster, "gone", "late_insert:3")?;
+        await_incidents(cluster, "again", "late_insert:4 late_update:5")?;
+        ensure!(a.order(&["events"])?.contains("transaction_skipped"));
+        let rows = [
+            ("person", "(1,a) (2,x)"),
+            ("(select count(*) from again)", "(0)"),
+        ];
+        await_rows(cluster, &all, &rows)
+    })
+}
+
 fn await_incidents(cluster: &Cluster, table: &str, wanted: &str) -> Result<()> {
     let query = format!(
         "select string_agg(i, ' ' order by i) from pgaa.open_incidents(), concat(kind, ':', lost_row ->> 'v') as i

@@ -49,9 +49,26 @@ BEGIN
     ELSIF (steps @? '$[*].to' OR steps @? '$[*].dropped') AND coalesce(pgaa.remembered('first_removal'), '') = '' THEN
         PERFORM pgaa.remember('first_removal', own_number::text);
     END IF;
+    IF steps IS NOT NULL AND coalesce(pgaa.remembered('first_steps'), '') = '' THEN
+        PERFORM pgaa.remember('first_steps', own_number::text);
+    END IF;
 END
 $function$;
 
 -- The same for a statement that changes no table.
 CREATE OR REPLACE FUNCTION pgaa.record_change(author name, settings text[], tag text, statement text, rewritten text[]) RETURNS void
     LANGUAGE sql RETURN pgaa.record_steps(author, settings, tag, statement, rewritten, NULL);
+
+-- At the commit. A version (agent/module/src/schema_version.rs) shows gaps only among a node's newest changes. So a transaction
+-- whose changes have become older than that adds one that stands for them.
+CREATE OR REPLACE FUNCTION pgaa.restate_overtaken(own uuid, first_number int8) RETURNS void LANGUAGE plpgsql STRICT AS $function$
+BEGIN
+    IF pg_catalog.pg_sequence_last_value('pgaa.schema_change_number') - first_number >= 500 THEN
+        PERFORM pgaa.record_steps(current_user, '{}', 'SELECT', 'SELECT', NULL, pg_catalog.jsonb_build_array(pg_catalog.jsonb_build_object(
+                    'stands_for', pg_catalog.range_agg(pg_catalog.int8range(c.number, c.number + 1))::text)))
+           FROM pgaa.schema_change AS c
+          WHERE c.node = own AND c.number >= first_number AND pg_catalog.pg_xact_commit_timestamp(c.xmin) IS NULL
+         HAVING pg_catalog.count(*) > 0;
+    END IF;
+END
+$function$;

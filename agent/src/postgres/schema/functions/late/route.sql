@@ -9,6 +9,20 @@ SELECT coalesce(pg_catalog.jsonb_agg(s.step || CASE WHEN s.step ?| '{converts, d
  WHERE s.step ->> 'table' = name
 $function$;
 
+-- The changes with steps that a provider with this version lacks.
+CREATE OR REPLACE FUNCTION pgaa.changes_missing_in(version text) RETURNS TABLE (change pgaa.schema_change, writer xid)
+    LANGUAGE sql STABLE AS $function$
+SELECT c, c.xmin
+  FROM pg_catalog.jsonb_object_keys(pgaa.newest_changes()) AS n(node)
+ CROSS JOIN LATERAL (SELECT coalesce(version::jsonb ->> n.node, '{[0,)}')::int8multirange) AS v(missing)
+ CROSS JOIN LATERAL (
+       SELECT v.missing + coalesce(pg_catalog.range_agg((r.seen #>> '{steps, 0, stands_for}')::int8multirange), '{}')
+         FROM pgaa.schema_change AS r
+        WHERE r.node = n.node::uuid AND r.number >= pg_catalog.lower(v.missing) AND v.missing @> r.number) AS m(missing)
+  JOIN pgaa.schema_change AS c ON c.node = n.node::uuid AND c.number >= pg_catalog.lower(m.missing)
+ WHERE m.missing @> c.number AND c.seen ? 'steps'
+$function$;
+
 -- For the module. NULL unless a provider with this version (agent/module/src/schema_version.rs) lacks a change of the table.
 -- Otherwise the name to lock, and the route as JSON:
 --   table, steps
@@ -26,12 +40,9 @@ DECLARE
     copied_at timestamptz;
 BEGIN
     FOR one IN
-        SELECT c AS change, c.number, c.xmin AS writer, c.node = (SELECT l.node FROM pgaa.local AS l) AS is_own
-          FROM pg_catalog.jsonb_object_keys(pgaa.newest_changes()) AS n(node)
-         CROSS JOIN LATERAL (SELECT coalesce(version::jsonb ->> n.node, '{[0,)}')::int8multirange) AS m(missing)
-          JOIN pgaa.schema_change AS c ON c.node = n.node::uuid AND c.number >= pg_catalog.lower(m.missing)
-         WHERE m.missing @> c.number AND c.seen ? 'steps'
-         ORDER BY c.term, c.number
+        SELECT m.change, (m.change).number, m.writer, (m.change).node = (SELECT l.node FROM pgaa.local AS l) AS is_own
+          FROM pgaa.changes_missing_in(version) AS m
+         ORDER BY (m.change).term, (m.change).number
     LOOP
         more := pgaa.steps_of(one.change, name);
         CONTINUE WHEN more = '[]';

@@ -4,6 +4,7 @@ CREATE OR REPLACE FUNCTION pgaa.confirm_lease() RETURNS trigger
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     PERFORM pgaa.check_schema_lease(NEW.term);
+    PERFORM pgaa.restate_overtaken(NEW.node, nullif(pgaa.remembered('first_steps'), '')::int8);
     DELETE FROM pgaa.schema_commit;
     IF pgaa.remembered('first_removal') <> '' THEN
         PERFORM pgaa.note_replacements(NEW.node, pgaa.remembered('first_removal')::int8);
