@@ -100,6 +100,22 @@ fn views_owners_and_inherited_rows_are_as_on_their_author() -> Result<()> {
         a.sql("reassign owned by leaver to bin; drop owned by bin")?;
         await_everywhere(cluster, left, "0")?;
 
+        cluster.change_schema(
+            "create table counted (id int primary key);
+             create function count_rows() returns void language sql as 'analyze public.sale';
+             create function counting(int) returns int immutable language sql as 'select $1 from public.count_rows()';
+             create index on counted (counting(id))",
+        )?;
+        a.application_sql("insert into counted values (1)")?;
+        await_everywhere(cluster, "table counted", "1")?;
+
+        // A statement that has to wait for a small index doesn't end the worker.
+        let worker = "select pid from pg_stat_activity where backend_type ~ '^pglogical apply'";
+        let before = b.sql(worker)?;
+        a.application_sql("create index concurrently on counted (id)")?;
+        cluster.change_schema("drop table counted")?;
+        ensure!(b.sql(worker)? == before, "the worker has restarted");
+
         // A foreign key doesn't bind the rows of a child table.
         cluster.change_schema(
             "create table line (id int primary key, sale int references sale);

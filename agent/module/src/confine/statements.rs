@@ -13,6 +13,8 @@ const ALLOWED: &[NodeTag] = &[
     NodeTag::T_NotifyStmt,
     NodeTag::T_RefreshMatViewStmt,
     NodeTag::T_TruncateStmt,
+    // Only ANALYZE can run in a function.
+    NodeTag::T_VacuumStmt,
     NodeTag::T_VariableSetStmt,
     NodeTag::T_VariableShowStmt,
 ];

@@ -21,3 +21,25 @@ BEGIN
                    AND EXISTS (SELECT FROM pg_catalog.pg_inherits AS h WHERE h.inhrelid = t.oid)));
 END
 $function$;
+
+-- Waits a moment for such an index, and returns whether it is ready. Otherwise the worker has to fail, which shows as an edge that
+-- is down. A transaction that has locked a user's table can't wait, because the build may need that lock.
+CREATE OR REPLACE FUNCTION pgaa.outwait_index(tag text, facts jsonb) RETURNS boolean LANGUAGE plpgsql AS $function$
+DECLARE
+    is_ready boolean := false;
+BEGIN
+    IF EXISTS (SELECT FROM pg_catalog.pg_locks AS l JOIN pg_catalog.pg_class AS c ON c.oid = l.relation
+                WHERE l.pid = pg_catalog.pg_backend_pid()
+                  AND c.relnamespace <> ALL ('{pg_catalog, pg_toast, pgaa, pglogical}'::regnamespace[])) THEN
+        RETURN false;
+    END IF;
+    PERFORM pgaa.unblock_index_builds(true);
+    FOR attempt IN 1 .. 120 LOOP
+        PERFORM pg_catalog.pg_sleep(0.05);
+        is_ready := NOT pgaa.awaits_index(tag, facts);
+        EXIT WHEN is_ready;
+    END LOOP;
+    PERFORM pgaa.unblock_index_builds(false);
+    RETURN is_ready;
+END
+$function$;

@@ -14,8 +14,7 @@ BEGIN
     IF change.tag = 'CREATE INDEX' AND facts ? 'concurrently' THEN
         INSERT INTO pgaa.schema_index (node, number) VALUES (change.node, change.number);
         RETURN;
-    ELSIF pgaa.awaits_index(change.tag, facts) THEN
-        -- Not a wait here: the build would wait for this transaction.
+    ELSIF pgaa.awaits_index(change.tag, facts) AND NOT pgaa.outwait_index(change.tag, facts) THEN
         RAISE EXCEPTION 'indexes that were created before are not ready yet'
             USING ERRCODE = 'object_not_in_prerequisite_state';
     ELSIF facts ? 'event_triggers' THEN
