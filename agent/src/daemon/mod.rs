@@ -254,7 +254,7 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
         ("views", with(for_schema, schema::views::run)),
         ("discarded", with(for_schema, schema::failed_statement::run)),
         ("schema locks", with(for_schema, schema::locks::run)),
-        ("sequences", with(agent, schema::ranges::run)),
+        ("sequences", with(for_schema, schema::ranges::run)),
         ("owners", with(agent, schema::owners::run)),
         ("structure", with(for_schema, schema::structure::run)),
         ("backup", with(&node.for_backup, backup::run)),

@@ -34,7 +34,7 @@ pub use copy::source::{
 };
 pub use ddl::changes::PastChange;
 pub use ddl::lease::{LeaseListener, LeaseObservation};
-pub use ddl::sequences::SequenceFix;
+pub use ddl::sequences::{SequenceCheck, SequenceFix};
 pub use home::HomeConnection;
 pub use instance::gate::{admit, refresh_access, set_gate};
 pub use instance::hba::Gate;

@@ -59,6 +59,7 @@ mod schema_judge;
 mod schema_lease;
 mod schema_order;
 mod schema_rules;
+mod sequences;
 mod settings;
 mod setval;
 mod slots;

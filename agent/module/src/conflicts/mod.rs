@@ -5,7 +5,7 @@
 
 mod entry;
 pub mod failure;
-mod json;
+pub mod json;
 mod message;
 
 pub use entry::Meeting;

@@ -7,6 +7,7 @@ mod marks;
 mod pace;
 mod read_ahead;
 mod records;
+mod sequences;
 mod truncate;
 mod version;
 pub mod wire;
@@ -31,7 +32,9 @@ pub fn install() {
     // A subscriber with an older module asks for nothing, and can't read marks.
     if let Some(request) = str::from_utf8(&request).ok().and_then(mark::parse_request) {
         let mut others = origins::read();
-        others.retain(|origin| origin.number != 0);
+        for own in others.extract_if(.., |origin| origin.number == 0) {
+            sequences::set_own_node(own.node);
+        }
         let nodes = others.iter().map(|origin| (origin.number, origin.node));
         marks::install(Ledger::new(nodes, &request));
         records::install(others);

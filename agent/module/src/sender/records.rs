@@ -2,7 +2,7 @@
 
 use super::ledger::CommitRecord;
 use super::marks::STREAM;
-use super::{pace, truncate};
+use super::{pace, sequences, truncate};
 use crate::order::mark;
 use crate::order::origins::Origin;
 use pgrx::pg_guard;
@@ -13,7 +13,8 @@ use std::ffi::CStr;
 type Decode = unsafe extern "C-unwind" fn(*mut LogicalDecodingContext, *mut XLogRecordBuffer);
 
 /// The resource managers whose decoding is wrapped.
-const WRAPPED: [RmgrIds::Type; 4] = [
+const WRAPPED: [RmgrIds::Type; 5] = [
+    RmgrIds::RM_SEQ_ID,
     RmgrIds::RM_XLOG_ID,
     RmgrIds::RM_XACT_ID,
     RmgrIds::RM_LOGICALMSG_ID,
@@ -99,6 +100,13 @@ unsafe extern "C-unwind" fn before(context: *mut LogicalDecodingContext) -> bool
                 return true;
             }
             RmgrIds::RM_LOGICALMSG_ID if record.record_origin != 0 => note_message(record),
+            RmgrIds::RM_SEQ_ID => {
+                let (xid, length) = (record.header.xl_xid, record.main_data_len as usize);
+                // As PostgreSQL does for a record that it doesn't decode.
+                pg_sys::ReorderBufferProcessXid((*context).reorder, xid, record.lsn);
+                let data = std::slice::from_raw_parts(record.main_data.cast(), length);
+                sequences::note_record(data, xid.into());
+            }
             RmgrIds::RM_STANDBY_ID if kind == RUNNING_XACTS => {
                 let running = &*record.main_data.cast::<pg_sys::xl_running_xacts>();
                 let count = (running.xcnt + running.subxcnt) as usize;
@@ -211,6 +219,7 @@ unsafe fn start_filtering(context: *mut LogicalDecodingContext) {
     // SAFETY: the caller's promise. pglogical's filter only compares the origin with 0 and with its options.
     let forwards_all = unsafe {
         truncate::install(&mut (*context).callbacks);
+        sequences::install(&mut (*context).callbacks);
         NEXT_FILTER = (*context).callbacks.filter_by_origin_cb.replace(filter);
         NEXT_FILTER.is_none_or(|next| !next(context, 1))
     };

@@ -3,7 +3,7 @@
 //! pglogical queues a message for each table when the statement ends, and its receiver empties the table's children too. Those
 //! messages are left out for a subscriber that gets ours.
 
-use super::{version, wire};
+use super::{sequences, version, wire};
 use crate::row::{Row, bytes};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, Relation, ReorderBufferChange, ReorderBufferTXN};
@@ -35,8 +35,9 @@ unsafe extern "C-unwind" fn on_change(
     // SAFETY: passes the call on. The table is open. This frame owns nothing, so an error may jump over it.
     unsafe {
         let name = CStr::from_ptr((*(*table).rd_rel).relname.data.as_ptr());
+        let is_special = name == c"queue" || name == c"stream_sequence";
         if let Some(next) = NEXT_CHANGE
-            && !(name == c"queue" && is_queued_truncate(table, change))
+            && !(is_special && is_replaced(context, table, change))
         {
             version::announce(context, table);
             next(context, transaction, table, change);
@@ -44,23 +45,33 @@ unsafe extern "C-unwind" fn on_change(
     }
 }
 
+/// Returns whether a message of ours stands for this change.
 #[pg_guard]
-unsafe extern "C-unwind" fn is_queued_truncate(
+unsafe extern "C-unwind" fn is_replaced(
+    context: *mut LogicalDecodingContext,
     table: Relation,
     change: *mut ReorderBufferChange,
 ) -> bool {
-    // SAFETY: an insert has a new row, and the table is checked to be pglogical's.
+    // SAFETY: an insert has a new row, and the table is checked to be pglogical's or ours.
     unsafe {
-        if (*change).action != pg_sys::ReorderBufferChangeType::REORDER_BUFFER_CHANGE_INSERT
-            || Row::new(table, null_mut()).table_name() != b"pglogical.queue"
-        {
+        if (*change).action != pg_sys::ReorderBufferChangeType::REORDER_BUFFER_CHANGE_INSERT {
             return false;
         }
         let tuple = (*change).data.tp.newtuple;
         #[cfg(any(feature = "pg15", feature = "pg16"))]
         let tuple = &raw mut (*tuple).tuple;
-        let kind = Row::new(table, tuple).datum(MESSAGE_TYPE.0);
-        kind.is_some_and(|kind| kind.value() as u8 == MESSAGE_TYPE.1)
+        let row = Row::new(table, tuple);
+        match &row.table_name()[..] {
+            b"pglogical.queue" => {
+                let kind = row.datum(MESSAGE_TYPE.0);
+                kind.is_some_and(|kind| kind.value() as u8 == MESSAGE_TYPE.1)
+            }
+            b"pgaa.stream_sequence" => {
+                sequences::forward(context, row);
+                true
+            }
+            _ => false,
+        }
     }
 }
 

@@ -11,6 +11,9 @@ const MARK_TABLE: [u8; 4] = 1_u32.to_be_bytes();
 /// The same for `pgaa.stream_truncate`.
 const TRUNCATE_TABLE: [u8; 4] = 2_u32.to_be_bytes();
 
+/// The same for `pgaa.stream_sequence`.
+const SEQUENCE_TABLE: [u8; 4] = 4_u32.to_be_bytes();
+
 /// Describes a table without a name or columns. pglogical ignores the version that follows.
 pub const SCHEMA_VERSION: &[u8] = b"R\0\0\0\0\x03\x01\0\x01\0A\0\0";
 
@@ -58,9 +61,19 @@ pub fn truncate(names: &[Vec<u8>]) -> [Vec<u8>; 2] {
     let elements: Vec<Vec<u8>> = names.iter().map(quoted).collect();
     let array = [b"{", &elements.join(&b',')[..], b"}"].concat();
     let table = b"\x05pgaa\0\x10stream_truncate\0A\0\x01C\0N\0\x07tables\0";
-    let mut insert = [b"I\0", &TRUNCATE_TABLE[..], b"NT\0\x01"].concat();
-    push_value(&mut insert, Some(&array));
-    [[b"R\0", &TRUNCATE_TABLE[..], table].concat(), insert]
+    insert_one(TRUNCATE_TABLE, table, &array)
+}
+
+/// The same for the positions of sequences.
+pub fn sequences(positions: &[u8]) -> [Vec<u8>; 2] {
+    let table = b"\x05pgaa\0\x10stream_sequence\0A\0\x01C\0N\0\x0apositions\0";
+    insert_one(SEQUENCE_TABLE, table, positions)
+}
+
+fn insert_one(number: [u8; 4], table: &[u8], value: &[u8]) -> [Vec<u8>; 2] {
+    let mut insert = [b"I\0", &number[..], b"NT\0\x01"].concat();
+    push_value(&mut insert, Some(value));
+    [[b"R\0", &number[..], table].concat(), insert]
 }
 
 fn push_value(message: &mut Vec<u8>, value: Option<&[u8]>) {

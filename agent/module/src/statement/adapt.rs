@@ -41,7 +41,7 @@ fn adapt_command(command: &mut pg_sys::AlterTableCmd) {
         AlterTableType::AT_DropColumn | AlterTableType::AT_DropConstraint => {
             command.missing_ok = true;
         }
-        AlterTableType::AT_SetIdentity => {
+        AlterTableType::AT_SetIdentity if is_set(c"pgaa.keeps_range") => {
             // SAFETY: this subcommand has a list of options.
             command.def = unsafe { filtered(command.def.cast(), keeps_range).cast() };
         }

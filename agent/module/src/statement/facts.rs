@@ -111,7 +111,7 @@ impl Facts {
         unsafe {
             match tree::node(statement) {
                 Node::AlterTable(alter) => self.add_commands(alter),
-                Node::AlterSequence(alter) => self.add_sequence_options(alter.options, true),
+                Node::AlterSequence(alter) => self.add_sequence_options(alter.options),
                 Node::AlterDomain(alter) => {
                     self.add_name("defines", tree::last_name(alter.typeName));
                 }
@@ -227,7 +227,7 @@ impl Facts {
                     }
                     (Kind::AT_SetIdentity, Node::List(options)) => {
                         self.add_name("identity", command.name);
-                        self.add_sequence_options(options, commands.len() == 1);
+                        self.add_sequence_options(options);
                     }
                     (Kind::AT_AttachPartition, Node::Partition(attached)) => {
                         self.add("attaches", RelationName::of(&*attached.name).quoted());
@@ -288,17 +288,14 @@ impl Facts {
         }
     }
 
-    /// `is_alone`: the statement does nothing else.
-    unsafe fn add_sequence_options(&mut self, options: *mut pg_sys::List, is_alone: bool) {
+    unsafe fn add_sequence_options(&mut self, options: *mut pg_sys::List) {
         // SAFETY: reads the tree. The argument of AS is a type, and those of START and RESTART are numbers.
         unsafe {
-            let options = tree::options(options);
-            let mut names = options.iter().map(|(name, _)| *name);
-            let sets_limits = names.any(|name| matches!(name, b"as" | b"minvalue" | b"maxvalue"));
-            for (name, option) in options {
+            for (name, option) in tree::options(options) {
                 match name {
                     b"as" => self.add_new_type(option.arg.cast(), std::ptr::null()),
-                    b"start" | b"restart" if is_alone && !sets_limits && !option.arg.is_null() => {
+                    b"minvalue" | b"maxvalue" => self.flag("limits", true),
+                    b"start" | b"restart" if !option.arg.is_null() => {
                         self.add_name("starts", pg_sys::defGetString(option));
                     }
                     _ => {}

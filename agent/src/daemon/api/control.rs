@@ -281,7 +281,12 @@ async fn sequences(
     };
     let fixes = node.postgres.fix_sequences(&names, dry_run).await?;
     let changed = fixes.iter().filter(|fix| !fix.ranged);
-    let changed: Vec<&str> = changed.map(|fix| fix.sequence.as_str()).collect();
+    let mut changed: Vec<String> = changed.map(|fix| fix.sequence.clone()).collect();
+    if names.is_empty() {
+        changed.extend(node.postgres.separate_ranges(dry_run).await?);
+        changed.sort();
+        changed.dedup();
+    }
     let names = changed.join(", ");
     let text = match (changed.len(), dry_run) {
         (0, _) => "each node has its own values of every sequence that feeds a key".to_owned(),

@@ -1,27 +1,42 @@
-//! Gives this node another range of a sequence's values before its own one comes to an end.
+//! Gives this node another range of a sequence's values before its own one comes to an end, and reports ranges that overlap.
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::events::EventKind;
-use log::warn;
+use crate::postgres::SequenceCheck;
+use log::{debug, warn};
 use pgaa_core::life::Stage;
 use pgaa_core::observed::SequenceFacts;
+use pgaa_core::status::{Finding, FindingCode, Health};
+use pgaa_core::time::Mono;
+use pgaa_core::unreplicated::named;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two looks at what is known of the sequences.
+/// Between two looks at what is known of the sequences that feed keys.
 const PERIOD: Duration = Duration::from_secs(2);
 
+/// Between two checks of all sequences. A range that moves is reported sooner, so an overlap in two checks is real.
+const CHECK_PERIOD: Duration = Duration::from_secs(5);
+
+/// So many sequences are named.
+const NAMED_MAX: usize = 3;
+
 /// For as long as the agent runs.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<SchemaContext>) {
     // Nothing is left of these: status says what helps.
     let mut spent = BTreeSet::new();
+    let (mut checks, idle) = (Checks::default(), node.server.watch_idle());
     loop {
         node.clocks.pulse(PERIOD).await;
         if node.cluster.life().stage != Stage::Ready {
             continue;
         }
-        for name in ending(&node).difference(&spent.clone()) {
+        let is_idle = *idle.borrow();
+        let mut names = ending(&node);
+        names.extend(checks.run_if_due(&node, is_idle).await);
+        for name in names.difference(&spent.clone()) {
             match node
                 .postgres
                 .take_next_range(name, || ordinals(&node))
@@ -38,6 +53,52 @@ pub async fn run(node: Arc<AgentState>) {
             }
         }
     }
+}
+
+#[derive(Default)]
+struct Checks {
+    last: SequenceCheck,
+    due: Option<Mono>,
+    /// Nothing can have changed since the last one.
+    is_settled: bool,
+}
+
+impl Checks {
+    /// Returns the sequences that come to an end.
+    async fn run_if_due(&mut self, node: &SchemaContext, is_idle: bool) -> Vec<String> {
+        self.is_settled &= is_idle;
+        let began = node.clocks.mono();
+        if self.is_settled || self.due.is_some_and(|due| began < due) {
+            return Vec::new();
+        }
+        let found = node.postgres.check_sequences(&self.last).await;
+        // Thousands of sequences take a while.
+        self.due = Some(began.plus(CHECK_PERIOD.max(node.clocks.mono().since(began) * 50)));
+        let Ok(found) = found.inspect_err(|error| debug!("sequences are checked later: {error}"))
+        else {
+            return Vec::new();
+        };
+        let mut lasting = found.overlapping.clone();
+        lasting.retain(|name| self.last.overlapping.contains(name));
+        node.schema.set_overlapping(lasting);
+        self.is_settled = is_idle && found.overlapping.is_empty() && found.ending.is_empty();
+        self.last = found;
+        self.last.ending.clone()
+    }
+}
+
+/// What `status` says of ranges that overlap.
+pub(super) fn finding(node: &SchemaContext) -> Option<Finding> {
+    let names = node.schema.overlapping();
+    (!names.is_empty()).then(|| Finding {
+        severity: Health::Critical,
+        code: FindingCode::PlainSequence.into(),
+        text: format!(
+            "two nodes give the same values of {}",
+            named(&names, names.len() as u64, NAMED_MAX)
+        ),
+        command: "pgaa-agent sequences fix".to_owned(),
+    })
 }
 
 /// The ordinals of the members.

@@ -101,6 +101,7 @@ pub fn findings(node: &SchemaContext) -> Vec<Finding> {
     findings.extend(set_aside::findings(&node.for_rows));
     findings.extend(super::views::findings(node));
     findings.extend(super::structure::finding(node));
+    findings.extend(super::ranges::finding(node));
     if let Some(obstacle) = missing(node) {
         let text = format!("the schema can't change: {}", in_words(&obstacle, &roster));
         findings.push(finding(

@@ -22,6 +22,7 @@ pub struct SchemaState {
     stale_views: watch::Sender<BTreeMap<String, String>>,
     differing_member: watch::Sender<Option<NodeId>>,
     differences: watch::Sender<Option<String>>,
+    overlapping: watch::Sender<Vec<String>>,
 }
 
 impl SchemaState {
@@ -32,6 +33,7 @@ impl SchemaState {
             stale_views: Default::default(),
             differing_member: Default::default(),
             differences: Default::default(),
+            overlapping: Default::default(),
         }
     }
 
@@ -76,5 +78,14 @@ impl SchemaState {
 
     pub fn set_differences(&self, differences: Option<String>) {
         self.differences.send_replace(differences);
+    }
+
+    /// The sequences of which two members have the same range.
+    pub fn overlapping(&self) -> Vec<String> {
+        self.overlapping.borrow().clone()
+    }
+
+    pub fn set_overlapping(&self, names: Vec<String>) {
+        self.overlapping.send_replace(names);
     }
 }

@@ -326,6 +326,7 @@ impl Postgres {
     pub async fn drop_user_objects(&self) -> Result<(), SqlError> {
         let session = self.take(Purpose::Long).await?;
         session.begin().await?;
+        session.rows(&sql!("positions_keep"), &[]).await?;
         session
             .execute_generated(&sql!("user_objects_drop_ddl"), &[])
             .await?;

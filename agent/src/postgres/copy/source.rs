@@ -329,6 +329,11 @@ impl Source {
             self.run_here(include_str!("sql/source_stepped_sequences.sql"))
                 .await?;
         }
+        let has_table = "SELECT pg_catalog.to_regclass('pgaa.sequence_position') IS NOT NULL";
+        if self.ask(has_table).await? == "t" {
+            self.run_here(include_str!("sql/source_positions.sql"))
+                .await?;
+        }
         self.run_here(include_str!("sql/source_sequences.sql"))
             .await
     }
@@ -342,12 +347,13 @@ impl Source {
     async fn run_here(&self, query: &str) -> Result<(), SourceError> {
         let rows = self.connect(&[]).await?.query(query).await?;
         let text: Vec<String> = rows.into_iter().flatten().collect();
-        if text.is_empty() {
-            return Ok(());
+        // Linux takes 128 kB for one argument, and a statement has less than 1 kB.
+        for statements in text.chunks(100) {
+            let mut command = self.psql(&self.local);
+            command.arg("-c").arg(statements.join(" "));
+            self.finish("psql", command).await?;
         }
-        let mut command = self.psql(&self.local);
-        command.arg("-c").arg(text.join(" "));
-        self.finish("psql", command).await.map(|_| ())
+        Ok(())
     }
 
     async fn finish(

@@ -122,7 +122,39 @@ pub struct SequenceFix {
     pub ranged: bool,
 }
 
+/// What a periodic check finds.
+#[derive(Debug, Default)]
+pub struct SequenceCheck {
+    /// Identifies the WAL senders that have all positions of this node.
+    pub senders: String,
+    /// The sequences of which this node has few values left.
+    pub ending: Vec<String>,
+    /// Those of which two members have the same range.
+    pub overlapping: Vec<String>,
+}
+
 impl Postgres {
+    /// Checks all sequences, and sends their positions if a sender has started since the `last` check.
+    pub async fn check_sequences(&self, last: &SequenceCheck) -> Result<SequenceCheck, SqlError> {
+        let sql = sql!("sequences_check");
+        let row = self
+            .pooled(Purpose::Change)
+            .row(&sql, &[&last.senders])
+            .await?;
+        Ok(SequenceCheck {
+            senders: column(sql.name, &row, 0)?,
+            ending: column(sql.name, &row, 1)?,
+            overlapping: column(sql.name, &row, 2)?,
+        })
+    }
+
+    /// Gives members that share a range their own ones, unless it is a `dry_run`. Returns the sequences.
+    pub async fn separate_ranges(&self, dry_run: bool) -> Result<Vec<String>, SqlError> {
+        let sql = sql!("sequences_separate");
+        let rows = self.pooled(Purpose::Change).rows(&sql, &[&dry_run]).await?;
+        rows.iter().map(|row| column(sql.name, row, 0)).collect()
+    }
+
     /// Gives each node a range of the values of every sequence that feeds a key, on all nodes. This node
     /// goes on with the values that it gives now. With `dry_run` nothing is changed. Only those in
     /// `names`, where any are given.

@@ -96,7 +96,7 @@ impl Postgres {
 
     /// Advances the sequences to those of other nodes; with `gap` beyond all that a lost home may have used.
     pub async fn follow_sequences(&self, others: &[String], gap: bool) -> Result<(), SqlError> {
-        // The gap reads the highest value of each column, which takes long without an index.
+        // Beside older members the gap reads the highest value of each column, which takes long without an index.
         let session = self.pooled(if gap { Purpose::Copy } else { Purpose::Record });
         session
             .row(&sql!("follow_sequences"), &[&others, &gap])

@@ -55,6 +55,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0029_causal_order",
     "0030_conflict_inbox",
     "0031_late_rows",
+    "0032_sequence_positions",
 ];
 
 #[cfg(test)]

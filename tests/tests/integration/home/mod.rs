@@ -13,7 +13,7 @@ use pgaa_tests::scenario::play_unstarted;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-const HOME_MODE: &str = "[writes]\nmode = \"home\"\n\n[durability]\ncopies = 2\n";
+pub const HOME_MODE: &str = "[writes]\nmode = \"home\"\n\n[durability]\ncopies = 2\n";
 
 /// Plays a scenario on three members with these settings, and a fourth machine for applications.
 fn play_with(
@@ -49,7 +49,7 @@ fn conninfo(members: &[&Node]) -> String {
 }
 
 /// The home, when all of these nodes name the same one among them.
-fn await_home<'a>(cluster: &Cluster, nodes: &[&'a Node]) -> Result<&'a Node> {
+pub fn await_home<'a>(cluster: &Cluster, nodes: &[&'a Node]) -> Result<&'a Node> {
     let found = Cell::new(None);
     cluster.eventually(RECOVERY_MAX, "there is a home", |_| {
         let mut named = BTreeSet::new();

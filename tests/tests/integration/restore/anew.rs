@@ -2,6 +2,7 @@
 
 use super::backups::repository_for;
 use super::{SUM, equal, now, open_shop, succeeded};
+use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_core::state::NodeState;
@@ -18,6 +19,8 @@ fn the_whole_mesh_goes_back_to_a_moment_before_a_disaster() -> Result<()> {
         let nodes: [&Node; 3] = cluster.each()?;
         let [a, b, c] = nodes;
         let _backups = open_shop(cluster)?;
+        cluster.change_schema("create sequence ticket; create table sold (no text primary key)")?;
+        sell_tickets(cluster, 3)?;
         let (before, expected) = (now(a)?, a.sql(SUM)?);
 
         // The disaster: more than anybody would write back row by row.
@@ -69,6 +72,10 @@ fn the_whole_mesh_goes_back_to_a_moment_before_a_disaster() -> Result<()> {
             equal(&nodes, &expected)
         })?;
         // It is a mesh like any other.
+        sell_tickets(cluster, 6)?;
+        let known = "select count(distinct node) > 3, to_regnamespace('pgaa_restored') from pgaa.sequence_position
+                      where sequence = 'public.ticket'::regclass and first is not null";
+        ensure!(c.sql(known)? == "t|");
         b.application_sql("insert into public.customers (id, name) values (9000, 'after')")?;
         cluster.eventually(seconds(30), "what is written goes everywhere", |_| {
             for node in nodes {
@@ -82,6 +89,19 @@ fn the_whole_mesh_goes_back_to_a_moment_before_a_disaster() -> Result<()> {
 }
 
 /// `cluster restore`
+/// Each node takes a value that only a text shows.
+fn sell_tickets(cluster: &Cluster, total: u32) -> Result<()> {
+    for node in cluster.nodes() {
+        node.application_sql("insert into sold values ('T' || nextval('ticket'))")?;
+    }
+    let all: Vec<&Node> = cluster.nodes().iter().collect();
+    await_rows(
+        cluster,
+        &all,
+        &[("(select count(*) from sold)", &format!("({total})"))],
+    )
+}
+
 fn restore(node: &Node, arguments: &[&str]) -> Result<Output> {
     output(&mut node.agent_command(&[&["cluster", "restore"], arguments].concat()))
 }

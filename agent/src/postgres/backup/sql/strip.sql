@@ -13,6 +13,24 @@ BEGIN
     END IF;
 END
 $guards$;
+-- The sequences here know only this node's values. The next mesh takes over those of the others (migration 32).
+DO $positions$
+BEGIN
+    IF pg_catalog.to_regclass('pgaa.sequence_position') IS NOT NULL THEN
+        -- With one writer this node may have been a moment behind it.
+        PERFORM pg_catalog.setval(s.seqrelid, least(pg_catalog.max(p.given), s.seqmax))
+           FROM pg_catalog.pg_sequence AS s
+           JOIN pgaa.sequence_position AS p ON (p.sequence, p.low, p.high) = (s.seqrelid, s.seqmin, s.seqmax) AND p.first IS NOT NULL
+          WHERE s.seqincrement > 0 AND NOT s.seqcycle
+          GROUP BY s.seqrelid, s.seqmax
+         HAVING pg_catalog.max(p.given) > pgaa.given_value(s.seqrelid);
+        IF EXISTS (SELECT FROM pgaa.sequence_position AS p WHERE p.first IS NOT NULL) THEN
+            CREATE SCHEMA pgaa_restored;
+            EXECUTE 'CREATE TABLE pgaa_restored.sequence_position AS TABLE pgaa.sequence_position';
+        END IF;
+    END IF;
+END
+$positions$;
 DROP EXTENSION IF EXISTS pglogical CASCADE;
 -- The extension's schema outlives it.
 DROP SCHEMA IF EXISTS pglogical CASCADE;

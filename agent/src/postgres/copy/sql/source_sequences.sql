@@ -9,6 +9,13 @@ SELECT 'SELECT pg_catalog.setval(''pgaa.schema_change_number''::pg_catalog.regcl
        'JOIN pgaa.local AS l ON l.node = c.node JOIN pgaa.schema_change_number AS n ON c.number >= n.last_value '
        'ORDER BY c.number DESC LIMIT 1;'
  UNION ALL
+-- pg_dump gives the sequence of an identity column the type of that.
+SELECT pg_catalog.format('UPDATE pg_catalog.pg_sequence SET seqtypid = %s WHERE seqrelid = %L::pg_catalog.regclass;',
+           s.seqtypid, s.seqrelid::regclass)
+  FROM pg_catalog.pg_sequence AS s
+  JOIN pg_catalog.pg_depend AS d ON d.classid = 'pg_catalog.pg_class'::regclass AND d.objid = s.seqrelid AND d.deptype = 'i'
+  JOIN pg_catalog.pg_attribute AS a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid AND a.atttypid <> s.seqtypid
+ UNION ALL
 SELECT pg_catalog.format('SELECT pg_catalog.setval(%L::pg_catalog.regclass, %s, true);',
            pg_catalog.format('%I.%I', s.schemaname, s.sequencename), s.last_value)
   FROM pg_catalog.pg_sequences AS s

@@ -33,13 +33,11 @@ BEGIN
         PERFORM pgaa.keep_former_names(facts);
     END IF;
     -- A sequence without a range of this node is the same on all nodes.
-    IF change.tag = 'ALTER SEQUENCE' THEN
-        keeps_range := EXISTS (SELECT FROM pg_catalog.pg_sequence AS q
-                                WHERE q.seqrelid = (SELECT pgaa.target_of(facts))
-                                  AND greatest(q.seqmax, 0) - greatest(q.seqmin, 0) IN (254, 16777214, 70368744177662));
+    IF change.tag = 'ALTER SEQUENCE' OR facts ? 'identity' THEN
+        keeps_range := EXISTS (SELECT FROM pgaa.altered_sequences(facts) AS a WHERE a.name = '' OR facts -> 'identity' ? a.name);
     END IF;
     IF facts ?| '{to_integer, to_bigint}' THEN
-        PERFORM pgaa.widen_retyped(facts);
+        PERFORM pgaa.lift_limits(facts, false);
     END IF;
     PERFORM pgaa.adopt_settings(change.author, change.settings);
     -- Its author had them checked, perhaps against his temporary tables.

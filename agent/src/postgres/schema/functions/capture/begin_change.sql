@@ -49,10 +49,8 @@ BEGIN
     END IF;
     IF facts ? 'renames_tables' THEN
         PERFORM pgaa.keep_former_names(facts);
-    ELSIF facts ? 'starts' THEN
-        PERFORM pgaa.lift_limits(facts);
-    ELSIF facts ?| '{to_integer, to_bigint}' THEN
-        PERFORM pgaa.widen_retyped(facts);
+    ELSIF facts ?| '{starts, limits, to_integer, to_bigint}' THEN
+        PERFORM pgaa.lift_limits(facts, true);
     END IF;
     IF facts ?| '{sets_logged, primary_key}' THEN
         -- For note_unsent().

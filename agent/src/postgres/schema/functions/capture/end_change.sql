@@ -53,9 +53,7 @@ BEGIN
             PERFORM pg_catalog.set_config('pgaa.author', author, true);
         END IF;
         -- A member with an older module neither marks late rows nor carries them over.
-        IF tag <> 'CREATE INDEX' AND EXISTS (
-               SELECT FROM pgaa.server AS s, pgaa.local AS l
-                WHERE s.node = ANY (l.members) AND coalesce(s.extensions -> 'pgaa module' ->> 0, '') IN ('', '1', '2', '3')) THEN
+        IF tag <> 'CREATE INDEX' AND pgaa.has_older_module() THEN
             PERFORM pgaa.compare_whole(pgaa.name_of(r.oid)) FROM pg_catalog.unnest(relations) AS r(oid);
         END IF;
     ELSIF NOT applied AND (pgaa.names_no_objects(tag) OR found.permanent > 0) THEN

@@ -41,20 +41,22 @@ BEGIN
         PERFORM pgaa.guard_generated(relations);
     END IF;
     FOR sequence IN
-        -- An existing one has no range yet, or lost it to widening_of(). ALTER SEQUENCE writes its other rows anew.
-        SELECT s.seqrelid, s.seqmin = 1 AND s.seqmax > pgaa.range_width(s.seqtypid) AND NOT made.now AS used,
+        -- An existing one has no range yet, or lost it to lift_limits(). ALTER SEQUENCE writes its other rows anew.
+        SELECT s.seqrelid,
                CASE WHEN made.now THEN author ELSE coalesce(r.base, author) END AS base
           FROM pg_catalog.pg_sequence AS s
           JOIN pg_catalog.pg_attribute AS a ON a.attrelid = s.seqrelid AND a.attnum = 1
          CROSS JOIN LATERAL (SELECT pg_catalog.age(a.xmin) <= 0) AS made(now)
           LEFT JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
          WHERE s.seqrelid = ANY (created)
-           AND (made.now OR r.sequence IS NULL OR s.seqmax <> s.seqmin + pgaa.width_of(s.seqrelid) - 2)
+           AND (made.now OR r.sequence IS NULL OR s.seqmax::numeric - s.seqmin <> pgaa.width_of(s.seqrelid) - 2
+                OR EXISTS (SELECT FROM pgaa.sequence_position AS p
+                            WHERE p.sequence = s.seqrelid AND p.node = pgaa.own_number() AND p.is_current AND p.low <> s.seqmin))
     LOOP
         IF pgaa.is_stepped(sequence.seqrelid) THEN
             PERFORM pgaa.align_sequence(sequence.seqrelid);
         ELSE
-            PERFORM pgaa.range_sequence(sequence.seqrelid, sequence.base, sequence.used);
+            PERFORM pgaa.range_sequence(sequence.seqrelid, sequence.base, true);
         END IF;
     END LOOP;
 END

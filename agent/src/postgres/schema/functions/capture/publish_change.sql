@@ -33,12 +33,6 @@ BEGIN
     IF tag = 'ALTER TABLE' THEN
         PERFORM pgaa.note_unsent(facts), pgaa.note_values(facts);
     END IF;
-    IF pgaa.remembered('restarted') <> '' THEN
-        PERFORM pgaa.finish_restart();
-    END IF;
-    IF tag <> 'CREATE TABLE' AND created IS NOT NULL THEN
-        PERFORM pgaa.refuse_descending(created);
-    END IF;
     -- It may be the first statement of a role that was just created, or name one, even before the agent has published
     -- any.
     roles := pgaa.print_of_roles();
@@ -95,7 +89,9 @@ BEGIN
         PERFORM pgaa.rename_suspects();
     END IF;
     -- An index changes nothing of what this is about, and many statements are about no relation.
-    IF tag <> 'CREATE INDEX' AND coalesce(objects, created) IS NOT NULL AND NOT pgaa.leaves_rows_alone(tag) THEN
+    IF created IS NOT NULL OR pgaa.remembered('lifted') NOT IN ('', '{}') THEN
+        PERFORM pgaa.follow_own_change(tag, facts, pgaa.with_heirs(objects), created);
+    ELSIF tag <> 'CREATE INDEX' AND objects IS NOT NULL AND NOT pgaa.leaves_rows_alone(tag) THEN
         PERFORM pgaa.follow_change(tag, pgaa.with_heirs(objects), created, (SELECT l.ordinal FROM pgaa.local AS l));
     END IF;
     IF queried THEN

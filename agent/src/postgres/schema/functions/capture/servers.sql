@@ -33,6 +33,14 @@ BEGIN
 END
 $function$;
 
+-- Does a member run a server module of an earlier release, or none?
+CREATE OR REPLACE FUNCTION pgaa.has_older_module() RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN EXISTS (SELECT FROM pgaa.server AS s, pgaa.local AS l
+                    WHERE s.node = ANY (l.members) AND coalesce(s.extensions -> 'pgaa module' ->> 0, '') IN ('', '1', '2', '3'));
+END
+$function$;
+
 -- A newer major version of PostgreSQL accepts statements that an older one doesn't.
 CREATE OR REPLACE FUNCTION pgaa.refuse_on_newer_server() RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE

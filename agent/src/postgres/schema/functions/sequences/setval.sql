@@ -17,7 +17,7 @@ CREATE OR REPLACE FUNCTION pgaa.ranged_sequence(wanted oid) RETURNS pg_catalog.p
 BEGIN
     RETURN (SELECT s FROM pg_catalog.pg_sequence AS s
               JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
-             WHERE s.seqrelid = wanted AND greatest(s.seqmax, 0) - greatest(s.seqmin, 0) IN (254, 16777214, 70368744177662));
+             WHERE s.seqrelid = wanted AND pgaa.is_range(s.seqmin, s.seqmax));
 END
 $function$;
 
@@ -39,14 +39,36 @@ BEGIN
 END
 $function$;
 
--- The same on all nodes.
+-- May a value that is set stand for keys in any range below it, in columns that the catalog doesn't name? Not if a node has given it,
+-- and not if this transaction reserves a block: setval(s, nextval(s) + 100).
+CREATE OR REPLACE FUNCTION pgaa.hides_loaded_keys(own pg_catalog.pg_sequence, given int8) RETURNS boolean LANGUAGE plpgsql AS $function$
+BEGIN
+    IF given < 255 OR EXISTS (SELECT FROM pgaa.fed_columns(own.seqrelid)) THEN
+        RETURN false;
+    ELSIF given NOT BETWEEN own.seqmin AND own.seqmax THEN
+        RETURN pgaa.highest_used(own.seqrelid, given, given) IS NULL;
+    END IF;
+    RETURN given > pgaa.given_value(own.seqrelid) AND NOT EXISTS (
+        SELECT FROM pg_catalog.pg_locks AS l
+         WHERE l.pid = pg_catalog.pg_backend_pid() AND l.relation = own.seqrelid AND l.mode = 'RowExclusiveLock'
+           AND NOT EXISTS (SELECT FROM pg_catalog.pg_attribute AS a WHERE a.attrelid = own.seqrelid AND pg_catalog.age(a.xmin) <= 0));
+END
+$function$;
+
+-- advance_sequence() on all nodes.
 CREATE OR REPLACE FUNCTION pgaa.advance_everywhere(sequence oid, given int8) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE
     own pg_catalog.pg_sequence := pgaa.ranged_sequence(sequence);
+    is_honoured boolean := false;
     sent uuid;
 BEGIN
+    IF pgaa.hides_loaded_keys(own, given) THEN
+        is_honoured := pgaa.skip_values(sequence, given);
+        own := pgaa.ranged_sequence(sequence);
+    END IF;
     -- Whoever has not loaded a row with this value may expect the next one.
-    IF given > 1 AND given NOT BETWEEN own.seqmin - 1 AND own.seqmax AND pgaa.highest_value(sequence, given, given) IS NULL THEN
+    IF NOT is_honoured AND given > 1 AND given NOT BETWEEN own.seqmin - 1 AND own.seqmax
+       AND pgaa.highest_used(sequence, given, given) IS NULL THEN
         RAISE WARNING 'the sequence % stays between % and % on this node', sequence::regclass, own.seqmin, own.seqmax
             USING DETAIL = pg_catalog.format('Each node has a range of its values. The node whose range has %s, if any, continues there.', given),
                   HINT = 'To begin with a certain value, create the sequence with START WITH.';
@@ -75,6 +97,7 @@ BEGIN
         RETURN false;
     END IF;
     PERFORM pgaa.advance_everywhere(sequence, value - CASE WHEN is_called THEN 0 ELSE 1 END);
+    own := pgaa.ranged_sequence(sequence);
     RETURN value NOT BETWEEN own.seqmin AND own.seqmax;
 END
 $function$;

@@ -6,14 +6,18 @@ DECLARE
     sequence oid := name::pg_catalog.regclass;
     base int4;
     highest int8;
+    width int8 := pgaa.width_of(sequence);
+    was_ranged boolean;
 BEGIN
     IF pgaa.is_stepped(sequence) THEN
         PERFORM pgaa.align_sequence(sequence);
         RETURN;
     END IF;
-    SELECT l.ordinal, greatest(1, pgaa.highest_value(sequence, 1, w.width * 128 - 1)) INTO base, highest
-      FROM pgaa.local AS l
-     CROSS JOIN LATERAL (SELECT pgaa.width_of(sequence)) AS w(width);
+    PERFORM pgaa.need_schema_lease();
+    base := (SELECT l.ordinal FROM pgaa.local AS l);
+    highest := greatest(1, pgaa.highest_used(sequence, 1, width * 128 - 1),
+                        (SELECT g.given FROM pgaa.given_value(sequence) AS g(given) WHERE g.given < width * 128));
+    was_ranged := EXISTS (SELECT FROM pgaa.sequence_position AS p WHERE p.sequence = name::pg_catalog.regclass AND pgaa.is_range(p.low, p.high));
     PERFORM pgaa.range_sequence(sequence, base, true, highest);
     IF NOT EXISTS (SELECT FROM pg_catalog.pg_sequence AS s
                     WHERE s.seqrelid = sequence AND s.seqmax = s.seqmin + pgaa.width_of(sequence) - 2) THEN
@@ -25,12 +29,18 @@ BEGIN
         PERFORM pgaa.record_change(current_user, '{}', 'SELECT', pg_catalog.format(
             'SELECT pgaa.range_sequence(%L::pg_catalog.regclass, %s, true, %s)', name, base, highest), NULL);
     END IF;
+    -- A range below this node's may be used up. Of a sequence that never had ranges, all are.
+    IF highest >= pgaa.width_of(sequence) THEN
+        PERFORM pgaa.offer_ranges(sequence, CASE WHEN NOT was_ranged THEN highest END, ARRAY(SELECT pgaa.member_numbers()), false);
+    END IF;
 END
 $function$;
 
 -- The same on a node that was copied from another, which had this range or the whole: the agent calls it.
 CREATE OR REPLACE FUNCTION pgaa.take_own_ranges() RETURNS void
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+SELECT pgaa.note_positions(l.former_positions) FROM pgaa.local AS l;
+UPDATE pgaa.local SET former_positions = '[]';
 SELECT pgaa.align_sequence(t.sequence) FROM pgaa.stepped_sequence AS t WHERE pgaa.is_stepped(t.sequence);
 SELECT pgaa.range_sequence(s.seqrelid, coalesce(r.base, l.source - (s.seqmin / w.width)::int4), true, coalesce(r.start, 1))
   FROM pg_catalog.pg_sequence AS s

@@ -7,17 +7,24 @@ SELECT CASE type WHEN 'int2'::pg_catalog.regtype THEN 256
                  ELSE 70368744177664 END::int8
 $function$;
 
+-- Are these the limits of a node's range?
+CREATE OR REPLACE FUNCTION pgaa.is_range(low int8, high int8) RETURNS boolean LANGUAGE sql IMMUTABLE
+    RETURN low > 0 AND greatest(high, 0) - greatest(low, 0) IN (254, 16777214, 70368744177662);
+
 -- How wide the ranges of a sequence are, or will be. A new one that belongs to no column may feed an integer, as in
 -- Column(Integer, Sequence('s')) of SQLAlchemy. So it gives small values first, although it is of type bigint, until it
 -- belongs to a column of that type.
 CREATE OR REPLACE FUNCTION pgaa.width_of(sequence oid) RETURNS int8 LANGUAGE plpgsql STABLE AS $function$
 BEGIN
     RETURN (SELECT CASE WHEN o.type IS NOT NULL THEN least(pgaa.range_width(o.type), pgaa.range_width(s.seqtypid))
-                        WHEN s.seqmin > 0 AND s.seqmax - s.seqmin IN (254, 16777214, 70368744177662)
-                        THEN s.seqmax - s.seqmin + 2
+                        WHEN pgaa.is_range(s.seqmin, s.seqmax) THEN s.seqmax - s.seqmin + 2
                         WHEN o.type IS NULL AND pg_catalog.age(a.xmin) <= 0 AND s.seqstart < 2147483648
                         THEN least(pgaa.range_width(s.seqtypid), 16777216)
-                        ELSE pgaa.range_width(s.seqtypid) END
+                        -- A statement has lifted its limits.
+                        ELSE least(pgaa.range_width(s.seqtypid), (
+                                 SELECT p.high - p.low + 2 FROM pgaa.sequence_position AS p
+                                  WHERE p.sequence = s.seqrelid AND p.node = pgaa.own_number() AND p.is_current
+                                    AND pgaa.is_range(p.low, p.high) AND p.high - p.low > 254)) END
               FROM pg_catalog.pg_sequence AS s
               JOIN pg_catalog.pg_attribute AS a ON a.attrelid = s.seqrelid AND a.attnum = 1
               LEFT JOIN LATERAL (

@@ -52,7 +52,8 @@ $function$;
 --   to_integer, to_bigint   retyped columns with smallint or integer, and with bigint; '' for ALTER SEQUENCE ... AS
 --   calls, reads_state      the functions of USING; whether it has CURRENT_DATE, CURRENT_USER or the like
 --   primary_key             it adds one, with these columns as far as it names them
---   identity, starts        the column, and the values of START and RESTART if that is all that it sets of the limits
+--   identity, starts        the column, and the values of START and RESTART
+--   limits                  it sets MINVALUE or MAXVALUE
 --   old_name, new_name      of what it renames or moves to another schema
 --   like, like_including    the tables of LIKE clauses, and of those that include something, quoted
 --   attaches, detaches      the partition, quoted
