@@ -116,6 +116,13 @@ fn views_owners_and_inherited_rows_are_as_on_their_author() -> Result<()> {
         cluster.change_schema("drop table counted")?;
         ensure!(b.sql(worker)? == before, "the worker has restarted");
 
+        // A table is queued by its name, which a view may have got since.
+        b.sql("select pgaa.mark_unverified('public.large'::regclass, 'queued')")?;
+        cluster.eventually(seconds(30), "the view is not compared", |_| {
+            ensure!(b.sql("select count(*) from pgaa.unverified_table")? == "0");
+            Ok(())
+        })?;
+
         // A foreign key doesn't bind the rows of a child table.
         cluster.change_schema(
             "create table line (id int primary key, sale int references sale);
