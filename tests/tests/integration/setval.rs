@@ -37,8 +37,14 @@ fn sequences_are_set_on_any_node_and_give_no_key_twice() -> Result<()> {
             let first = all_insert(cluster, 4 * round - 3)?;
             ensure!(first == key + 1, "a gives {first} after {reset}");
         }
+        // The value is in the range of its own node, and a's key is in another one.
+        b.application_sql(
+            "insert into item values (900);
+             do $$ begin execute 'alter sequence item_id_seq restart with ' || nextval('item_id_seq') + 9; end $$",
+        )?;
+        ensure!(all_insert(cluster, 33)? == 901);
         a_dump_is_restored(cluster, b, c)?;
-        all_insert(cluster, 32)?;
+        all_insert(cluster, 36)?;
         b.refuses(
             "alter sequence item_id_seq increment by -1",
             "can't count down",

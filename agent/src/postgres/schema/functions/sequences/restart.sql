@@ -37,7 +37,10 @@ BEGIN
         is_retyped := facts -> 'to_integer' ? altered.name OR facts -> 'to_bigint' ? altered.name AND own.seqmax IN (32767, 2147483647);
         CONTINUE WHEN (is_retyped OR is_author AND (altered.name = '' OR facts -> 'identity' ? altered.name) AND (
             facts ? 'limits' OR EXISTS (SELECT FROM pg_catalog.jsonb_array_elements_text(facts -> 'starts') AS s(value)
-                                         WHERE s.value::numeric > 0 AND s.value::numeric NOT BETWEEN own.seqmin AND own.seqmax))) IS NOT TRUE;
+                                         WHERE s.value::numeric > 0 AND s.value::numeric NOT BETWEEN own.seqmin AND own.seqmax
+                                            -- Keys may have been loaded below it: see hides_loaded_keys().
+                                            OR s.value::numeric > pgaa.given_value(own.seqrelid) + 1
+                                               AND NOT EXISTS (SELECT FROM pgaa.fed_columns(own.seqrelid))))) IS NOT TRUE;
         IF altered.name <> '' THEN
             -- In the order of ALTER TABLE and INSERT: first the table, then its sequence.
             EXECUTE pg_catalog.format('LOCK TABLE ONLY %s', pgaa.target_name(facts));
@@ -59,7 +62,9 @@ CREATE OR REPLACE FUNCTION pgaa.follow_own_change(tag text, facts jsonb, relatio
     LANGUAGE plpgsql AS $function$
 DECLARE
     lifted oid[] := coalesce(nullif(pgaa.remembered('lifted'), ''), '{}');
-    requested int8[] := ARRAY(SELECT pgaa.given_value(l.oid) FROM pg_catalog.unnest(lifted) AS l(oid) WHERE facts ? 'starts');
+    restarted oid[] := ARRAY(SELECT DISTINCT l.oid FROM pg_catalog.unnest(created || lifted) AS l(oid) WHERE facts ? 'starts');
+    requested int8[] := ARRAY(SELECT pgaa.given_value(l.oid) FROM pg_catalog.unnest(restarted) AS l(oid));
+    one record;
     refused regclass;
 BEGIN
     PERFORM pgaa.remember('lifted', ''), pgaa.follow_change(tag, relations, created || lifted, (SELECT l.ordinal FROM pgaa.local AS l));
@@ -73,8 +78,16 @@ BEGIN
             USING ERRCODE = 'feature_not_supported',
                   HINT = 'Create another sequence with these options. All nodes get the same values of that one, unless writes.mode is "home".';
     END IF;
-    PERFORM pgaa.advance_everywhere(l.oid, l.given) FROM ROWS FROM (pg_catalog.unnest(lifted), pg_catalog.unnest(requested)) AS l(oid, given)
-      WHERE l.given > 0 AND pgaa.ranged_sequence(l.oid) IS NOT NULL;
+    FOR one IN SELECT l.* FROM ROWS FROM (pg_catalog.unnest(restarted), pg_catalog.unnest(requested)) AS l(oid, given) WHERE l.given > 0 LOOP
+        CONTINUE WHEN pgaa.ranged_sequence(one.oid) IS NULL;
+        IF one.oid <> ALL (lifted) THEN
+            PERFORM pgaa.send_value(one.oid, one.given);
+            CONTINUE;
+        ELSIF pgaa.highest_used(one.oid, one.given, one.given) IS NULL AND NOT EXISTS (SELECT FROM pgaa.fed_columns(one.oid)) THEN
+            PERFORM pgaa.skip_values(one.oid, one.given);
+        END IF;
+        PERFORM pgaa.advance_everywhere(one.oid, one.given);
+    END LOOP;
     -- On one server no value is below START.
     PERFORM pgaa.skip_values(r.sequence, r.start - 1) FROM pgaa.sequence_range AS r
        JOIN pg_catalog.pg_attribute AS a ON a.attrelid = r.sequence AND a.attnum = 1

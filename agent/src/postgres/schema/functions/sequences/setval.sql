@@ -6,7 +6,7 @@ CREATE OR REPLACE FUNCTION pgaa.given_value(sequence oid) RETURNS int8 LANGUAGE 
 DECLARE
     given int8;
 BEGIN
-    EXECUTE pg_catalog.format('SELECT s.last_value - CASE WHEN s.is_called THEN 0 ELSE 1 END FROM %s AS s', sequence::regclass)
+    EXECUTE pg_catalog.format('SELECT greatest(s.last_value, -9223372036854775807) - CASE WHEN s.is_called THEN 0 ELSE 1 END FROM %s AS s', sequence::regclass)
        INTO given;
     RETURN given;
 END
@@ -60,7 +60,6 @@ CREATE OR REPLACE FUNCTION pgaa.advance_everywhere(sequence oid, given int8) RET
 DECLARE
     own pg_catalog.pg_sequence := pgaa.ranged_sequence(sequence);
     is_honoured boolean := false;
-    sent uuid;
 BEGIN
     IF pgaa.hides_loaded_keys(own, given) THEN
         is_honoured := pgaa.skip_values(sequence, given);
@@ -73,7 +72,15 @@ BEGIN
             USING DETAIL = pg_catalog.format('Each node has a range of its values. The node whose range has %s, if any, continues there.', given),
                   HINT = 'To begin with a certain value, create the sequence with START WITH.';
     END IF;
-    PERFORM pgaa.advance_sequence(sequence, given);
+    PERFORM pgaa.advance_sequence(sequence, given), pgaa.send_value(sequence, given);
+END
+$function$;
+
+-- The same on the other nodes.
+CREATE OR REPLACE FUNCTION pgaa.send_value(sequence oid, given int8) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    sent uuid;
+BEGIN
     INSERT INTO pgaa.sequence_value AS v (name, given) VALUES (sequence::regclass::text, given) RETURNING v.id INTO sent;
     DELETE FROM pgaa.sequence_value AS v WHERE v.id = sent;
 END
