@@ -80,6 +80,7 @@ const MODULE_FILES: &[Sql] = files![
     "upgrade/retired",
     "statement/facts",
     "security/refuse_untrusted",
+    "apply/column_order",
     "apply/domains",
     "apply/indexes",
     "capture/table_steps",

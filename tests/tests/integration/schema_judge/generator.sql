@@ -140,8 +140,12 @@ begin
         continue when statement is null or statement ~ 'concurrently' and statement ~ ';';
         begin
             execute replace(statement, ' concurrently', '');
+            -- PostgreSQL allows a sequence with the name of a type, but can't restore its own dump then.
+            assert not exists (select from pg_class join pg_type on (typnamespace, typname) = (relnamespace, relname) where relkind = 'S');
             state := '00000';
-        exception when others then
+        exception when assert_failure then
+            continue;
+        when others then
             state := sqlstate;
         end;
         -- A concurrent build that fails may leave an invalid index.

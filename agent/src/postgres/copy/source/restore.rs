@@ -3,8 +3,9 @@
 use super::{LOCK_TIMEOUT, Source, SourceError, unexpected};
 use crate::postgres::client::conninfo;
 use crate::postgres::client::pinned::VIEWS_TOO;
-use crate::postgres::client::session::sql;
+use crate::postgres::client::session::{Sql, sql};
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -13,6 +14,10 @@ const RESTORE_JOBS_MAX: usize = 4;
 
 /// How many foreign keys are added by one run of `psql`.
 const AT_ONCE: usize = 100;
+
+/// The OIDs of two catalogs.
+const PG_CLASS: &str = "1259";
+const PG_CONSTRAINT: &str = "2606";
 
 /// How many objects are restored side by side, and the memory of each index build: a sixteenth of
 /// the machine's for all of them, since the server has its own already.
@@ -27,9 +32,15 @@ fn index_builds() -> (usize, String) {
 impl Source {
     /// Restores one section of a dumped structure here: "pre-data" or "post-data".
     pub async fn restore_structure(&self, section: &str, from: &Path) -> Result<(), SourceError> {
-        let apart = match section {
-            "post-data" => self.foreign_keys().await?,
-            _ => BTreeMap::new(),
+        let (apart, reordered) = match section {
+            "post-data" => {
+                let foreign_keys = sql!("source_foreign_keys" of columns);
+                (self.statements(&foreign_keys).await?, BTreeMap::new())
+            }
+            _ => {
+                let reordered = self.statements(&sql!("source_column_order")).await?;
+                (BTreeMap::new(), reordered)
+            }
         };
         let mut list = self.command("pg_restore");
         list.arg(format!("--section={section}"))
@@ -37,16 +48,28 @@ impl Source {
             .arg(from);
         list.stdout(Stdio::piped());
         let listed = without(&self.finish("pg_restore", list).await?, &apart);
-        if !lists_nothing(&listed) {
-            self.restore_listed(section, from, &listed).await?;
+        let mut part = String::new();
+        for line in listed.split_inclusive('\n') {
+            part.push_str(line);
+            if let Some(statement) = object(line, PG_CLASS).and_then(|oid| reordered.get(oid)) {
+                self.restore_listed(section, from, &take(&mut part)).await?;
+                self.run_statements(statement).await?;
+            }
+        }
+        if !lists_nothing(&part) {
+            self.restore_listed(section, from, &part).await?;
         }
         let statements: Vec<&str> = apart.values().map(String::as_str).collect();
         for some in statements.chunks(AT_ONCE) {
-            let mut command = self.psql(&self.local);
-            command.arg("-c").arg(some.join(" "));
-            self.finish("psql", command).await?;
+            self.run_statements(&some.join(" ")).await?;
         }
         Ok(())
+    }
+
+    async fn run_statements(&self, statements: &str) -> Result<(), SourceError> {
+        let mut command = self.psql(&self.local);
+        command.arg("-c").arg(statements);
+        self.finish("psql", command).await.map(drop)
     }
 
     async fn restore_listed(
@@ -98,9 +121,8 @@ impl Source {
             .any(|name| !here.lines().any(|own| own == name)))
     }
 
-    /// Foreign keys that `pg_restore` is not to add, by their OIDs, and what adds them.
-    async fn foreign_keys(&self) -> Result<BTreeMap<String, String>, SourceError> {
-        let sql = sql!("source_foreign_keys" of columns);
+    /// Asks the source for OIDs of objects, each with a statement to run here.
+    async fn statements(&self, sql: &Sql) -> Result<BTreeMap<String, String>, SourceError> {
         let rows = self.connect(&[]).await?.query(sql.text).await?;
         let pair = |row: &Vec<String>| match row.as_slice() {
             [oid, statement] => Ok((oid.clone(), statement.clone())),
@@ -110,18 +132,20 @@ impl Source {
     }
 }
 
+/// The OID of an entry in a table of contents, if it is of this catalog. A line begins "3347; 2606 16401 FK CONSTRAINT".
+fn object<'a>(line: &'a str, catalog: &str) -> Option<&'a str> {
+    let mut words = line.split(' ').skip(1);
+    words.next().filter(|word| *word == catalog)?;
+    words.next()
+}
+
 /// The table of contents of a dump without our own event triggers, which belong to no schema and
-/// are here already, and without these constraints. A line begins "3347; 2606 16401 FK CONSTRAINT":
-/// the OIDs of pg_constraint and of the constraint follow its number.
+/// are here already, and without these constraints.
 fn without(listed: &[u8], constraints: &BTreeMap<String, String>) -> String {
     let text = String::from_utf8_lossy(listed);
     let left_out = |line: &str| {
-        let mut words = line.split(' ').skip(1);
-        let is_constraint = words.next() == Some("2606");
-        let named = words
-            .next()
-            .is_some_and(|oid| constraints.contains_key(oid));
-        (is_constraint && named) || line.contains(" EVENT TRIGGER - pgaa_")
+        object(line, PG_CONSTRAINT).is_some_and(|oid| constraints.contains_key(oid))
+            || line.contains(" EVENT TRIGGER - pgaa_")
     };
     let mut kept = String::with_capacity(text.len());
     for line in text.lines().filter(|line| !left_out(line)) {
