@@ -364,7 +364,9 @@ fn a_mesh_changes_to_home_mode_and_its_keys_go_on_above_all_ranges() -> Result<(
             node.start_agent()?;
         }
         await_home(cluster, members)?;
-        ensure!(anywhere(host, members, INSERT)? == (highest + 1).to_string());
+        // The recorded position is that in the WAL, which PostgreSQL writes 32 values ahead.
+        let key: i64 = anywhere(host, members, INSERT)?.parse()?;
+        ensure!((highest + 1..=highest + 33).contains(&key), "{key}");
         ensure!(
             anywhere(
                 host,

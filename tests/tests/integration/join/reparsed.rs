@@ -68,10 +68,19 @@ fn a_joined_node_has_inherited_columns_in_the_same_order() -> Result<()> {
         ensure!(rows == wanted, "{rows}");
         let [original, copy] = [a, b].map(|node| {
             let mut dump = node.application(node, "pg_dump");
-            run(dump.args(["--schema-only", "--schema=public", "--restrict-key=k"]))
+            run(dump.args([
+                "--schema-only",
+                "--table=people|tagged|staff|it?s|everybody",
+            ]))
         });
         let (original, copy) = (original?, copy?);
-        ensure!(original == copy, "{original}\n{copy}");
+        // A meta-command has a random key.
+        let counts = |line: &&str| !line.starts_with('\\');
+        let is_same = original
+            .lines()
+            .filter(counts)
+            .eq(copy.lines().filter(counts));
+        ensure!(is_same && copy.contains("fillfactor"), "{original}\n{copy}");
         Ok(())
     })
 }

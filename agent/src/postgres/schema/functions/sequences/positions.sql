@@ -88,7 +88,7 @@ WHEN undefined_table OR invalid_schema_name OR syntax_error THEN
 WHEN SQLSTATE 'PGAA1' THEN
     given := state.last_value + own.seqincrement::numeric * CASE WHEN NOT state.is_called THEN -1 WHEN ahead THEN state.log_cnt ELSE 0 END;
     RETURN ROW(own.seqrelid, node, own.seqmin, own.seqmax, CASE WHEN state.is_called THEN state.last_value END,
-               greatest(least(given, 9223372036854775807), -9223372036854775807)::int8, true)::pgaa.sequence_position;
+               greatest(least(given, 9223372036854775807), -9223372036854775807)::int8, true);
 END
 $function$;
 
