@@ -62,6 +62,7 @@ unsafe extern "C-unwind" fn start(query: *mut pg_sys::QueryDesc, flags: c_int) {
         home::fence();
         queried::note(&*(*query).plannedstmt);
         snapshot::renew(query);
+        home::displaced::check_query(query);
         snapshot::with_active(query, || {
             home::explaining(|| NEXT.unwrap_or(standard_ExecutorStart)(query, flags));
         });

@@ -19,6 +19,8 @@ fn named(name: &[u8]) -> Option<Function> {
         b"receive_mark" if worker::applies_for_mesh() => crate::order::receive_mark,
         b"applied_by_author" if worker::applies_for_mesh() => crate::order::applied_by_author,
         b"route_in_stream" if worker::applies_for_mesh() => crate::arrival::late::route_in_stream,
+        b"hold_truncate" if worker::applies_for_mesh() => crate::arrival::late::hold_truncate,
+        b"read_row" => changes::read_row,
         b"write_late_row" => changes::write_late_row,
         b"unblock_index_builds" => crate::index_builds::unblock_index_builds,
         b"flush_wal" => crate::order::position::flush_wal,

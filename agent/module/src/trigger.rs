@@ -3,6 +3,7 @@
 //! In the catalog its function is PL/pgSQL that lets every change pass. Apply workers run [`keep_newer`] in its
 //! place. So no database or dump refers to this library.
 
+use crate::arrival::late_commit;
 use crate::conflicts::{self, Meeting};
 use crate::order::{self, Knowledge};
 use crate::row::Row;
@@ -47,8 +48,12 @@ pub fn allows(local: Row, age: Age, remote: Option<Row>, index: Option<&[u8]>) -
     };
     let mut verdict = decide(action, age);
     // Two rows collide on a unique value. Both are queued, and the row check decides between them.
-    let collides = index.is_some() && remote.is_some_and(|remote| local.differs_in_key(remote));
+    let mut collides = index.is_some() && remote.is_some_and(|remote| local.differs_in_key(remote));
     verdict.is_recorded |= collides;
+    // The local row is of a late commit, which will be undone. The row check would spread it before that.
+    if late_commit::is_of_home() && verdict.concurrent == Some(true) {
+        (verdict.applies, verdict.is_queued, collides) = (true, false, false);
+    }
     // A concurrent transaction may have added a row that refers to this one.
     if local.is_referenced() && remote.is_none_or(|remote| local.differs_in_key(remote)) {
         anomalies::note();

@@ -48,7 +48,7 @@ pub use replication::heartbeat::Flush;
 pub use replication::streams::ApplyWorker;
 pub use rows::compare::ComparedTable;
 pub use rows::deletes::Deletes;
-pub use rows::incidents::{Incident, Remedy};
+pub use rows::incidents::{Incident, Remedy, WithdrawnChange};
 pub use rows::keyless::TablePart;
 pub use rows::queue::QueuedRow;
 pub use rows::unverified::UnverifiedTable;

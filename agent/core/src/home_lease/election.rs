@@ -225,7 +225,7 @@ async fn open(
         .iter()
         .filter_map(fenced)
         .map(|answer| answer.sequences.clone());
-    let adopted = host.adopt_sequences(values.collect(), !is_complete);
+    let adopted = host.begin_term(values.collect(), !is_complete);
     holding(host, adopted, hold)
         .await
         .ok_or(Obstacle::Unable(me))?;

@@ -180,6 +180,7 @@ pub trait Host {
     async fn positions(&self) -> Option<Positions>;
     /// A position behind all commits of this node, which its subscribers will reach, and the values of its sequences.
     async fn fence(&self) -> Option<(Lsn, String)>;
-    /// Advances the local sequences to these values. With `gap` also beyond what a lost home may have used since.
-    async fn adopt_sequences(&self, values: Vec<String>, gap: bool) -> Option<()>;
+    /// Marks the commits of former homes that follow as late, and advances the local sequences to these values. With `gap` also
+    /// beyond what a lost home may have used since.
+    async fn begin_term(&self, values: Vec<String>, gap: bool) -> Option<()>;
 }

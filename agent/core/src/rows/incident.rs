@@ -19,7 +19,7 @@ pub struct IncidentCounts {
     pub orphan: u64,
     /// Rows that became two, because one node changed the key while another one wrote the row.
     pub split: u64,
-    /// Rows of which a former home's change arrived after a later home had changed them.
+    /// Commits of a former home that were withdrawn, and rows that missed one which could not be.
     pub late: u64,
     /// Changes of rows that were concurrent with a change of their table, and could not simply be carried over.
     pub set_aside: u64,
@@ -52,7 +52,7 @@ impl IncidentCounts {
                 self.late,
                 Health::Degraded,
                 FindingCode::LateCommits,
-                "rows that missed a late commit of a former home, whose other rows were applied",
+                "late commits of a former home that need a decision",
             ),
             (
                 self.set_aside,

@@ -1,6 +1,7 @@
 //! Takes rows out of the stream that were written without a change of their table, and hands them to `pgaa.carry_row()`: see
 //! `docs/design/late-rows.md`.
 
+use super::late_commit;
 use super::protocol::{Reader, RemoteTable, RowChange};
 use crate::changes::{decode, encode, text};
 use crate::own_function::{call_with, find_own_function, own_function};
@@ -67,6 +68,12 @@ pub fn take(message: &[u8]) -> bool {
         stream.current_table = None;
         None
     });
+    if table
+        .as_ref()
+        .is_some_and(|it| (&*it.schema, &*it.name) == (c"pgaa", c"schema_change"))
+    {
+        late_commit::release();
+    }
     let Some(table) = table.filter(|it| ![c"pgaa", c"pglogical"].contains(&&*it.schema)) else {
         return false;
     };
@@ -82,8 +89,15 @@ pub fn take(message: &[u8]) -> bool {
     is_late
 }
 
-/// Applies a change if it is late, and returns whether it was. `table` is quoted and qualified.
+/// Takes a change if it is late, or its commit is, and returns whether it has. `table` is quoted and qualified.
 pub fn carry(table: &CStr, change: impl FnOnce() -> Option<RowChange>) -> bool {
+    if late_commit::is_late() {
+        let Some(change) = change() else {
+            pgrx::error!("a late commit has a change that this server module can't read");
+        };
+        late_commit::hold(table, route(table).steps.as_deref(), change);
+        return true;
+    }
     let Some((steps, change)) = route(table).steps.and_then(|it| Some((it, change()?))) else {
         return false;
     };
@@ -125,6 +139,19 @@ pub unsafe extern "C-unwind" fn route_in_stream(call: pg_sys::FunctionCallInfo) 
         let steps = route(CStr::from_ptr(name)).steps;
         steps.map_or_else(|| pgrx::pg_return_null(call), |steps| text(&steps))
     }
+}
+
+/// `pgaa.hold_truncate(name)`
+#[pg_guard]
+pub unsafe extern "C-unwind" fn hold_truncate(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: the function is strict, and takes a text.
+    let name = unsafe {
+        CStr::from_ptr(pg_sys::text_to_cstring(
+            pgrx::pg_getarg_datum_raw(call, 0).cast_mut_ptr(),
+        ))
+    };
+    let (old, new) = (None, None);
+    (late_commit::is_late() && carry(name, || Some(RowChange { old, new }))).into()
 }
 
 /// Locks the target. The worker may wait for a schema change then, which gives the rows another route.
@@ -190,7 +217,7 @@ fn look_up(table: &CStr) -> Option<Route> {
 }
 
 /// Does nothing if no relation has this name.
-fn lock(table: &CStr) {
+pub(super) fn lock(table: &CStr) {
     // SAFETY: PostgreSQL parses a copy of the name.
     unsafe {
         let parts = pg_sys::textToQualifiedNameList(text(table).cast_mut_ptr());

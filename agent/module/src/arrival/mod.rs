@@ -6,6 +6,7 @@
 mod domains;
 mod imports;
 pub mod late;
+pub mod late_commit;
 pub mod protocol;
 
 use crate::row::Row;
@@ -71,6 +72,9 @@ unsafe extern "C-unwind" fn is_taken(message: *const u8, length: usize) -> bool 
     let message = unsafe { &std::slice::from_raw_parts(message, length)[PAYLOAD..] };
     if message.starts_with(b"B") {
         crate::mesh_settings::reload_if_asked();
+        late_commit::begin();
+    } else if message.starts_with(b"C") {
+        late_commit::finish();
     }
     late::take(message)
 }

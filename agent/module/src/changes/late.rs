@@ -3,13 +3,15 @@
 use super::cache::{key_index, with_history};
 use super::message::{RowText, decode, encode};
 use super::scan::{Access, find_and_lock};
+use super::search::History;
 use super::send::send;
 use super::table::{Table, Values};
 use super::write::{as_owner, fits_partition, write};
 use crate::row::Row;
-use crate::rule::{Action, Commit};
+use crate::rule::{Action, Age, Commit};
 use crate::{commits, conflicts, internal_trigger, trigger, worker};
 use pgrx::{pg_guard, pg_sys};
+use std::ffi::CString;
 
 /// `pgaa.write_late_row(relation, old_row, new_row, not_after, is_last_try)`
 #[pg_guard]
@@ -38,6 +40,55 @@ pub unsafe extern "C-unwind" fn write_late_row(call: pg_sys::FunctionCallInfo) -
         rest.map_or_else(|| pgrx::pg_return_null(call), |rest| encode(&rest))
     }
 }
+
+/// `pgaa.read_row(relation, wanted, locks)`
+#[pg_guard]
+pub unsafe extern "C-unwind" fn read_row(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: the function is strict, and the arguments have the types of its declaration.
+    unsafe {
+        let [oid, wanted, locks] = [0, 1, 2].map(|place| pgrx::pg_getarg_datum_raw(call, place));
+        if !pg_sys::superuser() {
+            pgrx::error!("this function needs a superuser");
+        }
+        let found = as_owner((oid.value() as u32).into(), |table| {
+            let wanted = table.parse(&decode(wanted));
+            let key = key_index(table.oid()).and_then(|index| Access::by_index(index, &wanted));
+            let with_age = |row: Row| {
+                (
+                    table.print(row),
+                    commits::age(row.raw_xmin(), row.is_frozen()),
+                )
+            };
+            match key {
+                Some(key) if locks.value() == 0 => {
+                    let mut found = None;
+                    key.find(table, |row| found.replace(with_age(row)).is_none());
+                    found
+                }
+                Some(key) => {
+                    find_and_lock(table, || key.clone().find(table, |_| true)).map(with_age)
+                }
+                None => History::default()
+                    .find(table, &wanted, |_| true)
+                    .map(with_age),
+            }
+        });
+        let Some((mut row, age)) = found else {
+            return pgrx::pg_return_null(call);
+        };
+        if let Age::Exact(Commit { at, origin }) = age {
+            let version = format!(
+                "{{{origin},{at},{}}}",
+                u8::from(commits::changed_schema(at))
+            );
+            row.push((CString::default(), CString::new(version).ok()));
+        }
+        encode(&row)
+    }
+}
+
+/// The `not_after` of a change that the caller has decided on: it replaces any row, and isn't queued.
+const DECIDED: Option<i64> = Some(i64::MAX);
 
 /// Its methods return the new row if that belongs to another partition, and else an empty one.
 struct LateWriter<'a> {
@@ -102,7 +153,7 @@ impl LateWriter<'_> {
         let commit = bound.unwrap_or_else(worker::remote_commit);
         let is_older = |row: Row| {
             let age = commits::age(row.raw_xmin(), row.is_frozen());
-            trigger::decide_for(Action::Delete, age, commit).applies
+            self.not_after == DECIDED || trigger::decide_for(Action::Delete, age, commit).applies
         };
         let find = || {
             with_history(self.table.oid(), |history| {
@@ -121,7 +172,7 @@ impl LateWriter<'_> {
             send(self.table, old, new);
         }
         // Nodes that had the row before the schema change may have made something else of it.
-        if worker::applies_for_mesh() {
+        if worker::applies_for_mesh() && self.not_after != DECIDED {
             conflicts::queue(old.into_iter().chain(new));
         }
         write(self.table, old, new)

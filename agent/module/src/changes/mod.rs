@@ -12,6 +12,6 @@ mod write;
 
 pub use apply::{apply_row_change, receive_row_change};
 pub use cache::{install, key_index};
-pub use late::write_late_row;
+pub use late::{read_row, write_late_row};
 pub use message::{RowText, decode, encode, text};
 pub use send::send_row_change;

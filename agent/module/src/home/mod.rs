@@ -1,13 +1,14 @@
 //! Lets applications write only while this server is the home: see `docs/design/home-lease.md`.
 
 pub mod calls;
+pub mod displaced;
 mod functions;
 mod lease;
 mod session;
 pub mod ties;
 
 pub use functions::fence_function;
-pub use session::{acknowledge, explaining, fence, fence_utility};
+pub use session::{acknowledge, explaining, fence, fence_utility, has_one_writer};
 
 use lease::Lease;
 use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};

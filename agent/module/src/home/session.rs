@@ -1,6 +1,6 @@
 //! Makes an application's transactions read-only, and withholds its commits, unless the lease covers them.
 
-use super::{SHARED, now, ties};
+use super::{SHARED, displaced, now, ties};
 use crate::confine::scope;
 use crate::row::bytes;
 use crate::{mesh_settings, parameters, worker};
@@ -231,7 +231,28 @@ pub unsafe fn fence_utility(statement: *const pg_sys::Node) {
     if let (NodeTag::T_ListenStmt, Transaction::Admitted(term)) = (tag, TRANSACTION.get()) {
         ties::tie(term, ties::Until::Disconnect);
     }
+    // SAFETY: COPY runs with an active snapshot.
+    unsafe {
+        if tag == NodeTag::T_CopyStmt && is_away() && pg_sys::ActiveSnapshotSet() {
+            displaced::check(pg_sys::GetActiveSnapshot());
+        }
+    }
     ties::check();
+}
+
+/// Is `writes.mode` "home"?
+pub fn has_one_writer() -> bool {
+    ALL_ROLES.get()
+}
+
+/// Does an application's transaction run on a node that is not the one writer?
+pub(super) fn is_away() -> bool {
+    has_one_writer()
+        && match TRANSACTION.get() {
+            Transaction::ReadOnly => true,
+            Transaction::Admitted(term) => !covers(term),
+            Transaction::Unfenced | Transaction::Committing(_) => false,
+        }
 }
 
 fn covers(term: u64) -> bool {
@@ -252,7 +273,10 @@ extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_vo
     {
         // SAFETY: a variable of this process.
         unsafe { (*READ_ONLY).reset_val = false };
-        ties::end_transaction();
+        let awaits_copies = matches!(TRANSACTION.get(), Transaction::Committing(_));
+        if event != XactEvent::XACT_EVENT_COMMIT || !awaits_copies {
+            ties::end_transaction();
+        }
     }
     match (event, TRANSACTION.get()) {
         // The first transaction is that of the login, after which the client is told whether it can write.
@@ -270,6 +294,8 @@ extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_vo
                 );
             }
             TRANSACTION.set(Transaction::Committing(term));
+            // Or it would wait for its copies for as long as this node is cut off.
+            ties::tie(term, ties::Until::Commit);
         }
         (XactEvent::XACT_EVENT_PRE_PREPARE, Transaction::Admitted(_)) => {
             let code = PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED;
@@ -297,6 +323,7 @@ extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_vo
 pub fn acknowledge() {
     if let Transaction::Committing(term) = TRANSACTION.get() {
         TRANSACTION.set(Transaction::Unfenced);
+        ties::end_transaction();
         if !covers(term) {
             crate::copies::withhold_acknowledgement();
         }

@@ -1,4 +1,4 @@
-//! Ends a session that has taken an advisory lock or listens, when its term does: both mean nothing to the next home.
+//! Ends a session with its term if it has taken an advisory lock, listens, or is committing: the next home knows of none of these.
 
 use super::lease::Lease;
 use super::{SHARED, now};

@@ -11,7 +11,9 @@ mod receive;
 mod wait;
 
 pub use commit::{enter_trigger, leave_trigger};
-pub use receive::{applied_by_author, authorship, knowledge, receive_mark, relayed_end};
+pub use receive::{
+    applied_by_author, authorship, await_dependant, knowledge, receive_mark, relayed_end,
+};
 
 /// Had the author of a transaction applied a row version when it committed?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,6 +16,8 @@ struct OriginProgress {
     committing: AtomicU64,
     /// How far the origin's own stream has come, by its marks.
     reached: AtomicU64,
+    /// The furthest position that another stream has waited for.
+    awaited: AtomicU64,
 }
 
 #[repr(C)]
@@ -128,22 +130,39 @@ fn wake(origin: u16) {
     unsafe { pg_sys::ConditionVariableBroadcast(signal(origin)) }
 }
 
+/// A worker is about to wait for this position.
+pub fn announce_wait(origin: u16, position: u64) {
+    of(origin).awaited.fetch_max(position, SeqCst);
+    wake(origin);
+}
+
+/// Waits until another worker waits for a position, for `time_ms` at most. Returns whether one does.
+pub fn await_waiter(origin: u16, position: u64, time_ms: i64) -> bool {
+    wait(origin, time_ms, || {
+        of(origin).awaited.load(SeqCst) >= position
+    })
+}
+
 /// Waits until a position is visible, for `time_ms` at most. Returns whether it is.
 pub fn await_visible(origin: u16, position: u64, time_ms: i64) -> bool {
+    wait(origin, time_ms, || visible(origin) >= position)
+}
+
+fn wait(origin: u16, time_ms: i64, condition: impl Fn() -> bool) -> bool {
     // SAFETY: the usual loop around a condition variable. After an error the abort cancels the sleep.
     unsafe {
         let start = pg_sys::GetCurrentTimestamp();
         pg_sys::ConditionVariablePrepareToSleep(signal(origin));
-        let is_visible = loop {
+        let holds = loop {
             let left_ms = time_ms - (pg_sys::GetCurrentTimestamp() - start).abs() / 1000;
-            let is_visible = visible(origin) >= position;
-            if is_visible || left_ms <= 0 {
-                break is_visible;
+            let holds = condition();
+            if holds || left_ms <= 0 {
+                break holds;
             }
             let timeout = left_ms.min(i32::MAX.into()) as c_long;
             pg_sys::ConditionVariableTimedSleep(signal(origin), timeout, pg_sys::PG_WAIT_EXTENSION);
         };
         pg_sys::ConditionVariableCancelSleep();
-        is_visible
+        holds
     }
 }

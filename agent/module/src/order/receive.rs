@@ -72,6 +72,13 @@ pub fn relayed_end() -> Option<u64> {
     with_mark(|mark| Some(mark.relayed?.end))
 }
 
+/// Waits until another stream has come to a transaction that depends on the current one, for `time_ms` at most. Returns whether it
+/// has. A relayed transaction is at that point already.
+pub fn await_dependant(time_ms: i64) -> bool {
+    let end = with_mark(|mark| mark.relayed.is_none().then_some(mark.reached));
+    end.is_none_or(|end| progress::await_waiter(worker::remote_commit().origin, end, time_ms))
+}
+
 /// The trigger of `pgaa.stream_mark`. It stores nothing.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn receive_mark(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {

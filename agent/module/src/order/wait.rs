@@ -46,6 +46,7 @@ pub fn until_applied(node: Node, position: u64) {
     let Some(mut origin) = awaitable(node).filter(is_missing) else {
         return;
     };
+    progress::announce_wait(origin.number, position);
     // SAFETY: pglogical has pushed one snapshot for this row, and doesn't use it. It gets another one back.
     unsafe { pg_sys::PopActiveSnapshot() };
     // CREATE INDEX CONCURRENTLY waits for the end of each transaction that it has seen with a snapshot, and the awaited

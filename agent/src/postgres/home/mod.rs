@@ -104,6 +104,12 @@ impl Postgres {
         Ok(())
     }
 
+    /// Records that this node is about to open its term. Fails while it has a part of a late commit.
+    pub async fn begin_term(&self) -> Result<(), SqlError> {
+        let session = self.pooled(Purpose::Record);
+        session.row(&sql!("begin_term"), &[]).await.map(drop)
+    }
+
     /// The transactions of applications that have written; only those among `earlier`, if that is given.
     pub async fn open_writers(&self, earlier: Option<&[String]>) -> Result<Vec<String>, SqlError> {
         let sql = sql!("writers");

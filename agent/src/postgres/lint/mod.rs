@@ -56,6 +56,16 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "a trigger's events",
     ),
     (
+        "judge.sql",
+        "names an operator without its schema",
+        "it is that of a foreign key, with its schema",
+    ),
+    (
+        "0033_late_commits.sql",
+        "names ON without its schema",
+        "a trigger's events",
+    ),
+    (
         "way_out.sql",
         "casts a value of any type",
         "runs as the role that owns the table",

@@ -34,6 +34,20 @@ pub struct Incident {
     /// The version that lost a collision.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_row: Option<RowValues>,
+    /// The changes of a withdrawn commit.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<WithdrawnChange>,
+}
+
+/// An insert has no old row, a delete no new one, and `TRUNCATE` neither.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct WithdrawnChange {
+    /// Its table.
+    pub table: String,
+    /// The key of its row, or all of it if the table has no primary key.
+    pub old_row: Option<RowValues>,
+    /// The row afterwards.
+    pub new_row: Option<RowValues>,
 }
 
 /// A decision that changes rows.
@@ -70,6 +84,26 @@ impl Postgres {
         self.pooled(Purpose::Long)
             .rows(&sql!("incidents_publish"), &[])
             .await?;
+        Ok(())
+    }
+
+    /// Is a late commit still to be published or undone here? See `docs/design/late-commits.md`.
+    pub async fn is_withdrawing(&self) -> Result<bool, SqlError> {
+        let sql = sql!("withdrawals_due");
+        column(
+            sql.name,
+            &self.pooled(Purpose::Change).row(&sql, &[]).await?,
+            0,
+        )
+    }
+
+    /// Publishes the late commits that this node has withdrawn.
+    pub async fn settle_withdrawals(&self) -> Result<(), SqlError> {
+        if self.is_withdrawing().await? {
+            // Not from the pool: code of users runs in it.
+            let session = self.open(Purpose::Copy).await?;
+            session.row(&sql!("withdrawals_settle"), &[]).await?;
+        }
         Ok(())
     }
 

@@ -56,6 +56,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0030_conflict_inbox",
     "0031_late_rows",
     "0032_sequence_positions",
+    "0033_late_commits",
 ];
 
 #[cfg(test)]

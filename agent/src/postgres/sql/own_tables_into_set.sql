@@ -5,8 +5,9 @@ SELECT pglogical.replication_set_add_table(s.set_name, c.oid)
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
   JOIN pg_catalog.pg_namespace AS n ON n.nspname = 'pgaa'
   JOIN pg_catalog.pg_class AS c ON c.relnamespace = n.oid
-                               AND c.relname IN ('heartbeat', 'incident', 'incident_decision', 'role', 'row_change',
-                                                 'schema_change', 'schema_term', 'sequence_value', 'server', 'view_refresh')
+                               AND c.relname IN ('heartbeat', 'home_term', 'incident', 'incident_decision', 'role', 'row_change',
+                                                 'schema_change', 'schema_term', 'sequence_value', 'server', 'view_refresh',
+                                                 'withdrawn_change', 'withdrawn_commit')
  WHERE s.set_name = CASE WHEN c.relname NOT IN ('row_change', 'view_refresh') THEN $1::name
                          WHEN (SELECT l.sends_row_changes FROM pgaa.local AS l) THEN 'default_insert_only' END
    AND (c.relname = 'heartbeat' OR NOT (SELECT l.awaits_upgrade FROM pgaa.local AS l))

@@ -1,8 +1,9 @@
-//! A real job queue and transfers with `FOR UPDATE`, while the home is moved, killed and cut off.
+//! A real job queue and transfers with `FOR UPDATE`, while the home is moved, killed, cut off and out of disk space.
 
-use super::{HOME_MODE, await_home, conninfo, others, play_with};
+use super::late_commits::audit;
+use super::{HOME_MODE, await_home, conninfo, others, play_with, shrink_disk};
 use crate::RECOVERY_MAX;
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{clean, run};
 use pgaa_tests::node::Node;
@@ -11,12 +12,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread;
 
 /// Where `.ci/python-packages` puts the queue.
 const PYTHON: &str = "/var/cache/pgaa-tests/queue/bin/python";
 
 /// How many planned moves, and how many failures; `ROUNDS` may ask for more.
-const ROUNDS: usize = 4;
+const ROUNDS: usize = 5;
 
 fn bank(host: &Node, members: &[&Node], action: &str) -> Command {
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("queue/bank.py");
@@ -85,6 +88,9 @@ impl Log {
 fn no_job_runs_twice_and_no_money_is_lost_when_the_home_moves_or_fails() -> Result<()> {
     let rounds = std::env::var("ROUNDS").map_or(Ok(ROUNDS), |rounds| rounds.parse())?;
     play_with(HOME_MODE, |cluster, members, host| {
+        let disks = members.iter().map(|node| shrink_disk(node));
+        let _disks = disks.collect::<Result<Vec<_>>>()?;
+        await_whole(cluster, members)?;
         let first = await_home(cluster, members)?;
         run(&mut bank(host, members, "install"))?;
         cluster.await_schema_on(first, members)?;
@@ -98,35 +104,69 @@ fn no_job_runs_twice_and_no_money_is_lost_when_the_home_moves_or_fails() -> Resu
             })?;
         }
         check(cluster, members, &log, true)?;
-        for round in 0..rounds {
-            fail(cluster, members, &log, round)?;
-        }
+        let is_over = AtomicBool::new(false);
+        thread::scope(|scope| {
+            let is_over = &is_over;
+            let start = |node| scope.spawn(move || audit(node, "1000", is_over));
+            let audits: Vec<_> = members.iter().copied().map(start).collect();
+            let failed = (0..rounds).try_for_each(|round| fail(cluster, members, &log, round));
+            is_over.store(true, SeqCst);
+            let mut audits = audits.into_iter();
+            audits
+                .try_for_each(|audit| audit.join().ok().context("panicked")?)
+                .and(failed)
+        })?;
         applications.kill9()?;
         check(cluster, members, &log, false)
     })
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    Kill,
+    /// From the other members. The applications still reach it.
+    Cut,
+    CutWithoutAgent,
+    /// The same, and the commits that wait for their copies get cancel requests.
+    Cancel,
+    FullDisk,
+}
+
 fn fail(cluster: &Cluster, members: &[&Node], log: &Log, round: usize) -> Result<()> {
+    use Fault::{Cancel, Cut, CutWithoutAgent, FullDisk, Kill};
+    let fault = [Kill, Cut, CutWithoutAgent, Cancel, FullDisk][round % 5];
     let home = await_home(cluster, members)?;
-    let is_cut = round % 2 == 1;
-    let has_agent = round % 4 == 1;
-    log.measure(cluster, if is_cut { "cut" } else { "kill" }, || {
-        if !has_agent {
+    let rest = others(members, home);
+    let filler = home.data_directory().join("base/filler");
+    log.measure(cluster, &format!("{fault:?}"), || {
+        if [Kill, CutWithoutAgent].contains(&fault) {
             home.kill9_agent()?;
         }
-        match is_cut {
-            true => cluster.net.isolate(home.name())?,
-            false => home.kill9_postmaster()?,
+        match fault {
+            Kill => home.kill9_postmaster()?,
+            Cut | Cancel => rest.iter().try_for_each(|node| cluster.net.cut(home.name(), node.name()))?,
+            CutWithoutAgent => cluster.net.isolate(home.name())?,
+            FullDisk => ensure!(fs::write(&filler, vec![1; 64 << 20]).is_err()),
         }
-        await_home(cluster, &others(members, home)).map(drop)
+        if fault == Cancel {
+            home.application_sql(
+                "select pg_sleep(0.3);
+                 select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep' and usename = user",
+            )?;
+        }
+        await_home(cluster, &rest).map(drop)
     })?;
     cluster.net.heal()?;
-    if !is_cut {
-        home.start_postgres()?;
+    match fault {
+        Kill => home.start_postgres().and_then(|()| home.start_agent())?,
+        CutWithoutAgent => home.start_agent()?,
+        FullDisk => fs::remove_file(&filler)?,
+        Cut | Cancel => {}
     }
-    if !has_agent {
-        home.start_agent()?;
-    }
+    await_whole(cluster, members)
+}
+
+fn await_whole(cluster: &Cluster, members: &[&Node]) -> Result<()> {
     cluster
         .eventually(RECOVERY_MAX, "the mesh is whole", |it| {
             it.assembled_among(members)
@@ -134,7 +174,7 @@ fn fail(cluster: &Cluster, members: &[&Node], log: &Log, round: usize) -> Result
         .map(drop)
 }
 
-/// Only after a failure can a commit arrive late, and then every node must report it.
+/// Only after a failure can a commit be withdrawn. Nothing else conflicts, and nothing is repaired. A worker fails on a full disk.
 fn check(cluster: &Cluster, members: &[&Node], log: &Log, is_planned: bool) -> Result<()> {
     let claimed = log.numbers("claimed", 1)?;
     let mut seen = BTreeSet::new();
@@ -171,23 +211,18 @@ fn check(cluster: &Cluster, members: &[&Node], log: &Log, is_planned: bool) -> R
             "select id from account a where balance <> 100 + (select count(*) from transfer where target = a.id)
                                                            - (select count(*) from transfer where source = a.id)",
         )?;
-        let incidents = node.order(&["conflict", "show"])?;
-        ensure!(
-            !is_planned || !incidents.contains("late commit"),
-            "{incidents}"
-        );
-        for account in wrong.lines() {
-            node.tells("late_commits", "")?;
-            ensure!(
-                incidents.contains(&format!("public.account ({account}) missed")),
-                "{account}: {incidents}"
-            );
-        }
-        println!(
-            "{}: {} accounts missed a late commit",
-            node.name(),
-            wrong.lines().count()
-        );
+        ensure!(wrong.is_empty(), "{}: accounts {wrong}", node.name());
+        let unexplained = node.sql(
+            "select kind from pgaa.incident where kind <> 'withdrawn'
+              union all select rule from pgaa.repairs
+              union all select conflict_type || ' ' || object_name from pgaa.conflict_history as c
+                         where conflict_type <> 'apply_error'
+                           and not exists (select from pgaa.withdrawn_commit where committed_at = c.local_commit_time)",
+        )?;
+        ensure!(unexplained.is_empty(), "{}: {unexplained}", node.name());
+        let withdrawn = node.sql("select count(*) from pgaa.incident")?;
+        ensure!(!is_planned || withdrawn == "0", "{withdrawn} withdrawn");
+        println!("{}: {withdrawn} commits withdrawn", node.name());
         Ok(())
     };
     let all_right = |_: &Cluster| members.iter().try_for_each(is_right);

@@ -187,7 +187,8 @@ fn a_home_outlives_its_agent_but_not_its_majority() -> Result<()> {
                 let new = await_home(cluster, &rest)?;
                 session.expect(INSERT, "25006")?;
                 let key: i64 = anywhere(host, &rest, INSERT)?.parse()?;
-                ensure!((51..=100_051).contains(&key), "{key}");
+                // The gap begins at the position in the WAL, which is up to 32 values ahead.
+                ensure!((51..=100_083).contains(&key), "{key}");
                 new.application_sql("update account set balance = balance + case id when 1 then -1 else 1 end where id <> 2")
             })();
             kill(agent, Signal::SIGCONT)?;
@@ -202,7 +203,7 @@ fn a_home_outlives_its_agent_but_not_its_majority() -> Result<()> {
             cluster,
             members,
             "select string_agg(balance::text, ' ' order by id) from account",
-            "99 110 101",
+            "99 100 101",
         )?;
         cluster.eventually(RECOVERY_MAX, "all nodes report the late commit", |_| {
             members
@@ -210,8 +211,9 @@ fn a_home_outlives_its_agent_but_not_its_majority() -> Result<()> {
                 .try_for_each(|node| node.tells("late_commits", ": 1"))
         })?;
         ensure!(
-            old.order(&["conflict", "show"])?
-                .contains("public.account (1) missed a late commit")
+            old.order(&["conflict", "show"])?.contains(
+                "public.account (1) is part of a former home's commit that was withdrawn"
+            )
         );
 
         let home = await_home(cluster, members)?;

@@ -2,12 +2,15 @@
 
 mod bank;
 mod fence;
+mod late_commits;
 mod replacement;
 mod trouble;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Context, Result, ensure};
 use pgaa_tests::cluster::Cluster;
+use pgaa_tests::command::call;
+use pgaa_tests::disk::SmallDisk;
 use pgaa_tests::node::{APPLICATION, DATABASE, Node};
 use pgaa_tests::scenario::play_unstarted;
 use std::cell::Cell;
@@ -90,4 +93,20 @@ fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str)
     cluster
         .eventually(RECOVERY_MAX, query, |_| nodes.iter().try_for_each(answers))
         .map(drop)
+}
+
+/// Moves a node's tables to a disk of 64 MB. Its processes see the mounts that there were at their start, so it restarts.
+fn shrink_disk(node: &Node) -> Result<SmallDisk> {
+    let (tables, moved) = (node.data_directory().join("base"), node.file("base"));
+    node.stop_agent()?;
+    node.stop_postgres()?;
+    std::fs::rename(&tables, &moved)?;
+    let disk = SmallDisk::mount(&tables, 64)?;
+    call(
+        "cp",
+        &["-aT", &moved.to_string_lossy(), &tables.to_string_lossy()],
+    )?;
+    node.start_postgres()?;
+    node.start_agent()?;
+    Ok(disk)
 }

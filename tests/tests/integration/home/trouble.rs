@@ -1,11 +1,9 @@
 //! Commits that lack their copies, a full disk, and the way back to `mode = "any"`.
 
-use super::{HOME_MODE, await_answer, await_home, others, play_with};
+use super::{HOME_MODE, await_answer, await_home, others, play_with, shrink_disk};
 use crate::judge::session::Session;
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_tests::command::call;
-use pgaa_tests::disk::SmallDisk;
 use std::{fs, thread};
 
 #[test]
@@ -54,24 +52,13 @@ fn a_commit_returns_only_with_its_copies() -> Result<()> {
 fn a_home_with_a_full_disk_hands_over() -> Result<()> {
     play_with(HOME_MODE, |cluster, members, _| {
         let full = others(members, await_home(cluster, members)?)[0];
-        let (tables, moved) = (full.data_directory().join("base"), full.file("base"));
-        // A node's processes see the mounts that there were at their start.
-        full.stop_agent()?;
-        full.stop_postgres()?;
-        fs::rename(&tables, &moved)?;
-        let _disk = SmallDisk::mount(&tables, 64)?;
-        call(
-            "cp",
-            &["-aT", &moved.to_string_lossy(), &tables.to_string_lossy()],
-        )?;
-        full.start_postgres()?;
-        full.start_agent()?;
+        let disk = shrink_disk(full)?;
         cluster.eventually(RECOVERY_MAX, "it is the home", |_| {
             full.order(&["home", "move", full.name()]).map(drop)
         })?;
         full.application_sql("create table note (id int primary key)")?;
         cluster.await_schema_on(full, members)?;
-        ensure!(fs::write(tables.join("filler"), vec![1; 64 << 20]).is_err());
+        ensure!(fs::write(disk.path().join("filler"), vec![1; 64 << 20]).is_err());
         let rest = others(members, full);
         await_home(cluster, &rest)?.application_sql("insert into note values (1)")?;
         await_answer(cluster, &rest, "select id from note", "1")

@@ -360,7 +360,7 @@ impl Host for Agent {
             .await
     }
 
-    async fn adopt_sequences(&self, _values: Vec<String>, _gap: bool) -> Option<()> {
+    async fn begin_term(&self, _values: Vec<String>, _gap: bool) -> Option<()> {
         Some(())
     }
 }

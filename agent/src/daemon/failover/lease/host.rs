@@ -250,7 +250,8 @@ impl Host for LeaseHost<'_> {
         Some((position, logged("reading sequences", sequences)?))
     }
 
-    async fn adopt_sequences(&self, values: Vec<String>, gap: bool) -> Option<()> {
+    async fn begin_term(&self, values: Vec<String>, gap: bool) -> Option<()> {
+        logged("beginning the term", self.node.postgres.begin_term().await)?;
         logged(
             "advancing sequences",
             self.node.postgres.follow_sequences(&values, gap).await,

@@ -14,6 +14,7 @@ pub use queue::queue_differing;
 
 use super::participants::Participants;
 use super::set_aside;
+use crate::config::WriteMode;
 use crate::daemon::local::origins;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
@@ -71,6 +72,10 @@ const COUNTED_MAX: i64 = 1_000_000;
 /// This node's part of another's check.
 pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::Result<CheckAnswer> {
     let sql = &node.postgres;
+    // A repair would spread its rows.
+    if node.settings.writes.mode == WriteMode::Home && sql.is_withdrawing().await? {
+        bail!("a late commit of a former home is being withdrawn");
+    }
     Ok(match ask {
         CheckAsk::Look(keys) => {
             // Before the look: what is ordered by it is valid from then on.

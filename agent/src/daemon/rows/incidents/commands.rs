@@ -4,7 +4,7 @@ use crate::control::{ActOutcome, IncidentAct};
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
-use crate::postgres::{Incident, Remedy};
+use crate::postgres::{Incident, Remedy, WithdrawnChange};
 use anyhow::{Context, ensure};
 use pgaa_core::rows::RowValues;
 use serde_json::json;
@@ -72,6 +72,7 @@ fn summary(incident: &Incident) -> String {
             "missed a late commit of a former home: pgaa-agent conflict list shows both versions"
                 .to_owned()
         }
+        "withdrawn" => format!("is part of a former home's commit that was withdrawn: {reason}"),
         "late_doubt" => format!("was changed during a schema change; check it: {reason}"),
         "late_insert" | "late_update" | "late_delete" => {
             format!("missed a {}: {reason}", incident.kind.replace('_', " "))
@@ -107,6 +108,16 @@ async fn other_row(node: &AgentState, incident: &Incident) -> anyhow::Result<Opt
     }
 }
 
+fn describe(change: &WithdrawnChange) -> String {
+    let table = &change.table;
+    match (&change.old_row, &change.new_row) {
+        (None, Some(new)) => format!("  insert into {table} {}", json!(new)),
+        (Some(old), Some(new)) => format!("  update {table} {} to {}", json!(old), json!(new)),
+        (Some(old), None) => format!("  delete from {table} {}", json!(old)),
+        (None, None) => format!("  truncate {table}"),
+    }
+}
+
 async fn show(node: &AgentState, incident: &Incident) -> anyhow::Result<ActOutcome> {
     let row = match incident.key.is_empty() {
         true => None,
@@ -132,6 +143,13 @@ async fn show(node: &AgentState, incident: &Incident) -> anyhow::Result<ActOutco
             );
         }
     }
+    if !incident.changes.is_empty() {
+        lines.push(
+            "\nNo node has these changes. Repeat them in the application if they are wanted:"
+                .to_owned(),
+        );
+        lines.extend(incident.changes.iter().map(describe));
+    }
     lines.push(format!(
         "\nTo leave the rows as they are: pgaa-agent conflict accept {id}"
     ));
@@ -148,7 +166,11 @@ async fn show(node: &AgentState, incident: &Incident) -> anyhow::Result<ActOutco
     let text = lines.join("\n");
     ensure!(
         text.len() <= SHOWN_BYTES_MAX,
-        "the rows are too large to show here: select * from pgaa.open_incidents() where id = {id}"
+        "the rows are too large to show here: select * from {} = {id}",
+        match incident.changes.is_empty() {
+            true => "pgaa.open_incidents() where id",
+            false => "pgaa.withdrawn_change where place > 0 and incident",
+        }
     );
     Ok(ActOutcome::done(text)
         .with_json(json!({ "incident": incident, "row": row, "other_row": other })))

@@ -66,6 +66,8 @@ fn lacking(node: &AgentState) -> Vec<String> {
 }
 
 async fn refresh(node: &RowsContext) -> anyhow::Result<()> {
+    // `status` must show the incidents even if this fails.
+    let settled = node.postgres.settle_withdrawals().await;
     let (counts, unpublished) = node.postgres.incident_counts().await?;
     if node
         .rows
@@ -76,7 +78,7 @@ async fn refresh(node: &RowsContext) -> anyhow::Result<()> {
     if unpublished && lacking(node).is_empty() {
         node.postgres.publish_incidents().await?;
     }
-    Ok(())
+    Ok(settled?)
 }
 
 /// Records the incidents among rows that a round has found equal. They must stay queued until this has succeeded.

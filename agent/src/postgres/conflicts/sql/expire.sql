@@ -30,6 +30,8 @@ WITH horizon (before) AS (
     DELETE FROM pgaa.conflict_history AS h USING conflicts AS c WHERE $5::int8 IS NOT NULL AND h.conflict_id = c.conflict_id
 ), expired_repairs AS (
     DELETE FROM pgaa.repairs AS r USING repairs AS c WHERE $5::int8 IS NOT NULL AND r.id = c.id
+), expired_changes AS (
+    DELETE FROM pgaa.withdrawn_change AS w USING incidents AS c WHERE $5::int8 IS NOT NULL AND w.incident = c.id
 ), expired_incidents AS (
     DELETE FROM pgaa.incident AS i USING incidents AS c WHERE $5::int8 IS NOT NULL AND i.id = c.id
 )

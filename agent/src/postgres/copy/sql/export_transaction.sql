@@ -24,7 +24,7 @@ WITH change AS MATERIALIZED (
                FILTER (WHERE pg_catalog.starts_with(c.data, 'table ')
                          AND NOT pg_catalog.starts_with(c.data, 'table pgaa.')) AS tables,
            pg_catalog.bool_or(c.data ~ '^table .*: TRUNCATE: '
-               OR c.data ~ '^table pgaa[.](incident|incident_decision|role|schema_change|schema_term|sequence_value|server): ') AS alone,
+               OR c.data ~ '^table pgaa[.](home_term|incident|incident_decision|role|schema_change|schema_term|sequence_value|server|withdrawn_[a-z]+): ') AS alone,
            pg_catalog.bool_or(pg_catalog.starts_with(c.data, 'table pgaa.row_change: ')) AS timed
       FROM change AS c
      GROUP BY c.xid

@@ -1,6 +1,6 @@
 -- How many incidents of each kind are undecided, and whether any are still to be published. Reads only.
 SELECT pg_catalog.count(*) FILTER (WHERE i.kind = 'removed'), pg_catalog.count(*) FILTER (WHERE i.kind = 'undone'),
        pg_catalog.count(*) FILTER (WHERE i.kind = 'orphan'), pg_catalog.count(*) FILTER (WHERE i.kind = 'split'),
-       EXISTS (SELECT FROM pgaa.incident_outbox), pg_catalog.count(*) FILTER (WHERE i.kind = 'late'),
+       EXISTS (SELECT FROM pgaa.incident_outbox), pg_catalog.count(*) FILTER (WHERE i.kind IN ('late', 'withdrawn')),
        pg_catalog.count(*) FILTER (WHERE i.kind ^@ 'late_')
   FROM pgaa.open_incidents() AS i

@@ -1,30 +1,13 @@
 -- The route of a table's changes in the current stream if they are late (late/route.sql). The module replaces this body.
 CREATE OR REPLACE FUNCTION pgaa.route_in_stream(name text) RETURNS text LANGUAGE plpgsql STRICT AS 'BEGIN RETURN NULL; END';
 
--- The trigger of pgaa.stream_truncate: empties the tables that one TRUNCATE of another node has emptied
--- (agent/module/src/sender/truncate.rs).
-CREATE OR REPLACE FUNCTION pgaa.receive_truncate() RETURNS trigger
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+-- Holds the TRUNCATE of a table if its commit is late (withdrawal/judge.sql), and returns whether it is. The module replaces this body.
+CREATE OR REPLACE FUNCTION pgaa.hold_truncate(name text) RETURNS boolean LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';
+
+CREATE OR REPLACE FUNCTION pgaa.truncate_tables(emptied regclass[]) RETURNS void LANGUAGE plpgsql STRICT AS $function$
 DECLARE
-    emptied regclass[] := '{}';
-    name text;
-    route jsonb;
     cascades boolean;
 BEGIN
-    FOREACH name IN ARRAY NEW.tables LOOP
-        route := pgaa.route_in_stream(name);
-        IF route ->> 'copy' IS NOT NULL THEN
-            PERFORM pgaa.keep_late_row(pgaa.incident_id('late', name, '{}', route ->> 'copied_at'), 'late_doubt', route ->> 'copy', NULL, NULL,
-                                       'its table was truncated, but not the copy that has replaced it');
-        END IF;
-        name := CASE WHEN route IS NULL THEN name ELSE route ->> 'target' END;
-        IF pgaa.set_of(pg_catalog.to_regclass(name)) IS NOT NULL THEN
-            emptied := emptied || pg_catalog.to_regclass(name);
-        END IF;
-    END LOOP;
-    IF emptied = '{}' THEN
-        RETURN NULL;
-    END IF;
     -- The author has also emptied the partitioned and the local tables that refer to them. A replicated one that is left is
     -- newer than its statement, and makes this one fail.
     WITH RECURSIVE referring(oid) AS (
@@ -35,6 +18,31 @@ BEGIN
     SELECT pg_catalog.count(pgaa.set_of(r.oid)) = pg_catalog.cardinality(emptied) INTO cascades FROM referring AS r;
     EXECUTE pg_catalog.format('TRUNCATE ONLY %s %s', pg_catalog.array_to_string(emptied, ', ONLY '),
                               CASE WHEN cascades THEN 'CASCADE' END);
+END
+$function$;
+
+-- The trigger of pgaa.stream_truncate: empties the tables that one TRUNCATE of another node has emptied
+-- (agent/module/src/sender/truncate.rs).
+CREATE OR REPLACE FUNCTION pgaa.receive_truncate() RETURNS trigger
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    emptied regclass[] := '{}';
+    name text;
+    route jsonb;
+BEGIN
+    FOREACH name IN ARRAY NEW.tables LOOP
+        route := pgaa.route_in_stream(name);
+        CONTINUE WHEN (route IS NOT NULL OR pgaa.set_of(pg_catalog.to_regclass(name)) IS NOT NULL) AND pgaa.hold_truncate(name);
+        IF route ->> 'copy' IS NOT NULL THEN
+            PERFORM pgaa.keep_late_row(pgaa.incident_id('late', name, '{}', route ->> 'copied_at'), 'late_doubt', route ->> 'copy', NULL, NULL,
+                                       'its table was truncated, but not the copy that has replaced it');
+        END IF;
+        name := CASE WHEN route IS NULL THEN name ELSE route ->> 'target' END;
+        IF pgaa.set_of(pg_catalog.to_regclass(name)) IS NOT NULL THEN
+            emptied := emptied || pg_catalog.to_regclass(name);
+        END IF;
+    END LOOP;
+    PERFORM pgaa.truncate_tables(nullif(emptied, '{}'));
     RETURN NULL;
 END
 $function$;

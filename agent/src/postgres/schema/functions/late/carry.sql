@@ -1,8 +1,9 @@
 -- A late row is carried over, or kept as an incident. docs/design/late-rows.md
 
 -- The module replaces this body (agent/module/src/changes/late.rs). It inserts, updates or deletes one row as the table's owner.
--- With `not_after` it resolves no conflict, and changes no newer row. Returns the new row if that belongs to another partition, and
--- else an empty array. NULL: the old row is missing, unless this `is_last_try` and has recorded that as a conflict.
+-- With `not_after` it resolves no conflict, and changes no newer row; with infinity it queues none either. Returns the new row if
+-- that belongs to another partition, and else an empty array.
+-- NULL: the old row is missing, unless this `is_last_try` and has recorded that as a conflict.
 CREATE OR REPLACE FUNCTION pgaa.write_late_row(relation oid, old_row text[], new_row text[], not_after timestamptz, is_last_try boolean)
     RETURNS text[] LANGUAGE plpgsql AS $function$
 BEGIN

@@ -1,0 +1,49 @@
+-- Which commits are late: those whose author had not seen the latest home begin. docs/design/late-commits.md
+
+-- A new home calls it before it takes writes. Older members lack the table.
+CREATE OR REPLACE FUNCTION pgaa.begin_term() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    IF NOT pgaa.shares_sequences() OR pgaa.has_older_module() THEN
+        RETURN;
+    END IF;
+    LOCK pgaa.home_term IN EXCLUSIVE MODE;
+    IF EXISTS (SELECT FROM pgaa.displaced_commit) THEN
+        RAISE EXCEPTION 'this node has a part of a late commit';
+    END IF;
+    INSERT INTO pgaa.home_term VALUES (pgaa.own_number(), (pgaa.enter_home_phase(0, 9, 0))[1], pg_catalog.clock_timestamp())
+        ON CONFLICT ON CONSTRAINT home_term_pkey DO UPDATE SET term = excluded.term, began_at = excluded.began_at;
+END
+$function$;
+
+-- The trigger of pgaa.home_term. It waits for the transactions that workers apply under the former term.
+CREATE OR REPLACE FUNCTION pgaa.enter_term() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    LOCK pgaa.home_term IN EXCLUSIVE MODE;
+    PERFORM pgaa.invalidate_relation(TG_RELID);
+    RETURN NEW;
+END
+$function$;
+
+-- The origin of a node here; 0 for this one, and NULL if it is no member.
+CREATE OR REPLACE FUNCTION pgaa.origin_of(node int8) RETURNS oid LANGUAGE plpgsql STABLE AS $function$
+BEGIN
+    RETURN (SELECT n.origin FROM pgaa.stream_nodes() AS n WHERE ('x' || n.digits)::bit(32)::int8 = node);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION pgaa.latest_home(OUT origin oid, OUT began_at timestamptz) LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+    latest pgaa.home_term;
+BEGIN
+    latest := (SELECT t FROM pgaa.home_term AS t ORDER BY t.term DESC LIMIT 1);
+    origin := pgaa.origin_of(latest.node);
+    began_at := latest.began_at;
+END
+$function$;
+
+-- The origin of the latest home, if it is the `author` of the current transaction, or if that is late.
+CREATE OR REPLACE FUNCTION pgaa.home_for(author oid) RETURNS oid LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    RETURN (SELECT h.origin FROM pgaa.latest_home() AS h WHERE h.origin = author OR pgaa.applied_by_author(h.origin) < h.began_at);
+END
+$function$;
