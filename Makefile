@@ -50,13 +50,14 @@ RUN_TESTS = cargo test
 RUN_BOOT = cargo test --workspace --test boot -- --test-threads 1 --nocapture
 endif
 
-.PHONY: help test test-all packages scenario-packages module build releases format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test deb demo bench sim fuzz
+.PHONY: help test test-all packages scenario-packages module build releases format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test assert-test deb demo bench sim fuzz
 
 help:
 	@echo "make test         what every change has to pass: build, format, lints, tests, the essential scenarios on real servers (root)"
 	@echo "make test-all     all tests there are; PART=3/8 is the third of eight parts; it continues after an interruption"
 	@echo "make boot-test    whole machines with systemd and cloud-init, from one image to a mesh (root)"
 	@echo "make boot-soak    twenty such boots in a row"
+	@echo "make assert-test  the essential scenarios and both judges on a PostgreSQL that is built with assertions (root)"
 	@echo "make module       the server module for this machine's PostgreSQL, beside the agent in target/debug"
 	@echo "make deb          the Debian package, in target/debian"
 	@echo "make demo         three nodes on this machine that become a mesh"
@@ -137,6 +138,10 @@ boot-soak: boot-image
 upgrade-test: boot-packages build
 	@echo "== PostgreSQL 15 to 17"
 	.ci/major-upgrade trixie
+
+# The judges are among the essential scenarios. JUDGE_SEEDS=0..20 gives them more seeds.
+assert-test: nextest packages build releases
+	.ci/with-assertions .ci/tests essential
 
 deb:
 	@.ci/install-packages $(BUILD_PACKAGES)

@@ -584,6 +584,27 @@ impl Node {
         text
     }
 
+    /// Fails if a process of the server has failed an assertion or crashed. The mesh would heal that unnoticed.
+    pub fn ensure_no_crash(&self) -> Result<()> {
+        for path in self
+            .collected_log()
+            .into_iter()
+            .chain([self.directory.join("postgres.log")])
+        {
+            let log = fs::read(path).unwrap_or_default();
+            let log = String::from_utf8_lossy(&log);
+            let crash = ["TRAP: ", "was terminated by signal 11"]
+                .iter()
+                .find_map(|sign| log.find(sign));
+            let lines: Vec<&str> = crash
+                .iter()
+                .flat_map(|at| log[*at..].lines().take(30))
+                .collect();
+            anyhow::ensure!(lines.is_empty(), "{}: {}", self.name, lines.join("\n"));
+        }
+        Ok(())
+    }
+
     /// The newest plain file of PostgreSQL's logging collector, where one runs.
     fn collected_log(&self) -> Option<PathBuf> {
         let entries = fs::read_dir(self.data_directory().join("log")).ok()?;

@@ -2,6 +2,7 @@
 //! nodes are gone.
 
 use crate::cluster::Cluster;
+use crate::node::Node;
 use anyhow::Result;
 use std::io::stdin;
 
@@ -18,7 +19,8 @@ pub fn play_unstarted(count: usize, scenario: impl FnOnce(&Cluster) -> Result<()
 /// Set `PGAA_TEST_HOLD=1` (with `cargo nextest run --no-capture`) to keep a failed cluster
 /// running until Enter is pressed.
 fn conclude(cluster: Cluster, scenario: impl FnOnce(&Cluster) -> Result<()>) -> Result<()> {
-    let outcome = scenario(&cluster);
+    let outcome = scenario(&cluster)
+        .and_then(|()| cluster.nodes().iter().try_for_each(Node::ensure_no_crash));
     if let Err(error) = &outcome {
         eprintln!("{}\nfailed: {error:#}", cluster.portrait());
         if std::env::var_os("PGAA_TEST_HOLD").is_some() {
