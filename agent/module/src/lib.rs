@@ -31,6 +31,7 @@ mod row_time;
 mod rule;
 mod run_as;
 mod schema_version;
+mod scratch;
 mod sender;
 mod setval;
 mod statement;

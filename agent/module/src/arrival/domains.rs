@@ -3,6 +3,7 @@
 
 use crate::own_function::find_own_function;
 use crate::row::bytes;
+use crate::scratch::Scratch;
 use crate::statement::tree::pointers;
 use pgrx::pg_sys::{self, Datum, Oid};
 use pgrx::{PgMemoryContexts, pg_guard};
@@ -39,7 +40,7 @@ extern "C-unwind" fn refresh() {
     };
     // SAFETY: the function returns a text[] without nulls. After an error the rollback removes the snapshot.
     unsafe {
-        PgMemoryContexts::new("pgaa domains").switch_to(|_| {
+        Scratch::new(c"pgaa domains").run(|| {
             pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
             let found = pg_sys::OidFunctionCall0Coll(function, pg_sys::InvalidOid);
             pg_sys::PopActiveSnapshot();

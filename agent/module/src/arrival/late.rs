@@ -5,10 +5,11 @@ use super::late_commit;
 use super::protocol::{Reader, RemoteTable, RowChange};
 use crate::changes::{decode, encode, text};
 use crate::own_function::{call_with, find_own_function, own_function};
+use crate::scratch::Scratch;
 use crate::sender::wire::SCHEMA_VERSION;
 use crate::{conflicts, schema_version, worker};
+use pgrx::pg_guard;
 use pgrx::pg_sys::{self, INT8OID, TEXTARRAYOID, TEXTOID, TIMESTAMPTZOID};
-use pgrx::{PgMemoryContexts, pg_guard};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
@@ -79,7 +80,7 @@ pub fn take(message: &[u8]) -> bool {
     };
     // SAFETY: both names are terminated, and the result is used within its memory context.
     let is_late = unsafe {
-        PgMemoryContexts::new("pgaa late row").switch_to(|_| {
+        Scratch::new(c"pgaa late row").run(|| {
             let name =
                 pg_sys::quote_qualified_identifier(table.schema.as_ptr(), table.name.as_ptr());
             carry(CStr::from_ptr(name), || reader.change(kind, &table))

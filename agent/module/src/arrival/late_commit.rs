@@ -4,8 +4,8 @@ use super::protocol::RowChange;
 use crate::changes::{encode, text};
 use crate::order::{self, origins};
 use crate::own_function::{call_with, find_own_function, own_function};
+use crate::scratch::Scratch;
 use crate::{home, schema_version, worker};
-use pgrx::PgMemoryContexts;
 use pgrx::pg_sys::{self, BOOLOID, INT8OID, OIDOID, TEXTARRAYOID, TEXTOID, TIMESTAMPTZOID};
 use std::cell::Cell;
 use std::ffi::CStr;
@@ -138,7 +138,7 @@ fn judge(commit: LateCommit, must_apply: bool) {
     ];
     // SAFETY: the arguments have these types, and the function returns nothing.
     unsafe {
-        PgMemoryContexts::new("pgaa late commit").switch_to(|_| {
+        Scratch::new(c"pgaa late commit").run(|| {
             let function = own_function(c"judge_late_commit", &[INT8OID, INT8OID, BOOLOID]);
             call_with(function, &arguments);
         });

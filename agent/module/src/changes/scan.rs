@@ -2,7 +2,8 @@
 
 use super::table::{Table, Values};
 use crate::row::Row;
-use pgrx::{PgMemoryContexts, pg_sys};
+use crate::scratch::Scratch;
+use pgrx::pg_sys;
 
 /// Where a row is: block and offset.
 pub type Place = (u32, u16);
@@ -97,7 +98,7 @@ impl Access {
 
     /// The first row that `accepts` takes. That function must not keep the row, or memory of PostgreSQL.
     pub fn find(mut self, table: &Table, mut accepts: impl FnMut(Row) -> bool) -> Option<Place> {
-        let mut scratch = PgMemoryContexts::new("pgaa row search");
+        let mut scratch = Scratch::new(c"pgaa row search");
         // SAFETY: each tuple is used before the next is fetched.
         unsafe {
             let snapshot = pg_sys::RegisterSnapshot(pg_sys::GetLatestSnapshot());
@@ -117,10 +118,7 @@ impl Access {
             );
             let found = std::iter::from_fn(|| pg_sys::systable_getnext(scan).as_mut())
                 .map(|tuple| Row::new(table.relation, tuple))
-                .find(|row| {
-                    scratch.reset();
-                    scratch.switch_to(|_| accepts(*row))
-                })
+                .find(|row| scratch.run(|| accepts(*row)))
                 .map(Row::place);
             pg_sys::systable_endscan(scan);
             pg_sys::UnregisterSnapshot(snapshot);

@@ -3,8 +3,8 @@
 //! No hook is told. But pglogical, `COPY`, the planner and the executor all have the table locked and open meanwhile.
 
 use super::scope::{Identity, Scope};
+use crate::scratch::Scratch;
 use crate::worker;
-use pgrx::PgMemoryContexts;
 use pgrx::pg_sys::{self, Oid};
 use std::cell::Cell;
 use std::slice;
@@ -94,7 +94,7 @@ fn fires_after_apply(trigger: &pg_sys::Trigger) -> bool {
 fn locked_tables() -> Vec<Oid> {
     // SAFETY: the list is a copy, and is read before its memory context is deleted.
     unsafe {
-        PgMemoryContexts::new("pgaa locks").switch_to(|_| {
+        Scratch::new(c"pgaa locks").run(|| {
             let all = &*pg_sys::GetLockStatusData();
             let of_relation = pg_sys::LockTagType::LOCKTAG_RELATION as u8;
             slice::from_raw_parts(all.locks, all.nelements as usize)

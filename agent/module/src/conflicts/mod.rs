@@ -13,11 +13,12 @@ pub use entry::Meeting;
 use crate::own_function::find_own_function;
 use crate::row::{Row, Shape, bytes};
 use crate::rule::Action;
+use crate::scratch::Scratch;
 use crate::{anomalies, worker};
 use entry::Remote;
 use json::Json;
+use pgrx::pg_guard;
 use pgrx::pg_sys::{self, XactEvent};
-use pgrx::{PgMemoryContexts, pg_guard};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ffi::{c_int, c_void};
@@ -287,5 +288,5 @@ fn call(mut entries: impl Iterator<Item = Json>) {
 /// Frees what PostgreSQL allocates during the work.
 fn with_own_memory<T>(work: impl FnOnce() -> T) -> T {
     // SAFETY: the results are Rust's own values.
-    unsafe { PgMemoryContexts::new("pgaa conflicts").switch_to(|_| work()) }
+    unsafe { Scratch::new(c"pgaa conflicts").run(work) }
 }

@@ -4,6 +4,7 @@
 pub mod trigger;
 
 use crate::confine::scope;
+use crate::scratch::Scratch;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, IndexUniqueCheck, Oid, Relation};
 use std::cell::RefCell;
@@ -124,7 +125,7 @@ fn check_pending() {
     while let Some(entry) = PENDING.with_borrow_mut(Vec::pop) {
         // SAFETY: the relations are open during the check, and nothing is kept of the memory context.
         unsafe {
-            pgrx::PgMemoryContexts::new("pgaa recheck").switch_to(|_| {
+            Scratch::new(c"pgaa recheck").run(|| {
                 let opened @ [table, index] =
                     [entry.table, entry.index].map(|oid| pg_sys::try_relation_open(oid, LOCK));
                 if !table.is_null() && !index.is_null() && entry.exists(table, index) {

@@ -3,8 +3,8 @@
 use super::{SHARED, displaced, now, ties};
 use crate::confine::scope;
 use crate::row::bytes;
+use crate::scratch::Scratch;
 use crate::{mesh_settings, parameters, worker};
-use pgrx::PgMemoryContexts;
 use pgrx::pg_sys::{self, NodeTag, XactEvent};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PgSqlErrorCode, ereport, pg_guard};
 use std::cell::{Cell, OnceCell};
@@ -107,7 +107,7 @@ fn is_fenced() -> bool {
             return false;
         }
         // A query can start another one for each of its rows.
-        PgMemoryContexts::new("pgaa fence").switch_to(|_| {
+        Scratch::new(c"pgaa fence").run(|| {
             let name = pg_sys::get_database_name(pg_sys::MyDatabaseId);
             !name.is_null()
                 && bytes(name) == database.as_bytes()

@@ -2,8 +2,9 @@
 
 use super::wire;
 use crate::schema_version;
+use crate::scratch::Scratch;
+use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, Relation};
-use pgrx::{PgMemoryContexts, pg_guard};
 use std::cell::{Cell, RefCell};
 use std::ffi::CStr;
 
@@ -35,8 +36,7 @@ pub unsafe extern "C-unwind" fn announce(context: *mut LogicalDecodingContext, t
             return;
         }
         READ_WITH.set(identity);
-        let version =
-            PgMemoryContexts::new("pgaa version").switch_to(|_| schema_version::read(snapshot));
+        let version = Scratch::new(c"pgaa version").run(|| schema_version::read(snapshot));
         if SENT.replace(version.clone()) != version {
             super::emit(context, &wire::schema_version(&version));
         }
