@@ -20,7 +20,7 @@ pub enum UnreplicatedKind {
     ReplicaIdentity,
     /// Large objects.
     LargeObject,
-    /// Subscriptions to other servers: what they bring stays on this node.
+    /// Subscriptions to other servers, while an older module keeps what they bring on this node.
     Subscription,
     /// Materialized views that were never refreshed here: they can't be queried.
     EmptyView,

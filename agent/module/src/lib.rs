@@ -14,6 +14,7 @@ mod conflicts;
 mod copies;
 mod deferred;
 mod executor;
+mod foreign_origin;
 mod gate;
 mod home;
 mod index_builds;
@@ -84,6 +85,7 @@ pub extern "C-unwind" fn _PG_init() {
     setval::install();
     gate::install();
     home::install();
+    foreign_origin::install();
     copies::install();
     anomalies::install();
     conflicts::install();

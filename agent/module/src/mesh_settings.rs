@@ -78,6 +78,9 @@ extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *
     if is_sender {
         sender::install();
     }
+    if !is_worker && (is_sender || scope::is_mesh_process()) {
+        crate::foreign_origin::adopt_transactions();
+    }
     if is_worker || is_sender || scope::is_mesh_process() {
         origin::guard();
         restore_server_values();

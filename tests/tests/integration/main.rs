@@ -36,6 +36,7 @@ mod late_rows;
 mod late_stream;
 mod leaving;
 mod monitoring;
+mod move_in;
 mod old_names;
 mod order;
 mod ordinary;

@@ -85,12 +85,6 @@ fn ordinary_statements_stop_no_stream() -> Result<()> {
         })?;
         // It has the agent's own tables as well.
         a.sql("create publication everything for all tables")?;
-        let refused = a.sql("create subscription other connection '' publication everything");
-        let said = refused
-            .err()
-            .map(|error| format!("{error:#}"))
-            .unwrap_or_default();
-        ensure!(said.contains("would not reach the other nodes"), "{said}");
         a.application_sql("drop owned by current_user")?;
         cluster.await_schema(a)?;
         let left = b.sql("select count(*) from pg_class where relowner = 'app'::regrole")?;

@@ -70,8 +70,6 @@ pub struct DatabaseFacts {
     pub second_unique: Names,
     /// Unlogged tables.
     pub unlogged: Names,
-    /// Subscriptions of PostgreSQL's own logical replication.
-    pub subscriptions: Names,
     /// Sequences that feed columns.
     pub sequences: Names,
     /// Those whose column is narrower than `bigint`.
@@ -120,14 +118,7 @@ impl DatabaseFacts {
             );
             check.warn(text, format!("ALTER TABLE {table} SET LOGGED"));
         }
-        if let Some(name) = self.subscriptions.first() {
-            let text = format!(
-                "the rows of subscriptions stay on one node: {}",
-                self.subscriptions
-            );
-            check.warn(text, format!("DROP SUBSCRIPTION {name}"));
-        }
-        check.or_ok("there are no unlogged tables and no subscriptions")
+        check.or_ok("there are no unlogged tables")
     }
 
     pub(super) fn long_transactions(&self) -> Vec<CheckLine> {

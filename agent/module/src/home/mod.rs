@@ -8,7 +8,7 @@ mod session;
 pub mod ties;
 
 pub use functions::fence_function;
-pub use session::{acknowledge, explaining, fence, fence_utility, has_one_writer};
+pub use session::{acknowledge, explaining, fence, fence_utility, has_one_writer, require_home};
 
 use lease::Lease;
 use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init, pg_sys};

@@ -204,7 +204,7 @@ fn make_read_only() {
 }
 
 /// Raises an error unless this transaction may write. Returns its term, if the lease applies to it.
-pub(super) fn require_home(what: &str) -> Option<u64> {
+pub fn require_home(what: &str) -> Option<u64> {
     fence();
     match TRANSACTION.get() {
         Transaction::Unfenced => None,

@@ -89,7 +89,8 @@ fn write_receipt(origin: u16) {
     progress::begin_commit(origin, receipt.previous);
 }
 
-fn log(prefix: &CStr, text: &str) {
+/// Writes a transactional logical message.
+pub fn log(prefix: &CStr, text: &str) {
     // SAFETY: PostgreSQL copies both strings. The closure owns nothing that an error would have to drop.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {

@@ -10,7 +10,7 @@ mod progress;
 mod receive;
 mod wait;
 
-pub use commit::{enter_trigger, leave_trigger};
+pub use commit::{enter_trigger, leave_trigger, log};
 pub use receive::{
     applied_by_author, authorship, await_dependant, knowledge, receive_mark, relayed_end,
 };

@@ -6,7 +6,7 @@ mod ledger;
 mod marks;
 mod pace;
 mod read_ahead;
-mod records;
+pub mod records;
 mod sequences;
 mod truncate;
 mod version;

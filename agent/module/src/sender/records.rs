@@ -65,12 +65,12 @@ unsafe extern "C-unwind" fn decode(
     // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
     unsafe {
         let manager: RmgrIds::Type = (*(*(*context).reader).record).header.xl_rmid.into();
-        let is_commit = before(context);
+        let has_committed = before(context);
         let place = WRAPPED.iter().position(|wrapped| *wrapped == manager);
         if let Some(next) = place.and_then(|place| NEXT[place]) {
             next(context, buffer);
         }
-        if is_commit {
+        if has_committed {
             after_commit();
         }
     }
@@ -85,12 +85,8 @@ unsafe extern "C-unwind" fn before(context: *mut LogicalDecodingContext) -> bool
         start_filtering(context);
         let record = &*(*(*context).reader).record;
         let kind = u32::from(record.header.xl_info) & !pg_sys::XLR_INFO_MASK;
-        let operation = kind & pg_sys::XLOG_XACT_OPMASK;
         match record.header.xl_rmid.into() {
-            RmgrIds::RM_XACT_ID
-                if [pg_sys::XLOG_XACT_COMMIT, pg_sys::XLOG_XACT_COMMIT_PREPARED]
-                    .contains(&operation) =>
-            {
+            RmgrIds::RM_XACT_ID if is_commit(record) => {
                 let commit = commit_record(&*(*context).reader, record);
                 seed(commit.xid, &[]);
                 pace::note_commit(&mut *(*context).reader);
@@ -127,10 +123,16 @@ extern "C-unwind" fn after_commit() {
     });
 }
 
+/// Is a record of the transaction manager a commit?
+pub fn is_commit(record: &pg_sys::DecodedXLogRecord) -> bool {
+    let operation = u32::from(record.header.xl_info) & pg_sys::XLOG_XACT_OPMASK;
+    [pg_sys::XLOG_XACT_COMMIT, pg_sys::XLOG_XACT_COMMIT_PREPARED].contains(&operation)
+}
+
 /// # Safety
 ///
 /// The record must be a commit.
-unsafe fn commit_record(
+pub unsafe fn commit_record(
     reader: &pg_sys::XLogReaderState,
     record: &pg_sys::DecodedXLogRecord,
 ) -> CommitRecord {
@@ -154,20 +156,32 @@ unsafe fn commit_record(
     }
 }
 
+/// The prefix and the content, if it is part of a transaction in this database.
+///
 /// # Safety
 ///
 /// The record must be a logical message.
-unsafe fn note_message(record: &pg_sys::DecodedXLogRecord) {
+pub unsafe fn message(record: &pg_sys::DecodedXLogRecord) -> Option<(&CStr, &[u8])> {
     // SAFETY: the caller's promise. The prefix is terminated.
-    let (prefix, content) = unsafe {
+    unsafe {
         let header = record.main_data.cast::<MessageHeader>();
         if (*header).database != pg_sys::MyDatabaseId || !(*header).is_transactional {
-            return;
+            return None;
         }
         let prefix = header.add(1).cast::<u8>();
         let content =
             std::slice::from_raw_parts(prefix.add((*header).prefix_bytes), (*header).message_bytes);
-        (CStr::from_ptr(prefix.cast()), content)
+        Some((CStr::from_ptr(prefix.cast()), content))
+    }
+}
+
+/// # Safety
+///
+/// The record must be a logical message.
+unsafe fn note_message(record: &pg_sys::DecodedXLogRecord) {
+    // SAFETY: the caller's promise.
+    let Some((prefix, content)) = (unsafe { message(record) }) else {
+        return;
     };
     let (origin, xid) = (record.record_origin, record.header.xl_xid.into());
     STREAM.with_borrow_mut(|stream| {

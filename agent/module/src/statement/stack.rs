@@ -20,6 +20,7 @@ use std::rc::Rc;
 /// These fire event triggers, and change nothing that is replicated as a schema change.
 const LOCAL: &[NodeTag] = &[
     NodeTag::T_AlterSubscriptionStmt,
+    NodeTag::T_CreateSubscriptionStmt,
     NodeTag::T_DropSubscriptionStmt,
     NodeTag::T_RefreshMatViewStmt,
     NodeTag::T_ReindexStmt,

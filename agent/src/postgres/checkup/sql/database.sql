@@ -37,9 +37,6 @@ WITH relations AS (
       JOIN (VALUES ('sequences', true), ('narrow_sequences', false)) AS k(kind, is_any)
         ON k.is_any OR a.atttypid IN ('int2'::regtype, 'int4'::regtype)
      UNION
-    SELECT 'subscriptions', pg_catalog.quote_ident(s.subname) FROM pg_catalog.pg_subscription AS s
-      JOIN pg_catalog.pg_database AS d ON d.oid = s.subdbid AND d.datname = pg_catalog.current_database()
-     UNION
     SELECT 'extensions', e.extname::text FROM pg_catalog.pg_extension AS e WHERE e.extname NOT IN ('plpgsql', 'pglogical')
      UNION
     SELECT 'other_databases', d.datname::text FROM pg_catalog.pg_database AS d

@@ -13,11 +13,6 @@ DECLARE
 BEGIN
     IF pgaa.schema_is_local() THEN
         RETURN;
-    ELSIF tag = 'CREATE SUBSCRIPTION' THEN
-        RAISE EXCEPTION 'the rows that this subscription brings would not reach the other nodes'
-            USING ERRCODE = 'feature_not_supported',
-                  HINT = 'Copy the rows as an application does: pg_dump --data-only --inserts, for example. A superuser '
-                         'can keep the subscription to this node: SET pgaa.replicate_schema = off.';
     END IF;
     PERFORM pgaa.remember('outer', tag), pgaa.remember('rewritten', ''), pgaa.remember('unsent', ''), pgaa.remember('dropped', '');
     -- If it changes a permanent object after all, it waits for the lease at its end.
