@@ -370,12 +370,12 @@ impl Node {
         self.sql(&format!("set pgaa.replicate_schema = off; {statements}"))
     }
 
-    /// Changes rows on this node alone: what carries a foreign origin is not sent to others.
+    /// Changes rows on this node alone: what carries an origin with the agent's prefix is not sent to others.
     pub fn sql_unsent(&self, statements: &str) -> Result<String> {
         self.sql_patiently(&format!(
-            "select case when pg_replication_origin_oid('unsent') is null
-                    then pg_replication_origin_create('unsent') end;
-             select pg_replication_origin_session_setup('unsent');
+            "select case when pg_replication_origin_oid('pgaa_unsent') is null
+                    then pg_replication_origin_create('pgaa_unsent') end;
+             select pg_replication_origin_session_setup('pgaa_unsent');
              begin;
              select pg_replication_origin_xact_setup('0/1', now());
              set local session_replication_role = replica;
