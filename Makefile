@@ -28,7 +28,8 @@ SERVER_PACKAGES := postgresql-$(MAJOR) postgresql-$(MAJOR)-pglogical
 # iproute2 and nftables make the tests' networks, libfaketime shifts clocks, curl and openssl attack.
 # Chromium shows the page, and Prometheus evaluates the alerts.
 MONITORING_PACKAGES := chromium chromium-driver python3-selenium fonts-dejavu-core prometheus
-SCENARIO_PACKAGES := $(SERVER_PACKAGES) $(MONITORING_PACKAGES) postgresql-$(MAJOR)-repack pgbackrest haproxy pgbouncer ssl-cert iproute2 nftables libfaketime curl openssl procps
+EXTENSION_PACKAGES := $(addprefix postgresql-$(MAJOR)-,cron partman postgis-3 postgis-3-scripts repack)
+SCENARIO_PACKAGES := $(SERVER_PACKAGES) $(MONITORING_PACKAGES) $(EXTENSION_PACKAGES) pgbackrest haproxy pgbouncer ssl-cert iproute2 nftables libfaketime curl openssl procps
 TEST_PACKAGES := $(BUILD_PACKAGES) $(SCENARIO_PACKAGES) git python3
 # mmdebstrap bakes the machines' image, systemd-nspawn boots it.
 # libfaketime shifts the clock of one program.

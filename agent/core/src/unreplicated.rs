@@ -18,7 +18,7 @@ pub enum UnreplicatedKind {
     Unlogged,
     /// Tables whose replica identity is none that pglogical can use.
     ReplicaIdentity,
-    /// Large objects.
+    /// Large objects that an earlier release has created.
     LargeObject,
     /// Subscriptions to other servers, while an older module keeps what they bring on this node.
     Subscription,
@@ -32,6 +32,10 @@ pub enum UnreplicatedKind {
     Sequence,
     /// Tables of schemas that the operator has excluded.
     Excluded,
+    /// Tables of extensions whose rows `pg_dump` leaves out too.
+    ExtensionTable,
+    /// Other databases of the server.
+    Database,
 }
 
 /// All things of one kind that one node has.
@@ -47,7 +51,7 @@ pub struct Unreplicated {
 
 impl UnreplicatedKind {
     /// All kinds.
-    pub const ALL: [UnreplicatedKind; 10] = [
+    pub const ALL: [UnreplicatedKind; 12] = [
         UnreplicatedKind::NoPrimaryKey,
         UnreplicatedKind::Unlogged,
         UnreplicatedKind::ReplicaIdentity,
@@ -58,6 +62,8 @@ impl UnreplicatedKind {
         UnreplicatedKind::ForeignTable,
         UnreplicatedKind::Sequence,
         UnreplicatedKind::Excluded,
+        UnreplicatedKind::ExtensionTable,
+        UnreplicatedKind::Database,
     ];
 
     /// The word for programs.
@@ -74,6 +80,8 @@ impl UnreplicatedKind {
             UnreplicatedKind::ForeignTable => "foreign_table",
             UnreplicatedKind::Sequence => "sequence",
             UnreplicatedKind::Excluded => "excluded",
+            UnreplicatedKind::ExtensionTable => "extension_table",
+            UnreplicatedKind::Database => "database",
         }
     }
 
@@ -97,7 +105,9 @@ impl UnreplicatedKind {
             | UnreplicatedKind::MaterializedView
             | UnreplicatedKind::ForeignTable
             | UnreplicatedKind::Sequence
-            | UnreplicatedKind::Excluded => false,
+            | UnreplicatedKind::Excluded
+            | UnreplicatedKind::ExtensionTable
+            | UnreplicatedKind::Database => false,
         }
     }
 
@@ -132,6 +142,11 @@ impl UnreplicatedKind {
                 "table in schemas of postgres.excluded_schemas",
                 "tables in schemas of postgres.excluded_schemas",
             ),
+            UnreplicatedKind::ExtensionTable => (
+                "table that an extension keeps out of dumps",
+                "tables that extensions keep out of dumps",
+            ),
+            UnreplicatedKind::Database => ("other database", "other databases"),
         }
     }
 
@@ -159,16 +174,26 @@ impl UnreplicatedKind {
             UnreplicatedKind::ReplicaIdentity => {
                 Some(format!("ALTER TABLE {name} REPLICA IDENTITY DEFAULT"))
             }
-            UnreplicatedKind::LargeObject => {
-                Some("keep such data in columns of type bytea".to_owned())
-            }
+            UnreplicatedKind::LargeObject => Some("SELECT pgaa.send_large_objects()".to_owned()),
             UnreplicatedKind::Subscription => Some(format!("DROP SUBSCRIPTION {name}")),
             UnreplicatedKind::EmptyView => Some(format!("REFRESH MATERIALIZED VIEW {name}")),
             UnreplicatedKind::MaterializedView
             | UnreplicatedKind::ForeignTable
             | UnreplicatedKind::Sequence
-            | UnreplicatedKind::Excluded => None,
+            | UnreplicatedKind::Excluded
+            | UnreplicatedKind::ExtensionTable
+            | UnreplicatedKind::Database => None,
         }
+    }
+}
+
+impl Unreplicated {
+    /// "2 unlogged tables: public.a, public.b"
+    #[must_use]
+    pub fn in_words(&self, shown_max: usize) -> String {
+        let names = named(&self.names, self.count, shown_max);
+        let colon = if names.is_empty() { "" } else { ": " };
+        format!("{}{colon}{names}", self.kind.counted(self.count))
     }
 }
 

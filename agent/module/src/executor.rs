@@ -3,9 +3,9 @@
 //! PostgreSQL locks each row before it changes it if the table has a `BEFORE` row trigger, even one that doesn't
 //! fire. pglogical doesn't call `ExecutorStart`, so it still sees the trigger.
 
-use crate::home;
 use crate::internal_trigger::{KEEP_NEWER, hide, send_last};
 use crate::statement::{queried, snapshot};
+use crate::{builtins, home};
 use pgrx::pg_sys;
 use std::ffi::c_int;
 use std::slice;
@@ -63,8 +63,10 @@ unsafe extern "C-unwind" fn start(query: *mut pg_sys::QueryDesc, flags: c_int) {
         queried::note(&*(*query).plannedstmt);
         snapshot::renew(query);
         home::displaced::check_query(query);
-        snapshot::with_active(query, || {
-            home::explaining(|| NEXT.unwrap_or(standard_ExecutorStart)(query, flags));
+        builtins::without_jit_if_wrapped((*(*query).plannedstmt).jitFlags != 0, || {
+            snapshot::with_active(query, || {
+                home::explaining(|| NEXT.unwrap_or(standard_ExecutorStart)(query, flags));
+            });
         });
         let state = (*query).estate.as_ref();
         let Some(targets) = state.and_then(|state| state.es_opened_result_relations.as_ref())

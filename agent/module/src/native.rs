@@ -3,11 +3,10 @@
 //! In the catalog these functions are PL/pgSQL, whose body says what happens without the module. So no database or
 //! dump refers to this library. A function whose signature changes needs another name.
 
-use crate::{changes, internal_trigger, setval, statement, trigger, worker};
+use crate::builtins::Function;
+use crate::{changes, internal_trigger, statement, trigger, worker};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::CStr;
-
-type Function = unsafe extern "C-unwind" fn(pg_sys::FunctionCallInfo) -> pg_sys::Datum;
 
 fn named(name: &[u8]) -> Option<Function> {
     Some(match name {
@@ -35,7 +34,9 @@ fn named(name: &[u8]) -> Option<Function> {
         b"enter_home_phase" => crate::home::calls::enter_home_phase,
         b"renew_home" => crate::home::calls::renew_home,
         b"invalidate_relation" => invalidate_relation,
-        b"set_value" => setval::set_value,
+        b"allow_jobs" => crate::home::calls::allow_jobs,
+        b"emit_message" => crate::own_table::emit_message,
+        b"is_unseen" if worker::applies_for_mesh() => crate::order::is_unseen,
         b"adopt_settings" => statement::calls::adopt_settings,
         b"close_statement" => statement::calls::close_statement,
         b"has_queried" => statement::queried::has_queried,
@@ -63,11 +64,7 @@ pub fn install() {
 
 unsafe extern "C-unwind" fn needs_hook(function: pg_sys::Oid) -> bool {
     // SAFETY: this frame owns nothing, so an error may jump over it.
-    unsafe {
-        replacement(function).is_some()
-            || setval::is_wrapper(function)
-            || NEXT_NEEDS_HOOK.is_some_and(|next| next(function))
-    }
+    unsafe { replacement(function).is_some() || NEXT_NEEDS_HOOK.is_some_and(|next| next(function)) }
 }
 
 unsafe extern "C-unwind" fn around_call(

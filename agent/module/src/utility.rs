@@ -1,7 +1,10 @@
 //! The hook around all utility statements.
 
-use crate::{confine, home, statement};
+use crate::{confine, home, large_objects, notify, statement};
 use pgrx::pg_sys;
+use pgrx::pg_sys::NodeTag::{
+    T_AlterOwnerStmt, T_CommentStmt, T_GrantStmt, T_NotifyStmt, T_ReassignOwnedStmt,
+};
 use std::ffi::c_char;
 
 static mut NEXT: pg_sys::ProcessUtility_hook_type = None;
@@ -45,6 +48,7 @@ unsafe extern "C-unwind" fn run(
         crate::copies::note_statement((*planned).utilityStmt);
         confine::statements::check((*planned).utilityStmt);
         let entered = statement::stack::enter(planned, text, context);
+        let tag = (*(*planned).utilityStmt).type_;
         home::explaining(|| {
             NEXT.unwrap_or(standard_ProcessUtility)(
                 entered.planned,
@@ -58,5 +62,12 @@ unsafe extern "C-unwind" fn run(
             )
         });
         statement::stack::leave(entered);
+        match tag {
+            T_NotifyStmt => notify::note_statement((*planned).utilityStmt.cast()),
+            T_AlterOwnerStmt | T_CommentStmt | T_GrantStmt | T_ReassignOwnedStmt => {
+                large_objects::note_statement((*planned).utilityStmt);
+            }
+            _ => {}
+        }
     }
 }

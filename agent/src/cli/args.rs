@@ -123,7 +123,7 @@ pub enum Command {
     /// Compare the rows and the schema of all nodes; repair rows
     ///
     /// Applications can write meanwhile. Exit codes: 2 if rows differ. 1 if data was not compared (a node
-    /// doesn't answer, unlogged tables, large objects), if the schema differs (indexes, columns,
+    /// doesn't answer, unlogged tables), if the schema differs (indexes, columns,
     /// privileges and so on), or if rows refer to rows that don't exist. Otherwise 0.
     Verify {
         /// SCHEMA.TABLE, or only TABLE if the name is unique; all tables if none is given
@@ -158,6 +158,11 @@ pub enum Command {
     /// Take backups; restore a copy, or deleted rows
     #[command(subcommand)]
     Backup(BackupCommand),
+    /// Write the database as SQL, for a server without pgaa
+    ///
+    /// The dump goes to standard output. It has the application's extensions, its roles without passwords, and sequences without
+    /// ranges. Restore it with psql, as a superuser, into an empty database.
+    Dump,
     /// Restore the whole mesh from a backup
     #[command(subcommand)]
     Cluster(ClusterCommand),

@@ -17,6 +17,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "schema",
             "sequences",
             "backup",
+            "dump",
             "cluster",
             "upgrade",
         ],

@@ -149,6 +149,7 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
             log_to_stderr(g)?;
             restore::cluster(g, &past, (join, yes))
         }
+        Command::Dump => restore::dump(g),
         Command::Conflict(command) => conflict(g, command),
         Command::Node(command) => node(g, command),
         Command::Home(args::HomeCommand::Move { node }) => {

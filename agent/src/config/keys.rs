@@ -238,6 +238,13 @@ const GENERAL: &[ConfigKey] = &[
         "Which row wins when two nodes changed it at the same time.",
     ),
     key(
+        "cluster.notify",
+        KeyKind::Word(&["all", "local"]),
+        Default::Unset("\"all\", but \"local\" in a mesh that version 0.1 has founded"),
+        "\"all\"",
+        "Whether NOTIFY reaches the listeners on all nodes, or only those on its own. The same on all nodes.",
+    ),
+    key(
         "node.name",
         KeyKind::Text,
         Default::Unset("the host's name"),

@@ -26,6 +26,8 @@ pub struct Settings {
     pub late_joins: Duration,
     /// `cluster.replace_after_s`: after which silence a new machine takes a member's place.
     pub replace_after: Option<Duration>,
+    /// `cluster.notify`: do notifications reach all nodes? `None` leaves it to the release that has founded the mesh.
+    pub notifies: Option<bool>,
     /// Where applications can write.
     pub writes: WriteSettings,
     /// The local PostgreSQL.

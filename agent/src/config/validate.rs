@@ -175,6 +175,7 @@ impl Check<'_> {
                 .filter(|wait| !wait.is_zero()),
             late_joins: Duration::from_secs(3_600 * self.number::<u64>("cluster.late_joins_h")),
             replace_after: self.replace_after(),
+            notifies: self.text("cluster.notify").map(|word| word == "all"),
             writes: self.writes(),
             trust_table_owners: self.flag("security.trust_table_owners"),
             rotate_keys: Some(Duration::from_secs(

@@ -2,9 +2,9 @@
 //! the live server as ordinary writes.
 //!
 //! Ranges of the primary key are hashed on both sides and narrowed where they differ, so that a
-//! table of millions with ten lost rows costs two scans. Must not know where the past comes from.
+//! table of millions with ten lost rows costs two scans. Without a key, equal rows are counted. Must not know where the past comes from.
 
-use crate::postgres::{Postgres, SqlError, WholeRow};
+use crate::postgres::{HashCursor, Postgres, SqlError, WholeRow};
 use anyhow::{Context, bail};
 use pgaa_core::restore::lost::{LostRow, LostTable, Values, WrittenRows};
 use pgaa_core::verify::{Key, Range};
@@ -22,6 +22,8 @@ const BATCH: usize = 500;
 pub struct TableDifferences {
     /// The outcome.
     pub table: LostTable,
+    /// Has the table no key? Then places in the restored copy stand in for keys.
+    is_keyless: bool,
     /// The keys of rows that are gone.
     deleted: Vec<Key>,
     /// Rows with other values, as they were seen.
@@ -42,6 +44,30 @@ pub struct Sides<'a> {
 }
 
 impl TableDifferences {
+    /// Pairs equal rows of a table without a key. One that was updated is both gone and new.
+    async fn count(&mut self, mut past: HashCursor, mut live: HashCursor) -> Result<(), SqlError> {
+        self.is_keyless = true;
+        let (mut then, mut now) = tokio::try_join!(past.next(), live.next())?;
+        while let Some(row) = then {
+            while now.as_ref().is_some_and(|now| now.hash < row.hash) {
+                self.table.new += 1;
+                now = live.next().await?;
+            }
+            match now.as_ref().is_some_and(|now| now.hash == row.hash) {
+                true => now = live.next().await?,
+                false => self.deleted.push(vec![row.place]),
+            }
+            self.table.rows_then += 1;
+            then = past.next().await?;
+        }
+        while now.is_some() {
+            self.table.new += 1;
+            now = live.next().await?;
+        }
+        self.table.deleted = self.deleted.len() as u64;
+        Ok(())
+    }
+
     /// Of a table that the copy has and the live database doesn't.
     #[must_use]
     pub fn dropped(table: String) -> TableDifferences {
@@ -88,6 +114,12 @@ impl Sides<'_> {
                 "its columns or its key have changed since ({then}, now {now}): fetch its rows by \
                  hand: pgaa-agent backup restore --to DIR"
             );
+        }
+        if let (Some(past), Some(live)) =
+            tokio::try_join!(self.past.hash_cursor(&table), self.live.hash_cursor(&table))?
+        {
+            found.count(past, live).await?;
+            return self.show(found, rows_max).await;
         }
         let mut after = None;
         loop {
@@ -179,14 +211,21 @@ impl Sides<'_> {
         for keys in keys.chunks(BATCH) {
             let table = &found.table.table;
             let mut then = by_key(self.past.whole_rows(table, keys).await?);
-            let mut now = by_key(self.live.whole_rows(table, keys).await?);
+            let mut now = match found.is_keyless {
+                true => BTreeMap::new(),
+                false => by_key(self.live.whole_rows(table, keys).await?),
+            };
             for key in keys {
                 let (Some(then), now) = (then.remove(key), now.remove(key)) else {
                     continue;
                 };
                 let committed = now.as_ref().and_then(|row| row.committed.clone());
                 found.table.rows.push(LostRow {
-                    key: then.key,
+                    key: if found.is_keyless {
+                        Vec::new()
+                    } else {
+                        then.key
+                    },
                     then: values(&then.values)?,
                     now: now.map(|row| values(&row.values)).transpose()?,
                     changed_at: committed,

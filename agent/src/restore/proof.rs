@@ -14,7 +14,7 @@ use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::durable;
 use crate::postgres::client::pinned;
-use crate::postgres::{Postgres, Source};
+use crate::postgres::{LARGE_OBJECTS, Postgres, Source};
 use crate::trust::Identity;
 use anyhow::{Context, anyhow, bail};
 use pgaa_core::backup::Stanza;
@@ -190,7 +190,10 @@ async fn mark(settings: &Settings, live: &Postgres, clocks: Clocks) -> anyhow::R
     };
     let snapshot = exported.context("the live server gives no snapshot")?;
     let moment = clocks.wall();
-    let names = live.user_tables().await?;
+    let mut names = live.user_tables().await?;
+    if live.has_large_objects().await? {
+        names.push(LARGE_OBJECTS.to_owned());
+    }
     let tables = live.digests_under(&snapshot.name, &names).await?;
     Ok(Marked {
         moment,

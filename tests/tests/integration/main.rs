@@ -36,7 +36,6 @@ mod late_rows;
 mod late_stream;
 mod leaving;
 mod monitoring;
-mod move_in;
 mod old_names;
 mod order;
 mod ordinary;
@@ -75,6 +74,7 @@ mod trespass;
 mod upgrade;
 mod verify;
 mod views;
+mod whole;
 mod writes;
 
 use std::time::Duration;

@@ -3,6 +3,7 @@
 
 mod anew;
 pub(crate) mod backups;
+mod keyless;
 mod killed;
 mod proof;
 mod versions;

@@ -58,7 +58,7 @@ create index concurrently broken on ratio ((a / b));
 alter index broken rename to still_broken;
 
 select lo_create(4000);
-comment on large object 4000 is 'only here';
+comment on large object 4000 is 'on all nodes';
 grant select on large object 4000 to public;
 
 create table gone (id int primary key);

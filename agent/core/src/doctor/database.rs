@@ -10,7 +10,7 @@ use std::fmt;
 const LONG_S: u64 = 300;
 
 /// How many names a line shows.
-const NAMED_MAX: usize = 5;
+pub(super) const NAMED_MAX: usize = 5;
 
 /// Objects of one kind.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
@@ -98,15 +98,11 @@ impl DatabaseFacts {
     }
 
     pub(super) fn large_objects(&self) -> Vec<CheckLine> {
-        let mut check = Check::new("large_objects");
-        if self.large_objects > 0 {
-            let count = UnreplicatedKind::LargeObject.counted(self.large_objects);
-            check.warn(
-                format!("not replicated: {count}"),
-                "keep such data in columns of type bytea",
-            );
-        }
-        check.or_ok("there are none")
+        let check = Check::new("large_objects");
+        check.or_ok(format!(
+            "joining nodes will copy {}",
+            UnreplicatedKind::LargeObject.counted(self.large_objects)
+        ))
     }
 
     pub(super) fn unreplicated(&self) -> Vec<CheckLine> {

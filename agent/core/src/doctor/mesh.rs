@@ -1,10 +1,12 @@
 //! The checklist of a node in a mesh. Every problem of `status` is in it, under the check that it belongs to.
 
+use super::database::NAMED_MAX;
 use super::server::compare_settings;
 use super::{Check, CheckLine, Checkup, DatabaseFacts, ServerFacts};
 use crate::conflicts::report::Hot;
 use crate::guard::in_words;
 use crate::status::{Finding, FindingCode, Health, StatusReport};
+use crate::unreplicated::UnreplicatedKind;
 use std::time::Duration;
 
 /// From this many conflicts in a day a table needs one writer.
@@ -61,8 +63,8 @@ pub fn of_mesh(facts: &MeshFacts<'_>) -> Checkup {
             .check("sequences")
             .or_ok("no two nodes generate the same key, and none is running out. Applications that need rising or dense keys, \
              such as Synapse and MediaWiki's updater, need writes.mode = \"home\""),
-        database.large_objects(),
-        database.unreplicated(),
+        facts.unreplicated("large_objects", |kind| kind == UnreplicatedKind::LargeObject),
+        facts.unreplicated("unreplicated", |kind| kind != UnreplicatedKind::LargeObject),
         database.long_transactions(),
         facts.conflicts(),
         server.sender_timeout(round_trips.max().unwrap_or(0)),
@@ -99,6 +101,35 @@ fn check_of(finding: &Finding) -> &'static str {
 }
 
 impl MeshFacts<'_> {
+    /// A part of the list in `status`. What may hold data that others miss is a problem.
+    fn unreplicated(
+        &self,
+        name: &'static str,
+        takes: fn(UnreplicatedKind) -> bool,
+    ) -> Vec<CheckLine> {
+        let (mut check, mut intended) = (Check::new(name), Vec::new());
+        for one in self
+            .report
+            .tables
+            .unreplicated
+            .iter()
+            .filter(|one| takes(one.kind))
+        {
+            let text = format!("only on this node: {}", one.in_words(NAMED_MAX));
+            let command = one
+                .kind
+                .command(one.names.first().map_or("", String::as_str));
+            match command.filter(|_| one.kind.holds_data()) {
+                Some(command) => check.warn(text, command),
+                None => intended.push(text),
+            }
+        }
+        intended
+            .into_iter()
+            .for_each(|text| check.add(Health::Ok, text, ""));
+        check.or_ok("nothing stays on this node")
+    }
+
     /// A check, with the problems of `status` that belong to it.
     fn check(&self, name: &'static str) -> Check {
         let mut check = Check::new(name);

@@ -12,7 +12,7 @@ pub type Values = BTreeMap<String, Option<String>>;
 /// One row that isn't what it was.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostRow {
-    /// Its primary key, in the key's order.
+    /// Its key, in the key's order; empty if the table has none.
     pub key: Vec<String>,
     /// What it was.
     pub then: Values,

@@ -16,8 +16,12 @@ const OWN_SCHEMA: &str = "pgaa.";
 const SCHEMA_CHANGES: &str = "pgaa.schema_change";
 const OF_THE_MESH: [&str; 2] = ["pgaa.role", "pgaa.schema_term"];
 
-/// Requests to refresh a materialized view. They count although their transaction is not applied.
-const VIEW_REFRESHES: &str = "pgaa.view_refresh";
+/// Messages that count although their transaction is not applied: no comparison would bring their effect.
+const MESSAGES: [&str; 3] = [
+    "pgaa.large_object_change",
+    "pgaa.notification",
+    "pgaa.view_refresh",
+];
 
 /// The columns of a schema change that give its place among the others.
 const ORDERING: [&str; 5] = ["node", "number", "term", "after", "known"];
@@ -72,7 +76,7 @@ impl Changes {
         if table.is_some_and(|(name, _)| name == ROW_CHANGES) {
             return Ok(written(line)?.filter(|message| self.take_row_change(message, keys)));
         }
-        if table.is_some_and(|(name, _)| name == VIEW_REFRESHES) {
+        if table.is_some_and(|(name, _)| MESSAGES.contains(&name)) {
             return Ok(written(line)?.filter(|request| request.inserted));
         }
         if table.is_some_and(|(name, _)| self.is_ours(name)) {

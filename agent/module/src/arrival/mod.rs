@@ -4,7 +4,6 @@
 //! so four of its calls into libpq and PostgreSQL lead here instead.
 
 mod domains;
-mod imports;
 pub mod late;
 pub mod late_commit;
 pub mod protocol;
@@ -44,7 +43,7 @@ pub fn install() {
     ];
     for (function, replacement) in calls {
         // SAFETY: each replacement has the signature of its function.
-        if let Err(error) = unsafe { imports::redirect(function, replacement) } {
+        if let Err(error) = unsafe { crate::patch::redirect(function, replacement) } {
             pgrx::error!("pgaa's server module doesn't support this build of pglogical: {error}");
         }
     }

@@ -1,6 +1,6 @@
 //! Rows of `pgaa.row_change`. A table's row travels as a `text[]`: the name of each column, then its value.
 
-use crate::worker;
+use crate::own_table::{self, split};
 use pgrx::pg_sys;
 use std::ffi::{CStr, CString, c_char};
 use std::ptr::null_mut;
@@ -10,9 +10,6 @@ pub type RowText = Vec<(CString, Option<CString>)>;
 
 /// `frees_key`, `relation`, `old_row`, `new_row`
 pub type Message = [Option<pg_sys::Datum>; 4];
-
-/// A little less than `TOAST_TUPLE_THRESHOLD`.
-const INLINE_BYTES_MAX: u32 = 2000;
 
 const ALIGNMENT: c_char = pg_sys::TYPALIGN_INT as c_char;
 
@@ -74,39 +71,10 @@ pub unsafe fn decode(array: pg_sys::Datum) -> RowText {
     }
 }
 
-/// Writes a message into the WAL. Only its insert is replicated, so it is deleted at once.
-///
 /// # Safety
 ///
 /// The values must have the types of their columns.
 pub unsafe fn emit(message: Message) {
-    let (mut values, mut nulls) = split(message.into_iter());
-    // SAFETY: the table is checked to have these columns, and has no index.
-    unsafe {
-        let oid = pg_sys::get_relname_relid(c"row_change".as_ptr(), worker::own_schema());
-        let table = pg_sys::table_open(oid, pg_sys::RowExclusiveLock as i32);
-        if (*(*table).rd_att).natts as usize != message.len() {
-            pgrx::error!("pgaa.row_change has unknown columns");
-        }
-        let tuple =
-            pg_sys::heap_form_tuple((*table).rd_att, values.as_mut_ptr(), nulls.as_mut_ptr());
-        // PostgreSQL keeps each pair of the commands that insert and delete a row in memory. So all messages have the same.
-        pg_sys::heap_insert(table, tuple, 0, 0, null_mut());
-        if (*tuple).t_len > INLINE_BYTES_MAX {
-            // Its values may be in the TOAST table, where a command doesn't see its own insert.
-            pg_sys::CommandCounterIncrement();
-        }
-        let (place, mut failure) = (&raw mut (*tuple).t_self, pg_sys::TM_FailureData::default());
-        pg_sys::heap_delete(table, place, 1, null_mut(), true, &mut failure, false);
-        pg_sys::table_close(table, pg_sys::NoLock as i32);
-    }
-}
-
-/// Values and null flags, as PostgreSQL takes them.
-pub fn split(
-    values: impl Iterator<Item = Option<pg_sys::Datum>>,
-) -> (Vec<pg_sys::Datum>, Vec<bool>) {
-    values
-        .map(|value| (value.unwrap_or(0.into()), value.is_none()))
-        .unzip()
+    // SAFETY: the caller's promise.
+    unsafe { own_table::emit(c"row_change", &message) }
 }

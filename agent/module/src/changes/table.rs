@@ -1,6 +1,7 @@
 //! An open table, and the conversion of its rows from and to text.
 
-use super::message::{RowText, split};
+use super::message::RowText;
+use crate::own_table::split;
 use crate::row::Row;
 use pgrx::{PgTupleDesc, pg_sys};
 use std::ffi::{CStr, CString};

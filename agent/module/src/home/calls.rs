@@ -106,3 +106,12 @@ pub unsafe extern "C-unwind" fn renew_home(call: pg_sys::FunctionCallInfo) -> pg
     drop(shared);
     numbers(state)
 }
+
+/// `pgaa.allow_jobs(length_ms)`
+#[pg_guard]
+pub unsafe extern "C-unwind" fn allow_jobs(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    require_agent();
+    let until = now().saturating_add(number(call, 0));
+    SHARED.exclusive().jobs_until = until;
+    pg_sys::Datum::null()
+}

@@ -21,6 +21,8 @@ struct Shared {
     lease: Lease,
     /// The home, for error messages; empty if unknown.
     home: Name,
+    /// Until when scheduled jobs run here, in a mesh without the lease.
+    jobs_until: u64,
 }
 
 // SAFETY: plain data without pointers.
@@ -39,9 +41,16 @@ pub fn install() {
         SHARED = Shared {
             lease: Lease::default(),
             home: [0; 64],
+            jobs_until: 0,
         }
     );
     session::install();
+}
+
+/// Is this the node on which scheduled jobs run?
+pub fn runs_jobs() -> bool {
+    let (shared, now) = (SHARED.share(), now());
+    now < shared.jobs_until || shared.lease.admits(now).is_some()
 }
 
 /// Milliseconds since the machine booted, including the time in which it was suspended.

@@ -12,8 +12,9 @@ mod wait;
 
 pub use commit::{enter_trigger, leave_trigger, log};
 pub use receive::{
-    applied_by_author, authorship, await_dependant, knowledge, receive_mark, relayed_end,
+    applied_by_author, authorship, await_dependant, is_unseen, knowledge, receive_mark, relayed_end,
 };
+pub use wait::{is_terminated, watch_termination};
 
 /// Had the author of a transaction applied a row version when it committed?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

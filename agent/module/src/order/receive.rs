@@ -62,6 +62,16 @@ pub unsafe extern "C-unwind" fn applied_by_author(call: pg_sys::FunctionCallInfo
     }
 }
 
+/// `pgaa.is_unseen(committed_at, origin)`
+#[pg_guard]
+pub unsafe extern "C-unwind" fn is_unseen(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+    // SAFETY: the function is strict, and takes a time and an OID.
+    let [at, origin] =
+        [0, 1].map(|place| unsafe { pgrx::pg_getarg_datum_raw(call, place) }.value());
+    let (at, origin) = (at as i64, origin as u16);
+    (knowledge(Commit { at, origin }) == Knowledge::Unseen).into()
+}
+
 /// The current transaction in its author's WAL, if its mark says that.
 pub fn authorship() -> Option<Authorship> {
     with_mark(|mark| Some(mark.provenance.as_ref()?.authorship))

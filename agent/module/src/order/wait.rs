@@ -26,6 +26,11 @@ pub fn watch_termination() {
     }
 }
 
+/// Has the signal come since [`watch_termination`]?
+pub fn is_terminated() -> bool {
+    IS_TERMINATED.load(SeqCst)
+}
+
 extern "C" fn on_termination(signal: c_int) {
     IS_TERMINATED.store(true, SeqCst);
     let next = NEXT_HANDLER.load(SeqCst);
@@ -99,7 +104,7 @@ fn sleep(origin: Origin, position: u64) -> bool {
     // SAFETY: no scan is open. The exit aborts the transaction, which has written nothing.
     unsafe {
         pg_sys::InvalidateCatalogSnapshot();
-        if IS_TERMINATED.load(SeqCst) {
+        if is_terminated() {
             pg_sys::proc_exit(0);
         }
     }

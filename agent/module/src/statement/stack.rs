@@ -9,7 +9,7 @@ use super::{adapt, clock, event_triggers, parser, role_clause, volatility};
 use crate::confine::scope::{self, Identity, Scope};
 use crate::own_function::call_own_function;
 use crate::row::bytes;
-use crate::{anomalies, index_builds};
+use crate::{anomalies, index_builds, large_objects};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, NodeTag, Oid};
 use std::cell::RefCell;
@@ -115,7 +115,8 @@ pub unsafe extern "C-unwind" fn enter(
                 role: pg_sys::GetUserId(),
                 subject,
                 is_closed: subject == Subject::SurelyTemporary
-                    || LOCAL.contains(&(*statement).type_),
+                    || LOCAL.contains(&(*statement).type_)
+                    || !large_objects::named_by(statement).is_empty(),
                 reads_settings: session::copies_settings(statement),
                 has_committed: false,
                 captured: None,
@@ -373,6 +374,10 @@ unsafe extern "C-unwind" fn on_access(
     }
     if access == pg_sys::ObjectAccessType::OAT_FUNCTION_EXECUTE {
         crate::home::fence_function(object);
+        crate::builtins::note_use(object);
+    }
+    if large_objects::is_class(class) {
+        large_objects::note_access(access, object);
     }
     // It also removes rows that its author didn't have.
     if access == pg_sys::ObjectAccessType::OAT_TRUNCATE {

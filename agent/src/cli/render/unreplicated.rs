@@ -20,10 +20,15 @@ pub fn write(page: &mut Page, found: &[Unreplicated]) {
         false => "each node has its own",
     };
     page.heading("NOT REPLICATED", remark);
-    let plain = |one: &&Unreplicated| one.kind.command("").is_none();
+    let is_named = |kind| {
+        matches!(
+            kind,
+            UnreplicatedKind::ExtensionTable | UnreplicatedKind::Database
+        )
+    };
+    let plain = |one: &&Unreplicated| one.kind.command("").is_none() && !is_named(one.kind);
     for one in found.iter().filter(|one| !plain(one)) {
-        let names = named(&one.names, one.count, NAMED);
-        line(page, (one.kind, one.count), &names, "");
+        page.paragraph("  ", Tint::Plain, &one.in_words(NAMED));
         advise(page, one.kind, &one.names);
     }
     let rest: Vec<String> = found

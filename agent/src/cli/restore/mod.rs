@@ -3,10 +3,12 @@
 
 mod anew;
 mod args;
+mod dump;
 mod prove;
 mod time;
 
 pub use args::{PastArgs, RestoreCommand};
+pub use dump::dump;
 
 use super::args::{Global, Output};
 use super::exit::{CommandFailure, Exit};

@@ -3,6 +3,7 @@
 pub mod drain;
 pub mod durability;
 pub mod home;
+pub mod jobs;
 pub mod lease;
 pub mod pings;
 pub mod silence;

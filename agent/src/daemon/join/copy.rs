@@ -80,6 +80,7 @@ pub async fn copy(
     let structure = async {
         tokio::try_join!(
             server.copy_roles(),
+            server.copy_sending(),
             server.dump_structure(&snapshot.name, &dump)
         )?;
         server.copy_database_owner().await?;

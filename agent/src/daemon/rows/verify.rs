@@ -10,7 +10,7 @@ use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::progress::VerifyCheckpoint;
 use crate::events::EventKind;
 use crate::peer::{CompareAnswer, CompareAsk};
-use crate::postgres::{Flush, QueuedRow};
+use crate::postgres::{Flush, LARGE_OBJECTS, QueuedRow};
 use futures_util::future::join_all;
 use log::warn;
 use pgaa_core::status::SCHEMA_VERSION;
@@ -25,6 +25,9 @@ use tokio::sync::mpsc;
 
 /// How much news may wait for a reader who is slow; progress beyond that is not told.
 const NEWS_MAX: usize = 64;
+
+/// The repair of large objects that differ. `verify` shows the OID first in each key.
+pub const SEND_LARGE_OBJECTS: &str = "SELECT pgaa.send_large_objects('{OID,...}')";
 
 /// This node's part of a comparison.
 pub async fn answer(
@@ -176,7 +179,15 @@ async fn each_table(
     (kept, wish): (&Checkpointer<'_>, &ComparisonRequest),
     news: &mpsc::Sender<News>,
 ) -> Vec<TableReport> {
-    let chosen = choose(participants.node(), &wish.tables);
+    let node = participants.node();
+    let mut chosen = choose(node, &wish.tables);
+    // If that is unknown, the comparison shows why.
+    let has_large_objects = node.postgres.has_large_objects().await.unwrap_or(true);
+    if wish.tables.is_empty()
+        && (has_large_objects || node.rows.view().diverged.contains(LARGE_OBJECTS))
+    {
+        chosen.push(Ok(LARGE_OBJECTS.to_owned()));
+    }
     let count = chosen.len();
     let mut tables = Vec::with_capacity(count);
     for batch in chosen.chunks(survey::BATCH) {
@@ -263,6 +274,9 @@ async fn one_table(
         Err(error) => return TableReport::failed(name, error.to_string()),
     };
     let refusal = match (&wish.from, participants.chosen()) {
+        _ if name == LARGE_OBJECTS => {
+            Some(format!("on the node that is right: {SEND_LARGE_OBJECTS}"))
+        }
         (Some(from), None) => Some(format!("{from} is no member that answers")),
         (None, _) if needs_choice => Some("choose the node that is right with --from".to_owned()),
         _ => (keyless && !left_out.is_empty()).then(|| left_out.join("; ")),
@@ -372,10 +386,11 @@ pub async fn in_background(
 
 /// The tables by the names that an operator gave: with or without the schema.
 fn choose(node: &AgentState, wanted: &[String]) -> Vec<Result<String, (String, String)>> {
-    let replicated = node.status().tables.replicated.clone();
+    let mut replicated = node.status().tables.replicated.clone();
     if wanted.is_empty() {
         return replicated.into_iter().map(Ok).collect();
     }
+    replicated.push(LARGE_OBJECTS.to_owned());
     let named = |name: &String| {
         let bare = |table: &&String| {
             let table = table

@@ -14,7 +14,9 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// Gives the tables the triggers that all members can work with.
 pub async fn protect_tables(node: &AgentState) -> Result<(), SqlError> {
     if let Some(members) = node.cluster.with_roster(|roster| roster.members()) {
-        node.postgres.follow_modules(&members).await?;
+        node.postgres
+            .follow_modules(&members, node.settings.notifies)
+            .await?;
     }
     node.postgres.protect_tables().await
 }

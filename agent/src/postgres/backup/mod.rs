@@ -2,3 +2,4 @@
 
 pub(super) mod archiver;
 pub(super) mod recovery;
+pub(super) mod standalone;

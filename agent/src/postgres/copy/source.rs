@@ -5,6 +5,7 @@
 //! Must not know the join protocol: `daemon::join` does.
 
 mod restore;
+mod standalone;
 
 use crate::config::Settings;
 use crate::postgres::client::conninfo;
@@ -343,6 +344,11 @@ impl Source {
         self.run_here(include_str!("sql/source_database.sql")).await
     }
 
+    /// Adopts whether the mesh sends large objects, extensions' tables and notifications.
+    pub async fn copy_sending(&self) -> Result<(), SourceError> {
+        self.run_here(include_str!("sql/source_sending.sql")).await
+    }
+
     /// Runs the statements here that a query on the source writes.
     async fn run_here(&self, query: &str) -> Result<(), SourceError> {
         let rows = self.connect(&[]).await?.query(query).await?;
@@ -391,10 +397,21 @@ impl Source {
 }
 
 impl SnapshotReader {
-    /// The replicated tables, largest first.
+    /// The replicated tables, largest first, and then the large objects.
     pub async fn tables(&mut self) -> Result<Vec<SourceTable>, SourceError> {
         let query = include_str!("sql/source_tables.sql");
-        self.wire.query(query).await?.iter().map(table).collect()
+        let mut rows = self.wire.query(query).await?;
+        // The source's agent may be older.
+        let has_table =
+            "SELECT true WHERE pg_catalog.to_regclass('pgaa.large_object_change') IS NOT NULL";
+        if !self.wire.query(has_table).await?.is_empty() {
+            rows.extend(
+                self.wire
+                    .query(include_str!("sql/source_large_objects.sql"))
+                    .await?,
+            );
+        }
+        rows.iter().map(table).collect()
     }
 
     /// The materialized views that hold rows.

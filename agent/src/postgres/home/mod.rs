@@ -46,6 +46,29 @@ impl Postgres {
         Ok(())
     }
 
+    /// Lets the schedulers of extensions work for a time if this node is the home; `is_home` is `None` outside of a mesh. Returns the
+    /// next call's `known`, or `None` if the server has no scheduler.
+    pub async fn direct_jobs(
+        &self,
+        is_home: Option<bool>,
+        length: Duration,
+        known: Option<&str>,
+    ) -> Result<Option<String>, SqlError> {
+        let (sql, session) = (sql!("direct_jobs"), self.pooled(Purpose::Lease));
+        let row = session
+            .row(
+                &sql,
+                &[
+                    &is_home.is_some(),
+                    &(is_home == Some(true)),
+                    &millis(length),
+                    &known,
+                ],
+            )
+            .await?;
+        column(sql.name, &row, 0)
+    }
+
     /// The server's lease, after it has entered a phase of a term for a time, if `step` names these.
     pub async fn home_lease(
         &self,

@@ -79,7 +79,7 @@ const CASTING: &[&str] = &[
 pub(super) fn findings(sql: &str) -> Vec<String> {
     let pieces = tokens(sql);
     // What columns.sql begins, other files go on with.
-    let mut known = BTreeSet::from(["coded".to_owned(), "columns".to_owned()]);
+    let mut known = BTreeSet::from(["coded", "columns", "dumped"].map(str::to_owned));
     name_queries(&pieces, &mut known);
     let mut found = Vec::new();
     read(&pieces, &known, false, &mut found);

@@ -7,13 +7,17 @@ use pgaa_core::ids::NodeId;
 use std::collections::BTreeSet;
 
 impl Postgres {
-    /// Notes whether all members can apply the updates and deletes that the module sends.
-    pub async fn follow_modules(&self, members: &BTreeSet<NodeId>) -> Result<(), SqlError> {
+    /// Notes whether all members can apply the messages that the module sends, and whether notifications are among them.
+    pub async fn follow_modules(
+        &self,
+        members: &BTreeSet<NodeId>,
+        notifies: Option<bool>,
+    ) -> Result<(), SqlError> {
         let members: Vec<_> = members.iter().map(|member| member.0).collect();
         let session = self.take(Purpose::Change).await?;
         session.begin().await?;
         let changed = session
-            .maybe(&sql!("modules_follow"), &[&members])
+            .maybe(&sql!("modules_follow"), &[&members, &notifies])
             .await?
             .is_some();
         if changed {

@@ -33,13 +33,19 @@ pub(in crate::postgres) async fn read(
     in_mesh: bool,
 ) -> Result<Structure, SqlError> {
     let sql = sql!("tables");
-    let in_full = migrated && sends_row_changes(session).await?;
+    let sent = match migrated {
+        true => sent(session).await?,
+        false => Sent::default(),
+    };
+    let of_extensions = sent.whole_database && in_mesh;
     // In one snapshot: nodes that have the same changes compare their tables.
     session
         .script("begin", "BEGIN ISOLATION LEVEL REPEATABLE READ")
         .await?;
     let snapshot = async {
-        let rows = session.rows(&sql, &[excluded, &in_full]).await?;
+        let rows = session
+            .rows(&sql, &[excluded, &sent.row_changes, &of_extensions])
+            .await?;
         let replicated = match prepared {
             true => members(session).await?,
             false => BTreeSet::new(),
@@ -63,7 +69,10 @@ pub(in crate::postgres) async fn read(
             replicated: replicated.contains(&oid),
             plain_sequences: feeding.remove(&oid).unwrap_or_default(),
         });
-        oids.push(oid);
+        // What an extension's script has written is nobody's data.
+        if !column::<bool>(sql.name, row, 5)? {
+            oids.push(oid);
+        }
     }
     let has_rows = any_rows(session, &oids, in_mesh).await?;
     Ok(Structure {
@@ -71,18 +80,28 @@ pub(in crate::postgres) async fn read(
         schema_changes,
         new_owners,
         awaits_upgrade: migrated && schema::awaits_upgrade(session).await?,
-        unreplicated: unreplicated(session, excluded, in_full).await?,
+        unreplicated: unreplicated(session, excluded, sent).await?,
         replica_triggers: replica_triggers(session, excluded).await?,
         tables,
         has_rows,
     })
 }
 
-async fn sends_row_changes(session: &Session) -> Result<bool, SqlError> {
-    Ok(session
-        .maybe(&sql!("row_changes_sent"), &[])
-        .await?
-        .is_some())
+/// What the modules of all members can send.
+#[derive(Clone, Copy, Default)]
+struct Sent {
+    row_changes: bool,
+    /// Large objects, and extensions' tables.
+    whole_database: bool,
+}
+
+async fn sent(session: &Session) -> Result<Sent, SqlError> {
+    let sql = sql!("row_changes_sent");
+    let row = session.row(&sql, &[]).await?;
+    Ok(Sent {
+        row_changes: column(sql.name, &row, 0)?,
+        whole_database: column(sql.name, &row, 1)?,
+    })
 }
 
 async fn members(session: &Session) -> Result<BTreeSet<u32>, SqlError> {
@@ -120,11 +139,17 @@ async fn plain_sequences(
 async fn unreplicated(
     session: &Session,
     excluded: &Vec<String>,
-    in_full: bool,
+    sent: Sent,
 ) -> Result<Vec<Unreplicated>, SqlError> {
     let sql = sql!("unreplicated");
     let mut found = Vec::new();
-    for row in session.rows(&sql, &[excluded, &in_full]).await? {
+    let mut rows = session
+        .rows(&sql, &[excluded, &sent.row_changes, &sent.whole_database])
+        .await?;
+    if sent.whole_database {
+        rows.extend(session.rows(&sql!("unsent_large_objects"), &[]).await?);
+    }
+    for row in rows {
         let word: String = column(sql.name, &row, 0)?;
         let kind = UnreplicatedKind::from_word(&word);
         found.push(Unreplicated {
@@ -190,8 +215,8 @@ impl Postgres {
     /// What the database holds and pglogical doesn't replicate, by kind.
     pub async fn unreplicated(&self) -> Result<Vec<Unreplicated>, SqlError> {
         let session = self.take(Purpose::Look).await?;
-        let in_full = sends_row_changes(&session).await?;
-        let found = unreplicated(&session, &self.inner.excluded_schemas, in_full).await?;
+        let sent = sent(&session).await?;
+        let found = unreplicated(&session, &self.inner.excluded_schemas, sent).await?;
         self.give_back(session);
         Ok(found)
     }

@@ -5,7 +5,7 @@
 use super::queries::{WHAT, number, queries, unexpected};
 use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{SqlError, column};
+use crate::postgres::client::session::{SqlError, column, sql};
 use pgaa_core::verify::{Digest, Key, Range, RowHash};
 use std::collections::BTreeMap;
 use tokio_postgres::Row;
@@ -35,6 +35,15 @@ fn hashed(rows: &[Row]) -> Result<BTreeMap<Key, RowHash>, SqlError> {
 }
 
 impl Postgres {
+    /// Has this node a large object that is replicated?
+    pub async fn has_large_objects(&self) -> Result<bool, SqlError> {
+        let session = self.pooled(Purpose::Compare);
+        Ok(session
+            .maybe(&sql!("large_objects_sent"), &[])
+            .await?
+            .is_some())
+    }
+
     /// The shape of a table.
     pub async fn shape(&self, table: &str) -> Result<ComparedTable, SqlError> {
         let session = self.take(Purpose::Compare).await?;

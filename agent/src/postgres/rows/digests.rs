@@ -2,14 +2,26 @@
 //!
 //! Must not know what they are compared with.
 
+use super::hash_cursor::HashCursor;
 use super::queries::queries;
 use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError};
 use crate::postgres::copy::source::begin;
 use pgaa_core::verify::{Digest, Key};
+use std::sync::Arc;
 
-async fn digest(session: &Session, table: &str) -> Result<Digest, SqlError> {
+/// Needs a transaction.
+async fn digest(session: &Arc<Session>, table: &str) -> Result<Digest, SqlError> {
+    if let Some(mut cursor) = HashCursor::open(Arc::clone(session), table).await? {
+        // Hashes are added, because a table without a key may have equal rows.
+        let (mut rows, mut sum) = (0, 0_u128);
+        while let Some(row) = cursor.next().await? {
+            (rows, sum) = (rows + 1, sum.wrapping_add(row.hash));
+        }
+        let hash = [(sum >> 64) as i64, sum as i64];
+        return Ok(Digest { rows, hash });
+    }
     let queries = queries(session, table).await?;
     let what = "hashing a table";
     let all: Option<Key> = None;
@@ -26,7 +38,8 @@ async fn digest(session: &Session, table: &str) -> Result<Digest, SqlError> {
 impl Postgres {
     /// Hashes all rows of a table.
     pub async fn digest_whole(&self, table: &str) -> Result<Digest, SqlError> {
-        let session = self.open(Purpose::CompareWhole).await?;
+        let session = Arc::new(self.open(Purpose::CompareWhole).await?);
+        session.begin().await?;
         digest(&session, table).await
     }
 
@@ -37,7 +50,7 @@ impl Postgres {
         snapshot: &str,
         tables: &[String],
     ) -> Result<Vec<Digest>, SqlError> {
-        let session = self.open(Purpose::CompareWhole).await?;
+        let session = Arc::new(self.open(Purpose::CompareWhole).await?);
         session.script("a snapshot", &begin(snapshot)).await?;
         let mut digests = Vec::with_capacity(tables.len());
         for table in tables {

@@ -5,6 +5,7 @@ pub(super) mod deletes;
 pub mod deparsed;
 pub(super) mod digests;
 pub(super) mod foreign_keys;
+pub(super) mod hash_cursor;
 pub(super) mod incidents;
 pub(super) mod keyless;
 pub(super) mod queries;

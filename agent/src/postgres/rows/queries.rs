@@ -36,6 +36,9 @@ pub(in crate::postgres) struct Queries {
 /// them takes longer than comparing a batch of rows.
 pub(in crate::postgres) type LastQueries = Mutex<Option<((String, String), Queries)>>;
 
+/// The name under which large objects are compared.
+pub const LARGE_OBJECTS: &str = "pg_catalog.pg_largeobject";
+
 /// Step and table, for messages.
 pub(in crate::postgres) const WHAT: &str = "comparing a table";
 
@@ -78,7 +81,10 @@ pub(in crate::postgres) async fn queries_if_any(
 }
 
 async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>, SqlError> {
-    let sql = sql!("table_queries" of columns);
+    let sql = match table {
+        LARGE_OBJECTS => sql!("large_object_queries"),
+        _ => sql!("table_queries" of columns),
+    };
     let Some(row) = session.maybe(&sql, &[&table]).await? else {
         return Ok(None);
     };

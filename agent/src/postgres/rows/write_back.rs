@@ -12,7 +12,7 @@ use tokio_postgres::Row;
 /// One row as it lies in a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WholeRow {
-    /// Its primary key.
+    /// Its key, or else its place in the table.
     pub key: Key,
     /// The row as PostgreSQL writes it; it can be read back.
     pub text: String,
@@ -24,22 +24,22 @@ pub struct WholeRow {
     pub committed: Option<String>,
 }
 
-struct LostRowQueries {
+pub(super) struct LostRowQueries {
     structure: String,
     owner: String,
     fetch: String,
     insert: String,
     update: Option<String>,
+    /// For a table without a key.
+    pub(super) hashes: Option<String>,
 }
 
-async fn queries(session: &Session, table: &str) -> Result<LostRowQueries, SqlError> {
+pub(super) async fn queries(session: &Session, table: &str) -> Result<LostRowQueries, SqlError> {
     let sql = sql!("row_queries" of columns);
     let Some(row) = session.maybe(&sql, &[&table]).await? else {
         return Err(SqlError::Unexpected {
             what: sql.name,
-            found: format!(
-                "there is no table {table}, or it has no primary key; see: pgaa-agent status"
-            ),
+            found: format!("there is no table {table}; see: pgaa-agent status"),
         });
     };
     Ok(LostRowQueries {
@@ -48,6 +48,7 @@ async fn queries(session: &Session, table: &str) -> Result<LostRowQueries, SqlEr
         fetch: column(sql.name, &row, 2)?,
         insert: column(sql.name, &row, 3)?,
         update: column(sql.name, &row, 4)?,
+        hashes: column(sql.name, &row, 5)?,
     })
 }
 

@@ -26,6 +26,7 @@ const FILES: &[Sql] = files![
     "keys/key_index",
     "keyless/row_changes",
     "keyless/unapplied",
+    "extensions/tables",
     "keys/triggers",
     "conflicts/record",
     "conflicts/replay",
@@ -68,6 +69,10 @@ const FILES: &[Sql] = files![
     "roles/apply",
     "roles/publish",
     "roles/owners",
+    "messages/notifications",
+    "messages/large_objects",
+    "extensions/jobs",
+    "upgrade/whole_database",
     "views/requests",
     "views/queue",
 ];

@@ -57,6 +57,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0031_late_rows",
     "0032_sequence_positions",
     "0033_late_commits",
+    "0034_whole_database",
 ];
 
 #[cfg(test)]

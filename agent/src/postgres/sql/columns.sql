@@ -54,4 +54,11 @@ WITH RECURSIVE domains(oid, base, typmod) AS (
        AND (NOT r.rolsuper OR f.prolang NOT IN (12, 13))
      WHERE d.refclassid = 'pg_catalog.pg_class'::regclass
        AND d.classid IN ('pg_catalog.pg_class'::regclass, 'pg_catalog.pg_statistic_ext'::regclass)
+), dumped AS NOT MATERIALIZED (
+    -- For each table a condition for the rows that pg_dump takes. An extension's script writes the others, and its versions may differ.
+    SELECT c.oid, coalesce((SELECT pg_catalog.format('EXISTS (SELECT FROM (SELECT) AS pgaa_one %s)', k.condition)
+                              FROM pg_catalog.pg_extension AS e,
+                                   ROWS FROM (pg_catalog.unnest(e.extconfig), pg_catalog.unnest(e.extcondition)) AS k(oid, condition)
+                             WHERE k.oid = c.oid AND k.condition <> '' LIMIT 1), 'true') AS condition
+      FROM pg_catalog.pg_class AS c
 )

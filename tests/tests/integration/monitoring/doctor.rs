@@ -68,7 +68,8 @@ fn doctor_finds_what_status_does_not_and_its_remedies_work() -> Result<()> {
         )?;
             stage.concurrently("update stock set n = 1", "update stock set n = 2")?;
             stage.await_health()?;
-            b.application_sql("select lo_create(0)")?;
+            // As an earlier release leaves a large object.
+            b.sql("insert into pgaa.unsent_large_object select lo_create(0)")?;
             b.sql("select pg_create_physical_replication_slot('forgotten', true)")?;
             for (node, setting) in [
                 (b, "logical_decoding_work_mem = '64kB'"),
@@ -159,7 +160,6 @@ fn doctor_says_what_a_mesh_needs_of_any_database_and_changes_nothing() -> Result
             "keys",
             "sequences",
             "constraints",
-            "large_objects",
             "long_transactions",
         ];
         ensure!(failing(&found) == expected, "{found:#?}");

@@ -308,6 +308,7 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
             mode: pgaa_agent::config::WriteMode::Any,
             home_roles: Vec::new(),
         },
+        notifies: None,
         trust_table_owners: false,
         rotate_keys: None,
         backup: Default::default(),

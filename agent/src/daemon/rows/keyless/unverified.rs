@@ -5,7 +5,7 @@ use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::verify;
 use crate::daemon::state::context::RowsContext;
 use crate::peer::KeylessAsk;
-use crate::postgres::UnverifiedTable;
+use crate::postgres::{LARGE_OBJECTS, UnverifiedTable};
 use anyhow::{anyhow, ensure};
 use pgaa_core::keyless::compare;
 use pgaa_core::rows::{NamedBy, Suspect};
@@ -167,7 +167,10 @@ pub fn findings(node: &RowsContext) -> Vec<Finding> {
         severity: Health::Degraded,
         code: FindingCode::TableDiverged.into(),
         text: format!("{table} has different rows on the nodes. See them with pgaa-agent verify, and choose the node that is right"),
-        command: format!("pgaa-agent verify --repair --from NODE '{}'", table.replace('\'', r"'\''")),
+        command: match table.as_str() {
+            LARGE_OBJECTS => verify::SEND_LARGE_OBJECTS.to_owned(),
+            _ => format!("pgaa-agent verify --repair --from NODE '{}'", table.replace('\'', r"'\''")),
+        },
     });
     let delayed = view.delayed.iter().map(|(subject, why)| Finding {
         severity: Health::Degraded,

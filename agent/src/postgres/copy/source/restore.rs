@@ -89,6 +89,8 @@ impl Source {
         let own = [
             LOCK_TIMEOUT,
             VIEWS_TOO,
+            // pg_restore empties it at once. The script of postgis_topology goes back to this value.
+            ("search_path", "\"$user\",public"),
             ("maintenance_work_mem", memory.as_str()),
             // A crash of this server starts the join over, so nothing waits for the disk.
             ("synchronous_commit", "off"),

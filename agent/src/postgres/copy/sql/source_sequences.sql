@@ -3,6 +3,15 @@
 -- whose ranges these are, and which are taken.
 -- Reads only.
 SELECT pg_catalog.format('UPDATE pgaa.local SET source = %L;', l.ordinal) FROM pgaa.local AS l
+ UNION ALL
+-- An extension's script has created its sequences without ranges.
+SELECT pg_catalog.format('UPDATE pg_catalog.pg_sequence SET seqmin = %s, seqmax = %s, seqstart = %s WHERE seqrelid = %L::pg_catalog.regclass; '
+                         'SELECT pg_catalog.setval(%4$L::pg_catalog.regclass, %3$s, false);', s.seqmin, s.seqmax, s.seqstart, s.seqrelid::regclass)
+  FROM pg_catalog.pg_sequence AS s
+  JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
+ WHERE EXISTS (SELECT FROM pg_catalog.pg_depend AS e
+                WHERE e.classid = 'pg_catalog.pg_class'::regclass AND e.deptype = 'e' AND e.objid IN (s.seqrelid, (
+                      SELECT i.refobjid FROM pg_catalog.pg_depend AS i WHERE (i.classid, i.objid, i.deptype) = (e.classid, s.seqrelid, 'i'))))
 -- A node that was rolled back has made more schema changes than it remembers.
  UNION ALL
 SELECT 'SELECT pg_catalog.setval(''pgaa.schema_change_number''::pg_catalog.regclass, c.number) FROM pgaa.schema_change AS c '

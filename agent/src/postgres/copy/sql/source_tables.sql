@@ -20,9 +20,13 @@ WITH RECURSIVE carries(oid) AS (
 )
 SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
        pg_catalog.pg_table_size(c.oid),
-       pg_catalog.format('COPY %I.%I %s TO STDOUT (FORMAT %s)', n.nspname, c.relname, k.list, f.format),
-       pg_catalog.format('TRUNCATE ONLY %I.%I', n.nspname, c.relname),
-       pg_catalog.format('COPY %I.%I %s FROM STDIN (FORMAT %s, FREEZE)', n.nspname, c.relname, k.list, f.format)
+       CASE WHEN x.condition IS NULL THEN pg_catalog.format('COPY %I.%I %s TO STDOUT (FORMAT %s)', n.nspname, c.relname, k.list, f.format)
+            ELSE pg_catalog.format('COPY (SELECT %s FROM ONLY %I.%I %s) TO STDOUT (FORMAT %s)',
+                                   pg_catalog.btrim(k.list, '()'), n.nspname, c.relname, x.condition, f.format) END,
+       CASE WHEN x.condition IS NULL THEN pg_catalog.format('TRUNCATE ONLY %I.%I', n.nspname, c.relname)
+            ELSE pg_catalog.format('DELETE FROM ONLY %1$I.%2$I WHERE ctid IN (SELECT ctid FROM ONLY %1$I.%2$I %3$s)',
+                                   n.nspname, c.relname, x.condition) END,
+       pg_catalog.format('COPY %I.%I %s FROM STDIN (FORMAT %s, FREEZE %s)', n.nspname, c.relname, k.list, f.format, (x.condition IS NULL)::int4)
   FROM pglogical.replication_set_table AS t
   JOIN pglogical.replication_set AS s ON s.set_id = t.set_id
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
@@ -31,6 +35,10 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
        WHEN pg_catalog.to_regclass('pgaa.row_change') THEN pg_catalog.to_regclass('pgaa.unapplied_change')
        ELSE t.set_reloid END
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+  -- An extension's table has the rows of its script already, and its foreign keys.
+  LEFT JOIN (SELECT k.* FROM pg_catalog.pg_extension AS e,
+                             ROWS FROM (pg_catalog.unnest(e.extconfig), pg_catalog.unnest(e.extcondition)) AS k(oid, condition)) AS x
+         ON x.oid = c.oid
  CROSS JOIN LATERAL (
       -- A table may have none.
       SELECT '(' || pg_catalog.string_agg(pg_catalog.quote_ident(a.attname), ', ' ORDER BY a.attnum) || ')' AS list
@@ -46,7 +54,7 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
       ) AS f
      -- The schema changes come as rows that were run already. Whoever lacks an end mark of the schema lease
      -- must not change the schema.
- WHERE s.set_name IN ('default', 'default_insert_only')
+ WHERE s.set_name IN ('default', 'default_insert_only') AND (n.nspname <> 'pgaa' OR c.relname NOT IN ('large_object_change', 'notification'))
     OR s.set_name = 'pgaa' AND c.relname IN ('home_term', 'incident', 'incident_decision', 'role', 'schema_change', 'schema_term', 'server',
                                              'withdrawn_change', 'withdrawn_commit')
  ORDER BY 2 DESC, 1

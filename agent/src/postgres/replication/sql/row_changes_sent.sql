@@ -1,2 +1,2 @@
--- Returns a row if tables get the trigger that sends their updates and deletes. Reads only.
-SELECT true FROM pgaa.local AS l WHERE l.sends_row_changes
+-- Do tables get the trigger that sends their updates and deletes? Are large objects and extensions' tables sent? Reads only.
+SELECT l.sends_row_changes, l.sends_whole_database FROM pgaa.local AS l

@@ -1,11 +1,14 @@
 -- What the database holds and pglogical doesn't replicate, by kind: how many there are, and the
 -- names of the first 20. $1 has the schemas that the operator has excluded. Left out: temporary
--- objects, our and pglogical's own schemas, objects of extensions, and sequences that have a range of
+-- objects, our and pglogical's own schemas, and sequences that are an extension's or have a range of
 -- values for each node: nobody misses anything there. Large objects have no names, and are counted up
--- to 1,001: there may be millions. $2: do all members have the server module? Reads only.
+-- to 1,001: there may be millions. $2: do all members have the server module? $3: one that sends large objects and extensions'
+-- tables? Earlier agents can't read the kinds that depend on it. Reads only.
 SELECT found.kind, pg_catalog.count(*),
        (pg_catalog.array_agg(found.name ORDER BY found.name))[1:20]
   FROM (SELECT CASE
+                 WHEN x.oid IS NOT NULL AND (c.relkind <> 'r' OR NOT $3::boolean) THEN NULL
+                 WHEN x.oid IS NOT NULL AND (c.oid = ANY (x.extconfig)) IS NOT TRUE THEN 'extension_table'
                  WHEN n.nspname = ANY ($1::text[]) THEN 'excluded'
                  WHEN c.relkind = 'f' THEN 'foreign_table'
                  WHEN c.relkind = 'S' THEN 'sequence'
@@ -21,15 +24,14 @@ SELECT found.kind, pg_catalog.count(*),
                pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
           FROM pg_catalog.pg_class AS c
           JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+          LEFT JOIN pg_catalog.pg_depend AS e ON e.classid = 'pg_catalog.pg_class'::regclass AND e.objid = c.oid AND e.deptype = 'e'
+          LEFT JOIN pg_catalog.pg_extension AS x ON x.oid = e.refobjid
          WHERE c.relkind IN ('r', 'f', 'm', 'S')
            AND c.relpersistence <> 't'
            AND (c.relkind <> 'S' OR pg_catalog.current_setting('pgaa.home_only', true) IS DISTINCT FROM 'on')
            AND n.nspname !~ '^pg_'
            AND n.nspname NOT IN ('information_schema', 'pglogical', 'pgaa')
            AND (n.nspname <> 'repack' OR NOT EXISTS (SELECT FROM pg_catalog.pg_extension AS r WHERE r.extname = 'pg_repack'))
-           AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e
-                            WHERE e.classid = 'pg_catalog.pg_class'::regclass AND e.objid = c.oid
-                              AND e.deptype = 'e')
            -- The widths of pgaa.width_of(), which may not be there yet.
            AND NOT EXISTS (SELECT FROM pg_catalog.pg_sequence AS q
                             WHERE q.seqrelid = c.oid AND q.seqmin > 0
@@ -38,7 +40,12 @@ SELECT found.kind, pg_catalog.count(*),
  GROUP BY found.kind
  UNION ALL
 SELECT 'large_object', pg_catalog.count(*), '{}'
-  FROM (SELECT FROM pg_catalog.pg_largeobject_metadata LIMIT 1001) AS l
+  FROM (SELECT FROM pg_catalog.pg_largeobject_metadata WHERE NOT $3::boolean LIMIT 1001) AS l
+HAVING pg_catalog.count(*) > 0
+ UNION ALL
+SELECT 'database', pg_catalog.count(*), (pg_catalog.array_agg(pg_catalog.quote_ident(d.datname) ORDER BY d.datname))[1:20]
+  FROM pg_catalog.pg_database AS d
+ WHERE $3::boolean AND NOT d.datistemplate AND d.datname NOT IN ('postgres', pg_catalog.current_database())
 HAVING pg_catalog.count(*) > 0
  UNION ALL
 SELECT 'subscription', pg_catalog.count(*), (pg_catalog.array_agg(pg_catalog.quote_ident(s.subname) ORDER BY s.subname))[1:20]

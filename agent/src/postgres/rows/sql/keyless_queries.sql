@@ -22,9 +22,9 @@
     SELECT pg_catalog.format('(SELECT * FROM (SELECT t.ctid AS place, '
                'pg_catalog.hashtextextended(pg_catalog.concat(ROW(%s)) COLLATE "C", 0) & 9223372036854775807 AS hash '
                'FROM ONLY %s AS t WHERE t.ctid >= (''('' || ($1::text[])[1] || '',0)'')::tid '
-               'AND t.ctid < (''('' || ($1::text[])[2] || '',0)'')::tid OFFSET 0) AS a '
+               'AND t.ctid < (''('' || ($1::text[])[2] || '',0)'')::tid AND %s OFFSET 0) AS a '
                'WHERE a.hash >> ($1::text[])[3]::int4 IN (SELECT pg_catalog.unnest($2::text[])::int8)) AS h',
-               cols.list, it.name)
+               cols.list, it.name, (SELECT d.condition FROM dumped AS d WHERE d.oid = it.oid))
       FROM it, cols
 ), queries(place, query) AS (
     SELECT 1, pg_catalog.format('SELECT ARRAY[pg_catalog.concat(b.id), pg_catalog.concat(b.rows), pg_catalog.concat(b.total)] FROM ('

@@ -6,8 +6,8 @@ SELECT t.name, pg_catalog.hashtextextended(coalesce(cols.shape, ''), 0),
        pg_catalog.format('SELECT pg_catalog.count(*), '
            'pg_catalog.hashtextextended(pg_catalog.concat(pg_catalog.sum(pg_catalog.hashtextextended(x.r, 0))), 0), '
            'pg_catalog.hashtextextended(pg_catalog.concat(pg_catalog.sum(pg_catalog.hashtextextended(x.r, 1))), 0) '
-           'FROM (SELECT pg_catalog.concat(ROW(%s)) COLLATE "C" AS r FROM ONLY %s AS t OFFSET 0) AS x',
-           cols.list, c.name)
+           'FROM (SELECT pg_catalog.concat(ROW(%s)) COLLATE "C" AS r FROM ONLY %s AS t WHERE %s OFFSET 0) AS x',
+           cols.list, c.name, (SELECT d.condition FROM dumped AS d WHERE d.oid = c.oid))
   FROM pg_catalog.unnest($1::text[]) AS t(name)
  CROSS JOIN LATERAL (
        SELECT c.oid, pg_catalog.format('%I.%I', n.nspname, c.relname) AS name,

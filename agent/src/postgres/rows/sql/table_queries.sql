@@ -243,8 +243,8 @@
            pg_catalog.format('pg_catalog.generate_series(0, '
                'coalesce(pg_catalog.array_length($1::text[], 1), 0) / %s - 1) AS w(i)', pk.width) AS asked,
            pg_catalog.format('($1::text[] IS NULL OR (%s) > (%s)) '
-               'AND ($2::text[] IS NULL OR (%s) <= (%s))',
-               pk.compared, pk.after, pk.compared, pk.upto) AS range,
+               'AND ($2::text[] IS NULL OR (%s) <= (%s)) AND %s',
+               pk.compared, pk.after, pk.compared, pk.upto, (SELECT d.condition FROM dumped AS d WHERE d.oid = it.oid)) AS range,
            pg_catalog.format('(%s) = (%s)', pk.compared, pk.upto) AS given,
            pg_catalog.format('(%s) = (%s)', pk.compared, pk.after) AS keyed,
            CASE WHEN code.of_users THEN 'true' ELSE 'EXISTS (SELECT FROM stamp)' END AS due

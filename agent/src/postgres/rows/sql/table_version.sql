@@ -7,6 +7,7 @@ SELECT pg_catalog.concat_ws(' ', c.oid, c.xmin, t.set_id, pg_catalog.pg_get_user
            ARRAY(SELECT x.xmin FROM pg_catalog.pg_index AS x WHERE x.indrelid = c.oid),
            ARRAY(SELECT g.xmin FROM pg_catalog.pg_trigger AS g WHERE g.tgrelid = c.oid),
            ARRAY(SELECT u.xmin FROM pg_catalog.pg_rewrite AS u WHERE u.ev_class = c.oid),
+           ARRAY(SELECT e.xmin FROM pg_catalog.pg_extension AS e WHERE c.oid = ANY (e.extconfig)),
            p.versions)
   FROM pglogical.replication_set_table AS t
   JOIN pglogical.replication_set AS s ON s.set_id = t.set_id

@@ -6,5 +6,5 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname)
   JOIN pglogical.local_node AS here ON here.node_id = s.set_nodeid
   JOIN pg_catalog.pg_class AS c ON c.oid = t.set_reloid
   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
- WHERE s.set_name = 'default'
+ WHERE s.set_name IN ('default', 'default_insert_only') AND n.nspname <> 'pgaa'
  ORDER BY 1

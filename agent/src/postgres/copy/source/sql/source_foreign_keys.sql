@@ -21,6 +21,8 @@ SELECT k.oid,
        SELECT c.relkind = 'r' AND k.convalidated AND NOT EXISTS (
                   SELECT FROM pg_catalog.pg_description AS d WHERE d.classoid = k.tableoid AND d.objoid = k.oid) AS plain) AS p
  WHERE k.contype = 'f' AND k.conparentid = 0 AND n.nspname NOT IN ('pgaa', 'pglogical')
+   -- An extension's script creates those of its tables.
+   AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e WHERE e.classid = c.tableoid AND e.objid = c.oid AND e.deptype = 'e')
    AND (p.plain
         OR EXISTS (SELECT FROM ROWS FROM (pg_catalog.unnest(k.conkey), pg_catalog.unnest(k.confkey))
                           AS a(here, there)

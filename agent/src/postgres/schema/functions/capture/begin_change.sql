@@ -42,7 +42,9 @@ BEGIN
     IF facts ?| '{renames, retyped}' AND facts ? 'relations' THEN
         PERFORM pgaa.note_old_shape(pgaa.target_of(facts));
     END IF;
-    IF facts ? 'renames_tables' THEN
+    IF facts ? 'installs' AND tag = 'ALTER EXTENSION' THEN
+        PERFORM pgaa.pause_configuration_tables();
+    ELSIF facts ? 'renames_tables' THEN
         PERFORM pgaa.keep_former_names(facts);
     ELSIF facts ?| '{starts, limits, to_integer, to_bigint}' THEN
         PERFORM pgaa.lift_limits(facts, true);

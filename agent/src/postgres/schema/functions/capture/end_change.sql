@@ -33,7 +33,7 @@ BEGIN
      CROSS JOIN LATERAL (SELECT coalesce(c.schema_name, '') ~ '^pg_(temp|toast_temp)'
                                 OR pg_catalog.pg_my_temp_schema() <> 0 AND pgaa.is_of_temporary(c.classid, c.objid)
                             OFFSET 0) AS t(temporary)
-     WHERE coalesce(c.schema_name, '') NOT IN ('pgaa', 'pglogical');
+     WHERE coalesce(c.schema_name, '') NOT IN ('pgaa', 'pglogical') AND NOT c.in_extension;
     IF NOT applied AND pgaa.statement_depth() > 1 THEN
         -- The other nodes get the rows that the query has found, and don't run it.
         IF pgaa.remembered('outer') IN ('CREATE TABLE AS', 'SELECT INTO') AND found.permanent > 0 THEN
@@ -58,6 +58,11 @@ BEGIN
         END IF;
     ELSIF NOT applied AND (pgaa.names_no_objects(tag) OR found.permanent > 0) THEN
         PERFORM pgaa.publish_change(tag, pgaa.statement_text(), found.objects, found.created, found.temporary > 0);
+    END IF;
+    IF tag = 'CREATE EXTENSION' AND found.permanent > 0 OR tag = 'ALTER EXTENSION' THEN
+        PERFORM pg_catalog.set_config('pgaa.author', '', true);
+        PERFORM pgaa.follow_extensions(tag, CASE WHEN applied THEN author::int4 ELSE (SELECT l.ordinal FROM pgaa.local AS l) END);
+        PERFORM pg_catalog.set_config('pgaa.author', coalesce(author, ''), true);
     END IF;
     IF NOT applied THEN
         PERFORM pgaa.publish_postponed();

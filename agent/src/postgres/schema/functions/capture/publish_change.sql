@@ -6,11 +6,10 @@ DECLARE
     author name := pgaa.fact(facts, 'author');
     queried boolean := tag IN ('CREATE TABLE AS', 'SELECT INTO');
     settings text[];
-    roles text;
     owned oid[];
     steps jsonb;
 BEGIN
-    -- Event triggers are told of no objects of a GRANT. Each node has its own large objects.
+    -- Event triggers are told of no objects of a GRANT. Labels of large objects stay on their node.
     IF tag IN ('GRANT', 'REVOKE') AND facts ? 'temporary' OR facts ? 'large_object' OR pgaa.need_schema_lease() = 0 THEN
         RETURN;
     ELSIF temporary OR tag IN ('GRANT', 'REVOKE') AND facts ? 'mixed' THEN
@@ -33,13 +32,7 @@ BEGIN
     IF tag = 'ALTER TABLE' THEN
         PERFORM pgaa.note_unsent(facts), pgaa.note_values(facts);
     END IF;
-    -- It may be the first statement of a role that was just created, or name one, even before the agent has published
-    -- any.
-    roles := pgaa.print_of_roles();
-    IF pg_catalog.current_setting('pgaa.published', true) IS DISTINCT FROM roles THEN
-        PERFORM pgaa.publish_roles(pgaa.roles_travel());
-        PERFORM pg_catalog.set_config('pgaa.published', roles, false);
-    END IF;
+    PERFORM pgaa.publish_changed_roles();
     IF queried THEN
         statement := pgaa.set_rows_aside(objects[1]);
     ELSIF facts ? 'computed_bound' THEN

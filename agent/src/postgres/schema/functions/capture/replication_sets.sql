@@ -40,9 +40,7 @@ BEGIN
           JOIN pgaa.local AS l ON n.nspname <> ALL (l.excluded_schemas)
          WHERE c.oid = ANY (tables) AND c.relkind = 'r'
            AND n.nspname NOT IN ('pgaa', 'pglogical')
-           AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e
-                            WHERE e.classid = 'pg_catalog.pg_class'::pg_catalog.regclass
-                              AND e.objid = c.oid AND e.deptype = 'e')
+           AND NOT pgaa.is_kept_by_extension(c.oid)
     LOOP
         IF found.had <> coalesce(found.wanted, '') THEN
             PERFORM pglogical.replication_set_remove_table(found.had, found.oid);

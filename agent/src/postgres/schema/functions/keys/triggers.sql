@@ -51,8 +51,9 @@ SELECT c.oid
  WHERE c.relkind = 'r' AND c.relpersistence = 'p'
    AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pgaa', 'pglogical') AND n.oid <> pgaa.repack_schema()
    AND NOT EXISTS (SELECT FROM pgaa.local AS l WHERE n.nspname = ANY (l.excluded_schemas))
-   AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e
-                    WHERE e.classid = 'pg_catalog.pg_class'::regclass AND e.objid = c.oid AND e.deptype = 'e')
+   AND (NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e
+                     WHERE e.classid = 'pg_catalog.pg_class'::regclass AND e.objid = c.oid AND e.deptype = 'e')
+        OR c.oid = ANY ((SELECT pgaa.configuration_tables())::oid[]))
 $function$;
 
 CREATE OR REPLACE FUNCTION pgaa.unprotected_tables() RETURNS SETOF oid LANGUAGE sql STABLE AS $function$

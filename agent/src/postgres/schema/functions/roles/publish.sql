@@ -141,3 +141,15 @@ BEGIN
     END LOOP;
 END
 $function$;
+
+-- Precedes a change that names roles. One may be new, even before the agent has published any.
+CREATE OR REPLACE FUNCTION pgaa.publish_changed_roles() RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    roles text := pgaa.print_of_roles();
+BEGIN
+    IF pg_catalog.current_setting('pgaa.published', true) IS DISTINCT FROM roles THEN
+        PERFORM pgaa.publish_roles(pgaa.roles_travel());
+        PERFORM pg_catalog.set_config('pgaa.published', roles, false);
+    END IF;
+END
+$function$;

@@ -148,8 +148,9 @@ CREATE OR REPLACE FUNCTION pgaa.undivided_sequences() RETURNS SETOF oid LANGUAGE
 SELECT s.seqrelid FROM pgaa.user_sequences() AS s
  WHERE s.seqmin = 1 AND s.seqincrement BETWEEN 1 AND 127 AND NOT s.seqcycle AND NOT pgaa.shares_sequences()
    AND CASE WHEN NOT pgaa.is_range(s.seqmin, s.seqmax) THEN s.seqmax >= pgaa.width_of(s.seqrelid) * 127 - 1 END
-   AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS d
-                    WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.objid = s.seqrelid AND d.deptype = 'e')
+   AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS d JOIN pg_catalog.pg_extension AS e ON e.oid = d.refobjid
+                    WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.objid = s.seqrelid AND d.deptype = 'e'
+                      AND (e.extconfig && pgaa.configuration_tables()) IS NOT TRUE)
    AND (SELECT c.relpersistence FROM pg_catalog.pg_class AS c WHERE c.oid = s.seqrelid) = 'p'
 $function$;
 

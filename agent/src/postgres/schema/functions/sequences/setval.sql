@@ -109,7 +109,7 @@ BEGIN
 END
 $function$;
 
--- The server module calls this instead of setval() in applications' queries, and replaces this body (agent/module/src/setval.rs).
+-- Server modules up to version 3 call this instead of setval() in applications' queries, and replace this body.
 CREATE OR REPLACE FUNCTION pgaa.set_value(sequence regclass, value int8, is_called boolean) RETURNS int8
     LANGUAGE plpgsql STRICT AS $function$
 BEGIN

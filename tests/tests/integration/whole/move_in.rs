@@ -1,16 +1,16 @@
 //! Rows under a foreign replication origin reach all nodes, so `docs/move-in.md` works as written.
 
+use super::await_answer;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
-use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{as_server_in, run, server_file};
 use pgaa_tests::node::{APPLICATION, DATABASE, Node};
 use pgaa_tests::process::Daemon;
 use pgaa_tests::scenario::{play, play_unstarted};
 use pgaa_tests::server::SERVER_BIN;
 
-const GUIDE: &str = include_str!("../../../docs/move-in.md");
+const GUIDE: &str = include_str!("../../../../docs/move-in.md");
 
 const SUMS: &str = "
     select (select sum(abalance) from pgbench_accounts), (select sum(bbalance) from pgbench_branches), count(*), sum(delta)
@@ -47,21 +47,6 @@ fn follow(node: &Node, source: &Node, steps: std::ops::RangeInclusive<usize>) ->
             format!("host={} dbname={DATABASE}", node.file("sock").display()),
         );
     run(&mut shell).map(drop)
-}
-
-fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str) -> Result<()> {
-    let answers = |node: &&Node| {
-        let found = node.application_sql(query)?;
-        ensure!(
-            found == expected,
-            "{}: {found}, not {expected}",
-            node.name()
-        );
-        Ok(())
-    };
-    cluster
-        .eventually(RECOVERY_MAX, query, |_| nodes.iter().try_for_each(answers))
-        .map(drop)
 }
 
 #[test]

@@ -1,0 +1,111 @@
+//! Wraps built-in functions whose effects don't reach logical decoding: `setval()`, `pg_notify()` and those of large objects.
+//!
+//! No hook sees their arguments, and libpq calls some without a query. So this changes their entries in the function manager's table.
+
+use crate::{large_objects, notify, patch, setval};
+use pgrx::pg_guard;
+use pgrx::pg_sys::{self, Datum, FunctionCallInfo, NullableDatum, Oid};
+use std::cell::Cell;
+use std::ffi::{c_char, c_int};
+
+pub type Function = unsafe extern "C-unwind" fn(FunctionCallInfo) -> Datum;
+
+/// `FmgrBuiltin` of `utils/fmgrtab.h`.
+#[repr(C)]
+struct Entry {
+    oid: u32,
+    argument_count: i16,
+    is_strict: bool,
+    returns_set: bool,
+    name: *const c_char,
+    function: *const (),
+}
+
+unsafe extern "C" {
+    static mut fmgr_builtins: Entry;
+    static fmgr_nbuiltins: c_int;
+}
+
+/// These OIDs are the same in all versions.
+const WRAPPERS: [(u32, Function); 13] = [
+    (715, large_objects::create),
+    (764, large_objects::import),
+    (767, large_objects::import),
+    (952, large_objects::open),
+    (955, large_objects::write),
+    (957, large_objects::creat),
+    (1004, large_objects::truncate),
+    (1576, setval::setval),
+    (1765, setval::setval),
+    (3036, notify::notify),
+    (3172, large_objects::truncate64),
+    (3457, large_objects::from_bytea),
+    (3460, large_objects::put),
+];
+
+thread_local! {
+    /// Is a query being started whose expressions would be compiled?
+    static IS_COMPILING: Cell<bool> = const { Cell::new(false) };
+}
+
+pub fn install() {
+    // SAFETY: runs once, in the postmaster's only thread. The table has so many entries, and all functions one signature.
+    unsafe {
+        let entries =
+            (0..fmgr_nbuiltins as usize).map(|place| (&raw const fmgr_builtins).add(place));
+        for entry in entries {
+            if let Some((_, wrapper)) = WRAPPERS.iter().find(|(oid, _)| *oid == (*entry).oid)
+                && let Err(error) = patch::overwrite(&raw const (*entry).function, *wrapper as _)
+            {
+                pgrx::error!(
+                    "pgaa's server module doesn't support this build of PostgreSQL: {error}"
+                );
+            }
+        }
+    }
+}
+
+/// Starts a query. Compiled expressions call built-in functions by their symbols, so one that has a wrapper turns that off.
+/// An error may jump over this frame; the rollback then restores the setting.
+pub fn without_jit_if_wrapped(may_compile: bool, start: impl FnOnce()) {
+    if !may_compile {
+        return start();
+    }
+    let outer = IS_COMPILING.replace(true);
+    // SAFETY: only counts.
+    let level = unsafe { pg_sys::NewGUCNestLevel() };
+    start();
+    IS_COMPILING.set(outer);
+    // SAFETY: restores what was saved at this level.
+    unsafe { pg_sys::AtEOXact_GUC(true, level) };
+}
+
+/// Call it when an expression is about to use a function.
+#[pg_guard]
+pub extern "C-unwind" fn note_use(function: Oid) {
+    if IS_COMPILING.get() && WRAPPERS.iter().any(|(oid, _)| *oid == function.to_u32()) {
+        // SAFETY: PostgreSQL copies both strings.
+        unsafe {
+            pg_sys::set_config_option(
+                c"jit".as_ptr(),
+                c"off".as_ptr(),
+                pg_sys::GucContext::PGC_USERSET,
+                pg_sys::GucSource::PGC_S_SESSION,
+                pg_sys::GucAction::GUC_ACTION_SAVE,
+                true,
+                0,
+                false,
+            );
+        }
+    }
+}
+
+/// The arguments of a call.
+///
+/// # Safety
+///
+/// The result is valid until the call returns.
+pub unsafe fn arguments<'a>(call: FunctionCallInfo) -> &'a [NullableDatum] {
+    // SAFETY: a call has room for its arguments.
+    unsafe { (*call).args.as_slice((*call).nargs as usize) }
+}

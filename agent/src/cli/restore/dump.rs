@@ -1,0 +1,41 @@
+//! `dump`: the way out of a mesh.
+
+use super::become_owner;
+use crate::cli::args::Global;
+use crate::cli::exit::{CommandFailure, Exit};
+use crate::cli::terminal::print;
+use crate::cli::{drive, session};
+use crate::config::Settings;
+use crate::postgres::{Postgres, Source};
+use anyhow::Context;
+use std::fs;
+use std::os::unix::fs::DirBuilderExt;
+
+/// Writes the database to standard output.
+pub fn dump(global: &Global) -> Result<Exit, CommandFailure> {
+    let settings = session::load(global)?.settings;
+    become_owner(&settings, None)?;
+    drive(async { Ok(write(&settings).await.map(|()| Exit::Ok)?) })
+}
+
+async fn write(settings: &Settings) -> anyhow::Result<()> {
+    let postgres = Postgres::new(settings);
+    let (roles, local) = (postgres.plain_roles().await?, postgres.local_conninfo()?);
+    print(&format!("\\encoding UTF8\n{}\n", roles.join("\n")))?;
+    let directory = settings
+        .paths
+        .state_dir
+        .join(format!("dump-{}", std::process::id()));
+    fs::DirBuilder::new()
+        .mode(0o700)
+        .create(&directory)
+        .with_context(|| format!("{} can't be created", directory.display()))?;
+    let dumped = Source::new(settings, local.clone(), local)
+        .dump_standalone(&directory)
+        .await;
+    fs::remove_dir_all(&directory)?;
+    dumped?;
+    Ok(print(
+        &(postgres.plain_sequences().await?.join("\n") + "\n"),
+    )?)
+}
