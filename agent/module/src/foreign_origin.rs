@@ -163,8 +163,8 @@ unsafe extern "C-unwind" fn is_adopted(reader: *const pg_sys::XLogReaderState) -
 fn may_be_foreign(origin: u16, xid: u32) -> bool {
     let is_current = |owner: &Owner| match owner {
         Owner::Mesh(_) => true,
-        // SAFETY: only reads the clock.
         Owner::Other { read_at } => {
+            // SAFETY: only reads the clock.
             unsafe { pg_sys::GetCurrentTimestamp() }.abs_diff(*read_at) < FOREIGN_FOR_US
         }
     };
