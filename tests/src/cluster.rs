@@ -5,6 +5,7 @@
 use crate::command::run;
 use crate::net::Network;
 use crate::node::{DATABASE, Node, NodeConfig};
+use crate::sites::site_of;
 use crate::stale::{RunLock, lock, run_directory, run_name, sweep};
 use anyhow::{Context, Result, bail, ensure};
 use pgaa_agent::clock::Clocks;
@@ -77,15 +78,24 @@ impl Cluster {
         let mut nodes = Vec::new();
         for (number, name) in NAMES.iter().take(count).enumerate() {
             let address = address_of(number)?;
-            net.plug(name, address)?;
-            let namespace = net.namespace(name);
-            nodes.push(Node::create(
+            // Of the two cables between sites, one has the delay.
+            let far = (0..count).filter(|other| site_of(*other) < site_of(number));
+            net.plug_far_from(
                 name,
-                namespace,
                 address,
-                &directory.0,
-                agents[number % agents.len()].clone(),
-            )?);
+                &far.map(address_of).collect::<Result<Vec<_>>>()?,
+            )?;
+            let namespace = net.namespace(name);
+            nodes.push(
+                Node::create(
+                    name,
+                    namespace,
+                    address,
+                    &directory.0,
+                    agents[number % agents.len()].clone(),
+                )?
+                .in_site(site_of(number)),
+            );
         }
         let cluster = Cluster {
             nodes,

@@ -15,6 +15,7 @@ pub mod process;
 pub mod release;
 pub mod scenario;
 pub mod server;
+pub mod sites;
 pub mod stale;
 mod template;
 pub mod time;

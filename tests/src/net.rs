@@ -4,6 +4,7 @@
 //! has. Must not know what runs in the namespaces.
 
 use crate::command::{call, clean};
+use crate::sites;
 use crate::stale::remove_namespace;
 use anyhow::{Context, Result, ensure};
 use std::collections::BTreeSet;
@@ -17,6 +18,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub struct Network {
     run: String,
     nodes: Vec<String>,
+    /// Those whose cable is carried by threads.
+    far: Vec<String>,
     /// (from, to) by node name.
     cuts: Mutex<BTreeSet<(String, String)>>,
 }
@@ -27,6 +30,7 @@ impl Network {
         let network = Network {
             run: run.to_owned(),
             nodes: Vec::new(),
+            far: Vec::new(),
             cuts: Mutex::new(BTreeSet::new()),
         };
         let switch = network.switch();
@@ -54,17 +58,27 @@ impl Network {
 
     /// Adds a namespace with one interface, `eth0`, that has `address`.
     pub fn plug(&mut self, node: &str, address: Ipv4Addr) -> Result<()> {
+        self.plug_far_from(node, address, &[])
+    }
+
+    /// The same, with a long line to these addresses.
+    pub fn plug_far_from(&mut self, node: &str, address: Ipv4Addr, far: &[Ipv4Addr]) -> Result<()> {
         let (switch, namespace) = (self.switch(), self.namespace(node));
         call("ip", &["netns", "add", &namespace])?;
         self.nodes.push(node.to_owned());
         let cable = cable(node);
-        call(
-            "ip",
-            &[
-                "link", "add", "eth0", "netns", &namespace, "type", "veth", "peer", "name", &cable,
-                "netns", &switch,
-            ],
-        )?;
+        if far.is_empty() {
+            call(
+                "ip",
+                &[
+                    "link", "add", "eth0", "netns", &namespace, "type", "veth", "peer", "name",
+                    &cable, "netns", &switch,
+                ],
+            )?;
+        } else {
+            sites::connect((&namespace, "eth0"), (&switch, &cable), far)?;
+            self.far.push(node.to_owned());
+        }
         call(
             "ip",
             &["-n", &switch, "link", "set", &cable, "master", "br0", "up"],
@@ -209,6 +223,19 @@ fn cable(node: &str) -> String {
 
 impl Drop for Network {
     fn drop(&mut self) {
+        for node in &self.far {
+            // That ends the threads, which keep the namespaces alive.
+            call(
+                "ip",
+                &["-n", &self.namespace(node), "link", "delete", "eth0"],
+            )
+            .ok();
+            call(
+                "ip",
+                &["-n", &self.switch(), "link", "delete", &cable(node)],
+            )
+            .ok();
+        }
         for namespace in self
             .nodes
             .iter()

@@ -50,6 +50,7 @@ pub struct Node {
     name: String,
     namespace: String,
     address: Mutex<Ipv4Addr>,
+    site: String,
     directory: PathBuf,
     agent_binary: PathBuf,
     agent: Mutex<Option<Daemon>>,
@@ -85,11 +86,30 @@ impl Node {
             name: name.to_owned(),
             namespace,
             address: Mutex::new(address),
+            site: String::new(),
             directory,
             agent_binary: link,
             agent: Mutex::new(None),
             postgres: Mutex::new(None),
         })
+    }
+
+    pub(crate) fn in_site(mut self, site: Option<u8>) -> Node {
+        self.site = site
+            .map(|number| format!("site{number}"))
+            .unwrap_or_default();
+        self
+    }
+
+    /// Makes a configured node a witness, which has no data directory.
+    pub fn make_witness(&self) -> Result<()> {
+        fs::remove_dir_all(self.data_directory())?;
+        let text = fs::read_to_string(self.config_file())?;
+        server_file(
+            &self.config_file(),
+            &text.replace("[node]\n", "[node]\nrole = \"witness\"\n"),
+            0o644,
+        )
     }
 
     /// The node's name.
@@ -255,10 +275,10 @@ impl Node {
         format!(
             "[cluster]\nname = {:?}\nbootstrap_expect = {}\nseeds = [{}]\ntoken_file = {:?}\n\
              late_joins_h = {}\n\n\
-             [node]\nname = {:?}\nreplaces = {:?}\n\n\
+             [node]\nname = {:?}\nreplaces = {:?}\nsite = {:?}\n\n\
              [postgres]\ndatabase = {DATABASE:?}\nowner = {APPLICATION:?}\ndata_dir = {:?}\nbin_dir = {SERVER_BIN:?}\n\
              socket_dir = {:?}\nport = 5432\nexcluded_schemas = [\"harness\"]\n\n\
-             [paths]\nstate_dir = {:?}\nrun_dir = {:?}\n",
+             [paths]\nstate_dir = {:?}\nrun_dir = {:?}\n{}",
             config.cluster,
             config.expect,
             seeds.join(", "),
@@ -266,10 +286,16 @@ impl Node {
             config.late_joins_h,
             self.name,
             config.replaces.as_deref().unwrap_or_default(),
+            self.site,
             at("data"),
             at("sock"),
             at("state"),
             at("run"),
+            if self.site.is_empty() {
+                ""
+            } else {
+                "\n[network]\nprofile = \"wan\"\n"
+            },
         )
     }
 

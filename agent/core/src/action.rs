@@ -61,6 +61,18 @@ pub enum Action {
         /// Its subscription's name, from which pglogical derives the slot's.
         subscription: String,
     },
+    /// Create the slot for a node that has joined while this one was down. A relay brings it what precedes the slot.
+    CreateLateSlot {
+        /// The subscriber.
+        subscriber: NodeId,
+        /// Its subscription's name.
+        subscription: String,
+    },
+    /// Store that the edges with a member that was down during this node's join are ordinary ones now.
+    NoteLinked {
+        /// That member.
+        member: NodeId,
+    },
     /// Create a subscription, disabled, that starts where its slot starts.
     CreateSubscription {
         /// The provider.
@@ -170,7 +182,8 @@ impl fmt::Display for Action {
             }
             Action::Checkpoint => write!(f, "write a checkpoint"),
             Action::EnsureLocalNode => write!(f, "create or correct the pglogical node"),
-            Action::CreateSlot { subscriber, .. } => {
+            Action::NoteLinked { member } => write!(f, "follow {} directly", member.short()),
+            Action::CreateSlot { subscriber, .. } | Action::CreateLateSlot { subscriber, .. } => {
                 write!(f, "create the slot for {}", subscriber.short())
             }
             Action::CreateSubscription { provider, .. } => {
@@ -227,6 +240,8 @@ impl Action {
             | Action::Checkpoint
             | Action::EnsureLocalNode
             | Action::CreateSlot { .. }
+            | Action::CreateLateSlot { .. }
+            | Action::NoteLinked { .. }
             | Action::CreateSubscription { .. }
             | Action::RedirectSubscription { .. }
             | Action::EnableSubscription { .. }

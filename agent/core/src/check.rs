@@ -88,6 +88,11 @@ fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), Flaw> {
                 return Err(Flaw::RestartAfterWrites);
             }
         }
+        Action::CreateLateSlot { subscriber, .. } => {
+            if inputs.life.late_slots.contains_key(subscriber) {
+                return Err(Flaw::SlotUnderWrites(action.to_string()));
+            }
+        }
         Action::CreateSlot { .. } => {
             if inputs.life.stage.took_writes() || postgres.is_some_and(|p| p.gate_open) {
                 return Err(Flaw::SlotUnderWrites(action.to_string()));
@@ -99,6 +104,7 @@ fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), Flaw> {
         | Action::DropSubscription { .. }
         | Action::Checkpoint
         | Action::EnsureLocalNode
+        | Action::NoteLinked { .. }
         | Action::CreateSubscription { .. }
         | Action::RedirectSubscription { .. }
         | Action::EnableSubscription { .. }

@@ -22,8 +22,12 @@ use std::time::Duration;
 pub struct DurabilityPolicy {
     /// How many nodes must have a commit, this one among them.
     pub copies: u16,
+    /// In how many sites they must be: 1 or 2.
+    pub sites: u16,
     /// Do commits wait while too few nodes confirm?
     pub strict: bool,
+    /// May the home commit alone all the same, once a witness prevents the election of a node that is behind?
+    pub trusts_witness: bool,
     /// How long nodes may confirm nothing before commits no longer wait for them.
     pub wait: Duration,
 }
@@ -32,7 +36,9 @@ impl Default for DurabilityPolicy {
     fn default() -> DurabilityPolicy {
         DurabilityPolicy {
             copies: 1,
+            sites: 1,
             strict: false,
+            trusts_witness: false,
             wait: Duration::from_secs(5),
         }
     }
@@ -49,7 +55,7 @@ impl DurabilityPolicy {
 /// The members whose confirmation counts, and how they show up at this server. Those that leave, join or
 /// are quarantined don't. One whose server is restarting does: it may be back in a second.
 #[must_use]
-pub fn subscribers(roster: &Roster, me: NodeId) -> BTreeMap<NodeId, String> {
+pub fn subscribers(roster: &Roster, (me, site): (NodeId, &str)) -> Subscribers {
     let Some(epoch) = roster.epoch(me) else {
         return BTreeMap::new();
     };
@@ -61,9 +67,34 @@ pub fn subscribers(roster: &Roster, me: NodeId) -> BTreeMap<NodeId, String> {
         record.node != me && there
     };
     let members = roster.records.values().filter(counts);
+    let subscriber = |record: &NodeRecord| Subscriber {
+        name: subscription_name((record.node, record.epoch), (me, epoch)),
+        is_remote: record.site != site,
+    };
     members
-        .map(|r| (r.node, subscription_name((r.node, r.epoch), (me, epoch))))
+        .map(|record| (record.node, subscriber(record)))
         .collect()
+}
+
+/// A member that can confirm this node's commits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Subscriber {
+    /// Its `application_name` on this server.
+    pub name: String,
+    /// Is it in another site?
+    pub is_remote: bool,
+}
+
+/// All of them.
+pub type Subscribers = BTreeMap<NodeId, Subscriber>;
+
+/// Does a node of another site confirm?
+#[must_use]
+pub fn reaches_other_site(subscribers: &Subscribers, confirming: &BTreeSet<NodeId>) -> bool {
+    confirming
+        .iter()
+        .filter_map(|node| subscribers.get(node))
+        .any(|it| it.is_remote)
 }
 
 /// How far the subscribers of this server have come.
@@ -144,7 +175,7 @@ impl Standbys {
     #[must_use]
     pub fn wanted(
         policy: &DurabilityPolicy,
-        subscribers: &BTreeMap<NodeId, String>,
+        subscribers: &Subscribers,
         confirming: &BTreeSet<NodeId>,
     ) -> Standbys {
         let number = match policy.strict {
@@ -154,7 +185,29 @@ impl Standbys {
         if number == 0 {
             return Standbys::default();
         }
-        let mut names: Vec<String> = subscribers.values().cloned().collect();
+        // PostgreSQL knows one group of standbys. If it has fewer nodes of this site than are awaited, one is elsewhere.
+        let crosses =
+            policy.sites > 1 && (policy.strict || reaches_other_site(subscribers, confirming));
+        let mut near: Vec<&NodeId> = subscribers
+            .iter()
+            .filter(|(_, it)| !it.is_remote)
+            .map(|(node, _)| node)
+            .collect();
+        near.sort_by_key(|node| !confirming.contains(node));
+        near.truncate(if crosses { number - 1 } else { usize::MAX });
+        let listed = subscribers
+            .iter()
+            .filter(|(node, it)| it.is_remote || near.contains(node));
+        let number = match policy.strict {
+            true => number,
+            false => number.min(
+                listed
+                    .clone()
+                    .filter(|(node, _)| confirming.contains(node))
+                    .count(),
+            ),
+        };
+        let mut names: Vec<String> = listed.map(|(_, it)| it.name.clone()).collect();
         if names.is_empty() {
             names.push(NOBODY.to_owned());
         }
@@ -209,7 +262,10 @@ pub struct DurabilityReport {
     pub copies_wanted: u16,
     /// How many have it now. With `strict` commits wait while this is less.
     pub copies: u16,
-    /// `durability.strict`
+    /// Should a node of another site have it, and has none?
+    #[serde(default)]
+    pub lacks_other_site: bool,
+    /// `durability.strict`, unless a witness lets the home commit alone.
     pub strict: bool,
     /// Since when there are fewer than wanted.
     pub short_since: Option<Wall>,
@@ -232,7 +288,7 @@ impl DurabilityReport {
     /// Are there fewer copies than wanted?
     #[must_use]
     pub fn is_short(&self) -> bool {
-        self.copies < self.copies_wanted
+        self.copies < self.copies_wanted || self.lacks_other_site
     }
 
     /// "2 of 3 nodes; b confirms nothing"
@@ -244,11 +300,20 @@ impl DurabilityReport {
             );
         }
         let silent = match self.silent.as_slice() {
+            [] if self.lacks_other_site => "no member of another site is ready".to_owned(),
             [] => "no other member is ready".to_owned(),
             [one] => format!("{one} confirms nothing"),
             several => format!("{} confirm nothing", several.join(" and ")),
         };
-        format!("{} of {} nodes; {silent}", self.copies, self.copies_wanted)
+        let site = if self.lacks_other_site {
+            ", none in another site"
+        } else {
+            ""
+        };
+        format!(
+            "{} of {} nodes{site}; {silent}",
+            self.copies, self.copies_wanted
+        )
     }
 
     /// What somebody should know.
@@ -315,8 +380,31 @@ mod tests {
         }
     }
 
-    fn names(nodes: &[u128]) -> BTreeMap<NodeId, String> {
-        nodes.iter().map(|n| (node(*n), format!("s{n}"))).collect()
+    /// Those from 10 on are in another site.
+    fn names(nodes: &[u128]) -> Subscribers {
+        let subscriber = |n: u128| Subscriber {
+            name: format!("s{n}"),
+            is_remote: n >= 10,
+        };
+        nodes.iter().map(|n| (node(*n), subscriber(*n))).collect()
+    }
+
+    #[test]
+    fn with_two_sites_no_set_of_near_nodes_satisfies_a_commit() {
+        let wanted = |copies, strict, confirming: &[u128]| {
+            let policy = DurabilityPolicy {
+                copies,
+                strict,
+                sites: 2,
+                ..DurabilityPolicy::default()
+            };
+            let confirming = confirming.iter().map(|n| node(*n)).collect();
+            Standbys::wanted(&policy, &names(&[2, 3, 10]), &confirming).to_string()
+        };
+        assert_eq!(wanted(2, false, &[2, 3, 10]), r#"ANY 1 ("s10")"#);
+        assert_eq!(wanted(3, false, &[3, 10]), r#"ANY 2 ("s3", "s10")"#);
+        assert_eq!(wanted(2, true, &[2, 3]), r#"ANY 1 ("s10")"#);
+        assert_eq!(wanted(2, false, &[2, 3]), r#"ANY 1 ("s2", "s3", "s10")"#);
     }
 
     #[test]

@@ -204,6 +204,17 @@ pub fn subscription_name(subscriber: (NodeId, DataEpoch), provider: (NodeId, Dat
     )
 }
 
+impl DataEpoch {
+    /// A witness has no database. This stands for its epoch, so that greetings, the decree and records all show its role.
+    pub const WITNESS: DataEpoch = DataEpoch(Uuid::max());
+
+    /// Is it that of a witness?
+    #[must_use]
+    pub fn is_witness(self) -> bool {
+        self == DataEpoch::WITNESS
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

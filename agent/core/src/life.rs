@@ -1,9 +1,10 @@
 //! The few irreversible facts of a node's life: all that is stored, the rest is derived.
 
-use crate::ids::{NodeId, Ordinal};
+use crate::ids::{Lsn, NodeId, Ordinal};
 use crate::record::JoinPhase;
 use crate::roster::Decree;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How far this node's life has come. Persisted by the shell before it is acted on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
@@ -39,6 +40,12 @@ pub struct Life {
     /// Is it quarantined because it was removed while it was away? Then it keeps its slots, which hold what it had not sent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaced: bool,
+    /// The members that were down when this node joined, until it has edges with them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub joined_without: BTreeSet<NodeId>,
+    /// Where the slots begin that this node has created for nodes that joined without it. None is created twice.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub late_slots: BTreeMap<NodeId, Lsn>,
 }
 
 /// The stages. A node only moves forward through them, or to `Left`; but one that lacks changes

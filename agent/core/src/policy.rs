@@ -35,6 +35,8 @@ pub struct Policy {
     pub backup: BackupPolicy,
     /// How many nodes have a commit before it returns.
     pub durability: DurabilityPolicy,
+    /// Does this node only vote, without PostgreSQL?
+    pub is_witness: bool,
 }
 
 /// What slots may hold back before they are given up.

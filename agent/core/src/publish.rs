@@ -4,12 +4,13 @@
 use crate::backup::claim::BackupAnnouncement;
 use crate::beats;
 use crate::home::HomeAnnouncement;
-use crate::ids::{KeyPrint, Lsn, Name, NodeId};
+use crate::ids::{DataEpoch, KeyPrint, Lsn, Name, NodeId};
 use crate::observed::PostgresFacts;
-use crate::plan::{Inputs, recorded_edges, slots_for, state_of};
+use crate::plan::{Inputs, late_edges, recorded_edges, slots_for, state_of};
 use crate::record::{EdgeState, Endpoints, NodeRecord, Versions};
 use crate::status::Finding;
 use crate::time::Now;
+use crate::upgrade::witness_obstacle;
 use std::time::Duration;
 
 /// What the record needs beside the inputs of the plan.
@@ -96,10 +97,13 @@ fn make(
     previous: Option<&NodeRecord>,
 ) -> Option<NodeRecord> {
     let postgres = inputs.observed.postgres.known();
+    let is_announced =
+        inputs.policy.is_witness && witness_obstacle(inputs.roster?, inputs.me).is_none();
     // While PostgreSQL can't be seen the last word about it stands, but for the state.
     let epoch = postgres
         .and_then(|p| p.epoch)
-        .or(previous.map(|r| r.epoch))?;
+        .or(previous.map(|r| r.epoch))
+        .or(is_announced.then_some(DataEpoch::WITNESS))?;
     let (state, phase, _) = state_of(inputs);
     let version = previous.map_or(1, |r| r.version.saturating_add(1));
     let facts = |pick: &dyn Fn(&PostgresFacts) -> u64, last: fn(&NodeRecord) -> u64| {
@@ -126,13 +130,21 @@ fn make(
         epoch,
         system_identifier: facts(&|p| p.system_identifier, |r| r.system_identifier),
         versions: versions
-            .or_else(|| previous.map(|r| r.versions.clone()))
-            .unwrap_or_default(),
+            .or_else(|| {
+                previous
+                    .filter(|_| !is_announced)
+                    .map(|r| r.versions.clone())
+            })
+            .unwrap_or_else(|| Versions {
+                agent: publisher.agent_version.clone(),
+                ..Versions::default()
+            }),
         state,
         phase,
         gate_open: postgres
             .map(|p| p.gate_open)
-            .or(previous.map(|r| r.gate_open))?,
+            .or(previous.map(|r| r.gate_open))
+            .unwrap_or_default(),
         slots_for: slots_for(inputs)
             .or_else(|| previous.map(|r| r.slots_for.clone()))
             .unwrap_or_default(),
@@ -152,7 +164,9 @@ fn make(
         anomalies: postgres.and_then(|p| p.anomalies),
         is_ordered: postgres
             .map(|p| p.is_ordered)
-            .or(previous.map(|r| r.is_ordered))?,
+            .or(previous.map(|r| r.is_ordered))
+            .unwrap_or_default(),
+        late: late_edges(inputs),
         findings: seen.findings.clone(),
         written_at: seen.now.wall,
     })

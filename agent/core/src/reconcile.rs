@@ -75,7 +75,7 @@ pub fn record_update(
     inputs: &Inputs<'_>,
     facts: PublishedFacts,
 ) -> Option<RecordUpdate> {
-    let previous = inputs.roster.and_then(|r| r.records.get(&inputs.me));
+    let previous = inputs.roster.and_then(|r| r.record(inputs.me));
     let (record, announce) = match publish(publisher, inputs, facts, previous)? {
         Publication::Changed(record) => (record, true),
         Publication::Refreshed(record) => (record, false),

@@ -152,6 +152,15 @@ impl EdgeState {
     }
 }
 
+/// The edges between a node and members that were down when it joined.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
+pub struct LateEdges {
+    /// See [`crate::life::Life::joined_without`].
+    pub joined_without: BTreeSet<NodeId>,
+    /// See [`crate::life::Life::late_slots`].
+    pub slots: BTreeMap<NodeId, Lsn>,
+}
+
 /// What a node says of itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
@@ -225,6 +234,9 @@ pub struct NodeRecord {
     /// See [`crate::observed::PostgresFacts::is_ordered`].
     #[serde(default)]
     pub is_ordered: bool,
+    /// Its edges that are made after a join.
+    #[serde(default)]
+    pub late: LateEdges,
     /// Its problems, for the `status` of the others.
     #[serde(default)]
     pub findings: Vec<Finding>,

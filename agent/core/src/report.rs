@@ -69,7 +69,7 @@ pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> Sta
         around.founding = None;
         around.founding_waiting.clear();
     }
-    let members = inputs
+    let everyone = inputs
         .roster
         .map_or_else(Vec::new, |r| member_rows(inputs, r, &around));
     let mut findings = plan.findings.clone();
@@ -82,7 +82,9 @@ pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> Sta
             .as_ref()
             .and_then(DurabilityReport::finding),
     );
-    findings.extend(shared::of_members(&findings, &members));
+    findings.extend(shared::of_members(&findings, &everyone));
+    let is_witness = |row: &MemberReport| inputs.roster.is_some_and(|it| it.is_witness(row.node));
+    let (witnesses, members): (Vec<_>, Vec<_>) = everyone.into_iter().partition(is_witness);
     // `edge_down` is a symptom: its cause comes first.
     findings.sort_by_key(|finding| {
         (
@@ -104,6 +106,7 @@ pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> Sta
             .roster
             .map_or_else(Vec::new, |r| edge_rows(inputs, r, &around)),
         members,
+        witnesses,
         clock: clock_report(inputs, &around),
         tables: plan.tables.clone(),
         rows: around.rows,
@@ -137,7 +140,7 @@ fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
         generation: around.generation,
         postgres_error: match &inputs.observed.postgres {
             Fact::Known(_) => None,
-            Fact::Unknown(why) => Some(why.clone()),
+            Fact::Unknown(why) => (!inputs.policy.is_witness).then(|| why.clone()),
         },
         drifts: postgres.map(|p| p.drifts.clone()).unwrap_or_default(),
         restart_pending: postgres
@@ -194,7 +197,7 @@ fn cluster_row(inputs: &Inputs<'_>, roster: &Roster, members: &[MemberReport]) -
 
 fn member_rows(inputs: &Inputs<'_>, roster: &Roster, around: &StatusInputs) -> Vec<MemberReport> {
     let mut rows: Vec<MemberReport> = roster
-        .members()
+        .everyone()
         .into_iter()
         .map(|node| member_row(inputs, roster, around, node))
         .collect();
@@ -208,7 +211,7 @@ fn member_row(
     around: &StatusInputs,
     node: NodeId,
 ) -> MemberReport {
-    let record = roster.records.get(&node);
+    let record = roster.record(node);
     let local = node == inputs.me;
     let decreed = || roster.decree.member(node).map(|m| m.ordinal);
     let reach = inputs

@@ -78,8 +78,11 @@ pub struct Roster {
     pub decree: Decree,
     /// The chain of memberships, oldest first: one link for each change.
     pub lineage: Vec<LineageId>,
-    /// The newest record of each living member.
+    /// The newest record of each living member that has a database.
     pub records: BTreeMap<NodeId, NodeRecord>,
+    /// The same of witnesses, which only vote.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub witnesses: BTreeMap<NodeId, NodeRecord>,
     /// Those that are gone.
     pub tombstones: BTreeMap<NodeId, Tombstone>,
     /// The keys of the cluster, where they were changed since the founding.
@@ -140,6 +143,7 @@ impl Roster {
             decree,
             lineage: Vec::new(),
             records: BTreeMap::new(),
+            witnesses: BTreeMap::new(),
             tombstones: BTreeMap::new(),
             keys: None,
             history: History::default(),
@@ -153,17 +157,52 @@ impl Roster {
             return false;
         }
         let mut record = record.clone();
-        if let Some(known) = self.records.get(&record.node) {
+        if let Some(known) = self.record(record.node) {
             // An older agent doesn't tell its key.
             record.key = record.key.or(known.key);
             let other_key = known.key.is_some() && known.key != record.key;
-            if known.version >= record.version || other_key {
+            let other_role = known.epoch.is_witness() != record.epoch.is_witness();
+            if known.version >= record.version || other_key || other_role {
                 return false;
             }
         }
         self.history.note(&record);
-        self.records.insert(record.node, record);
+        self.insert(record);
         true
+    }
+
+    /// Stores a record, whatever was known of its node.
+    pub fn insert(&mut self, record: NodeRecord) {
+        match record.epoch.is_witness() {
+            true => self.witnesses.insert(record.node, record),
+            false => self.records.insert(record.node, record),
+        };
+    }
+
+    /// The record of a member or a witness.
+    #[must_use]
+    pub fn record(&self, node: NodeId) -> Option<&NodeRecord> {
+        self.records
+            .get(&node)
+            .or_else(|| self.witnesses.get(&node))
+    }
+
+    /// The records of members and witnesses.
+    pub fn all_records(&self) -> impl Iterator<Item = &NodeRecord> + Clone {
+        self.records.values().chain(self.witnesses.values())
+    }
+
+    /// Takes the record of a member or a witness out.
+    pub fn remove_record(&mut self, node: NodeId) -> Option<NodeRecord> {
+        self.records
+            .remove(&node)
+            .or_else(|| self.witnesses.remove(&node))
+    }
+
+    /// Keeps only these records.
+    pub fn retain_records(&mut self, keep: impl Fn(&NodeRecord) -> bool) {
+        self.records.retain(|_, record| keep(record));
+        self.witnesses.retain(|_, record| keep(record));
     }
 
     /// Joins `other` into this roster. Nothing changes when it is refused.
@@ -180,7 +219,7 @@ impl Roster {
             self.lineage.clone_from(&other.lineage);
             for (node, tombstone) in &other.tombstones {
                 if self.tombstones.insert(*node, tombstone.clone()).is_none() {
-                    self.records.remove(node);
+                    self.remove_record(*node);
                     merged.removed.insert(*node);
                 }
             }
@@ -190,7 +229,7 @@ impl Roster {
         }
         // Who has missed that the keys were changed may have been told of members by a stranger.
         let outdated = self.keys != other.keys;
-        for record in other.records.values() {
+        for record in other.all_records() {
             if outdated && !self.is_known(record) {
                 continue;
             }
@@ -228,7 +267,7 @@ impl Roster {
             self.tombstones
                 .entry(*node)
                 .or_insert_with(|| tombstone.clone());
-            self.records.remove(node);
+            self.remove_record(*node);
         }
         if change.keys.is_some() {
             self.take_keys(change.keys.clone());
@@ -240,9 +279,9 @@ impl Roster {
     /// Takes over new keys, and forgets whoever has no place under them.
     fn take_keys(&mut self, keys: Option<KeyChange>) {
         self.keys = keys;
-        let records = std::mem::take(&mut self.records);
-        let kept = records.into_iter().filter(|(_, record)| self.keeps(record));
-        self.records = kept.collect();
+        let kept = self.all_records().filter(|record| self.keeps(record));
+        let kept: BTreeSet<NodeId> = kept.map(|record| record.node).collect();
+        self.retain_records(|record| kept.contains(&record.node));
     }
 
     /// Does the last change of the keys name this node with this key?
@@ -252,7 +291,7 @@ impl Roster {
     }
 
     fn is_known(&self, record: &NodeRecord) -> bool {
-        self.records.contains_key(&record.node) || self.keeps(record)
+        self.record(record.node).is_some() || self.keeps(record)
     }
 
     /// The ready member with the lowest UUID: it does what one does for all.
@@ -311,25 +350,39 @@ impl Roster {
     /// Every node that belongs to the cluster as far as is known here: those with a record, and
     /// founding members that have not written one yet.
     #[must_use]
-    pub fn members(&self) -> BTreeSet<NodeId> {
+    pub fn everyone(&self) -> BTreeSet<NodeId> {
         let decreed = self.decree.members.iter().map(|m| m.node);
         decreed
-            .chain(self.records.keys().copied())
+            .chain(self.all_records().map(|record| record.node))
             .filter(|node| !self.tombstones.contains_key(node))
             .collect()
+    }
+
+    /// Those of them that have a database.
+    #[must_use]
+    pub fn members(&self) -> BTreeSet<NodeId> {
+        let mut members = self.everyone();
+        members.retain(|node| !self.is_witness(*node));
+        members
+    }
+
+    /// Does this node only vote?
+    #[must_use]
+    pub fn is_witness(&self, node: NodeId) -> bool {
+        self.epoch(node).is_some_and(DataEpoch::is_witness)
     }
 
     /// The data epoch of a member, from its record or else from the decree.
     #[must_use]
     pub fn epoch(&self, node: NodeId) -> Option<DataEpoch> {
-        let recorded = self.records.get(&node).map(|r| r.epoch);
+        let recorded = self.record(node).map(|r| r.epoch);
         recorded.or_else(|| self.decree.member(node).map(|m| m.epoch))
     }
 
     /// A node's name for people: from its record, the decree or its tombstone, else its UUID.
     #[must_use]
     pub fn name_of(&self, node: NodeId) -> String {
-        let recorded = self.records.get(&node).map(|r| r.name.to_string());
+        let recorded = self.record(node).map(|r| r.name.to_string());
         let decreed = || self.decree.member(node).map(|m| m.name.to_string());
         let removed = || self.tombstones.get(&node).map(|t| t.name.to_string());
         recorded
@@ -341,9 +394,8 @@ impl Roster {
     /// Version of each record, for an exchange by digest.
     #[must_use]
     pub fn versions(&self) -> BTreeMap<NodeId, u64> {
-        self.records
-            .iter()
-            .map(|(node, record)| (*node, record.version))
+        self.all_records()
+            .map(|record| (record.node, record.version))
             .collect()
     }
 }
@@ -378,6 +430,7 @@ mod tests {
             generation: 1,
             name: name(n),
             key: None,
+            late: Default::default(),
             site: String::new(),
             ordinal: Some(Ordinal(n as u16)),
             endpoints: Endpoints {

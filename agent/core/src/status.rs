@@ -63,6 +63,9 @@ pub struct StatusReport {
     pub durability: Option<DurabilityReport>,
     /// Every member that is known, the answering one among them, by name.
     pub members: Vec<MemberReport>,
+    /// The nodes that only vote. They are not among `members`.
+    #[serde(default)]
+    pub witnesses: Vec<MemberReport>,
     /// Every directed edge of the full mesh.
     pub edges: Vec<EdgeRow>,
     /// How far the members' clocks are apart.
@@ -93,6 +96,12 @@ pub struct StatusReport {
 }
 
 impl StatusReport {
+    /// Is the answering node a witness?
+    #[must_use]
+    pub fn is_witness(&self) -> bool {
+        self.witnesses.iter().any(|witness| witness.local)
+    }
+
     /// The names of the members that have stopped to answer.
     pub fn unreachable(&self) -> impl Iterator<Item = &str> {
         let silent = self.members.iter().filter(|m| m.reach == Reach::Down);

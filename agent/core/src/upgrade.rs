@@ -14,6 +14,26 @@ use crate::status::{Finding, FindingCode, Health};
 /// The migration from which on a node has the replicated tables for schema changes and roles.
 pub const SHARED_FORMAT: u32 = 21;
 
+/// The migration of the first agents that know witnesses, and joins while a member is down.
+pub const QUORUM_FORMAT: u32 = 35;
+
+/// Does this node's agent have that migration?
+#[must_use]
+pub fn knows_quorum(record: &NodeRecord) -> bool {
+    record.epoch.is_witness() || record.versions.schema >= QUORUM_FORMAT
+}
+
+/// Why the witness `me` must stay unknown to the members: an older agent would take it for a server.
+#[must_use]
+pub fn witness_obstacle(roster: &Roster, me: NodeId) -> Option<String> {
+    let is_old = |record: &&NodeRecord| (1..QUORUM_FORMAT).contains(&record.versions.schema);
+    let old = roster.records.values().find(is_old)?;
+    roster
+        .record(me)
+        .is_none()
+        .then(|| format!("upgrade pgaa-agent on {} first", old.name))
+}
+
 /// The other members that are not known to have this migration.
 #[must_use]
 pub fn outdated(roster: &Roster, me: NodeId, format: u32) -> Vec<String> {

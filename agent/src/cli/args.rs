@@ -580,6 +580,9 @@ pub struct RenderArgs {
     /// Write the token to this file instead of the user-data, for the systemd credential pgaa.token
     #[arg(long, value_name = "FILE", conflicts_with = "package_url")]
     pub token_file: Option<PathBuf>,
+    /// Also write the user-data of a witness to this file. Count it in --bootstrap-expect and --seeds
+    #[arg(long, value_name = "FILE")]
+    pub witness_file: Option<PathBuf>,
 }
 
 /// `image`

@@ -35,6 +35,11 @@ const INDENT: &str = "      ";
 pub fn render(arguments: &RenderArgs) -> Result<Exit, CommandFailure> {
     let token = JoinToken::mint().context("no join token can be made")?;
     let text = user_data(arguments, &token.reveal())?;
+    if let Some(file) = &arguments.witness_file {
+        let witness = of_witness(arguments, &token.reveal())?;
+        durable::write(file, witness.as_bytes(), 0o600)
+            .with_context(|| format!("{} can't be written", file.display()))?;
+    }
     let holder = match &arguments.token_file {
         None => "the join token in it is secret: whoever reads this user-data".to_owned(),
         Some(file) => {
@@ -54,6 +59,22 @@ pub fn render(arguments: &RenderArgs) -> Result<Exit, CommandFailure> {
          and repositories; later machines get one of their own from `pgaa-agent token create`"
     );
     Ok(Exit::Ok)
+}
+
+/// The same configuration with another role. A witness gets neither PostgreSQL nor the owner's password.
+fn of_witness(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailure> {
+    let arguments = RenderArgs {
+        owner_password_file: None,
+        ..arguments.clone()
+    };
+    let text = user_data(&arguments, token)?;
+    let (cluster, node) = (
+        format!("{INDENT}[cluster]\n"),
+        format!("{INDENT}[node]\n{INDENT}role = \"witness\"\n\n"),
+    );
+    Ok(text
+        .replacen(&cluster, &format!("{node}{cluster}"), 1)
+        .replace("--install-recommends", "--no-install-recommends"))
 }
 
 fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailure> {
@@ -168,6 +189,7 @@ mod tests {
             package_url: None,
             package_sha256: None,
             token_file: None,
+            witness_file: None,
         }
     }
 

@@ -114,6 +114,10 @@ pub fn image(global: &Global, command: ImageCommand) -> Result<Exit, CommandFail
 /// `provision`: what has to be there before PostgreSQL's first start.
 pub fn provision(global: &Global) -> Result<Exit, CommandFailure> {
     let Loaded { settings, .. } = session::load(global)?;
+    if settings.policy.is_witness {
+        print("a witness needs no PostgreSQL\n")?;
+        return Ok(Exit::Ok);
+    }
     let report = postgres::provision(&settings).context("PostgreSQL can't be made ready")?;
     for done in &report.done {
         print(&format!("{done}\n"))?;

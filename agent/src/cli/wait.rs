@@ -124,13 +124,15 @@ fn reached(goal: Goal, report: &StatusReport) -> Result<(), String> {
     let is = |so: bool| if so { Ok(()) } else { Err(here()) };
     match goal {
         Goal::Ready => {
-            is(node.state == NodeState::Ready && node.gate_open)?;
+            is(node.state == NodeState::Ready && (node.gate_open || report.is_witness()))?;
             node.withheld.clone().map_or(Ok(()), Err)
         }
-        Goal::Member => is(node.ordinal.is_some() && node.state != NodeState::Left),
+        Goal::Member => {
+            is((node.ordinal.is_some() || report.is_witness()) && node.state != NodeState::Left)
+        }
         Goal::Left => is(node.state == NodeState::Left),
         Goal::Converged => {
-            is(node.state == NodeState::Ready && node.gate_open)?;
+            is(node.state == NodeState::Ready && (node.gate_open || report.is_witness()))?;
             converged(report)
         }
     }
@@ -162,6 +164,7 @@ fn converged(report: &StatusReport) -> Result<(), String> {
     let unready = report
         .members
         .iter()
+        .chain(&report.witnesses)
         .find(|member| member.state != Some(NodeState::Ready));
     if let Some(member) = unready {
         let state = member.state.map_or("silent", NodeState::word);

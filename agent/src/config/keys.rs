@@ -252,6 +252,13 @@ const GENERAL: &[ConfigKey] = &[
         "This node's name for people: 1 to 32 characters of a-z, 0-9 and '-'.",
     ),
     key(
+        "node.role",
+        KeyKind::Word(&["server", "witness"]),
+        Default::Text("server"),
+        "\"witness\"",
+        "A witness is an agent without PostgreSQL, in a third site. It votes, and holds no rows.",
+    ),
+    key(
         "node.site",
         KeyKind::Text,
         Default::Text(""),
@@ -503,6 +510,13 @@ const GENERAL: &[ConfigKey] = &[
         "How many nodes must have a commit before it returns to the application. 1: this node alone.",
     ),
     key(
+        "durability.sites",
+        KeyKind::Integer { min: 1, max: 2 },
+        Default::Integer(1),
+        "2",
+        "In how many sites a commit must be before it returns. 2 implies at least two copies.",
+    ),
+    key(
         "durability.wait_s",
         KeyKind::Integer { min: 1, max: 3_600 },
         Default::Integer(5),
@@ -515,7 +529,7 @@ const GENERAL: &[ConfigKey] = &[
         KeyKind::Flag,
         Default::TrueIf("writes.mode", "home"),
         "true",
-        "Whether commits wait instead until enough nodes are back.",
+        "Whether commits wait instead until enough nodes are back. With a witness they do only if this is set.",
     ),
     key(
         "clock.max_error_ms",

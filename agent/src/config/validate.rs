@@ -241,11 +241,21 @@ impl Check<'_> {
             clock: self.clock(),
             backup: self.backup_policy(),
             durability: self.durability(max_nodes),
+            is_witness: self.text("node.role").as_deref() == Some("witness"),
         }
     }
 
     fn durability(&mut self, max_nodes: u16) -> DurabilityPolicy {
-        let copies: u16 = self.number("durability.copies");
+        let sites: u16 = self.number("durability.sites");
+        let copies = sites.max(self.number("durability.copies"));
+        if sites > 1 && self.text("node.site").is_none_or(|site| site.is_empty()) {
+            self.problem(
+                "durability.sites",
+                "needs to know where this node is: set node.site",
+            );
+        }
+        let strict = self.flag("durability.strict");
+        let insists = strict && self.merged.set("durability.strict").is_some();
         // Zero if `cluster.max_nodes` is invalid, which is reported separately.
         if max_nodes > 0 && copies > max_nodes {
             let text = format!(
@@ -255,7 +265,11 @@ impl Check<'_> {
         }
         DurabilityPolicy {
             copies,
-            strict: self.flag("durability.strict"),
+            sites,
+            strict,
+            trusts_witness: copies > 1
+                && !insists
+                && self.text("writes.mode").as_deref() == Some("home"),
             wait: Duration::from_secs(self.number("durability.wait_s")),
         }
     }

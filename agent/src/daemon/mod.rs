@@ -220,7 +220,9 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
         ("vouch", with(&node.for_cluster, clones::prove)),
         ("address", with(&node.agent, watch_address)),
     ] {
-        endless(tasks, name, task);
+        if runs(node, name) {
+            endless(tasks, name, task);
+        }
     }
 }
 
@@ -262,8 +264,31 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
         ("founding", with(for_cluster, founding::run)),
     ] {
         let vouched = clones::while_vouched(Arc::clone(for_cluster), task);
-        endless(tasks, name, vouched);
+        if runs(node, name) {
+            endless(tasks, name, vouched);
+        }
     }
+}
+
+/// A witness runs only the tasks that need no server.
+fn runs(node: &DaemonContext, task: &str) -> bool {
+    const OF_A_WITNESS: [&str; 14] = [
+        "address",
+        "answers",
+        "clocks",
+        "exchange",
+        "founding",
+        "gossip",
+        "home",
+        "join",
+        "keys",
+        "leases",
+        "membership",
+        "roster",
+        "trust",
+        "vouch",
+    ];
+    !node.settings.policy.is_witness || OF_A_WITNESS.contains(&task)
 }
 
 async fn stop_rings(mut stopped: watch::Receiver<bool>) {

@@ -28,10 +28,11 @@ pub use client::spool::Spool;
 pub use client::wire::{ServerRefusal, WireError};
 pub use conflicts::expiry::{Expired, Expiry};
 pub use conflicts::skip::SkippedTransaction;
-pub use copy::join::{CopyInto, CopySession};
 pub use copy::source::{
-    DecodedTransaction, Snapshot, SnapshotReader, Source, SourceError, SourceTable,
+    CopyPlan, DecodedTransaction, Snapshot, SnapshotReader, Source, SourceError, SourceTable,
+    TableFate, copy_jobs,
 };
+pub use copy::target::{CopyInto, CopySession};
 pub use ddl::changes::PastChange;
 pub use ddl::lease::{LeaseListener, LeaseObservation};
 pub use ddl::sequences::{SequenceCheck, SequenceFix};

@@ -51,6 +51,12 @@ variable "sites" {
   default     = []
 }
 
+variable "witness_site" {
+  description = "A third site for a witness, which has no PostgreSQL and only votes; none when not given."
+  type        = string
+  default     = null
+}
+
 variable "bootstrap_expect" {
   description = "How many machines form the cluster; later ones join it."
   type        = number
@@ -121,17 +127,20 @@ locals {
   expect_values  = distinct(compact([var.bootstrap_expect, var.expect]))
 
   # Only what was asked for is written: an old image's agent refuses settings that it doesn't know.
-  configuration = { for site in distinct(concat([""], var.sites)) : site => join("", [
+  configuration = { for site in distinct(concat([""], var.sites, compact([var.witness_site]))) : site => join("", [
     "[cluster]\n",
     "name = ${jsonencode(var.name)}\n",
     "${local.expect_setting} = ${try(local.expect_values[0], "")}\n",
     "seeds = ${jsonencode(var.seeds)}\n",
+    # The witness joins with the same token when the others have formed the cluster.
+    var.witness_site == null ? "" : "late_joins_h = 1\n",
     "\n[postgres]\n",
     "database = ${jsonencode(coalesce(var.database, var.name))}\n",
     var.owner == null ? "" : "owner = ${jsonencode(var.owner)}\n",
     length(var.clients) == 0 ? "" : "clients = ${jsonencode(var.clients)}\n",
     site == "" ? "" : "\n[node]\nsite = ${jsonencode(site)}\n",
-    length(distinct(var.sites)) < 2 ? "" : "\n[network]\nprofile = \"wan\"\n",
+    site == var.witness_site ? "role = \"witness\"\n" : "",
+    length(distinct(concat(var.sites, compact([var.witness_site])))) < 2 ? "" : "\n[network]\nprofile = \"wan\"\n",
   ]) }
 
   baked = var.package == null
@@ -158,17 +167,18 @@ locals {
     # Some clouds' images come with a firewall that admits only ssh.
     ["sh", "-c", "! command -v ufw || { ufw allow 7432 && ufw allow 5432/tcp; }"],
     local.download,
-    ["apt-get", "install", "--yes", "--install-recommends", "/var/cache/pgaa-agent.deb"],
   ]
   cloud_config = { for site, configuration in local.configuration : site => {
     write_files = concat(
       [{ path = "/etc/pgaa/agent.toml", permissions = "0644", owner = "root:root", content = configuration }],
-      local.secrets,
+      [for file in local.secrets : file if site != var.witness_site || file.path == "/etc/pgaa/token"],
       local.baked ? [] : [local.no_cluster],
     )
     package_update = local.baked ? null : true
     packages       = local.baked ? null : ["chrony"]
-    runcmd         = local.baked ? null : local.install
+    runcmd = local.baked ? null : concat(local.install, [[
+      "apt-get", "install", "--yes", site == var.witness_site ? "--no-install-recommends" : "--install-recommends", "/var/cache/pgaa-agent.deb",
+    ]])
   } }
   user_data = {
     for site, config in local.cloud_config :
@@ -196,4 +206,15 @@ output "user_data_by_site" {
   description = "The same for the machines of each of `sites`."
   value       = { for site in distinct(var.sites) : site => local.user_data[site] }
   sensitive   = true
+}
+
+output "witness_user_data" {
+  description = "The same for the witness in `witness_site`."
+  value       = var.witness_site == null ? null : local.user_data[var.witness_site]
+  sensitive   = true
+
+  precondition {
+    condition     = var.witness_site == null ? true : !contains(concat([""], var.sites), var.witness_site)
+    error_message = "A witness helps only in a site of its own: `witness_site` must not be one of `sites`."
+  }
 }

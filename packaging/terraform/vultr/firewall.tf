@@ -9,7 +9,7 @@ locals {
     postgres = { protocol = "tcp", port = "5432" }
   }
   between_nodes = {
-    for pair in setproduct(keys(local.mesh_ports), keys(local.nodes)) :
+    for pair in setproduct(keys(local.mesh_ports), keys(local.machines)) :
     "${pair[0]} from ${pair[1]}" => merge(local.mesh_ports[pair[0]], { node = pair[1] })
   }
   from_outside = merge(

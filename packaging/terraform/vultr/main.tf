@@ -30,7 +30,11 @@ locals {
       region = var.regions[number % length(var.regions)]
     }
   }
+  witness  = var.witness_region == null ? {} : { "${var.name}-witness" = { region = var.witness_region } }
+  machines = merge(local.nodes, local.witness)
+
   addresses = { for name, reserved in vultr_reserved_ip.node : name => reserved.subnet }
+  servers   = [for name in keys(local.nodes) : local.addresses[name]]
 
   defaults       = random_id.token_id.keepers
   debian_version = coalesce(var.debian_version, local.defaults.debian_version)
@@ -43,7 +47,7 @@ locals {
   # The agent in an old snapshot or package knows only `expect`.
   uses_expect = var.bootstrap_expect == null && (var.expect != null || local.defaults.expect_setting == "expect")
 
-  sites = [for reserved in vultr_reserved_ip.node : reserved.region]
+  sites = [for name in keys(local.nodes) : vultr_reserved_ip.node[name].region]
 }
 
 module "user_data" {
@@ -53,17 +57,18 @@ module "user_data" {
   database         = var.database
   bootstrap_expect = local.uses_expect ? null : local.founders
   expect           = local.uses_expect ? local.founders : var.expect
-  seeds            = slice(values(local.addresses), 0, min(local.founders, var.instances))
+  seeds            = slice(local.servers, 0, min(local.founders, var.instances))
   token            = coalesce(var.token, "pgaa1.${random_id.token_id.hex}.${random_bytes.token_secret.hex}")
   package          = var.package
   owner            = local.owner
   owner_password   = local.owner_password
   clients          = local.uses_expect ? [] : var.clients_from
   sites            = local.uses_expect ? [] : local.sites
+  witness_site     = var.witness_region
 }
 
 resource "vultr_reserved_ip" "node" {
-  for_each = local.nodes
+  for_each = local.machines
 
   region  = each.value.region
   ip_type = "v4"
@@ -83,18 +88,18 @@ data "vultr_os" "debian" {
 }
 
 resource "vultr_instance" "node" {
-  for_each = local.nodes
+  for_each = local.machines
 
   label             = each.key
   hostname          = each.key
   region            = vultr_reserved_ip.node[each.key].region
-  plan              = var.plan
+  plan              = contains(keys(local.witness), each.key) ? var.witness_plan : var.plan
   os_id             = var.snapshot_id == null ? data.vultr_os.debian.id : null
   snapshot_id       = var.snapshot_id
   reserved_ip_id    = vultr_reserved_ip.node[each.key].id
   firewall_group_id = vultr_firewall_group.mesh.id
   ssh_key_ids       = var.ssh_key_ids
-  user_data         = try(module.user_data.user_data_by_site[vultr_reserved_ip.node[each.key].region], module.user_data.user_data)
+  user_data         = contains(keys(local.witness), each.key) ? module.user_data.witness_user_data : try(module.user_data.user_data_by_site[vultr_reserved_ip.node[each.key].region], module.user_data.user_data)
   backups           = "disabled"
   enable_ipv6       = false
 
@@ -114,7 +119,7 @@ resource "vultr_instance" "node" {
 #
 #   terraform state rm 'terraform_data.protection["shop-03"]'
 resource "terraform_data" "protection" {
-  for_each = local.nodes
+  for_each = local.machines
 
   triggers_replace = vultr_instance.node[each.key].id
 

@@ -13,7 +13,7 @@ output "connection_string" {
   value = format(
     "postgresql://%s%s/%s?sslmode=require&connect_timeout=3",
     local.owner == null ? "" : "${local.user_info}@",
-    join(",", values(local.addresses)),
+    join(",", local.servers),
     replace(urlencode(coalesce(var.database, var.name)), "+", "%20"),
   )
   sensitive = true

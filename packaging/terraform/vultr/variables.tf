@@ -70,6 +70,18 @@ variable "plan" {
   default     = "vc2-2c-4gb"
 }
 
+variable "witness_region" {
+  description = "A third region for a witness, so that either of two regions can be lost; none when not given."
+  type        = string
+  default     = null
+}
+
+variable "witness_plan" {
+  description = "Vultr's plan of the witness."
+  type        = string
+  default     = "vc2-1c-1gb"
+}
+
 variable "snapshot_id" {
   description = "A snapshot that has the package, made by packaging/image/vultr.pkr.hcl; null to install it at the first boot."
   type        = string

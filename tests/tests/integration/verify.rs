@@ -297,7 +297,8 @@ fn what_is_not_replicated_is_not_called_equal(cluster: &Cluster, a: &Node, b: &N
     cluster.eventually(seconds(20), "the log is replicated", |c| {
         c.replicates(&["public.log"])
     })?;
-    b.sql("insert into public.log values ('only here'); insert into pgaa.unsent_large_object select lo_create(0)")?;
+    b.sql("insert into public.log values ('only here')")?;
+    b.sql_unsent("insert into pgaa.unsent_large_object select lo_create(0)")?;
     let report = verify(a, &["--no-throttle"])?;
     ensure!(report.finding() == ComparisonResult::Open, "{report:?}");
     let found = report.uncompared.context("nothing is said of it")?.found;

@@ -2,8 +2,10 @@
 
 use super::database::NAMED_MAX;
 use super::server::compare_settings;
+use super::sites::sites;
 use super::{Check, CheckLine, Checkup, DatabaseFacts, ServerFacts};
 use crate::conflicts::report::Hot;
+use crate::durability::DurabilityPolicy;
 use crate::guard::in_words;
 use crate::status::{Finding, FindingCode, Health, StatusReport};
 use crate::unreplicated::UnreplicatedKind;
@@ -37,6 +39,8 @@ pub struct MeshFacts<'a> {
     pub hot_tables: Vec<Hot>,
     /// Does only the home take writes?
     pub has_one_writer: bool,
+    /// Whom commits wait for.
+    pub durability: DurabilityPolicy,
     /// How long ago the metrics were read, if ever.
     pub scrape_age: Option<Duration>,
 }
@@ -55,6 +59,7 @@ pub fn of_mesh(facts: &MeshFacts<'_>) -> Checkup {
     let round_trips = report.clock.rows.iter().map(|row| row.round_trip_us);
     let checks = [
         facts.nodes(),
+        sites(report, &facts.durability),
         facts
             .check("status")
             .or_ok("all edges replicate, and no row waits for a decision"),
@@ -81,6 +86,23 @@ pub fn of_mesh(facts: &MeshFacts<'_>) -> Checkup {
         facts.monitoring(),
     ];
     Checkup::new(format!("node {}", report.answered_by.name), checks.concat())
+}
+
+/// The checklist of a node without a server.
+#[must_use]
+pub fn of_witness(report: &StatusReport, durability: &DurabilityPolicy) -> Checkup {
+    let mut status = Check::new("status");
+    for finding in report.findings.iter().filter(|it| it.severity > Health::Ok) {
+        status.add(finding.severity, &finding.text, &finding.command);
+    }
+    let checks = [
+        status.or_ok("this witness votes, and no member reports a problem"),
+        sites(report, durability),
+    ];
+    Checkup::new(
+        format!("witness {}", report.answered_by.name),
+        checks.concat(),
+    )
 }
 
 /// The check that shows a finding.
@@ -142,11 +164,14 @@ impl MeshFacts<'_> {
     }
 
     fn nodes(&self) -> Vec<CheckLine> {
-        let (mut check, count) = (Check::new("nodes"), self.report.members.len());
+        let (mut check, count) = (
+            Check::new("nodes"),
+            self.report.members.len() + self.report.witnesses.len(),
+        );
         if count < 3 {
             check.warn(
                 format!("with {count} of them, one failure leaves no majority"),
-                "add nodes until there are three",
+                "add nodes until there are three; one may be a witness",
             );
         }
         check.or_ok(format!(

@@ -6,12 +6,13 @@ mod candidate;
 mod database;
 mod mesh;
 mod server;
+mod sites;
 #[cfg(test)]
 mod tests;
 
 pub use candidate::of_database;
 pub use database::{DatabaseFacts, Names, OpenTransaction};
-pub use mesh::{MeshFacts, of_mesh};
+pub use mesh::{MeshFacts, of_mesh, of_witness};
 pub use server::{IdleSlot, ServerFacts};
 
 use crate::status::Health;

@@ -89,7 +89,7 @@ impl Founding {
             .filter_map(|node| self.book.peers.get(node))
             .map(|p| &p.hello);
         let mut hellos: Vec<&Hello> = peers.chain([&self.me]).collect();
-        hellos.sort_by_key(|hello| (hello.name.clone(), hello.node));
+        hellos.sort_by_key(|hello| (hello.epoch.is_witness(), hello.name.clone(), hello.node));
         let members = hellos
             .iter()
             .zip(1..)

@@ -202,9 +202,13 @@ impl FoundingObstacle {
     }
 }
 
-/// Orders candidates: who holds rows goes first, then who has the lowest UUID.
-pub(super) fn rank(hello: &Hello) -> (Reverse<bool>, NodeId) {
-    (Reverse(hello.data == DataHeld::Rows), hello.node)
+/// Orders candidates: who holds rows goes first and a witness last, then who has the lowest UUID.
+pub(super) fn rank(hello: &Hello) -> (Reverse<bool>, bool, NodeId) {
+    (
+        Reverse(hello.data == DataHeld::Rows),
+        hello.epoch.is_witness(),
+        hello.node,
+    )
 }
 
 impl Founding {
@@ -236,6 +240,10 @@ impl Founding {
             )));
         }
         found.extend(self.absent(now));
+        if self.me.epoch.is_witness() && found.is_empty() {
+            let text = "a witness forms no cluster: start a node with PostgreSQL, and list it in cluster.seeds";
+            found.push(FoundingObstacle::Better(text.to_owned()));
+        }
         found
     }
 

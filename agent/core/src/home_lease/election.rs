@@ -2,8 +2,8 @@
 
 use super::host::{Answer, Ask, Host, Obstacle, Phase, Positions, Reply};
 use super::voter::{Vote, answer, vote_of};
-use super::{PHASE_MAX, RETRY};
-use crate::ids::NodeId;
+use super::{Floor, PHASE_MAX, RETRY};
+use crate::ids::{Lsn, NodeId};
 use futures_util::future::{join, join_all, select};
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -69,7 +69,11 @@ impl Answers {
             .unwrap_or_default()
     }
 
-    /// The most that any of them has of each voter.
+    pub(super) fn floor(&self) -> Option<Floor> {
+        self.of.values().filter_map(|answer| answer.floor).max()
+    }
+
+    /// The most that any of them has of each voter, and the floor. Its author's own fence replaces that.
     pub(super) fn furthest(&self) -> Positions {
         let mut furthest = Positions::new();
         for (author, position) in self
@@ -79,6 +83,19 @@ impl Answers {
         {
             let known = furthest.entry(*author).or_default();
             *known = (*position).max(*known);
+        }
+        let is_fenced = |author: NodeId| {
+            let positions = self
+                .of
+                .get(&author)
+                .and_then(|answer| answer.positions.as_ref());
+            positions
+                .and_then(|it| it.get(&author))
+                .is_some_and(|own| *own > Lsn(0))
+        };
+        if let Some(floor) = self.floor().filter(|floor| !is_fenced(floor.author)) {
+            let known = furthest.entry(floor.author).or_default();
+            *known = floor.position.max(*known);
         }
         furthest.retain(|author, _| self.voters.contains(author));
         furthest
@@ -153,7 +170,7 @@ async fn await_followers(host: &impl Host, fences: &Answers) {
         .clone()
         .filter_map(|(node, has)| Some((node, *has.get(&node)?)))
         .collect();
-    let followers = running.filter(|(node, _)| *node != host.me());
+    let followers = running.filter(|(node, _)| *node != host.me() && !host.is_witness(*node));
     let waits =
         followers.map(|(node, _)| catch_up(host, node, &needed, move || positions_of(host, node)));
     select(pin!(join_all(waits)), pin!(host.sleep(host.pace().period))).await;
@@ -211,6 +228,7 @@ async fn open(
     let needed = fences.furthest();
     let complete = catch_up(host, me, &needed, own);
     join(complete, await_followers(host, &fences)).await.0?;
+    host.voter(|voter| voter.note_floor(fences.floor()));
     let fenced = |voter: &NodeId| {
         fences
             .of
@@ -218,8 +236,11 @@ async fn open(
             .filter(|answer| answer.positions.is_some())
     };
     let former = former.as_ref().and_then(fenced);
-    let is_complete =
-        is_planned && former.is_some() || fences.voters.iter().all(|voter| fenced(voter).is_some());
+    let is_complete = is_planned && former.is_some()
+        || fences
+            .voters
+            .iter()
+            .all(|voter| host.is_witness(*voter) || fenced(voter).is_some());
     let values = fences
         .voters
         .iter()
@@ -234,7 +255,9 @@ async fn open(
     host.sleep(Duration::from_millis(ahead_ms.max(0).unsigned_abs()).min(SKEW_MAX))
         .await;
     let began = host.now();
-    while !hold().await.ok_or(Obstacle::Unable(me))?.has_majority {
+    let is_guarded =
+        || !host.keeps_floor() || host.voter(|voter| voter.guarded_term >= term) == Some(true);
+    while !(hold().await.ok_or(Obstacle::Unable(me))?.has_majority && is_guarded()) {
         if host.now().since(began) > host.pace().length {
             return Err(Obstacle::NoMajority);
         }

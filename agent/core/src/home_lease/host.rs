@@ -1,6 +1,6 @@
 //! What the protocol needs of its node, and what nodes say to each other.
 
-use super::{LeasePace, Vote, Voter};
+use super::{Floor, LeasePace, Vote, Voter};
 use crate::ids::{Lsn, NodeId};
 use crate::time::{Mono, Wall};
 use std::collections::BTreeMap;
@@ -63,6 +63,8 @@ pub enum Ask {
         /// The closed term.
         term: u64,
     },
+    /// Store this, unless you have a greater one.
+    Store(Floor),
 }
 
 /// A member's answer.
@@ -82,6 +84,8 @@ pub struct Answer {
     pub clock: Wall,
     /// The values of its sequences, as its server writes them; only after a fence.
     pub sequences: String,
+    /// The greatest that it has stored.
+    pub floor: Option<Floor>,
 }
 
 /// What comes of a request.
@@ -116,6 +120,8 @@ pub enum Obstacle {
     OtherMode(NodeId),
     /// This node isn't ready, or its server fails.
     Unable(NodeId),
+    /// This former home has committed without copies, and its server doesn't answer.
+    Alone(NodeId),
     /// A node lacks changes that another member has.
     Behind {
         /// Who lacks them.
@@ -147,11 +153,15 @@ pub trait Host {
     fn wall(&self) -> Wall;
     /// The members that vote, with this node if it does, in the order in which they become the home.
     fn voters(&self) -> Vec<NodeId>;
+    /// Does this voter lack a server? It has no positions, and never has a lease.
+    fn is_witness(&self, voter: NodeId) -> bool;
+    /// Does a [`super::FloorKeeper`] decide whether commits wait?
+    fn keeps_floor(&self) -> bool;
     /// Is it worth asking this member? Waiting for a dead one would delay the election.
     fn is_reachable(&self, member: NodeId) -> bool;
     /// See [`Readiness`].
     fn readiness(&self) -> Readiness;
-    /// Reads or changes the voter. A changed vote is on disk when this returns; if that fails, nothing changes.
+    /// Reads or changes the voter. A changed vote or floor is on disk when this returns; if that fails, nothing changes.
     fn voter<T>(&self, change: impl FnOnce(&mut Voter) -> T) -> Option<T>;
     /// Publishes what this node knows.
     fn report(&self, change: impl FnOnce(&mut Standing));

@@ -1,9 +1,9 @@
 //! Decides when this node stands for election, follows another home, or hands its lease over.
 
-use super::PHASE_MAX;
 use super::election::{Answers, catch_up, positions_of, stand};
 use super::host::{Ask, Host, Obstacle, Phase, Readiness, ServerLease};
 use super::voter::Vote;
+use super::{PHASE_MAX, floor};
 use crate::ids::NodeId;
 use crate::time::Mono;
 use std::time::Duration;
@@ -133,6 +133,24 @@ async fn seek(host: &impl Host, memory: &mut Memory) -> Option<Result<(), Obstac
         let answering = polled.require_majority(|answer| answer.positions.is_some());
         return answering.is_err().then_some(Err(obstacle));
     }
+    if host.is_witness(host.me()) {
+        return None;
+    }
+    let is_lost = |author: NodeId| {
+        polled
+            .of
+            .get(&author)
+            .is_none_or(|answer| answer.positions.is_none())
+    };
+    let alone = polled
+        .floor()
+        .filter(|floor| floor.is_alone() && polled.voters.contains(&floor.author));
+    if let Some(author) = alone
+        .map(|floor| floor.author)
+        .filter(|author| *author != host.me() && is_lost(*author))
+    {
+        return Some(Err(Obstacle::Alone(author)));
+    }
     let Some(place) = polled
         .candidates()
         .iter()
@@ -201,6 +219,7 @@ async fn serve(
         let matters = successor.is_some() || !lease.has_majority || polled.other_mode.is_some();
         return Some(if matters { Err(obstacle) } else { Ok(()) });
     }
+    floor::spread(host, &polled).await;
     let next = polled.candidates().into_iter().find(|node| *node != me);
     let handed = match successor.or(next.filter(|_| retires)) {
         Some(successor) => hand_over(host, lease.term, successor, &polled, memory).await,

@@ -4,10 +4,12 @@
 //! Every agent runs [`keep`], runs [`back`] for its current vote, and gives members' requests to [`answer`].
 
 mod election;
+mod floor;
 mod host;
 mod keeper;
 mod voter;
 
+pub use floor::{Commits, Floor, FloorKeeper};
 pub use host::{
     Answer, Ask, Host, Obstacle, Phase, Positions, Readiness, Renewal, Reply, ServerLease, Standing,
 };

@@ -1,7 +1,7 @@
 //! A member's vote, and the promise that goes with each renewal: no vote for another node until the renewal has expired.
 
 use super::host::{Answer, Ask, Host, Phase, Readiness};
-use super::{RESTART_LEASE, RETRY};
+use super::{Floor, RESTART_LEASE, RETRY};
 use crate::ids::NodeId;
 use crate::time::Mono;
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,10 @@ pub struct Vote {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voter {
     vote: Vote,
+    /// Stored as well.
+    floor: Option<Floor>,
+    /// Up to this term the server commits alone only under a floor of that term.
+    pub(super) guarded_term: u64,
     /// A grant of this node may be valid until then.
     bound_until: Mono,
     /// The candidate has until then to prepare its server.
@@ -40,11 +44,13 @@ fn promised(length: Duration) -> Duration {
 impl Voter {
     /// At the start of the agent. Its last run may have made a long grant.
     #[must_use]
-    pub fn restore(vote: Vote, me: NodeId, now: Mono) -> Voter {
+    pub fn restore(vote: Vote, floor: Option<Floor>, me: NodeId, now: Mono) -> Voter {
         let backs_another = vote.home.is_some_and(|home| home != me);
         let bound = Some(now.plus(promised(RESTART_LEASE))).filter(|_| backs_another);
         Voter {
             vote,
+            floor,
+            guarded_term: 0,
             bound_until: bound.unwrap_or_default(),
             patient_until: Mono::default(),
             is_own_closed: false,
@@ -57,6 +63,16 @@ impl Voter {
     #[must_use]
     pub fn vote(&self) -> Vote {
         self.vote
+    }
+
+    /// The greatest floor that it has heard of.
+    #[must_use]
+    pub fn floor(&self) -> Option<Floor> {
+        self.floor
+    }
+
+    pub(super) fn note_floor(&mut self, floor: Option<Floor>) {
+        self.floor = self.floor.max(floor);
     }
 
     pub(super) fn is_free(&self, now: Mono) -> bool {
@@ -159,7 +175,9 @@ pub async fn answer(host: &impl Host, from: NodeId, ask: Ask) -> Answer {
             answer.granted = host.voter(|voter| voter.summons = Some(released)).is_some();
             host.wake();
         }
+        Ask::Store(floor) => drop(host.voter(|voter| voter.note_floor(Some(floor)))),
     }
+    answer.floor = host.voter(|voter| voter.floor).flatten();
     answer.term = vote_of(host).term;
     answer.is_home &= answer.term == before.term;
     answer.clock = host.wall();

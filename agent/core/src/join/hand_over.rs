@@ -13,6 +13,9 @@ use std::time::Duration;
 /// How long nothing of a member may arrive, while its agent answers, before the join starts over.
 const PATIENCE: Duration = Duration::from_secs(600);
 
+/// The hand-over begins when a heartbeat of the source takes less.
+const BACKLOG_MAX: Duration = Duration::from_secs(5);
+
 /// How long a stream may be without a worker before it is helped.
 const REVIVE_EVERY: Duration = Duration::from_millis(1_000);
 
@@ -29,8 +32,7 @@ fn me<H: Host>(host: &H) -> Result<(NodeId, DataEpoch), JoinFailure> {
     Ok((host.me(), host.epoch()?))
 }
 
-/// Makes this node's subscriptions, disabled: no slot need be there for that. Each takes several
-/// connections, one after the other, which cost nothing while rows are copied.
+/// Makes this node's subscriptions, disabled: no slot need be there for that.
 pub(super) async fn subscribe<H: Host>(
     host: &H,
     source: &OtherMember,
@@ -58,7 +60,14 @@ pub(super) async fn catch_up<H: Host>(
 ) -> Result<(), JoinFailure> {
     let name = subscription_name(me(host)?, (source.node, source.epoch));
     host.start(&name, start).await?;
-    arrival(host, held, source, &[name]).await
+    // The rest is applied while the schema can't change.
+    loop {
+        let began = host.now();
+        arrival(host, held, source, std::slice::from_ref(&name)).await?;
+        if host.now().since(began) < BACKLOG_MAX {
+            return Ok(());
+        }
+    }
 }
 
 fn unexpected(member: &OtherMember) -> JoinFailure {
@@ -76,15 +85,18 @@ async fn arrival<H: Host>(
     let StepAnswer::Heartbeat(number) = held.step(host, member, MemberStep::Beat).await? else {
         return Err(unexpected(member));
     };
-    let began = host.now();
-    let mut revived = began;
+    let (mut last, mut advanced) = (None, host.now());
+    let mut revived = advanced;
     loop {
         let heartbeats = host.heartbeats().await?;
         let newest = heartbeats.get(&member.node);
         if newest.is_some_and(|(epoch, have)| *epoch == member.epoch && *have >= number) {
             return Ok(());
         }
-        if host.now().since(began) > PATIENCE {
+        if newest.copied() != last {
+            (last, advanced) = (newest.copied(), host.now());
+        } else if host.now().since(advanced) > PATIENCE {
+            host.discard_copy()?;
             return Err(JoinFailure(format!(
                 "changes of {} do not arrive",
                 member.name
@@ -114,19 +126,40 @@ pub(super) async fn hand_over<H: Host>(
     else {
         return Err(unexpected(source));
     };
+    // What the source applies of them later comes through it, and advances their origins.
+    let absent = super::absent(host)?;
+    let mut relayed = BTreeMap::new();
+    if !absent.is_empty() {
+        relayed = starts(
+            host,
+            held,
+            (source, &absent.iter().collect::<Vec<_>>()),
+            MemberStep::AppliedPositions,
+        )
+        .await?;
+    }
     // Through the source: so it has passed the slot made above.
     arrivals_through(host, held, source, (&others, &through)).await?;
     // Relayed transactions advance their authors' origins. Only one of the source's own advances that of `through`.
     arrival(host, held, source, std::slice::from_ref(&through)).await?;
+    host.discard_copy()?;
     let until = host.stop(&through).await?;
     host.reached("stopped").await;
     for member in &others {
         complete(host, held, source, member).await?;
     }
-    let starts = starts(host, held, (source, &others), (since, until)).await?;
+    let mut starts = starts(
+        host,
+        held,
+        (source, &others),
+        MemberStep::OriginPositions { since, until },
+    )
+    .await?;
     host.reached("placed").await;
-    host.hand_over(&through, &starts).await?;
-    let streams: Vec<String> = starts.into_keys().chain([through]).collect();
+    let streams: Vec<String> = starts.keys().cloned().chain([through.clone()]).collect();
+    starts.extend(relayed.clone());
+    host.hand_over(&through, &starts, &relayed.into_keys().collect())
+        .await?;
     try_join_all(members.iter().map(|m| arrival(host, held, m, &streams))).await?;
     Ok(())
 }
@@ -179,7 +212,8 @@ async fn complete<H: Host>(
         | StepAnswer::Position(_)
         | StepAnswer::Heartbeat(_)
         | StepAnswer::Origins(_)
-        | StepAnswer::Facts(_) => Ok(()),
+        | StepAnswer::Facts(_)
+        | StepAnswer::Dump(_) => Ok(()),
     }
 }
 
@@ -200,12 +234,11 @@ async fn starts<H: Host>(
     host: &H,
     held: &HeldLeases,
     (source, others): (&OtherMember, &[&OtherMember]),
-    (since, until): (Lsn, Lsn),
+    step: MemberStep,
 ) -> Result<BTreeMap<String, Lsn>, JoinFailure> {
     if others.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let step = MemberStep::OriginPositions { since, until };
     let StepAnswer::Origins(positions) = held.step(host, source, step).await? else {
         return Err(unexpected(source));
     };

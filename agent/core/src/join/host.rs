@@ -5,7 +5,7 @@ use super::preflight::{JoinProblem, ServerFacts};
 use crate::ids::{DataEpoch, Lsn, NodeId, Ordinal};
 use crate::life::Stage;
 use crate::observed::Reach;
-use crate::record::JoinPhase;
+use crate::record::{JoinPhase, NodeRecord};
 use crate::roster::Roster;
 use crate::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,19 @@ pub struct OtherMember {
     pub name: String,
     /// Where its PostgreSQL listens.
     pub postgres: SocketAddr,
+}
+
+impl OtherMember {
+    /// The node of a record.
+    #[must_use]
+    pub fn of(record: &NodeRecord) -> OtherMember {
+        OtherMember {
+            node: record.node,
+            epoch: record.epoch,
+            name: record.name.to_string(),
+            postgres: record.endpoints.postgres,
+        }
+    }
 }
 
 /// What is to become of a lease.
@@ -129,6 +142,19 @@ pub enum MemberStep {
     /// The joiner isn't ready after all: take the last commit back. While some members count a node that
     /// can't vote yet, the others may be too few to remove a lost member.
     Withdraw,
+    /// The joiner copies: let the schema change, and keep its slot through an interruption.
+    AllowSchema,
+    /// Take that back. Fails while the schema is being changed.
+    FreezeSchema,
+    /// Dump the structure under this snapshot. From another site `pg_dump` would take round trips for each table.
+    DumpStructure {
+        /// The snapshot's name.
+        snapshot: String,
+    },
+    /// Tell how far each origin is applied now, by slot name.
+    AppliedPositions,
+    /// Succeeds when the joiner's record has arrived, and no stream runs to the members that it joins without.
+    SuspendAbsent,
 }
 
 /// What came of it.
@@ -146,6 +172,8 @@ pub enum StepAnswer {
     Origins(BTreeMap<String, Lsn>),
     /// What the server is like.
     Facts(Box<ServerFacts>),
+    /// An archive of `pg_dump`.
+    Dump(Vec<u8>),
 }
 
 /// Why a member did not do what it was asked.
@@ -219,6 +247,26 @@ pub trait Host: Sync {
     fn ordinal(&self) -> Option<Ordinal>;
     /// Who answers.
     fn reach(&self) -> BTreeMap<NodeId, Reach>;
+    /// The last round trip to a member that was measured.
+    fn round_trip(&self, _member: NodeId) -> Option<Duration> {
+        None
+    }
+    /// Is this node a witness?
+    fn is_witness(&self) -> bool {
+        false
+    }
+    /// This member has not given its lease. Has that lasted long enough to go on without it?
+    fn is_down(&self, _member: NodeId) -> bool {
+        false
+    }
+    /// The members that this node joins without.
+    fn absent(&self) -> BTreeSet<NodeId> {
+        BTreeSet::new()
+    }
+    /// Changes that, durably.
+    fn set_absent(&self, _members: BTreeSet<NodeId>) -> Done<()> {
+        Ok(())
+    }
     /// The name of the dead node whose place this one takes, if it takes one's.
     fn replaces(&self) -> Option<String>;
     /// Has a majority not heard this member for so long that a new node may take its place?
@@ -260,9 +308,38 @@ pub trait Host: Sync {
     /// Gives the database, of which nothing is left on members, a new epoch, durably: what it held is
     /// not given up any more, but gone. Returns when everything here speaks of that epoch.
     fn renew(&self) -> impl Future<Output = Done<()>> + Send;
-    /// Makes the slot for this node on the source, and brings structure and rows here as they
-    /// are at its position, which it returns. What was here of the user's is dropped before.
+    /// Makes the slot for this node on the source, and returns the name of the snapshot at its position.
+    fn export_snapshot(&self, source: &OtherMember) -> impl Future<Output = Done<String>> + Send;
+    /// Reads all that depends on the source's schema, and restores the structure in place of the user's objects. `dump`: what
+    /// the source has dumped itself. The copy can be resumed from here on, while these are the members.
+    fn copy_structure(
+        &self,
+        _source: &OtherMember,
+        _dump: Option<Vec<u8>>,
+    ) -> impl Future<Output = Done<()>> + Send {
+        async { Ok(()) }
+    }
+    /// Brings the rows here that are missing, as they are in the snapshot, and builds the indexes. Returns its position.
     fn copy(&self, source: &OtherMember) -> impl Future<Output = Done<Lsn>> + Send;
+    /// The source of a copy that can be resumed.
+    fn resumable(&self) -> Option<NodeId> {
+        None
+    }
+    /// Makes the next attempt start over.
+    fn discard_copy(&self) -> Done<()> {
+        Ok(())
+    }
+    /// Notes how far the members have gone in their sequences since the snapshot.
+    fn copy_positions(&self, _source: &OtherMember) -> impl Future<Output = Done<()>> + Send {
+        async { Ok(()) }
+    }
+    /// Which of these extensions can't be created here, each with the reason.
+    fn try_extensions(
+        &self,
+        _names: &BTreeSet<String>,
+    ) -> impl Future<Output = Done<BTreeMap<String, String>>> + Send {
+        async { Ok(BTreeMap::new()) }
+    }
     /// Makes a subscription, disabled. Its slot need not be there yet.
     fn subscribe(
         &self,
@@ -279,11 +356,12 @@ pub trait Host: Sync {
     /// in its provider's WAL.
     fn stop(&self, name: &str) -> impl Future<Output = Done<Lsn>> + Send;
     /// In one transaction: every stream in `starts` goes on where it says, `through` forwards
-    /// nothing any more, all are enabled. Then gets their workers going.
+    /// nothing any more but relays those in `relayed`, and all others are enabled. Then gets their workers going.
     fn hand_over(
         &self,
         through: &str,
         starts: &BTreeMap<String, Lsn>,
+        relayed: &BTreeSet<String>,
     ) -> impl Future<Output = Done<()>> + Send;
     /// The newest heartbeat of each node that has arrived: its epoch and number.
     fn heartbeats(&self) -> impl Future<Output = Done<BTreeMap<NodeId, (DataEpoch, u64)>>> + Send;

@@ -16,6 +16,9 @@ use std::time::Duration;
 /// The longest lease that is given.
 const TTL_MAX: Duration = Duration::from_secs(60);
 
+/// How long a member keeps the slot of a joiner that was interrupted while it copied.
+const GRACE: Duration = Duration::from_secs(300);
+
 /// The lease as it lies on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct Lease {
@@ -28,6 +31,9 @@ pub struct Lease {
     /// The joiners whose slots are kept as a member's, although they have not been seen ready.
     #[serde(default)]
     pub committed: BTreeSet<NodeId>,
+    /// Does the holder copy? Then the schema may change, and an interruption costs it nothing for [`GRACE`].
+    #[serde(default)]
+    pub allows_schema: bool,
     /// The number of the last step under this epoch. It needn't survive: nor do connections.
     #[serde(skip)]
     pub sequence: u64,
@@ -55,7 +61,7 @@ impl Heard {
     /// What a roster has of a node.
     #[must_use]
     pub fn of(node: NodeId, roster: &Roster) -> Heard {
-        let record = roster.records.get(&node);
+        let record = roster.record(node);
         record.map_or(Heard::Nothing, |record| Heard::Phase(record.phase))
     }
 }
@@ -70,7 +76,27 @@ impl Lease {
     /// The joiner whose lease has run out and was not put away yet.
     #[must_use]
     pub fn expired(&self, now: Wall) -> Option<NodeId> {
-        self.holder.filter(|_| self.expires <= now)
+        let grace_ms =
+            i64::try_from(GRACE.as_millis()).unwrap_or_default() * i64::from(self.allows_schema);
+        self.holder
+            .filter(|_| self.expires.0.saturating_add(grace_ms) <= now.0)
+    }
+
+    /// The joiner for whose sake the schema must not change.
+    #[must_use]
+    pub fn freezes(&self) -> Option<NodeId> {
+        self.holder.filter(|_| !self.allows_schema)
+    }
+
+    /// The lease without its grace, if that keeps the joiner `from` waiting.
+    #[must_use]
+    pub fn contested(&self, from: NodeId, now: Wall) -> Option<Lease> {
+        let is_contested =
+            self.allows_schema && self.holder != Some(from) && self.in_force(now).is_none();
+        is_contested.then(|| Lease {
+            allows_schema: false,
+            ..self.clone()
+        })
     }
 
     /// Answers a question of `from` on the member `me`. Without its record nobody here could tell
@@ -146,6 +172,7 @@ impl Lease {
                 holder: Some(from),
                 expires,
                 committed,
+                allows_schema: self.allows_schema && self.holder == Some(from),
                 sequence: 0,
             },
             LeaseKind::Renew => Lease {
@@ -154,6 +181,7 @@ impl Lease {
             },
             LeaseKind::Release => Lease {
                 holder: None,
+                allows_schema: false,
                 ..self.clone()
             },
         }

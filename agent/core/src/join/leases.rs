@@ -6,8 +6,12 @@ use super::host::{
 };
 use super::{JoinFailure, StepAsk, Way};
 use crate::ids::{NodeId, Ordinal};
-use crate::record::JoinPhase;
+use crate::membership::voters;
+use crate::record::{JoinPhase, NodeRecord};
 use crate::roster::Roster;
+use crate::state::NodeState;
+use crate::upgrade::knows_quorum;
+use futures_util::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,25 +69,171 @@ async fn is_replaced<H: Host>(host: &H, member: NodeId, name: &str) -> bool {
         || Way::of(host.stage()) != Way::Anew && host.is_abandoned(member).await
 }
 
+/// Why a member has not given its lease.
+enum Denial {
+    Silent(JoinFailure),
+    Refused(JoinFailure),
+}
+
+/// Can this node join while `member` is down? One that is resynchronised needs every member with a database: each has edges
+/// with it. A member that was about to leave, to be emptied or to become ready may have done that since.
+fn can_do_without<H: Host>(host: &H, roster: &Roster, member: NodeId) -> bool {
+    let record = roster.record(member);
+    let is_current = |record: &NodeRecord| {
+        record.node == host.me()
+            || !record.joined
+            || knows_quorum(record) && (record.is_ordered || record.epoch.is_witness())
+    };
+    let is_at_rest = |record: &NodeRecord| match record.joined {
+        true => matches!(record.state, NodeState::Ready | NodeState::Booting),
+        false => {
+            record.phase < Some(JoinPhase::Linking) && record.phase != Some(JoinPhase::Founding)
+        }
+    };
+    let is_new = Way::of(host.stage()) == Way::Fill
+        && !roster.record(host.me()).is_some_and(|own| own.joined);
+    let is_dispensable = roster.is_witness(member)
+        || (is_new || host.is_witness()) && record.is_some_and(is_at_rest);
+    is_dispensable && roster.all_records().all(is_current) && host.is_down(member)
+}
+
 impl HeldLeases {
-    /// Acquires the lease of every member, until the rosters they return name nobody new. A
-    /// member that can't be reached keeps the mesh from growing: its writes could not be placed.
+    /// Acquires the lease of every member and witness, until the rosters they return name nobody new. A minority may be down.
     pub(super) async fn acquire<H: Host>(&mut self, host: &H) -> Result<(), JoinFailure> {
         let mut ordinals = Vec::new();
+        // After the hand-over a member that has returned has no edge with this node all the same.
+        let is_settled = Way::of(host.stage()) != Way::Fill;
+        let mut absent = if is_settled {
+            host.absent()
+        } else {
+            BTreeSet::new()
+        };
         loop {
             let roster = host.roster()?;
             ordinals.push(roster.next_ordinal());
-            let members = roster.members().into_iter();
-            let next = members
-                .filter(|member| *member != host.me() && !self.epochs.contains_key(member))
-                .min();
-            let Some(member) = next else { break };
-            if let Some(theirs) = self.acquire_one(host, &roster, member).await? {
-                ordinals.push(theirs.next_ordinal());
-                host.merge(&theirs)?;
+            let is_open = |member: &NodeId| {
+                *member != host.me()
+                    && !self.epochs.contains_key(member)
+                    && !absent.contains(member)
+            };
+            let Some(member) = roster.everyone().into_iter().find(is_open) else {
+                break;
+            };
+            match self.acquire_one(host, &roster, member).await {
+                Ok(Some(theirs)) => {
+                    ordinals.push(theirs.next_ordinal());
+                    host.merge(&theirs)?;
+                }
+                Ok(None) => {}
+                Err(Denial::Silent(_)) if can_do_without(host, &roster, member) => {
+                    absent.insert(member);
+                }
+                Err(Denial::Silent(failure) | Denial::Refused(failure)) => return Err(failure),
             }
         }
+        let roster = host.roster()?;
+        self.require_majority(host, &roster, &absent)?;
+        if host.is_witness() {
+            return Ok(());
+        }
+        if !is_settled {
+            absent.retain(|member| {
+                roster
+                    .records
+                    .get(member)
+                    .is_some_and(|record| record.joined)
+            });
+            host.set_absent(absent)?;
+        }
         settle_ordinal(host, ordinals.into_iter().max().unwrap_or(Ordinal(1)))
+    }
+
+    /// A majority keeps other joiners and schema changes away, and knows of every node that has joined before.
+    fn require_majority<H: Host>(
+        &self,
+        host: &H,
+        roster: &Roster,
+        absent: &BTreeSet<NodeId>,
+    ) -> Result<(), JoinFailure> {
+        let voters = voters(roster);
+        let agreed = voters
+            .iter()
+            .filter(|voter| self.epochs.contains_key(voter) || **voter == host.me())
+            .count();
+        if absent.is_empty() || 2 * agreed > voters.len() {
+            return Ok(());
+        }
+        let names: Vec<String> = absent
+            .iter()
+            .map(|member| roster.name_of(*member))
+            .collect();
+        Err(JoinFailure(format!(
+            "{} doesn't answer, and most members must agree to a join; if it is lost for good: pgaa-agent node remove {}, on any member",
+            names.join(" and "),
+            names.first().map_or("", String::as_str)
+        )))
+    }
+
+    /// Asks every member and witness for a step that older agents don't know. Those keep the schema frozen throughout.
+    pub(super) async fn tell_newer<H: Host>(
+        &self,
+        host: &H,
+        step: MemberStep,
+    ) -> Result<(), JoinFailure> {
+        let roster = host.roster()?;
+        let newer = self
+            .epochs
+            .keys()
+            .filter_map(|node| roster.record(*node))
+            .filter(|record| knows_quorum(record));
+        let newer: Vec<OtherMember> = newer.map(OtherMember::of).collect();
+        try_join_all(
+            newer
+                .iter()
+                .map(|member| self.step(host, member, step.clone())),
+        )
+        .await
+        .map(drop)
+    }
+
+    /// Asks for a step once.
+    pub(super) async fn try_step<H: Host>(
+        &self,
+        host: &H,
+        member: NodeId,
+        step: MemberStep,
+    ) -> Option<StepAnswer> {
+        let (address, epoch) = self.epochs.get(&member)?;
+        let ask = StepAsk {
+            joiner: host.me(),
+            epoch: *epoch,
+            sequence: self.sequence.fetch_add(1, Ordering::Relaxed) + 1,
+            step,
+        };
+        host.step((member, *address), ask).await.ok()
+    }
+
+    /// The members that have joined, and have given their lease.
+    pub(super) fn voters(&self, roster: &Roster) -> Vec<OtherMember> {
+        let held = roster
+            .records
+            .values()
+            .filter(|record| record.joined && self.epochs.contains_key(&record.node));
+        held.map(OtherMember::of).collect()
+    }
+
+    /// The witnesses that have given their lease.
+    pub(super) fn witnesses(&self, roster: &Roster) -> Vec<OtherMember> {
+        let held = roster
+            .witnesses
+            .values()
+            .filter(|record| self.epochs.contains_key(&record.node));
+        held.map(OtherMember::of).collect()
+    }
+
+    /// Keeps the leases, and with them the slot, for the next attempt. The schema may change meanwhile.
+    pub(super) async fn interrupt<H: Host>(&self, host: &H) {
+        let _ = self.step_of_all(host, &MemberStep::AllowSchema).await;
     }
 
     /// Returns nothing when the member was removed, because this node takes its place.
@@ -92,12 +242,12 @@ impl HeldLeases {
         host: &H,
         roster: &Roster,
         member: NodeId,
-    ) -> Result<Option<Roster>, JoinFailure> {
+    ) -> Result<Option<Roster>, Denial> {
         let name = roster.name_of(member);
-        let Some(record) = roster.records.get(&member) else {
-            return Err(JoinFailure(format!(
+        let Some(record) = roster.record(member) else {
+            return Err(Denial::Silent(JoinFailure(format!(
                 "{name} has never been heard of; if it is lost: pgaa-agent node remove {member}"
-            )));
+            ))));
         };
         let kind = match Way::of(host.stage()) {
             Way::Fill | Way::Confirm => LeaseKind::Acquire,
@@ -117,18 +267,19 @@ impl HeldLeases {
                     Ok(Some(answer.roster))
                 }
                 LeaseVerdict::Denied { reason, .. } => {
-                    Err(JoinFailure(format!("{name}: {reason}")))
+                    Err(Denial::Refused(JoinFailure(format!("{name}: {reason}"))))
                 }
             },
             Err(CallError::Unreachable(_)) if is_replaced(host, member, &name).await => {
-                host.forget(member).await?;
+                host.forget(member).await.map_err(Denial::Refused)?;
                 Ok(None)
             }
-            Err(error) => Err(JoinFailure(format!(
-                "{name} doesn't answer, and every member must agree to a join; if it is lost for good: \
-                 pgaa-agent node remove {name}, on any member ({})",
-                error.text()
-            ))),
+            Err(CallError::Refused(text)) => {
+                Err(Denial::Refused(JoinFailure(format!("{name}: {text}"))))
+            }
+            Err(CallError::Unreachable(text)) => Err(Denial::Silent(JoinFailure(format!(
+                "{name} doesn't answer; if it is lost for good: pgaa-agent node remove {name}, on any member ({text})"
+            )))),
         }
     }
 
@@ -192,14 +343,8 @@ impl HeldLeases {
     /// Asks every member once for a step. Returns those that have not done it.
     async fn step_of_all<H: Host>(&self, host: &H, step: &MemberStep) -> BTreeSet<NodeId> {
         let mut failed = BTreeSet::new();
-        for (member, (address, epoch)) in &self.epochs {
-            let ask = StepAsk {
-                joiner: host.me(),
-                epoch: *epoch,
-                sequence: self.sequence.fetch_add(1, Ordering::Relaxed) + 1,
-                step: step.clone(),
-            };
-            if host.step((*member, *address), ask).await.is_err() {
+        for member in self.epochs.keys() {
+            if self.try_step(host, *member, step.clone()).await.is_none() {
                 failed.insert(*member);
             }
         }

@@ -2,8 +2,8 @@
 //!
 //! docs/design/join.md describes the protocol. It is written once, against [`Host`]: the
 //! agent plays it on real servers, the simulation in virtual time. This node acts on others only
-//! through their agents, under a lease that every member has granted; until it has committed,
-//! everything it made elsewhere can be dropped again, so any failure before that starts over.
+//! through their agents, under a lease that every member which is up has granted; until it has committed,
+//! everything it made elsewhere can be dropped again, so a failure before that starts over, or resumes the copy.
 //! A member that has lost what it needs next goes the same way, after `resync`.
 
 mod hand_over;
@@ -27,6 +27,7 @@ use crate::observed::Reach;
 use crate::record::{EdgeState, JoinPhase, NodeRecord};
 use crate::roster::Roster;
 use crate::state::NodeState;
+use crate::upgrade::knows_quorum;
 use futures_util::future::{try_join, try_join_all};
 use leases::HeldLeases;
 use std::fmt;
@@ -35,6 +36,9 @@ use std::time::Duration;
 
 /// Between two looks at who takes part, while the edges are made.
 const LOOK: Duration = Duration::from_secs(1);
+
+/// Round trips that differ by less are noise.
+const SAME_DISTANCE: Duration = Duration::from_millis(5);
 
 /// Why an attempt to join ended without this node being ready, for people. The next one starts
 /// over, or goes on where that is safe.
@@ -109,6 +113,7 @@ async fn end<H: Host>(host: &H, held: HeldLeases) {
         let _ = host.reopen();
     }
     match Way::of(host.stage()) {
+        Way::Fill if host.resumable().is_some() => held.interrupt(host).await,
         Way::Fill => held.give_up(host).await,
         Way::Confirm if host.stage() == Stage::Joining(JoinPhase::Linking) => {
             held.withdraw(host).await;
@@ -119,6 +124,9 @@ async fn end<H: Host>(host: &H, held: HeldLeases) {
 }
 
 async fn work<H: Host>(host: &H, held: &HeldLeases, way: Way) -> Result<(), JoinFailure> {
+    if host.is_witness() {
+        return commit(host, held).await;
+    }
     if host.given_up() {
         clear(host, held, &members(host)?).await?;
         return host.renew().await;
@@ -144,7 +152,21 @@ async fn work<H: Host>(host: &H, held: &HeldLeases, way: Way) -> Result<(), Join
     if host.stage() == Stage::Ready {
         return Ok(());
     }
-    for member in members(host)? {
+    if !host.absent().is_empty() {
+        held.tell_newer(host, MemberStep::SuspendAbsent).await?;
+    }
+    commit(host, held).await
+}
+
+/// Has the members count this node, and returns when it is ready.
+async fn commit<H: Host>(host: &H, held: &HeldLeases) -> Result<(), JoinFailure> {
+    let roster = host.roster()?;
+    let mut members = match host.is_witness() {
+        true => held.voters(&roster),
+        false => members(host)?,
+    };
+    members.extend(held.witnesses(&roster));
+    for member in members {
         held.step(host, &member, MemberStep::Commit).await?;
         host.reached("committed").await;
     }
@@ -172,7 +194,14 @@ async fn grown<H: Host>(host: &H, known: &[OtherMember]) -> JoinFailure {
 /// Brings every row here, up to a position on every member at which direct streams go on.
 async fn fill<H: Host>(host: &H, held: &HeldLeases) -> Result<Vec<OtherMember>, JoinFailure> {
     let members = members(host)?;
-    let source = source(host, &members)?;
+    let source = match resumed(host, held, &members).await? {
+        Some(source) => source,
+        None => {
+            let source = source(host, &members)?;
+            begin(host, held, &source, &members).await?;
+            source
+        }
+    };
     {
         let bring = pin!(bring(host, held, &source, &members));
         let spoiled = pin!(spoiled(host, &source));
@@ -184,6 +213,7 @@ async fn fill<H: Host>(host: &H, held: &HeldLeases) -> Result<Vec<OtherMember>, 
     // Before this node takes a write.
     let of_source = preflight::facts_of(host, held, &source).await?.1;
     host.adopt_tables(of_source.replicated).await?;
+    host.copy_positions(&source).await?;
     host.enter(JoinPhase::Linking)?;
     Ok(members)
 }
@@ -199,6 +229,7 @@ async fn spoiled<H: Host>(host: &H, source: &OtherMember) -> JoinFailure {
             edges.any(|(_, edge)| edge.state == EdgeState::NeedsResync)
         };
         if record.is_ok_and(|record| record.as_ref().is_some_and(lacks)) {
+            let _ = host.discard_copy();
             return JoinFailure(format!("{} lacks changes itself", source.name));
         }
         host.sleep(LOOK).await;
@@ -219,24 +250,83 @@ async fn clear<H: Host>(
     Ok(())
 }
 
-/// Rows and streams, from the first slot to the hand-over.
+/// The source of an interrupted copy, if that can go on.
+async fn resumed<H: Host>(
+    host: &H,
+    held: &HeldLeases,
+    members: &[OtherMember],
+) -> Result<Option<OtherMember>, JoinFailure> {
+    if let Some(source) = members
+        .iter()
+        .find(|member| Some(member.node) == host.resumable())
+    {
+        let subscription =
+            subscription_name((host.me(), host.epoch()?), (source.node, source.epoch));
+        if held
+            .step(host, source, MemberStep::FindSlot { subscription })
+            .await?
+            != StepAnswer::Absent
+        {
+            host.enter(JoinPhase::Copying)?;
+            return Ok(Some(source.clone()));
+        }
+    }
+    host.discard_copy()?;
+    Ok(None)
+}
+
+/// From an empty node to one that has the structure. The schema doesn't change meanwhile.
+async fn begin<H: Host>(
+    host: &H,
+    held: &HeldLeases,
+    source: &OtherMember,
+    members: &[OtherMember],
+) -> Result<(), JoinFailure> {
+    held.tell_newer(host, MemberStep::FreezeSchema).await?;
+    // First, so that what an earlier attempt has left does not count as taken.
+    clear(host, held, members).await?;
+    preflight::pass(host, held, source, members).await?;
+    host.enter(JoinPhase::Copying)?;
+    host.reached("copying").await;
+    let snapshot = host.export_snapshot(source).await?;
+    // A newer server needs the newer pg_dump.
+    let roster = host.roster()?;
+    let major = |node| {
+        roster
+            .record(node)
+            .filter(|it| knows_quorum(it))
+            .map(|it| it.versions.postgres / 10_000)
+    };
+    let mut dump = None;
+    if major(source.node).is_some()
+        && major(source.node) == major(host.me())
+        && let Some(StepAnswer::Dump(archive)) = held
+            .try_step(host, source.node, MemberStep::DumpStructure { snapshot })
+            .await
+    {
+        dump = Some(archive);
+    }
+    hand_over::subscribe(host, source, &[members, &absent(host)?].concat()).await?;
+    host.copy_structure(source, dump).await
+}
+
+/// Rows and streams, up to the hand-over.
 async fn bring<H: Host>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
     members: &[OtherMember],
 ) -> Result<(), JoinFailure> {
-    // First, so that what an earlier attempt has left does not count as taken.
-    clear(host, held, members).await?;
-    preflight::pass(host, held, source, members).await?;
-    host.enter(JoinPhase::Copying)?;
-    host.reached("copying").await;
-    let streams = hand_over::subscribe(host, source, members);
-    let (start, ()) = try_join(host.copy(source), streams).await?;
+    let (start, ()) = try_join(
+        host.copy(source),
+        held.tell_newer(host, MemberStep::AllowSchema),
+    )
+    .await?;
     host.enter(JoinPhase::CatchingUp)?;
     host.reached("copied").await;
     hand_over::catch_up(host, held, source, start).await?;
     host.reached("caught_up").await;
+    held.tell_newer(host, MemberStep::FreezeSchema).await?;
     hand_over::hand_over(host, held, source, members).await?;
     host.reached("handed_over").await;
     Ok(())
@@ -293,14 +383,10 @@ pub fn takes_part(record: &NodeRecord) -> Option<bool> {
 fn members<H: Host>(host: &H) -> Result<Vec<OtherMember>, JoinFailure> {
     let roster = host.roster()?;
     let mut members = Vec::new();
-    for record in others(&roster, host.me()) {
+    let absent = host.absent();
+    for record in others(&roster, host.me()).filter(|record| !absent.contains(&record.node)) {
         match takes_part(record) {
-            Some(true) => members.push(OtherMember {
-                node: record.node,
-                epoch: record.epoch,
-                name: record.name.to_string(),
-                postgres: record.endpoints.postgres,
-            }),
+            Some(true) => members.push(OtherMember::of(record)),
             Some(false) => {}
             None => {
                 return Err(JoinFailure(format!(
@@ -315,6 +401,17 @@ fn members<H: Host>(host: &H) -> Result<Vec<OtherMember>, JoinFailure> {
         return Err(JoinFailure::new("no ready member is known to copy from"));
     }
     Ok(members)
+}
+
+/// The members that this node joins without.
+fn absent<H: Host>(host: &H) -> Result<Vec<OtherMember>, JoinFailure> {
+    let roster = host.roster()?;
+    Ok(host
+        .absent()
+        .iter()
+        .filter_map(|node| roster.records.get(node))
+        .map(OtherMember::of)
+        .collect())
 }
 
 fn others(roster: &Roster, me: NodeId) -> impl Iterator<Item = &NodeRecord> {
@@ -338,7 +435,7 @@ pub fn relied_on(record: &NodeRecord) -> bool {
     matches!(record.state, NodeState::Ready | NodeState::Resyncing)
 }
 
-/// The member to copy from: the wanted one, or the first that lacks nothing and answers, by UUID.
+/// The member to copy from: the wanted one, or the nearest that lacks nothing and answers. Among equals, the first by UUID.
 fn source<H: Host>(host: &H, members: &[OtherMember]) -> Result<OtherMember, JoinFailure> {
     let (reach, roster) = (host.reach(), host.roster()?);
     // What it still gets of a removed node after the hand-over would never reach this one.
@@ -355,8 +452,20 @@ fn source<H: Host>(host: &H, members: &[OtherMember]) -> Result<OtherMember, Joi
     let up = |member: &&OtherMember| reach.get(&member.node) == Some(&Reach::Up);
     let wanted =
         |member: &&OtherMember| host.wanted_source().is_none_or(|node| node == member.node);
-    let mut candidates = members.iter().filter(wanted).filter(sound);
-    let chosen = candidates.clone().find(up).or_else(|| candidates.next());
+    let candidates = members.iter().filter(wanted).filter(sound);
+    let distance = |member: &OtherMember| host.round_trip(member.node).unwrap_or(Duration::MAX);
+    let least = candidates
+        .clone()
+        .filter(up)
+        .map(distance)
+        .min()
+        .unwrap_or_default();
+    let is_near = |member: &&OtherMember| distance(member) <= least.saturating_add(SAME_DISTANCE);
+    let chosen = candidates
+        .clone()
+        .filter(up)
+        .find(is_near)
+        .or_else(|| candidates.clone().next());
     chosen.cloned().ok_or_else(|| {
         JoinFailure::new("every member lacks changes of another, so there is none to copy from")
     })

@@ -67,7 +67,9 @@ pub(super) async fn pass<H: Host>(
 ) -> Result<(), JoinFailure> {
     let theirs = try_join_all(members.iter().map(|m| facts_of(host, held, m)));
     let (own, theirs) = try_join(host.facts(), theirs).await?;
-    told(host, judge(&own, source, &theirs))?;
+    let mut problems = judge(&own, source, &theirs);
+    problems.extend(try_extensions(host, &own, source, &theirs).await?);
+    told(host, problems)?;
     for remark in remarks(&own, source, &theirs) {
         host.remark(remark);
     }
@@ -95,6 +97,7 @@ pub(super) async fn pass_anew<H: Host>(
         facts.workers_free = facts.workers_free.saturating_add(edges);
     }
     let mut problems = judge(&own, source, &theirs);
+    problems.extend(try_extensions(host, &own, source, &theirs).await?);
     for prepared in &own.prepared {
         problems.push(JoinProblem {
             text: format!("a prepared transaction here is on no other member yet: {prepared}"),
@@ -102,6 +105,37 @@ pub(super) async fn pass_anew<H: Host>(
         });
     }
     told(host, problems)
+}
+
+/// An extension that is installed may still need a preloaded library, or settings.
+async fn try_extensions<H: Host>(
+    host: &H,
+    own: &ServerFacts,
+    source: &OtherMember,
+    members: &[(&OtherMember, ServerFacts)],
+) -> Result<Vec<JoinProblem>, JoinFailure> {
+    let theirs = members
+        .iter()
+        .filter(|(member, _)| member.node == source.node);
+    let names = theirs
+        .flat_map(|(_, facts)| &facts.extensions & &own.extensions)
+        .collect();
+    let problem = |(name, why)| JoinProblem {
+        text: format!(
+            "{} uses the extension {name}, which can't be created here: {why}",
+            source.name
+        ),
+        command: format!(
+            "give this server the shared_preload_libraries and the settings for {name} that {} has, then pgaa-agent node restart",
+            source.name
+        ),
+    };
+    Ok(host
+        .try_extensions(&names)
+        .await?
+        .into_iter()
+        .map(problem)
+        .collect())
 }
 
 /// Tells all of it at once, here and in `status`.
@@ -125,7 +159,8 @@ pub(super) async fn facts_of<'a, H: Host>(
         | StepAnswer::Absent
         | StepAnswer::Position(_)
         | StepAnswer::Heartbeat(_)
-        | StepAnswer::Origins(_) => Err(JoinFailure(format!(
+        | StepAnswer::Origins(_)
+        | StepAnswer::Dump(_) => Err(JoinFailure(format!(
             "{} is of another version",
             member.name
         ))),

@@ -124,6 +124,7 @@ async fn arrived<H: Host>(
         | StepAnswer::Absent
         | StepAnswer::Position(_)
         | StepAnswer::Origins(_)
-        | StepAnswer::Facts(_) => Ok(false),
+        | StepAnswer::Facts(_)
+        | StepAnswer::Dump(_) => Ok(false),
     }
 }

@@ -99,9 +99,9 @@ pub fn voters(roster: &Roster) -> BTreeSet<NodeId> {
     let counts = |node: &NodeId| {
         let founding = !decree.founder_holds_data || *node == decree.founder;
         let founded = founding && decree.member(*node).is_some();
-        founded || roster.records.get(node).is_some_and(has_joined)
+        founded || roster.record(*node).is_some_and(has_joined)
     };
-    roster.members().into_iter().filter(counts).collect()
+    roster.everyone().into_iter().filter(counts).collect()
 }
 
 /// An agent of an older version doesn't say whether its node ever finished joining.

@@ -213,6 +213,10 @@ pub fn withheld(inputs: &Inputs<'_>) -> Option<String> {
 /// Everything that is wrong with the clocks, as seen from here.
 #[must_use]
 pub fn findings(inputs: &Inputs<'_>) -> Vec<Finding> {
+    if inputs.policy.is_witness {
+        // It stamps no commit.
+        return Vec::new();
+    }
     let mut findings: Vec<Finding> = local(inputs).into_iter().collect();
     let Some(roster) = inputs.roster else {
         return findings;

@@ -1,6 +1,7 @@
 //! This node's own subscriptions: it alone creates, enables, kicks and drops them.
 
 use super::history::distrusted;
+use super::late::is_pending;
 use super::relays::Inbound;
 use super::resync::{Loss, diverged, has_diverged, loss};
 use super::{HEARTBEAT_FRESH, Inputs, Plan, View, reach};
@@ -41,6 +42,7 @@ pub fn desired_providers(
 ) -> BTreeMap<NodeId, &NodeRecord> {
     let follows = |record: &NodeRecord| match (stage, record.state) {
         (_, NodeState::Left) => false,
+        (Stage::Ready, _) if record.joined && record.late.joined_without.contains(&me) => true,
         (Stage::Founding, _) => {
             record.phase == Some(JoinPhase::Founding)
                 || (record.state == NodeState::Ready && record.slots_for.contains(&me))
@@ -64,7 +66,7 @@ pub fn desired_providers(
 }
 
 /// The subscription by which this node follows `provider`, if there is one.
-fn subscription_to(
+pub(super) fn subscription_to(
     postgres: &PostgresFacts,
     me: (NodeId, DataEpoch),
     provider: (NodeId, DataEpoch),
@@ -90,13 +92,11 @@ fn create(view: &View<'_>, plan: &mut Plan, provider: (NodeId, DataEpoch)) {
     let may_create = match stage {
         // The provider is empty, or holds a slot for us since before it took writes.
         Stage::Founding => true,
-        // Only towards a node that joins us and has made our slot; two ready nodes without an
+        // Only towards a node that joins us, or has joined without us; other ready nodes without an
         // edge have a gap between them, which only a synchronisation can close.
-        Stage::Ready => view
-            .roster
-            .records
-            .get(&provider.0)
-            .is_some_and(|r| r.state == NodeState::Joining),
+        Stage::Ready => view.roster.records.get(&provider.0).is_some_and(|r| {
+            r.state == NodeState::Joining || r.late.joined_without.contains(&view.inputs.me)
+        }),
         Stage::Single | Stage::Joining(_) | Stage::Resyncing | Stage::Leaving | Stage::Left => {
             false
         }
@@ -111,7 +111,8 @@ fn create(view: &View<'_>, plan: &mut Plan, provider: (NodeId, DataEpoch)) {
     if record.is_some_and(|record| distrusted(view.inputs, record).is_some()) {
         return;
     }
-    if reach(view.inputs, provider.0) == Reach::Down {
+    let is_late = record.is_some_and(|record| record.late.joined_without.contains(&view.inputs.me));
+    if reach(view.inputs, provider.0) == Reach::Down && !is_late {
         let text = format!("{} to answer", view.roster.name_of(provider.0));
         plan.waiting.push(WaitingOn::new("peer", text));
         return;
@@ -160,6 +161,9 @@ fn keep(
             provider,
             subscription,
         });
+        return;
+    }
+    if is_pending(view.inputs, provider) {
         return;
     }
     if !record.slots_for.contains(&view.inputs.me) {
@@ -253,7 +257,8 @@ pub fn awaits_joiner(inputs: &Inputs<'_>) -> bool {
         .iter()
         .flat_map(|roster| roster.records.values());
     others.any(|record| {
-        record.node != inputs.me
+        !inputs.policy.is_witness
+            && record.node != inputs.me
             && record.state == NodeState::Joining
             && record.phase >= Some(JoinPhase::Linking)
             && reach(inputs, record.node) == Reach::Up
@@ -266,7 +271,9 @@ pub fn awaits_joiner(inputs: &Inputs<'_>) -> bool {
 #[must_use]
 pub fn recorded_edges(inputs: &Inputs<'_>) -> BTreeMap<NodeId, EdgeReport> {
     let mut edges = edge_reports(inputs);
-    edges.extend(super::removed::edge_reports(inputs));
+    if !inputs.policy.is_witness {
+        edges.extend(super::removed::edge_reports(inputs));
+    }
     edges
 }
 
@@ -276,6 +283,9 @@ pub fn edge_reports(inputs: &Inputs<'_>) -> BTreeMap<NodeId, EdgeReport> {
     let Some(roster) = inputs.roster else {
         return BTreeMap::new();
     };
+    if inputs.policy.is_witness {
+        return BTreeMap::new();
+    }
     let others = roster
         .records
         .values()
@@ -342,6 +352,9 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
             EdgeState::NeedsResync,
             "schema changes of the two nodes conflict",
         ),
+        false if facts.is_some() && is_pending(inputs, record.node) => {
+            (EdgeState::Down, "it was down when this node joined")
+        }
         false => judge(facts, slot_there, record.state, beats),
     };
     // Whatever arrives, and while it is still enabled: there is a gap behind it.

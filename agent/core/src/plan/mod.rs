@@ -7,6 +7,7 @@ pub mod clock;
 mod edges;
 mod guard;
 mod history;
+mod late;
 mod readers;
 mod readiness;
 mod relays;
@@ -15,10 +16,12 @@ mod resync;
 mod slots;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 pub use edges::{awaits_joiner, desired_providers, edge_reports, recorded_edges};
 pub use guard::{RetainedWal, held, to_give_up};
 pub use history::rolled_back;
+pub use late::{late_edges, suspended, unaware_of};
 pub use readiness::{slots_for, state_of};
 pub use removed::follower_of_the_gone;
 pub use resync::resync_wanted;
@@ -107,6 +110,11 @@ impl<'a> View<'a> {
 #[must_use]
 pub fn plan(inputs: &Inputs<'_>) -> Plan {
     let mut plan = Plan::default();
+    witness::findings(inputs, &mut plan);
+    if inputs.policy.is_witness {
+        witness::advance(inputs, &mut plan);
+        return plan;
+    }
     guard::disk(inputs, &mut plan);
     let postgres = match &inputs.observed.postgres {
         Fact::Known(facts) => facts,
@@ -265,6 +273,7 @@ fn member(view: &View<'_>, plan: &mut Plan) {
     if relays::route(&inbound, plan) {
         edges::create_and_keep(view, plan);
     }
+    late::link(view, plan);
     slots::end_stale_senders(view, plan);
     tables_into_set(view, plan);
     readiness::advance(view, plan);
@@ -277,7 +286,7 @@ fn member(view: &View<'_>, plan: &mut Plan) {
 
 /// pg_ident must name every member, and nobody else.
 fn admit(view: &View<'_>, plan: &mut Plan) {
-    let mut members = view.roster.members();
+    let mut members = &view.roster.everyone() - &late::suspended(view.roster);
     members.remove(&view.inputs.me);
     if members != view.postgres.admitted {
         plan.actions.push(Action::AdmitMembers { members });

@@ -23,26 +23,8 @@ pub fn state_of(inputs: &Inputs<'_>) -> (NodeState, Option<JoinPhase>, String) {
     if let Some(because) = &inputs.life.quarantined {
         return (NodeState::Quarantined, None, because.clone());
     }
-    let postgres = match &inputs.observed.postgres {
-        Fact::Known(facts) => facts,
-        Fact::Unknown(why) => {
-            return (NodeState::Booting, None, super::no_answer(why));
-        }
-    };
-    if postgres.awaits_first_restart() {
-        let why = "PostgreSQL must be restarted once".to_owned();
-        return (NodeState::Configuring, None, why);
-    }
-    if postgres.pglogical.is_none() || postgres.epoch.is_none() {
-        let why = "role, database and extension are being prepared";
-        return (NodeState::Configuring, None, why.to_owned());
-    }
-    if let Some(ClockBlock::Apart(why)) = clock::gate(inputs) {
-        return (
-            NodeState::WaitingForClock,
-            stage.phase(),
-            format!("waiting for {why}"),
-        );
+    if let Some(unready) = unready_server(inputs).filter(|_| !inputs.policy.is_witness) {
+        return unready;
     }
     match stage {
         Stage::Single => (NodeState::Discovering, None, "looking for peers".to_owned()),
@@ -54,6 +36,11 @@ pub fn state_of(inputs: &Inputs<'_>) -> (NodeState, Option<JoinPhase>, String) {
             NodeState::Joining,
             Some(phase),
             format!("joining: {}", phase.word()),
+        ),
+        Stage::Ready if inputs.policy.is_witness => (
+            NodeState::Ready,
+            None,
+            "a witness: it votes, and holds no rows".to_owned(),
         ),
         Stage::Ready => (
             NodeState::Ready,
@@ -71,6 +58,32 @@ pub fn state_of(inputs: &Inputs<'_>) -> (NodeState, Option<JoinPhase>, String) {
             "draining before it goes".to_owned(),
         ),
         Stage::Left => (NodeState::Left, None, "it has left the mesh".to_owned()),
+    }
+}
+
+fn unready_server(inputs: &Inputs<'_>) -> Option<(NodeState, Option<JoinPhase>, String)> {
+    let postgres = match &inputs.observed.postgres {
+        Fact::Known(facts) => facts,
+        Fact::Unknown(why) => return Some((NodeState::Booting, None, super::no_answer(why))),
+    };
+    if postgres.awaits_first_restart() {
+        let why = "PostgreSQL must be restarted once".to_owned();
+        return Some((NodeState::Configuring, None, why));
+    }
+    if postgres.pglogical.is_none() || postgres.epoch.is_none() {
+        let why = "role, database and extension are being prepared";
+        return Some((NodeState::Configuring, None, why.to_owned()));
+    }
+    match clock::gate(inputs)? {
+        ClockBlock::Apart(why) => {
+            let phase = inputs.life.stage.phase();
+            Some((
+                NodeState::WaitingForClock,
+                phase,
+                format!("waiting for {why}"),
+            ))
+        }
+        ClockBlock::Unmeasured(_) => None,
     }
 }
 
@@ -148,6 +161,7 @@ fn founding(view: &View<'_>, plan: &mut Plan, clocks_agree: bool) {
         .iter()
         .map(|member| member.node)
         .filter(|node| *node != me && !view.roster.tombstones.contains_key(node))
+        .filter(|node| !view.roster.is_witness(*node))
         .collect();
     let silent: BTreeSet<NodeId> = decreed
         .iter()
@@ -258,7 +272,7 @@ fn linked(view: &View<'_>, plan: &mut Plan, next: &[Action]) {
         .roster
         .members()
         .into_iter()
-        .filter(|n| *n != me && takes_part(n))
+        .filter(|n| *n != me && takes_part(n) && !super::late::is_pending(view.inputs, *n))
         .collect();
     let unlinked = unlinked(view, &members);
     for node in &unlinked {

@@ -7,6 +7,7 @@ use crate::action::Action;
 use crate::ids::{NodeId, pglogical_node_name};
 use crate::life::Stage;
 use crate::observed::{Link, Route, SubscriptionFacts};
+use crate::record::JoinPhase;
 use crate::relay::{self, Relay, STILL, Stream, Streams, Supply, Wait};
 use crate::status::{Finding, FindingCode, Health, WaitingOn};
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,7 +165,9 @@ fn supply(
     let link = inputs.observed.links.get(&provider);
     let record = view.roster.records.get(&provider);
     let serves = record.is_some_and(|record| {
-        distrusted(inputs, record).is_none() && record.slots_for.contains(&inputs.me)
+        distrusted(inputs, record).is_none()
+            && record.slots_for.contains(&inputs.me)
+            && !super::late::is_pending(inputs, provider)
     });
     if record.is_some() && stuck.is_some_and(|failure| failure.halts || failure.diverged.is_some())
     {
@@ -199,7 +202,10 @@ fn supply(
 /// Returns whether the routes stay as they are.
 pub(super) fn route(inbound: &Inbound<'_>, plan: &mut Plan) -> bool {
     let view = &inbound.view;
-    if view.inputs.life.stage != Stage::Ready || !view.postgres.is_ordered {
+    let life = view.inputs.life;
+    let is_linking =
+        life.stage.phase() >= Some(JoinPhase::Linking) && !life.joined_without.is_empty();
+    if !(life.stage == Stage::Ready || is_linking) || !view.postgres.is_ordered {
         return true;
     }
     let relay = relay::choose(&inbound.streams, inbound.current().as_ref());

@@ -141,7 +141,8 @@ pub(super) fn end_stale_senders(view: &View<'_>, plan: &mut Plan) {
             continue;
         };
         let active = view.postgres.slots.get(slot).is_some_and(|s| s.active);
-        if active && (returned(view, subscriber) || unread(view, record, slot)) {
+        let is_stale = returned(view, subscriber) || unread(view, record, slot);
+        if active && is_stale && !super::suspended(view.roster).contains(&subscriber) {
             let slot = slot.clone();
             plan.actions
                 .push(Action::EndStaleSender { subscriber, slot });

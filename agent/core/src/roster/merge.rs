@@ -40,7 +40,7 @@ impl Roster {
     ) -> Result<Option<RosterUpdate>, MergeRefused> {
         let mut roster = self.clone();
         let mut theirs = theirs.clone();
-        let own = theirs.records.remove(&me);
+        let own = theirs.remove_record(me);
         let vouched = own.is_some_and(|record| roster.history.vouch(&record));
         let outcome = roster.merge(&theirs)?;
         if outcome.is_empty() && !vouched {
@@ -50,8 +50,8 @@ impl Roster {
         let irreversible = vouched || rollbacks_changed || !outcome.removed.is_empty();
         let own_catalog = roster.records.get(&me).map(|record| record.catalog);
         let (mut persist, mut replan, mut fetch_catalogs) = (irreversible, irreversible, false);
-        for new in outcome.updated.iter().filter_map(|n| roster.records.get(n)) {
-            let old = self.records.get(&new.node);
+        for new in outcome.updated.iter().filter_map(|n| roster.record(*n)) {
+            let old = self.record(new.node);
             let cached = catalogs.get(&new.node).map(|catalog| catalog.digest);
             let known_catalogs = [old.map(|old| old.catalog), own_catalog, cached];
             persist |= old.is_none();

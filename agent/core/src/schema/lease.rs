@@ -123,11 +123,11 @@ pub struct Answer {
 /// say it, because the node starts, it counts: too many are refused, never too few.
 #[must_use]
 pub fn voters(roster: &Roster) -> BTreeSet<NodeId> {
-    let counts = |node: &NodeId| match roster.records.get(node) {
+    let counts = |node: &NodeId| match roster.record(*node) {
         Some(record) => has_joined(record),
         None => !roster.decree.founder_holds_data,
     };
-    roster.members().into_iter().filter(counts).collect()
+    roster.everyone().into_iter().filter(counts).collect()
 }
 
 fn has_joined(record: &NodeRecord) -> bool {

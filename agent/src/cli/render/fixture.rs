@@ -141,6 +141,7 @@ pub fn mesh() -> StatusReport {
     ];
     use EdgeState::{Connecting, Down, Missing, Replicating};
     StatusReport {
+        witnesses: Vec::new(),
         schema_version: SCHEMA_VERSION,
         health: Health::Critical,
         answered_by: answered_by(),
@@ -336,6 +337,7 @@ pub fn joining() -> StatusReport {
 #[must_use]
 pub fn forming() -> StatusReport {
     StatusReport {
+        witnesses: Vec::new(),
         schema_version: SCHEMA_VERSION,
         health: Health::Degraded,
         answered_by: answered_by(),

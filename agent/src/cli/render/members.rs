@@ -84,8 +84,9 @@ pub fn write(page: &mut Page, report: &StatusReport) {
         ("AGE", Right),
     ];
     let mut table = Table::new(&headings);
-    for member in &report.members {
+    for member in report.members.iter().chain(&report.witnesses) {
         let writes = match (member.reach, member.gate_open) {
+            _ if report.witnesses.contains(member) => ("witness", Tint::Plain),
             (Reach::Down, _) => ("?", Tint::Odd),
             (Reach::Up | Reach::Unknown, true) => ("open", Tint::Plain),
             (Reach::Up | Reach::Unknown, false) => ("shut", Tint::Odd),
@@ -120,9 +121,10 @@ pub fn write_long(page: &mut Page, report: &StatusReport) {
         ("SITE", Left),
     ];
     let mut table = Table::new(&headings);
-    for member in &report.members {
+    for member in report.members.iter().chain(&report.witnesses) {
         let address = member
             .endpoints
+            .filter(|_| !report.witnesses.contains(member))
             .map(|endpoints| endpoints.postgres.to_string());
         let server = match (address, member.versions.postgres) {
             (None, _) => "-".to_owned(),

@@ -190,6 +190,7 @@ fn parts_shown(progress: &Progress) -> Vec<String> {
 fn standing(report: &StatusReport, node: &LocalReport) -> String {
     let gate = match node.gate_open {
         true => "applications can write here",
+        false if report.is_witness() => "applications connect to the other nodes",
         false => "applications can't write here yet",
     };
     let ordinal = node

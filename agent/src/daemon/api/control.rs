@@ -67,10 +67,12 @@ impl ControlHost for ControlService {
     }
 
     fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<News>> {
+        ensure_server(&self.0)?;
         verify::start(&self.0.for_rows, wish)
     }
 
     async fn conflicts(&self, query: Query) -> anyhow::Result<ConflictReport> {
+        ensure_server(&self.0)?;
         conflicts::report(&self.0.for_conflicts, query).await
     }
 }
@@ -107,9 +109,37 @@ fn speaks(act: &Act) -> bool {
     }
 }
 
+/// Is it something that a witness can do?
+fn needs_no_server(act: &Act) -> bool {
+    matches!(
+        act,
+        Act::TokenCreate { .. }
+            | Act::TokenList
+            | Act::TokenRevoke { .. }
+            | Act::Leave { .. }
+            | Act::Forget { .. }
+            | Act::RotateKeys { .. }
+            | Act::HomeMove { .. }
+            | Act::PromiseShow
+            | Act::PromiseRelease { .. }
+            | Act::Doctor
+    )
+}
+
+fn ensure_server(node: &AgentState) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !node.settings.policy.is_witness,
+        "this node is a witness, and has no database: run it on another node"
+    );
+    Ok(())
+}
+
 async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutcome> {
     if node.cluster.life().copied && speaks(&act) {
         bail!("this machine is a copy of a member and can't speak for it: pgaa-agent status");
+    }
+    if !needs_no_server(&act) {
+        ensure_server(node)?;
     }
     match act {
         Act::TokenCreate { ttl, machines } => {
@@ -344,12 +374,22 @@ async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutc
             bail!("this node is resynchronising: wait with pgaa-agent wait --for=ready")
         }
     }
+    if node.settings.policy.is_witness {
+        node.cluster.update_lifecycle(|life| {
+            life.stage = Stage::Leaving;
+            life.leave_by_force |= force;
+        })?;
+        return Ok(ActOutcome::done(
+            "leaving: pgaa-agent wait --for=left returns when it is done",
+        ));
+    }
     if node.cluster.with_roster(|roster| roster.records.len()) == Some(1) {
         bail!(
             "this is the last node, and applications would lose their database. The page Uninstall of the \
              documentation describes how to return to plain PostgreSQL"
         );
     }
+    membership::ensure_removable(node)?;
     let lacking = lacking(node);
     if !force && !lacking.is_empty() {
         bail!(

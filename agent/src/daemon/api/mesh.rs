@@ -44,7 +44,7 @@ impl MeshService {
 impl MeshHost for MeshService {
     fn admits(&self, from: NodeId, key: Option<KeyPrint>) -> Result<(), Refusal> {
         let (is_removed, known) = self.with_roster(|roster| {
-            let known = roster.records.get(&from).and_then(|record| record.key);
+            let known = roster.record(from).and_then(|record| record.key);
             (roster.tombstones.contains_key(&from), known)
         })?;
         if self.0.cluster.life().copied {
@@ -66,7 +66,7 @@ impl MeshHost for MeshService {
 
     fn expects(&self, address: IpAddr) -> bool {
         let member = self.0.cluster.with_roster(|roster| {
-            let mut records = roster.records.values();
+            let mut records = roster.all_records();
             records.any(|record| record.endpoints.grpc.ip().to_canonical() == address)
         });
         member == Some(true) || self.0.for_cluster.formation.founding().is_seed(address)
@@ -87,8 +87,7 @@ impl MeshHost for MeshService {
         let mut roster = self.roster()?;
         let older = |node: &NodeId, version: u64| {
             roster
-                .records
-                .get(node)
+                .record(*node)
                 .is_none_or(|known| known.version < version)
                 && !roster.tombstones.contains_key(node)
                 && *node != self.0.id()
@@ -98,8 +97,8 @@ impl MeshHost for MeshService {
             .filter(|(n, v)| older(n, **v))
             .map(|(n, _)| *n)
             .collect();
-        roster.records.retain(|node, record| {
-            have.get(node)
+        roster.retain_records(|record| {
+            have.get(&record.node)
                 .is_none_or(|version| *version < record.version)
         });
         Ok((roster, want))
@@ -155,10 +154,9 @@ impl MeshHost for MeshService {
     async fn authority(&self, from: NodeId) -> Result<AuthorityAnswer, Refusal> {
         let roster = self.roster()?;
         // Whom the decree names has proven the token to the founder and is about to be ready.
-        let founding = roster.members().contains(&from) && roster.decree.member(from).is_some();
+        let founding = roster.everyone().contains(&from) && roster.decree.member(from).is_some();
         let ready = roster
-            .records
-            .get(&from)
+            .record(from)
             .is_some_and(|record| record.state == pgaa_core::state::NodeState::Ready);
         if !ready && !founding {
             let text = "the CA's key is given to founding and ready members only";

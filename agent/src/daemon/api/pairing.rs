@@ -23,7 +23,7 @@ impl PairingHost for PairingService {
     }
 
     fn known_key(&self, node: NodeId) -> Option<KeyPrint> {
-        let key = |roster: &Roster| roster.records.get(&node)?.key;
+        let key = |roster: &Roster| roster.record(node)?.key;
         self.0.cluster.with_roster(key).flatten()
     }
 

@@ -148,7 +148,7 @@ pub async fn judge(node: &AgentState, from: NodeId, claim: ProcessClaim) -> Resu
 /// Takes the records out of an offer that would move a member away from where it still answers.
 /// Refuses the offer when its sender is the copy.
 pub async fn sift(node: &AgentState, from: NodeId, offer: &mut Roster) -> Result<(), Refusal> {
-    let offered = offer.records.values();
+    let offered = offer.all_records();
     let moved: Vec<(NodeId, SocketAddr)> = offered
         .map(|record| (record.node, record.endpoints.grpc))
         .filter(|(member, at)| known(node, *member).is_some_and(|(known, _)| known != *at))
@@ -164,7 +164,7 @@ pub async fn sift(node: &AgentState, from: NodeId, offer: &mut Roster) -> Result
         if here == Some(there) {
             continue;
         }
-        offer.records.remove(&member);
+        offer.remove_record(member);
         if member == from && here.is_some() {
             return Err(refuse(node, &name, before, at));
         }
@@ -187,7 +187,7 @@ fn known(node: &AgentState, member: NodeId) -> Option<(SocketAddr, String)> {
         return None;
     }
     let known = node.cluster.with_roster(|roster| {
-        let record = roster.records.get(&member)?;
+        let record = roster.record(member)?;
         Some((record.endpoints.grpc, record.name.to_string()))
     });
     known.flatten()

@@ -99,7 +99,7 @@ fn count(failures: &mut BTreeMap<NodeId, u32>, peer: NodeId, done: bool) -> bool
 fn everybody(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
     let members = node
         .cluster
-        .with_roster(Roster::members)
+        .with_roster(Roster::everyone)
         .unwrap_or_default();
     members
         .into_iter()
@@ -136,12 +136,9 @@ fn address_of(node: &ClusterContext, member: NodeId) -> Option<(NodeId, SocketAd
     if member == node.id() {
         return None;
     }
-    let record = node.cluster.with_roster(|roster| {
-        roster
-            .records
-            .get(&member)
-            .map(|record| record.endpoints.grpc)
-    });
+    let record = node
+        .cluster
+        .with_roster(|roster| roster.record(member).map(|record| record.endpoints.grpc));
     let address = record
         .flatten()
         .or_else(|| node.formation.founding().address_of(member))?;
@@ -205,7 +202,7 @@ fn note_refusal(node: &ClusterContext, (peer, address): (NodeId, SocketAddr), re
             // Two halves that have removed each other both go on.
             let is_member = node
                 .cluster
-                .with_roster(|roster| roster.members().contains(&peer));
+                .with_roster(|roster| roster.everyone().contains(&peer));
             if refusal.code != "parted" && is_member == Some(true) {
                 node.cluster.note_removed();
             }
@@ -218,7 +215,7 @@ fn note_refusal(node: &ClusterContext, (peer, address): (NodeId, SocketAddr), re
 /// The roster with the records of `nodes` alone.
 fn only(roster: &Roster, nodes: &BTreeSet<NodeId>) -> Roster {
     let mut some = roster.clone();
-    some.records.retain(|node, _| nodes.contains(node));
+    some.retain_records(|record| nodes.contains(&record.node));
     some
 }
 
@@ -232,7 +229,10 @@ async fn fetch_tables(node: &AgentState, peer: NodeId, address: SocketAddr) {
     let (Some(theirs), own) = (digest_of(peer), digest_of(node.id())) else {
         return;
     };
-    if own == Some(theirs) || node.cluster.has_catalog(peer, theirs) {
+    if node.settings.policy.is_witness
+        || own == Some(theirs)
+        || node.cluster.has_catalog(peer, theirs)
+    {
         return;
     }
     match node.peers.catalog(peer, address).await {

@@ -151,8 +151,7 @@ fn rng_salt() -> anyhow::Result<[u8; SALT_BYTES]> {
 async fn tell(node: &AgentState, commands: &mpsc::Sender<GossipCommand>) {
     let members = node.cluster.with_roster(|roster| {
         let others = roster
-            .records
-            .values()
+            .all_records()
             .filter(|record| record.node != node.id());
         others
             .map(|r| GossipMember::new(r.endpoints.gossip, r.node, r.generation))
@@ -183,8 +182,7 @@ fn take_view(node: &AgentState, view: &GossipView, hints: &mpsc::Sender<NodeId>)
 fn take_hint(node: &AgentState, about: NodeId, version: u64, hints: &mpsc::Sender<NodeId>) {
     let known = node.cluster.with_roster(|roster| {
         roster
-            .records
-            .get(&about)
+            .record(about)
             .is_some_and(|record| record.version >= version)
     });
     if known == Some(false) {

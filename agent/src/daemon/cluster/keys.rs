@@ -192,7 +192,7 @@ pub fn answer(node: &ClusterContext, from: NodeId, csr_der: &[u8]) -> Result<Key
         return Err(later());
     }
     let ready = |roster: &Roster| {
-        let record = roster.records.get(&from);
+        let record = roster.record(from);
         record.is_some_and(|record| record.state == NodeState::Ready)
     };
     let cluster = roster.decree.cluster;

@@ -51,10 +51,10 @@ fn is_due(node: &ClusterContext, every: Duration) -> anyhow::Result<bool> {
             answers && record.state == NodeState::Ready
         };
         let version = |member| {
-            let record = roster.records.get(&member).filter(there);
+            let record = roster.record(member).filter(there);
             record.map(|record| record.versions.agent.as_str())
         };
-        let versions: Option<BTreeSet<&str>> = roster.members().into_iter().map(version).collect();
+        let versions: Option<BTreeSet<&str>> = roster.everyone().into_iter().map(version).collect();
         let all = versions.is_some_and(|versions| versions.len() == 1);
         (roster.first_ready() == Some(node.id()), all)
     });

@@ -5,6 +5,7 @@
 //! it is confirmed, and the other node's change needs them. PostgreSQL can't see that. So a commit that
 //! replication waits for is released after a moment.
 
+use super::lease::{LeaseHost, has_witness};
 use crate::config::WriteMode;
 use crate::daemon::local::server_conf::write_settings;
 use crate::daemon::state::agent::AgentState;
@@ -14,8 +15,10 @@ use crate::events::EventKind;
 use crate::postgres::{self, CommitWaits, Flush, WaitingCommit};
 use log::{debug, warn};
 use pgaa_core::durability::{
-    Confirmations, DurabilityPolicy, DurabilityReport, Standbys, SubscriberProgress, subscribers,
+    Confirmations, DurabilityPolicy, DurabilityReport, Standbys, SubscriberProgress, Subscribers,
+    reaches_other_site, subscribers,
 };
+use pgaa_core::home_lease::{Commits, FloorKeeper, Host};
 use pgaa_core::ids::NodeId;
 use pgaa_core::life::Stage;
 use pgaa_core::time::{Mono, Wall};
@@ -73,7 +76,11 @@ pub async fn begin(node: &Arc<AgentState>) -> anyhow::Result<()> {
 
 struct DurabilityKeeper {
     node: Arc<FailoverContext>,
+    /// The operator's, except that under a floor `strict` is what the floor allows now.
     policy: DurabilityPolicy,
+    floor: FloorKeeper,
+    /// May the server still let commits return without their copies, although its settings say otherwise?
+    was_waived: bool,
     confirmations: Confirmations,
     /// Commits that block an apply worker, and since when.
     in_the_way: BTreeMap<WaitingCommit, Mono>,
@@ -88,9 +95,12 @@ struct DurabilityKeeper {
 
 impl DurabilityKeeper {
     fn new(node: Arc<FailoverContext>, policy: DurabilityPolicy) -> DurabilityKeeper {
+        let floor = LeaseHost::new(&node).voter(|voter| voter.floor()).flatten();
         DurabilityKeeper {
+            was_waived: floor.is_some_and(|it| it.is_alone() && it.author == node.id()),
             node,
             policy,
+            floor: FloorKeeper::default(),
             confirmations: Confirmations::default(),
             in_the_way: BTreeMap::new(),
             differs_since: None,
@@ -107,7 +117,11 @@ impl DurabilityKeeper {
     async fn rest(&self) {
         let since = self.node.clocks.mono();
         let mut before = None;
-        while self.node.clocks.mono().since(since) < REST {
+        // An election waits for the next turn.
+        let votes = self.node.home_lease.watch_vote();
+        while self.node.clocks.mono().since(since) < REST
+            && !votes.has_changed().unwrap_or_default()
+        {
             self.node.clocks.pulse(TICK).await;
             let oldest = self.node.postgres.oldest_commit_wait().await;
             let oldest = oldest.ok().flatten();
@@ -136,12 +150,42 @@ impl DurabilityKeeper {
         let at = (now, self.policy.wait);
         self.confirmations.note(&members, &progress, at);
         let confirming = self.confirmations.confirming();
-        let standbys = standbys(&self.node, &self.policy, &subscribers, &confirming);
         // A full disk must not keep the others from going on.
-        let kept = self.keep(&standbys, &waits, now).await;
+        let kept = self.decide(&subscribers, &confirming, &waits).await;
         self.report(&subscribers, &waits, now);
         self.release(&waits, now).await?;
         kept
+    }
+
+    async fn decide(
+        &mut self,
+        subscribers: &Subscribers,
+        confirming: &BTreeSet<NodeId>,
+        waits: &CommitWaits,
+    ) -> anyhow::Result<()> {
+        let node = Arc::clone(&self.node);
+        let (host, mut floor) = (LeaseHost::new(&node), std::mem::take(&mut self.floor));
+        self.policy = node.settings.policy.durability;
+        let (keeps_floor, strict) = (host.keeps_floor(), self.policy.strict);
+        let lacks_copies = confirming.len() < self.policy.others()
+            || self.policy.sites > 1 && !reaches_other_site(subscribers, confirming);
+        let mut commits = ServerCommits {
+            keeper: self,
+            subscribers,
+            confirming,
+            waits,
+            outcome: Ok(()),
+        };
+        if keeps_floor {
+            floor
+                .turn(&host, &mut commits, lacks_copies && has_witness(&node))
+                .await;
+        } else {
+            commits.set(strict).await;
+        }
+        let outcome = commits.outcome;
+        self.floor = floor;
+        outcome
     }
 
     /// Has the server wait for these, and no others.
@@ -162,7 +206,7 @@ impl DurabilityKeeper {
         write(&self.node.agent, standbys).await
     }
 
-    fn report(&mut self, subscribers: &BTreeMap<NodeId, String>, waits: &CommitWaits, now: Mono) {
+    fn report(&mut self, subscribers: &Subscribers, waits: &CommitWaits, now: Mono) {
         if self.policy.copies < 2 || !serves(&self.node) {
             self.short = None;
             self.node.failover.replace_durability(None);
@@ -184,7 +228,7 @@ impl DurabilityKeeper {
 
     fn observed(
         &self,
-        subscribers: &BTreeMap<NodeId, String>,
+        subscribers: &Subscribers,
         waits: &CommitWaits,
         now: Mono,
     ) -> DurabilityReport {
@@ -205,7 +249,13 @@ impl DurabilityKeeper {
         DurabilityReport {
             copies_wanted: self.policy.copies,
             copies: u16::try_from(others + 1).unwrap_or(u16::MAX),
-            strict: self.policy.strict,
+            lacks_other_site: self.policy.sites > 1
+                && (overridden || !reaches_other_site(subscribers, &confirming)),
+            // Under a floor only the home's commits can wait, and only until a majority has stored it.
+            strict: self.policy.strict
+                && !(self.policy.trusts_witness
+                    && has_witness(&self.node)
+                    && self.node.home_lease.standing().0.home != Some(self.node.id())),
             short_since: None,
             silent: names.into_iter().flatten().collect(),
             overridden: overridden.then(|| waits.standbys.clone()),
@@ -250,7 +300,7 @@ impl DurabilityKeeper {
             let released = self
                 .node
                 .postgres
-                .release_commit(commit, self.policy.strict)
+                .release_commit(commit, self.node.settings.policy.durability.strict)
                 .await?;
             if released {
                 debug!("a commit waited for a node that waited for its locks: released");
@@ -261,15 +311,59 @@ impl DurabilityKeeper {
     }
 }
 
+/// The local server during one turn.
+struct ServerCommits<'a> {
+    keeper: &'a mut DurabilityKeeper,
+    subscribers: &'a Subscribers,
+    confirming: &'a BTreeSet<NodeId>,
+    waits: &'a CommitWaits,
+    outcome: anyhow::Result<()>,
+}
+
+impl ServerCommits<'_> {
+    /// Returns whether the server had these standbys already.
+    async fn set(&mut self, strict: bool) -> bool {
+        let keeper = &mut *self.keeper;
+        keeper.policy.strict = strict;
+        keeper.was_waived |= !strict;
+        let standbys = standbys(
+            &keeper.node,
+            &keeper.policy,
+            self.subscribers,
+            self.confirming,
+        );
+        self.outcome = keeper
+            .keep(&standbys, self.waits, keeper.node.clocks.mono())
+            .await;
+        self.outcome.is_ok() && self.waits.standbys == standbys
+    }
+}
+
+impl Commits for ServerCommits<'_> {
+    async fn require_copies(&mut self) -> Option<()> {
+        self.set(true).await.then_some(())?;
+        if self.keeper.was_waived {
+            // The checkpointer tells the backends that there are standbys, and a busy one reads its settings late.
+            self.keeper.node.postgres.checkpoint().await.ok()?;
+            self.keeper.was_waived = false;
+        }
+        Some(())
+    }
+
+    async fn waive_copies(&mut self) {
+        self.set(false).await;
+    }
+}
+
 /// May applications write here?
 fn serves(node: &AgentState) -> bool {
     node.cluster.life().stage == Stage::Ready
 }
 
-fn subscribers_of(node: &AgentState) -> BTreeMap<NodeId, String> {
+fn subscribers_of(node: &AgentState) -> Subscribers {
     let found = node
         .cluster
-        .with_roster(|roster| subscribers(roster, node.id()));
+        .with_roster(|roster| subscribers(roster, (node.id(), &node.settings.node.site)));
     found.unwrap_or_default()
 }
 
@@ -277,7 +371,7 @@ fn subscribers_of(node: &AgentState) -> BTreeMap<NodeId, String> {
 fn standbys(
     node: &AgentState,
     policy: &DurabilityPolicy,
-    subscribers: &BTreeMap<NodeId, String>,
+    subscribers: &Subscribers,
     confirming: &BTreeSet<NodeId>,
 ) -> String {
     match serves(node) {
@@ -286,10 +380,10 @@ fn standbys(
     }
 }
 
-fn progress(waits: &CommitWaits, subscribers: &BTreeMap<NodeId, String>) -> SubscriberProgress {
+fn progress(waits: &CommitWaits, subscribers: &Subscribers) -> SubscriberProgress {
     let applied = subscribers
         .iter()
-        .filter_map(|(node, name)| Some((*node, *waits.applied.get(name)?)));
+        .filter_map(|(node, it)| Some((*node, *waits.applied.get(&it.name)?)));
     SubscriberProgress {
         wal: waits.wal,
         applied: applied.collect(),

@@ -48,7 +48,7 @@ impl HomeElection {
             .answers
             .recent(node.clocks.mono(), pace.answer_age_max);
         let member = |id: NodeId, claim: fn(&HomeAnnouncement) -> u64| {
-            let record = roster.records.get(&id);
+            let record = roster.record(id);
             let reachable = id == inputs.me || (answering.contains(&id) && heard.contains(&id));
             HomeCandidate {
                 node: id,
@@ -62,7 +62,7 @@ impl HomeElection {
                 claim: record.map_or(0, |record| claim(&record.home)),
             }
         };
-        let members = roster.members();
+        let members = roster.everyone();
         let all: Vec<HomeCandidate> = members
             .iter()
             .map(|id| member(*id, |word| word.mesh))
@@ -71,7 +71,8 @@ impl HomeElection {
         let site = &node.settings.node.site;
         let here = members.iter().filter(|id| {
             let record = roster.records.get(id);
-            **id == inputs.me || record.is_some_and(|record| record.site == *site)
+            **id == inputs.me && !inputs.policy.is_witness
+                || record.is_some_and(|record| record.site == *site)
         });
         let near: Vec<HomeCandidate> = here.map(|id| member(*id, |word| word.site)).collect();
         let site = decide(inputs.now, inputs.me, &near, &pace, &mut self.site);

@@ -22,6 +22,9 @@ pub async fn is_silent(node: &FailoverContext, member: NodeId) -> bool {
     {
         return false;
     }
+    if node.cluster.with_roster(|roster| roster.is_witness(member)) == Some(true) {
+        return true;
+    }
     let Ok(server) = providers::server(node, member) else {
         return false;
     };

@@ -23,6 +23,15 @@ const DAY_MS: i64 = 86_400_000;
 /// The checklist of this node, as JSON.
 pub async fn check(node: &HealthContext) -> anyhow::Result<ActOutcome> {
     let report = Arc::clone(&node.status());
+    let durability = node.settings.policy.durability;
+    if node.settings.policy.is_witness {
+        return Ok(
+            ActOutcome::done("").with_json(serde_json::to_value(doctor::of_witness(
+                &report,
+                &durability,
+            ))?),
+        );
+    }
     let (database, server) = node
         .postgres
         .checkup()
@@ -59,6 +68,7 @@ pub async fn check(node: &HealthContext) -> anyhow::Result<ActOutcome> {
         memory_bytes: nix::sys::sysinfo::sysinfo()?.ram_total(),
         hot_tables,
         has_one_writer: node.settings.writes.mode == WriteMode::Home,
+        durability,
         scrape_age: scraped.map(|at| node.clocks.mono().since(at)),
     });
     Ok(ActOutcome::done("").with_json(serde_json::to_value(checkup)?))

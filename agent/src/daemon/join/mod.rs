@@ -13,10 +13,11 @@ use super::state::agent::AgentState;
 use super::state::context::JoinContext;
 use crate::events::EventKind;
 use crate::peer::PeerError;
-use crate::postgres::Flush;
+use crate::postgres::{CopyPlan, Flush};
 use futures_util::FutureExt;
 use log::{debug, info};
-use pgaa_core::ids::{DataEpoch, Lsn, NodeId, Ordinal};
+use parking_lot::Mutex;
+use pgaa_core::ids::{DataEpoch, Lsn, NodeId, Ordinal, pglogical_node_name};
 use pgaa_core::join::{
     CallError, Done, Forward, Host, JoinFailure, JoinProblem, LeaseAnswer, LeaseAsk, OtherMember,
     ServerFacts, StepAnswer, StepAsk, attempt,
@@ -39,6 +40,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Between two attempts of a member that is to be synchronised anew.
 const PAUSE_ANEW: Duration = Duration::from_secs(20);
+
+/// A member that gives no lease for so long is down. One that restarts is back sooner.
+const DOWN_AFTER: Duration = Duration::from_secs(10);
 
 /// How long workers are given to start while pglogical's manager is woken.
 const STARTED_WITHIN: Duration = Duration::from_secs(2);
@@ -88,12 +92,13 @@ pub async fn run(node: Arc<JoinContext>) {
             .with_roster(|roster| join_obstacle(roster, node.id()));
         let ended = match outdated.flatten() {
             Some(obstacle) => Err(JoinFailure(obstacle)),
-            None => attempt(&Joiner(&node)).await,
+            None => attempt(&Joiner(&node, Mutex::default())).await,
         };
         node.join.set_progress(None);
         match ended {
             Ok(()) => {
                 last.clear();
+                node.join.set_failure(None);
                 node.join.set_problems(Vec::new());
             }
             Err(failure) => {
@@ -103,9 +108,14 @@ pub async fn run(node: Arc<JoinContext>) {
                     let what = "this node can't resynchronise now, and still accepts clients";
                     note(&node, what, &failure, &mut last);
                     sleep(PAUSE_ANEW).await;
+                    node.join.set_failure(None);
                     node.join.set_problems(Vec::new());
                 } else {
-                    note(&node, "joining starts over", &failure, &mut last);
+                    let what = match copy::resumable(&node) {
+                        Some(_) => "the join is interrupted, and resumes",
+                        None => "joining starts over",
+                    };
+                    note(&node, what, &failure, &mut last);
                     sleep(PAUSE).await;
                 }
             }
@@ -116,16 +126,10 @@ pub async fn run(node: Arc<JoinContext>) {
 /// Tells of a failed attempt: once in the events, and in `status` for as long as it stays so.
 fn note(node: &JoinContext, what: &str, failure: &JoinFailure, last: &mut String) {
     let text = format!("{what}: {failure}");
-    node.join.update_problems(|problems| {
-        let untold = problems.is_empty();
-        if untold {
-            problems.push(JoinProblem {
-                text: text.clone(),
-                command: "pgaa-agent events".to_owned(),
-            });
-        }
-        untold
-    });
+    node.join.set_failure(Some(JoinProblem {
+        text: text.clone(),
+        command: "pgaa-agent events".to_owned(),
+    }));
     if text != *last {
         node.event(EventKind::JoinFailed, text.clone());
         *last = text;
@@ -143,8 +147,8 @@ pub async fn facts(node: &AgentState, joins: bool) -> anyhow::Result<ServerFacts
     Ok(facts)
 }
 
-/// One node that joins.
-struct Joiner<'a>(&'a Arc<JoinContext>);
+/// One node that joins, and the plan of its copy until the structure is here.
+struct Joiner<'a>(&'a Arc<JoinContext>, Mutex<Option<CopyPlan>>);
 
 fn failed(error: impl Into<anyhow::Error>) -> JoinFailure {
     JoinFailure(format!("{:#}", error.into()))
@@ -186,6 +190,12 @@ impl Host for Joiner<'_> {
             .enter(Stage::Joining(phase))
             .map_err(failed)?;
         info!("joining: {}", phase.word());
+        if phase > JoinPhase::Copying {
+            self.0.join.set_progress(None);
+        }
+        if phase >= JoinPhase::Linking {
+            self.0.join.set_failure(None);
+        }
         Ok(())
     }
 
@@ -215,12 +225,51 @@ impl Host for Joiner<'_> {
         self.0.cluster.reach(self.0.clocks.mono())
     }
 
+    fn round_trip(&self, member: NodeId) -> Option<Duration> {
+        let (report, me) = (self.0.status(), self.me());
+        let measured = report
+            .clock
+            .rows
+            .iter()
+            .find(|row| (row.from, row.to) == (me, member))?;
+        Some(Duration::from_micros(measured.round_trip_us))
+    }
+
+    fn is_witness(&self) -> bool {
+        self.0.settings.policy.is_witness
+    }
+
+    /// Where dead members are replaced, a new machine waits for that.
+    fn is_down(&self, member: NodeId) -> bool {
+        let now = self.now();
+        let is_replaced = self.0.settings.replace_after.is_some()
+            && self.0.cluster.with_roster(|it| it.is_witness(member)) == Some(self.is_witness());
+        now.since(self.0.join.note_silence(member, now)) >= DOWN_AFTER && !is_replaced
+    }
+
+    fn absent(&self) -> BTreeSet<NodeId> {
+        self.0.cluster.life().joined_without
+    }
+
+    fn set_absent(&self, members: BTreeSet<NodeId>) -> Done<()> {
+        let stored = self
+            .0
+            .cluster
+            .update_lifecycle(|life| life.joined_without = members);
+        stored.map(drop).map_err(failed)
+    }
+
     fn replaces(&self) -> Option<String> {
         self.0.settings.node.replaces.clone()
     }
 
     async fn is_abandoned(&self, member: NodeId) -> bool {
-        replacement::is_abandoned(self.0, member).await
+        let has_same_role = self
+            .0
+            .cluster
+            .with_roster(|roster| roster.is_witness(member))
+            == Some(self.is_witness());
+        has_same_role && replacement::is_abandoned(self.0, member).await
     }
 
     fn show(&self, problems: Vec<JoinProblem>) {
@@ -251,6 +300,9 @@ impl Host for Joiner<'_> {
         ask: LeaseAsk,
     ) -> Result<LeaseAnswer, CallError> {
         let answer = self.0.peers.lease(member, address, ask).await;
+        if answer.is_ok() {
+            self.0.join.note_answer(member);
+        }
         answer.map_err(|error| call_error(&error))
     }
 
@@ -291,20 +343,55 @@ impl Host for Joiner<'_> {
         resync::renew(self.0).await.map_err(failed)
     }
 
-    async fn copy(&self, source: &OtherMember) -> Done<Lsn> {
-        let dsn = self.dsn(source)?;
-        copy::copy(self.0, source, dsn).await.map_err(failed)
+    async fn export_snapshot(&self, source: &OtherMember) -> Done<String> {
+        let plan = copy::plan(self.0, source).await.map_err(failed)?;
+        Ok(self.1.lock().insert(plan).snapshot.clone())
+    }
+
+    async fn copy_structure(&self, source: &OtherMember, dump: Option<Vec<u8>>) -> Done<()> {
+        let plan = self
+            .1
+            .lock()
+            .take()
+            .ok_or_else(|| JoinFailure::new("the copy has no snapshot"))?;
+        copy::structure(self.0, source, plan, dump)
+            .await
+            .map_err(failed)
+    }
+
+    async fn copy(&self, _source: &OtherMember) -> Done<Lsn> {
+        copy::complete(self.0).await.map_err(failed)
+    }
+
+    fn resumable(&self) -> Option<NodeId> {
+        copy::resumable(self.0)
+    }
+
+    fn discard_copy(&self) -> Done<()> {
+        copy::discard(self.0).map_err(failed)
+    }
+
+    async fn copy_positions(&self, source: &OtherMember) -> Done<()> {
+        copy::positions(self.0, source).await.map_err(failed)
+    }
+
+    async fn try_extensions(&self, names: &BTreeSet<String>) -> Done<BTreeMap<String, String>> {
+        self.0.postgres.try_extensions(names).await.map_err(failed)
     }
 
     async fn subscribe(&self, name: &str, to: &OtherMember, forward: Forward) -> Done<()> {
         let dsn = self.dsn(to)?;
         let sql = &self.0.postgres;
-        let made = sql.create_subscription_disabled(name, &dsn, forward);
+        let provider = pglogical_node_name(to.node, to.epoch);
+        let made = sql.create_subscription_disabled(name, (&provider, &dsn), forward);
         made.await.map(|_| ()).map_err(failed)
     }
 
     async fn start(&self, name: &str, at: Lsn) -> Done<()> {
         let sql = &self.0.postgres;
+        // It runs already if the join was interrupted while it caught up.
+        sql.disable(&[name]).await.map_err(failed)?;
+        sql.wait_until_stopped(name).await.map_err(failed)?;
         sql.enable_at(name, at).await.map_err(failed)?;
         let started = sql.start_workers(&[name], STARTED_WITHIN).await;
         started.map(|_| ()).map_err(failed)
@@ -326,10 +413,22 @@ impl Host for Joiner<'_> {
         sql.origin_progress(name).await.map_err(failed)
     }
 
-    async fn hand_over(&self, through: &str, starts: &BTreeMap<String, Lsn>) -> Done<()> {
+    async fn hand_over(
+        &self,
+        through: &str,
+        starts: &BTreeMap<String, Lsn>,
+        relayed: &BTreeSet<String>,
+    ) -> Done<()> {
         let sql = &self.0.postgres;
-        sql.hand_over(through, starts).await.map_err(failed)?;
-        let streams: Vec<&str> = starts.keys().map(String::as_str).chain([through]).collect();
+        sql.hand_over(through, starts, relayed)
+            .await
+            .map_err(failed)?;
+        let streams: Vec<&str> = starts
+            .keys()
+            .filter(|name| !relayed.contains(*name))
+            .map(String::as_str)
+            .chain([through])
+            .collect();
         let started = sql.start_workers(&streams, STARTED_WITHIN).await;
         started.map(|_| ()).map_err(failed)
     }

@@ -43,7 +43,11 @@ pub(super) async fn is_abandoned(node: &AgentState, member: NodeId) -> bool {
 pub fn quarantine(node: &AgentState) -> anyhow::Result<bool> {
     let life = node.cluster.life();
     let is_unasked = life.joined && !matches!(life.stage, Stage::Leaving | Stage::Left);
-    if node.settings.replace_after.is_none() || !is_unasked || life.replaced {
+    if node.settings.replace_after.is_none()
+        || node.settings.policy.is_witness
+        || !is_unasked
+        || life.replaced
+    {
         return Ok(life.replaced);
     }
     let reason = "this node was removed while it was away, and can't return";

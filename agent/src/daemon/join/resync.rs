@@ -190,7 +190,7 @@ fn export_directory(node: &AgentState) -> anyhow::Result<PathBuf> {
     Ok(directory)
 }
 
-fn own_server(node: &AgentState) -> anyhow::Result<Source> {
+pub(super) fn own_server(node: &AgentState) -> anyhow::Result<Source> {
     let local = node.postgres.local_conninfo()?;
     Ok(Source::new(&node.settings, local.clone(), local))
 }

@@ -14,7 +14,7 @@ use crate::events::{EventKind, Severity};
 use crate::postgres::{self, Gate};
 use anyhow::Context;
 use pgaa_core::action::Action;
-use pgaa_core::ids::{NodeId, pglogical_node_name};
+use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::join::Forward;
 use pgaa_core::life::Stage;
 use pgaa_core::reconcile::PlanOutcome;
@@ -159,16 +159,19 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             let name = pglogical_node_name(node.id(), epoch);
             done(sql.ensure_local_node(&name, &dsn).await)
         }
-        Action::CreateSlot { subscription, .. } => {
-            let epoch = node
-                .server
-                .summary()
-                .epoch
-                .context("the database has no epoch yet")?;
-            let provider = pglogical_node_name(node.id(), epoch);
-            let slot = sql.slot_name(&provider, subscription).await?;
-            done(sql.create_slot(&slot).await)
+        Action::CreateSlot { subscription, .. } => done(create_slot(node, subscription).await),
+        Action::CreateLateSlot {
+            subscriber,
+            subscription,
+        } => {
+            let start = create_slot(node, subscription).await?;
+            done(node.cluster.update_lifecycle(|life| {
+                life.late_slots.insert(*subscriber, start);
+            }))
         }
+        Action::NoteLinked { member } => done(node.cluster.update_lifecycle(|life| {
+            life.joined_without.remove(member);
+        })),
         Action::CreateSubscription {
             provider,
             subscription,
@@ -176,9 +179,14 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             let dsn = dsns
                 .get(provider)
                 .context("the provider's address is not known")?;
-            let forward = Forward::Nothing;
+            let epoch = node
+                .cluster
+                .with_roster(|roster| roster.epoch(*provider))
+                .flatten();
+            let provider =
+                pglogical_node_name(*provider, epoch.context("the provider is no member")?);
             done(
-                sql.create_subscription_disabled(subscription, dsn, forward)
+                sql.create_subscription_disabled(subscription, (&provider, dsn), Forward::Nothing)
                     .await,
             )
         }
@@ -250,6 +258,20 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
     }
 }
 
+/// Returns where the slot begins.
+async fn create_slot(node: &AgentState, subscription: &str) -> anyhow::Result<Lsn> {
+    let epoch = node
+        .server
+        .summary()
+        .epoch
+        .context("the database has no epoch yet")?;
+    let slot = node
+        .postgres
+        .slot_name(&pglogical_node_name(node.id(), epoch), subscription)
+        .await?;
+    Ok(node.postgres.create_slot(&slot).await?.position)
+}
+
 fn done<T, E: Into<anyhow::Error>>(result: Result<T, E>) -> anyhow::Result<()> {
     result.map(|_| ()).map_err(Into::into)
 }
@@ -287,6 +309,11 @@ pub async fn upgrade_module(node: &AgentState) -> anyhow::Result<()> {
 /// Drops every edge of ours. Origins stay, so that their numbers are never given to another.
 async fn leave(node: &AgentState) -> anyhow::Result<()> {
     if join::replacement::quarantine(node)? {
+        return Ok(());
+    }
+    if node.settings.policy.is_witness {
+        node.cluster.enter(Stage::Left)?;
+        node.event(EventKind::Left, "this witness is no longer in the mesh");
         return Ok(());
     }
     node.postgres.drop_all_edges().await?;

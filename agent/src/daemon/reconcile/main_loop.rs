@@ -139,16 +139,8 @@ impl Reconciler {
     /// Turns until the task is dropped.
     pub async fn run(mut self) {
         let node = Arc::clone(&self.node);
-        if let Err(error) = act::upgrade_module(&node).await {
-            warn!("the server module can't be installed: {error:#}");
-        }
-        let settings = node.settings.clone();
-        // It runs the server's program once, which takes a moment.
-        let needed = tokio::task::spawn_blocking(move || needed_now(&settings)).await;
-        match needed {
-            Ok(Ok(needed)) => node.postgres.compare_settings_with(needed).await,
-            Ok(Err(error)) => warn!("the settings can't be checked: {error}"),
-            Err(error) => warn!("the settings can't be checked: {error}"),
+        if !node.settings.policy.is_witness {
+            prepare_settings(&node).await;
         }
         loop {
             let pause = self.turn().await;
@@ -291,7 +283,10 @@ impl Reconciler {
         let life = node.cluster.life();
         // Before the server is looked at: what a member says it has applied was there before.
         let roster = node.cluster.roster();
-        let mut postgres = node.postgres.observe(node.clocks).await;
+        let mut postgres = match node.settings.policy.is_witness {
+            true => Fact::Unknown("a witness has none".to_owned()),
+            false => node.postgres.observe(node.clocks).await,
+        };
         if let Fact::Known(facts) = &mut postgres {
             self.inspector.inspect(&node.settings, now.mono, facts);
             if node.server.remember(facts) {
@@ -433,6 +428,20 @@ impl Reconciler {
             self.status_line = line;
         }
         report
+    }
+}
+
+async fn prepare_settings(node: &AgentState) {
+    if let Err(error) = act::upgrade_module(node).await {
+        warn!("the server module can't be installed: {error:#}");
+    }
+    let settings = node.settings.clone();
+    // It runs the server's program once, which takes a moment.
+    let needed = tokio::task::spawn_blocking(move || needed_now(&settings)).await;
+    match needed {
+        Ok(Ok(needed)) => node.postgres.compare_settings_with(needed).await,
+        Ok(Err(error)) => warn!("the settings can't be checked: {error}"),
+        Err(error) => warn!("the settings can't be checked: {error}"),
     }
 }
 

@@ -16,6 +16,7 @@ pub async fn refuse_downgrade(settings: &Settings) -> anyhow::Result<()> {
     let known = postgres::newest_migration();
     let checked = match found > known {
         true => Err(SqlError::AgentTooOld { found, known }),
+        false if settings.policy.is_witness => Ok(()),
         false => Postgres::new(settings).refuse_newer_format().await,
     };
     Ok(checked.map_err(|error| Misconfigured(error.into()))?)

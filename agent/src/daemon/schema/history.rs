@@ -68,10 +68,21 @@ async fn ask_others(node: &AgentState) -> NewestChanges {
         let answer = timeout(ANSWER_MAX, asked).await;
         (name(node, member), answer.ok().and_then(Result::ok))
     };
-    join_all(node.cluster.others().into_iter().map(ask))
-        .await
-        .into_iter()
-        .collect()
+    let has_server = |(member, _): &(NodeId, _)| {
+        node.cluster
+            .with_roster(|roster| roster.is_witness(*member))
+            == Some(false)
+    };
+    join_all(
+        node.cluster
+            .others()
+            .into_iter()
+            .filter(has_server)
+            .map(ask),
+    )
+    .await
+    .into_iter()
+    .collect()
 }
 
 /// The members that have a change, that lack it, or of which that is unknown.

@@ -334,7 +334,7 @@ async fn vote_of(node: &Arc<SchemaContext>, member: NodeId, ask: &Ask) -> Option
             .ok();
     }
     let address = node.cluster.with_roster(|roster| {
-        let record = roster.records.get(&member);
+        let record = roster.record(member);
         record.map(|record| record.endpoints.grpc)
     });
     let answer = node.peers.schema_lease(member, address??, ask).await;

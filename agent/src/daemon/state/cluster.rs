@@ -140,7 +140,7 @@ impl ClusterState {
     #[must_use]
     pub fn others(&self) -> Vec<(NodeId, SocketAddr)> {
         let look = |roster: &Roster| {
-            let others = roster.records.values().filter(|r| r.node != self.me);
+            let others = roster.all_records().filter(|r| r.node != self.me);
             others.map(|r| (r.node, r.endpoints.grpc)).collect()
         };
         self.with_roster(look).unwrap_or_default()
@@ -156,7 +156,7 @@ impl ClusterState {
             return Err(MergeRefused::OtherCluster { ours, theirs }.into());
         }
         self.store.set_roster(&roster)?;
-        let arrived = roster.records.keys().map(|node| (*node, now.mono));
+        let arrived = roster.all_records().map(|record| (record.node, now.mono));
         known.arrived.extend(arrived);
         known.roster = Some(roster);
         drop(known);
@@ -303,7 +303,10 @@ impl ClusterState {
         let Some(roster) = &known.roster else {
             return BTreeMap::new();
         };
-        let others = roster.members().into_iter().filter(|node| *node != self.me);
+        let others = roster
+            .everyone()
+            .into_iter()
+            .filter(|node| *node != self.me);
         others
             .map(|node| {
                 let answered = known

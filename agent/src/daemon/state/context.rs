@@ -125,7 +125,7 @@ impl ClusterContext {
 
     fn known_addresses(&self) -> Vec<(NodeId, SocketAddr)> {
         let members = self.cluster.with_roster(|roster| {
-            let records = roster.records.values();
+            let records = roster.all_records();
             records
                 .map(|record| (record.node, record.endpoints.grpc))
                 .collect()

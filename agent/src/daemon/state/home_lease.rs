@@ -12,6 +12,7 @@ use tokio::sync::{Notify, watch};
 
 pub struct HomeLeaseState {
     path: PathBuf,
+    floor_path: PathBuf,
     voter: Mutex<Voter>,
     vote: watch::Sender<Vote>,
     /// With the time at which its home last changed.
@@ -26,9 +27,12 @@ impl HomeLeaseState {
     pub fn open(state_dir: &Path, me: NodeId, now: Mono) -> Result<Self, DurableError> {
         let path = state_dir.join("home-vote.json");
         let vote = durable::read_json(&path)?.unwrap_or_default();
+        let floor_path = state_dir.join("home-floor.json");
+        let floor = durable::read_json(&floor_path)?;
         Ok(Self {
             path,
-            voter: Mutex::new(Voter::restore(vote, me, now)),
+            floor_path,
+            voter: Mutex::new(Voter::restore(vote, floor, me, now)),
             vote: watch::Sender::new(vote),
             standing: watch::Sender::new((Standing::default(), now)),
             readiness: Mutex::default(),
@@ -42,6 +46,14 @@ impl HomeLeaseState {
         let mut voter = self.voter.lock();
         let mut changed = *voter;
         let result = change(&mut changed);
+        if changed.floor() != voter.floor() {
+            let stored = durable::write_json(&self.floor_path, &changed.floor());
+            stored
+                .inspect_err(|error| {
+                    warn!("this node can't store what the next home must have: {error}")
+                })
+                .ok()?;
+        }
         if changed.vote() != voter.vote() {
             let stored = durable::write_json(&self.path, &changed.vote());
             stored

@@ -1,7 +1,11 @@
 //! This node's own join, and the lease that it has given to another node's.
 
+use parking_lot::Mutex;
+use pgaa_core::ids::NodeId;
 use pgaa_core::join::JoinProblem;
 use pgaa_core::status::Progress;
+use pgaa_core::time::Mono;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
@@ -14,6 +18,10 @@ pub struct JoinState {
     /// Set when `node reinit` is requested.
     reinit_requested: AtomicBool,
     problems: watch::Sender<Vec<JoinProblem>>,
+    /// Why the last attempt failed, until a later one makes progress.
+    failure: watch::Sender<Option<JoinProblem>>,
+    /// Since when each member has failed to give its lease.
+    silent_since: Mutex<BTreeMap<NodeId, Mono>>,
     progress: watch::Sender<Option<Progress>>,
     /// Notified when the plan wants this node to join.
     requested: Notify,
@@ -41,16 +49,34 @@ impl JoinState {
     }
 
     /// What blocks the join.
-    pub fn problems(&self) -> Ref<'_, Vec<JoinProblem>> {
-        self.problems.borrow()
+    pub fn problems(&self) -> Vec<JoinProblem> {
+        let found = self.problems.borrow().clone();
+        match found.is_empty() {
+            true => Vec::from_iter(self.failure.borrow().clone()),
+            false => found,
+        }
     }
 
     pub fn set_problems(&self, problems: Vec<JoinProblem>) {
         self.problems.send_replace(problems);
     }
 
-    pub fn update_problems(&self, update: impl FnOnce(&mut Vec<JoinProblem>) -> bool) -> bool {
-        self.problems.send_if_modified(update)
+    pub fn set_failure(&self, failure: Option<JoinProblem>) {
+        self.failure.send_replace(failure);
+    }
+
+    /// Notes that a member has not given its lease, and returns since when that is so.
+    pub fn note_silence(&self, member: NodeId, now: Mono) -> Mono {
+        *self.silent_since.lock().entry(member).or_insert(now)
+    }
+
+    pub fn note_answer(&self, member: NodeId) {
+        self.silent_since.lock().remove(&member);
+    }
+
+    pub fn update_progress(&self, update: impl FnOnce(&mut Progress)) {
+        self.progress
+            .send_modify(|progress| progress.as_mut().map_or((), update));
     }
 
     /// How far the join has come, while there is one.

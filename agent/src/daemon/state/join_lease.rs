@@ -14,7 +14,7 @@ pub struct JoinLease {
     path: PathBuf,
     lease: Mutex<Lease>,
     /// Who has it, and whom it keeps slots for: what can be read while a step runs.
-    given: watch::Sender<(Option<NodeId>, BTreeSet<NodeId>)>,
+    given: watch::Sender<Lease>,
 }
 
 impl JoinLease {
@@ -24,7 +24,7 @@ impl JoinLease {
         let lease: Lease = durable::read_json(&path)?.unwrap_or_default();
         Ok(JoinLease {
             path,
-            given: watch::channel((lease.holder, lease.committed.clone())).0,
+            given: watch::Sender::new(lease.clone()),
             lease: Mutex::new(lease),
         })
     }
@@ -32,17 +32,18 @@ impl JoinLease {
     /// Who has the lease, and the joiners whose slots are kept as a member's.
     #[must_use]
     pub fn given(&self) -> (Option<NodeId>, BTreeSet<NodeId>) {
-        self.given.borrow().clone()
+        let lease = self.given.borrow();
+        (lease.holder, lease.committed.clone())
     }
 
-    /// Keeps joiners away for as long as the guard lives; fails with the one that has the lease.
+    /// Keeps joiners away for as long as the guard lives; fails with the one that freezes the schema.
     pub async fn idle(&self) -> Result<impl Drop + use<'_>, NodeId> {
         // A step of its join may hold the lock for long.
-        if let Some(joiner) = self.given.borrow().0 {
+        if let Some(joiner) = self.given.borrow().freezes() {
             return Err(joiner);
         }
         let lease = self.lease.lock().await;
-        match lease.holder {
+        match lease.freezes() {
             Some(joiner) => Err(joiner),
             None => Ok(lease),
         }
@@ -68,8 +69,7 @@ impl JoinLease {
     /// Replaces the locked lease, first on disk.
     pub fn store(&self, held: &mut MutexGuard<'_, Lease>, next: Lease) -> anyhow::Result<()> {
         durable::write_json(&self.path, &next)?;
-        self.given
-            .send_replace((next.holder, next.committed.clone()));
+        self.given.send_replace(next.clone());
         **held = next;
         Ok(())
     }

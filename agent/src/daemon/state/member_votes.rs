@@ -133,7 +133,7 @@ fn holds(
 #[must_use]
 pub fn members(node: &ClusterContext, roster: &Roster) -> BTreeSet<NodeId> {
     let (_, confirmed) = node.join_lease.given();
-    let all = roster.members();
+    let all = roster.everyone();
     let confirmed = confirmed.into_iter().filter(|joiner| all.contains(joiner));
     voters(roster).into_iter().chain(confirmed).collect()
 }
@@ -150,10 +150,10 @@ pub async fn confirm_join(
         .context("this node is in no cluster")?;
     let told = roster.lineage.last().copied();
     if told.is_some() {
-        let record = roster.records.get(&joiner);
+        let record = roster.record(joiner);
         let address = record.context("its record is missing")?.endpoints.grpc;
         let mut offer = roster.clone();
-        offer.records.clear();
+        offer.retain_records(|_| false);
         let versions = roster.versions();
         let exchanged = node.peers.exchange(joiner, address, versions, offer).await;
         exchanged.map_err(|_| UndecidedChange)?;

@@ -49,6 +49,7 @@ impl DaemonContext {
             rows: Arc::clone(&rows),
         });
         let schema_votes = SchemaVotes::open(directory, clocks.mono())?;
+        schema_votes.set_able(agent.settings.policy.is_witness);
         let for_schema = Arc::new(SchemaContext {
             agent: Arc::clone(&agent),
             schema: Arc::new(SchemaState::new(schema_votes)),
@@ -106,13 +107,18 @@ fn open_agent(settings: Settings, clocks: Clocks) -> anyhow::Result<AgentState> 
     let credentials = Arc::new(Credentials::open(&directory, identity.node(), clocks)?);
     let cluster = ClusterState::load(identity.node(), store.clone())?;
     credentials.know(cluster.with_roster(known_keys).unwrap_or_default());
+    startup::ensure_same_role(&settings, &cluster)?;
     let report = startup::first_report(&settings, &identity, &cluster.life(), clocks.now());
     Ok(AgentState {
         run: rand::rng().random(),
         events: Events::open(&directory),
         peers: Peers::new(Arc::clone(&credentials)),
         postgres: Arc::new(Postgres::new(&settings)),
-        server: ServerState::default(),
+        server: if settings.policy.is_witness {
+            ServerState::of_witness()
+        } else {
+            ServerState::default()
+        },
         status: watch::Sender::new(Arc::new(report)),
         address: watch::Sender::new(settings.network.advertise),
         settings,

@@ -172,7 +172,7 @@ pub fn without(node: &SchemaContext) -> BTreeSet<NodeId> {
 pub fn members(node: &SchemaContext) -> BTreeSet<NodeId> {
     let (_, promised) = node.join_lease.given();
     let known = node.cluster.with_roster(|roster| {
-        let all = roster.members();
+        let all = roster.everyone();
         let promised = promised.into_iter().filter(|joiner| all.contains(joiner));
         voters(roster).into_iter().chain(promised).collect()
     });

@@ -33,6 +33,20 @@ pub struct ServerState {
 }
 
 impl ServerState {
+    /// For a node that has no server.
+    #[must_use]
+    pub fn of_witness() -> ServerState {
+        let summary = LocalFacts {
+            epoch: Some(DataEpoch::WITNESS),
+            system_identifier: 0,
+            data: DataHeld::Empty,
+        };
+        ServerState {
+            summary: watch::Sender::new(summary),
+            ..ServerState::default()
+        }
+    }
+
     /// The last look at the local server that succeeded.
     #[must_use]
     pub fn last_facts(&self) -> Option<Arc<PostgresFacts>> {

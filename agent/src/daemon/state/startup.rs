@@ -1,5 +1,6 @@
 //! What the agent checks and assumes before its first observation.
 
+use super::cluster::ClusterState;
 use super::misconfigured::Misconfigured;
 use crate::clock::Clocks;
 use crate::config::Settings;
@@ -39,6 +40,18 @@ pub(super) fn ensure_no_pending_restore(state_dir: &Path) -> anyhow::Result<()> 
         Role::Joiner => "pgaa-agent cluster restore --join --yes",
     };
     let text = format!("this node is on its way into a new mesh; end that first: {command}");
+    Err(Misconfigured(anyhow::anyhow!(text)).into())
+}
+
+/// Fails if `node.role` has changed since this node became a member.
+pub(super) fn ensure_same_role(settings: &Settings, cluster: &ClusterState) -> anyhow::Result<()> {
+    let epoch = cluster
+        .with_roster(|roster| roster.epoch(cluster.me))
+        .flatten();
+    if epoch.is_none_or(|epoch| epoch.is_witness() == settings.policy.is_witness) {
+        return Ok(());
+    }
+    let text = "node.role can't change: set it back. For another role, pgaa-agent node leave, and join with an empty state directory";
     Err(Misconfigured(anyhow::anyhow!(text)).into())
 }
 

@@ -118,7 +118,7 @@ impl TrustState {
 /// The members' own keys, by which they are known whatever else changes.
 #[must_use]
 pub fn known_keys(roster: &Roster) -> BTreeMap<NodeId, KeyPrint> {
-    let records = roster.records.values();
+    let records = roster.all_records();
     let keys = records.filter_map(|record| Some((record.node, record.key?)));
     keys.collect()
 }

@@ -1,8 +1,8 @@
 //! What members say to one another of the home's lease.
 
-use super::{Taken, bad, counted, node, node_out};
+use super::{Taken, bad, counted, node, node_out, required};
 use crate::config::WriteMode;
-use pgaa_core::home_lease::{Answer, Ask, Vote};
+use pgaa_core::home_lease::{Answer, Ask, Floor, Vote};
 use pgaa_core::ids::Lsn;
 use pgaa_core::time::Wall;
 use pgaa_proto::v1 as wire;
@@ -15,6 +15,27 @@ fn term(number: u64) -> Taken<u64> {
     match number < TERM_MAX {
         true => Ok(number),
         false => bad("home_lease.term", "is too large"),
+    }
+}
+
+fn floor(floor: &wire::HomeFloor) -> Taken<Floor> {
+    let position = required("home_lease.floor", floor.position.as_ref())?;
+    Ok(Floor {
+        term: term(floor.term)?,
+        number: term(floor.number)?,
+        author: node("home_lease.floor", &position.author)?,
+        position: Lsn(position.lsn),
+    })
+}
+
+fn floor_out(floor: Floor) -> wire::HomeFloor {
+    wire::HomeFloor {
+        term: floor.term,
+        number: floor.number,
+        position: Some(wire::AppliedPosition {
+            author: node_out(floor.author),
+            lsn: floor.position.0,
+        }),
     }
 }
 
@@ -35,6 +56,10 @@ pub(in crate::peer) fn home_ask(request: &wire::HomeLeaseRequest) -> Taken<(Ask,
         }
         Ok(Kind::Fence) => Ask::Fence,
         Ok(Kind::TakeOver) => Ask::TakeOver { term: number },
+        Ok(Kind::Store) => Ask::Store(floor(required(
+            "home_lease.floor",
+            request.floor.as_ref(),
+        )?)?),
         Err(_) => return bad("home_lease.kind", "is not a number this version knows"),
     };
     Ok((
@@ -53,6 +78,7 @@ pub(in crate::peer) fn home_ask_out(ask: Ask, mode: WriteMode) -> wire::HomeLeas
         Ask::Vote { term, released } => (Kind::Vote, term, released),
         Ask::Fence => (Kind::Fence, 0, None),
         Ask::TakeOver { term } => (Kind::TakeOver, term, None),
+        Ask::Store(_) => (Kind::Store, 0, None),
     };
     let released = released.unwrap_or_default();
     wire::HomeLeaseRequest {
@@ -61,6 +87,11 @@ pub(in crate::peer) fn home_ask_out(ask: Ask, mode: WriteMode) -> wire::HomeLeas
         released_term: released.term,
         released_by: released.home.map(node_out).unwrap_or_default(),
         all_roles: mode == WriteMode::Home,
+        floor: if let Ask::Store(floor) = ask {
+            Some(floor_out(floor))
+        } else {
+            None
+        },
     }
 }
 
@@ -77,6 +108,7 @@ pub(in crate::peer) fn home_answer(reply: wire::HomeLeaseReply) -> Taken<Answer>
         positions: reply.has_positions.then_some(positions),
         clock: Wall(reply.clock_ms),
         sequences: reply.sequences,
+        floor: reply.floor.as_ref().map(floor).transpose()?,
     })
 }
 
@@ -99,5 +131,6 @@ pub(in crate::peer) fn home_answer_out(answer: Answer) -> wire::HomeLeaseReply {
             .collect(),
         clock_ms: answer.clock.0,
         sequences: answer.sequences,
+        floor: answer.floor.map(floor_out),
     }
 }

@@ -98,6 +98,13 @@ pub(in crate::peer) fn step_ask(request: wire::JoinStepRequest) -> Taken<StepAsk
         },
         WireStep::Commit(_) => MemberStep::Commit,
         WireStep::Withdraw(_) => MemberStep::Withdraw,
+        WireStep::AllowSchema(_) => MemberStep::AllowSchema,
+        WireStep::FreezeSchema(_) => MemberStep::FreezeSchema,
+        WireStep::DumpStructure(snapshot) => MemberStep::DumpStructure {
+            snapshot: text("step.snapshot", snapshot, NAME_BYTES_MAX)?,
+        },
+        WireStep::AppliedPositions(_) => MemberStep::AppliedPositions,
+        WireStep::SuspendAbsent(_) => MemberStep::SuspendAbsent,
         WireStep::Facts(_) => MemberStep::Facts,
         WireStep::FindSlot(find) => MemberStep::FindSlot {
             subscription: object_name("step.subscription", find.subscription)?,
@@ -129,6 +136,11 @@ pub(in crate::peer) fn step_ask_out(ask: &StepAsk) -> wire::JoinStepRequest {
         }
         MemberStep::Commit => WireStep::Commit(wire::CommitJoin {}),
         MemberStep::Withdraw => WireStep::Withdraw(wire::WithdrawCommit {}),
+        MemberStep::AllowSchema => WireStep::AllowSchema(wire::StepDone {}),
+        MemberStep::FreezeSchema => WireStep::FreezeSchema(wire::StepDone {}),
+        MemberStep::DumpStructure { snapshot } => WireStep::DumpStructure(snapshot.clone()),
+        MemberStep::AppliedPositions => WireStep::AppliedPositions(wire::StepDone {}),
+        MemberStep::SuspendAbsent => WireStep::SuspendAbsent(wire::StepDone {}),
         MemberStep::Facts => WireStep::Facts(wire::FactsRequest {}),
         MemberStep::FindSlot { subscription } => WireStep::FindSlot(wire::FindSlot {
             subscription: subscription.clone(),
@@ -147,6 +159,7 @@ pub(in crate::peer) fn step_answer(reply: wire::JoinStepReply) -> Taken<StepAnsw
     Ok(match required("step.reply", reply.reply)? {
         Reply::Done(_) => StepAnswer::Done,
         Reply::Absent(_) => StepAnswer::Absent,
+        Reply::Dump(archive) => StepAnswer::Dump(archive),
         Reply::Facts(told) => StepAnswer::Facts(Box::new(facts(told)?)),
         Reply::Position(position) => StepAnswer::Position(Lsn(position)),
         Reply::Heartbeat(number) => StepAnswer::Heartbeat(number),
@@ -168,6 +181,7 @@ pub(in crate::peer) fn step_answer_out(answer: &StepAnswer) -> wire::JoinStepRep
     let reply = match answer {
         StepAnswer::Done => Reply::Done(wire::StepDone {}),
         StepAnswer::Absent => Reply::Absent(wire::StepDone {}),
+        StepAnswer::Dump(archive) => Reply::Dump(archive.clone()),
         StepAnswer::Facts(told) => Reply::Facts(facts_out(told)),
         StepAnswer::Position(position) => Reply::Position(position.0),
         StepAnswer::Heartbeat(number) => Reply::Heartbeat(*number),

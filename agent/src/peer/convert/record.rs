@@ -8,7 +8,7 @@ use super::{
 use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerWish};
 use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::ids::{DataEpoch, KeyPrint, Lsn, NodeId};
-use pgaa_core::record::{EdgeReport, NodeRecord, Versions};
+use pgaa_core::record::{EdgeReport, LateEdges, NodeRecord, Versions};
 use pgaa_core::status::shared::SHARED_MAX;
 use pgaa_core::status::{Finding, Health, ReportedCode};
 use pgaa_core::time::Wall;
@@ -68,6 +68,7 @@ pub(super) fn record(record: wire::NodeRecord) -> Taken<NodeRecord> {
         copied_percent: record.copied_percent,
         anomalies: record.anomalies,
         is_ordered: record.is_ordered,
+        late: late_edges(record.joined_without, record.late_slots)?,
         findings: record
             .findings
             .into_iter()
@@ -75,6 +76,22 @@ pub(super) fn record(record: wire::NodeRecord) -> Taken<NodeRecord> {
             .map(finding)
             .collect::<Taken<_>>()?,
         written_at: Wall(record.written_at_ms),
+    })
+}
+
+fn late_edges(without: Vec<Vec<u8>>, slots: Vec<wire::AppliedPosition>) -> Taken<LateEdges> {
+    let (without, slots) = (
+        counted("record.joined_without", without)?,
+        counted("record.late_slots", slots)?,
+    );
+    let slot =
+        |it: &wire::AppliedPosition| Ok((node("record.late_slots", &it.author)?, Lsn(it.lsn)));
+    Ok(LateEdges {
+        joined_without: without
+            .iter()
+            .map(|it| node("record.joined_without", it))
+            .collect::<Taken<_>>()?,
+        slots: slots.iter().map(slot).collect::<Taken<_>>()?,
     })
 }
 
@@ -134,6 +151,22 @@ pub(super) fn record_out(record: &NodeRecord) -> wire::NodeRecord {
             .clock_pairs
             .iter()
             .map(|(node, seen)| pair_out(*node, seen))
+            .collect(),
+        joined_without: record
+            .late
+            .joined_without
+            .iter()
+            .copied()
+            .map(node_out)
+            .collect(),
+        late_slots: record
+            .late
+            .slots
+            .iter()
+            .map(|(node, start)| wire::AppliedPosition {
+                author: node_out(*node),
+                lsn: start.0,
+            })
             .collect(),
         backup: Some(backup_out(&record.backup)),
         home: Some(wire::HomeWord {

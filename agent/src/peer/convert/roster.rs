@@ -18,16 +18,18 @@ pub(in crate::peer) fn roster(roster: Option<wire::Roster>) -> Taken<Roster> {
     let tombstones = counted("roster.tombstones", roster.tombstones)?;
     let lineage = counted("roster.lineage", roster.lineage)?;
     let records: Vec<_> = records.into_iter().map(record).collect::<Taken<_>>()?;
+    let (witnesses, records) = records
+        .into_iter()
+        .map(|record| (record.node, record))
+        .partition(|(_, record)| record.epoch.is_witness());
     Ok(Roster {
         decree: decree(roster.decree)?,
         lineage: lineage
             .iter()
             .map(|link| uuid("roster.lineage", link).map(LineageId))
             .collect::<Taken<_>>()?,
-        records: records
-            .into_iter()
-            .map(|record| (record.node, record))
-            .collect(),
+        records,
+        witnesses,
         tombstones: tombstones
             .into_iter()
             .map(|entry| Ok((node("tombstone.node", &entry.node)?, tombstone(entry)?)))
@@ -43,7 +45,7 @@ pub(in crate::peer) fn roster_out(roster: &Roster) -> wire::Roster {
     wire::Roster {
         decree: Some(decree_out(&roster.decree)),
         lineage: roster.lineage.iter().map(|link| uuid_out(link.0)).collect(),
-        records: roster.records.values().map(record_out).collect(),
+        records: roster.all_records().map(record_out).collect(),
         tombstones: roster
             .tombstones
             .iter()

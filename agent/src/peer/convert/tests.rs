@@ -152,6 +152,13 @@ impl Maker {
             generation: self.0.random(),
             name: self.name(),
             key: Some(KeyPrint([9; 32])),
+            late: pgaa_core::record::LateEdges {
+                joined_without: self.many(Maker::node).into_iter().collect(),
+                slots: self
+                    .many(|make| (make.node(), Lsn(make.0.random())))
+                    .into_iter()
+                    .collect(),
+            },
             site: self.of(&["", "eu-west"]).to_owned(),
             ordinal: self.maybe(Maker::ordinal),
             endpoints: self.endpoints(),
@@ -264,7 +271,16 @@ impl Maker {
 
     fn roster(&mut self) -> Roster {
         let records = self.many(Maker::record).into_iter();
+        let witness = |make: &mut Maker| NodeRecord {
+            epoch: DataEpoch::WITNESS,
+            ..make.record()
+        };
         Roster {
+            witnesses: self
+                .many(witness)
+                .into_iter()
+                .map(|record| (record.node, record))
+                .collect(),
             history: History::default(),
             decree: self.decree(),
             lineage: self.many(|make| LineageId(make.uuid())),

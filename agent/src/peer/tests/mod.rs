@@ -265,7 +265,14 @@ impl MeshHost for Host {
             MemberStep::CreateSlot { subscription } => {
                 StepAnswer::Origins(BTreeMap::from([(subscription, Lsn(1))]))
             }
-            MemberStep::DropSlots | MemberStep::Commit | MemberStep::Withdraw => StepAnswer::Done,
+            MemberStep::DropSlots
+            | MemberStep::Commit
+            | MemberStep::Withdraw
+            | MemberStep::AllowSchema
+            | MemberStep::FreezeSchema
+            | MemberStep::SuspendAbsent => StepAnswer::Done,
+            MemberStep::DumpStructure { snapshot } => StepAnswer::Dump(snapshot.into_bytes()),
+            MemberStep::AppliedPositions => StepAnswer::Origins(BTreeMap::new()),
             MemberStep::FindSlot { .. } => StepAnswer::Absent,
             MemberStep::Facts => StepAnswer::Facts(Box::new(facts())),
             MemberStep::Beat => StepAnswer::Heartbeat(5),

@@ -2,21 +2,16 @@
 //!
 //! Must not know the protocol: `daemon::join` does.
 
-use super::source::SourceTable;
 use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{SqlError, chain, column, sql};
 use crate::postgres::rows::deletes::DELETES_SLOT;
-use bytes::Bytes;
-use futures_util::SinkExt;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
 use pgaa_core::join::ServerFacts;
 use pgaa_core::time::Wall;
-use std::collections::BTreeMap;
-use std::pin::Pin;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::sleep;
-use tokio_postgres::CopyInSink;
 use tokio_postgres::types::PgLsn;
 use uuid::Uuid;
 
@@ -28,57 +23,6 @@ const GONE_WITHIN: Duration = Duration::from_secs(30);
 
 /// Transactions of this age and above, seconds, are told to a joiner: its slots wait for them.
 const BLOCKER_AGE_S: f64 = 60.0;
-
-/// A session whose rows carry a copy origin and look old.
-pub struct CopySession {
-    session: Session,
-}
-
-/// A table on its way into this server.
-pub struct CopyInto {
-    sink: Pin<Box<CopyInSink<Bytes>>>,
-}
-
-impl CopySession {
-    /// Opens a transaction, empties a table and starts to copy into it, by statements that a
-    /// server has written.
-    pub async fn begin(&self, table: &SourceTable) -> Result<CopyInto, SqlError> {
-        self.session.begin().await?;
-        self.session.row(&sql!(shared "copy_stamp"), &[]).await?;
-        self.session
-            .script("emptying a table", &table.empty)
-            .await?;
-        self.show_checks(table, false).await?;
-        let sink = Box::pin(self.session.copy_in("copying in", &table.copy_in).await?);
-        Ok(CopyInto { sink })
-    }
-
-    /// Commits the table.
-    pub async fn commit(&self, table: &SourceTable) -> Result<(), SqlError> {
-        self.show_checks(table, true).await?;
-        self.session.commit().await
-    }
-
-    async fn show_checks(&self, table: &SourceTable, shown: bool) -> Result<(), SqlError> {
-        let sql = sql!("copy_checks");
-        self.session.rows(&sql, &[&table.name, &shown]).await?;
-        Ok(())
-    }
-}
-
-impl CopyInto {
-    /// Sends a part of the rows, in COPY's binary format.
-    pub async fn send(&mut self, rows: Bytes) -> Result<(), SqlError> {
-        let sent = self.sink.send(rows).await;
-        sent.map_err(|error| SqlError::from_driver("copying in", Duration::ZERO, error))
-    }
-
-    /// Ends the copy. Without it nothing is kept.
-    pub async fn finish(mut self) -> Result<u64, SqlError> {
-        let rows = self.sink.as_mut().finish().await;
-        rows.map_err(|error| SqlError::from_driver("copying in", Duration::ZERO, error))
-    }
-}
 
 fn lsn(position: PgLsn) -> Lsn {
     Lsn(position.into())
@@ -181,6 +125,37 @@ impl Postgres {
         Ok(positions)
     }
 
+    /// The same for the origins of all subscriptions, now.
+    pub async fn applied_origins(&self) -> Result<BTreeMap<String, Lsn>, SqlError> {
+        let sql = sql!("applied_origins");
+        let rows = self.pooled(Purpose::Change).rows(&sql, &[]).await?;
+        let pair = |row| Ok((column(sql.name, row, 0)?, lsn(column(sql.name, row, 1)?)));
+        rows.iter().map(pair).collect()
+    }
+
+    /// Tries to create each of these extensions that the database lacks, and rolls that back. Returns those that fail, with the reason.
+    pub async fn try_extensions(
+        &self,
+        names: &BTreeSet<String>,
+    ) -> Result<BTreeMap<String, String>, SqlError> {
+        let (sql, names) = (sql!("extension_trials"), Vec::from_iter(names));
+        let mut failed = BTreeMap::new();
+        for row in self.pooled(Purpose::Look).rows(&sql, &[&names]).await? {
+            // The session is not used again: it has loaded the extension's library.
+            let session = self.open(Purpose::Long).await?;
+            match session
+                .script("creating it", &column::<String>(sql.name, &row, 1)?)
+                .await
+            {
+                Err(error) if !error.retry() => {
+                    drop(failed.insert(column(sql.name, &row, 0)?, chain(&error)))
+                }
+                outcome => outcome?,
+            }
+        }
+        Ok(failed)
+    }
+
     /// How far a subscription of this node has been applied, in its provider's WAL.
     pub async fn origin_progress(&self, subscription: &str) -> Result<Lsn, SqlError> {
         let sql = sql!("origin_progress");
@@ -218,11 +193,12 @@ impl Postgres {
     }
 
     /// From one forwarding stream to direct ones, in one transaction: every stream in `starts`
-    /// goes on where it says, `through` stops forwarding, and all are enabled.
+    /// goes on where it says, `through` stops forwarding and relays those in `relayed`, and all others are enabled.
     pub async fn hand_over(
         &self,
         through: &str,
         starts: &BTreeMap<String, Lsn>,
+        relayed: &BTreeSet<String>,
     ) -> Result<(), SqlError> {
         let session = self.take(Purpose::Long).await?;
         session.begin().await?;
@@ -236,7 +212,13 @@ impl Postgres {
                 .await?;
         }
         session.rows(&sql!("forward_nothing"), &[&through]).await?;
-        for subscription in starts.keys().map(String::as_str).chain([through]) {
+        for subscription in relayed {
+            session
+                .rows(&sql!("route_set"), &[subscription, &through])
+                .await?;
+        }
+        let direct = starts.keys().filter(|name| !relayed.contains(*name));
+        for subscription in direct.map(String::as_str).chain([through]) {
             session
                 .row(&sql!(shared "subscription_enable"), &[&subscription])
                 .await?;
@@ -274,16 +256,6 @@ impl Postgres {
             self.drop_slot(slot, true).await?;
         }
         Ok(())
-    }
-
-    /// A session that copies under `origin`, which no other session may use meanwhile.
-    pub async fn copy_session(&self, origin: &str) -> Result<CopySession, SqlError> {
-        let session = self.take(Purpose::Copy).await?;
-        session
-            .row(&sql!(shared "copy_session"), &[&origin])
-            .await?;
-        session.row(&sql!(shared "copy_origin"), &[&origin]).await?;
-        Ok(CopySession { session })
     }
 
     /// Makes the contents of this database nobody's: it is no pglogical node any more, gets a new
@@ -330,6 +302,7 @@ impl Postgres {
         session
             .execute_generated(&sql!("user_objects_drop_ddl"), &[])
             .await?;
+        session.rows(&sql!("steps_forget"), &[]).await?;
         let roles = sql!("roles_forget");
         session.script(roles.name, roles.text).await?;
         let public = sql!("public_schema");

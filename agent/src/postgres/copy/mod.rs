@@ -2,4 +2,5 @@
 
 pub(super) mod join;
 pub(super) mod source;
+pub(super) mod target;
 pub(super) mod views;

@@ -4,15 +4,20 @@
 //!
 //! Must not know the join protocol: `daemon::join` does.
 
+mod plan;
+mod reader;
 mod restore;
 mod standalone;
+
+pub use plan::CopyPlan;
+pub use reader::{SnapshotReader, SourceTable, TableFate};
+pub use restore::copy_jobs;
 
 use crate::config::Settings;
 use crate::postgres::client::conninfo;
 use crate::postgres::client::pinned;
 use crate::postgres::client::session::APPLICATION_NAME;
 use crate::postgres::client::wire::{Wire, WireError};
-use bytes::Bytes;
 use pgaa_core::conflicts::Commit;
 use pgaa_core::ids::Lsn;
 use std::fs::File;
@@ -60,20 +65,25 @@ pub enum SourceError {
     },
 }
 
-/// One replicated table of the source.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SourceTable {
-    /// "schema.table"
-    pub name: String,
-    /// Its size on the source, bytes.
-    pub bytes: u64,
-    /// The statement that copies it out.
-    pub copy_out: String,
-    /// The statement that empties it here, where it is empty: what is copied in by a transaction
-    /// that has emptied the table needn't be looked at by a vacuum.
-    pub empty: String,
-    /// The statement that copies it in.
-    pub copy_in: String,
+impl SourceError {
+    /// May the same work succeed in a moment? The link was broken, or a schema change came between.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        match self {
+            SourceError::Wire(WireError::Refused { refusal, .. }) => {
+                ["57", "55P03", "53300", "42P01", "3F000", "P0004"]
+                    .iter()
+                    .any(|code| refusal.sqlstate.starts_with(code))
+            }
+            SourceError::Wire(
+                WireError::Unreachable { .. } | WireError::TimedOut { .. } | WireError::Lost { .. },
+            ) => true,
+            SourceError::Wire(_)
+            | SourceError::Run { .. }
+            | SourceError::Failed { .. }
+            | SourceError::Unexpected { .. } => false,
+        }
+    }
 }
 
 /// A server to copy from.
@@ -92,11 +102,6 @@ pub struct Snapshot {
     /// The position of the slot that was made with it.
     pub position: Lsn,
     _session: Wire,
-}
-
-/// A session that reads the source as it was in a snapshot.
-pub struct SnapshotReader {
-    wire: Wire,
 }
 
 impl Source {
@@ -187,31 +192,21 @@ impl Source {
         Ok(Wire::connect(&words, &[&who, more].concat()).await?)
     }
 
-    /// Begins to read under a snapshot.
-    pub async fn reader(&self, snapshot: &str) -> Result<SnapshotReader, SourceError> {
-        let mut wire = self.connect(&[]).await?;
-        wire.query(&begin(snapshot)).await?;
-        Ok(SnapshotReader { wire })
-    }
-
-    /// Dumps the structure of the user's schemas under a snapshot.
-    pub async fn dump_structure(&self, snapshot: &str, to: &Path) -> Result<(), SourceError> {
+    /// Dumps the structure of the user's schemas under a snapshot, as an archive.
+    pub async fn dump_structure(&self, snapshot: &str) -> Result<Vec<u8>, SourceError> {
         let mut command = self.command("pg_dump");
         command
-            .arg("--format=custom")
-            .arg("--schema-only")
-            .arg("--no-publications");
-        command
-            .arg("--no-subscriptions")
-            .arg("--exclude-schema=pgaa");
-        command
-            .arg("--exclude-schema=pglogical")
-            .arg(format!("--snapshot={snapshot}"));
-        command
-            .arg("--file")
-            .arg(to)
-            .arg(format!("--dbname={}", self.remote()));
-        self.finish("pg_dump", command).await.map(|_| ())
+            .args([
+                "--format=custom",
+                "--schema-only",
+                "--no-publications",
+                "--no-subscriptions",
+            ])
+            .args(["--exclude-schema=pgaa", "--exclude-schema=pglogical"])
+            .arg(format!("--snapshot={snapshot}"))
+            .arg(format!("--dbname={}", self.remote()))
+            .stdout(Stdio::piped());
+        self.finish("pg_dump", command).await
     }
 
     /// Dumps structure and rows of the user's schemas, as they are now.
@@ -322,46 +317,6 @@ impl Source {
         self.ask(include_str!("sql/source_code.sql")).await
     }
 
-    /// Brings the sequences here to the source's values.
-    pub async fn copy_sequences(&self) -> Result<(), SourceError> {
-        // The source's agent may be older.
-        let has_table = "SELECT pg_catalog.to_regclass('pgaa.stepped_sequence') IS NOT NULL";
-        if self.ask(has_table).await? == "t" {
-            self.run_here(include_str!("sql/source_stepped_sequences.sql"))
-                .await?;
-        }
-        let has_table = "SELECT pg_catalog.to_regclass('pgaa.sequence_position') IS NOT NULL";
-        if self.ask(has_table).await? == "t" {
-            self.run_here(include_str!("sql/source_positions.sql"))
-                .await?;
-        }
-        self.run_here(include_str!("sql/source_sequences.sql"))
-            .await
-    }
-
-    /// Gives the database here the owner and the privileges that it has on the source.
-    pub async fn copy_database_owner(&self) -> Result<(), SourceError> {
-        self.run_here(include_str!("sql/source_database.sql")).await
-    }
-
-    /// Adopts whether the mesh sends large objects, extensions' tables and notifications.
-    pub async fn copy_sending(&self) -> Result<(), SourceError> {
-        self.run_here(include_str!("sql/source_sending.sql")).await
-    }
-
-    /// Runs the statements here that a query on the source writes.
-    async fn run_here(&self, query: &str) -> Result<(), SourceError> {
-        let rows = self.connect(&[]).await?.query(query).await?;
-        let text: Vec<String> = rows.into_iter().flatten().collect();
-        // Linux takes 128 kB for one argument, and a statement has less than 1 kB.
-        for statements in text.chunks(100) {
-            let mut command = self.psql(&self.local);
-            command.arg("-c").arg(statements.join(" "));
-            self.finish("psql", command).await?;
-        }
-        Ok(())
-    }
-
     async fn finish(
         &self,
         program: &'static str,
@@ -378,8 +333,8 @@ impl Source {
         let stderr = child.stderr.take();
         let complain = async {
             let mut text = Vec::new();
-            if let Some(stderr) = stderr {
-                let _ = stderr.take(COMPLAINT_MAX).read_to_end(&mut text).await;
+            if let Some(mut stderr) = stderr {
+                let _ = stderr.read_to_end(&mut text).await;
             }
             String::from_utf8_lossy(&text).trim().to_owned()
         };
@@ -394,62 +349,6 @@ impl Source {
             Err(SourceError::Failed { program, complaint })
         }
     }
-}
-
-impl SnapshotReader {
-    /// The replicated tables, largest first, and then the large objects.
-    pub async fn tables(&mut self) -> Result<Vec<SourceTable>, SourceError> {
-        let query = include_str!("sql/source_tables.sql");
-        let mut rows = self.wire.query(query).await?;
-        // The source's agent may be older.
-        let has_table =
-            "SELECT true WHERE pg_catalog.to_regclass('pgaa.large_object_change') IS NOT NULL";
-        if !self.wire.query(has_table).await?.is_empty() {
-            rows.extend(
-                self.wire
-                    .query(include_str!("sql/source_large_objects.sql"))
-                    .await?,
-            );
-        }
-        rows.iter().map(table).collect()
-    }
-
-    /// The materialized views that hold rows.
-    pub async fn views(&mut self) -> Result<Vec<String>, SourceError> {
-        let rows = self
-            .wire
-            .query(include_str!("sql/source_views.sql"))
-            .await?;
-        Ok(rows.into_iter().flatten().collect())
-    }
-
-    /// Asks for a table's rows. Several may be asked for: their rows come one after the other.
-    pub async fn ask(&mut self, table: &SourceTable) -> Result<(), SourceError> {
-        Ok(self.wire.ask(&table.copy_out).await?)
-    }
-
-    /// Waits for the first rows of the next table that was asked for.
-    pub async fn begin(&mut self) -> Result<(), SourceError> {
-        Ok(self.wire.copy_begins().await?)
-    }
-
-    /// The next rows, in COPY's binary format or its text; `None` when all of them were here.
-    pub async fn rows(&mut self) -> Result<Option<Bytes>, SourceError> {
-        Ok(self.wire.copied().await?)
-    }
-}
-
-fn table(row: &Vec<String>) -> Result<SourceTable, SourceError> {
-    let [name, bytes, copy_out, empty, copy_in] = row.as_slice() else {
-        return Err(unexpected(row));
-    };
-    Ok(SourceTable {
-        name: name.clone(),
-        bytes: bytes.parse().unwrap_or(0),
-        copy_out: copy_out.clone(),
-        empty: empty.clone(),
-        copy_in: copy_in.clone(),
-    })
 }
 
 fn unexpected<T: AsRef<str>>(found: &[T]) -> SourceError {

@@ -174,21 +174,20 @@ impl Postgres {
 
     /// Creates a subscription, disabled, with its replication origin, in one transaction, so that
     /// enabling it later starts at the slot's start. Idempotent: one that is there and sound stays
-    /// as it is. The slot may be made later.
+    /// as it is. The slot may be made later, and the provider may be down.
     ///
-    /// The server connects to the provider meanwhile, three times, holding pglogical's lock on
-    /// the local node: several at once take turns here, and run side by side on other nodes.
+    /// `provider`: its name in pglogical, and its DSN.
     pub async fn create_subscription_disabled(
         &self,
         name: &str,
-        dsn: &str,
+        provider: (&str, &str),
         forward: Forward,
     ) -> Result<Subscription, SqlError> {
         let session = self.take(Purpose::Long).await?;
         session.begin().await?;
         let subscription = match find_subscription(&session, name).await? {
             Some(found) => found,
-            None => subscribe(&session, name, dsn, forward).await?,
+            None => subscribe(&session, name, provider, forward).await?,
         };
         session.commit().await?;
         self.give_back(session);
@@ -372,7 +371,7 @@ async fn find_subscription(
 async fn subscribe(
     session: &Session,
     name: &str,
-    dsn: &str,
+    (provider, dsn): (&str, &str),
     forward: Forward,
 ) -> Result<Subscription, SqlError> {
     let sets = SUBSCRIBED_SETS.as_slice();
@@ -380,12 +379,9 @@ async fn subscribe(
         Forward::Nothing => &[],
         Forward::All => &["all"],
     };
-    let values: Params<'_> = &[&name, &dsn, &sets, &origins];
-    session.row(&sql!("subscription_create"), values).await?;
-    session.row(&sql!("subscription_disable"), &[&name]).await?;
-    let synced = sql!("subscription_synced");
-    let row = session.row(&synced, &[&name]).await?;
-    let slot: String = column(synced.name, &row, 0)?;
+    let values: Params<'_> = &[&name, &provider, &dsn, &sets, &origins];
+    let create = sql!("subscription_create");
+    let slot: String = column(create.name, &session.row(&create, values).await?, 0)?;
     session.row(&sql!("origin_create"), &[&slot]).await?;
     Ok(Subscription {
         slot,
@@ -394,7 +390,10 @@ async fn subscribe(
 }
 
 /// Creates origins until one has the number that was just freed.
-async fn hold_number(session: &Session, number: u32) -> Result<RetiredOrigin, SqlError> {
+pub(in crate::postgres) async fn hold_number(
+    session: &Session,
+    number: u32,
+) -> Result<RetiredOrigin, SqlError> {
     let name = format!("pgaa_retired_{number}");
     let create = sql!("origin_create");
     for hole in 0..HOLES_MAX {

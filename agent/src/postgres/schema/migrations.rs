@@ -58,6 +58,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0032_sequence_positions",
     "0033_late_commits",
     "0034_whole_database",
+    "0035_copy_steps",
 ];
 
 #[cfg(test)]

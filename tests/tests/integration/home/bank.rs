@@ -84,6 +84,15 @@ impl Log {
     }
 }
 
+/// The applications are in the larger site.
+#[test]
+fn the_books_are_right_across_two_sites() -> Result<()> {
+    pgaa_tests::sites::across(
+        &[0, 0, 1, 0],
+        no_job_runs_twice_and_no_money_is_lost_when_the_home_moves_or_fails,
+    )
+}
+
 #[test]
 fn no_job_runs_twice_and_no_money_is_lost_when_the_home_moves_or_fails() -> Result<()> {
     let rounds = std::env::var("ROUNDS").map_or(Ok(ROUNDS), |rounds| rounds.parse())?;

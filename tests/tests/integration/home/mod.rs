@@ -4,7 +4,9 @@ mod bank;
 mod fence;
 mod late_commits;
 mod replacement;
+mod sites;
 mod trouble;
+mod witness;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Context, Result, ensure};

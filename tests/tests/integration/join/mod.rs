@@ -1,7 +1,10 @@
 //! A node joins a mesh that takes writes: nothing is lost, nothing is there twice, nothing is
 //! stale.
 
+mod absent;
 pub(crate) mod crashes;
+mod interrupted;
+mod obstacles;
 mod refusals;
 mod reparsed;
 

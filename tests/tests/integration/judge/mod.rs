@@ -19,6 +19,7 @@ use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::scenario::play;
+use pgaa_tests::sites::across;
 use std::env;
 use std::ops::Range;
 use trial::Trial;
@@ -44,6 +45,14 @@ fn every_row_is_right_after_random_writes_and_faults() -> Result<()> {
     }
     ensure!(failed.is_empty(), "these seeds failed: {failed:?}");
     Ok(())
+}
+
+#[test]
+fn rows_are_right_across_two_sites() -> Result<()> {
+    across(
+        &[0, 0, 1],
+        every_row_is_right_after_random_writes_and_faults,
+    )
 }
 
 /// Runs seeds on one mesh, and on a new one after each failure. Returns those that failed.

@@ -85,7 +85,8 @@ async fn subscribe(mesh: &Mesh, subscriber: usize) -> Result<()> {
         let name = mesh.subscription(subscriber, provider);
         let dsn = mesh.servers.conninfo(subscriber, provider)?;
         let postgres = mesh.postgres(subscriber);
-        let made = postgres.create_subscription_disabled(&name, &dsn, Forward::Nothing);
+        let node = mesh.node_name(provider);
+        let made = postgres.create_subscription_disabled(&name, (&node, &dsn), Forward::Nothing);
         let slot = made.await?.slot;
         let facts = mesh.look(provider).await?;
         ensure!(

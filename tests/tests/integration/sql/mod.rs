@@ -74,6 +74,10 @@ impl Mesh {
         subscription_name(self.who[subscriber], self.who[provider])
     }
 
+    fn node_name(&self, index: usize) -> String {
+        pglogical_node_name(self.who[index].0, self.who[index].1)
+    }
+
     /// Names of the subscriptions of one node.
     fn subscriptions(&self, subscriber: usize) -> Vec<String> {
         let others = (0..self.len()).filter(|other| *other != subscriber);
@@ -85,8 +89,7 @@ impl Mesh {
     /// The pglogical node, and a slot for every subscriber.
     async fn provide(&self, provider: usize) -> Result<Vec<Lsn>> {
         let postgres = self.postgres(provider);
-        let (node, epoch) = self.who[provider];
-        let name = pglogical_node_name(node, epoch);
+        let name = self.node_name(provider);
         postgres
             .ensure_local_node(&name, &postgres.local_conninfo()?)
             .await?;

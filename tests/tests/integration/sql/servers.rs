@@ -247,6 +247,7 @@ fn configure(directory: &Path, port: u16, members: &[NodeId]) -> Result<()> {
 
 fn settings(directory: &Path, port: u16) -> Result<Settings> {
     let policy = Policy {
+        is_witness: false,
         cluster_name: Name::new("shop")?,
         database: DATABASE.to_owned(),
         expect: 3,

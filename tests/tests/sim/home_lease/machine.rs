@@ -3,8 +3,8 @@
 use super::executor::{Executor, Owner};
 use super::lease::{self, Lease};
 use pgaa_core::home_lease::{
-    self, Ask, Host, LeasePace, Phase, Positions, Readiness, Renewal, Reply, ServerLease, Standing,
-    Vote, Voter,
+    self, Ask, Commits, Floor, FloorKeeper, Host, LeasePace, Phase, Positions, Readiness, Renewal,
+    Reply, ServerLease, Standing, Vote, Voter,
 };
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::time::{Mono, Wall};
@@ -32,6 +32,11 @@ pub struct Machine {
     /// How far it has the changes of each machine, and its own.
     pub applied: RefCell<Vec<u64>>,
     pub stored: Cell<Vote>,
+    pub floor: Cell<Option<Floor>>,
+    /// It never has a server.
+    pub is_witness: bool,
+    /// Do commits return without a copy? The setting outlives agent and server.
+    pub commits_alone: Cell<bool>,
     /// Of its monotonic clock, per mille.
     pub rate: u64,
 }
@@ -141,7 +146,12 @@ impl World {
     pub fn start_agent(self: &Rc<Self>, machine: usize) {
         let vote = self.machines[machine].stored.get();
         let process = Process {
-            voter: RefCell::new(Voter::restore(vote, id(machine), Mono(self.clock(machine)))),
+            voter: RefCell::new(Voter::restore(
+                vote,
+                self.machines[machine].floor.get(),
+                id(machine),
+                Mono(self.clock(machine)),
+            )),
             vote: watch::Sender::new(vote),
             woken: Notify::new(),
         };
@@ -150,6 +160,10 @@ impl World {
         let (host, world) = (self.host(machine).unwrap(), Rc::clone(self));
         self.executor
             .spawn(Some(machine), async move { home_lease::keep(&host).await });
+        if let Some(host) = self.host(machine).filter(|it| it.keeps_floor()) {
+            self.executor
+                .spawn(Some(machine), async move { host.keep_floor().await });
+        }
         self.executor.spawn(Some(machine), async move {
             loop {
                 let (vote, host) = (*votes.borrow_and_update(), world.host(machine).unwrap());
@@ -186,6 +200,23 @@ pub struct Agent {
 }
 
 impl Agent {
+    /// As `daemon/failover/durability.rs`, which also takes a slow subscriber for a lost one.
+    async fn keep_floor(&self) {
+        let (mut keeper, world, me) = (FloorKeeper::default(), &self.world, self.machine);
+        loop {
+            let confirms = |other: usize| {
+                other != me
+                    && world.machines[other].server.borrow().is_some()
+                    && world.is_linked(me, other)
+                    && world.is_linked(other, me)
+            };
+            let lacks_copies = !(0..world.machines.len()).any(confirms)
+                || world.rng.borrow_mut().random_bool(world.stalls.get() * 4.0);
+            keeper.turn(self, &mut Settings(self), lacks_copies).await;
+            world.executor.sleep(200).await;
+        }
+    }
+
     async fn local(&self, change: impl FnOnce(&mut Lease, u64) + 'static) -> Option<ServerLease> {
         let query = |server: &mut Server, _: &mut Vec<u64>, now| {
             change(&mut server.lease, now);
@@ -196,6 +227,27 @@ impl Agent {
             }
         };
         self.world.query((self.machine, self.machine), query).await
+    }
+}
+
+struct Settings<'a>(&'a Agent);
+
+impl Settings<'_> {
+    async fn set(&self, alone: bool) -> Option<()> {
+        let Agent { world, machine, .. } = self.0;
+        world.executor.sleep(20).await;
+        world.machines[*machine].commits_alone.set(alone);
+        self.0.lease().await.map(drop)
+    }
+}
+
+impl Commits for Settings<'_> {
+    async fn require_copies(&mut self) -> Option<()> {
+        self.set(false).await
+    }
+
+    async fn waive_copies(&mut self) {
+        self.set(true).await;
     }
 }
 
@@ -226,13 +278,25 @@ impl Host for Agent {
             && self.world.machines[other].agent.borrow().is_some()
     }
 
+    fn is_witness(&self, voter: NodeId) -> bool {
+        self.world.machines[number(voter)].is_witness
+    }
+
+    fn keeps_floor(&self) -> bool {
+        !self.is_witness(self.me()) && self.world.machines.iter().any(|it| it.is_witness)
+    }
+
     fn readiness(&self) -> Readiness {
-        Readiness::Able
+        match self.is_witness(self.me()) {
+            true => Readiness::Unable,
+            false => Readiness::Able,
+        }
     }
 
     fn voter<T>(&self, change: impl FnOnce(&mut Voter) -> T) -> Option<T> {
         let mut voter = self.process.voter.borrow_mut();
         let result = change(&mut voter);
+        self.world.machines[self.machine].floor.set(voter.floor());
         if self.world.machines[self.machine]
             .stored
             .replace(voter.vote())

@@ -21,7 +21,7 @@ const SETTLED_MS: u64 = 30_000;
 
 struct Story {
     world: Rc<World>,
-    /// Of each machine, the last commit that returned after another one had it.
+    /// Of each machine, the last commit that has returned.
     acknowledged: Vec<u64>,
     writer: Option<usize>,
     tally: Tally,
@@ -29,12 +29,20 @@ struct Story {
 }
 
 impl Story {
-    fn new(seed: u64) -> Story {
+    fn new(seed: u64, has_witness: bool) -> Story {
         let mut rng = SmallRng::seed_from_u64(seed);
-        let count = [2, 3, 3, 3, 4, 5][rng.random_range(0..6)];
-        let machine = |_| Machine {
+        let count = if has_witness {
+            3
+        } else {
+            [2, 3, 3, 3, 4, 5][rng.random_range(0..6)]
+        };
+        let witness = has_witness.then(|| rng.random_range(0..count));
+        let machine = |number| Machine {
+            floor: Cell::default(),
+            is_witness: witness == Some(number),
+            commits_alone: Cell::default(),
             agent: RefCell::default(),
-            server: RefCell::new(Some(Server::default())),
+            server: RefCell::new((witness != Some(number)).then(Server::default)),
             applied: RefCell::new(vec![0; count]),
             stored: Cell::default(),
             rate: rng.random_range(990..=1010),
@@ -111,6 +119,10 @@ impl Story {
         let world = Rc::clone(&self.world);
         let mut applied = world.machines[writer].applied.borrow_mut();
         applied[writer] += 1;
+        if world.machines[writer].commits_alone.get() {
+            self.acknowledged[writer] = applied[writer];
+            *self.tally.entry("commits without a copy").or_default() += 1;
+        }
         if self.writer.replace(writer) != Some(writer) {
             *self.tally.entry("homes").or_default() += 1;
             self.note(&format!("{writer} writes"));
@@ -167,7 +179,9 @@ impl Story {
         world.executor.frozen.borrow_mut().clear();
         world.stalls.set(0.0);
         for (number, machine) in world.machines.iter().enumerate() {
-            machine.server.borrow_mut().get_or_insert_default();
+            if !machine.is_witness {
+                machine.server.borrow_mut().get_or_insert_default();
+            }
             if machine.agent.borrow().is_none() {
                 world.stop_agent(number, false);
                 world.start_agent(number);
@@ -201,11 +215,9 @@ impl Story {
     }
 }
 
-#[test]
-fn there_are_never_two_writers_and_each_has_all_acknowledged_commits() {
-    let name = "there_are_never_two_writers_and_each_has_all_acknowledged_commits";
+fn simulate(name: &str, has_witness: bool) -> Tally {
     let tally = try_all(name, &[], 1000, |seed, _| {
-        let mut story = Story::new(seed);
+        let mut story = Story::new(seed, has_witness);
         let verdict = story.play();
         // Tasks hold the world that holds them.
         story.world.executor.kill(|_| true);
@@ -216,4 +228,22 @@ fn there_are_never_two_writers_and_each_has_all_acknowledged_commits() {
         }
     });
     assert!(tally["homes"] > 1, "the home never moved");
+    tally
+}
+
+#[test]
+fn there_are_never_two_writers_and_each_has_all_acknowledged_commits() {
+    simulate(
+        "there_are_never_two_writers_and_each_has_all_acknowledged_commits",
+        false,
+    );
+}
+
+#[test]
+fn with_a_witness_a_home_commits_alone_and_no_returned_commit_is_lost() {
+    let tally = simulate(
+        "with_a_witness_a_home_commits_alone_and_no_returned_commit_is_lost",
+        true,
+    );
+    assert!(tally["commits without a copy"] > 0);
 }

@@ -111,6 +111,7 @@ pub fn endpoints(node: usize) -> Endpoints {
 
 pub fn policy() -> Policy {
     Policy {
+        is_witness: false,
         cluster_name: Name::new("shop").unwrap(),
         database: "shop".to_owned(),
         expect: 1,
@@ -414,6 +415,8 @@ impl World {
             | Action::EnsureLocalNode
             | Action::RedirectSubscription { .. }
             | Action::DisableSubscription { .. }
+            | Action::CreateLateSlot { .. }
+            | Action::NoteLinked { .. }
             | Action::Quarantine { .. }
             | Action::AddTable { .. }
             | Action::TakeOrdinal { .. } => self.accuse(format!("nobody asked to {action}")),

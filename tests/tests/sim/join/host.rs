@@ -270,6 +270,11 @@ impl Host for Joiner {
         Ok(())
     }
 
+    /// The model exports it within the copy.
+    async fn export_snapshot(&self, _source: &OtherMember) -> Done<String> {
+        Ok(String::new())
+    }
+
     async fn copy(&self, source: &OtherMember) -> Done<Lsn> {
         let from = self.number(source)?;
         self.with(|world| world.emptied(self.node));
@@ -347,7 +352,12 @@ impl Host for Joiner {
             .ok_or_else(|| JoinFailure::new("nothing has been applied yet"))
     }
 
-    async fn hand_over(&self, through: &str, starts: &BTreeMap<String, Lsn>) -> Done<()> {
+    async fn hand_over(
+        &self,
+        through: &str,
+        starts: &BTreeMap<String, Lsn>,
+        _relayed: &BTreeSet<String>,
+    ) -> Done<()> {
         self.busy(STATEMENT).await;
         let through = self.provider(through)?;
         let mut places = Vec::new();

@@ -154,6 +154,12 @@ impl World {
                 self.withdraw(me, joiner)
             }
             MemberStep::Withdraw => self.withdraw(me, joiner),
+            MemberStep::AllowSchema | MemberStep::FreezeSchema => Ok(StepAnswer::Done),
+            MemberStep::DumpStructure { .. }
+            | MemberStep::AppliedPositions
+            | MemberStep::SuspendAbsent => Err(CallError::Refused(
+                "the model has no schema, and no relay".to_owned(),
+            )),
             MemberStep::Beat => {
                 let unlooked = || CallError::Unreachable("it has not looked yet".to_owned());
                 let number = self.beat(me, true).ok_or_else(unlooked)?;

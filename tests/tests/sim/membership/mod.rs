@@ -45,6 +45,7 @@ fn record(machine: usize, version: u64, joined: bool) -> NodeRecord {
         false => (NodeState::Joining, Some(JoinPhase::Copying)),
     };
     NodeRecord {
+        late: Default::default(),
         node: id(machine),
         version,
         generation: 1,

@@ -152,6 +152,8 @@ fn one(
             return Deed::Changed;
         }
         Action::WriteSettings
+        | Action::CreateLateSlot { .. }
+        | Action::NoteLinked { .. }
         | Action::RestartPostgres { .. }
         | Action::SetRoutes { .. }
         | Action::AnnounceLeaving { .. }

@@ -46,6 +46,7 @@ pub(super) fn record(n: u128) -> NodeRecord {
         generation: 1,
         name: name(n),
         key: None,
+        late: Default::default(),
         site: String::new(),
         ordinal: Some(Ordinal(n as u16)),
         endpoints: Endpoints {
@@ -236,6 +237,7 @@ impl World {
 
 pub(super) fn policy() -> Policy {
     Policy {
+        is_witness: false,
         cluster_name: Name::new("shop").unwrap(),
         database: "shop".to_owned(),
         expect: 3,

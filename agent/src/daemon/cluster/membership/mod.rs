@@ -21,6 +21,7 @@ use pgaa_core::ids::{LineageId, NodeId};
 use pgaa_core::membership::proposer::{Proposer, TooFew};
 use pgaa_core::membership::{KeyChange, MemberChange, MemberVerdict, voters};
 use pgaa_core::observed::Reach;
+use pgaa_core::plan::unaware_of;
 use pgaa_core::roster::{Roster, Tombstone};
 use propose::{Outcome, RemovalTarget, propose};
 use std::sync::Arc;
@@ -114,12 +115,12 @@ fn last_words(node: &AgentState, lost: NodeId) -> Option<String> {
 /// Finds a member by name or UUID; an ambiguous name is an error that lists the UUIDs.
 pub fn find(roster: &Roster, wanted: &str) -> anyhow::Result<NodeId> {
     if let Ok(node) = wanted.parse::<NodeId>() {
-        if roster.members().contains(&node) {
+        if roster.everyone().contains(&node) {
             return Ok(node);
         }
         bail!("no member has the UUID {node}; see pgaa-agent node list");
     }
-    let members = roster.members().into_iter();
+    let members = roster.everyone().into_iter();
     let named: Vec<NodeId> = members.filter(|n| roster.name_of(*n) == wanted).collect();
     match named.as_slice() {
         [one] => Ok(*one),
@@ -275,7 +276,7 @@ fn new_keys(
 
 fn member_names(node: &AgentState) -> String {
     let names = |roster: &Roster| {
-        let members = roster.members().into_iter();
+        let members = roster.everyone().into_iter();
         let names: Vec<String> = members.map(|member| roster.name_of(member)).collect();
         names.join(", ")
     };
@@ -309,7 +310,7 @@ pub async fn announce_leaving(node: &Arc<ClusterContext>, unsettled: bool) -> an
         .cluster
         .roster()
         .context("this node is in no cluster")?;
-    let alone = voters(&roster) == [node.id()].into();
+    let alone = &voters(&roster) & &roster.members() == [node.id()].into();
     if alone && roster.members().len() > 1 {
         bail!(
             "the other nodes have not finished joining: this node leaves when one of them is ready"
@@ -338,12 +339,26 @@ pub async fn announce_leaving(node: &Arc<ClusterContext>, unsettled: bool) -> an
     }
 }
 
+/// Fails if this node can't be taken out of the mesh now.
+pub fn ensure_removable(node: &AgentState) -> anyhow::Result<()> {
+    node.cluster
+        .with_roster(|roster| removal(roster, node.id(), true))
+        .transpose()
+        .map(drop)
+}
+
 fn removal(roster: &Roster, target: NodeId, left: bool) -> anyhow::Result<MemberChange> {
     let epoch = roster
         .epoch(target)
         .context("nothing is known of that node")?;
     let name = pgaa_core::ids::Name::new(&roster.name_of(target))?;
-    let recorded = roster.records.get(&target);
+    let recorded = roster.record(target);
+    if let Some(absent) = recorded.and_then(|record| unaware_of(roster, record).next()) {
+        let absent = roster.name_of(absent);
+        bail!(
+            "{absent} has been down since {name} joined, and would never get its changes: start {absent}, or remove it first"
+        );
+    }
     let decreed = || roster.decree.member(target).map(|member| member.ordinal);
     let tombstone = Tombstone {
         name,

@@ -107,7 +107,7 @@ fn roster(node: &AgentState) -> anyhow::Result<Roster> {
 /// Members whose lineage is another one learn ours, or we learn theirs.
 async fn compare(node: &Arc<ClusterContext>, roster: &Roster, with: &BTreeSet<NodeId>) {
     for member in with.iter().filter(|member| **member != node.id()) {
-        if let Some(record) = roster.records.get(member) {
+        if let Some(record) = roster.record(*member) {
             exchange::exchange(Arc::clone(node), *member, record.endpoints.grpc).await;
         }
     }
@@ -166,7 +166,7 @@ async fn call_all(
 ) -> Vec<Answered> {
     let mut running = JoinSet::new();
     for member in asked {
-        let Some(record) = roster.records.get(&member) else {
+        let Some(record) = roster.record(member) else {
             continue;
         };
         let (node, question) = (Arc::clone(node), question.clone());
@@ -223,7 +223,7 @@ async fn announce_leave(
 /// Tells the members, and returns how many know it now.
 async fn tell(node: &Arc<AgentState>, roster: &Roster, change: &MemberChange) -> usize {
     let removed = change.removed.as_ref().map(|(node, _)| *node);
-    let others = roster.members().into_iter();
+    let others = roster.everyone().into_iter();
     let others = others.filter(|member| Some(*member) != removed && *member != node.id());
     let after: Option<LineageId> = roster.lineage.last().copied();
     let question = MembershipAsk {

@@ -3,6 +3,7 @@
 use crate::config::{NetworkProfile, WriteMode};
 use crate::daemon::failover::{home::is_disk_full, pings};
 use crate::daemon::local::providers;
+use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;
 use crate::peer::PeerError;
 use crate::postgres::{Flush, HomeConnection};
@@ -26,10 +27,23 @@ pub(super) const OTHER_MODE: &str = "other_mode";
 /// Between two checks whether transactions have ended.
 const WRITERS_PERIOD: Duration = Duration::from_millis(5);
 
-pub(super) struct LeaseHost<'a> {
+pub(in crate::daemon::failover) struct LeaseHost<'a> {
     node: &'a FailoverContext,
     /// To the server of the home that this host renews.
     connection: Mutex<Option<HomeConnection>>,
+}
+
+/// What a witness says of the lease of its server.
+const NO_LEASE: ServerLease = ServerLease {
+    term: 0,
+    phase: Phase::Closed,
+    has_majority: false,
+};
+
+/// Does a witness vote?
+pub fn has_witness(node: &AgentState) -> bool {
+    let has = |roster: &Roster| voters(roster).iter().any(|voter| roster.is_witness(*voter));
+    node.cluster.with_roster(has) == Some(true)
 }
 
 fn logged<T>(what: &str, result: Result<T, impl Display>) -> Option<T> {
@@ -39,7 +53,7 @@ fn logged<T>(what: &str, result: Result<T, impl Display>) -> Option<T> {
 }
 
 impl<'a> LeaseHost<'a> {
-    pub(super) fn new(node: &'a FailoverContext) -> Self {
+    pub(in crate::daemon::failover) fn new(node: &'a FailoverContext) -> Self {
         LeaseHost {
             node,
             connection: Mutex::default(),
@@ -93,6 +107,23 @@ impl Host for LeaseHost<'_> {
         self.node.cluster.with_roster(ordered).unwrap_or_default()
     }
 
+    fn is_witness(&self, voter: NodeId) -> bool {
+        self.node
+            .cluster
+            .with_roster(|roster| roster.is_witness(voter))
+            == Some(true)
+    }
+
+    fn keeps_floor(&self) -> bool {
+        let is_alone = || {
+            self.voter(|voter| voter.floor())
+                .flatten()
+                .is_some_and(|floor| floor.is_alone())
+        };
+        self.node.settings.policy.durability.trusts_witness
+            && (has_witness(self.node) || is_alone())
+    }
+
     fn is_reachable(&self, member: NodeId) -> bool {
         let age_max = pings::pace(self.node).answer_age_max;
         self.node
@@ -135,7 +166,7 @@ impl Host for LeaseHost<'_> {
     }
 
     async fn ask(&self, member: NodeId, ask: Ask) -> Reply {
-        let known = |roster: &Roster| Some(roster.records.get(&member)?.endpoints.grpc);
+        let known = |roster: &Roster| Some(roster.record(member)?.endpoints.grpc);
         let Some(address) = self.node.cluster.with_roster(known).flatten() else {
             return Reply::Silent;
         };
@@ -160,6 +191,9 @@ impl Host for LeaseHost<'_> {
     }
 
     async fn describe(&self, home: Option<NodeId>) -> Option<ServerLease> {
+        if self.node.settings.policy.is_witness {
+            return Some(NO_LEASE);
+        }
         let mut others = self.voters();
         // A server with no other voters would be a majority by itself.
         others.contains(&self.me()).then_some(())?;
@@ -175,6 +209,9 @@ impl Host for LeaseHost<'_> {
     }
 
     async fn lease(&self) -> Option<ServerLease> {
+        if self.node.settings.policy.is_witness {
+            return Some(NO_LEASE);
+        }
         logged(
             "reading the lease",
             self.node.postgres.home_lease(None).await,
@@ -187,6 +224,9 @@ impl Host for LeaseHost<'_> {
         phase: Phase,
         length: Option<Duration>,
     ) -> Option<ServerLease> {
+        if self.node.settings.policy.is_witness {
+            return Some(NO_LEASE);
+        }
         let step = (term, phase, length.unwrap_or(Duration::MAX));
         logged(
             "a step of the lease",
@@ -211,6 +251,9 @@ impl Host for LeaseHost<'_> {
     }
 
     async fn positions(&self) -> Option<Positions> {
+        if self.node.settings.policy.is_witness {
+            return Some(Positions::new());
+        }
         let applied = logged(
             "reading positions",
             self.node.postgres.applied_positions().await,
@@ -225,6 +268,9 @@ impl Host for LeaseHost<'_> {
     }
 
     async fn fence(&self) -> Option<(Lsn, String)> {
+        if self.node.settings.policy.is_witness {
+            return Some((Lsn::default(), "{}".to_owned()));
+        }
         let for_all_roles = self.node.settings.writes.mode == WriteMode::Home;
         logged(
             "the fence",

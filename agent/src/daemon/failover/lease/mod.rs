@@ -3,6 +3,7 @@
 mod host;
 mod report;
 
+pub(super) use host::{LeaseHost, has_witness};
 pub use report::findings;
 
 use crate::config::WriteMode;
@@ -15,7 +16,7 @@ use crate::events::EventKind;
 use crate::peer::Refusal;
 use crate::postgres::HomeConnection;
 use anyhow::{Context, bail, ensure};
-use host::{LeaseHost, OTHER_MODE};
+use host::OTHER_MODE;
 use log::{debug, warn};
 use pgaa_core::home_lease::{self, Answer, Ask, Host};
 use pgaa_core::ids::NodeId;
@@ -45,6 +46,9 @@ pub async fn run(node: Arc<FailoverContext>) {
 
 /// `[writes]` may have changed since the last start, also to no lease at all.
 async fn configure_server(node: &FailoverContext) -> anyhow::Result<()> {
+    if node.settings.policy.is_witness {
+        return Ok(());
+    }
     node.server
         .watch_migrated()
         .wait_for(|migrated| *migrated)
@@ -63,7 +67,8 @@ async fn back(node: &FailoverContext) {
         let (vote, host) = (*votes.borrow_and_update(), LeaseHost::new(node));
         let followed = vote
             .home
-            .filter(|home| *home != node.id() && node.settings.writes.mode == WriteMode::Home);
+            .filter(|home| *home != node.id() && node.settings.writes.mode == WriteMode::Home)
+            .filter(|_| !node.settings.policy.is_witness);
         let follow = async |home| loop {
             sleep(SEQUENCES_PERIOD).await;
             let Err(error) = follow_sequences(node, home).await;
@@ -131,10 +136,11 @@ pub async fn answer(
     let writes = &node.settings.writes;
     // A server that is down takes no writes.
     let is_unfenced = async || {
-        matches!(
-            node.postgres.enforces_home(mode == WriteMode::Home).await,
-            Ok(false)
-        )
+        !node.settings.policy.is_witness
+            && matches!(
+                node.postgres.enforces_home(mode == WriteMode::Home).await,
+                Ok(false)
+            )
     };
     if !writes.has_lease() || writes.mode != mode || ask == Ask::Poll && is_unfenced().await {
         return Err(Refusal::new(
@@ -159,7 +165,7 @@ pub async fn await_successor(node: &FailoverContext) {
     let others = host
         .voters()
         .into_iter()
-        .filter(|voter| host.is_reachable(*voter));
+        .filter(|voter| host.is_reachable(*voter) && !host.is_witness(*voter));
     if node.home_lease.standing().0.home != Some(node.id()) || others.count() == 0 {
         return;
     }
@@ -203,6 +209,10 @@ pub async fn move_to(node: &FailoverContext, wanted: &str) -> anyhow::Result<Act
     let home = node.home_lease.standing().0.home;
     let home = home.context("this node knows of no home now: see pgaa-agent status")?;
     let name = roster.name_of(target);
+    ensure!(
+        !roster.is_witness(target),
+        "{name} is a witness, and has no database: see pgaa-agent node list"
+    );
     if home == target {
         return Ok(ActOutcome::done(format!("{name} is the home already")));
     }

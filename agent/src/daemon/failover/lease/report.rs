@@ -27,6 +27,10 @@ pub(super) fn in_words(node: &AgentState, obstacle: Obstacle) -> String {
             "{} doesn't answer, isn't ready, or awaits a restart",
             name(member)
         ),
+        Obstacle::Alone(home) => format!(
+            "{} has commits that no other node has. Start it, or remove it and lose them",
+            name(home)
+        ),
         Obstacle::Behind { node, author } => {
             format!("{} lacks changes of {}", name(node), name(author))
         }

@@ -1,5 +1,5 @@
-//! A joiner's lease on this member (see `pgaa_core::join`), kept durably. While it is in force the
-//! schema can't change here, and no table enters the replication set.
+//! A joiner's lease on this member (see `pgaa_core::join`), kept durably. While it is in force no
+//! table enters the replication set, and the schema changes only while the joiner copies.
 
 mod steps;
 
@@ -31,6 +31,7 @@ fn refusal(error: &anyhow::Error) -> Refusal {
     let sql = error.downcast_ref::<crate::postgres::SqlError>();
     let later = sql.is_some_and(crate::postgres::SqlError::retry)
         || error.is::<steps::InUse>()
+        || error.is::<steps::NotYet>()
         || error.is::<UndecidedChange>();
     let code = if later { "later" } else { "failed" };
     Refusal::new(code, &format!("{error:#}"))
@@ -57,6 +58,11 @@ pub async fn answer(
         .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
     let mut lease = node.join_lease.lock().await;
     let now = node.clocks.wall();
+    if let Some(next) = lease.contested(from, now) {
+        node.join_lease
+            .store(&mut lease, next)
+            .map_err(|error| refusal(&error))?;
+    }
     let me = (node.id(), node.cluster.life().stage);
     let heard = Heard::of(from, &roster);
     let mut verdict = lease.judge(me, (from, heard), &ask, now);
@@ -69,6 +75,7 @@ pub async fn answer(
     }
     if verdict == LeaseVerdict::Granted
         && begins
+        && !lease.allows_schema
         && let Err(holder) = node
             .for_schema
             .schema
@@ -110,7 +117,8 @@ async fn await_record(node: &AgentState, from: NodeId) {
 
 /// Refuses schema changes here for as long as the lease lasts, or no longer.
 async fn guard(node: &AgentState, lease: &Lease) -> anyhow::Result<()> {
-    match lease.holder {
+    match lease.freezes() {
+        _ if node.settings.policy.is_witness => {}
         Some(joiner) => {
             let name = node.cluster.with_roster(|roster| roster.name_of(joiner));
             let name = name.unwrap_or_else(|| joiner.short());
@@ -145,8 +153,7 @@ pub async fn step(
         Fenced::Lapsed => Refusal::new("fenced", "this lease has expired; start the join again"),
         Fenced::Late => Refusal::new("late", "a newer step has overtaken this one"),
     })?;
-    let result = steps::carry_out(node, &mut lease, from, ask.step).await;
-    drop(lease);
+    let result = steps::carry_out(node, lease, from, ask.step).await;
     result.map_err(|error| refusal(&error))
 }
 
@@ -160,7 +167,7 @@ pub async fn expire(node: Arc<JoinContext>) {
         };
         let ready = node
             .cluster
-            .with_roster(|roster| roster.records.get(&joiner).is_some_and(relied_on));
+            .with_roster(|roster| roster.record(joiner).is_some_and(relied_on));
         let kept = lease.keeps(joiner, ready == Some(true));
         if !kept && let Err(error) = steps::drop_slots(&node.agent, joiner).await {
             warn!("slots for a node that has stopped joining can't be dropped yet: {error:#}");
@@ -168,6 +175,7 @@ pub async fn expire(node: Arc<JoinContext>) {
         }
         let next = Lease {
             holder: None,
+            allows_schema: false,
             ..lease.clone()
         };
         let stored = node.join_lease.store(&mut lease, next);

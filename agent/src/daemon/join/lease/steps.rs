@@ -7,6 +7,8 @@ use crate::daemon::state::member_votes;
 use crate::postgres::Flush;
 use pgaa_core::ids::{DataEpoch, NodeId, pglogical_node_name, subscription_name};
 use pgaa_core::join::{Lease, MemberStep, StepAnswer, relied_on};
+use pgaa_core::plan::unaware_of;
+use pgaa_core::record::JoinPhase;
 use std::sync::Arc;
 use thiserror::Error;
 use tokio::sync::MutexGuard;
@@ -16,14 +18,43 @@ use tokio::sync::MutexGuard;
 #[error("{0} is known here as a ready member: its slots are in use")]
 pub(super) struct InUse(String);
 
+/// The step can be done in a moment.
+#[derive(Debug, Error)]
+#[error("{0}")]
+pub(super) struct NotYet(&'static str);
+
 pub(super) async fn carry_out(
     node: &Arc<JoinContext>,
-    lease: &mut MutexGuard<'_, Lease>,
+    mut held: MutexGuard<'_, Lease>,
     joiner: NodeId,
     step: MemberStep,
 ) -> anyhow::Result<StepAnswer> {
-    let sql = &node.postgres;
+    let (sql, lease) = (&node.postgres, &mut held);
     match step {
+        MemberStep::SuspendAbsent if node.settings.policy.is_witness => Ok(StepAnswer::Done),
+        MemberStep::AllowSchema => allow_schema(node, lease, true).await,
+        MemberStep::FreezeSchema => {
+            let admitted = node
+                .for_schema
+                .schema
+                .votes
+                .admit_joiner(joiner, node.clocks.mono());
+            admitted.map_err(|_| NotYet("the schema is being changed"))?;
+            allow_schema(node, lease, false).await
+        }
+        MemberStep::DumpStructure { snapshot } => {
+            // It changes nothing, and the lease must be renewed meanwhile.
+            drop(held);
+            let archive = join::resync::own_server(node)?
+                .dump_structure(&snapshot)
+                .await?;
+            Ok(StepAnswer::Dump(archive))
+        }
+        MemberStep::AppliedPositions => Ok(StepAnswer::Origins(sql.applied_origins().await?)),
+        MemberStep::SuspendAbsent => match are_suspended(node, joiner) {
+            Some(true) => Ok(StepAnswer::Done),
+            Some(false) | None => Err(NotYet("a member that is down may still get changes").into()),
+        },
         MemberStep::Facts => {
             let facts = join::facts(node, false).await?;
             Ok(StepAnswer::Facts(Box::new(facts)))
@@ -63,6 +94,44 @@ pub(super) async fn carry_out(
     }
 }
 
+async fn allow_schema(
+    node: &JoinContext,
+    lease: &mut MutexGuard<'_, Lease>,
+    allows_schema: bool,
+) -> anyhow::Result<StepAnswer> {
+    if lease.allows_schema != allows_schema {
+        let next = Lease {
+            allows_schema,
+            ..Lease::clone(lease)
+        };
+        node.join_lease.store(lease, next)?;
+    }
+    super::guard(node, lease).await?;
+    Ok(StepAnswer::Done)
+}
+
+/// Has the plan cut off the members that don't know the joiner?
+fn are_suspended(node: &AgentState, joiner: NodeId) -> Option<bool> {
+    let (roster, facts) = (node.cluster.roster()?, node.server.last_facts()?);
+    let record = roster
+        .records
+        .get(&joiner)
+        .filter(|it| it.phase >= Some(JoinPhase::Linking))?;
+    let me = (node.id(), facts.epoch?);
+    let is_cut_off = |member: NodeId| {
+        let subscription = roster
+            .epoch(member)
+            .map(|epoch| subscription_name((member, epoch), me))
+            .unwrap_or_default();
+        let is_read = facts
+            .slots
+            .iter()
+            .any(|(name, slot)| slot.active && name.ends_with(&subscription));
+        !facts.admitted.contains(&member) && !is_read
+    };
+    Some(unaware_of(&roster, record).all(is_cut_off))
+}
+
 fn withdraw(
     node: &JoinContext,
     lease: &mut MutexGuard<'_, Lease>,
@@ -98,7 +167,10 @@ async fn drop_subscription(node: &Arc<AgentState>, joiner: NodeId) -> anyhow::Re
     let record = node
         .cluster
         .with_roster(|roster| roster.records.get(&joiner).cloned());
-    if let Some(record) = record.flatten() {
+    if let Some(record) = record
+        .flatten()
+        .filter(|_| !node.settings.policy.is_witness)
+    {
         let me = (node.id(), own_epoch(node)?);
         let name = subscription_name(me, (joiner, record.epoch));
         node.postgres.drop_subscription(&name).await?;
@@ -112,7 +184,10 @@ pub(super) async fn drop_slots(node: &Arc<AgentState>, joiner: NodeId) -> anyhow
     let record = node
         .cluster
         .with_roster(|roster| roster.records.get(&joiner).cloned());
-    let Some(record) = record.flatten() else {
+    let Some(record) = record
+        .flatten()
+        .filter(|_| !node.settings.policy.is_witness)
+    else {
         return Ok(());
     };
     if relied_on(&record) {

@@ -152,6 +152,11 @@ impl Wire {
         text: &str,
     ) -> Result<Vec<Vec<String>>, WireError> {
         self.ask(text).await?;
+        self.answer().await
+    }
+
+    /// The rows of the next statements that were asked.
+    pub(in crate::postgres) async fn answer(&mut self) -> Result<Vec<Vec<String>>, WireError> {
         let mut rows = Vec::new();
         loop {
             match self.next().await? {

@@ -1,69 +1,81 @@
 //! Restores the source's structure on this node, with `pg_restore`.
 
-use super::{LOCK_TIMEOUT, Source, SourceError, unexpected};
+use super::{CopyPlan, LOCK_TIMEOUT, Source, SourceError};
 use crate::postgres::client::conninfo;
 use crate::postgres::client::pinned::VIEWS_TOO;
-use crate::postgres::client::session::{Sql, sql};
+use crate::postgres::client::session::sql;
+use crate::postgres::copy::target::LOADER;
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::path::Path;
 use std::process::Stdio;
 
-/// Indexes and constraints that are made side by side at most.
+/// Tables that are loaded, and indexes that are built, side by side at most.
 const RESTORE_JOBS_MAX: usize = 4;
-
-/// How many foreign keys are added by one run of `psql`.
-const AT_ONCE: usize = 100;
 
 /// The OIDs of two catalogs.
 const PG_CLASS: &str = "1259";
 const PG_CONSTRAINT: &str = "2606";
 
-/// How many objects are restored side by side, and the memory of each index build: a sixteenth of
+/// How many tables or indexes this machine works on at once.
+#[must_use]
+pub fn copy_jobs() -> usize {
+    std::thread::available_parallelism()
+        .map_or(1, usize::from)
+        .min(RESTORE_JOBS_MAX)
+}
+
+/// The memory of each index build: a sixteenth of
 /// the machine's for all of them, since the server has its own already.
-fn index_builds() -> (usize, String) {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let jobs = cores.min(RESTORE_JOBS_MAX);
+fn index_memory() -> String {
+    let jobs = copy_jobs();
     let total_mb = nix::sys::sysinfo::sysinfo().map_or(0, |info| info.ram_total() >> 20);
     let share_mb = (total_mb / 16 / jobs as u64).clamp(64, 1024);
-    (jobs, format!("{share_mb}MB"))
+    format!("{share_mb}MB")
 }
 
 impl Source {
-    /// Restores one section of a dumped structure here: "pre-data" or "post-data".
-    pub async fn restore_structure(&self, section: &str, from: &Path) -> Result<(), SourceError> {
-        let (apart, reordered) = match section {
-            "post-data" => {
-                let foreign_keys = sql!("source_foreign_keys" of columns);
-                (self.statements(&foreign_keys).await?, BTreeMap::new())
-            }
-            _ => {
-                let reordered = self.statements(&sql!("source_column_order")).await?;
-                (BTreeMap::new(), reordered)
-            }
-        };
-        let mut list = self.command("pg_restore");
-        list.arg(format!("--section={section}"))
-            .arg("--list")
-            .arg(from);
-        list.stdout(Stdio::piped());
-        let listed = without(&self.finish("pg_restore", list).await?, &apart);
+    /// Restores what precedes the rows.
+    pub async fn restore_tables(&self, plan: &CopyPlan, from: &Path) -> Result<(), SourceError> {
+        let listed = without(&self.list("pre-data", from).await?, &BTreeMap::new());
         let mut part = String::new();
         for line in listed.split_inclusive('\n') {
             part.push_str(line);
-            if let Some(statement) = object(line, PG_CLASS).and_then(|oid| reordered.get(oid)) {
-                self.restore_listed(section, from, &take(&mut part)).await?;
+            if let Some(statement) =
+                object(line, PG_CLASS).and_then(|oid| plan.column_orders.get(oid))
+            {
+                self.restore_listed(plan, from, &take(&mut part), &["--exit-on-error"])
+                    .await?;
                 self.run_statements(statement).await?;
             }
         }
-        if !lists_nothing(&part) {
-            self.restore_listed(section, from, &part).await?;
+        self.restore_listed(plan, from, &part, &["--exit-on-error"])
+            .await
+    }
+
+    /// Restores what follows the rows, except the plan's foreign keys. What an interrupted run has created stays.
+    pub async fn restore_indexes(&self, plan: &CopyPlan, from: &Path) -> Result<(), SourceError> {
+        let listed = without(&self.list("post-data", from).await?, &plan.foreign_keys);
+        match self
+            .restore_listed(plan, from, &listed, &[&format!("--jobs={}", copy_jobs())])
+            .await
+        {
+            Err(SourceError::Failed { complaint, .. }) if has_only_duplicates(&complaint) => Ok(()),
+            Err(SourceError::Failed { program, complaint }) => {
+                let complaint = errors(&complaint).next().unwrap_or(&complaint).to_owned();
+                Err(SourceError::Failed { program, complaint })
+            }
+            outcome => outcome,
         }
-        let statements: Vec<&str> = apart.values().map(String::as_str).collect();
-        for some in statements.chunks(AT_ONCE) {
-            self.run_statements(&some.join(" ")).await?;
-        }
-        Ok(())
+    }
+
+    async fn list(&self, section: &str, from: &Path) -> Result<Vec<u8>, SourceError> {
+        let mut list = self.command("pg_restore");
+        list.arg(format!("--section={section}"))
+            .arg("--list")
+            .arg(from)
+            .stdout(Stdio::piped());
+        self.finish("pg_restore", list).await
     }
 
     async fn run_statements(&self, statements: &str) -> Result<(), SourceError> {
@@ -74,35 +86,41 @@ impl Source {
 
     async fn restore_listed(
         &self,
-        section: &str,
+        plan: &CopyPlan,
         from: &Path,
         listed: &str,
+        options: &[&str],
     ) -> Result<(), SourceError> {
-        let wanted = from.with_extension(format!("{section}.list"));
+        if lists_nothing(listed) {
+            return Ok(());
+        }
+        let wanted = from.with_extension("list");
         let written = std::fs::write(&wanted, listed);
         written.map_err(|source| SourceError::Run {
             program: wanted.clone(),
             source,
         })?;
         let mut command = self.command("pg_restore");
-        let (jobs, memory) = index_builds();
+        let memory = index_memory();
         let own = [
             LOCK_TIMEOUT,
             VIEWS_TOO,
             // pg_restore empties it at once. The script of postgis_topology goes back to this value.
             ("search_path", "\"$user\",public"),
             ("maintenance_work_mem", memory.as_str()),
-            // A crash of this server starts the join over, so nothing waits for the disk.
+            ("lc_messages", "C"),
+            // A crash of this server takes the step back too.
             ("synchronous_commit", "off"),
         ];
         let local = conninfo::with_settings(&self.local, &own);
-        command.args(["--exit-on-error", "--use-list"]).arg(&wanted);
-        if self.lacks_tablespaces().await? {
+        let local = format!("{local} application_name='{LOADER}'");
+        command
+            .env("LC_ALL", "C")
+            .args(options)
+            .arg("--use-list")
+            .arg(&wanted);
+        if self.lacks_tablespaces(&plan.tablespaces).await? {
             command.arg("--no-tablespaces");
-        }
-        // What comes before the rows is made one after the other anyhow.
-        if section == "post-data" {
-            command.arg(format!("--jobs={jobs}"));
         }
         command.arg(format!("--dbname={local}")).arg(from);
         self.finish("pg_restore", command).await?;
@@ -111,27 +129,31 @@ impl Source {
     }
 
     /// Has the source a tablespace that is missing here? Then everything goes to the default one.
-    async fn lacks_tablespaces(&self) -> Result<bool, SourceError> {
+    async fn lacks_tablespaces(&self, there: &[String]) -> Result<bool, SourceError> {
         let query = sql!("tablespaces").text;
         let mut command = self.psql(&self.local);
         command.args(["-c", query]).stdout(Stdio::piped());
         let here = self.finish("psql", command).await?;
         let here = String::from_utf8_lossy(&here);
-        let there = self.ask(query).await?;
         Ok(there
-            .lines()
+            .iter()
             .any(|name| !here.lines().any(|own| own == name)))
     }
+}
 
-    /// Asks the source for OIDs of objects, each with a statement to run here.
-    async fn statements(&self, sql: &Sql) -> Result<BTreeMap<String, String>, SourceError> {
-        let rows = self.connect(&[]).await?.query(sql.text).await?;
-        let pair = |row: &Vec<String>| match row.as_slice() {
-            [oid, statement] => Ok((oid.clone(), statement.clone())),
-            _ => Err(unexpected(row)),
-        };
-        rows.iter().map(pair).collect()
-    }
+/// The errors of `pg_restore`, without those about objects that exist.
+fn errors(complaint: &str) -> impl Iterator<Item = &str> {
+    let is_duplicate = |line: &str| {
+        line.ends_with(" already exists")
+            || line.contains("ERROR:  multiple primary keys for table ")
+    };
+    complaint
+        .lines()
+        .filter(move |line| line.starts_with("pg_restore: error: ") && !is_duplicate(line))
+}
+
+fn has_only_duplicates(complaint: &str) -> bool {
+    complaint.contains("errors ignored on restore") && errors(complaint).next().is_none()
 }
 
 /// The OID of an entry in a table of contents, if it is of this catalog. A line begins "3347; 2606 16401 FK CONSTRAINT".

@@ -1,6 +1,7 @@
 -- source_tables
 -- Run on the source of a join, under its snapshot: the replicated tables, largest first,
--- with the statements that copy them out, and empty the new table and copy them in. Generated
+-- with what has become of them since, and the statements that copy them out, and empty the new table and copy them in. The
+-- catalogs show the snapshot's names; regclass and pg_identify_object_as_address() give those of now. Generated
 -- columns are made anew. In binary, which is faster, unless a column's binary form carries the OID
 -- of something that is not PostgreSQL's own (arrays and composites of such types do, and regclass and the like):
 -- the same has another OID here. Frozen: else whoever reads the rows first would write every page once more,
@@ -17,12 +18,23 @@ WITH RECURSIVE carries(oid) AS (
       FROM pg_catalog.pg_type AS t
       LEFT JOIN pg_catalog.pg_range AS r ON t.oid IN (r.rngtypid, r.rngmultitypid)
       JOIN carries AS c ON c.oid IN (t.typbasetype, t.typelem, r.rngsubtype)
+), value_forms(is_changed) AS (
+    -- A row of the snapshot whose successor is committed.
+    SELECT EXISTS (SELECT FROM pg_catalog.pg_enum AS e WHERE e.xmax::text <> '0' AND pg_catalog.pg_xact_commit_timestamp(e.xmax) IS NOT NULL)
 )
 SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
        pg_catalog.pg_table_size(c.oid),
-       CASE WHEN x.condition IS NULL THEN pg_catalog.format('COPY %I.%I %s TO STDOUT (FORMAT %s)', n.nspname, c.relname, k.list, f.format)
-            ELSE pg_catalog.format('COPY (SELECT %s FROM ONLY %I.%I %s) TO STDOUT (FORMAT %s)',
-                                   pg_catalog.btrim(k.list, '()'), n.nspname, c.relname, x.condition, f.format) END,
+       CASE WHEN pg_catalog.pg_relation_filenode(c.oid) IS NULL THEN 'dropped'
+            WHEN k.lacks_column OR k.has_own_type AND (SELECT v.is_changed FROM value_forms AS v) THEN 'altered'
+            WHEN pg_catalog.pg_relation_filenode(c.oid) <> c.relfilenode THEN 'rewritten' END,
+       pg_catalog.format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE; DO %L; ', c.oid::regclass, pg_catalog.format(
+           'BEGIN IF %L::regclass <> %s::oid OR pg_catalog.pg_relation_filenode(%2$s::oid) <> %s::oid OR %s OR %s THEN '
+           'RAISE assert_failure USING MESSAGE = ''the table has changed''; END IF; END',
+           c.oid::regclass, c.oid, pg_catalog.pg_relation_filenode(c.oid), coalesce(k.is_renamed, 'false'),
+           CASE WHEN k.has_own_type THEN 'EXISTS (SELECT FROM pg_catalog.pg_enum AS e WHERE e.xmax::text <> ''0'' '
+                                         'AND pg_catalog.pg_xact_commit_timestamp(e.xmax) IS NOT NULL)' ELSE 'false' END))
+       || CASE WHEN x.condition IS NULL THEN pg_catalog.format('COPY %s %s TO STDOUT (FORMAT %s)', c.oid::regclass, '(' || k.present || ')', f.format)
+               ELSE pg_catalog.format('COPY (SELECT %s FROM ONLY %s %s) TO STDOUT (FORMAT %s)', k.present, c.oid::regclass, x.condition, f.format) END,
        CASE WHEN x.condition IS NULL THEN pg_catalog.format('TRUNCATE ONLY %I.%I', n.nspname, c.relname)
             ELSE pg_catalog.format('DELETE FROM ONLY %1$I.%2$I WHERE ctid IN (SELECT ctid FROM ONLY %1$I.%2$I %3$s)',
                                    n.nspname, c.relname, x.condition) END,
@@ -41,8 +53,15 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
          ON x.oid = c.oid
  CROSS JOIN LATERAL (
       -- A table may have none.
-      SELECT '(' || pg_catalog.string_agg(pg_catalog.quote_ident(a.attname), ', ' ORDER BY a.attnum) || ')' AS list
+      SELECT '(' || pg_catalog.string_agg(pg_catalog.quote_ident(a.attname), ', ' ORDER BY a.attnum) || ')' AS list,
+             pg_catalog.string_agg(pg_catalog.quote_ident(o.object_names[3]), ', ' ORDER BY a.attnum) AS present,
+             pg_catalog.string_agg(pg_catalog.format(
+                 '(pg_catalog.pg_identify_object_as_address(%s::oid, %s::oid, %s)).object_names[3] IS DISTINCT FROM %L',
+                 c.tableoid, c.oid, a.attnum, o.object_names[3]), ' OR ') AS is_renamed,
+             pg_catalog.bool_or(pg_catalog.has_column_privilege(c.oid, a.attnum, 'SELECT') IS NULL) AS lacks_column,
+             pg_catalog.bool_or(a.atttypid >= 16384) AS has_own_type
         FROM pg_catalog.pg_attribute AS a
+       CROSS JOIN LATERAL pg_catalog.pg_identify_object_as_address(c.tableoid, c.oid, a.attnum) AS o
        WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
       ) AS k
  CROSS JOIN LATERAL (

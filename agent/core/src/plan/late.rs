@@ -1,0 +1,117 @@
+//! The edges between a node and a member that was down when it joined: see `docs/design/join.md`.
+
+use super::edges::subscription_to;
+use super::slots::slot_of;
+use super::{Inputs, Plan, View};
+use crate::action::Action;
+use crate::ids::{NodeId, subscription_name};
+use crate::life::Stage;
+use crate::record::{EdgeState, JoinPhase, LateEdges, NodeRecord};
+use crate::roster::Roster;
+use std::collections::BTreeSet;
+
+/// What this node's record says of them.
+#[must_use]
+pub fn late_edges(inputs: &Inputs<'_>) -> LateEdges {
+    let awaits = |joiner: &NodeId| {
+        let record = inputs.roster.and_then(|roster| roster.records.get(joiner));
+        record.is_some_and(|record| record.late.joined_without.contains(&inputs.me))
+    };
+    let mut slots = inputs.life.late_slots.clone();
+    slots.retain(|joiner, _| awaits(joiner));
+    LateEdges {
+        joined_without: inputs.life.joined_without.clone(),
+        slots,
+    }
+}
+
+fn subscribes(member: &NodeRecord, joiner: NodeId) -> bool {
+    let edge = member.edges.get(&joiner);
+    edge.is_some_and(|edge| !matches!(edge.state, EdgeState::Missing | EdgeState::Unknown))
+}
+
+/// The members that were down when this node joined, and don't subscribe to it yet.
+pub fn unaware_of<'a>(
+    roster: &'a Roster,
+    joiner: &'a NodeRecord,
+) -> impl Iterator<Item = NodeId> + 'a {
+    let may_write = joiner.joined || joiner.phase >= Some(JoinPhase::Linking);
+    let absent = joiner
+        .late
+        .joined_without
+        .iter()
+        .filter_map(|member| roster.records.get(member));
+    absent
+        .filter(move |member| may_write && !subscribes(member, joiner.node))
+        .map(|member| member.node)
+}
+
+/// A server waits only for nodes that it subscribes to. So these members get no stream: it would overtake the joiner's.
+#[must_use]
+pub fn suspended(roster: &Roster) -> BTreeSet<NodeId> {
+    roster
+        .records
+        .values()
+        .flat_map(|joiner| unaware_of(roster, joiner))
+        .collect()
+}
+
+/// Has this node joined without `member`, so that its changes come only by relay?
+pub(super) fn is_pending(inputs: &Inputs<'_>, member: NodeId) -> bool {
+    inputs.life.joined_without.contains(&member)
+}
+
+pub(super) fn link(view: &View<'_>, plan: &mut Plan) {
+    for member in suspended(view.roster) {
+        let slot = view
+            .roster
+            .epoch(member)
+            .and_then(|epoch| slot_of(view, (member, epoch)));
+        let is_read = |slot: &&String| view.postgres.slots.get(*slot).is_some_and(|it| it.active);
+        if let Some(slot) = slot.filter(is_read) {
+            plan.actions.push(Action::EndStaleSender {
+                subscriber: member,
+                slot: slot.clone(),
+            });
+        }
+    }
+    if view.inputs.life.stage != Stage::Ready {
+        return;
+    }
+    let me = view.inputs.me;
+    for joiner in view
+        .roster
+        .records
+        .values()
+        .filter(|it| it.joined && it.late.joined_without.contains(&me))
+    {
+        if !view.inputs.life.late_slots.contains_key(&joiner.node) {
+            let subscription = subscription_name((joiner.node, joiner.epoch), view.me());
+            plan.actions.push(Action::CreateLateSlot {
+                subscriber: joiner.node,
+                subscription,
+            });
+        }
+    }
+    for member in &view.inputs.life.joined_without {
+        if view
+            .roster
+            .records
+            .get(member)
+            .is_none_or(|record| is_linked(view, record))
+        {
+            plan.actions.push(Action::NoteLinked { member: *member });
+        }
+    }
+}
+
+/// Has the relay brought all that precedes the member's slot? If that slot is gone again, this node resynchronises.
+fn is_linked(view: &View<'_>, member: &NodeRecord) -> bool {
+    let me = view.inputs.me;
+    let subscription = subscription_to(view.postgres, view.me(), (member.node, member.epoch));
+    let is_reached = |start| {
+        subscription.is_some_and(|(_, facts)| facts.position >= start)
+            || !member.slots_for.contains(&me)
+    };
+    subscribes(member, me) && member.late.slots.get(&me).copied().is_some_and(is_reached)
+}

@@ -1,0 +1,50 @@
+//! The plan of a witness, which has no server, and what all nodes report about one.
+
+use super::{Inputs, Plan, reach};
+use crate::action::Action;
+use crate::life::Stage;
+use crate::observed::Reach;
+use crate::record::JoinPhase;
+use crate::status::{Finding, FindingCode, Health, WaitingOn};
+use crate::upgrade::witness_obstacle;
+
+pub(super) fn advance(inputs: &Inputs<'_>, plan: &mut Plan) {
+    let Some(roster) = inputs.roster.filter(|_| inputs.life.quarantined.is_none()) else {
+        return;
+    };
+    if let Some(obstacle) = witness_obstacle(roster, inputs.me) {
+        plan.waiting.push(WaitingOn::new("upgrade", obstacle));
+        return;
+    }
+    plan.actions.extend(match inputs.life.stage {
+        Stage::Single | Stage::Left => None,
+        _ if roster.tombstones.contains_key(&inputs.me) => Some(Action::FinishLeaving),
+        Stage::Founding | Stage::Joining(JoinPhase::Checking) => Some(Action::DeclareReady),
+        Stage::Joining(_) => Some(Action::StartJoin),
+        Stage::Leaving => Some(Action::AnnounceLeaving { unsettled: false }),
+        Stage::Ready | Stage::Resyncing => None,
+    });
+}
+
+/// No edge shows that a witness is down, and a witness has none that would show it of a member.
+pub(super) fn findings(inputs: &Inputs<'_>, plan: &mut Plan) {
+    let Some(roster) = inputs.roster.filter(|_| inputs.life.stage == Stage::Ready) else {
+        return;
+    };
+    let is_silent = |node: &_| {
+        (inputs.policy.is_witness || roster.is_witness(*node))
+            && reach(inputs, *node) == Reach::Down
+    };
+    for node in roster.everyone().into_iter().filter(is_silent) {
+        let name = roster.name_of(node);
+        plan.findings.push(Finding {
+            severity: Health::Degraded,
+            code: FindingCode::PeerUnreachable.into(),
+            text: format!("{name} does not answer, and its vote is missing"),
+            command: format!(
+                "start {name} again; if it is lost for good, start a new machine with node.replaces = \"{name}\", \
+                 or pgaa-agent node remove {name}"
+            ),
+        });
+    }
+}

@@ -1,0 +1,273 @@
+//! Structure, rows and indexes, from the source's snapshot: step 1 of the protocol. It can be resumed.
+//!
+//! The plan and the dump are in the state directory. The finished steps are in the database, so a crash of the server takes a
+//! step back together with its work.
+
+mod rows;
+
+use crate::daemon::local::providers;
+use crate::daemon::schema::triggers;
+use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::JoinContext;
+use crate::durable;
+use crate::events::EventKind;
+use crate::postgres::{CopyPlan, Source, SourceError, SqlError};
+use anyhow::{Context, ensure};
+use pgaa_core::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name, subscription_name};
+use pgaa_core::join::OtherMember;
+use pgaa_core::roster::Roster;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How long to wait for definitions that are as they were written.
+const DEFINITIONS_MAX: Duration = Duration::from_secs(15);
+const DEFINITIONS_PERIOD: Duration = Duration::from_millis(100);
+
+/// Statements in one transaction, whose locks are limited.
+const STATEMENTS_AT_ONCE: usize = 100;
+
+/// The names of steps. Those of tables have a dot.
+const STRUCTURE: &str = "structure";
+const ROWS: &str = "rows";
+const INDEXES: &str = "indexes";
+const COMPLETE: &str = "complete";
+
+/// A copy that can be resumed.
+#[derive(Serialize, Deserialize)]
+struct Checkpoint {
+    source: NodeId,
+    /// The stream has the transactions of these nodes.
+    members: BTreeMap<NodeId, DataEpoch>,
+    plan: CopyPlan,
+}
+
+fn file(node: &AgentState, extension: &str) -> PathBuf {
+    node.settings
+        .paths
+        .state_dir
+        .join("join")
+        .with_extension(extension)
+}
+
+fn members(node: &AgentState) -> BTreeMap<NodeId, DataEpoch> {
+    let joined = |roster: &Roster| {
+        roster
+            .records
+            .values()
+            .filter(|it| it.joined)
+            .map(|it| (it.node, it.epoch))
+            .collect()
+    };
+    node.cluster.with_roster(joined).unwrap_or_default()
+}
+
+fn checkpoint(node: &AgentState) -> Option<Checkpoint> {
+    let stored: Checkpoint = durable::read_json(&file(node, "json")).ok()??;
+    (stored.members == members(node)).then_some(stored)
+}
+
+/// The source of a copy that can be resumed.
+pub fn resumable(node: &AgentState) -> Option<NodeId> {
+    checkpoint(node).map(|it| it.source)
+}
+
+/// Makes the next copy start over.
+pub fn discard(node: &AgentState) -> anyhow::Result<()> {
+    durable::remove(&file(node, "json"))?;
+    Ok(durable::remove(&file(node, "dump"))?)
+}
+
+/// After a schema change generated columns have another expression on a source with an older module, usually for some
+/// seconds. If it stays, this node gets that one, which gives the same values.
+async fn await_definitions(node: &AgentState, server: &Source) {
+    let changed = "SELECT pg_catalog.count(*) FROM pgaa.schema_generated";
+    let begun = node.clocks.mono();
+    let in_time = || node.clocks.mono().since(begun) < DEFINITIONS_MAX;
+    // An older agent has no such table.
+    while in_time() && server.ask(changed).await.is_ok_and(|count| count != "0") {
+        sleep(DEFINITIONS_PERIOD).await;
+    }
+}
+
+/// Without the server module this node would run users' functions as superuser.
+async fn refuse_unconfined_code(node: &AgentState, server: &Source) -> anyhow::Result<()> {
+    if node.settings.trust_table_owners || node.postgres.confines_code().await? {
+        return Ok(());
+    }
+    let code = server.code_needing_module().await?;
+    ensure!(code.is_empty(), "the database can't be copied: {code}");
+    Ok(())
+}
+
+/// Empties this database, copies the roles, and creates the slot on the source.
+pub async fn plan(node: &AgentState, source: &OtherMember) -> anyhow::Result<CopyPlan> {
+    let epoch = node
+        .server
+        .summary()
+        .epoch
+        .context("the database is not prepared")?;
+    let provider = pglogical_node_name(source.node, source.epoch);
+    let subscription = subscription_name((node.id(), epoch), (source.node, source.epoch));
+    let slot = node.postgres.slot_name(&provider, &subscription).await?;
+    let server = providers::server(node, source.node)?;
+    refuse_unconfined_code(node, &server).await?;
+    node.postgres.end_copy_sessions().await?;
+    node.postgres.drop_user_objects().await?;
+    if node
+        .cluster
+        .with_roster(|roster| roster.record(source.node).is_some_and(|it| it.is_ordered))
+        != Some(true)
+    {
+        await_definitions(node, &server).await;
+    }
+    let planned = server.plan_copy(&slot).await;
+    planned.with_context(|| {
+        format!(
+            "{} gives no slot: are there old or prepared transactions?",
+            source.name
+        )
+    })
+}
+
+/// Restores what precedes the rows. `dump`: the structure, if the source has dumped it.
+pub async fn structure(
+    node: &AgentState,
+    source: &OtherMember,
+    plan: CopyPlan,
+    dump: Option<Vec<u8>>,
+) -> anyhow::Result<()> {
+    let server = providers::server(node, source.node)?;
+    let dump = async {
+        match dump {
+            Some(dump) => Ok(dump),
+            None => server.dump_structure(&plan.snapshot).await,
+        }
+    };
+    let (dump, ()) = tokio::try_join!(dump, server.copy_roles())?;
+    durable::write(&file(node, "dump"), &dump, 0o600)?;
+    node.postgres
+        .finish_copy_step(&plan.snapshot, "settings", &plan.settings)
+        .await?;
+    server.restore_tables(&plan, &file(node, "dump")).await?;
+    node.postgres
+        .finish_copy_step(&plan.snapshot, STRUCTURE, &[])
+        .await?;
+    let checkpoint = Checkpoint {
+        source: source.node,
+        members: members(node),
+        plan,
+    };
+    Ok(durable::write_json(&file(node, "json"), &checkpoint)?)
+}
+
+/// Does the steps that are left. Returns the position in the source's WAL from which changes go on.
+pub async fn complete(node: &JoinContext) -> anyhow::Result<Lsn> {
+    let Checkpoint { source, plan, .. } = checkpoint(node).context("the members have changed")?;
+    let completed = complete_steps(node, &providers::server(node, source)?, &plan).await;
+    if completed.as_ref().is_err_and(|error| !is_transient(error)) {
+        discard(node)?;
+    }
+    completed.map(|()| plan.position)
+}
+
+fn is_transient(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(SourceError::is_transient)
+        || error.downcast_ref().is_some_and(SqlError::retry)
+}
+
+async fn complete_steps(
+    node: &JoinContext,
+    server: &Source,
+    plan: &CopyPlan,
+) -> anyhow::Result<()> {
+    let (sql, snapshot) = (&node.postgres, plan.snapshot.as_str());
+    let done = sql.copy_steps(snapshot).await?;
+    ensure!(
+        done.contains(STRUCTURE),
+        "this server has lost the copied structure"
+    );
+    if done.contains(COMPLETE) {
+        return Ok(());
+    }
+    crate::failpoint::reached("structured").await;
+    if !done.contains(ROWS) {
+        sql.show_domain_checks(false).await?;
+        rows::copy(node, server, plan).await?;
+        sql.show_domain_checks(true).await?;
+        sql.finish_copy_step(snapshot, ROWS, &[]).await?;
+    }
+    crate::failpoint::reached("rows_copied").await;
+    // If that fails, the snapshot ends when the slot is read.
+    let (built, _) = tokio::join!(build(node, server, plan, &done), server.release_snapshot());
+    built?;
+    Ok(sql.finish_copy_step(snapshot, COMPLETE, &[]).await?)
+}
+
+/// All that follows the rows, and that the schema changes in the stream need.
+async fn build(
+    node: &JoinContext,
+    server: &Source,
+    plan: &CopyPlan,
+    done: &BTreeSet<String>,
+) -> anyhow::Result<()> {
+    let (sql, snapshot) = (&node.postgres, plan.snapshot.as_str());
+    node.join
+        .update_progress(|progress| "building indexes".clone_into(&mut progress.what));
+    if !done.contains(INDEXES) {
+        sql.end_copy_sessions().await?;
+        server.restore_indexes(plan, &file(node, "dump")).await?;
+        sql.finish_copy_step(snapshot, INDEXES, &[]).await?;
+    }
+    let statements: Vec<String> = plan
+        .foreign_keys
+        .values()
+        .chain(&plan.sequences)
+        .cloned()
+        .collect();
+    for (number, some) in statements.chunks(STATEMENTS_AT_ONCE).enumerate() {
+        let step = format!("statements {number}");
+        if !done.contains(&step) {
+            sql.finish_copy_step(snapshot, &step, some).await?;
+        }
+    }
+    triggers::protect_tables(node).await?;
+    sql.analyze().await?;
+    refresh_views(node, &plan.views).await?;
+    sql.drop_repack_objects().await?;
+    sql.replicate_schema(false, node.cluster.life().ordinal)
+        .await?;
+    sql.note_owners().await?;
+    Ok(sql.take_own_ranges().await?)
+}
+
+/// Notes how far the members have gone in their sequences by now.
+pub async fn positions(node: &AgentState, source: &OtherMember) -> anyhow::Result<()> {
+    let statements = providers::server(node, source.node)?
+        .sequence_positions()
+        .await?;
+    for some in statements.chunks(STATEMENTS_AT_ONCE) {
+        node.postgres
+            .finish_copy_step("", "positions", some)
+            .await?;
+    }
+    Ok(())
+}
+
+/// One that can't be refreshed keeps nobody from joining; an event names it.
+async fn refresh_views(node: &AgentState, views: &[String]) -> anyhow::Result<()> {
+    let failed = node
+        .postgres
+        .refresh_views(views, || node.clocks.mono())
+        .await?;
+    for (view, why) in failed {
+        let text = format!(
+            "materialized view {view} could not be refreshed here ({why}), and can't be queried \
+             before it is: REFRESH MATERIALIZED VIEW {view}"
+        );
+        node.event(EventKind::ViewEmpty, text);
+    }
+    Ok(())
+}

@@ -1,0 +1,152 @@
+//! What a joiner reads of the source's catalogs while the schema can't change. The queries are pipelined.
+
+use super::{Source, SourceError, begin, unexpected};
+use crate::postgres::client::session::sql;
+use crate::postgres::client::wire::Wire;
+use pgaa_core::ids::Lsn;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// All that a copy needs beside the dump and the rows. Stored, so that it can be resumed.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CopyPlan {
+    /// The name of a snapshot that lasts without a connection, until the slot is read or dropped.
+    pub snapshot: String,
+    /// The position of that slot.
+    pub position: Lsn,
+    /// Statements for the database's owner and privileges, and for what the mesh sends.
+    pub settings: Vec<String>,
+    /// Statements that add foreign keys in place of `pg_restore`, by their OIDs on the source.
+    pub foreign_keys: BTreeMap<String, String>,
+    /// Statements that bring the sequences to the source's values.
+    pub sequences: Vec<String>,
+    /// The materialized views that hold rows.
+    pub views: Vec<String>,
+    /// Statements that correct the order of inherited columns, by the OIDs of their tables.
+    pub(super) column_orders: BTreeMap<String, String>,
+    pub(super) tablespaces: Vec<String>,
+    pub(super) has_positions: bool,
+    pub(super) has_large_objects: bool,
+}
+
+/// The next answer as one list.
+async fn texts(wire: &mut Wire) -> Result<Vec<String>, SourceError> {
+    Ok(wire.answer().await?.concat())
+}
+
+async fn pairs(wire: &mut Wire) -> Result<BTreeMap<String, String>, SourceError> {
+    let pair = |row: &Vec<String>| match row.as_slice() {
+        [oid, statement] => Ok((oid.clone(), statement.clone())),
+        _ => Err(unexpected(row)),
+    };
+    wire.answer().await?.iter().map(pair).collect()
+}
+
+impl Source {
+    /// Creates the logical slot `slot`, and reads the plan under the snapshot of its position.
+    pub async fn plan_copy(&self, slot: &str) -> Result<CopyPlan, SourceError> {
+        let holder = [
+            ("application_name", "pgaa-agent: holds a snapshot"),
+            ("client_connection_check_interval", "0"),
+            ("pgaa_copy.slot", slot),
+        ];
+        let (exported, mut wire) = tokio::try_join!(self.export(slot), self.connect(&holder))?;
+        wire.ask(sql!("snapshot_release").text).await?;
+        wire.ask(&format!(
+            "{}; SELECT pg_catalog.pg_export_snapshot()",
+            begin(&exported.name)
+        ))
+        .await?;
+        wire.ask(sql!("source_has").text).await?;
+        wire.answer().await?;
+        let snapshot = texts(&mut wire).await?.concat();
+        let has: Vec<bool> = texts(&mut wire)
+            .await?
+            .iter()
+            .map(|word| word == "t")
+            .collect();
+        let [has_steps, has_positions, has_large_objects] = has[..] else {
+            return Err(unexpected(&[snapshot]));
+        };
+        let mut plan = CopyPlan {
+            snapshot,
+            position: exported.position,
+            settings: Vec::new(),
+            foreign_keys: BTreeMap::new(),
+            sequences: Vec::new(),
+            views: Vec::new(),
+            column_orders: BTreeMap::new(),
+            tablespaces: Vec::new(),
+            has_positions,
+            has_large_objects,
+        };
+        read_catalogs(&mut wire, &mut plan, has_steps).await?;
+        wire.ask(sql!("snapshot_hold").text).await?;
+        Ok(plan)
+    }
+
+    /// Lets the source vacuum again.
+    pub async fn release_snapshot(&self) -> Result<(), SourceError> {
+        self.ask(sql!("snapshot_release").text).await.map(drop)
+    }
+
+    /// Statements that note how far the nodes have gone in each sequence by now.
+    pub async fn sequence_positions(&self) -> Result<Vec<String>, SourceError> {
+        let mut wire = self.connect(&[]).await?;
+        wire.ask(sql!("source_has").text).await?;
+        wire.ask(POSITIONS).await?;
+        match texts(&mut wire)
+            .await?
+            .get(1)
+            .is_some_and(|word| word == "t")
+        {
+            true => texts(&mut wire).await,
+            false => Ok(Vec::new()),
+        }
+    }
+}
+
+const POSITIONS: &str = include_str!("../sql/source_positions.sql");
+
+async fn read_catalogs(
+    wire: &mut Wire,
+    plan: &mut CopyPlan,
+    has_steps: bool,
+) -> Result<(), SourceError> {
+    let settings = [
+        include_str!("../sql/source_sending.sql"),
+        include_str!("../sql/source_database.sql"),
+    ];
+    let sequences = [
+        has_steps.then_some(include_str!("../sql/source_stepped_sequences.sql")),
+        plan.has_positions.then_some(POSITIONS),
+        Some(include_str!("../sql/source_sequences.sql")),
+    ];
+    let sequences: Vec<&str> = sequences.into_iter().flatten().collect();
+    for query in [
+        // The rollback releases the locks of these queries.
+        "SAVEPOINT catalogs",
+        &settings.join(";"),
+        sql!("source_foreign_keys" of columns).text,
+        &sequences.join(";"),
+        include_str!("../sql/source_views.sql"),
+        sql!("source_column_order").text,
+        sql!("tablespaces").text,
+        "ROLLBACK TO catalogs; RELEASE catalogs",
+    ] {
+        wire.ask(query).await?;
+    }
+    wire.answer().await?;
+    plan.settings = texts(wire).await?;
+    plan.foreign_keys = pairs(wire).await?;
+    plan.sequences = texts(wire).await?;
+    plan.views = texts(wire).await?;
+    plan.column_orders = pairs(wire).await?;
+    plan.tablespaces = texts(wire)
+        .await?
+        .concat()
+        .lines()
+        .map(str::to_owned)
+        .collect();
+    Ok(wire.answer().await.map(drop)?)
+}

@@ -1,0 +1,54 @@
+//! What used to be valid is copied, and what can't be copied is found first.
+
+use super::{join, mesh};
+use crate::{RECOVERY_MAX, seconds};
+use anyhow::{Result, ensure};
+use pgaa_tests::scenario::play_unstarted;
+use std::thread::sleep;
+
+#[test]
+fn rows_are_copied_although_their_checks_have_expired() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        mesh(cluster, 1)?;
+        a.application_sql(
+            "create domain future as timestamptz check (value > now());
+             create table offer (id int primary key, ends timestamptz check (ends > now()), due future);
+             insert into offer values (1, now() + '1 s', now() + '1 s')",
+        )?;
+        sleep(seconds(1));
+        join(cluster, b)?;
+        ensure!(b.sql("select count(*) from offer where ends < now()")? == "1");
+        b.refuses(
+            "insert into offer values (2, '2001-01-01', null)",
+            "offer_ends_check",
+        )?;
+        b.refuses(
+            "insert into offer values (2, null, '2001-01-01')",
+            "future_check",
+        )
+    })
+}
+
+#[test]
+fn an_extension_that_needs_preloading_is_named_on_both_nodes_before_the_copy() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        a.amend(
+            "postgresql.conf",
+            "shared_preload_libraries = 'pg_cron'\ncron.database_name = 'shop'\n",
+        )?;
+        mesh(cluster, 1)?;
+        a.sql("create extension pg_cron")?;
+        cluster.boot(&[b])?;
+        cluster.eventually(RECOVERY_MAX, "both name the extension", |_| {
+            for node in [a, b] {
+                let shown = String::from_utf8(node.ask(&["status"])?.stdout)?;
+                ensure!(shown.contains("pg_cron"), "{shown}");
+            }
+            Ok(())
+        })?;
+        ensure!(!b.agent_log().contains("joining: copying"));
+        Ok(())
+    })
+}
