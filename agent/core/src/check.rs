@@ -43,7 +43,9 @@ pub fn check(plan: &Plan, inputs: &Inputs<'_>) -> Result<(), Flaw> {
         if plan.actions[..index].contains(action) {
             return Err(Flaw::Twice(action.to_string()));
         }
-        if action.destructive() && matches!(inputs.observed.postgres, Fact::Unknown(_)) {
+        let is_blind =
+            !inputs.policy.is_witness && matches!(inputs.observed.postgres, Fact::Unknown(_));
+        if action.destructive() && is_blind {
             return Err(Flaw::DestructiveOnUnknown(action.to_string()));
         }
         check_one(action, inputs)?;

@@ -22,6 +22,7 @@ mod index_builds;
 mod internal_trigger;
 mod jobs;
 mod large_objects;
+mod merge;
 mod mesh_settings;
 mod native;
 mod notify;

@@ -116,3 +116,89 @@ pub fn split(values: impl Iterator<Item = Option<Datum>>) -> (Vec<Datum>, Vec<bo
         .map(|value| (value.unwrap_or(0.into()), value.is_none()))
         .unzip()
 }
+
+/// One of our tables with an `int8` as its primary key. Reading it takes no predicate lock, and sees the newest rows.
+pub struct KeyedTable(Relation);
+
+impl KeyedTable {
+    /// The lock lasts until the end of the transaction.
+    pub fn open(name: &CStr, lock: u32) -> Option<KeyedTable> {
+        open(name, lock).map(KeyedTable)
+    }
+
+    /// A copy of the row.
+    pub fn find(&self, key: i64) -> Option<Row> {
+        let mut condition = pg_sys::ScanKeyData::default();
+        // SAFETY: the condition fits the index's one column. The row is copied before the scan ends.
+        unsafe {
+            pg_sys::ScanKeyInit(
+                &mut condition,
+                1,
+                pg_sys::BTEqualStrategyNumber as u16,
+                pg_sys::F_INT8EQ.into(),
+                key.into(),
+            );
+            let (index, snapshot) = (
+                pg_sys::RelationGetReplicaIndex(self.0),
+                &raw mut pg_sys::SnapshotSelfData,
+            );
+            let scan = pg_sys::systable_beginscan(self.0, index, true, snapshot, 1, &mut condition);
+            let row = pg_sys::systable_getnext(scan)
+                .as_mut()
+                .map(|tuple| Row::new(self.0, pg_sys::heap_copytuple(tuple)));
+            pg_sys::systable_endscan(scan);
+            row
+        }
+    }
+
+    /// The same, locked. It can be changed even if the current command has written it.
+    pub fn lock(&self, key: i64) -> Option<Row> {
+        loop {
+            let row = self.find(key)?;
+            if row.is_own() {
+                // SAFETY: a trigger may begin a new command.
+                unsafe { pg_sys::CommandCounterIncrement() };
+                return Some(row);
+            }
+            // SAFETY: the table is open.
+            if let Some(row) = unsafe { crate::changes::lock_row(self.0, row.place()) } {
+                return Some(row);
+            }
+        }
+    }
+
+    /// Inserts a row, or replaces a locked one.
+    ///
+    /// # Safety
+    ///
+    /// The values must be those of all columns.
+    pub unsafe fn put(&self, replaced: Option<Row>, row: &[Option<Datum>]) {
+        let (mut values, mut nulls) = split(row.iter().copied());
+        // SAFETY: the caller's promise. The table's only index is on a plain column.
+        unsafe {
+            let tuple =
+                pg_sys::heap_form_tuple((*self.0).rd_att, values.as_mut_ptr(), nulls.as_mut_ptr());
+            match replaced {
+                Some(old) => {
+                    pg_sys::CatalogTupleUpdate(self.0, &raw mut (*old.tuple()).t_self, tuple)
+                }
+                None => pg_sys::CatalogTupleInsert(self.0, tuple),
+            }
+        }
+    }
+
+    pub fn delete(&self, locked: Row) {
+        // SAFETY: the row is one of this table.
+        unsafe { pg_sys::CatalogTupleDelete(self.0, &raw mut (*locked.tuple()).t_self) };
+    }
+}
+
+impl Drop for KeyedTable {
+    /// After an error the abort closes it.
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            // SAFETY: it is open.
+            unsafe { pg_sys::relation_close(self.0, pg_sys::NoLock as i32) };
+        }
+    }
+}

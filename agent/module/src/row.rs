@@ -81,6 +81,19 @@ impl Row {
         unsafe { (*(*self.tuple).t_data).t_choice.t_heap.t_xmin.into() }
     }
 
+    /// Has the current transaction written it?
+    pub fn is_own(self) -> bool {
+        // SAFETY: reads the state of this process.
+        !self.is_frozen()
+            && unsafe { pg_sys::TransactionIdIsCurrentTransactionId(self.raw_xmin().into()) }
+    }
+
+    /// Is it the result of an update?
+    pub fn is_updated(self) -> bool {
+        // SAFETY: the tuple is valid.
+        u32::from(unsafe { (*(*self.tuple).t_data).t_infomask }) & pg_sys::HEAP_UPDATED != 0
+    }
+
     pub fn is_frozen(self) -> bool {
         // SAFETY: the tuple is valid.
         let flags = u32::from(unsafe { (*(*self.tuple).t_data).t_infomask });

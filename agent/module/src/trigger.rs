@@ -5,10 +5,11 @@
 
 use crate::arrival::late_commit;
 use crate::conflicts::{self, Meeting};
+use crate::merge::{self, Change, Merger};
 use crate::order::{self, Knowledge};
 use crate::row::Row;
 use crate::rule::{self, Action, Age, Commit, Verdict};
-use crate::{anomalies, commits, internal_trigger, routine, worker};
+use crate::{anomalies, changes, commits, internal_trigger, routine, worker};
 use pgrx::{pg_guard, pg_sys};
 use std::ptr::null_mut;
 
@@ -24,7 +25,11 @@ pub unsafe extern "C-unwind" fn keep_newer(call: pg_sys::FunctionCallInfo) -> pg
         let age = commits::age(local.raw_xmin(), local.is_frozen());
         // Only the triggers of our own tables are not internal.
         let applies = match (*trigger.tg_trigger).tgisinternal {
-            true => allows(local, age, remote, conflicts::take_insert(local).as_deref()),
+            true => {
+                let index = conflicts::take_insert(local);
+                !merge(local, remote, index.is_some())
+                    && allows(local, age, remote, index.as_deref())
+            }
             false => worker::action().is_none() || decide(Action::Update, age).applies,
         };
         conflicts::store_if_many();
@@ -36,6 +41,28 @@ pub unsafe extern "C-unwind" fn keep_newer(call: pg_sys::FunctionCallInfo) -> pg
         let result = applies.then(|| remote.unwrap_or(local).tuple());
         result.unwrap_or(null_mut()).into()
     }
+}
+
+/// Applies the change in pglogical's place if the table is merged. It is an insert, or its author hadn't the comment yet.
+fn merge(local: Row, remote: Option<Row>, is_insert: bool) -> bool {
+    let Some(rules) = merge::rules(local.table_oid()) else {
+        return false;
+    };
+    if late_commit::is_of_home()
+        || is_insert && remote.is_some_and(|remote| local.differs_in_key(remote))
+    {
+        return false;
+    }
+    changes::as_owner(local.table_oid(), |table| {
+        let (mut old, new) = (table.values(local), remote.map(|row| table.values(row)));
+        old.retain(|(column, _)| rules.is_key(column));
+        Merger::new(table, &rules, local).apply(match &new {
+            Some(new) if is_insert => Change::Insert(new),
+            Some(new) => Change::Update { old: &old, new },
+            None => Change::Delete(&old),
+        });
+    });
+    true
 }
 
 /// Decides on a change of a row with a key, and records a conflict. A delete has no remote row. An insert has the
@@ -75,7 +102,7 @@ pub fn allows(local: Row, age: Age, remote: Option<Row>, index: Option<&[u8]>) -
     verdict.applies && !collides
 }
 
-fn decide(action: Action, age: Age) -> Verdict {
+pub fn decide(action: Action, age: Age) -> Verdict {
     decide_for(action, age, worker::remote_commit())
 }
 

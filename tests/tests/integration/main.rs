@@ -35,6 +35,7 @@ mod last_write;
 mod late_rows;
 mod late_stream;
 mod leaving;
+mod merge;
 mod monitoring;
 mod old_names;
 mod order;

@@ -80,8 +80,39 @@ pub struct ConflictReport {
     pub conflicts: Vec<ShownConflict>,
     /// What would make them fewer.
     pub advice: Vec<String>,
+    /// Comments that would end some.
+    #[serde(default)]
+    pub suggestions: Vec<Suggestion>,
     /// Why conflicts are not recorded, if they aren't.
     pub off: Option<String>,
+}
+
+/// A comment that would merge concurrent updates.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Suggestion {
+    /// "public.orders"
+    pub table: String,
+    /// The SQL that sets it.
+    pub statement: String,
+    /// Is it `@merge(add)`, not `@merge(columns)`?
+    pub is_counter: bool,
+}
+
+impl Suggestion {
+    /// With its condition, which only the application's author can judge.
+    #[must_use]
+    pub fn text(&self) -> String {
+        match self.is_counter {
+            true => format!(
+                "if the column is a counter, and NOT NULL: {}",
+                self.statement
+            ),
+            false => format!(
+                "if edits of different columns may both stay: {}",
+                self.statement
+            ),
+        }
+    }
 }
 
 /// Something with many conflicts.
@@ -126,7 +157,7 @@ const PATTERN_MIN: u64 = 10;
 #[must_use]
 pub fn advice(report: &ConflictReport) -> Vec<String> {
     let total = report.counts.conflicts;
-    let mut advice = Vec::new();
+    let mut advice: Vec<String> = report.suggestions.iter().map(Suggestion::text).collect();
     if report.counts.untrusted_clock > 0 {
         advice.push(format!(
             "{} were decided by clocks that differed too much to know which update was the last: \
@@ -144,8 +175,7 @@ pub fn advice(report: &ConflictReport) -> Vec<String> {
     let part = |hot: &Hot| format!("{} of {total}", hot.conflicts);
     if let Some(key) = hot(&report.keys) {
         advice.push(format!(
-            "{} are on the one row {}: a counter or a status that all nodes write. Keep one row a \
-             node and add them up when reading, or write it on one node only",
+            "{} are on the one row {}: a counter or a status that all nodes write. Have it merged, or write it on one node only",
             part(&key),
             key.name
         ));

@@ -4,7 +4,7 @@ use super::database::NAMED_MAX;
 use super::server::compare_settings;
 use super::sites::sites;
 use super::{Check, CheckLine, Checkup, DatabaseFacts, ServerFacts};
-use crate::conflicts::report::Hot;
+use crate::conflicts::report::{Hot, Suggestion};
 use crate::durability::DurabilityPolicy;
 use crate::guard::in_words;
 use crate::status::{Finding, FindingCode, Health, StatusReport};
@@ -37,6 +37,8 @@ pub struct MeshFacts<'a> {
     pub memory_bytes: u64,
     /// The tables with the most conflicts in the last day.
     pub hot_tables: Vec<Hot>,
+    /// Comments that would end such conflicts.
+    pub suggestions: Vec<Suggestion>,
     /// Does only the home take writes?
     pub has_one_writer: bool,
     /// Whom commits wait for.
@@ -187,11 +189,19 @@ impl MeshFacts<'_> {
             .iter()
             .filter(|hot| hot.conflicts >= CONFLICTS_MAX && !self.has_one_writer);
         for Hot { name, conflicts } in hot {
+            let merges = self
+                .suggestions
+                .iter()
+                .filter(|it| it.table == *name)
+                .map(Suggestion::text);
+            let on_home =
+                "write it on the home: set writes.home_roles, or writes.mode = \"home\"".to_owned();
+            let remedies: Vec<String> = merges.chain([on_home]).collect();
             check.warn(
                 format!(
                     "{name} had {conflicts} conflicts in the last day, and one write loses in each"
                 ),
-                "write it on the home: set writes.home_roles, or writes.mode = \"home\"",
+                remedies.join("; or "),
             );
         }
         check.or_ok(format!(

@@ -226,6 +226,12 @@ async fn open(
         .ok_or(Obstacle::Unable(me))?;
     let own = || async move { hold().await.and(host.positions().await) };
     let needed = fences.furthest();
+    if let Some((author, _)) = needed
+        .iter()
+        .find(|(author, position)| **author != me && **position == Floor::ALONE)
+    {
+        return Err(Obstacle::Alone(*author));
+    }
     let complete = catch_up(host, me, &needed, own);
     join(complete, await_followers(host, &fences)).await.0?;
     host.voter(|voter| voter.note_floor(fences.floor()));

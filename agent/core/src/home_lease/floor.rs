@@ -22,7 +22,7 @@ pub struct Floor {
 
 impl Floor {
     /// While the home commits alone, no other node reaches the floor.
-    const ALONE: Lsn = Lsn(u64::MAX);
+    pub(super) const ALONE: Lsn = Lsn(u64::MAX);
 
     /// May commits of its author return without a copy?
     #[must_use]

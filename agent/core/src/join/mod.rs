@@ -453,7 +453,18 @@ fn source<H: Host>(host: &H, members: &[OtherMember]) -> Result<OtherMember, Joi
     let wanted =
         |member: &&OtherMember| host.wanted_source().is_none_or(|node| node == member.node);
     let candidates = members.iter().filter(wanted).filter(sound);
-    let distance = |member: &OtherMember| host.round_trip(member.node).unwrap_or(Duration::MAX);
+    let site = |node| {
+        roster
+            .record(node)
+            .map(|record| &record.site)
+            .filter(|site| !site.is_empty())
+    };
+    let distance = |member: &OtherMember| match site(member.node).is_some()
+        && site(member.node) == site(host.me())
+    {
+        true => Duration::ZERO,
+        false => host.round_trip(member.node).unwrap_or(Duration::MAX),
+    };
     let least = candidates
         .clone()
         .filter(up)

@@ -32,7 +32,7 @@ pub use races::{DeleteWatch, MeshProgress, WalStep};
 pub use referrers::Referrers;
 pub use replay::{Replay, ReplayedRow};
 pub use rivals::{key_of, outlives};
-pub use row_change::{ROW_CHANGES, row_change};
+pub use row_change::{ROW_CHANGES, merge_message, row_change};
 pub use rule::{Reason, Ruling, judge};
 pub use stranded::{Picked, StrandedTables};
 

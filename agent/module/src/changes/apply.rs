@@ -1,15 +1,16 @@
 //! Applies an update or delete of another node: by the table's key if it has one here, else by all values.
 
 use super::cache::{key_index, with_history};
+use super::merged;
 use super::message::{self, RowText, decode};
 use super::scan::{Access, find_and_lock};
 use super::table::{Table, Values};
 use super::write::{as_owner, write};
-use crate::arrival::{late, protocol::RowChange};
+use crate::arrival::{late, late_commit, protocol::RowChange};
 use crate::row::Row;
 use crate::rule::{Action, Commit};
-use crate::{commits, conflicts, internal_trigger, trigger, worker};
-use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
+use crate::{commits, conflicts, internal_trigger, merge, trigger, worker};
+use pgrx::{pg_guard, pg_sys};
 use std::ffi::CStr;
 use std::ptr::null_mut;
 
@@ -43,8 +44,6 @@ pub unsafe extern "C-unwind" fn receive_row_change(
         ) {
             return 0.into();
         }
-        // For a joining node, which receives the changes of all members from this one.
-        message::emit(message);
         conflicts::store_if_many();
         let name =
             pg_sys::makeRangeVarFromNameList(pg_sys::textToQualifiedNameList(name.cast_mut_ptr()));
@@ -55,6 +54,19 @@ pub unsafe extern "C-unwind" fn receive_row_change(
             None,
             null_mut(),
         );
+        if let Some(rules) = merge::rules(oid).filter(|_| !late_commit::is_of_home()) {
+            as_owner(oid, |table| {
+                merged::receive(
+                    table,
+                    &rules,
+                    &table.parse_all(&old),
+                    new.as_ref().map(|new| table.parse(new)).as_ref(),
+                )
+            });
+            return 0.into();
+        }
+        // For those to which this node relays.
+        message::emit(message);
         match as_owner(oid, |table| receive(table, &old, new.as_ref())) {
             true => 0.into(),
             false => row.tuple().into(),
@@ -89,13 +101,11 @@ pub unsafe extern "C-unwind" fn apply_row_change(call: pg_sys::FunctionCallInfo)
 
 /// Returns whether the change is settled.
 fn receive(table: &Table, old: &RowText, new: Option<&RowText>) -> bool {
-    let (sent, old, new) = (old.len(), table.parse(old), new.map(|new| table.parse(new)));
-    if old.len() < sent {
-        pgrx::ereport!(
-            ERROR,
-            PgSqlErrorCode::ERRCODE_UNDEFINED_COLUMN,
-            "a replicated change has a column that its table lacks here"
-        );
+    let (old, new) = (table.parse_all(old), new.map(|new| table.parse(new)));
+    // A merged insert, although this table is no longer merged. The row check decides.
+    if old.is_empty() {
+        conflicts::queue(new.iter().map(|new| table.form(new, None)));
+        return true;
     }
     match key_index(table.oid()).and_then(|index| Access::by_index(index, &old)) {
         Some(key) => {
@@ -114,6 +124,10 @@ fn by_key(table: &Table, key: &Access, old: &Values<'_>, new: Option<&Values<'_>
     };
     let remote = new.map(|new| table.form(new, Some(local)));
     let age = commits::age(local.raw_xmin(), local.is_frozen());
+    // Its author has merged this table, and sent only some columns.
+    if old.len() < table.columns().count() && !late_commit::is_of_home() {
+        conflicts::queue([local].into_iter());
+    }
     if trigger::allows(local, age, remote, None) {
         write(table, Some(local), remote);
     }

@@ -1,16 +1,22 @@
 //! What a process remembers about tables, until their definition changes.
 
 use super::search::History;
+use crate::merge::Rules;
 use crate::worker;
 use pgrx::{pg_guard, pg_sys};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::ffi::c_void;
 use std::ptr::null_mut;
+use std::rc::Rc;
+use std::thread::LocalKey;
+
+type Cache<T> = RefCell<HashMap<pg_sys::Oid, Option<T>>>;
 
 // Any call into PostgreSQL may run the callbacks, so none is made while one of these is borrowed.
 thread_local! {
-    static KEYS: RefCell<HashMap<pg_sys::Oid, Option<pg_sys::Oid>>> = RefCell::default();
+    static KEYS: Cache<pg_sys::Oid> = RefCell::default();
+    pub static MERGE_RULES: Cache<Rc<Rules>> = RefCell::default();
     /// Only of the current transaction.
     static HISTORIES: RefCell<HashMap<pg_sys::Oid, History>> = RefCell::default();
 }
@@ -25,34 +31,33 @@ pub fn install() {
 
 /// The result of `pgaa.key_index()`.
 pub fn key_index(table: pg_sys::Oid) -> Option<pg_sys::Oid> {
+    cached(&KEYS, table, || look_up_key(table))
+}
+
+pub fn cached<T: Clone>(
+    cache: &'static LocalKey<Cache<T>>,
+    table: pg_sys::Oid,
+    look_up: impl Fn() -> Option<T>,
+) -> Option<T> {
     loop {
-        if let Some(known) = KEYS.with_borrow(|keys| keys.get(&table).copied()) {
+        if let Some(known) = cache.with_borrow(|all| all.get(&table).cloned()) {
             return known;
         }
         // The lookup itself may receive an invalidation, which removes this entry.
-        let entry = Placeholder::new(table);
-        entry.fill(look_up_key(table));
+        cache.with_borrow_mut(|all| all.insert(table, None));
+        let placeholder = Placeholder(cache, table);
+        let found = look_up();
+        std::mem::forget(placeholder);
+        cache.with_borrow_mut(|all| all.get_mut(&table).map(|entry| *entry = found));
     }
 }
 
-/// An entry of [`KEYS`] that an error must not leave behind.
-struct Placeholder(pg_sys::Oid);
+/// An entry that an error must not leave behind.
+struct Placeholder<T: 'static>(&'static LocalKey<Cache<T>>, pg_sys::Oid);
 
-impl Placeholder {
-    fn new(table: pg_sys::Oid) -> Placeholder {
-        KEYS.with_borrow_mut(|keys| keys.insert(table, None));
-        Placeholder(table)
-    }
-
-    fn fill(self, index: Option<pg_sys::Oid>) {
-        KEYS.with_borrow_mut(|keys| keys.get_mut(&self.0).map(|entry| *entry = index));
-        std::mem::forget(self);
-    }
-}
-
-impl Drop for Placeholder {
+impl<T> Drop for Placeholder<T> {
     fn drop(&mut self) {
-        KEYS.with_borrow_mut(|keys| keys.remove(&self.0));
+        self.0.with_borrow_mut(|all| all.remove(&self.1));
     }
 }
 
@@ -99,6 +104,7 @@ extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, table: pg_sys::Oi
     }
     // These fail only while the process exits.
     let _ = KEYS.try_with(|all| forget(all, table));
+    let _ = MERGE_RULES.try_with(|all| forget(all, table));
     let _ = HISTORIES.try_with(|all| forget(all, table));
 }
 

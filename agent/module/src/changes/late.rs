@@ -7,6 +7,7 @@ use super::search::History;
 use super::send::send;
 use super::table::{Table, Values};
 use super::write::{as_owner, fits_partition, write};
+use crate::merge::{self, Change, Merger};
 use crate::row::Row;
 use crate::rule::{Action, Age, Commit};
 use crate::{commits, conflicts, internal_trigger, trigger, worker};
@@ -114,6 +115,9 @@ impl LateWriter<'_> {
             return self.table.print(row);
         }
         let local = self.key(values).and_then(|key| self.find(&key));
+        if local.is_some_and(|local| self.merge(local, Change::Insert(values))) {
+            return RowText::new();
+        }
         if local.is_none_or(|local| wins(Some(row), local, Some(&local.shape().index))) {
             self.store(local, Some(row));
         }
@@ -132,6 +136,10 @@ impl LateWriter<'_> {
             return Some(RowText::new());
         }
         let (local, remote) = (local?, new.map(|new| table.form(new, local)));
+        let change = new.map_or(Change::Delete(old), |new| Change::Update { old, new });
+        if key.is_some() && self.merge(local, change) {
+            return Some(RowText::new());
+        }
         if key.is_some() && !wins(remote, local, None) {
             return Some(RowText::new());
         }
@@ -142,6 +150,16 @@ impl LateWriter<'_> {
             with_history(table.oid(), |history| history.add(old, stored));
         }
         Some(moved.unwrap_or_default())
+    }
+
+    /// Returns false unless the table is merged.
+    fn merge(&self, local: Row, change: Change<'_, '_>) -> bool {
+        let Some(rules) = merge::rules(self.table.oid()) else {
+            return false;
+        };
+        conflicts::queue([local].into_iter());
+        Merger::new(self.table, &rules, local).apply(change);
+        true
     }
 
     fn find_by_values(&self, old: &Values<'_>) -> Option<Row> {

@@ -128,14 +128,22 @@ impl Access {
 }
 
 /// A copy of the row at this place, locked. `None` if it was updated or deleted.
-pub fn lock(table: &Table, (block, offset): Place) -> Option<Row> {
+pub fn lock(table: &Table, place: Place) -> Option<Row> {
+    // SAFETY: the table is open.
+    unsafe { lock_row(table.relation, place) }
+}
+
+/// # Safety
+///
+/// The table must be open.
+pub unsafe fn lock_row(table: pg_sys::Relation, (block, offset): Place) -> Option<Row> {
     let mut tuple = pg_sys::HeapTupleData::default();
     pgrx::itemptr::item_pointer_set_all(&mut tuple.t_self, block, offset);
     let (mut fetched, mut locked) = (0, 0);
     // SAFETY: the table is a heap. The first pin keeps vacuum from removing the tuple until it is copied.
     unsafe {
         if !pg_sys::heap_fetch(
-            table.relation,
+            table,
             &raw mut pg_sys::SnapshotSelfData,
             &mut tuple,
             &mut fetched,
@@ -144,7 +152,7 @@ pub fn lock(table: &Table, (block, offset): Place) -> Option<Row> {
             return None;
         }
         let result = pg_sys::heap_lock_tuple(
-            table.relation,
+            table,
             &mut tuple,
             pg_sys::GetCurrentCommandId(true),
             pg_sys::LockTupleMode::LockTupleExclusive,
@@ -154,7 +162,7 @@ pub fn lock(table: &Table, (block, offset): Place) -> Option<Row> {
             &mut pg_sys::TM_FailureData::default(),
         );
         let row = (result == pg_sys::TM_Result::TM_Ok)
-            .then(|| Row::new(table.relation, pg_sys::heap_copytuple(&mut tuple)));
+            .then(|| Row::new(table, pg_sys::heap_copytuple(&mut tuple)));
         pg_sys::ReleaseBuffer(locked);
         pg_sys::ReleaseBuffer(fetched);
         row

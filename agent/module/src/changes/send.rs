@@ -5,11 +5,11 @@
 
 use super::cache::key_index;
 use super::message::{self, encode};
-use super::table::Table;
+use super::table::{Table, Values};
 use super::write::fits_partition;
 use crate::row::Row;
 use crate::rule::Action;
-use crate::{internal_trigger, worker};
+use crate::{internal_trigger, merge, worker};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::{CStr, CString};
 
@@ -21,6 +21,18 @@ const OUTPUT: [(&CStr, &CStr); 6] = [
     (c"lc_monetary", c"C"),
     (c"quote_all_identifiers", c"off"),
     (c"search_path", c"pg_catalog, pg_temp"),
+];
+
+/// No setting changes how these are printed.
+const PLAIN_TYPES: [pg_sys::Oid; 8] = [
+    pg_sys::INT2OID,
+    pg_sys::INT4OID,
+    pg_sys::INT8OID,
+    pg_sys::NUMERICOID,
+    pg_sys::TEXTOID,
+    pg_sys::VARCHAROID,
+    pg_sys::UUIDOID,
+    pg_sys::BOOLOID,
 ];
 
 #[pg_guard]
@@ -46,12 +58,38 @@ pub unsafe extern "C-unwind" fn send_row_change(call: pg_sys::FunctionCallInfo) 
 }
 
 pub fn send(table: &Table, old: Row, new: Option<Row>) {
+    if let Some(parts) =
+        merge::rules(table.oid()).and_then(|rules| merge::parts(table, &rules, old, new))
+    {
+        return emit_change(table, false, &parts.old, Some(&parts.new));
+    }
     let frees_key =
         key_index(table.oid()).is_some() && new.is_none_or(|new| old.differs_in_key(new));
+    emit_change(
+        table,
+        frees_key,
+        &table.values(old),
+        new.map(|new| table.values(new)).as_ref(),
+    );
+}
+
+pub fn emit_change(table: &Table, frees_key: bool, old: &Values<'_>, new: Option<&Values<'_>>) {
+    let print = |values: &Values<'_>| {
+        encode(
+            &values
+                .iter()
+                .map(|(column, value)| (column.name.clone(), column.text_of(*value)))
+                .collect(),
+        )
+    };
+    let mut values = old.iter().chain(new.into_iter().flatten());
+    let needs_settings = values.any(|(column, _)| !PLAIN_TYPES.contains(&column.type_oid));
     // SAFETY: an error ends the level of settings with the transaction. The message has the types of its columns.
     unsafe {
         let level = pg_sys::NewGUCNestLevel();
-        for (name, value) in OUTPUT {
+        for (name, value) in OUTPUT.into_iter().filter(|(name, _)| {
+            needs_settings || *name == c"quote_all_identifiers" && pg_sys::quote_all_identifiers
+        }) {
             pg_sys::set_config_option(
                 name.as_ptr(),
                 value.as_ptr(),
@@ -63,8 +101,11 @@ pub fn send(table: &Table, old: Row, new: Option<Row>) {
                 false,
             );
         }
-        let name = message::text(&CString::new(old.table_name()).unwrap_or_default());
-        let [old, new] = [Some(old), new].map(|row| Some(encode(&table.print(row?))));
+        let name = message::text(
+            &CString::new(Row::new(table.relation, std::ptr::null_mut()).table_name())
+                .unwrap_or_default(),
+        );
+        let [old, new] = [Some(old), new].map(|values| values.map(print));
         pg_sys::AtEOXact_GUC(true, level);
         message::emit([Some(frees_key.into()), Some(name), old, new]);
     }

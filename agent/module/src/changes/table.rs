@@ -16,16 +16,23 @@ pub struct Table {
 
 pub struct Column {
     pub number: i16,
-    name: CString,
-    type_oid: pg_sys::Oid,
+    pub name: CString,
+    pub type_oid: pg_sys::Oid,
     /// Differs from that for a domain.
-    declared_type: pg_sys::Oid,
-    modifier: i32,
+    pub declared_type: pg_sys::Oid,
+    pub modifier: i32,
+    /// As `pg_attribute.attlen`; `None` for a type that is passed by value.
+    length: Option<i16>,
     output: pg_sys::Oid,
 }
 
 /// Values of some columns.
 pub type Values<'a> = Vec<(&'a Column, Option<pg_sys::Datum>)>;
+
+/// `None` also if the column isn't among them.
+pub fn value_in(values: &Values<'_>, column: &Column) -> Option<pg_sys::Datum> {
+    values.iter().find(|(it, _)| it.number == column.number)?.1
+}
 
 impl Table {
     /// # Safety
@@ -48,6 +55,29 @@ impl Table {
         unsafe { (*self.relation).rd_id }
     }
 
+    pub fn columns(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter()
+    }
+
+    pub fn values(&self, row: Row) -> Values<'_> {
+        self.columns()
+            .map(|column| (column, row.datum(column.number)))
+            .collect()
+    }
+
+    pub fn checks(&self) -> &[pg_sys::ConstrCheck] {
+        // SAFETY: the open table keeps its descriptor, whose array has this length.
+        unsafe {
+            let constraints = (*(*self.relation).rd_att)
+                .constr
+                .as_ref()
+                .filter(|it| it.num_check > 0);
+            constraints.map_or(&[], |it| {
+                std::slice::from_raw_parts(it.check, it.num_check.into())
+            })
+        }
+    }
+
     pub fn print(&self, row: Row) -> RowText {
         self.columns
             .iter()
@@ -62,6 +92,19 @@ impl Table {
             Some((column, text.as_deref().map(|text| column.parse(text))))
         };
         row.iter().filter_map(one).collect()
+    }
+
+    /// Raises an error for such a column.
+    pub fn parse_all(&self, row: &RowText) -> Values<'_> {
+        let values = self.parse(row);
+        if values.len() < row.len() {
+            pgrx::ereport!(
+                ERROR,
+                pgrx::PgSqlErrorCode::ERRCODE_UNDEFINED_COLUMN,
+                "a replicated change has a column that its table lacks here"
+            );
+        }
+        values
     }
 
     /// Raises an error if a value violates its domain.
@@ -136,14 +179,53 @@ impl Column {
                 name,
                 type_oid,
                 declared_type: attribute.atttypid,
+                length: (!attribute.attbyval).then_some(attribute.attlen),
                 modifier,
                 output,
             }
         }
     }
 
+    /// The bytes of one of its values, uncompressed.
+    pub fn image(&self, value: Option<pg_sys::Datum>) -> Option<Vec<u8>> {
+        let value = value?;
+        // SAFETY: the value has this column's type, and so this length.
+        Some(unsafe {
+            match self.length {
+                None => value.value().to_ne_bytes().to_vec(),
+                Some(-1) => pgrx::varlena_to_byte_slice(pg_sys::pg_detoast_datum_packed(
+                    value.cast_mut_ptr(),
+                ))
+                .to_vec(),
+                Some(length) => {
+                    std::slice::from_raw_parts(value.cast_mut_ptr(), length as usize).to_vec()
+                }
+            }
+        })
+    }
+
+    /// Have both the same bytes? Fetches no large value that an update has left alone.
+    pub fn is_same(&self, one: Option<pg_sys::Datum>, other: Option<pg_sys::Datum>) -> bool {
+        // SAFETY: a value of this length begins with its size.
+        let stored = |value: Option<pg_sys::Datum>| {
+            value.map(|it| unsafe {
+                std::slice::from_raw_parts(
+                    it.cast_mut_ptr::<u8>(),
+                    pgrx::varsize_any(it.cast_mut_ptr()),
+                )
+            })
+        };
+        one == other
+            || self.length == Some(-1) && stored(one) == stored(other)
+            || self.image(one) == self.image(other)
+    }
+
     pub fn text_in(&self, row: Row) -> Option<CString> {
-        let value = row.datum(self.number)?;
+        self.text_of(row.datum(self.number))
+    }
+
+    pub fn text_of(&self, value: Option<pg_sys::Datum>) -> Option<CString> {
+        let value = value?;
         // SAFETY: the value has this column's type.
         Some(
             unsafe { CStr::from_ptr(pg_sys::OidOutputFunctionCall(self.output, value)) }.to_owned(),

@@ -10,12 +10,34 @@ use std::ptr::null_mut;
 
 /// Inserts, updates or deletes. `old` must be locked. Returns the row that was stored.
 pub fn write(table: &Table, old: Option<Row>, new: Option<Row>) -> Option<Row> {
+    execute(table, [old, new], true)
+}
+
+/// An update that no `CHECK` constraint refuses.
+pub fn write_unchecked(table: &Table, old: Row, new: Row) -> Option<Row> {
+    execute(table, [Some(old), Some(new)], false)
+}
+
+fn execute(table: &Table, [old, new]: [Option<Row>; 2], is_checked: bool) -> Option<Row> {
     // SAFETY: the sequence of worker.c in PostgreSQL. A locked row needs no recheck, so that state stays unused.
     unsafe {
         let state = pg_sys::CreateExecutorState();
         (*state).es_output_cid = pg_sys::GetCurrentCommandId(true);
         let mut recheck = pg_sys::EPQState::default();
         let target = result_relation(state, table.relation);
+        if !is_checked {
+            // PostgreSQL takes these for the compiled checks, and one that is null passes.
+            let none = pg_sys::MemoryContextAllocZero(
+                (*state).es_query_cxt,
+                size_of::<usize>() * table.checks().len(),
+            )
+            .cast();
+            #[cfg(not(feature = "pg18"))]
+            let checks = &mut (*target).ri_ConstraintExprs;
+            #[cfg(feature = "pg18")]
+            let checks = &mut (*target).ri_CheckConstraintExprs;
+            *checks = none;
+        }
         if let Some(triggers) = (*target).ri_TrigDesc.as_mut() {
             internal_trigger::hide(
                 triggers,

@@ -98,7 +98,11 @@ pub fn queue(rows: impl Iterator<Item = Row>) {
     add(|| entry::queued(rows));
 }
 
+/// The agent's sessions queue their rows themselves.
 fn add(entry: impl FnOnce() -> Json) {
+    if !worker::applies_for_mesh() {
+        return;
+    }
     anomalies::note();
     let entry = with_own_memory(entry);
     PENDING.with_borrow_mut(|pending| {

@@ -24,11 +24,35 @@ const RETRY: Duration = Duration::from_secs(10);
 
 /// For as long as the agent runs.
 pub async fn run(node: Arc<AgentState>) {
+    tokio::join!(expire_history(&node), expire_merge_states(&node));
+}
+
+async fn expire_history(node: &AgentState) {
     let mut migrated = node.server.watch_migrated();
     while migrated.wait_for(|migrated| *migrated).await.is_ok() {
-        let expired = expire(&node).await;
+        let expired = expire(node).await;
         debug!("expiry of conflicts, repairs and incidents: {expired:?}");
         sleep(if expired.is_ok() { PERIOD } else { RETRY }).await;
+    }
+}
+
+async fn expire_merge_states(node: &AgentState) {
+    let mut migrated = node.server.watch_migrated();
+    while migrated.wait_for(|migrated| *migrated).await.is_ok() {
+        let due = match node.cluster.life().stage {
+            Stage::Ready => node.postgres.expire_merge_states().await,
+            Stage::Single
+            | Stage::Founding
+            | Stage::Joining(_)
+            | Stage::Resyncing
+            | Stage::Leaving
+            | Stage::Left => Ok(RETRY),
+        };
+        sleep(
+            due.inspect_err(|error| debug!("expiry of merges: {error}"))
+                .unwrap_or(RETRY),
+        )
+        .await;
     }
 }
 

@@ -45,6 +45,7 @@ pub async fn report(node: &ConflictsContext, query: Query) -> anyhow::Result<Con
         pairs: list("pair"),
         conflicts: told.single,
         advice: Vec::new(),
+        suggestions: node.postgres.merge_suggestions(&wanted).await?,
         off: node.conflicts.report().off.clone(),
     };
     report.advice = advice(&report);

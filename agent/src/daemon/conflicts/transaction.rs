@@ -10,8 +10,10 @@ use crate::postgres::{DecodedTransaction, Spool};
 use anyhow::{Context, ensure};
 use pgaa_core::conflicts::Commit;
 use pgaa_core::ids::Lsn;
-use pgaa_core::rows::{Changes, Picked, Replay, ReplayedRow, StrandedTables, Suspect};
-use std::collections::BTreeMap;
+use pgaa_core::rows::{
+    Changes, Picked, Replay, ReplayedRow, StrandedTables, Suspect, merge_message,
+};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// How `test_decoding` prints the message with which a stand-in names the rows that it has queued.
@@ -22,6 +24,10 @@ pub(super) struct Contents {
     pub(super) changes: Changes,
     /// What it has made of its rows.
     pub(super) replay: Replay,
+    /// The tables whose changes are repeated one by one instead.
+    merged: BTreeSet<String>,
+    /// The keys of the others.
+    replayed_keys: BTreeMap<String, Vec<String>>,
     /// Has it queued rows before it did anything else? Only a stand-in does, and no user can forge that.
     is_stand_in: Option<bool>,
     /// The rows that transactions behind it have changed, which are left behind with it, and those that it has queued.
@@ -52,9 +58,14 @@ pub(super) async fn read(
     let directory = node.settings.paths.skipped_dir();
     durable::make_directory(&directory, 0o700)?;
     let waiting = directory.join(format!("{}-{}.rows", edge.provider, commit.xid));
+    let merged = node.postgres.merged_tables().await?;
+    let mut replayed_keys = keys.clone();
+    replayed_keys.retain(|table, _| !merged.contains(table));
     let mut contents = Contents {
         changes: Changes::default(),
         replay: Replay::default(),
+        merged,
+        replayed_keys,
         is_stand_in: None,
         later: Vec::new(),
         later_count: 0,
@@ -153,9 +164,10 @@ impl Contents {
             return Ok(());
         }
         if self.end == Lsn(0) {
-            self.replay.take(line, keys)?;
+            self.replay.take(line, &self.replayed_keys)?;
         }
-        let Some(row) = self.open.take(line, keys)? else {
+        let repeated = self.open.take(line, keys)?;
+        let Some(row) = merge_message(line, &self.merged)?.or(repeated) else {
             return Ok(());
         };
         let rows = match &mut self.inserted {

@@ -51,13 +51,11 @@ pub async fn check(node: &HealthContext) -> anyhow::Result<ActOutcome> {
         since: Wall(node.clocks.wall().0 - DAY_MS),
         ..Query::default()
     };
-    let hot_tables = match report.conflicts.day.conflicts {
-        0 => Vec::new(),
-        _ => {
-            conflicts::report(&node.for_conflicts, last_day)
-                .await?
-                .tables
-        }
+    let (hot_tables, suggestions) = match report.conflicts.day.conflicts {
+        0 => (Vec::new(), Vec::new()),
+        _ => conflicts::report(&node.for_conflicts, last_day)
+            .await
+            .map(|it| (it.tables, it.suggestions))?,
     };
     let scraped = *node.health.scraped.lock();
     let checkup = doctor::of_mesh(&MeshFacts {
@@ -67,6 +65,7 @@ pub async fn check(node: &HealthContext) -> anyhow::Result<ActOutcome> {
         server,
         memory_bytes: nix::sys::sysinfo::sysinfo()?.ram_total(),
         hot_tables,
+        suggestions,
         has_one_writer: node.settings.writes.mode == WriteMode::Home,
         durability,
         scrape_age: scraped.map(|at| node.clocks.mono().since(at)),

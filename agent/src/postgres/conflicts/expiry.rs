@@ -37,6 +37,15 @@ pub struct Expired {
 }
 
 impl Postgres {
+    /// One step of the expiry of what merges store. Returns when the next is due.
+    pub async fn expire_merge_states(&self) -> Result<Duration, SqlError> {
+        let sql = sql!("expire_merge_states");
+        let row = self.pooled(Purpose::Record).row(&sql, &[]).await?;
+        Ok(Duration::from_secs(
+            column::<i32>(sql.name, &row, 0)?.unsigned_abs().into(),
+        ))
+    }
+
     /// Removes them in batches, until none is left.
     pub async fn expire(&self, expiry: Expiry) -> Result<Expired, SqlError> {
         let sql = sql!("expire");

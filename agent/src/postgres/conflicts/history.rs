@@ -3,7 +3,7 @@
 use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, SqlError, column, sql};
-use pgaa_core::conflicts::report::{Counts, Hot, ShownConflict};
+use pgaa_core::conflicts::report::{Counts, Hot, ShownConflict, Suggestion};
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::time::Wall;
 use tokio_postgres::Row;
@@ -102,6 +102,26 @@ impl Postgres {
         let sql = sql!("conflict_table_known");
         let row = self.pooled(Purpose::Record).row(&sql, &[&table]).await?;
         column(sql.name, &row, 0)
+    }
+
+    /// The comments that would end these conflicts.
+    pub async fn merge_suggestions(
+        &self,
+        wanted: &ConflictFilter,
+    ) -> Result<Vec<Suggestion>, SqlError> {
+        let sql = sql!("merge_suggestions");
+        let rows = self
+            .pooled(Purpose::Record)
+            .rows(&sql, &[&wanted.since.0, &wanted.table])
+            .await?;
+        let one = |row| {
+            Ok(Suggestion {
+                table: column(sql.name, row, 0)?,
+                statement: column(sql.name, row, 1)?,
+                is_counter: column(sql.name, row, 2)?,
+            })
+        };
+        rows.iter().map(one).collect()
     }
 
     /// What there is to tell.

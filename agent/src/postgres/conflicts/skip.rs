@@ -97,6 +97,13 @@ impl Postgres {
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
+    /// The tables whose changes the stand-in must merge: a comparison would lose increments.
+    pub async fn merged_tables(&self) -> Result<BTreeSet<String>, SqlError> {
+        let sql = sql!("merged_tables");
+        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        rows.iter().map(|row| column(sql.name, row, 0)).collect()
+    }
+
     /// Starts the apply worker of a subscription again after it has failed. pglogical itself would wait.
     pub async fn restart_worker(&self, name: &str) -> Result<(), SqlError> {
         self.rest(name).await?;
@@ -167,6 +174,9 @@ async fn pass_in(
             .rows(&sql!("replay_rows"), &[&rows, &passed.at_us])
             .await?;
     }
+    session
+        .rows(&sql!("applying_time"), &[&passed.at_us])
+        .await?;
     let full = match &passed.inserted {
         Some((rows, _)) => insert_all(session, rows, &inserts).await?,
         None => BTreeSet::new(),

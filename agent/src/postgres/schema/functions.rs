@@ -27,6 +27,8 @@ const FILES: &[Sql] = files![
     "keyless/row_changes",
     "keyless/unapplied",
     "extensions/tables",
+    "merge/rules",
+    "merge/states",
     "keys/triggers",
     "conflicts/record",
     "conflicts/replay",

@@ -59,6 +59,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0033_late_commits",
     "0034_whole_database",
     "0035_copy_steps",
+    "0036_merge",
 ];
 
 #[cfg(test)]

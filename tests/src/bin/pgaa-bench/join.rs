@@ -121,7 +121,8 @@ fn logged_at(node: &Node, words: &str) -> Result<f64> {
     Ok(part(11..13)? * 3600.0 + part(14..16)? * 60.0 + part(17..23)?)
 }
 
-fn between(node: &Node, first: &str, then: &str) -> Result<f64> {
+/// Seconds between two lines of a node's log.
+pub fn between(node: &Node, first: &str, then: &str) -> Result<f64> {
     let took = logged_at(node, then)? - logged_at(node, first)?;
     Ok(took.rem_euclid(86_400.0))
 }

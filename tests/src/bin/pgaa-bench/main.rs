@@ -2,7 +2,7 @@
 //!
 //! Formation and overhead are ratios of two things that were measured side by side; absolute
 //! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `repair`, `keyless`,
-//! `copies`, `migration`, `rates`, `stream`, `order`, `tables`, `sixteen`,
+//! `copies`, `migration`, `merge`, `far`, `large`, `rates`, `stream`, `order`, `tables`, `sixteen`,
 //! `rest` and `overhead` measure a part alone; `admission`, `copy`, `pause` and `crossed` those
 //! of `join`. Must not decide whether anything passed: machines differ.
 
@@ -11,6 +11,8 @@ mod cpu;
 mod formation;
 mod join;
 mod keyless;
+mod large_join;
+mod merge;
 mod migration;
 mod order;
 mod overhead;
@@ -38,13 +40,16 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone.
-const PARTS: [&str; 18] = [
+const PARTS: [&str; 21] = [
     "formation",
     "join",
     "admission",
     "copy",
     "pause",
     "crossed",
+    "far",
+    "large",
+    "merge",
     "verify",
     "repair",
     "keyless",
@@ -76,6 +81,15 @@ fn measure() -> Result<()> {
     }
     be_alone()?;
     let wanted = |part: &str| asked.is_empty() || asked.iter().any(|name| name == part);
+    let parts: [(&str, Measure); 3] = [
+        ("far", large_join::far),
+        ("large", large_join::large),
+        ("merge", merge::compare),
+    ];
+    parts
+        .iter()
+        .filter(|(name, _)| wanted(name))
+        .try_for_each(|(_, measure)| measure())?;
     if wanted("formation") {
         formation::compare(3)?;
         formation::compare(5)?;

@@ -104,7 +104,10 @@ fn a_server_that_is_behind_is_not_elected_before_it_has_caught_up() -> Result<()
         home.kill9_postmaster()?;
         cluster.net.heal()?;
         cluster.eventually(RECOVERY_MAX, "status names the missing server", |_| {
-            behind.tells("no_home", home.name())
+            behind.tells(
+                "no_home",
+                &format!("{} has commits that no other node has", home.name()),
+            )
         })?;
         sleep(seconds(5));
         behind.refuses("insert into ticket (note) values ('wrong')", "read-only")?;

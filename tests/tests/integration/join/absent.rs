@@ -49,7 +49,8 @@ fn the_absent_member_and_the_new_one_get_each_others_changes_once_and_in_order()
         await_notes(cluster, &all, "1 sent,2 stranded,3 new,4 back")?;
         await_equality(cluster, &all)?;
         for node in all {
-            let found = node.sql("select body, (select count(*) from pgaa.conflict) from reply")?;
+            let found =
+                node.sql("select body, (select count(*) from pgaa.conflict_history) from reply")?;
             ensure!(found == "new a|0", "{}: {found}", node.name());
             ensure!(
                 !node.agent_log().contains("resyncing"),

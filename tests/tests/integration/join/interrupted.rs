@@ -85,7 +85,7 @@ fn finished_tables_are_not_copied_again_and_migrations_go_on() -> Result<()> {
         c.start_agent()?;
         await_hold(cluster, c, COPIED)?;
         let sever = format!(
-            "select count(pg_terminate_backend(pid)) from pg_stat_activity where client_addr = '{}'",
+            "select count(pg_terminate_backend(pid)) from pg_stat_activity where client_addr = '{}' and application_name ~ 'reads a copy'",
             c.address()
         );
         let severed = [a.sql(&sever)?, b.sql(&sever)?];
@@ -148,7 +148,8 @@ fn a_node_joins_from_another_site_and_the_next_copies_from_it() -> Result<()> {
             c.hold("structured")?;
             cluster.boot(&[c])?;
             await_hold(cluster, c, "structured")?;
-            let held = "select count(*) from pg_replication_slots";
+            let held =
+                "select count(*) from pg_replication_slots where plugin = 'pglogical_output'";
             ensure!(
                 a.sql(held)? == "1" && b.sql(held)? == "2",
                 "c doesn't copy from its neighbour"

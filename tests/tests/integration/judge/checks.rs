@@ -3,6 +3,7 @@
 //! Must not ask the agents to compare or repair anything before the verdict.
 
 use super::journal::{self, Counts};
+use super::merges::Cells;
 use super::model::order::{Read, Receipt};
 use super::model::{Key, Row};
 use super::reads;
@@ -25,6 +26,7 @@ struct NodeSnapshot {
     rows: BTreeMap<Key, Row>,
     journal: Counts,
     read: Read,
+    merged: Cells,
     reports_journal: bool,
     healthy: bool,
     quiet: bool,
@@ -122,6 +124,7 @@ impl NodeSnapshot {
             rows,
             journal: read_journal(trial, node)?,
             read: reads::read(trial, node)?,
+            merged: serde_json::from_str(&trial.query(node, &trial.merges.query())?.concat())?,
             reports_journal: status.rows.diverged.contains(&trial.tables.journal()),
             healthy: is_healthy(&status),
             quiet: status.rows.waiting == 0,
@@ -155,6 +158,9 @@ impl MeshSnapshot {
         }
         self.check_transactions(trial, &skipped, &mut found);
         self.check_journal(trial, &skipped, &mut found);
+        if self.wrong_merges(trial).next().is_some() {
+            found.entry("a merged value is wrong").or_default();
+        }
         if self.needless_records(trial).next().is_some() {
             found
                 .entry("conflict, repair or incident in a calm seed")
@@ -283,6 +289,22 @@ impl MeshSnapshot {
         }
     }
 
+    fn wrong_merges(&self, trial: &Trial) -> impl Iterator<Item = String> {
+        let expected = trial.merges.expected(trial.commits.sent());
+        self.nodes.iter().flat_map(move |node| {
+            let cells: BTreeSet<&String> = expected.keys().chain(node.merged.keys()).collect();
+            let pairs = cells
+                .into_iter()
+                .map(|cell| (cell, node.merged.get(cell), expected.get(cell)));
+            let wrong = pairs.filter(|(_, found, right)| found != right);
+            wrong
+                .map(|(cell, found, right)| {
+                    format!("{cell} is {found:?} on {}, not {right:?}", node.name)
+                })
+                .collect::<Vec<_>>()
+        })
+    }
+
     fn check_status(&self, found: &mut Violations) {
         let broken = self
             .nodes
@@ -315,6 +337,8 @@ impl MeshSnapshot {
                 record.node, record.source, record.columns
             );
         }
+        self.wrong_merges(trial)
+            .for_each(|wrong| eprintln!("----- {wrong}"));
         let mut summary = Vec::new();
         for (kind, keys) in self.violations(trial) {
             for &key in keys.iter().take(EXAMPLES_MAX) {

@@ -6,6 +6,7 @@ mod catalog;
 mod checks;
 mod faults;
 mod journal;
+mod merges;
 mod model;
 mod reads;
 mod records;

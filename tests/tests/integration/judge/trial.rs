@@ -4,6 +4,7 @@ use super::catalog::{Catalog, Step};
 use super::checks;
 use super::faults::{self, Fault};
 use super::journal::Journal;
+use super::merges::Merges;
 use super::model::History;
 use super::model::order::{Claim, Commit, Commits, Receipt};
 use super::reads::{self, Reads};
@@ -43,6 +44,7 @@ pub struct Trial<'a> {
     pub history: History,
     pub commits: Commits,
     pub catalog: Catalog,
+    pub merges: Merges,
     pub reads: Reads,
     /// A node writes a row or a value only when it has all earlier writes of it.
     pub calm: bool,
@@ -70,6 +72,7 @@ impl<'a> Trial<'a> {
             random,
             calm: seed.is_multiple_of(2),
             catalog: Catalog::new(tables.fixed_schema()),
+            merges: Merges::new(StdRng::seed_from_u64(seed), tables.fixed_schema()),
             tables,
             commits: Commits::default(),
             reads: Reads::default(),
@@ -113,7 +116,10 @@ impl<'a> Trial<'a> {
                 )?;
             }
         }
-        self.change_schema(0, &(self.tables.create() + &self.catalog.create()))?;
+        self.change_schema(
+            0,
+            &(self.tables.create() + &self.catalog.create() + &self.merges.create()),
+        )?;
         // One row for each stream, by which it can be delayed.
         let (marker, last) = (self.tables.marker(), self.size().pow(2) - 1);
         self.query(
@@ -230,6 +236,7 @@ impl<'a> Trial<'a> {
                     .journal
                     .statement(&self.tables.journal(), &mut self.random),
                 catalog: None,
+                merges: self.merges.statements(self.last_receipt + 1, self.calm),
             };
             if self.calm {
                 self.omit_concurrent(node, &mut transaction);

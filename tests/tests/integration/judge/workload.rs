@@ -43,6 +43,8 @@ pub struct Transaction {
     pub entry: Option<(Version, String)>,
     /// Statements that change the catalog, and its text afterwards.
     pub catalog: Option<(String, String)>,
+    /// Statements for the merged tables.
+    pub merges: String,
 }
 
 /// Each seed omits some features, because the repair that one causes can hide a bug in another.
@@ -189,6 +191,7 @@ impl Transaction {
         sql.extend(self.statements.iter().map(|one| one.sql.as_str()));
         sql.extend(self.entry.iter().map(|(_, sql)| sql.as_str()));
         sql.extend(self.catalog.iter().map(|(sql, _)| sql.as_str()));
+        sql += &self.merges;
         if commit.traced {
             sql += &format!("insert into {} values ({receipt});", tables.traces());
         }

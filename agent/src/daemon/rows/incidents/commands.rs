@@ -73,6 +73,9 @@ fn summary(incident: &Incident) -> String {
                 .to_owned()
         }
         "withdrawn" => format!("is part of a former home's commit that was withdrawn: {reason}"),
+        "merged" => {
+            format!("has broken {reason} since concurrent changes were merged; correct it with SQL")
+        }
         "late_doubt" => format!("was changed during a schema change; check it: {reason}"),
         "late_insert" | "late_update" | "late_delete" => {
             format!("missed a {}: {reason}", incident.kind.replace('_', " "))

@@ -20,7 +20,7 @@ WITH RECURSIVE carries(oid) AS (
       JOIN carries AS c ON c.oid IN (t.typbasetype, t.typelem, r.rngsubtype)
 ), value_forms(is_changed) AS (
     -- A row of the snapshot whose successor is committed.
-    SELECT EXISTS (SELECT FROM pg_catalog.pg_enum AS e WHERE e.xmax::text <> '0' AND pg_catalog.pg_xact_commit_timestamp(e.xmax) IS NOT NULL)
+    SELECT EXISTS (SELECT FROM pg_catalog.pg_enum AS e WHERE pg_catalog.pg_xact_commit_timestamp(nullif(e.xmax, '0'::xid)) IS NOT NULL)
 )
 SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
        pg_catalog.pg_table_size(c.oid),
@@ -31,8 +31,8 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
            'BEGIN IF %L::regclass <> %s::oid OR pg_catalog.pg_relation_filenode(%2$s::oid) <> %s::oid OR %s OR %s THEN '
            'RAISE assert_failure USING MESSAGE = ''the table has changed''; END IF; END',
            c.oid::regclass, c.oid, pg_catalog.pg_relation_filenode(c.oid), coalesce(k.is_renamed, 'false'),
-           CASE WHEN k.has_own_type THEN 'EXISTS (SELECT FROM pg_catalog.pg_enum AS e WHERE e.xmax::text <> ''0'' '
-                                         'AND pg_catalog.pg_xact_commit_timestamp(e.xmax) IS NOT NULL)' ELSE 'false' END))
+           CASE WHEN k.has_own_type THEN 'EXISTS (SELECT FROM pg_catalog.pg_enum AS e '
+                                         'WHERE pg_catalog.pg_xact_commit_timestamp(nullif(e.xmax, ''0''::xid)) IS NOT NULL)' ELSE 'false' END))
        || CASE WHEN x.condition IS NULL THEN pg_catalog.format('COPY %s %s TO STDOUT (FORMAT %s)', c.oid::regclass, '(' || k.present || ')', f.format)
                ELSE pg_catalog.format('COPY (SELECT %s FROM ONLY %s %s) TO STDOUT (FORMAT %s)', k.present, c.oid::regclass, x.condition, f.format) END,
        CASE WHEN x.condition IS NULL THEN pg_catalog.format('TRUNCATE ONLY %I.%I', n.nspname, c.relname)

@@ -44,6 +44,9 @@ BEGIN
         END IF;
         RETURN;
     END IF;
+    IF NOT applied AND tag IN ('COMMENT', 'ALTER TABLE', 'CREATE INDEX') AND found.objects IS NOT NULL THEN
+        PERFORM pgaa.refuse_wrong_marks(pgaa.with_heirs(found.objects));
+    END IF;
     IF applied AND coalesce(found.objects, found.created) IS NOT NULL AND NOT pgaa.leaves_rows_alone(tag) THEN
         relations := pgaa.with_heirs(found.objects);
         IF tag <> 'CREATE INDEX' THEN
@@ -58,6 +61,9 @@ BEGIN
         END IF;
     ELSIF NOT applied AND (pgaa.names_no_objects(tag) OR found.permanent > 0) THEN
         PERFORM pgaa.publish_change(tag, pgaa.statement_text(), found.objects, found.created, found.temporary > 0);
+    END IF;
+    IF tag = 'COMMENT' AND found.objects IS NOT NULL THEN
+        PERFORM pgaa.follow_comments(found.objects, NOT applied);
     END IF;
     IF tag = 'CREATE EXTENSION' AND found.permanent > 0 OR tag = 'ALTER EXTENSION' THEN
         PERFORM pg_catalog.set_config('pgaa.author', '', true);

@@ -20,12 +20,13 @@ END
 $function$;
 
 -- Runs after tables were created or changed. pglogical sends the updates and deletes of tables that have a primary key and
--- an index as replica identity. Of the others it sends the inserts, and a trigger the rest.
+-- an index as replica identity, and aren't merged. Of the others it sends the inserts, and a trigger the rest.
 CREATE OR REPLACE FUNCTION pgaa.replicate_tables(tables oid[]) RETURNS void
     LANGUAGE plpgsql AS $function$
 DECLARE
     found record;
 BEGIN
+    PERFORM pgaa.follow_merges(c.oid) FROM pg_catalog.pg_class AS c WHERE c.oid = ANY (tables) AND c.relkind IN ('r', 'p');
     FOR found IN
         SELECT c.oid, pgaa.set_of(c.oid) AS had,
                CASE WHEN c.relpersistence <> 'p' THEN NULL
@@ -34,6 +35,7 @@ BEGIN
                                     -- Another index would leave the key out of deletes, and can be dropped.
                                     AND (c.relreplident = 'd' OR c.relreplident = 'i' AND (
                                          x.indisreplident OR NOT l.sends_row_changes)))
+                         AND NOT pgaa.is_merged(c.oid)
                     THEN 'default' ELSE 'default_insert_only' END AS wanted
           FROM pg_catalog.pg_class AS c
           JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace

@@ -28,10 +28,16 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION pgaa.store_row_change() RETURNS trigger LANGUAGE plpgsql AS $function$
+DECLARE
+    is_skipped boolean := (pg_catalog.current_setting('pgaa.agent_session', true) OPERATOR(pg_catalog.=) 'on') IS TRUE;
+    target oid := CASE WHEN is_skipped THEN pg_catalog.to_regclass(pgaa.present_name(NEW.relation)) END;
 BEGIN
+    IF is_skipped AND pgaa.is_merged(target) THEN
+        PERFORM pgaa.merge_skipped_change(target, NEW.old_row, NEW.new_row);
+        RETURN NULL;
+    END IF;
     INSERT INTO pgaa.unapplied_change (relation, old_row, new_row, was_tried)
-    VALUES (NEW.relation, NEW.old_row, NEW.new_row,
-            (pg_catalog.current_setting('pgaa.agent_session', true) OPERATOR(pg_catalog.=) 'on') IS NOT TRUE);
+    VALUES (NEW.relation, NEW.old_row, NEW.new_row, NOT is_skipped);
     RETURN NULL;
 END
 $function$;

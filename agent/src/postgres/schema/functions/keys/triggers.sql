@@ -72,7 +72,7 @@ BEGIN
         EXECUTE pg_catalog.format('LOCK TABLE ONLY %s IN SHARE UPDATE EXCLUSIVE MODE', name);
         SET LOCAL lock_timeout = '200ms';
         PERFORM pgaa.mark_unverified(relation, 'unsent') FROM pgaa.wrong_triggers(relation) AS w WHERE w.enabled = 'A';
-        PERFORM pgaa.protect_tables(ARRAY[relation]) WHERE pg_catalog.to_regclass(name) = relation;
+        PERFORM pgaa.follow_merges(relation), pgaa.protect_tables(ARRAY[relation]) WHERE pg_catalog.to_regclass(name) = relation;
     END IF;
 EXCEPTION WHEN lock_not_available OR undefined_table OR invalid_schema_name THEN
     RETURN;

@@ -1,0 +1,85 @@
+//! pgbench's own script on all nodes.
+
+use super::await_answer;
+use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
+use anyhow::{Result, ensure};
+use pgaa_tests::command::run;
+use pgaa_tests::node::Node;
+use pgaa_tests::process::Daemon;
+use pgaa_tests::scenario::play_unstarted;
+use pgaa_tests::sites::across;
+use std::thread::sleep;
+
+fn start(node: &Node) -> Result<Daemon> {
+    let mut pgbench = node.application(node, "pgbench");
+    Daemon::spawn(
+        "pgbench",
+        pgbench.args(["-n", "-c2", "-T600", "-R15"]),
+        &node.file("pgbench.log"),
+    )
+}
+
+#[test]
+fn the_books_balance_across_three_sites_through_a_partition_a_crash_and_a_join() -> Result<()> {
+    across(&[0, 1, 2, 0], || {
+        play_unstarted(4, |cluster| {
+            let all @ [a, b, c, new] = cluster.each()?;
+            all.iter()
+                .try_for_each(|node| node.configure_agent(&cluster.config(3)))?;
+            cluster.boot(&[a, b, c])?;
+            cluster.eventually(ASSEMBLY_MAX, "three nodes are a mesh", |it| {
+                it.assembled_among(&[a, b, c])
+            })?;
+            run(a.application(a, "pgbench").args(["-iq"]))?;
+            for column in ["accounts.abalance", "tellers.tbalance", "branches.bbalance"] {
+                a.application_sql(&format!(
+                    "comment on column pgbench_{column} is '@merge(add)'"
+                ))?;
+            }
+            cluster.eventually(RECOVERY_MAX * 3, "all have the marks", |it| {
+                it.await_schema_on(a, &[b, c])
+            })?;
+            let mut runs = vec![start(a)?, start(b)?, start(c)?];
+            sleep(seconds(3));
+            cluster.net.isolate("c")?;
+            sleep(seconds(5));
+            cluster.net.heal()?;
+            b.kill9_postmaster()?;
+            sleep(seconds(3));
+            b.start_postgres()?;
+            cluster.eventually(RECOVERY_MAX * 2, "the mesh is whole", |it| {
+                it.assembled_among(&[a, b, c])
+            })?;
+            runs.push(start(b)?);
+            cluster.boot(&[new])?;
+            cluster.await_assembly(RECOVERY_MAX * 4)?;
+            runs.push(start(new)?);
+            sleep(seconds(3));
+            drop(runs);
+
+            let sums = "select (select sum(abalance) from pgbench_accounts), (select sum(tbalance) from pgbench_tellers),
+                           (select sum(bbalance) from pgbench_branches), sum(delta), count(*) > 300 from pgbench_history";
+            cluster.eventually(
+                RECOVERY_MAX * 2,
+                "the four sums are equal on every node",
+                |_| {
+                    let sum = a.sql("select sum(delta) from pgbench_history")?;
+                    for node in all {
+                        let found = node.sql(sums)?;
+                        ensure!(
+                            found == format!("{sum}|{sum}|{sum}|{sum}|t"),
+                            "{}: {found}",
+                            node.name()
+                        );
+                    }
+                    Ok(())
+                },
+            )?;
+            await_answer(
+                cluster,
+                "select (select count(*) from pgaa.conflict_history), (select count(*) from pgaa.repairs)",
+                "0|0",
+            )
+        })
+    })
+}
