@@ -103,10 +103,7 @@ impl Suggestion {
     #[must_use]
     pub fn text(&self) -> String {
         match self.is_counter {
-            true => format!(
-                "if the column is a counter, and NOT NULL: {}",
-                self.statement
-            ),
+            true => format!("if the column is a counter: {}", self.statement),
             false => format!(
                 "if edits of different columns may both stay: {}",
                 self.statement

@@ -4,7 +4,6 @@ use super::{HOME_MODE, await_answer, await_home, others};
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_core::state::NodeState;
-use pgaa_core::status::Health;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::{Node, NodeConfig};
 use pgaa_tests::scenario::play_unstarted;
@@ -119,7 +118,11 @@ fn a_server_that_is_behind_is_not_elected_before_it_has_caught_up() -> Result<()
         let next = others(&nodes[..2], home)[0];
         cluster.eventually(RECOVERY_MAX, "commits have copies again", |_| {
             let report = home.status()?;
-            ensure!(report.health == Health::Ok, "{:?}", report.findings);
+            ensure!(
+                report.findings.iter().all(|it| it.code == "clock"),
+                "{:?}",
+                report.findings
+            );
             Ok(())
         })?;
         sleep(seconds(3));

@@ -74,7 +74,7 @@ fn marks_are_confirmed_refused_and_suggested() -> Result<()> {
             "It's read often. @merge(add)",
         )?;
 
-        a.refuses("alter table later alter n drop not null", "allows NULL")?;
+        a.refuses("alter table later alter n type float", "floating-point")?;
         ensure!(
             notices(a, "comment on column later.n is null")?.contains("nothing is merged any more")
         );

@@ -4,18 +4,19 @@
 WITH met AS (
     SELECT c.oid, h.object_schema || '.' || h.object_name AS object, h.object_key, h.local_tuple, h.remote_tuple
       FROM pgaa.conflict_history AS h
-      JOIN pg_catalog.pg_class AS c ON c.oid = pg_catalog.to_regclass(pg_catalog.format('%I.%I', h.object_schema, h.object_name))
+      JOIN pg_catalog.pg_class AS c ON c.oid = pg_catalog.to_regclass(pg_catalog.quote_ident(h.object_schema) || '.' || pg_catalog.quote_ident(h.object_name))
      WHERE h.local_conflict_time >= timestamptz '1970-01-01 00:00:00+00' + $1::int8 * interval '1 ms'
-       AND h.conflict_type = 'update_update' AND h.object_schema IS NOT NULL
+       AND h.conflict_type = 'update_update'
        AND ($2::text IS NULL OR h.object_name = $2 OR h.object_schema || '.' || h.object_name = $2)
      ORDER BY h.conflict_id DESC LIMIT 1000
 ), by_row AS (
-    SELECT m.oid, m.object, v.key::name AS name, pg_catalog.count(DISTINCT pg_catalog.quote_nullable(v.value)) > 1 AS varies
+    SELECT m.oid, m.object, v.key::name AS name, pg_catalog.count(DISTINCT pg_catalog.quote_nullable(v.value)) > 1 AS varies,
+           pg_catalog.bool_or(v.value IS NULL) AS has_null
       FROM met AS m, pg_catalog.unnest(ARRAY[m.local_tuple, m.remote_tuple]) AS t(fields), pg_catalog.json_each_text(t.fields::json) AS v
      WHERE pg_catalog.json_typeof(t.fields::json) = 'object' AND v.value IS DISTINCT FROM '(unchanged)'
      GROUP BY m.oid, m.object, v.key, m.object_key
 ), by_column AS (
-    SELECT b.oid, b.object, a.attnum, b.name, pg_catalog.bool_or(b.varies) AS varies,
+    SELECT b.oid, b.object, a.attnum, b.name, pg_catalog.bool_or(b.varies) AS varies, pg_catalog.bool_or(b.has_null) AS has_null,
            pg_catalog.sum(pg_catalog.bool_or(b.varies)::int4) OVER (PARTITION BY b.oid) AS varying
       FROM by_row AS b
       JOIN pg_catalog.pg_attribute AS a ON a.attrelid = b.oid AND a.attname = b.name
@@ -23,7 +24,7 @@ WITH met AS (
      GROUP BY b.oid, b.object, a.attnum, b.name
 ), wanted AS (
     SELECT c.oid, c.object, c.attnum, pg_catalog.format('COLUMN %s.%I', c.oid::regclass, c.name) AS target, '@merge(add)' AS mark
-      FROM by_column AS c WHERE (c.varies OR c.varying = 0) AND coalesce(pgaa.why_no_counter(c.oid, c.name) LIKE 'it allows NULL%', true)
+      FROM by_column AS c WHERE (c.varies OR c.varying = 0) AND NOT c.has_null AND pgaa.why_no_counter(c.oid, c.name) IS NULL
      UNION
     SELECT c.oid, c.object, 0, pg_catalog.format('TABLE %s', c.oid::regclass), '@merge(columns)' FROM by_column AS c WHERE c.varying > 1
 )

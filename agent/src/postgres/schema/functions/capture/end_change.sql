@@ -64,6 +64,8 @@ BEGIN
     END IF;
     IF tag = 'COMMENT' AND found.objects IS NOT NULL THEN
         PERFORM pgaa.follow_comments(found.objects, NOT applied);
+        PERFORM pgaa.refuse_nullable_counter(c.objid, c.objsubid) FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
+          WHERE NOT applied AND c.objsubid > 0;
     END IF;
     IF tag = 'CREATE EXTENSION' AND found.permanent > 0 OR tag = 'ALTER EXTENSION' THEN
         PERFORM pg_catalog.set_config('pgaa.author', '', true);

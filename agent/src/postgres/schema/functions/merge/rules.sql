@@ -18,14 +18,9 @@ CREATE OR REPLACE FUNCTION pgaa.why_no_counter(relation oid, column_name name) R
 DECLARE
     a pg_catalog.pg_attribute := (SELECT c FROM pg_catalog.pg_attribute AS c WHERE c.attrelid = relation AND c.attname = column_name);
     base regtype := a.atttypid;
-    not_null boolean := a.attnotnull;
-    domain record;
 BEGIN
-    LOOP
-        SELECT t.typbasetype, t.typnotnull INTO domain FROM pg_catalog.pg_type AS t WHERE t.oid = base AND t.typtype = 'd';
-        EXIT WHEN NOT FOUND;
-        base := domain.typbasetype;
-        not_null := not_null OR domain.typnotnull;
+    WHILE EXISTS (SELECT FROM pg_catalog.pg_type AS t WHERE t.oid = base AND t.typtype = 'd') LOOP
+        base := (SELECT t.typbasetype FROM pg_catalog.pg_type AS t WHERE t.oid = base);
     END LOOP;
     RETURN CASE
         WHEN base IN ('float4'::regtype, 'float8'::regtype) THEN 'sums of floating-point numbers depend on their order; use numeric'
@@ -40,8 +35,7 @@ BEGIN
                        JOIN pg_catalog.pg_attribute AS c ON c.attrelid = p.relid AND c.attname = column_name
                        JOIN pg_catalog.pg_depend AS d ON d.classid = 'pg_catalog.pg_class'::regclass AND d.objid = p.relid AND d.objsubid = c.attnum
                       WHERE d.refobjid = p.relid AND d.deptype = 'i')
-            THEN 'it is part of the partition key'
-        WHEN NOT not_null THEN 'it allows NULL; set it NOT NULL first' END;
+            THEN 'it is part of the partition key' END;
 END
 $function$;
 
@@ -95,6 +89,30 @@ BEGIN
         RAISE EXCEPTION '% can''t have @merge(%): %', pg_catalog.concat_ws('.', one.name, pg_catalog.quote_ident(one.column_name)), one.mark, one.reason
             USING ERRCODE = 'invalid_table_definition', HINT = 'Correct that, or remove the mark from the comment.';
     END LOOP;
+END
+$function$;
+
+-- A NULL has no difference to add. Some schemas, such as pgbench's, allow it in columns that never have one: their rows must show that.
+-- A restored dump sets the comment before it has rows or a key, so a table without a key passes.
+CREATE OR REPLACE FUNCTION pgaa.refuse_nullable_counter(relation oid, column_number int4) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    it record;
+BEGIN
+    SELECT a.attname, pg_catalog.pg_get_userbyid(c.relowner) AS owner INTO it
+      FROM pg_catalog.pg_attribute AS a
+      JOIN pg_catalog.pg_class AS c ON c.oid = a.attrelid
+      JOIN pg_catalog.pg_type AS t ON t.oid = a.atttypid
+      JOIN pgaa.merge_rule AS r ON r.relation = c.oid::int8 AND r.key <> '{}' AND a.attnum = ANY (r.counters)
+     WHERE a.attrelid = refuse_nullable_counter.relation AND a.attnum = column_number AND NOT a.attnotnull AND NOT t.typnotnull;
+    IF NOT FOUND THEN
+        RETURN;
+    ELSIF NOT EXISTS (SELECT FROM pgaa.run_as(it.owner, NULL, pg_catalog.format(
+              'SELECT $1 FROM %s HAVING pg_catalog.bool_and(%I IS NOT NULL)', relation::regclass, it.attname), '{}', '{}', '{}')) THEN
+        RAISE EXCEPTION '%.% can''t have @merge(add): it allows NULL', relation::regclass, pg_catalog.quote_ident(it.attname)
+            USING ERRCODE = 'invalid_table_definition', HINT = 'Set it NOT NULL first.';
+    END IF;
+    RAISE WARNING '%.% allows NULL, although no row has one', relation::regclass, pg_catalog.quote_ident(it.attname)
+        USING DETAIL = 'A change from or to NULL is no increment: the later write wins.', HINT = 'Set it NOT NULL.';
 END
 $function$;
 
