@@ -16,6 +16,8 @@ pub mod events;
 pub mod failpoint;
 pub mod gossip;
 pub mod image;
+#[cfg(test)]
+mod layers;
 pub mod peer;
 pub mod postgres;
 pub mod renamed;

@@ -2,7 +2,7 @@
 
 use crate::cluster::built_agent;
 use anyhow::{Context, Result, ensure};
-use pgaa_agent::postgres::module::library::shipped_with;
+use pgaa_agent::postgres::instance::library::shipped_with;
 use std::fs;
 use std::path::Path;
 

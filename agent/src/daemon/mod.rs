@@ -11,8 +11,6 @@ mod conflicts;
 mod failover;
 mod health;
 mod join;
-#[cfg(test)]
-mod layers;
 mod local;
 mod reconcile;
 mod rows;
@@ -250,16 +248,9 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
         ("keyless", with(for_rows, keyless::run)),
         ("incidents", with(for_rows, incidents::run)),
         ("schema lease", with(for_schema, schema::lease::run)),
-        ("schema order", with(for_schema, schema::order::run)),
-        ("servers", with(agent, schema::servers::run)),
-        ("triggers", with(agent, schema::triggers::run)),
-        ("indexes", with(for_schema, schema::indexes::run)),
-        ("views", with(for_schema, schema::views::run)),
+        ("schema jobs", with(for_schema, schema::run_jobs)),
         ("discarded", with(for_schema, schema::failed_statement::run)),
         ("schema locks", with(for_schema, schema::locks::run)),
-        ("sequences", with(for_schema, schema::ranges::run)),
-        ("owners", with(agent, schema::owners::run)),
-        ("structure", with(for_schema, schema::structure::run)),
         ("backup", with(&node.for_backup, backup::run)),
         ("founding", with(for_cluster, founding::run)),
     ] {

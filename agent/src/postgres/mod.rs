@@ -2,7 +2,7 @@
 //!
 //! Each folder has its statements in `sql/`, one a file; those that several share lie in the `sql/` beside this file.
 //! Names that SQL can't bind are quoted by the server's own `format('%I')`. Speaks over the Unix socket, and to another
-//! node's server only to read from it (`copy::source`) or renew its lease (`home`): every node makes its own slots and subscriptions. Decides nothing.
+//! node's server only to read from it (`source`) or renew its lease (`home`): every node makes its own slots and subscriptions. Decides nothing.
 
 mod backup;
 mod checkup;
@@ -20,6 +20,8 @@ mod prepare;
 mod replication;
 pub mod rows;
 mod schema;
+mod source;
+mod tables;
 
 pub use backup::recovery::{RecoveryProgress, recovery};
 pub use checkup::examine_database;
@@ -28,10 +30,6 @@ pub use client::spool::Spool;
 pub use client::wire::{ServerRefusal, WireError};
 pub use conflicts::expiry::{Expired, Expiry};
 pub use conflicts::skip::SkippedTransaction;
-pub use copy::source::{
-    CopyPlan, DecodedTransaction, Snapshot, SnapshotReader, Source, SourceError, SourceTable,
-    TableFate, copy_jobs,
-};
 pub use copy::target::{CopyInto, CopySession};
 pub use ddl::changes::PastChange;
 pub use ddl::lease::{LeaseListener, LeaseObservation};
@@ -57,18 +55,27 @@ pub use rows::queue::QueuedRow;
 pub use rows::unverified::UnverifiedTable;
 pub use rows::write_back::WholeRow;
 pub use schema::newest_migration;
+pub use source::{
+    CopyPlan, DecodedTransaction, Snapshot, SnapshotReader, Source, SourceError, SourceTable,
+    TableFate, copy_jobs,
+};
+
+pub use backup::Archive;
+pub use checkup::Checkup;
+pub use conflicts::Conflicts;
+pub use copy::Copier;
+pub use ddl::Ddl;
+pub use home::Home;
+pub use instance::Instance;
+pub use observe::Observer;
+pub use prepare::Setup;
+pub use replication::Replication;
+pub use rows::Rows;
+pub use tables::Tables;
 
 use crate::config::Settings;
-use client::conninfo;
-use client::purpose::Purpose;
-use client::session::{self, Session, sql};
-use parking_lot::{Mutex, MutexGuard};
-use pgaa_core::time::Mono;
-use replication::slot_times;
-use rows::deletes;
+use client::pool::Pool;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
 /// The replication set of our own tables. Apart from the user's, so that nothing an operator
 /// does to theirs can stop the heartbeat.
@@ -85,178 +92,60 @@ pub const INSERT_ONLY_SET: &str = "default_insert_only";
 /// `pglogical.replicate_ddl_command` runs is replicated like any other, and would be run twice.
 pub const SUBSCRIBED_SETS: [&str; 3] = [USER_SET, INSERT_ONLY_SET, OWN_SET];
 
-/// Sessions that lie idle for longer than this are closed.
-const IDLE_MAX: Duration = Duration::from_secs(30);
-
-/// A handle on the local server. Cheap to clone; every clone shares the connections.
-#[derive(Clone)]
+/// The local server: a handle for each subject. They share one pool of sessions.
+#[expect(missing_docs, reason = "see the handles' types")]
 pub struct Postgres {
-    inner: Arc<Inner>,
-}
-
-struct Inner {
-    place: ServerPlace,
-    database: String,
-    mesh_role: String,
-    owner: String,
-    excluded_schemas: Vec<String>,
-    trust_table_owners: bool,
-    /// Were all migrations made since the agent started?
-    migrated: AtomicBool,
-    idle: Mutex<Idle>,
-    watch: tokio::sync::Mutex<observe::ObservationCache>,
-    beat: tokio::sync::Mutex<Option<Session>>,
-    slot_times: tokio::sync::Mutex<slot_times::SlotCreationTimes>,
-    delete_counters: tokio::sync::Mutex<deletes::DeleteCounters>,
-    /// How many readings of the own deletes have begun.
-    delete_readings: AtomicU64,
-    /// How many had at the last fence.
-    readings_at_fence: AtomicU64,
-    repairing: tokio::sync::Mutex<()>,
-}
-
-#[derive(Default)]
-struct Idle {
-    sessions: Vec<(Purpose, Session)>,
-    used: bool,
-    since: Mono,
+    pub archive: Arc<Archive>,
+    pub checkup: Arc<Checkup>,
+    pub conflicts: Arc<Conflicts>,
+    pub copier: Arc<Copier>,
+    pub ddl: Arc<Ddl>,
+    pub home: Arc<Home>,
+    pub instance: Arc<Instance>,
+    pub observer: Arc<Observer>,
+    pub replication: Arc<Replication>,
+    pub rows: Arc<Rows>,
+    pub setup: Arc<Setup>,
+    pub tables: Arc<Tables>,
 }
 
 impl Postgres {
-    /// A handle on the server the settings name. Connects when it is first used.
+    /// Connects when a handle is first used.
     #[must_use]
     pub fn new(settings: &Settings) -> Postgres {
-        let postgres = &settings.postgres;
-        let owner = postgres.owner.as_ref().unwrap_or(&postgres.superuser);
-        let place = ServerPlace {
-            socket_dir: postgres.socket_dir.clone(),
-            port: postgres.port,
-            role: postgres.superuser.clone(),
-        };
+        let shared = Arc::new(Pool::new(settings, newest_migration()));
+        let pool = || Arc::clone(&shared);
+        let replication = Arc::new(Replication::new(pool(), settings));
+        let (rows, ddl) = (Arc::new(Rows::new(pool())), Arc::new(Ddl { pool: pool() }));
         Postgres {
-            inner: Arc::new(Inner {
-                place,
-                database: settings.policy.database.clone(),
-                mesh_role: postgres.mesh_role.clone(),
-                owner: owner.clone(),
-                excluded_schemas: settings.policy.excluded_schemas.clone(),
-                trust_table_owners: settings.trust_table_owners,
-                migrated: AtomicBool::new(false),
-                idle: Mutex::default(),
-                watch: tokio::sync::Mutex::default(),
-                beat: tokio::sync::Mutex::default(),
-                slot_times: tokio::sync::Mutex::new(slot_times::SlotCreationTimes::new(settings)),
-                delete_counters: tokio::sync::Mutex::default(),
-                delete_readings: AtomicU64::default(),
-                readings_at_fence: AtomicU64::default(),
-                repairing: tokio::sync::Mutex::default(),
+            archive: Arc::new(Archive { pool: pool() }),
+            checkup: Arc::new(Checkup { pool: pool() }),
+            conflicts: Arc::new(Conflicts {
+                pool: pool(),
+                replication: Arc::clone(&replication),
+                rows: Arc::clone(&rows),
             }),
+            copier: Arc::new(Copier {
+                pool: pool(),
+                ddl: Arc::clone(&ddl),
+                replication: Arc::clone(&replication),
+                rows: Arc::clone(&rows),
+            }),
+            home: Arc::new(Home { pool: pool() }),
+            instance: Arc::new(Instance { pool: pool() }),
+            observer: Arc::new(Observer::new(
+                pool(),
+                Arc::clone(&ddl),
+                Arc::clone(&replication),
+            )),
+            setup: Arc::new(Setup {
+                pool: pool(),
+                ddl: Arc::clone(&ddl),
+            }),
+            tables: Arc::new(Tables { pool: pool() }),
+            ddl,
+            replication,
+            rows,
         }
-    }
-
-    /// The connection string that the local pglogical node announces.
-    pub fn local_conninfo(&self) -> Result<String, conninfo::BadConninfo> {
-        let ServerPlace {
-            socket_dir,
-            port,
-            role,
-        } = &self.inner.place;
-        conninfo::local(socket_dir, *port, &self.inner.database, role)
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Idle> {
-        self.inner.idle.lock()
-    }
-
-    /// A session in the mesh's database: one that lies idle, or a new one. Whoever is done with
-    /// it gives it back; after an error it is dropped, and with it what was half done.
-    async fn take(&self, purpose: Purpose) -> Result<Session, SqlError> {
-        let found = {
-            let mut idle = self.idle();
-            idle.used = true;
-            idle.sessions.retain(|(_, session)| !session.is_closed());
-            // The session that was used last has the current table's queries cached.
-            let place = idle.sessions.iter().rposition(|(kind, _)| *kind == purpose);
-            place.map(|place| idle.sessions.remove(place).1)
-        };
-        match found {
-            Some(session) => Ok(session),
-            None => self.open(purpose).await,
-        }
-    }
-
-    /// A session of one's own.
-    async fn open(&self, purpose: Purpose) -> Result<Session, SqlError> {
-        let session = Session::open(&self.inner.place, &self.inner.database, purpose).await?;
-        if !self.inner.migrated.load(Ordering::Relaxed) {
-            schema::supported_format(&session).await?;
-        }
-        Ok(session)
-    }
-
-    fn give_back(&self, session: Session) {
-        self.idle().sessions.push((session.purpose(), session));
-    }
-
-    /// Closes sessions that were not used for a while.
-    fn close_idle(&self, now: Mono) {
-        let mut idle = self.idle();
-        if std::mem::take(&mut idle.used) {
-            idle.since = now;
-        } else if now.since(idle.since) > IDLE_MAX {
-            idle.sessions.clear();
-        }
-    }
-
-    /// Lets the server read its configuration files again.
-    pub async fn reload_conf(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Change)
-            .row(&sql!("reload"), &[])
-            .await?;
-        self.inner.watch.lock().await.forget();
-        Ok(())
-    }
-
-    /// Writes a checkpoint.
-    pub async fn checkpoint(&self) -> Result<(), SqlError> {
-        let sql = sql!("checkpoint");
-        self.pooled(Purpose::Long)
-            .script(sql.name, sql.text)
-            .await?;
-        Ok(())
-    }
-
-    /// Ends the sessions of other members that are older than this. Returns how many were ended.
-    pub async fn end_mesh_sessions(&self, older_than: Duration) -> Result<u64, SqlError> {
-        let sql = sql!("mesh_sessions_end");
-        let seconds = older_than.as_secs_f64();
-        let role = &self.inner.mesh_role;
-        let row = self
-            .pooled(Purpose::Change)
-            .row(&sql, &[role, &seconds])
-            .await?;
-        let ended: i64 = session::column(sql.name, &row, 0)?;
-        Ok(ended.unsigned_abs())
-    }
-
-    /// Ends the sessions that applications have in the mesh's database; superusers and the mesh
-    /// itself stay. Returns how many were ended.
-    pub async fn end_application_sessions(&self) -> Result<u64, SqlError> {
-        self.end_sessions(false).await
-    }
-
-    /// The same, but for those in a transaction. Returns how many there were.
-    pub async fn end_idle_sessions(&self) -> Result<u64, SqlError> {
-        self.end_sessions(true).await
-    }
-
-    async fn end_sessions(&self, only_idle: bool) -> Result<u64, SqlError> {
-        let sql = sql!("sessions_end");
-        let row = self
-            .pooled(Purpose::Change)
-            .row(&sql, &[&self.inner.mesh_role, &only_idle])
-            .await?;
-        let ended: i64 = session::column(sql.name, &row, 0)?;
-        Ok(ended.unsigned_abs())
     }
 }

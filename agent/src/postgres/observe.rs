@@ -5,19 +5,24 @@
 //! every [`REREAD`]. Only looks.
 
 use super::client::purpose::Purpose;
+use super::client::session::ServerPlace;
 use super::client::session::{Session, SqlError, chain, column, sql};
 use super::instance::audit::{self, Audit, FileRow, SettingRow};
 use super::instance::required::RequiredSettings;
 use super::replication::routes;
-use super::replication::tables::{self, Structure};
-use super::{Postgres, ServerPlace, schema};
+use super::schema;
+use super::tables::{self, Structure};
 use crate::clock::Clocks;
+use crate::postgres::client::pool::{Pool, supported_format};
+use crate::postgres::ddl::Ddl;
+use crate::postgres::replication::Replication;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
 use pgaa_core::observed::{
     Fact, HeartbeatFacts, PostgresFacts, RoleFacts, SlotFacts, SubscriptionFacts,
 };
 use pgaa_core::time::{Mono, Wall};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio_postgres::Row;
@@ -103,7 +108,7 @@ struct ObservationContext {
 
 impl ObservationCache {
     /// Makes the next look read everything.
-    pub(super) fn forget(&mut self) {
+    fn forget(&mut self) {
         self.committed = None;
         self.slow = None;
         self.untrusted_code = None;
@@ -112,10 +117,33 @@ impl ObservationCache {
     }
 }
 
-impl Postgres {
+/// Reads what the plan needs.
+pub struct Observer {
+    pool: Arc<Pool>,
+    ddl: Arc<Ddl>,
+    replication: Arc<Replication>,
+    watch: tokio::sync::Mutex<ObservationCache>,
+}
+
+impl Observer {
+    pub(in crate::postgres) fn new(
+        pool: Arc<Pool>,
+        ddl: Arc<Ddl>,
+        replication: Arc<Replication>,
+    ) -> Observer {
+        Observer {
+            pool,
+            ddl,
+            replication,
+            watch: tokio::sync::Mutex::default(),
+        }
+    }
+}
+
+impl Observer {
     /// From the next look on, settings are compared with what is needed.
     pub async fn compare_settings_with(&self, needed: RequiredSettings) {
-        let mut watch = self.inner.watch.lock().await;
+        let mut watch = self.watch.lock().await;
         watch.needed = Some(needed);
         watch.forget();
     }
@@ -123,11 +151,14 @@ impl Postgres {
     /// Looks at the server. Never fails: what can't be seen is unknown, with the reason.
     pub async fn observe(&self, clocks: Clocks) -> Fact<PostgresFacts> {
         let now = clocks.mono();
-        self.close_idle(now);
-        let mut watch = self.inner.watch.lock().await;
+        self.pool.close_idle(now);
+        let mut watch = self.watch.lock().await;
+        if self.pool.take_change() {
+            watch.forget();
+        }
         let looking = match watch.session.take().filter(|l| !l.session.is_closed()) {
             Some(looking) => Ok(looking),
-            None => connect(&self.inner.place, &self.inner.database).await,
+            None => connect(&self.pool.place, &self.pool.database).await,
         };
         let glance = ObservationContext {
             clocks,
@@ -157,7 +188,7 @@ impl Postgres {
     ) -> Result<PostgresFacts, SqlError> {
         let session = &looking.session;
         if !looking.prepared {
-            schema::supported_format(session).await?;
+            supported_format(session, schema::newest_migration()).await?;
             let mut facts = PostgresFacts::default();
             let ours = server(session, &mut facts).await?;
             looking.prepared = looking.in_mesh && ours && facts.pglogical.is_some();
@@ -173,7 +204,7 @@ impl Postgres {
         }
         let mut facts = PostgresFacts::default();
         let routes = async {
-            match self.inner.migrated.load(Ordering::Relaxed) {
+            match self.pool.migrated.load(Ordering::Relaxed) {
                 true => routes::read(session).await.map(Some),
                 false => Ok(None),
             }
@@ -194,7 +225,7 @@ impl Postgres {
         facts.roles = committed.roles.clone();
         (facts.epoch, facts.local_node) = local;
         facts.slots = slots;
-        self.mark_made_anew(&mut facts.slots).await;
+        self.replication.mark_made_anew(&mut facts.slots).await;
         (facts.subscriptions, facts.anomalies) = subscriptions;
         facts.is_ordered &= routes.is_some();
         for (name, route) in routes.unwrap_or_default() {
@@ -221,14 +252,14 @@ impl Postgres {
         activity: i64,
         now: Mono,
     ) -> Result<CommittedFacts, SqlError> {
-        let version = (activity, self.inner.migrated.load(Ordering::Relaxed));
+        let version = (activity, self.pool.migrated.load(Ordering::Relaxed));
         if let Some(known) =
             known.filter(|known| known.version == version && now.since(known.read_at) < REREAD)
         {
             return Ok(known);
         }
         let (fingerprint, roles) =
-            tokio::try_join!(fingerprint(session, true), self.roles(session))?;
+            tokio::try_join!(fingerprint(session, true), self.ddl.roles(session))?;
         Ok(CommittedFacts {
             version,
             read_at: now,
@@ -311,7 +342,7 @@ impl Postgres {
             now,
             prepared,
         } = glance;
-        let migrated = self.inner.migrated.load(Ordering::Relaxed);
+        let migrated = self.pool.migrated.load(Ordering::Relaxed);
         let version = facts.activity.map(|activity| (activity, migrated));
         let is_current = |known: &CatalogFacts| {
             version.is_some() && known.version == version && now.since(known.read_at) < REREAD_IDLE
@@ -320,10 +351,10 @@ impl Postgres {
             return Ok(known);
         }
         let begun = clocks.mono();
-        let (excluded, in_mesh) = (&self.inner.excluded_schemas, facts.local_node.is_some());
+        let (excluded, in_mesh) = (&self.pool.excluded_schemas, facts.local_node.is_some());
         let structure = tables::read(session, excluded, (prepared, migrated), in_mesh).await?;
         let access_wrong = match prepared {
-            true => self.wrong_access(session).await?,
+            true => self.ddl.wrong_access(session).await?,
             false => Vec::new(),
         };
         let pause = (clocks.mono().since(begun) * REREAD_SHARE).clamp(REREAD_PAUSE, REREAD);
@@ -347,7 +378,7 @@ impl Postgres {
         let known = known.filter(|(read_at, _)| now.since(*read_at) < REREAD_CODE);
         let known = match known {
             Some(known) => known,
-            None => (now, self.untrusted_code(session).await?),
+            None => (now, self.ddl.untrusted_code(session).await?),
         };
         let code = known.1.clone();
         watch.untrusted_code = Some(known);

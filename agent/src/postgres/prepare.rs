@@ -5,8 +5,11 @@
 
 use super::client::purpose::Purpose;
 use super::client::session::{Session, SqlError, column, sql};
-use super::{OWN_SET, Postgres, schema};
+use super::{OWN_SET, schema};
+use crate::postgres::client::pool::Pool;
+use crate::postgres::ddl::Ddl;
 use pgaa_core::ids::{DataEpoch, NodeId};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use uuid::Uuid;
 
@@ -19,7 +22,13 @@ pub struct DatabaseIdentity {
     pub epoch: DataEpoch,
 }
 
-impl Postgres {
+/// Creates and upgrades what the mesh needs in the database.
+pub struct Setup {
+    pub(in crate::postgres) pool: Arc<Pool>,
+    pub(in crate::postgres) ddl: Arc<Ddl>,
+}
+
+impl Setup {
     /// Makes what is missing of role, database, extensions and schema, and claims the database
     /// for `node`. May be run at any time; a second run changes nothing.
     ///
@@ -28,7 +37,7 @@ impl Postgres {
     pub async fn prepare(&self, node: NodeId) -> Result<DatabaseIdentity, SqlError> {
         self.refuse_newer_format().await?;
         self.prepare_cluster().await?;
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         session
             .execute_generated(&sql!("extension_ddl"), &[&"pglogical"])
             .await?;
@@ -37,23 +46,23 @@ impl Postgres {
             .await?;
         session.begin().await?;
         schema::upgrade(&session).await?;
-        self.correct_access(&session).await?;
+        self.ddl.correct_access(&session).await?;
         session.commit().await?;
         self.take_in_own_tables(&session).await?;
-        self.inner.migrated.store(true, Ordering::Relaxed);
+        self.pool.migrated.store(true, Ordering::Relaxed);
         let sql = sql!("claim");
         let row = session.row(&sql, &[&node.0]).await?;
         let (holder, epoch): (Uuid, Uuid) =
             (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
-        self.give_back(session);
-        self.inner.watch.lock().await.forget();
+        self.pool.give_back(session);
+        self.pool.note_change();
         if holder != node.0 {
             return Err(SqlError::Unexpected {
                 what: "claiming the database",
                 found: format!(
                     "database {} belongs to node {holder}, and this agent is {node}: restore that \
                      node's state directory, or give this machine an empty data directory",
-                    self.inner.database
+                    self.pool.database
                 ),
             });
         }
@@ -65,7 +74,7 @@ impl Postgres {
 
     /// What a new version of the agent brings to a node that is in a mesh already.
     async fn take_in_own_tables(&self, session: &Session) -> Result<(), SqlError> {
-        let own = [&self.inner.place.role, &self.inner.mesh_role];
+        let own = [&self.pool.place.role, &self.pool.mesh_role];
         session
             .rows(&sql!("roles_keep"), &[&own.as_slice()])
             .await?;
@@ -77,7 +86,7 @@ impl Postgres {
 
     /// Roles and the database.
     async fn prepare_cluster(&self) -> Result<(), SqlError> {
-        let inner = &self.inner;
+        let inner = &self.pool;
         let session = Session::open(&inner.place, "postgres", Purpose::Long).await?;
         session
             .execute_generated(&sql!("role_ddl"), &[&inner.mesh_role])
@@ -89,5 +98,31 @@ impl Postgres {
             .execute_generated(&sql!("database_ddl"), &[&inner.database, &inner.owner])
             .await?;
         Ok(())
+    }
+}
+
+impl Setup {
+    /// Fails if the server answers, and a newer agent has migrated the database.
+    pub async fn refuse_newer_format(&self) -> Result<(), SqlError> {
+        match self.pool.open(Purpose::Look).await {
+            Err(error @ SqlError::AgentTooOld { .. }) => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Begins to replicate our own tables, which all members have now. Returns the tables without a primary key
+    /// whose earlier rows are on this node alone.
+    pub async fn finish_upgrade(&self) -> Result<Vec<String>, SqlError> {
+        let session = self.pool.take(Purpose::Change).await?;
+        session.begin().await?;
+        let sql = sql!(shared "upgrade_finish");
+        let row = session.row(&sql, &[&self.pool.excluded_schemas]).await?;
+        session
+            .rows(&sql!(shared "own_tables_into_set"), &[&OWN_SET])
+            .await?;
+        session.commit().await?;
+        self.pool.give_back(session);
+        self.pool.note_change();
+        column(sql.name, &row, 0)
     }
 }

@@ -233,7 +233,7 @@ fn room(settings: &Settings, directory: &Path, database_bytes: u64) -> anyhow::R
 /// The stanza that this machine's server archives to, if it does.
 async fn archived_here(live: &Postgres, contents: &[StanzaContents]) -> Option<Stanza> {
     // A server that doesn't run has nothing to add.
-    let facts = live.archiver().await.ok()?;
+    let facts = live.archive.archiver().await.ok()?;
     let counts = facts.enabled && facts.library.is_empty();
     let mut stanzas = contents.iter().map(|of| &of.stanza).filter(|_| counts);
     stanzas
@@ -244,10 +244,10 @@ async fn archived_here(live: &Postgres, contents: &[StanzaContents]) -> Option<S
 /// Has the live server archive what it is writing: what happened a minute ago may lie in a segment
 /// that isn't full.
 async fn archive_now(live: &Postgres) -> anyhow::Result<()> {
-    let (_, segment) = live.end_segment().await?;
+    let (_, segment) = live.archive.end_segment().await?;
     let there = |last: Option<String>| last.is_some_and(|last| is_archived(&segment, &last));
     let waited = async {
-        while !there(live.archived().await?) {
+        while !there(live.archive.archived().await?) {
             sleep(ARCHIVE_LOOK).await;
         }
         Ok::<(), anyhow::Error>(())

@@ -105,27 +105,29 @@ impl Sides<'_> {
         let table = found.table.table.clone();
         let then = self
             .past
+            .rows
             .row_structure(&table)
             .await
             .context("in the past")?;
-        let now = self.live.row_structure(&table).await.context("here")?;
+        let now = self.live.rows.row_structure(&table).await.context("here")?;
         if then != now {
             bail!(
                 "its columns or its key have changed since ({then}, now {now}): fetch its rows by \
                  hand: pgaa-agent backup restore --to DIR"
             );
         }
-        if let (Some(past), Some(live)) =
-            tokio::try_join!(self.past.hash_cursor(&table), self.live.hash_cursor(&table))?
-        {
+        if let (Some(past), Some(live)) = tokio::try_join!(
+            self.past.rows.hash_cursor(&table),
+            self.live.rows.hash_cursor(&table)
+        )? {
             found.count(past, live).await?;
             return self.show(found, rows_max).await;
         }
         let mut after = None;
         loop {
             let wide = self.next(&table, after, None, WIDE).await?;
-            let (_, past) = self.past.digest(&table, &wide).await?;
-            let (_, live) = self.live.digest(&table, &wide).await?;
+            let (_, past) = self.past.rows.digest(&table, &wide).await?;
+            let (_, live) = self.live.rows.digest(&table, &wide).await?;
             found.table.rows_then += past.rows;
             if past != live {
                 self.narrow(found, &wide).await?;
@@ -148,7 +150,7 @@ impl Sides<'_> {
     ) -> Result<Range, SqlError> {
         let mut range = Range { after, upto };
         for side in [self.past, self.live] {
-            if let Some(bound) = side.bound(table, &range, rows).await? {
+            if let Some(bound) = side.rows.bound(table, &range, rows).await? {
                 range.upto = Some(bound);
             }
         }
@@ -160,8 +162,8 @@ impl Sides<'_> {
         let mut after = wide.after.clone();
         loop {
             let range = self.next(&table, after, wide.upto.clone(), NARROW).await?;
-            let past = self.past.hashed_rows(&table, &range).await?;
-            let live = self.live.hashed_rows(&table, &range).await?;
+            let past = self.past.rows.hashed_rows(&table, &range).await?;
+            let live = self.live.rows.hashed_rows(&table, &range).await?;
             let both = past.keys().filter(|key| live.contains_key(*key)).count();
             found.table.new += (live.len() - both) as u64;
             let gone = past.keys().filter(|key| !live.contains_key(*key));
@@ -191,7 +193,7 @@ impl Sides<'_> {
         keys: &[Key],
     ) -> Result<(), SqlError> {
         for keys in keys.chunks(BATCH) {
-            let mut rows = by_key(self.live.whole_rows(table, keys).await?);
+            let mut rows = by_key(self.live.rows.whole_rows(table, keys).await?);
             for key in keys {
                 match rows.remove(key) {
                     Some(row) => found.changed.push((key.clone(), LiveRow(row.xmin))),
@@ -210,10 +212,10 @@ impl Sides<'_> {
         keys.truncate(rows_max);
         for keys in keys.chunks(BATCH) {
             let table = &found.table.table;
-            let mut then = by_key(self.past.whole_rows(table, keys).await?);
+            let mut then = by_key(self.past.rows.whole_rows(table, keys).await?);
             let mut now = match found.is_keyless {
                 true => BTreeMap::new(),
-                false => by_key(self.live.whole_rows(table, keys).await?),
+                false => by_key(self.live.rows.whole_rows(table, keys).await?),
             };
             for key in keys {
                 let (Some(then), now) = (then.remove(key), now.remove(key)) else {
@@ -258,8 +260,8 @@ impl Sides<'_> {
     ) -> Result<(), SqlError> {
         let table = &found.table.table;
         for keys in found.deleted.chunks(BATCH) {
-            let rows: Vec<String> = texts(self.past.whole_rows(table, keys).await?);
-            let done = self.live.write_deleted(table, &rows).await?.len();
+            let rows: Vec<String> = texts(self.past.rows.whole_rows(table, keys).await?);
+            let done = self.live.rows.write_deleted(table, &rows).await?.len();
             written.inserted += done as u64;
             written.left += keys.len().saturating_sub(done) as u64;
         }
@@ -268,13 +270,18 @@ impl Sides<'_> {
         }
         for seen in found.changed.chunks(BATCH) {
             let keys: Vec<Key> = seen.iter().map(|(key, _)| key.clone()).collect();
-            let mut then = by_key(self.past.whole_rows(table, &keys).await?);
+            let mut then = by_key(self.past.rows.whole_rows(table, &keys).await?);
             let rows = seen.iter().filter_map(|(key, seen)| {
                 let row = then.remove(key)?;
                 Some((row.text, seen.0.clone()))
             });
             let (rows, seen): (Vec<String>, Vec<String>) = rows.unzip();
-            let done = self.live.write_changed(table, &rows, &seen).await?.len();
+            let done = self
+                .live
+                .rows
+                .write_changed(table, &rows, &seen)
+                .await?
+                .len();
             written.updated += done as u64;
             written.left += keys.len().saturating_sub(done) as u64;
         }

@@ -239,7 +239,7 @@ impl MeshRestore {
     async fn strip(&self, told: &mut (dyn FnMut(&str) + Send)) -> anyhow::Result<()> {
         // It runs still, unless this is another attempt.
         let side = bring(&self.settings, &self.wish(), told).await?;
-        let left = side.postgres().strip().await?;
+        let left = side.postgres().archive.strip().await?;
         if !left.is_empty() {
             bail!(
                 "this is still in the restored database: {}",

@@ -128,6 +128,7 @@ async fn attempt(
     let mut tables = Vec::with_capacity(marked.tables.len());
     for (table, held) in &marked.tables {
         let restored = past
+            .rows
             .digest_whole(table)
             .await
             .map_err(|error| error.to_string());
@@ -164,7 +165,7 @@ pub async fn provable(settings: &Settings) -> bool {
 async fn own_backups(settings: &Settings) -> anyhow::Result<(Stanza, BTreeSet<String>)> {
     let node = Identity::known(&settings.paths.state_dir)?;
     let node = node.context("this node has no identity yet: systemctl start pgaa-agent")?;
-    let system = Postgres::new(settings).system_identifier().await?;
+    let system = Postgres::new(settings).archive.system_identifier().await?;
     let own = Stanza::new(node, system);
     let contents = program_of(settings)?.info(None).await?;
     let mut backups = BTreeSet::new();
@@ -178,7 +179,7 @@ async fn own_backups(settings: &Settings) -> anyhow::Result<(Stanza, BTreeSet<St
 }
 
 async fn mark(settings: &Settings, live: &Postgres, clocks: Clocks) -> anyhow::Result<Marked> {
-    let conninfo = live.local_conninfo()?;
+    let conninfo = live.replication.local_conninfo()?;
     let source = Source::new(settings, conninfo.clone(), conninfo);
     let exported = timeout(SNAPSHOT_MAX, source.export_passing(SLOT)).await;
     let Ok(exported) = exported else {
@@ -190,11 +191,11 @@ async fn mark(settings: &Settings, live: &Postgres, clocks: Clocks) -> anyhow::R
     };
     let snapshot = exported.context("the live server gives no snapshot")?;
     let moment = clocks.wall();
-    let mut names = live.user_tables().await?;
-    if live.has_large_objects().await? {
+    let mut names = live.rows.user_tables().await?;
+    if live.rows.has_large_objects().await? {
         names.push(LARGE_OBJECTS.to_owned());
     }
-    let tables = live.digests_under(&snapshot.name, &names).await?;
+    let tables = live.rows.digests_under(&snapshot.name, &names).await?;
     Ok(Marked {
         moment,
         position: snapshot.position,

@@ -10,8 +10,8 @@ use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::durable;
 use crate::failpoint;
+use crate::postgres::instance::library::Library;
 use crate::postgres::instance::owner::{Owner, run};
-use crate::postgres::module::library::Library;
 use crate::postgres::recovery;
 use crate::postgres::{Postgres, RecoveryProgress, ServerPlace};
 use anyhow::{Context, bail};
@@ -252,7 +252,7 @@ impl RestoredInstance {
         };
         self.replay_ms = clocks.mono().0;
         failpoint::reached("restore_replayed").await;
-        let completed = self.postgres().complete_schema().await;
+        let completed = self.postgres().archive.complete_schema().await;
         completed.context("the restored database can't be prepared for comparisons")?;
         // Known only until the first restart.
         let known = self.scratch.manifest().recovered_to.clone();

@@ -1,6 +1,6 @@
 //! The current program has every name that a release had: `tests/releases/<commit>.surface`.
 //!
-//! Compares names, not behaviour. docs/compatibility.md shows how to record a release.
+//! Compares names, not behaviour. CONTRIBUTING.md shows how to record a release.
 #![cfg(test)]
 
 mod documents;

@@ -23,6 +23,8 @@ pub struct IncidentCounts {
     pub late: u64,
     /// Changes of rows that were concurrent with a change of their table, and could not simply be carried over.
     pub set_aside: u64,
+    /// Merged rows that break a constraint.
+    pub merged: u64,
 }
 
 impl IncidentCounts {
@@ -59,6 +61,12 @@ impl IncidentCounts {
                 Health::Degraded,
                 FindingCode::RowsSetAside,
                 "rows that were written while another node changed their table, and need a decision",
+            ),
+            (
+                self.merged,
+                Health::Degraded,
+                FindingCode::MergeViolation,
+                "merged rows that break a constraint",
             ),
             (
                 self.undone,

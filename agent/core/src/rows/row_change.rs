@@ -12,8 +12,9 @@ pub const ROW_CHANGES: &str = "pgaa.row_change";
 pub fn row_change(message: &DecodedRow) -> Option<(DecodedChange, Option<DecodedRow>)> {
     let column = |name: &str| message.columns.get(name)?.as_ref();
     let table = column("relation").filter(|_| message.table == ROW_CHANGES)?;
+    let is_insert = column("old_row")? == "{}" && column("new_row").is_some_and(|new| new != "{}");
     let old = pairs(column("old_row")?)
-        .filter(|old| !old.is_empty())?
+        .filter(|_| !is_insert)?
         .into_iter();
     let columns = old
         .filter_map(|(name, value)| Some((name, value?)))

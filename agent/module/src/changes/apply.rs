@@ -103,7 +103,7 @@ pub unsafe extern "C-unwind" fn apply_row_change(call: pg_sys::FunctionCallInfo)
 fn receive(table: &Table, old: &RowText, new: Option<&RowText>) -> bool {
     let (old, new) = (table.parse_all(old), new.map(|new| table.parse(new)));
     // A merged insert, although this table is no longer merged. The row check decides.
-    if old.is_empty() {
+    if old.is_empty() && table.columns().next().is_some() {
         conflicts::queue(new.iter().map(|new| table.form(new, None)));
         return true;
     }

@@ -20,7 +20,10 @@ pub fn dump(global: &Global) -> Result<Exit, CommandFailure> {
 
 async fn write(settings: &Settings) -> anyhow::Result<()> {
     let postgres = Postgres::new(settings);
-    let (roles, local) = (postgres.plain_roles().await?, postgres.local_conninfo()?);
+    let (roles, local) = (
+        postgres.archive.plain_roles().await?,
+        postgres.replication.local_conninfo()?,
+    );
     print(&format!("\\encoding UTF8\n{}\n", roles.join("\n")))?;
     let directory = settings
         .paths
@@ -36,6 +39,6 @@ async fn write(settings: &Settings) -> anyhow::Result<()> {
     fs::remove_dir_all(&directory)?;
     dumped?;
     Ok(print(
-        &(postgres.plain_sequences().await?.join("\n") + "\n"),
+        &(postgres.archive.plain_sequences().await?.join("\n") + "\n"),
     )?)
 }

@@ -268,7 +268,7 @@ async fn compare(
         past: &past,
         live: &live,
     };
-    let past_tables = past.user_tables().await.map_err(anyhow::Error::from)?;
+    let past_tables = past.rows.user_tables().await.map_err(anyhow::Error::from)?;
     let tables = tables(&live, &past_tables, &arguments.tables).await?;
     let mut compared = Vec::with_capacity(tables.len());
     for table in &tables {
@@ -276,7 +276,7 @@ async fn compare(
         compared.push(sides.compare(table, arguments.rows).await);
     }
     if arguments.tables.is_empty() {
-        let live_tables = live.user_tables().await.map_err(anyhow::Error::from)?;
+        let live_tables = live.rows.user_tables().await.map_err(anyhow::Error::from)?;
         let dropped = past_tables
             .into_iter()
             .filter(|table| !live_tables.contains(table));
@@ -305,8 +305,8 @@ async fn tables(
     past: &[String],
     wanted: &[String],
 ) -> Result<Vec<String>, CommandFailure> {
-    let known = live.user_tables().await.map_err(anyhow::Error::from)?;
-    let references = live.references().await.map_err(anyhow::Error::from)?;
+    let known = live.rows.user_tables().await.map_err(anyhow::Error::from)?;
+    let references = live.rows.references().await.map_err(anyhow::Error::from)?;
     let mut chosen = Vec::new();
     for name in wanted {
         let bare = |table: &&String| table.rsplit_once('.').is_some_and(|(_, bare)| bare == name);

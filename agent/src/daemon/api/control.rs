@@ -307,13 +307,13 @@ async fn sequences(
     }
     let names = match names {
         [] => Vec::new(),
-        names => full_names(names, &node.postgres.fix_sequences(&[], true).await?)?,
+        names => full_names(names, &node.postgres.ddl.fix_sequences(&[], true).await?)?,
     };
-    let fixes = node.postgres.fix_sequences(&names, dry_run).await?;
+    let fixes = node.postgres.ddl.fix_sequences(&names, dry_run).await?;
     let changed = fixes.iter().filter(|fix| !fix.ranged);
     let mut changed: Vec<String> = changed.map(|fix| fix.sequence.clone()).collect();
     if names.is_empty() {
-        changed.extend(node.postgres.separate_ranges(dry_run).await?);
+        changed.extend(node.postgres.ddl.separate_ranges(dry_run).await?);
         changed.sort();
         changed.dedup();
     }
@@ -330,7 +330,7 @@ async fn sequences(
 }
 
 async fn sequences_list(node: &AgentState) -> anyhow::Result<ActOutcome> {
-    let known = node.postgres.fix_sequences(&[], true).await?;
+    let known = node.postgres.ddl.fix_sequences(&[], true).await?;
     let line = |one: &SequenceFix| {
         let values = match one.ranged {
             true => "each node has its own values",
@@ -440,7 +440,7 @@ fn lacking(node: &AgentState) -> Vec<String> {
 
 async fn restart(node: &Arc<DaemonContext>) -> anyhow::Result<ActOutcome> {
     // The server writes one while it ends, too, and refuses connections meanwhile: it has less to write then.
-    if let Err(error) = node.postgres.checkpoint().await {
+    if let Err(error) = node.postgres.instance.checkpoint().await {
         debug!("no checkpoint before the restart: {error}");
     }
     let drained = drain(&node.for_failover, "PostgreSQL restarts").await;

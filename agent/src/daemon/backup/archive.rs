@@ -59,7 +59,7 @@ impl BackupKeeper {
         if self.looked.as_ref().is_some_and(fresh) || self.own.is_none() {
             return;
         }
-        let facts = self.node.postgres.archiver().await;
+        let facts = self.node.postgres.archive.archiver().await;
         let facts = facts.map_err(|error| format!("{:#}", anyhow::Error::from(error)));
         if let Ok(facts) = &facts {
             self.reach(facts).await;
@@ -85,7 +85,7 @@ impl BackupKeeper {
             let reached = self.marks.reached(archived);
             self.until = self.until.max(reached);
         }
-        match self.node.postgres.mark_segment().await {
+        match self.node.postgres.archive.mark_segment().await {
             Ok((at, segment)) => self.marks.note(at, segment),
             Err(error) => debug!("how far the WAL leads can't be noted: {error}"),
         }
@@ -106,6 +106,7 @@ impl BackupKeeper {
         match self
             .node
             .postgres
+            .archive
             .end_archive_command(own.as_str(), how)
             .await
         {
@@ -212,7 +213,7 @@ impl BackupKeeper {
 
     /// Completes the segment that is being written, to be the last that is archived.
     async fn close(&mut self, now: Now) {
-        match self.node.postgres.end_segment().await {
+        match self.node.postgres.archive.end_segment().await {
             Ok((at, segment)) => self.marks.note(at, segment),
             Err(error) => {
                 warn!("the last segment can't be completed: {error}");

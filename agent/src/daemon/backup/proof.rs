@@ -41,7 +41,7 @@ pub async fn run(node: Arc<BackupContext>) {
             next(schedule, last.unwrap_or(since)).is_some_and(|at| at <= node.clocks.wall())
         });
         let now = node.clocks.mono();
-        if enabled && due && now >= ask && node.postgres.archives().await.unwrap_or(false) {
+        if enabled && due && now >= ask && node.postgres.archive.archives().await.unwrap_or(false) {
             let provable = proof::provable(&node.settings).await;
             if provable {
                 prove(&node.agent).await;

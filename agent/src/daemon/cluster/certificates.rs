@@ -150,7 +150,7 @@ pub async fn reload_certificates(node: Arc<AgentState>) {
         if installed.changed().await.is_err() {
             return std::future::pending().await;
         }
-        while let Err(error) = node.postgres.reload_conf().await {
+        while let Err(error) = node.postgres.instance.reload_conf().await {
             debug!("PostgreSQL can't load the new certificate yet: {error}");
             sleep(RELOAD_DELAY).await;
         }

@@ -86,7 +86,7 @@ async fn take_decided(node: &Arc<ClusterContext>) -> anyhow::Result<()> {
         return Ok(());
     }
     match routine {
-        true => node.postgres.reload_conf().await?,
+        true => node.postgres.instance.reload_conf().await?,
         false => end_old_sessions(&node.agent).await?,
     }
     KeySet::discard(state_dir, ca).context("the kept keys can't be removed")
@@ -157,14 +157,14 @@ fn install(
 /// Whoever has logged in to PostgreSQL with an old certificate is logged out, as soon as the members can
 /// log in with new ones.
 async fn end_old_sessions(node: &Arc<AgentState>) -> anyhow::Result<()> {
-    node.postgres.reload_conf().await?;
+    node.postgres.instance.reload_conf().await?;
     let reloaded = node.clocks.mono();
     sleep(RELOAD).await;
     while node.clocks.mono().since(reloaded) < SWITCH_MAX && !all_switched(node).await {
         sleep(Duration::from_millis(200)).await;
     }
     let age = node.clocks.mono().since(reloaded).saturating_sub(RELOAD);
-    let ended = node.postgres.end_mesh_sessions(age).await?;
+    let ended = node.postgres.instance.end_mesh_sessions(age).await?;
     debug!("{ended} sessions of other members were ended");
     Ok(())
 }

@@ -61,7 +61,12 @@ pub(super) async fn bypass(
     ];
     let mut steps = steps.into_iter();
     let full = loop {
-        match node.postgres.pass(&edge.subscription, &passed).await {
+        match node
+            .postgres
+            .conflicts
+            .pass(&edge.subscription, &passed)
+            .await
+        {
             Err(error) if error.is_refused() && steps.any(|leave| leave(&mut passed)) => {}
             done => break done?,
         }
@@ -154,7 +159,7 @@ async fn canonical(node: &AgentState, suspects: Vec<Suspect>) -> anyhow::Result<
             continue;
         }
         let keys: Vec<Key> = rows.iter().map(|row| row.key.clone()).collect();
-        match node.postgres.canonical_keys(&table, &keys).await {
+        match node.postgres.rows.canonical_keys(&table, &keys).await {
             Ok(keys) => {
                 let rows = rows.into_iter().zip(keys);
                 found.extend(rows.map(|(row, key)| Suspect { key, ..row }));

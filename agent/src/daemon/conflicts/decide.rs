@@ -43,16 +43,16 @@ pub async fn run(node: Arc<ConflictsContext>) {
 async fn turn(node: &Arc<ConflictsContext>, is_cleared: &mut bool) -> anyhow::Result<()> {
     let policy = node.settings.policy.conflict_resolution;
     if !*is_cleared {
-        node.postgres.drop_retired_slot().await?;
+        node.postgres.conflicts.drop_retired_slot().await?;
         if !policy.needs_older_row() {
-            node.postgres.forget_undecided(None).await?;
+            node.postgres.conflicts.forget_undecided(None).await?;
         }
         *is_cleared = true;
     }
     if !policy.needs_older_row() {
         return Ok(());
     }
-    for one in node.postgres.undecided().await? {
+    for one in node.postgres.conflicts.undecided().await? {
         if one.row.as_ref().is_none_or(RowValues::is_empty) {
             give_up(node, &one).await?;
         } else if policy == ConflictResolution::ApplyRemote {
@@ -64,7 +64,10 @@ async fn turn(node: &Arc<ConflictsContext>, is_cleared: &mut bool) -> anyhow::Re
 
 /// Without the older row there is nothing to decide: a person can still write it.
 async fn give_up(node: &AgentState, one: &Undecided) -> anyhow::Result<()> {
-    node.postgres.forget_undecided(Some(one.id)).await?;
+    node.postgres
+        .conflicts
+        .forget_undecided(Some(one.id))
+        .await?;
     let text = format!(
         "a conflict was left to the later commit, because the older row was not kept (the limit is 16 MB): {}",
         one.rows(&name(node, one))
@@ -81,7 +84,10 @@ fn name(node: &AgentState, one: &Undecided) -> String {
 /// Writes the older row, unless somebody has changed the later one since: he knew that one.
 async fn apply_remote(node: &Arc<AgentState>, one: &Undecided) -> anyhow::Result<()> {
     let written = write(node, one, true).await?;
-    node.postgres.forget_undecided(Some(one.id)).await?;
+    node.postgres
+        .conflicts
+        .forget_undecided(Some(one.id))
+        .await?;
     let what = match written {
         true => "the older row was written again",
         false => "the later row stays: it has been changed since",
@@ -97,11 +103,12 @@ async fn apply_remote(node: &Arc<AgentState>, one: &Undecided) -> anyhow::Result
 async fn write(node: &AgentState, one: &Undecided, unless_changed: bool) -> anyhow::Result<bool> {
     let row = one.row.as_ref().context("the older row was not kept")?;
     let keys = std::slice::from_ref(&one.key);
-    let key = node.postgres.canonical_keys(&one.quoted, keys).await;
+    let key = node.postgres.rows.canonical_keys(&one.quoted, keys).await;
     let key = key.with_context(|| format!("{} has another primary key now", one.quoted))?;
     let key = key.into_iter().next().unwrap_or_default();
     Ok(node
         .postgres
+        .conflicts
         .write_older_row(one, row, &key, unless_changed)
         .await?)
 }
@@ -110,7 +117,7 @@ async fn write(node: &AgentState, one: &Undecided, unless_changed: bool) -> anyh
 async fn show(node: &ConflictsContext) -> anyhow::Result<()> {
     let asks = node.settings.policy.conflict_resolution == ConflictResolution::Error;
     let waiting = match asks {
-        true => node.postgres.undecided().await?,
+        true => node.postgres.conflicts.undecided().await?,
         false => Vec::new(),
     };
     let changed = node.conflicts.update_undecided(|known| {
@@ -130,14 +137,14 @@ pub async fn decide(
     id: i64,
     apply_remote: bool,
 ) -> anyhow::Result<ActOutcome> {
-    let waiting = node.postgres.undecided().await?;
+    let waiting = node.postgres.conflicts.undecided().await?;
     let Some(one) = waiting.iter().find(|one| one.id == id) else {
         bail!("no conflict {id} waits for a decision on this node: pgaa-agent status");
     };
     if apply_remote && !write(node, one, false).await? {
         bail!("{} is being changed at the moment: try again", one.quoted);
     }
-    node.postgres.forget_undecided(Some(id)).await?;
+    node.postgres.conflicts.forget_undecided(Some(id)).await?;
     show(node).await?;
     let which = match apply_remote {
         true => "the older row was written again, on all nodes",

@@ -2,6 +2,7 @@
 
 use crate::control::ActOutcome;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::periodic::Job;
 use crate::postgres::{Expired, Expiry};
 use anyhow::Context;
 use log::debug;
@@ -16,43 +17,43 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two removals.
-const PERIOD: Duration = Duration::from_secs(600);
+const HISTORY: Job = Job::every(
+    "expiring conflicts, repairs and incidents",
+    Duration::from_secs(10),
+)
+.in_stages(|_| true);
+const MERGES: Job = Job::every("expiring the states of merged rows", Duration::from_secs(5));
 
-/// After one that has failed.
-const RETRY: Duration = Duration::from_secs(10);
+/// Between two expiries of the history that succeed.
+const HISTORY_PAUSE: Duration = Duration::from_secs(600);
 
 /// For as long as the agent runs.
 pub async fn run(node: Arc<AgentState>) {
-    tokio::join!(expire_history(&node), expire_merge_states(&node));
+    let history = || async {
+        let expired = expire(&node).await?;
+        debug!("expired: {expired:?}");
+        Ok(HISTORY_PAUSE)
+    };
+    let merges = || async { Ok(node.postgres.conflicts.expire_merge_states().await?) };
+    tokio::join!(
+        repeat(&node, HISTORY, history),
+        repeat(&node, MERGES, merges)
+    );
 }
 
-async fn expire_history(node: &AgentState) {
-    let mut migrated = node.server.watch_migrated();
-    while migrated.wait_for(|migrated| *migrated).await.is_ok() {
-        let expired = expire(node).await;
-        debug!("expiry of conflicts, repairs and incidents: {expired:?}");
-        sleep(if expired.is_ok() { PERIOD } else { RETRY }).await;
-    }
-}
-
-async fn expire_merge_states(node: &AgentState) {
-    let mut migrated = node.server.watch_migrated();
-    while migrated.wait_for(|migrated| *migrated).await.is_ok() {
-        let due = match node.cluster.life().stage {
-            Stage::Ready => node.postgres.expire_merge_states().await,
-            Stage::Single
-            | Stage::Founding
-            | Stage::Joining(_)
-            | Stage::Resyncing
-            | Stage::Leaving
-            | Stage::Left => Ok(RETRY),
-        };
-        sleep(
-            due.inspect_err(|error| debug!("expiry of merges: {error}"))
-                .unwrap_or(RETRY),
-        )
-        .await;
+/// `work` returns how long nothing is due.
+async fn repeat<F: Future<Output = anyhow::Result<Duration>>>(
+    node: &AgentState,
+    job: Job,
+    work: impl Fn() -> F,
+) {
+    let mut runner = job.runner(node);
+    loop {
+        runner.due().await;
+        let outcome = work().await;
+        let pause = outcome.as_ref().copied().unwrap_or_default();
+        runner.finish(outcome.map(drop));
+        sleep(pause).await;
     }
 }
 
@@ -69,7 +70,7 @@ async fn expire(node: &AgentState) -> anyhow::Result<Expired> {
         incidents: is_due && is_first,
         dry_run: false,
     };
-    Ok(node.postgres.expire(expiry).await?)
+    Ok(node.postgres.conflicts.expire(expiry).await?)
 }
 
 /// `conflict purge`
@@ -77,6 +78,7 @@ pub async fn purge(node: &AgentState, age: Duration, dry_run: bool) -> anyhow::R
     let incidents = node.cluster.life().stage == Stage::Ready;
     let rows = node
         .postgres
+        .conflicts
         .expire(Expiry {
             age,
             repairs: true,

@@ -111,7 +111,7 @@ impl ConflictReader {
         if self.node.server.summary().epoch.is_none() || !*self.node.server.migrated() {
             return Ok(false);
         }
-        let news = self.node.postgres.module_news().await?;
+        let news = self.node.postgres.conflicts.module_news().await?;
         self.report_recording(news.failures.is_some()).await?;
         let has_entries = news.has_entries && news.failures.is_some();
         for failure in news.failures.into_iter().flatten() {
@@ -135,7 +135,7 @@ impl ConflictReader {
             return Ok(());
         }
         if !records {
-            self.node.postgres.note_conflict_gap().await?;
+            self.node.postgres.conflicts.note_conflict_gap().await?;
         }
         let conflicts = &self.node.conflicts;
         conflicts.modify_report(|report| (report.reading, report.off) = (records, off));
@@ -172,7 +172,7 @@ impl ConflictReader {
             has_one_writer: node.settings.writes.mode == WriteMode::Home,
             is_home: node.status().home.mesh == Some(node.id()),
         };
-        let taken = node.postgres.take_inbox(&context).await?;
+        let taken = node.postgres.conflicts.take_inbox(&context).await?;
         self.dirty = true;
         node.conflicts
             .modify_report(|report| report.since_start += taken.conflicts);
@@ -209,7 +209,11 @@ impl ConflictReader {
         let is_recent = before.is_some() || Duration::from_millis(age_ms) < SILENT_MAX;
         if is_recent && !failure.waits_for_index() && before.is_none_or(|(_, lsn)| lsn != noted.1) {
             let author = self.owner(commit.origin);
-            self.node.postgres.record_failure(&failure, author).await?;
+            self.node
+                .postgres
+                .conflicts
+                .record_failure(&failure, author)
+                .await?;
         }
         self.failures.insert(key, noted);
         if is_recent {
@@ -244,7 +248,7 @@ impl ConflictReader {
         let postgres = &self.node.postgres;
         let some = self.node.conflicts.report().day.lines > 0;
         if (self.dirty && due(self.counted, COUNT_PERIOD)) || (some && due(self.counted, FRESH)) {
-            let (hour, day) = postgres.conflict_counts().await?;
+            let (hour, day) = postgres.conflicts.conflict_counts().await?;
             self.node.conflicts.modify_report(|report| {
                 report.hour = hour;
                 report.day = day;
@@ -272,6 +276,7 @@ impl ConflictReader {
             let (pair, from) = mark;
             let postgres = &self.node.postgres;
             let marked = postgres
+                .conflicts
                 .distrust_conflicts(pair, from, period.until)
                 .await?;
             if marked > 0 {

@@ -16,7 +16,7 @@ const SINGLE_MAX: u32 = 1_000;
 pub async fn report(node: &ConflictsContext, query: Query) -> anyhow::Result<ConflictReport> {
     let pair = pair(node, query.pair.as_ref())?;
     if let Some(table) = &query.table
-        && !node.postgres.conflict_table_known(table).await?
+        && !node.postgres.conflicts.conflict_table_known(table).await?
     {
         bail!(
             "there is no table {table} on this node; write SCHEMA.TABLE, or only TABLE, without quotes"
@@ -29,7 +29,7 @@ pub async fn report(node: &ConflictsContext, query: Query) -> anyhow::Result<Con
         me: node.settings.node.name.to_string(),
         limit: query.limit.min(SINGLE_MAX),
     };
-    let told = node.postgres.conflicts(&wanted).await?;
+    let told = node.postgres.conflicts.conflicts(&wanted).await?;
     let list = |of: &str| -> Vec<Hot> {
         let of = told.hot.iter().filter(|(kind, _)| kind == of);
         of.map(|(_, hot)| hot.clone()).collect()
@@ -45,7 +45,7 @@ pub async fn report(node: &ConflictsContext, query: Query) -> anyhow::Result<Con
         pairs: list("pair"),
         conflicts: told.single,
         advice: Vec::new(),
-        suggestions: node.postgres.merge_suggestions(&wanted).await?,
+        suggestions: node.postgres.conflicts.merge_suggestions(&wanted).await?,
         off: node.conflicts.report().off.clone(),
     };
     report.advice = advice(&report);

@@ -119,7 +119,7 @@ impl StoppedStream {
     ) -> Result<Option<Unsettled>> {
         let edge = edge(node, provider)?;
         let (own, theirs) = tokio::try_join!(
-            node.postgres.schema_progress(),
+            node.postgres.ddl.schema_progress(),
             edge.source.schema_progress()
         )?;
         let late_bytes = theirs.late_until(&own).0.saturating_sub(commit.lsn.0);
@@ -128,7 +128,7 @@ impl StoppedStream {
             times: stuck.times,
             policy: node.settings.policy.conflict_resolution,
             late: late_bytes > 0,
-            index_unfinished: node.postgres.has_unfinished_index().await?,
+            index_unfinished: node.postgres.ddl.has_unfinished_index().await?,
             changes_schema: stuck.failure.sqlstate == EARLIER_MISSING,
             order: None,
             changes_rows: false,
@@ -144,7 +144,10 @@ impl StoppedStream {
         let unsettled = skip_if_allowed(node, (&edge, commit, later), stuck, obstacle).await?;
         // The second attempt follows at once. Behind a change that waits for a lock other sessions come first.
         if unsettled.is_some() && stuck.times == 1 && !stuck.waits() {
-            node.postgres.restart_worker(&edge.subscription).await?;
+            node.postgres
+                .conflicts
+                .restart_worker(&edge.subscription)
+                .await?;
         }
         Ok(unsettled)
     }
@@ -243,7 +246,7 @@ async fn skip_if_allowed(
     }
     let version = stuck.failure.schema_version.as_deref();
     let mut contents = read(node, (edge, commit), later, version, |_| Ok(())).await?;
-    obstacle.order = node.postgres.order_of(&contents.changes.schema).await?;
+    obstacle.order = node.postgres.ddl.order_of(&contents.changes.schema).await?;
     // Only rows are left of a transaction whose statements a third node has passed on.
     obstacle.changes_schema =
         contents.changes.of_the_mesh || obstacle.order > Some(ChangeOrder::Repeated);

@@ -53,12 +53,12 @@ pub(super) async fn read(
     version: Option<&str>,
     mut keep: impl FnMut(&str) -> std::io::Result<()> + Send,
 ) -> anyhow::Result<Contents> {
-    let keys = node.postgres.replicated_keys().await?;
-    let former = node.postgres.former_tables().await?;
+    let keys = node.postgres.rows.replicated_keys().await?;
+    let former = node.postgres.rows.former_tables().await?;
     let directory = node.settings.paths.skipped_dir();
     durable::make_directory(&directory, 0o700)?;
     let waiting = directory.join(format!("{}-{}.rows", edge.provider, commit.xid));
-    let merged = node.postgres.merged_tables().await?;
+    let merged = node.postgres.conflicts.merged_tables().await?;
     let mut replayed_keys = keys.clone();
     replayed_keys.retain(|table, _| !merged.contains(table));
     let mut contents = Contents {
@@ -76,7 +76,7 @@ pub(super) async fn read(
     };
     let mut stranded = StrandedTables::default();
     if let Some(version) = version {
-        stranded = StrandedTables::new(node.postgres.stranded_tables(version).await?);
+        stranded = StrandedTables::new(node.postgres.conflicts.stranded_tables(version).await?);
         let rows = Spool::create(&waiting.with_extension("late"))?;
         contents.stranded = Some((rows, version.to_owned()));
     }

@@ -92,7 +92,7 @@ async fn move_away(node: &Arc<FailoverContext>, patience: Duration) -> u64 {
     node.failover.balancers.tell(Told::Avoid);
     sleep((patience / 2).saturating_sub(passed())).await;
     loop {
-        let left = match node.postgres.end_idle_sessions().await {
+        let left = match node.postgres.instance.end_idle_sessions().await {
             Ok(left) => left,
             Err(error) => {
                 debug!("sessions can't be ended before the server is: {error}");

@@ -123,7 +123,7 @@ impl DurabilityKeeper {
             && !votes.has_changed().unwrap_or_default()
         {
             self.node.clocks.pulse(TICK).await;
-            let oldest = self.node.postgres.oldest_commit_wait().await;
+            let oldest = self.node.postgres.replication.oldest_commit_wait().await;
             let oldest = oldest.ok().flatten();
             if oldest.is_some() && oldest == before {
                 if let Err(error) = self.node.beat(Flush::Now).await {
@@ -142,7 +142,12 @@ impl DurabilityKeeper {
         // No other node's commit waits for the only writer, except a former home's, which that node releases.
         let is_only_writer = self.node.settings.writes.mode == WriteMode::Home
             && self.node.home_lease.standing().0.home == Some(self.node.id());
-        let waits = self.node.postgres.commit_waits(is_only_writer).await?;
+        let waits = self
+            .node
+            .postgres
+            .replication
+            .commit_waits(is_only_writer)
+            .await?;
         let now = self.node.clocks.mono();
         let subscribers = subscribers_of(&self.node);
         let progress = progress(&waits, &subscribers);
@@ -300,6 +305,7 @@ impl DurabilityKeeper {
             let released = self
                 .node
                 .postgres
+                .replication
                 .release_commit(commit, self.node.settings.policy.durability.strict)
                 .await?;
             if released {
@@ -344,7 +350,7 @@ impl Commits for ServerCommits<'_> {
         self.set(true).await.then_some(())?;
         if self.keeper.was_waived {
             // The checkpointer tells the backends that there are standbys, and a busy one reads its settings late.
-            self.keeper.node.postgres.checkpoint().await.ok()?;
+            self.keeper.node.postgres.instance.checkpoint().await.ok()?;
             self.keeper.was_waived = false;
         }
         Some(())

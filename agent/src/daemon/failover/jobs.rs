@@ -1,16 +1,19 @@
 //! Lets the schedulers of pg_cron and pg_partman work while this node is the home.
 
 use crate::daemon::state::agent::AgentState;
-use log::debug;
+use crate::daemon::state::periodic::Job;
 use pgaa_core::life::Stage;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two renewals.
-const PERIOD: Duration = Duration::from_secs(1);
+const JOB: Job = Job::every(
+    "directing the schedulers of extensions",
+    Duration::from_secs(1),
+)
+.in_stages(|_| true);
 
 /// Between two checks whether the server has a scheduler.
-const PERIOD_WITHOUT: Duration = Duration::from_secs(5);
+const PERIOD_WITHOUT: Duration = Duration::from_secs(4);
 
 /// For how long jobs go on if this agent stops. With `[writes]` they follow the lease instead.
 const ALLOWED_FOR: Duration = Duration::from_secs(4);
@@ -21,21 +24,19 @@ pub async fn run(node: Arc<AgentState>) {
         true => Duration::ZERO,
         false => ALLOWED_FOR,
     };
-    let mut known = None;
+    let (mut runner, mut known) = (JOB.runner(&node), None);
     loop {
+        runner.due().await;
         let has_left = *node.cluster.stage.borrow() == Stage::Left;
         let is_home = (!has_left).then(|| node.status().home.mesh == Some(node.id()));
-        match node
+        let state = node
             .postgres
+            .home
             .direct_jobs(is_home, length, known.as_deref())
-            .await
-        {
-            Ok(state) => known = state,
-            Err(error) => debug!("scheduled jobs are directed later: {error}"),
-        }
-        match known {
-            Some(_) => node.clocks.pulse(PERIOD).await,
-            None => node.next_poll(PERIOD_WITHOUT).await,
+            .await;
+        runner.finish(state.map(|state| known = state).map_err(Into::into));
+        if known.is_none() {
+            node.next_poll(PERIOD_WITHOUT).await;
         }
     }
 }

@@ -34,6 +34,7 @@ pub async fn check(node: &HealthContext) -> anyhow::Result<ActOutcome> {
     }
     let (database, server) = node
         .postgres
+        .checkup
         .checkup()
         .await
         .context("this node's server can't be checked")?;

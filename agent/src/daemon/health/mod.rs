@@ -18,7 +18,7 @@ pub async fn watch_transactions(node: Arc<HealthContext>) {
     loop {
         node.clocks.pulse(TRANSACTIONS_PERIOD).await;
         if *node.server.migrated() {
-            let age_ms = node.postgres.oldest_transaction_ms().await.ok();
+            let age_ms = node.postgres.replication.oldest_transaction_ms().await.ok();
             *node.health.oldest_transaction_ms.lock() = age_ms;
         }
     }

@@ -115,7 +115,7 @@ fn candidate<'a>(
 }
 
 async fn causes(node: &HealthContext, late: &[Candidate<'_>]) -> Vec<Finding> {
-    let workers = node.postgres.apply_workers().await;
+    let workers = node.postgres.replication.apply_workers().await;
     let workers = workers
         .inspect_err(|error| debug!("the apply workers can't be observed: {error}"))
         .unwrap_or_default();

@@ -138,7 +138,7 @@ fn note(node: &JoinContext, what: &str, failure: &JoinFailure, last: &mut String
 
 /// What the own server is like, as a joiner's or a member's.
 pub async fn facts(node: &AgentState, joins: bool) -> anyhow::Result<ServerFacts> {
-    let mut facts = node.postgres.join_facts(joins).await?;
+    let mut facts = node.postgres.copier.join_facts(joins).await?;
     let data_dir = &node.settings.postgres.data_dir;
     // A number that can't be had is no reason against a join.
     facts.free_bytes = nix::sys::statvfs::statvfs(data_dir)
@@ -331,7 +331,12 @@ impl Host for Joiner<'_> {
     }
 
     async fn clear(&self) -> Done<()> {
-        self.0.postgres.drop_all_edges().await.map_err(failed)?;
+        self.0
+            .postgres
+            .copier
+            .drop_all_edges()
+            .await
+            .map_err(failed)?;
         order::start_over(&self.0.for_schema).await.map_err(failed)
     }
 
@@ -376,41 +381,48 @@ impl Host for Joiner<'_> {
     }
 
     async fn try_extensions(&self, names: &BTreeSet<String>) -> Done<BTreeMap<String, String>> {
-        self.0.postgres.try_extensions(names).await.map_err(failed)
+        self.0
+            .postgres
+            .copier
+            .try_extensions(names)
+            .await
+            .map_err(failed)
     }
 
     async fn subscribe(&self, name: &str, to: &OtherMember, forward: Forward) -> Done<()> {
         let dsn = self.dsn(to)?;
         let sql = &self.0.postgres;
         let provider = pglogical_node_name(to.node, to.epoch);
-        let made = sql.create_subscription_disabled(name, (&provider, &dsn), forward);
+        let made = sql
+            .replication
+            .create_subscription_disabled(name, (&provider, &dsn), forward);
         made.await.map(|_| ()).map_err(failed)
     }
 
     async fn start(&self, name: &str, at: Lsn) -> Done<()> {
         let sql = &self.0.postgres;
         // It runs already if the join was interrupted while it caught up.
-        sql.disable(&[name]).await.map_err(failed)?;
-        sql.wait_until_stopped(name).await.map_err(failed)?;
-        sql.enable_at(name, at).await.map_err(failed)?;
-        let started = sql.start_workers(&[name], STARTED_WITHIN).await;
+        sql.replication.disable(&[name]).await.map_err(failed)?;
+        sql.copier.wait_until_stopped(name).await.map_err(failed)?;
+        sql.replication.enable_at(name, at).await.map_err(failed)?;
+        let started = sql.replication.start_workers(&[name], STARTED_WITHIN).await;
         started.map(|_| ()).map_err(failed)
     }
 
     async fn revive(&self, names: &[String]) -> Done<()> {
         let sql = &self.0.postgres;
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        for missing in sql.wake_workers(&names).await.map_err(failed)? {
-            sql.kick(&missing).await.map_err(failed)?;
+        for missing in sql.replication.wake_workers(&names).await.map_err(failed)? {
+            sql.replication.kick(&missing).await.map_err(failed)?;
         }
         Ok(())
     }
 
     async fn stop(&self, name: &str) -> Done<Lsn> {
         let sql = &self.0.postgres;
-        sql.disable(&[name]).await.map_err(failed)?;
-        sql.wait_until_stopped(name).await.map_err(failed)?;
-        sql.origin_progress(name).await.map_err(failed)
+        sql.replication.disable(&[name]).await.map_err(failed)?;
+        sql.copier.wait_until_stopped(name).await.map_err(failed)?;
+        sql.copier.origin_progress(name).await.map_err(failed)
     }
 
     async fn hand_over(
@@ -420,7 +432,8 @@ impl Host for Joiner<'_> {
         relayed: &BTreeSet<String>,
     ) -> Done<()> {
         let sql = &self.0.postgres;
-        sql.hand_over(through, starts, relayed)
+        sql.copier
+            .hand_over(through, starts, relayed)
             .await
             .map_err(failed)?;
         let streams: Vec<&str> = starts
@@ -429,21 +442,24 @@ impl Host for Joiner<'_> {
             .map(String::as_str)
             .chain([through])
             .collect();
-        let started = sql.start_workers(&streams, STARTED_WITHIN).await;
+        let started = sql
+            .replication
+            .start_workers(&streams, STARTED_WITHIN)
+            .await;
         started.map(|_| ()).map_err(failed)
     }
 
     async fn heartbeats(&self) -> Done<BTreeMap<NodeId, (DataEpoch, u64)>> {
-        self.0.postgres.heartbeats().await.map_err(failed)
+        self.0.postgres.copier.heartbeats().await.map_err(failed)
     }
 
     async fn adopt_tables(&self, tables: BTreeSet<String>) -> Done<()> {
         for table in &tables {
-            let adopted = self.0.postgres.add_table(table, false).await;
+            let adopted = self.0.postgres.tables.add_table(table, false).await;
             adopted.map_err(failed)?;
         }
-        self.0.postgres.note_owners().await.map_err(failed)?;
-        self.0.postgres.take_own_ranges().await.map_err(failed)
+        self.0.postgres.ddl.note_owners().await.map_err(failed)?;
+        self.0.postgres.ddl.take_own_ranges().await.map_err(failed)
     }
 
     fn wanted_source(&self) -> Option<NodeId> {
@@ -473,7 +489,13 @@ impl Host for Joiner<'_> {
 
     async fn fence(&self) -> Done<(u64, Lsn)> {
         let number = self.0.beat(Flush::Now).await.map_err(failed)?;
-        let position = self.0.postgres.insert_position().await.map_err(failed)?;
+        let position = self
+            .0
+            .postgres
+            .copier
+            .insert_position()
+            .await
+            .map_err(failed)?;
         Ok((number, position))
     }
 

@@ -33,13 +33,13 @@ const LOOK: Duration = Duration::from_millis(50);
 pub(super) async fn shut(node: &Arc<AgentState>) -> anyhow::Result<()> {
     set_gate(node, Gate::Shut).await?;
     let began = node.clocks.mono();
-    while node.postgres.end_application_sessions().await? > 0 {
+    while node.postgres.instance.end_application_sessions().await? > 0 {
         if node.clocks.mono().since(began) > GONE_WITHIN {
             bail!("sessions of applications do not end; see pg_stat_activity");
         }
         sleep(LOOK).await;
     }
-    let prepared = node.postgres.join_facts(true).await?.prepared;
+    let prepared = node.postgres.copier.join_facts(true).await?.prepared;
     if let Some(prepared) = prepared.first() {
         bail!("a prepared transaction is on no other member yet: {prepared}");
     }
@@ -71,7 +71,7 @@ pub(super) async fn give_up(node: &Arc<AgentState>) -> anyhow::Result<()> {
 /// Makes this database another one, of which nobody has seen anything. Returns when this node
 /// speaks of it as that.
 pub(super) async fn renew(node: &AgentState) -> anyhow::Result<()> {
-    let epoch = node.postgres.renew_epoch().await?;
+    let epoch = node.postgres.copier.renew_epoch().await?;
     let mut local = node.server.watch_summary();
     let known = local.wait_for(|known| known.epoch == Some(epoch));
     let known = tokio::time::timeout(KNOWN_WITHIN, known).await;
@@ -89,6 +89,7 @@ pub(super) async fn confirmed(
 ) -> anyhow::Result<Option<Lsn>> {
     Ok(node
         .postgres
+        .copier
         .find_slot(&slot_of(node, member).await?)
         .await?)
 }
@@ -99,7 +100,11 @@ async fn slot_of(node: &AgentState, member: (NodeId, DataEpoch)) -> anyhow::Resu
     let me = (node.id(), epoch.context("the database is not prepared")?);
     let subscription = subscription_name(member, me);
     let provider = pglogical_node_name(me.0, me.1);
-    Ok(node.postgres.slot_name(&provider, &subscription).await?)
+    Ok(node
+        .postgres
+        .replication
+        .slot_name(&provider, &subscription)
+        .await?)
 }
 
 /// The exports that nobody has removed yet.
@@ -123,7 +128,7 @@ pub fn exports(node: &AgentState) -> Vec<String> {
 pub(super) async fn export(node: &Arc<AgentState>) -> anyhow::Result<()> {
     let directory = export_directory(node)?;
     let file = directory.join(format!("{}.dump", node.clocks.wall().0));
-    let needed = node.postgres.join_facts(true).await?.database_bytes;
+    let needed = node.postgres.copier.join_facts(true).await?.database_bytes;
     let disk = nix::sys::statvfs::statvfs(&directory).context("the disk can't be checked")?;
     let free = disk.blocks_available().saturating_mul(disk.fragment_size());
     if free < needed {
@@ -191,7 +196,7 @@ fn export_directory(node: &AgentState) -> anyhow::Result<PathBuf> {
 }
 
 pub(super) fn own_server(node: &AgentState) -> anyhow::Result<Source> {
-    let local = node.postgres.local_conninfo()?;
+    let local = node.postgres.replication.local_conninfo()?;
     Ok(Source::new(&node.settings, local.clone(), local))
 }
 

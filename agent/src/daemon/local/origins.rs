@@ -11,11 +11,14 @@ use std::collections::BTreeMap;
 pub async fn read(node: &AgentState) -> Result<BTreeMap<u32, NodeId>, SqlError> {
     let by_name = node.cluster.with_roster(by_name).unwrap_or_default();
     let mut origins = BTreeMap::new();
-    for origin in node.postgres.origins().await? {
+    for origin in node.postgres.conflicts.origins().await? {
         let now = origin.pglogical_node.as_ref();
         let now = now.and_then(|name| by_name.get(name).copied());
         if let Some(owner) = now.filter(|_| now != origin.kept) {
-            node.postgres.keep_origin(origin.number, owner).await?;
+            node.postgres
+                .conflicts
+                .keep_origin(origin.number, owner)
+                .await?;
         }
         if let Some(owner) = now.or(origin.kept) {
             origins.insert(origin.number, owner);

@@ -33,7 +33,7 @@ pub fn server(node: &AgentState, member: NodeId) -> anyhow::Result<Source> {
     Ok(Source::new(
         &node.settings,
         conninfo,
-        node.postgres.local_conninfo()?,
+        node.postgres.replication.local_conninfo()?,
     ))
 }
 
@@ -77,7 +77,11 @@ pub fn edge(node: &AgentState, target: NodeId) -> anyhow::Result<Edge> {
         provider: name,
         subscription: subscription.clone(),
         slot: found.slot.clone(),
-        source: Source::new(&node.settings, conninfo, node.postgres.local_conninfo()?),
+        source: Source::new(
+            &node.settings,
+            conninfo,
+            node.postgres.replication.local_conninfo()?,
+        ),
     })
 }
 

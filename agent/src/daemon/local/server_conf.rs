@@ -12,16 +12,16 @@ pub async fn write_settings(node: &Arc<AgentState>) -> anyhow::Result<()> {
     let (needed, _) = written
         .await
         .context("writing the settings was interrupted")??;
-    node.postgres.compare_settings_with(needed).await;
-    Ok(node.postgres.reload_conf().await?)
+    node.postgres.observer.compare_settings_with(needed).await;
+    Ok(node.postgres.instance.reload_conf().await?)
 }
 
 /// Writes the block, reloads, and, when it was shut, ends the sessions that came in before.
 pub async fn set_gate(node: &AgentState, gate: Gate) -> anyhow::Result<()> {
     postgres::set_gate(&node.settings, gate)?;
-    node.postgres.reload_conf().await?;
+    node.postgres.instance.reload_conf().await?;
     if gate == Gate::Shut {
-        node.postgres.end_application_sessions().await?;
+        node.postgres.instance.end_application_sessions().await?;
     }
     Ok(())
 }

@@ -117,12 +117,12 @@ fn gave_up(node: &AgentState, subscriber: NodeId, because: &str) {
 async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow::Result<()> {
     let sql = &node.postgres;
     match action {
-        Action::Prepare => done(sql.prepare(node.id()).await),
+        Action::Prepare => done(sql.setup.prepare(node.id()).await),
         Action::WriteSettings => write_settings(&node.agent).await,
         Action::RestartPostgres { .. } => restart(&node.agent).await,
         Action::AdmitMembers { members } => {
             postgres::admit(&node.settings, members)?;
-            done(sql.reload_conf().await)
+            done(sql.instance.reload_conf().await)
         }
         Action::DropSubscription {
             subscription,
@@ -132,7 +132,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             origins::read(node).await?;
             // Before: what isn't dropped yet is found again after a crash.
             if let Some(gone) = compare {
-                sql.disable(&[subscription.as_str()]).await?;
+                sql.replication.disable(&[subscription.as_str()]).await?;
                 check::name_all(&node.for_rows, NamedBy::Lost).await?;
                 let text = format!(
                     "{gone} was removed, and its last changes may have reached only some members: all \
@@ -140,24 +140,24 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
                 );
                 node.event(EventKind::ComparedWithout, text);
             }
-            done(sql.drop_subscription(subscription).await)
+            done(sql.replication.drop_subscription(subscription).await)
         }
-        Action::DropSlot { slot, .. } => done(sql.drop_slot(slot, true).await),
+        Action::DropSlot { slot, .. } => done(sql.replication.drop_slot(slot, true).await),
         Action::GiveUpSlot { slot, .. } => {
-            sql.give_up_slot(slot).await?;
+            sql.replication.give_up_slot(slot).await?;
             // It lies a little behind, on a disk that is about to fill; it is made anew.
-            done(sql.forget_deletes().await)
+            done(sql.rows.forget_deletes().await)
         }
-        Action::Checkpoint => done(sql.checkpoint().await),
+        Action::Checkpoint => done(sql.instance.checkpoint().await),
         Action::EnsureLocalNode => {
             let epoch = node
                 .server
                 .summary()
                 .epoch
                 .context("the database has no epoch yet")?;
-            let dsn = node.postgres.local_conninfo()?;
+            let dsn = node.postgres.replication.local_conninfo()?;
             let name = pglogical_node_name(node.id(), epoch);
-            done(sql.ensure_local_node(&name, &dsn).await)
+            done(sql.replication.ensure_local_node(&name, &dsn).await)
         }
         Action::CreateSlot { subscription, .. } => done(create_slot(node, subscription).await),
         Action::CreateLateSlot {
@@ -186,7 +186,8 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             let provider =
                 pglogical_node_name(*provider, epoch.context("the provider is no member")?);
             done(
-                sql.create_subscription_disabled(subscription, (&provider, dsn), Forward::Nothing)
+                sql.replication
+                    .create_subscription_disabled(subscription, (&provider, dsn), Forward::Nothing)
                     .await,
             )
         }
@@ -197,25 +198,31 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             let dsn = dsns
                 .get(provider)
                 .context("the provider's address is not known")?;
-            done(sql.redirect_subscription(subscription, dsn).await)
+            done(
+                sql.replication
+                    .redirect_subscription(subscription, dsn)
+                    .await,
+            )
         }
         Action::EnableSubscription { subscription, .. } => {
-            done(sql.enable(&[subscription.as_str()]).await)
+            done(sql.replication.enable(&[subscription.as_str()]).await)
         }
         Action::DisableSubscription { subscription, .. } => {
-            done(sql.disable(&[subscription.as_str()]).await)
+            done(sql.replication.disable(&[subscription.as_str()]).await)
         }
         Action::Quarantine { because } => quarantine(node, because),
-        Action::SetRoutes { routes, .. } => done(sql.set_routes(routes).await),
-        Action::KickSubscription { subscription, .. } => done(sql.kick(subscription).await),
-        Action::EndStaleSender { slot, .. } => done(sql.end_sender(slot).await),
+        Action::SetRoutes { routes, .. } => done(sql.replication.set_routes(routes).await),
+        Action::KickSubscription { subscription, .. } => {
+            done(sql.replication.kick(subscription).await)
+        }
+        Action::EndStaleSender { slot, .. } => done(sql.replication.end_sender(slot).await),
         Action::AddTable {
             table,
             send_existing,
         } => {
             // No table enters the set of one member while another copies from it.
             let _free = node.for_join.join_lease.free().await?;
-            done(sql.add_table(table, *send_existing).await)
+            done(sql.tables.add_table(table, *send_existing).await)
         }
         Action::DeclareReady => {
             node.cluster.enter(Stage::Ready)?;
@@ -226,7 +233,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             // Before anybody can change the schema here.
             let life = node.cluster.life();
             let replicated = lease::replicates(life.stage);
-            sql.replicate_schema(replicated, life.ordinal).await?;
+            sql.ddl.replicate_schema(replicated, life.ordinal).await?;
             durability::begin(&node.agent).await?;
             set_gate(node, Gate::Open).await
         }
@@ -250,7 +257,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
         Action::TakeOrdinal { ordinal } => {
             // Event triggers need it as soon as the schema can change.
             let replicated = lease::replicates(node.cluster.life().stage);
-            sql.replicate_schema(replicated, Some(*ordinal)).await?;
+            sql.ddl.replicate_schema(replicated, Some(*ordinal)).await?;
             node.cluster
                 .update_lifecycle(|life| life.ordinal = Some(*ordinal))?;
             Ok(())
@@ -267,9 +274,10 @@ async fn create_slot(node: &AgentState, subscription: &str) -> anyhow::Result<Ls
         .context("the database has no epoch yet")?;
     let slot = node
         .postgres
+        .replication
         .slot_name(&pglogical_node_name(node.id(), epoch), subscription)
         .await?;
-    Ok(node.postgres.create_slot(&slot).await?.position)
+    Ok(node.postgres.replication.create_slot(&slot).await?.position)
 }
 
 fn done<T, E: Into<anyhow::Error>>(result: Result<T, E>) -> anyhow::Result<()> {
@@ -301,7 +309,7 @@ pub async fn upgrade_module(node: &AgentState) -> anyhow::Result<()> {
     });
     if changed.await?? {
         // A server that is down reads the settings when it starts.
-        let _ = node.postgres.reload_conf().await;
+        let _ = node.postgres.instance.reload_conf().await;
     }
     Ok(())
 }
@@ -316,8 +324,8 @@ async fn leave(node: &AgentState) -> anyhow::Result<()> {
         node.event(EventKind::Left, "this witness is no longer in the mesh");
         return Ok(());
     }
-    node.postgres.drop_all_edges().await?;
-    node.postgres.drop_code_guard().await?;
+    node.postgres.copier.drop_all_edges().await?;
+    node.postgres.ddl.drop_code_guard().await?;
     node.cluster.enter(Stage::Left)?;
     let own_wish = node.cluster.with_roster(|roster| {
         let tombstone = roster.tombstones.get(&node.id())?;

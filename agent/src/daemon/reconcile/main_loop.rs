@@ -250,7 +250,7 @@ impl Reconciler {
                 None
             }),
         };
-        if let Err(error) = node.postgres.carry_roles(password.as_ref()).await {
+        if let Err(error) = node.postgres.ddl.carry_roles(password.as_ref()).await {
             warn!("roles could not be published or applied; the next attempt follows: {error}");
         }
     }
@@ -268,7 +268,7 @@ impl Reconciler {
             loop {
                 sleep(WAKE_PERIOD).await;
                 // What can't be woken wakes by itself, only later.
-                let _ = self.node.postgres.wake_workers(&names).await;
+                let _ = self.node.postgres.replication.wake_workers(&names).await;
             }
         };
         tokio::select! {
@@ -285,7 +285,7 @@ impl Reconciler {
         let roster = node.cluster.roster();
         let mut postgres = match node.settings.policy.is_witness {
             true => Fact::Unknown("a witness has none".to_owned()),
-            false => node.postgres.observe(node.clocks).await,
+            false => node.postgres.observer.observe(node.clocks).await,
         };
         if let Fact::Known(facts) = &mut postgres {
             self.inspector.inspect(&node.settings, now.mono, facts);
@@ -346,7 +346,13 @@ impl Reconciler {
     /// pglogical's manager sleeps a second between two workers; it is woken until every
     /// subscription that was just enabled has one.
     async fn start_workers(&self, names: &[&str]) {
-        match self.node.postgres.start_workers(names, WORKERS_START).await {
+        match self
+            .node
+            .postgres
+            .replication
+            .start_workers(names, WORKERS_START)
+            .await
+        {
             Ok(missing) if missing.is_empty() => {}
             Ok(missing) => debug!("no apply worker yet for {}", missing.join(", ")),
             Err(error) => debug!("pglogical's manager could not be woken: {error}"),
@@ -439,7 +445,7 @@ async fn prepare_settings(node: &AgentState) {
     // It runs the server's program once, which takes a moment.
     let needed = tokio::task::spawn_blocking(move || needed_now(&settings)).await;
     match needed {
-        Ok(Ok(needed)) => node.postgres.compare_settings_with(needed).await,
+        Ok(Ok(needed)) => node.postgres.observer.compare_settings_with(needed).await,
         Ok(Err(error)) => warn!("the settings can't be checked: {error}"),
         Err(error) => warn!("the settings can't be checked: {error}"),
     }
@@ -529,7 +535,7 @@ fn dsns(node: &AgentState, roster: &Roster) -> Dsns {
             .map(|dsn| (record.node, dsn))
     });
     let mut dsns: Dsns = remote.collect();
-    match node.postgres.local_conninfo() {
+    match node.postgres.replication.local_conninfo() {
         Ok(own) => {
             dsns.insert(node.id(), own);
         }

@@ -132,6 +132,7 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
     }));
     findings.extend(rows_findings(node));
     findings.extend(keyless::findings(&node.for_rows));
+    findings.extend(node.failing_jobs.findings());
     findings
 }
 

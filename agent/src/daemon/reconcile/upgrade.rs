@@ -17,7 +17,7 @@ pub async fn refuse_downgrade(settings: &Settings) -> anyhow::Result<()> {
     let checked = match found > known {
         true => Err(SqlError::AgentTooOld { found, known }),
         false if settings.policy.is_witness => Ok(()),
-        false => Postgres::new(settings).refuse_newer_format().await,
+        false => Postgres::new(settings).setup.refuse_newer_format().await,
     };
     Ok(checked.map_err(|error| Misconfigured(error.into()))?)
 }
@@ -30,23 +30,23 @@ pub fn has_module(facts: &PostgresFacts) -> bool {
 
 /// Brings the schema to this agent's version, and the lines in pg_hba.conf to its settings.
 pub async fn migrate(node: &AgentState) -> anyhow::Result<()> {
-    node.postgres.prepare(node.id()).await?;
+    node.postgres.setup.prepare(node.id()).await?;
     if node.store.format()? != postgres::newest_migration() {
         node.store.set_format(postgres::newest_migration())?;
     }
     if node.cluster.life().stage == Stage::Left {
         // Migrations create event triggers.
-        node.postgres.drop_code_guard().await?;
+        node.postgres.ddl.drop_code_guard().await?;
     }
     if postgres::refresh_access(&node.settings)?.any() {
-        node.postgres.reload_conf().await?;
+        node.postgres.instance.reload_conf().await?;
     }
     Ok(())
 }
 
 /// Begins to replicate schema changes and roles: all members are upgraded.
 pub async fn finish(node: &AgentState) -> anyhow::Result<()> {
-    let keyless = node.postgres.finish_upgrade().await?;
+    let keyless = node.postgres.setup.finish_upgrade().await?;
     let text = "all members are upgraded: run each schema change on one node from now on";
     node.event(EventKind::UpgradeFinished, text);
     if !keyless.is_empty() {

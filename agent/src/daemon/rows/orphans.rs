@@ -23,7 +23,7 @@ pub async fn look(
     eager: bool,
 ) -> OrphansReport {
     let mut report = OrphansReport::default();
-    let referring = participants.node().postgres.referring_tables().await;
+    let referring = participants.node().postgres.rows.referring_tables().await;
     let referring = referring.unwrap_or_else(|error| {
         report.left_out.push(format!("all tables: {error}"));
         BTreeSet::new()
@@ -85,7 +85,12 @@ async fn in_table(
             let ask = CompareAsk::OrphansAmong(batch.to_vec());
             let confirmed = ask_one(participants, of, (table, ask)).await?;
             for orphans in confirmed.iter().filter(|_| of == participants.me()) {
-                let recorded = participants.node().postgres.record_orphans(orphans).await;
+                let recorded = participants
+                    .node()
+                    .postgres
+                    .rows
+                    .record_orphans(orphans)
+                    .await;
                 recorded.map_err(|error| ComparisonFailure(error.to_string()))?;
             }
             again.take(place, confirmed);

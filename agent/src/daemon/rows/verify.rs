@@ -38,21 +38,21 @@ pub async fn answer(
     let sql = &node.postgres;
     Ok(match ask {
         CompareAsk::Digest(range) => {
-            let (shape, digest) = sql.digest(table, &range).await?;
+            let (shape, digest) = sql.rows.digest(table, &range).await?;
             CompareAnswer::Digest(shape, digest)
         }
         CompareAsk::Bound(range, step) => {
-            CompareAnswer::Bound(sql.bound(table, &range, step).await?)
+            CompareAnswer::Bound(sql.rows.bound(table, &range, step).await?)
         }
-        CompareAsk::Rows(range) => CompareAnswer::Rows(sql.hashed_rows(table, &range).await?),
-        CompareAsk::Look(keys) => CompareAnswer::Rows(sql.hashed_keys(table, &keys).await?),
+        CompareAsk::Rows(range) => CompareAnswer::Rows(sql.rows.hashed_rows(table, &range).await?),
+        CompareAsk::Look(keys) => CompareAnswer::Rows(sql.rows.hashed_keys(table, &keys).await?),
         CompareAsk::Beat => {
             let number = node.beat(Flush::Now).await?;
-            sql.note_fence();
+            sql.rows.note_fence();
             CompareAnswer::Beat(number)
         }
         CompareAsk::Heartbeats => {
-            let heartbeats = sql.heartbeats().await?.into_iter();
+            let heartbeats = sql.copier.heartbeats().await?.into_iter();
             CompareAnswer::Heartbeats(
                 heartbeats
                     .map(|(node, (_, number))| (node, number))
@@ -60,20 +60,24 @@ pub async fn answer(
             )
         }
         CompareAsk::Pieces(tables, after) => {
-            CompareAnswer::Pieces(sql.pieces(&tables, after.as_ref()).await?)
+            CompareAnswer::Pieces(sql.rows.pieces(&tables, after.as_ref()).await?)
         }
         CompareAsk::Definitions(pieces, characters) => {
-            CompareAnswer::Definitions(sql.definitions(&pieces, characters).await?)
+            CompareAnswer::Definitions(sql.rows.definitions(&pieces, characters).await?)
         }
-        CompareAsk::Orphans(range) => CompareAnswer::Orphans(sql.orphans_in(table, &range).await?),
-        CompareAsk::Unreplicated => CompareAnswer::Unreplicated(sql.unreplicated().await?),
-        CompareAsk::OrphansAmong(keys) => CompareAnswer::Orphans(sql.orphans(table, &keys).await?),
+        CompareAsk::Orphans(range) => {
+            CompareAnswer::Orphans(sql.rows.orphans_in(table, &range).await?)
+        }
+        CompareAsk::Unreplicated => CompareAnswer::Unreplicated(sql.tables.unreplicated().await?),
+        CompareAsk::OrphansAmong(keys) => {
+            CompareAnswer::Orphans(sql.rows.orphans(table, &keys).await?)
+        }
         CompareAsk::DigestSmall(tables) => {
             super::keyless::apply_arrived(node).await?;
-            CompareAnswer::Digests(sql.digest_small(&tables).await?)
+            CompareAnswer::Digests(sql.rows.digest_small(&tables).await?)
         }
         CompareAsk::WithoutOrphans(tables) => {
-            CompareAnswer::Tables(sql.small_without_orphans(&tables).await?)
+            CompareAnswer::Tables(sql.rows.small_without_orphans(&tables).await?)
         }
     })
 }
@@ -182,7 +186,7 @@ async fn each_table(
     let node = participants.node();
     let mut chosen = choose(node, &wish.tables);
     // If that is unknown, the comparison shows why.
-    let has_large_objects = node.postgres.has_large_objects().await.unwrap_or(true);
+    let has_large_objects = node.postgres.rows.has_large_objects().await.unwrap_or(true);
     if wish.tables.is_empty()
         && (has_large_objects || node.rows.view().diverged.contains(LARGE_OBJECTS))
     {
@@ -225,7 +229,7 @@ async fn clear_small(
 ) -> BTreeMap<String, TableReport> {
     let node = participants.node();
     // These await more than a comparison.
-    let Ok(unverified) = node.postgres.unverified_tables().await else {
+    let Ok(unverified) = node.postgres.rows.unverified_tables().await else {
         return BTreeMap::new();
     };
     tables.retain(|name| {
@@ -266,8 +270,8 @@ async fn one_table(
     }
     let node = participants.node();
     let kind = tokio::try_join!(
-        node.postgres.is_keyless(name),
-        node.postgres.needs_choice(name)
+        node.postgres.rows.is_keyless(name),
+        node.postgres.rows.needs_choice(name)
     );
     let (keyless, needs_choice) = match kind {
         Ok(kind) => kind,

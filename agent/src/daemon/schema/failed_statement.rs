@@ -26,7 +26,7 @@ pub async fn start(node: &SchemaContext) -> Result<Option<String>> {
         return Ok(None);
     };
     let stuck = node.conflicts.stuck().author_of_failed();
-    let Some(author) = stuck.or(node.postgres.author_of_failed().await?) else {
+    let Some(author) = stuck.or(node.postgres.ddl.author_of_failed().await?) else {
         return Ok(None);
     };
     let name = roster.name_of(author);
@@ -35,7 +35,7 @@ pub async fn start(node: &SchemaContext) -> Result<Option<String>> {
         "the statement that fails here is from {name}, which is no member any more: correct the cause"
     );
     let server = provider(node, author)?;
-    if let Some(collation) = node.postgres.missing_collation(&server).await? {
+    if let Some(collation) = node.postgres.ddl.missing_collation(&server).await? {
         anyhow::bail!(
             "{name} can't be copied, because this server lacks the collation {collation}: install its locale, restart \
              PostgreSQL, and as a superuser SELECT pg_import_system_collations('pg_catalog'). The statement may run then"
@@ -61,7 +61,11 @@ pub async fn keep_discarded(node: &AgentState) -> Result<()> {
     let Some(author) = source(node) else {
         return Ok(());
     };
-    let kept = node.postgres.keep_discarded(&provider(node, author)?).await;
+    let kept = node
+        .postgres
+        .ddl
+        .keep_discarded(&provider(node, author)?)
+        .await;
     kept.context("the changes that the source has discarded can't be kept")
 }
 
@@ -85,6 +89,6 @@ async fn resend(node: &SchemaContext) -> Result<(), SqlError> {
     if !is_migrated || source(node).is_some() {
         return Ok(());
     }
-    node.postgres.resend_discarded().await?;
+    node.postgres.ddl.resend_discarded().await?;
     set_aside::report(&node.for_rows, &mut None).await
 }

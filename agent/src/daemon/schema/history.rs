@@ -20,7 +20,7 @@ type NewestChanges = BTreeMap<String, Option<SchemaProgress>>;
 
 /// `schema log`
 pub async fn log(node: &AgentState, limit: u32) -> anyhow::Result<ActOutcome> {
-    let changes = node.postgres.newest_schema_changes(limit).await?;
+    let changes = node.postgres.ddl.newest_schema_changes(limit).await?;
     let others = ask_others(node).await;
     let mut lines: Vec<String> = Vec::new();
     let mut rows: Vec<Value> = Vec::new();
@@ -96,7 +96,7 @@ fn members(others: &NewestChanges, change: &PastChange, has: Option<bool>) -> Ve
 
 /// `schema check`
 pub async fn check(node: &AgentState) -> anyhow::Result<ActOutcome> {
-    let found = node.postgres.check_schema().await?;
+    let found = node.postgres.ddl.check_schema().await?;
     let one = |(what, help): &(String, String)| format!("{what}\n  -> {help}");
     let lines: Vec<String> = found.iter().map(one).collect();
     let text = match lines.is_empty() {

@@ -74,7 +74,10 @@ async fn serve(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Result<()
     let mut stage = node.cluster.stage.subscribe();
     let replicated = replicates(*stage.borrow_and_update());
     let ordinal = node.cluster.life().ordinal;
-    node.postgres.replicate_schema(replicated, ordinal).await?;
+    node.postgres
+        .ddl
+        .replicate_schema(replicated, ordinal)
+        .await?;
     if replicated && let Some(ordinal) = ordinal {
         supply_end_mark(node, ordinal, *joins).await?;
     }
@@ -142,7 +145,7 @@ impl ClaimContext {
 
 impl<'a> LeaseKeeper<'a> {
     async fn start(node: &'a Arc<SchemaContext>) -> anyhow::Result<LeaseKeeper<'a>> {
-        let seen = node.postgres.look_at_schema_lease(&[]).await?;
+        let seen = node.postgres.ddl.look_at_schema_lease(&[]).await?;
         let now = node.clocks.mono();
         node.schema
             .votes
@@ -194,7 +197,7 @@ impl<'a> LeaseKeeper<'a> {
         }
         if wake.is_none() && self.bell.is_none() {
             // Whoever needed the lease before this is seen by another look.
-            self.bell = Some(self.node.postgres.schema_bell().await?);
+            self.bell = Some(self.node.postgres.ddl.schema_bell().await?);
             return Ok(());
         }
         self.rest(wake.map(|wake| wake.since(now))).await;
@@ -203,7 +206,12 @@ impl<'a> LeaseKeeper<'a> {
 
     async fn observe(&mut self, around: &ClaimContext) -> anyhow::Result<()> {
         let holders: Vec<Ordinal> = around.reachable.values().copied().collect();
-        let seen = self.node.postgres.look_at_schema_lease(&holders).await?;
+        let seen = self
+            .node
+            .postgres
+            .ddl
+            .look_at_schema_lease(&holders)
+            .await?;
         if seen.waiting && seen.open_us.is_none() {
             catch_up(self.node, &mut self.missed).await?;
         }
@@ -258,18 +266,18 @@ impl<'a> LeaseKeeper<'a> {
             LeaseAction::Ask(ask) => self.ask(&ask),
             LeaseAction::Open { term, until } => {
                 if std::mem::replace(&mut self.opened, term) != term {
-                    sql.begin_schema_lease().await?;
+                    sql.ddl.begin_schema_lease().await?;
                 }
                 let left = until.since(node.clocks.mono()).as_micros();
                 let left_us = i64::try_from(left).unwrap_or(0);
                 let until_us = node.clocks.wall_us().saturating_add(left_us);
-                sql.open_schema_lease(term, until_us).await?;
+                sql.ddl.open_schema_lease(term, until_us).await?;
             }
             LeaseAction::End { term, lost } => {
                 if lost {
-                    sql.cut_schema_lease().await?;
+                    sql.ddl.cut_schema_lease().await?;
                 }
-                if sql.end_schema_lease(node.id(), term).await? {
+                if sql.ddl.end_schema_lease(node.id(), term).await? {
                     let given_back = self.claim.ended(term, participants, node.clocks.mono());
                     if let LeaseAction::Ask(ask) = given_back {
                         self.ask(&ask);
@@ -315,12 +323,12 @@ impl<'a> LeaseKeeper<'a> {
             self.told = Some(now);
             node.schema
                 .votes
-                .set_users(node.postgres.schema_lease_users().await?);
+                .set_users(node.postgres.ddl.schema_lease_users().await?);
         }
         if let (Some(obstacle), Some(roster)) = (obstacle, node.cluster.roster()) {
             self.told = Some(now);
             let text = in_words(obstacle, &roster);
-            node.postgres.note_schema_obstacle(&text).await?;
+            node.postgres.ddl.note_schema_obstacle(&text).await?;
         }
         Ok(())
     }
@@ -365,7 +373,7 @@ async fn supply_end_mark(
     ordinal: Ordinal,
     joined: bool,
 ) -> anyhow::Result<()> {
-    let seen = node.postgres.look_at_schema_lease(&[ordinal]).await?;
+    let seen = node.postgres.ddl.look_at_schema_lease(&[ordinal]).await?;
     let marked = seen.marks.get(&ordinal).copied();
     let granted = node
         .schema
@@ -374,8 +382,8 @@ async fn supply_end_mark(
     let unused = granted.filter(|term| term.holder() == ordinal && Some(*term) > marked);
     let resent = marked.filter(|_| joined).map(|term| term.next(ordinal));
     if let Some(term) = unused.max(resent).filter(|term| *term > seen.last) {
-        node.postgres.open_schema_lease(term, 0).await?;
-        node.postgres.end_schema_lease(node.id(), term).await?;
+        node.postgres.ddl.open_schema_lease(term, 0).await?;
+        node.postgres.ddl.end_schema_lease(node.id(), term).await?;
     }
     Ok(())
 }

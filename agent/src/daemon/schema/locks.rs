@@ -28,7 +28,7 @@ pub async fn run(node: Arc<SchemaContext>) {
 }
 
 async fn check(node: &SchemaContext) -> Result<()> {
-    let holders = node.postgres.lock_holders().await?;
+    let holders = node.postgres.ddl.lock_holders().await?;
     let edges = node.conflicts.stuck().clone();
     for (subscription, edge) in edges.iter().filter(|(_, edge)| edge.waits_for_lock()) {
         let of_edge = |holder: &&LockHolder| holder.subscription == subscription;
@@ -54,7 +54,7 @@ async fn end_holders(node: &AgentState, edge: &Stuck, holders: &[&LockHolder]) -
         return Ok(());
     }
     for holder in holders.iter().filter(|holder| holder.can_end) {
-        node.postgres.end_lock_holder(holder).await?;
+        node.postgres.ddl.end_lock_holder(holder).await?;
         let text = format!(
             "a transaction was ended because it had held up a schema change of another node for {} s: {}",
             limit.as_secs(),

@@ -2,16 +2,33 @@
 
 pub mod failed_statement;
 pub mod history;
-pub mod indexes;
+mod indexes;
 pub mod lease;
 pub mod locks;
 pub mod order;
-pub mod owners;
-pub mod ranges;
+mod owners;
+mod ranges;
 mod report;
-pub mod servers;
-pub mod structure;
+mod servers;
+mod structure;
 pub mod triggers;
-pub mod views;
+mod views;
 
 pub use report::{allow_without, findings};
+
+use crate::daemon::state::context::SchemaContext;
+use std::sync::Arc;
+
+/// The periodic jobs of this layer. None waits for another.
+pub async fn run_jobs(node: Arc<SchemaContext>) {
+    tokio::join!(
+        indexes::run(&node),
+        order::run(&node),
+        owners::run(&node),
+        ranges::run(&node),
+        servers::run(&node),
+        structure::run(&node),
+        triggers::run(&node),
+        views::run(&node)
+    );
+}

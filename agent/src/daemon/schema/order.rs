@@ -6,12 +6,12 @@ use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::structure;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::SchemaContext;
+use crate::daemon::state::periodic::Job;
 use crate::postgres::SqlError;
 use anyhow::{Context, Result};
-use log::{debug, warn};
+use log::warn;
 use pgaa_core::conflicts::stuck::StuckEdges;
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Stage;
 use pgaa_core::observed::{ApplyFailure, Reach};
 use pgaa_core::record::{EdgeState, NodeRecord};
 use pgaa_core::roster::Roster;
@@ -22,8 +22,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two checks.
-const PERIOD: Duration = Duration::from_secs(2);
+const JOB: Job = Job::every(
+    "comparing a schema that was changed in another order",
+    Duration::from_secs(2),
+);
 
 /// How long a schema change waits for those of others, and how often it checks.
 const CATCH_UP_MAX: Duration = Duration::from_secs(15);
@@ -66,7 +68,7 @@ pub async fn catch_up(node: &SchemaContext, missed: &mut Option<u64>) -> Result<
         .last_facts()
         .map_or(0, |facts| facts.schema_changes);
     while *missed != Some(own) && member_ahead(node, own).is_some() {
-        let newest = node.postgres.schema_progress().await?.newest;
+        let newest = node.postgres.ddl.schema_progress().await?.newest;
         own = newest.values().sum::<i64>().unsigned_abs();
         if node.clocks.mono().since(began) > CATCH_UP_MAX {
             warn!(
@@ -84,38 +86,41 @@ pub async fn catch_up(node: &SchemaContext, missed: &mut Option<u64>) -> Result<
     Ok(())
 }
 
-/// For as long as the agent runs. It asks the server only after schema changes.
-pub async fn run(node: Arc<SchemaContext>) {
-    let mut checked = None;
-    let mut difference = SchemaDifference::default();
+pub(super) async fn run(node: &Arc<SchemaContext>) {
+    let (mut runner, mut checked, mut difference) =
+        (JOB.runner(node), None, SchemaDifference::default());
     loop {
-        node.clocks.pulse(PERIOD).await;
+        runner.due().await;
         let own = node.server.last_facts().map(|facts| facts.schema_changes);
-        if own == checked || node.cluster.life().stage != Stage::Ready {
-            continue;
-        }
-        match check(&node, &mut difference).await {
+        let outcome = match own == checked {
+            true => Ok(true),
+            false => check(node, &mut difference).await,
+        };
+        match outcome {
             Ok(true) => checked = own,
             Ok(false) => {}
-            Err(error) => {
-                difference = SchemaDifference::default();
-                debug!("the schema is compared later: {error:#}");
-            }
+            Err(_) => difference = SchemaDifference::default(),
         }
+        runner.finish(outcome.map(drop));
     }
 }
 
 /// Returns whether nothing is left to compare.
 async fn check(node: &Arc<SchemaContext>, difference: &mut SchemaDifference) -> Result<bool> {
-    let Some((author, count)) = node.postgres.reordered().await? else {
+    let Some((author, count)) = node.postgres.ddl.reordered().await? else {
         return Ok(true);
     };
     let found = node
         .cluster
         .with_roster(|roster| reference(roster, node.id(), author));
-    let (other, changes) = found.flatten().context("schema changes may still arrive")?;
+    // Schema changes may still arrive.
+    let Some((other, changes)) = found.flatten() else {
+        *difference = SchemaDifference::default();
+        return Ok(false);
+    };
     let columns = node
         .postgres
+        .ddl
         .has_columns_like(&provider(node, other)?)
         .await?;
     let equal = columns.context("indexes are being created")?
@@ -123,7 +128,7 @@ async fn check(node: &Arc<SchemaContext>, difference: &mut SchemaDifference) -> 
             .await
             .context("no answer")?;
     if equal {
-        node.postgres.clear_reordered(Some(count)).await?;
+        node.postgres.ddl.clear_reordered(Some(count)).await?;
     }
     let lasts = !equal && difference.lasts(changes, node.clocks.mono());
     let is_member = node.cluster.life().stage.took_writes();
@@ -184,6 +189,6 @@ pub fn has_diverged(node: &SchemaContext) -> bool {
 pub async fn start_over(node: &SchemaContext) -> Result<(), SqlError> {
     node.conflicts.set_stuck(StuckEdges::default());
     node.schema.set_differing_member(None);
-    node.postgres.clear_awaited_indexes().await?;
-    node.postgres.clear_reordered(None).await
+    node.postgres.ddl.clear_awaited_indexes().await?;
+    node.postgres.ddl.clear_reordered(None).await
 }

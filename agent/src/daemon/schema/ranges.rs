@@ -2,20 +2,17 @@
 
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::SchemaContext;
+use crate::daemon::state::periodic::Job;
 use crate::events::EventKind;
 use crate::postgres::SequenceCheck;
-use log::{debug, warn};
-use pgaa_core::life::Stage;
 use pgaa_core::observed::SequenceFacts;
 use pgaa_core::status::{Finding, FindingCode, Health};
 use pgaa_core::time::Mono;
 use pgaa_core::unreplicated::named;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two looks at what is known of the sequences that feed keys.
-const PERIOD: Duration = Duration::from_secs(2);
+const JOB: Job = Job::every("giving sequences further values", Duration::from_secs(2));
 
 /// Between two checks of all sequences. A range that moves is reported sooner, so an overlap in two checks is real.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
@@ -23,23 +20,21 @@ const CHECK_PERIOD: Duration = Duration::from_secs(5);
 /// So many sequences are named.
 const NAMED_MAX: usize = 3;
 
-/// For as long as the agent runs.
-pub async fn run(node: Arc<SchemaContext>) {
-    // Nothing is left of these: status says what helps.
-    let mut spent = BTreeSet::new();
-    let (mut checks, idle) = (Checks::default(), node.server.watch_idle());
+pub(super) async fn run(node: &SchemaContext) {
+    let (mut runner, mut checks) = (JOB.runner(node), Checks::default());
+    // These have no range left, which `status` reports.
+    let mut exhausted = BTreeSet::new();
     loop {
-        node.clocks.pulse(PERIOD).await;
-        if node.cluster.life().stage != Stage::Ready {
-            continue;
-        }
-        let is_idle = *idle.borrow();
-        let mut names = ending(&node);
-        names.extend(checks.run_if_due(&node, is_idle).await);
-        for name in names.difference(&spent.clone()) {
+        runner.due().await;
+        let is_idle = *node.server.watch_idle().borrow();
+        let mut outcome = checks.run_if_due(node, is_idle).await;
+        let mut names = ending(node);
+        names.extend(std::mem::take(&mut checks.ending));
+        for name in &names - &exhausted {
             match node
                 .postgres
-                .take_next_range(name, || ordinals(&node))
+                .ddl
+                .take_next_range(&name, || ordinals(node))
                 .await
             {
                 Ok(true) => {
@@ -48,42 +43,43 @@ pub async fn run(node: Arc<SchemaContext>) {
                     );
                     node.event(EventKind::SequenceRange, text);
                 }
-                Ok(false) => drop(spent.insert(name.clone())),
-                Err(error) => warn!("the sequence {name} can't get further values now: {error}"),
+                Ok(false) => drop(exhausted.insert(name)),
+                Err(error) => outcome = Err(anyhow::Error::new(error).context(name)),
             }
         }
+        runner.finish(outcome);
     }
 }
 
 #[derive(Default)]
 struct Checks {
     last: SequenceCheck,
+    /// The sequences that the last check found near their end, until they are taken.
+    ending: Vec<String>,
     due: Option<Mono>,
     /// Nothing can have changed since the last one.
     is_settled: bool,
 }
 
 impl Checks {
-    /// Returns the sequences that come to an end.
-    async fn run_if_due(&mut self, node: &SchemaContext, is_idle: bool) -> Vec<String> {
+    async fn run_if_due(&mut self, node: &SchemaContext, is_idle: bool) -> anyhow::Result<()> {
         self.is_settled &= is_idle;
         let began = node.clocks.mono();
         if self.is_settled || self.due.is_some_and(|due| began < due) {
-            return Vec::new();
+            return Ok(());
         }
-        let found = node.postgres.check_sequences(&self.last).await;
+        let found = node.postgres.ddl.check_sequences(&self.last).await;
         // Thousands of sequences take a while.
         self.due = Some(began.plus(CHECK_PERIOD.max(node.clocks.mono().since(began) * 50)));
-        let Ok(found) = found.inspect_err(|error| debug!("sequences are checked later: {error}"))
-        else {
-            return Vec::new();
-        };
+        // After a failure the next run checks again.
+        let found = found.inspect_err(|_| self.due = None)?;
         let mut lasting = found.overlapping.clone();
         lasting.retain(|name| self.last.overlapping.contains(name));
         node.schema.set_overlapping(lasting);
         self.is_settled = is_idle && found.overlapping.is_empty() && found.ending.is_empty();
+        self.ending.clone_from(&found.ending);
         self.last = found;
-        self.last.ending.clone()
+        Ok(())
     }
 }
 

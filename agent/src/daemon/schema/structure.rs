@@ -6,8 +6,8 @@ use crate::daemon::local::providers::provider;
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::structure;
 use crate::daemon::state::context::SchemaContext;
+use crate::daemon::state::periodic::Job;
 use anyhow::{Context, Result, ensure};
-use log::debug;
 use pgaa_core::ids::{DataEpoch, NodeId};
 use pgaa_core::observed::Reach;
 use pgaa_core::record::NodeRecord;
@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The schema must be unchanged for one period before it is compared.
-const PERIOD: Duration = Duration::from_secs(10);
+const JOB: Job =
+    Job::every("comparing the nodes' definitions", Duration::from_secs(10)).in_stages(|_| true);
 
 /// These belong to the server, and nodes may differ in them on purpose.
 const OF_THE_SERVER: [&str; 4] = ["role", "membership", "setting", "database"];
@@ -35,38 +35,43 @@ struct Settled {
     changes: u64,
 }
 
-/// For as long as the agent runs.
-pub async fn run(node: Arc<SchemaContext>) {
+pub(super) async fn run(node: &Arc<SchemaContext>) {
+    let mut runner = JOB.runner(node);
     let (mut previous, mut equal) = (None, None);
     let mut difference = SchemaDifference::default();
     loop {
-        node.clocks.pulse(PERIOD).await;
-        let current = settled(&node);
+        runner.due().await;
+        let current = settled(node);
         let is_steady = std::mem::replace(&mut previous, current.clone()) == current;
         let Some(current) = current.filter(|now| is_steady && equal.as_ref() != Some(now)) else {
             difference = SchemaDifference::default();
+            runner.finish(Ok(()));
             continue;
         };
         if current.nodes.first().map(|(first, _)| *first) != Some(node.id()) {
             node.schema.set_differences(None);
+            runner.finish(Ok(()));
             continue;
         }
         let began = node.clocks.mono();
-        match compare(&node, &current).await {
-            Ok(None) => {
+        let compared = compare(node, &current).await;
+        let found = compared.as_ref().ok().cloned();
+        runner.finish(compared.map(drop));
+        match found {
+            Some(None) => {
                 equal = Some(current);
                 node.schema.set_differences(None);
             }
-            Ok(found) => {
+            Some(found) => {
                 let changes = (current.changes, current.changes);
                 let lasts = difference.lasts(changes, node.clocks.mono());
-                if lasts && settled(&node) == Some(current) {
+                if lasts && settled(node) == Some(current) {
                     node.schema.set_differences(found);
                     // A difference may stay for good, and a large schema takes long to read.
                     sleep(node.clocks.mono().since(began) * 3).await;
                 }
             }
-            Err(error) => debug!("the definitions are compared later: {error:#}"),
+            None => {}
         }
     }
 }
@@ -104,7 +109,7 @@ async fn compare(node: &SchemaContext, settled: &Settled) -> Result<Option<Strin
     }
     for (other, _) in settled.nodes.iter().filter(|(id, _)| *id != node.id()) {
         let server = provider(node, *other)?;
-        let columns = node.postgres.has_columns_like(&server).await?;
+        let columns = node.postgres.ddl.has_columns_like(&server).await?;
         columns.context("indexes are being built")?;
     }
     Ok(Some(describe(&report)))

@@ -2,32 +2,28 @@
 //! node alone.
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::periodic::Job;
 use crate::postgres::SqlError;
-use log::debug;
-use pgaa_core::life::Stage;
-use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two checks. Each reads the list of all tables.
-const PERIOD: Duration = Duration::from_secs(5);
+/// Each run reads the list of all tables.
+const JOB: Job = Job::polling(
+    "creating the server module's triggers",
+    Duration::from_secs(5),
+);
 
 /// Gives the tables the triggers that all members can work with.
 pub async fn protect_tables(node: &AgentState) -> Result<(), SqlError> {
     if let Some(members) = node.cluster.with_roster(|roster| roster.members()) {
         node.postgres
+            .tables
             .follow_modules(&members, node.settings.notifies)
             .await?;
     }
-    node.postgres.protect_tables().await
+    node.postgres.tables.protect_tables().await
 }
 
-/// For as long as the agent runs.
-pub async fn run(node: Arc<AgentState>) {
-    let mut stage = node.cluster.stage.subscribe();
-    while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
-        if let Err(error) = protect_tables(&node).await {
-            debug!("the server module's triggers are checked later: {error}");
-        }
-        node.next_poll(PERIOD).await;
-    }
+pub(super) async fn run(node: &AgentState) {
+    JOB.repeat(node, || async { Ok(protect_tables(node).await?) })
+        .await;
 }

@@ -1,37 +1,31 @@
 //! Refreshes the materialized views that other nodes have refreshed.
 
 use crate::daemon::state::context::SchemaContext;
+use crate::daemon::state::periodic::Job;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
-use log::debug;
-use pgaa_core::life::Stage;
 use pgaa_core::status::{Finding, FindingCode, Health};
-use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two checks for requests.
-const PERIOD: Duration = Duration::from_secs(1);
+const JOB: Job = Job::polling("refreshing materialized views", Duration::from_secs(1));
 
-/// For as long as the agent runs.
-pub async fn run(node: Arc<SchemaContext>) {
-    let mut stage = node.cluster.stage.subscribe();
-    while stage.wait_for(|stage| *stage == Stage::Ready).await.is_ok() {
-        if let Err(error) = refresh(&node).await {
-            debug!("materialized views are refreshed later: {error}");
-        }
-        node.next_poll(PERIOD).await;
-    }
+pub(super) async fn run(node: &SchemaContext) {
+    JOB.repeat(node, || async { Ok(refresh(node).await?) })
+        .await;
 }
 
 async fn refresh(node: &SchemaContext) -> Result<(), SqlError> {
-    for due in node.postgres.due_refreshes().await? {
+    for due in node.postgres.ddl.due_refreshes().await? {
         let began = node.clocks.mono();
-        if let Err(error) = node.postgres.refresh_view(&due).await {
+        if let Err(error) = node.postgres.ddl.refresh_view(&due).await {
             let took = node.clocks.mono().since(began);
-            node.postgres.postpone_refresh(&due, &error, took).await?;
+            node.postgres
+                .ddl
+                .postpone_refresh(&due, &error, took)
+                .await?;
         }
     }
-    let problems = node.postgres.refresh_problems().await?;
+    let problems = node.postgres.ddl.refresh_problems().await?;
     let before = node.schema.replace_stale_views(problems.clone());
     for (view, why) in problems {
         if !before.contains_key(&view) {

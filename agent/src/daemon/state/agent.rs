@@ -4,6 +4,7 @@
 //! `set_x()`, `replace_x()` and `modify_x()` notify the subscribers; `update_x()` does so if its closure returns true.
 
 use super::cluster::ClusterState;
+use super::periodic::FailingJobs;
 use super::server::ServerState;
 use super::store::Store;
 use crate::clock::Clocks;
@@ -50,6 +51,8 @@ pub struct AgentState {
     pub postgres: Arc<Postgres>,
     /// What was last observed of it.
     pub server: ServerState,
+    /// Periodic jobs that `status` reports.
+    pub failing_jobs: FailingJobs,
     pub(super) status: watch::Sender<Arc<StatusReport>>,
     pub(super) address: watch::Sender<Option<IpAddr>>,
 }
@@ -79,7 +82,11 @@ impl AgentState {
         let floor = self
             .beat_floor()
             .context("this agent has not checked its slots yet; try again in a moment")?;
-        Ok(self.postgres.beat((self.id(), epoch), floor, flush).await?)
+        Ok(self
+            .postgres
+            .replication
+            .beat((self.id(), epoch), floor, flush)
+            .await?)
     }
 
     /// Waits between two polls of tables: for `period`, or on an idle node until a commit ends that.

@@ -16,6 +16,7 @@ pub mod last_answers;
 pub mod member_votes;
 pub mod misconfigured;
 mod open;
+pub mod periodic;
 pub mod progress;
 pub mod rows;
 pub mod schema;

@@ -112,6 +112,7 @@ fn open_agent(settings: Settings, clocks: Clocks) -> anyhow::Result<AgentState> 
     Ok(AgentState {
         run: rand::rng().random(),
         events: Events::open(&directory),
+        failing_jobs: super::periodic::FailingJobs::default(),
         peers: Peers::new(Arc::clone(&credentials)),
         postgres: Arc::new(Postgres::new(&settings)),
         server: if settings.policy.is_witness {

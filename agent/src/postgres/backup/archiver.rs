@@ -1,6 +1,6 @@
 //! What the server's archiver does, and what waits for it; and the end of a command that it waits for.
 
-use crate::postgres::Postgres;
+use super::Archive;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 use nix::sys::signal::{Signal, kill};
@@ -9,11 +9,11 @@ use pgaa_core::backup::archiving::ArchiverFacts;
 use pgaa_core::time::Wall;
 use std::fs;
 
-impl Postgres {
+impl Archive {
     /// Looks at the archiver.
     pub async fn archiver(&self) -> Result<ArchiverFacts, SqlError> {
         let sql = sql!("archiver");
-        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
         let number = |at: usize| column::<Option<i64>>(sql.name, &row, at);
         let facts = ArchiverFacts {
             enabled: column(sql.name, &row, 0)?,
@@ -36,7 +36,7 @@ impl Postgres {
     /// processes were told.
     pub async fn end_archive_command(&self, word: &str, how: Signal) -> Result<usize, SqlError> {
         let sql = sql!("archiver_process");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let archiver = rows.first().map(|row| column::<i32>(sql.name, row, 0));
         let archiver = archiver.transpose()?;
         // Only what the archiver has started, and what a shell between them has.

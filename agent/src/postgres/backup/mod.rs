@@ -3,3 +3,11 @@
 pub(super) mod archiver;
 pub(super) mod recovery;
 pub(super) mod standalone;
+
+use crate::postgres::client::pool::Pool;
+use std::sync::Arc;
+
+/// The WAL archive, and a server that was restored from it.
+pub struct Archive {
+    pub(in crate::postgres) pool: Arc<Pool>,
+}

@@ -3,9 +3,10 @@
 //!
 //! Must not know what is restored, and why.
 
+use super::Archive;
 use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::ServerPlace;
 use crate::postgres::client::session::{Session, Sql, SqlError, column, sql};
-use crate::postgres::{Postgres, ServerPlace};
 use pgaa_core::time::Wall;
 
 /// What a server that is being recovered says.
@@ -34,11 +35,11 @@ pub async fn recovery(place: &ServerPlace) -> RecoveryProgress {
     }
 }
 
-impl Postgres {
+impl Archive {
     /// Creates the functions that a restored database lacks because its backup is older: its rows can't be
     /// read without them. Takes back what the mesh's apply workers needed.
     pub async fn complete_schema(&self) -> Result<(), SqlError> {
-        let session = self.open(Purpose::Change).await?;
+        let session = self.pool.open(Purpose::Change).await?;
         session
             .execute_generated(&sql!("workers_undo_ddl"), &[])
             .await?;
@@ -58,7 +59,7 @@ impl Postgres {
     /// The server's system identifier.
     pub async fn system_identifier(&self) -> Result<u64, SqlError> {
         let sql = sql!("system_identifier");
-        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
         let text: String = column(sql.name, &row, 0)?;
         text.parse().map_err(|_| SqlError::Unexpected {
             what: sql.name,
@@ -78,12 +79,12 @@ impl Postgres {
     }
 
     async fn mark(&self, where_it_lies: &Sql) -> Result<(Wall, String), SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.pool.take(Purpose::Change).await?;
         let sql = sql!("commit_mark");
         let before = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
         let row = session.row(where_it_lies, &[]).await?;
         let segment = column(where_it_lies.name, &row, 0)?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok((Wall(before), segment))
     }
 
@@ -92,7 +93,7 @@ impl Postgres {
         let sql = sql!("archives");
         let answer = column(
             sql.name,
-            &self.pooled(Purpose::Look).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Look).row(&sql, &[]).await?,
             0,
         )?;
         Ok(answer)
@@ -101,14 +102,14 @@ impl Postgres {
     /// The name of what was archived last.
     pub async fn archived(&self) -> Result<Option<String>, SqlError> {
         let sql = sql!("wal_archived");
-        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
         let answer = column(sql.name, &row, 0)?;
         Ok(answer)
     }
 
     /// Takes everything of a mesh out of a restored database; says what could not be.
     pub async fn strip(&self) -> Result<Vec<String>, SqlError> {
-        let session = self.open(Purpose::Long).await?;
+        let session = self.pool.open(Purpose::Long).await?;
         let sql = sql!("strip");
         session.script(sql.name, sql.text).await?;
         let sql = sql!("mesh_left");

@@ -1,19 +1,19 @@
 //! What turns a dump of the mesh's database into one for a server without pgaa.
 
-use crate::postgres::Postgres;
+use super::Archive;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, sql};
 
-impl Postgres {
+impl Archive {
     /// Statements that create the application's roles.
     pub async fn plain_roles(&self) -> Result<Vec<String>, SqlError> {
-        let session = self.open(Purpose::Long).await?;
+        let session = self.pool.open(Purpose::Long).await?;
         session.written(&sql!("standalone_before"), &[]).await
     }
 
     /// Statements that give the sequences all their values again. Read them after the rows.
     pub async fn plain_sequences(&self) -> Result<Vec<String>, SqlError> {
-        let session = self.open(Purpose::CompareWhole).await?;
+        let session = self.pool.open(Purpose::CompareWhole).await?;
         session.written(&sql!("standalone_after"), &[]).await
     }
 }

@@ -2,17 +2,24 @@
 
 use super::client::purpose::Purpose;
 use super::client::session::{APPLICATION_NAME, Sql, column, sql};
-use super::{Postgres, Source};
+use super::source::Source;
+use crate::postgres::client::pool::Pool;
 use anyhow::{Context, ensure};
 use pgaa_core::doctor::{DatabaseFacts, ServerFacts};
 use serde::de::DeserializeOwned;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 /// For a server that isn't ours. A pooler or an older version may refuse the pinned settings, so these are local to one
 /// transaction.
 const READ_ONLY: &str = "BEGIN READ ONLY; SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL statement_timeout = '60s'";
 
-impl Postgres {
+/// The facts for `doctor`.
+pub struct Checkup {
+    pub(in crate::postgres) pool: Arc<Pool>,
+}
+
+impl Checkup {
     /// The facts of the mesh's database and of the local server.
     pub async fn checkup(&self) -> anyhow::Result<(DatabaseFacts, ServerFacts)> {
         Ok((
@@ -22,7 +29,7 @@ impl Postgres {
     }
 
     async fn document<T: DeserializeOwned>(&self, sql: &Sql) -> anyhow::Result<T> {
-        let row = self.pooled(Purpose::Long).row(sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Long).row(sql, &[]).await?;
         Ok(serde_json::from_str(column(sql.name, &row, 0)?)?)
     }
 }

@@ -2,7 +2,7 @@
 
 pub mod conninfo;
 pub mod pinned;
-mod pooled;
+pub(super) mod pool;
 pub(super) mod purpose;
 pub(super) mod session;
 pub(super) mod spool;

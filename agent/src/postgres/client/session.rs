@@ -4,9 +4,9 @@
 //! its connection. Must not know what the statements mean.
 
 use super::purpose::Purpose;
-use crate::postgres::rows::queries::LastQueries;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use std::any::Any;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -231,7 +231,8 @@ pub(in crate::postgres) struct Session {
     client: Client,
     purpose: Purpose,
     statements: Mutex<HashMap<&'static str, Statement>>,
-    pub(in crate::postgres) last_queries: LastQueries,
+    /// For whoever uses the session next.
+    pub(in crate::postgres) cache: tokio::sync::Mutex<Option<Box<dyn Any + Send>>>,
     driver: AbortHandle,
     /// Ends with the connection.
     alive: watch::Receiver<()>,
@@ -293,7 +294,7 @@ impl Session {
             client,
             purpose,
             statements,
-            last_queries: LastQueries::default(),
+            cache: tokio::sync::Mutex::default(),
             driver: driver.abort_handle(),
             alive,
         })

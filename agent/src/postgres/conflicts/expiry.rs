@@ -1,6 +1,6 @@
 //! Removes the copies of rows that conflicts, repairs and incidents have left in the database.
 
-use crate::postgres::Postgres;
+use super::Conflicts;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 use serde::Serialize;
@@ -36,14 +36,16 @@ pub struct Expired {
     pub incidents: i64,
 }
 
-impl Postgres {
-    /// One step of the expiry of what merges store. Returns when the next is due.
+impl Conflicts {
+    /// Expires what merges store, as far as that is possible now. Returns how long nothing more is due.
     pub async fn expire_merge_states(&self) -> Result<Duration, SqlError> {
         let sql = sql!("expire_merge_states");
-        let row = self.pooled(Purpose::Record).row(&sql, &[]).await?;
-        Ok(Duration::from_secs(
-            column::<i32>(sql.name, &row, 0)?.unsigned_abs().into(),
-        ))
+        loop {
+            let row = self.pool.pooled(Purpose::Record).row(&sql, &[]).await?;
+            if let seconds @ 1.. = column::<i32>(sql.name, &row, 0)?.unsigned_abs() {
+                return Ok(Duration::from_secs(seconds.into()));
+            }
+        }
     }
 
     /// Removes them in batches, until none is left.
@@ -52,7 +54,7 @@ impl Postgres {
         let (age_s, batch) = (expiry.age.as_secs_f64(), (!expiry.dry_run).then_some(BATCH));
         let mut total = Expired::default();
         loop {
-            let session = self.pooled(Purpose::Record);
+            let session = self.pool.pooled(Purpose::Record);
             let row = session
                 .row(
                     &sql,

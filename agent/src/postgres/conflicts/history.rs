@@ -1,6 +1,6 @@
 //! Reads the history of conflicts and their counts, and keeps whose the origins are.
 
-use crate::postgres::Postgres;
+use super::Conflicts;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, SqlError, column, sql};
 use pgaa_core::conflicts::report::{Counts, Hot, ShownConflict, Suggestion};
@@ -47,11 +47,11 @@ pub struct ConflictSummary {
     pub single: Vec<ShownConflict>,
 }
 
-impl Postgres {
+impl Conflicts {
     /// Which origins there are.
     pub async fn origins(&self) -> Result<Vec<OriginFacts>, SqlError> {
         let sql = sql!("conflict_origins");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let origin = |row: &Row| {
             Ok(OriginFacts {
                 number: u32::try_from(column::<i64>(sql.name, row, 0)?).unwrap_or_default(),
@@ -65,7 +65,8 @@ impl Postgres {
     /// Keeps whose an origin is.
     pub async fn keep_origin(&self, number: u32, node: NodeId) -> Result<(), SqlError> {
         let sql = sql!("conflict_origin_keep");
-        self.pooled(Purpose::Record)
+        self.pool
+            .pooled(Purpose::Record)
             .rows(&sql, &[&i64::from(number), &node.0])
             .await?;
         Ok(())
@@ -74,7 +75,7 @@ impl Postgres {
     /// How many there were in the last hour, and in the last day.
     pub async fn conflict_counts(&self) -> Result<(Counts, Counts), SqlError> {
         let sql = sql!("conflict_counts");
-        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
         Ok((
             counts(sql.name, &row, [0, 1, 2, 6])?,
             counts(sql.name, &row, [3, 4, 5, 7])?,
@@ -88,19 +89,23 @@ impl Postgres {
         from: Wall,
         until: Option<Wall>,
     ) -> Result<u64, SqlError> {
-        let session = self.take(Purpose::Record).await?;
+        let session = self.pool.take(Purpose::Record).await?;
         let sql = sql!("conflict_distrust");
         let until = until.map(|until| until.0);
         let values: Params<'_> = &[&one.0, &other.0, &from.0, &until];
         let row = session.row(&sql, values).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(column::<i64>(sql.name, &row, 0)?.unsigned_abs())
     }
 
     /// Is there such a table here, or was there one that had conflicts?
     pub async fn conflict_table_known(&self, table: &str) -> Result<bool, SqlError> {
         let sql = sql!("conflict_table_known");
-        let row = self.pooled(Purpose::Record).row(&sql, &[&table]).await?;
+        let row = self
+            .pool
+            .pooled(Purpose::Record)
+            .row(&sql, &[&table])
+            .await?;
         column(sql.name, &row, 0)
     }
 
@@ -111,6 +116,7 @@ impl Postgres {
     ) -> Result<Vec<Suggestion>, SqlError> {
         let sql = sql!("merge_suggestions");
         let rows = self
+            .pool
             .pooled(Purpose::Record)
             .rows(&sql, &[&wanted.since.0, &wanted.table])
             .await?;
@@ -126,7 +132,7 @@ impl Postgres {
 
     /// What there is to tell.
     pub async fn conflicts(&self, wanted: &ConflictFilter) -> Result<ConflictSummary, SqlError> {
-        let session = self.take(Purpose::Record).await?;
+        let session = self.pool.take(Purpose::Record).await?;
         let (one, other) = wanted.pair.map(|(one, other)| (one.0, other.0)).unzip();
         let (since, table) = (wanted.since.0, &wanted.table);
         let limit = i64::from(wanted.limit);
@@ -142,7 +148,7 @@ impl Postgres {
         let singles = session
             .rows(&single, &[&since, table, &one, &other, &limit])
             .await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         let warm = |row: &Row| {
             let hot = Hot {
                 name: column(hot.name, row, 1)?,

@@ -2,7 +2,7 @@
 //!
 //! Must not know what is done about either.
 
-use crate::postgres::Postgres;
+use super::Conflicts;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 use crate::postgres::rows::queue;
@@ -65,11 +65,11 @@ pub struct Taken {
     pub had_gap: bool,
 }
 
-impl Postgres {
+impl Conflicts {
     /// Asks the module.
     pub async fn module_news(&self) -> Result<ModuleNews, SqlError> {
         let sql = sql!("conflict_news");
-        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
         let failures = column::<Option<&str>>(sql.name, &row, 1)?.map(serde_json::from_str);
         Ok(ModuleNews {
             has_entries: column(sql.name, &row, 0)?,
@@ -82,7 +82,7 @@ impl Postgres {
 
     /// Has all tables compared once conflicts are recorded again.
     pub async fn note_conflict_gap(&self) -> Result<(), SqlError> {
-        let session = self.pooled(Purpose::Change);
+        let session = self.pool.pooled(Purpose::Change);
         session.rows(&sql!("conflict_gap"), &[]).await.map(drop)
     }
 
@@ -94,7 +94,8 @@ impl Postgres {
     ) -> Result<(), SqlError> {
         let (node, name) = author.map(|it| (it.node.0, &it.name)).unzip();
         let failure = queue::as_json(failure)?;
-        self.pooled(Purpose::Record)
+        self.pool
+            .pooled(Purpose::Record)
             .rows(&sql!("conflict_failure"), &[&failure, &node, &name])
             .await
             .map(drop)
@@ -102,7 +103,7 @@ impl Postgres {
 
     /// Counts and queues the oldest entries, in the transaction that removes them.
     pub async fn take_inbox(&self, context: &InboxContext) -> Result<Taken, SqlError> {
-        let session = self.take(Purpose::Record).await?;
+        let session = self.pool.take(Purpose::Record).await?;
         session.begin().await?;
         let (sql, context) = (sql!("conflict_inbox_take"), queue::as_json(context)?);
         let row = session.row(&sql, &[&context, &BATCH]).await?;
@@ -122,7 +123,7 @@ impl Postgres {
             queue::name_all(&session, NamedBy::Conflict).await?;
         }
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(Taken {
             is_full: count(0)? == BATCH,
             conflicts: count(1)?.unsigned_abs(),

@@ -3,7 +3,7 @@
 //!
 //! Must not know why it can't be applied, nor whether it may be left behind.
 
-use crate::postgres::Postgres;
+use super::Conflicts;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use crate::postgres::client::spool::Spool;
@@ -57,7 +57,7 @@ struct Insert {
     columns: Vec<String>,
 }
 
-impl Postgres {
+impl Conflicts {
     /// Has a subscription continue behind a transaction that it can't apply. What that has changed is queued
     /// for comparison. Returns the tables that could not take all rows, because they have others that these
     /// can't exist beside. Fails when it was applied meanwhile.
@@ -73,7 +73,7 @@ impl Postgres {
             ),
         });
         for _ in 0..PASS_TRIES {
-            self.rest(name).await?;
+            self.replication.rest(name).await?;
             match self.pass_at_rest(passed).await {
                 // Its worker runs still, or again.
                 Err(SqlError::Refused { sqlstate, .. }) if sqlstate == IN_USE => {
@@ -93,22 +93,29 @@ impl Postgres {
     /// The tables whose rows can't be left to the row check if they were written with this schema version.
     pub async fn stranded_tables(&self, version: &str) -> Result<BTreeSet<String>, SqlError> {
         let sql = sql!("stranded_tables");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[&version]).await?;
+        let rows = self
+            .pool
+            .pooled(Purpose::Look)
+            .rows(&sql, &[&version])
+            .await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
     /// The tables whose changes the stand-in must merge: a comparison would lose increments.
     pub async fn merged_tables(&self) -> Result<BTreeSet<String>, SqlError> {
         let sql = sql!("merged_tables");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
     /// Starts the apply worker of a subscription again after it has failed. pglogical itself would wait.
     pub async fn restart_worker(&self, name: &str) -> Result<(), SqlError> {
-        self.rest(name).await?;
-        self.enable(&[name]).await?;
-        self.start_workers(&[name], START_MAX).await.map(drop)
+        self.replication.rest(name).await?;
+        self.replication.enable(&[name]).await?;
+        self.replication
+            .start_workers(&[name], START_MAX)
+            .await
+            .map(drop)
     }
 
     async fn pass_at_rest(
@@ -116,7 +123,7 @@ impl Postgres {
         passed: &SkippedTransaction,
     ) -> Result<BTreeSet<String>, SqlError> {
         // Code of users may run in it: it ends here.
-        let session = self.open(Purpose::Apply).await?;
+        let session = self.pool.open(Purpose::Apply).await?;
         let full = pass_in(&session, passed).await?;
         // The worker waits for the origin.
         session

@@ -2,7 +2,7 @@
 //!
 //! Must not know who decides.
 
-use crate::postgres::Postgres;
+use super::Conflicts;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 use pgaa_core::conflicts::undecided::Undecided;
@@ -25,11 +25,11 @@ fn row_text(columns: &[String], values: &RowValues) -> String {
     format!("({})", values.join(","))
 }
 
-impl Postgres {
+impl Conflicts {
     /// The conflicts that wait, oldest first.
     pub async fn undecided(&self) -> Result<Vec<Undecided>, SqlError> {
         let sql = sql!("undecided");
-        let rows = self.pooled(Purpose::Record).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Record).rows(&sql, &[]).await?;
         let one = |row| {
             let text: String = column(sql.name, row, 0)?;
             serde_json::from_str(&text).map_err(|error| SqlError::Unexpected {
@@ -42,7 +42,8 @@ impl Postgres {
 
     /// Forgets one that is decided; without a number all of them.
     pub async fn forget_undecided(&self, id: Option<i64>) -> Result<(), SqlError> {
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("undecided_drop"), &[&id])
             .await?;
         Ok(())
@@ -58,16 +59,21 @@ impl Postgres {
         unless_changed: bool,
     ) -> Result<bool, SqlError> {
         let sql = sql!("table_columns");
-        let row = self.pooled(Purpose::Look).row(&sql, &[&one.quoted]).await?;
+        let row = self
+            .pool
+            .pooled(Purpose::Look)
+            .row(&sql, &[&one.quoted])
+            .await?;
         let columns: Vec<String> = column(sql.name, &row, 0)?;
         let found = self
+            .rows
             .whole_rows(&one.quoted, std::slice::from_ref(key))
             .await?;
         let written = match found.first() {
             None if unless_changed => return Ok(false),
             None => {
                 let row = row_text(&columns, older);
-                self.write_deleted(&one.quoted, &[row]).await?
+                self.rows.write_deleted(&one.quoted, &[row]).await?
             }
             Some(later) if unless_changed && later.xmin != one.local_xid.to_string() => {
                 return Ok(false);
@@ -77,7 +83,9 @@ impl Postgres {
                 let mut values: RowValues = serde_json::from_str(&later.values).unwrap_or_default();
                 values.extend(older.clone());
                 let (row, seen) = (row_text(&columns, &values), later.xmin.clone());
-                self.write_changed(&one.quoted, &[row], &[seen]).await?
+                self.rows
+                    .write_changed(&one.quoted, &[row], &[seen])
+                    .await?
             }
         };
         Ok(!written.is_empty())
@@ -85,7 +93,8 @@ impl Postgres {
 
     /// Drops the slot of an earlier release, which nobody advances any more.
     pub async fn drop_retired_slot(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!(shared "slot_drop"), &[&RETIRED_SLOT])
             .await?;
         Ok(())

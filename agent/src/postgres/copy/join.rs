@@ -2,7 +2,7 @@
 //!
 //! Must not know the protocol: `daemon::join` does.
 
-use crate::postgres::Postgres;
+use super::Copier;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, chain, column, sql};
 use crate::postgres::rows::deletes::DELETES_SLOT;
@@ -28,10 +28,10 @@ fn lsn(position: PgLsn) -> Lsn {
     Lsn(position.into())
 }
 
-impl Postgres {
+impl Copier {
     /// What a join asks of this server, as a joiner's or as a member's.
     pub async fn join_facts(&self, joins: bool) -> Result<ServerFacts, SqlError> {
-        let session = self.take(Purpose::Look).await?;
+        let session = self.pool.take(Purpose::Look).await?;
         let sql = sql!("join_facts");
         let row = session.row(&sql, &[&joins, &BLOCKER_AGE_S]).await?;
         let free = |index| {
@@ -54,16 +54,17 @@ impl Postgres {
             prepared: list(10)?,
             extensions: list(11)?.into_iter().collect(),
             collation_recorded: column(sql.name, &row, 12)?,
-            untrusted_code: self.untrusted_code(&session).await?,
+            untrusted_code: self.ddl.untrusted_code(&session).await?,
         };
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(facts)
     }
 
     /// Refuses schema changes here until a time, because a node joins.
     pub async fn guard_schema(&self, joiner: &str, until: Wall) -> Result<(), SqlError> {
         let until_s = until.0 as f64 / 1_000.0;
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("join_guard_set"), &[&joiner, &until_s])
             .await?;
         Ok(())
@@ -71,7 +72,8 @@ impl Postgres {
 
     /// Allows schema changes again.
     pub async fn release_schema(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("join_guard_clear"), &[])
             .await?;
         Ok(())
@@ -79,10 +81,10 @@ impl Postgres {
 
     /// From where on a slot is complete, when it is there and still holds that.
     pub async fn find_slot(&self, name: &str) -> Result<Option<Lsn>, SqlError> {
-        if self.is_made_anew(name).await {
+        if self.replication.is_made_anew(name).await {
             return Ok(None);
         }
-        let session = self.take(Purpose::Change).await?;
+        let session = self.pool.take(Purpose::Change).await?;
         let find = sql!(shared "slot_find");
         let position = match session.maybe(&find, &[&name]).await? {
             Some(row) if column::<String>(find.name, &row, 4)? != "lost" => {
@@ -90,7 +92,7 @@ impl Postgres {
             }
             Some(_) | None => None,
         };
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(position)
     }
 
@@ -99,7 +101,7 @@ impl Postgres {
         let sql = sql!("insert_position");
         let position = column::<PgLsn>(
             sql.name,
-            &self.pooled(Purpose::Look).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Look).row(&sql, &[]).await?,
             0,
         )?;
         Ok(lsn(position))
@@ -114,6 +116,7 @@ impl Postgres {
     ) -> Result<BTreeMap<String, Lsn>, SqlError> {
         let sql = sql!("origin_positions");
         let rows = self
+            .pool
             .pooled(Purpose::Long)
             .rows(&sql, &[&PgLsn::from(since.0), &PgLsn::from(until.0)])
             .await?;
@@ -128,7 +131,7 @@ impl Postgres {
     /// The same for the origins of all subscriptions, now.
     pub async fn applied_origins(&self) -> Result<BTreeMap<String, Lsn>, SqlError> {
         let sql = sql!("applied_origins");
-        let rows = self.pooled(Purpose::Change).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Change).rows(&sql, &[]).await?;
         let pair = |row| Ok((column(sql.name, row, 0)?, lsn(column(sql.name, row, 1)?)));
         rows.iter().map(pair).collect()
     }
@@ -140,9 +143,14 @@ impl Postgres {
     ) -> Result<BTreeMap<String, String>, SqlError> {
         let (sql, names) = (sql!("extension_trials"), Vec::from_iter(names));
         let mut failed = BTreeMap::new();
-        for row in self.pooled(Purpose::Look).rows(&sql, &[&names]).await? {
+        for row in self
+            .pool
+            .pooled(Purpose::Look)
+            .rows(&sql, &[&names])
+            .await?
+        {
             // The session is not used again: it has loaded the extension's library.
-            let session = self.open(Purpose::Long).await?;
+            let session = self.pool.open(Purpose::Long).await?;
             match session
                 .script("creating it", &column::<String>(sql.name, &row, 1)?)
                 .await
@@ -162,6 +170,7 @@ impl Postgres {
         let progress: Option<PgLsn> = column(
             sql.name,
             &self
+                .pool
                 .pooled(Purpose::Change)
                 .row(&sql, &[&subscription])
                 .await?,
@@ -177,7 +186,7 @@ impl Postgres {
     pub async fn wait_until_stopped(&self, subscription: &str) -> Result<(), SqlError> {
         let mut waited = Duration::ZERO;
         loop {
-            let missing = self.wake_workers(&[subscription]).await?;
+            let missing = self.replication.wake_workers(&[subscription]).await?;
             if !missing.is_empty() {
                 return Ok(());
             }
@@ -200,7 +209,7 @@ impl Postgres {
         starts: &BTreeMap<String, Lsn>,
         relayed: &BTreeSet<String>,
     ) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         for (subscription, start) in starts {
             let start = PgLsn::from(start.0);
@@ -224,14 +233,14 @@ impl Postgres {
                 .await?;
         }
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
     /// The newest heartbeat of each node that has arrived: its epoch and number.
     pub async fn heartbeats(&self) -> Result<BTreeMap<NodeId, (DataEpoch, u64)>, SqlError> {
         let sql = sql!(shared "heartbeats");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let mut heartbeats = BTreeMap::new();
         for row in &rows {
             let node: Uuid = column(sql.name, row, 0)?;
@@ -246,14 +255,14 @@ impl Postgres {
     /// of their origins are held, so that nobody gets them.
     pub async fn drop_all_edges(&self) -> Result<(), SqlError> {
         let sql = sql!("own_edges");
-        let row = self.pooled(Purpose::Change).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Change).row(&sql, &[]).await?;
         let subscriptions: Vec<String> = column(sql.name, &row, 0)?;
         let slots: Vec<String> = column(sql.name, &row, 1)?;
         for subscription in &subscriptions {
-            self.drop_subscription(subscription).await?;
+            self.replication.drop_subscription(subscription).await?;
         }
         for slot in &slots {
-            self.drop_slot(slot, true).await?;
+            self.replication.drop_slot(slot, true).await?;
         }
         Ok(())
     }
@@ -263,8 +272,8 @@ impl Postgres {
     /// gone. Not idempotent: each call mints another.
     pub async fn renew_epoch(&self) -> Result<DataEpoch, SqlError> {
         // What it has deleted while it was set apart must be nobody's word about a row.
-        let _nobody_reads = self.inner.delete_counters.lock().await;
-        let session = self.take(Purpose::Long).await?;
+        let _nobody_reads = self.rows.delete_counters.lock().await;
+        let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         session.rows(&sql!("node_drop"), &[]).await?;
         let sql = sql!("epoch_renew");
@@ -273,22 +282,23 @@ impl Postgres {
         session
             .rows(&sql!(shared "slot_drop"), &[&DELETES_SLOT])
             .await?;
-        self.give_back(session);
-        self.inner.watch.lock().await.forget();
+        self.pool.give_back(session);
+        self.pool.note_change();
         column(sql.name, &renewed, 0).map(DataEpoch)
     }
 
     /// Gathers the planner's statistics of the user's tables.
     pub async fn analyze(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Copy).await?;
+        let session = self.pool.take(Purpose::Copy).await?;
         session.execute_generated(&sql!("analyze_ddl"), &[]).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
     /// Drops what a run of pg_repack on the source has brought into the copy.
     pub async fn drop_repack_objects(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Long)
+        self.pool
+            .pooled(Purpose::Long)
             .rows(&sql!("repack_drop"), &[])
             .await?;
         Ok(())
@@ -296,7 +306,7 @@ impl Postgres {
 
     /// Empties the database of the user's schemas, before a copy begins anew.
     pub async fn drop_user_objects(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         session.rows(&sql!("positions_keep"), &[]).await?;
         session
@@ -308,7 +318,7 @@ impl Postgres {
         let public = sql!("public_schema");
         session.script(public.name, public.text).await?;
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 }

@@ -1,19 +1,17 @@
 //! The local side of a join's copy: sessions that load tables, and the steps that are finished.
 
-use super::source::SourceTable;
-use crate::postgres::Postgres;
+use super::Copier;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use crate::postgres::replication::edges::hold_number;
+use crate::postgres::source::LOADER;
+use crate::postgres::source::SourceTable;
 use bytes::Bytes;
 use futures_util::SinkExt;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 use tokio_postgres::CopyInSink;
-
-/// What `pg_stat_activity` shows of the sessions that load rows and build indexes.
-pub(super) const LOADER: &str = "pgaa-agent: loads a copy";
 
 /// A session whose rows carry a copy origin and look old.
 pub struct CopySession {
@@ -69,10 +67,10 @@ impl CopyInto {
     }
 }
 
-impl Postgres {
+impl Copier {
     /// A session that copies under `origin`, which no other session may use meanwhile.
     pub async fn copy_session(&self, origin: &str) -> Result<CopySession, SqlError> {
-        let session = self.open(Purpose::Copy).await?;
+        let session = self.pool.open(Purpose::Copy).await?;
         session.row(&sql!("session_name"), &[&LOADER]).await?;
         session
             .row(&sql!(shared "copy_session"), &[&origin])
@@ -83,7 +81,8 @@ impl Postgres {
 
     /// Ends all such sessions, and those of `pg_restore`.
     pub async fn end_copy_sessions(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Long)
+        self.pool
+            .pooled(Purpose::Long)
             .rows(&sql!("leftovers_end"), &[&LOADER])
             .await
             .map(drop)
@@ -91,13 +90,13 @@ impl Postgres {
 
     /// Frees the place that an origin takes of `max_replication_slots`. Nobody gets its number.
     pub async fn retire_origin(&self, origin: &str) -> Result<(), SqlError> {
-        let (session, free) = (self.take(Purpose::Long).await?, sql!("origin_free"));
+        let (session, free) = (self.pool.take(Purpose::Long).await?, sql!("origin_free"));
         session.begin().await?;
         if let Some(row) = session.maybe(&free, &[&origin]).await? {
             hold_number(&session, column(free.name, &row, 0)?).await?;
         }
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
@@ -105,6 +104,7 @@ impl Postgres {
     pub async fn copy_steps(&self, snapshot: &str) -> Result<BTreeSet<String>, SqlError> {
         let sql = sql!("steps_done");
         let rows = self
+            .pool
             .pooled(Purpose::Change)
             .rows(&sql, &[&snapshot])
             .await?;
@@ -118,7 +118,7 @@ impl Postgres {
         step: &str,
         statements: &[String],
     ) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Copy).await?;
+        let session = self.pool.take(Purpose::Copy).await?;
         session.begin().await?;
         session
             .script("restoring the source's objects", &statements.join(" "))
@@ -127,13 +127,14 @@ impl Postgres {
             .rows(&sql!("step_note"), &[&snapshot, &step])
             .await?;
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
     /// Hides the `CHECK` constraints of domains, or shows them again.
     pub async fn show_domain_checks(&self, shown: bool) -> Result<(), SqlError> {
-        self.pooled(Purpose::Long)
+        self.pool
+            .pooled(Purpose::Long)
             .rows(&sql!("domain_checks"), &[&shown])
             .await
             .map(drop)

@@ -3,7 +3,7 @@
 //!
 //! Must not decide when that is due.
 
-use crate::postgres::Postgres;
+use super::Copier;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, chain, column, sql};
 use pgaa_core::time::Mono;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// take is limited by [`Purpose::Refresh`].
 const REFRESH_MAX: Duration = Duration::from_secs(300);
 
-impl Postgres {
+impl Copier {
     /// Refreshes those of the views ("schema.view") that hold no rows yet, each as its owner. Returns
     /// those that stay empty, with the reason. `now` tells the time.
     pub async fn refresh_views(
@@ -45,7 +45,11 @@ impl Postgres {
 
     async fn empty_views(&self, views: &[String]) -> Result<Vec<(String, String)>, SqlError> {
         let sql = sql!("refresh_ddl");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[&views]).await?;
+        let rows = self
+            .pool
+            .pooled(Purpose::Look)
+            .rows(&sql, &[&views])
+            .await?;
         let rows = rows
             .iter()
             .map(|row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?)));
@@ -55,7 +59,7 @@ impl Postgres {
 
     /// The session is not used again: the view's functions may have left something in it.
     async fn refresh(&self, ddl: &str) -> Result<(), SqlError> {
-        let session = self.open(Purpose::Refresh).await?;
+        let session = self.pool.open(Purpose::Refresh).await?;
         session.begin().await?;
         session
             .script("refreshing a materialized view", ddl)

@@ -3,19 +3,19 @@
 //!
 //! Must not touch the privileges of anything else.
 
-use crate::postgres::Postgres;
+use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, sql};
 use std::sync::atomic::Ordering;
 
-impl Postgres {
+impl Ddl {
     /// The statements that would correct what ordinary roles may do; none when it is right.
     pub(in crate::postgres) async fn wrong_access(
         &self,
         session: &Session,
     ) -> Result<Vec<String>, SqlError> {
         session
-            .written(&sql!("access_ddl"), &[&self.inner.trust_table_owners])
+            .written(&sql!("access_ddl"), &[&self.pool.trust_table_owners])
             .await
     }
 
@@ -28,24 +28,25 @@ impl Postgres {
         let unfired = sql!(shared "event_triggers_off");
         session.script(unfired.name, unfired.text).await?;
         session
-            .execute_generated(&sql!("access_ddl"), &[&self.inner.trust_table_owners])
+            .execute_generated(&sql!("access_ddl"), &[&self.pool.trust_table_owners])
             .await?;
         Ok(())
     }
 
     /// Ends the judgement of what ordinary roles define: this node has left the mesh.
     pub async fn drop_code_guard(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.pool.take(Purpose::Change).await?;
         session
             .execute_generated(&sql!("code_guard_drop_ddl"), &[])
             .await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
     /// Has the server loaded the module, which runs users' functions as their table's owner?
     pub async fn confines_code(&self) -> Result<bool, SqlError> {
         let loaded = self
+            .pool
             .pooled(Purpose::Look)
             .maybe(
                 &sql!(shared "module_loaded"),
@@ -62,11 +63,11 @@ impl Postgres {
         session: &Session,
     ) -> Result<Vec<String>, SqlError> {
         // An agent that has just been updated finds the functions missing that tell.
-        let can_tell = self.inner.migrated.load(Ordering::Relaxed);
-        if self.inner.trust_table_owners || !can_tell {
+        let can_tell = self.pool.migrated.load(Ordering::Relaxed);
+        if self.pool.trust_table_owners || !can_tell {
             return Ok(Vec::new());
         }
-        let excluded = &self.inner.excluded_schemas;
+        let excluded = &self.pool.excluded_schemas;
         session.written(&sql!("untrusted_code"), &[excluded]).await
     }
 }

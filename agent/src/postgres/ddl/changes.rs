@@ -2,7 +2,7 @@
 //!
 //! Event triggers and apply workers do the rest (`schema/functions/capture/`, `schema/functions/apply/`).
 
-use crate::postgres::Postgres;
+use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 use crate::postgres::rows::queue;
@@ -25,11 +25,12 @@ pub struct PastChange {
     pub statement: String,
 }
 
-impl Postgres {
+impl Ddl {
     /// The newest schema changes of all nodes.
     pub async fn newest_schema_changes(&self, limit: u32) -> Result<Vec<PastChange>, SqlError> {
         let sql = sql!("schema_log");
         let rows = self
+            .pool
             .pooled(Purpose::Long)
             .rows(&sql, &[&i64::from(limit)])
             .await?;
@@ -47,9 +48,9 @@ impl Postgres {
 
     /// What this database has that can't be replicated as well as the rest, each with what helps.
     pub async fn check_schema(&self) -> Result<Vec<(String, String)>, SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         let sql = sql!("schema_check");
-        let rows = session.rows(&sql, &[&self.inner.excluded_schemas]).await?;
+        let rows = session.rows(&sql, &[&self.pool.excluded_schemas]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         let mut found: Vec<_> = rows.iter().map(one).collect::<Result<_, SqlError>>()?;
         for code in self.untrusted_code(&session).await? {
@@ -60,7 +61,7 @@ impl Postgres {
                 help.to_owned(),
             ));
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(found)
     }
 
@@ -70,52 +71,56 @@ impl Postgres {
         name: &str,
         members: &BTreeSet<NodeId>,
     ) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Look).await?;
+        let session = self.pool.take(Purpose::Look).await?;
         let members: Vec<_> = members.iter().map(|member| member.0).collect();
         session
             .rows(&sql!("server_publish"), &[&name, &members])
             .await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
     /// Have late rows left something to do, or to report behind this number in `pgaa.repairs`?
     pub async fn late_rows_wait(&self, reported: i64) -> Result<bool, SqlError> {
         let sql = sql!("late_rows_wait");
-        let row = self.pooled(Purpose::Look).row(&sql, &[&reported]).await?;
+        let row = self
+            .pool
+            .pooled(Purpose::Look)
+            .row(&sql, &[&reported])
+            .await?;
         column(sql.name, &row, 0)
     }
 
     /// Repeats late changes of replaced tables, and queues the tables that schema changes have left to the row check.
     pub async fn settle_late_rows(&self) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         let tables = session.written(&sql!("late_rows_settle"), &[]).await?;
         let whole = |table: &String| Suspect::whole(table, NamedBy::Schema);
         queue::name(&session, &tables.iter().map(whole).collect::<Vec<_>>()).await?;
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
     /// The rows that schema changes of other nodes have taken away here, behind this number in `pgaa.repairs`: how
     /// many of which table, and the newest number.
     pub async fn rows_taken_away(&self, after: i64) -> Result<(Vec<(String, i64)>, i64), SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         let sql = sql!("rows_taken_away");
         let (mut tables, mut newest) = (Vec::new(), after);
         for row in &session.rows(&sql, &[&after]).await? {
             tables.push((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
             newest = newest.max(column(sql.name, row, 2)?);
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok((tables, newest))
     }
 
     /// The rows that don't fit schema changes of other nodes, and wait for people: how many of which table.
     pub async fn rows_kept_aside(&self) -> Result<Vec<(String, i64)>, SqlError> {
         let sql = sql!("rows_kept_aside");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(one).collect()
     }

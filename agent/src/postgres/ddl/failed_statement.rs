@@ -1,15 +1,16 @@
 //! This node is copied from the author of a statement that fails here (`schema/functions/apply/way_out.sql`).
 
+use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
-use crate::postgres::{Postgres, Source};
+use crate::postgres::source::Source;
 use pgaa_core::ids::NodeId;
 
-impl Postgres {
+impl Ddl {
     /// The author of a statement that has failed here beside the streams.
     pub async fn author_of_failed(&self) -> Result<Option<NodeId>, SqlError> {
         let sql = sql!("index_failed_author");
-        let row = self.pooled(Purpose::Look).maybe(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Look).maybe(&sql, &[]).await?;
         row.map(|row| column(sql.name, &row, 0).map(NodeId))
             .transpose()
     }
@@ -18,13 +19,18 @@ impl Postgres {
     pub async fn missing_collation(&self, author: &Source) -> anyhow::Result<Option<String>> {
         let needed = author.ask(sql!("collations_needed").text).await?;
         let sql = sql!("collation_missing");
-        let row = self.pooled(Purpose::Change).row(&sql, &[&needed]).await?;
+        let row = self
+            .pool
+            .pooled(Purpose::Change)
+            .row(&sql, &[&needed])
+            .await?;
         Ok(column(sql.name, &row, 0)?)
     }
 
     /// Forgets the statements that wait beside the streams.
     pub async fn clear_awaited_indexes(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("index_clear"), &[])
             .await?;
         Ok(())
@@ -33,14 +39,14 @@ impl Postgres {
     /// Keeps the changes of this node that the author has discarded. Code of users may run, so the session ends.
     pub async fn keep_discarded(&self, author: &Source) -> anyhow::Result<()> {
         let changes = author.ask(sql!("discarded_changes").text).await?;
-        let session = self.open(Purpose::Copy).await?;
+        let session = self.pool.open(Purpose::Copy).await?;
         session.rows(&sql!("discarded_keep"), &[&changes]).await?;
         Ok(())
     }
 
     /// Writes them once more, without the triggers that have fired for them already.
     pub async fn resend_discarded(&self) -> Result<(), SqlError> {
-        let session = self.open(Purpose::Apply).await?;
+        let session = self.pool.open(Purpose::Apply).await?;
         let sql = sql!("discarded_resend");
         while session.maybe(&sql, &[]).await?.is_some() {}
         Ok(())

@@ -1,6 +1,6 @@
 //! Indexes that another node has created with CONCURRENTLY: they are created here beside the streams.
 
-use crate::postgres::Postgres;
+use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, chain, column, sql};
 use tokio_postgres::error::SqlState;
@@ -16,11 +16,11 @@ struct AwaitedIndex {
     statement: String,
 }
 
-impl Postgres {
+impl Ddl {
     /// Creates the indexes that wait, as the roles that created them elsewhere, and with `again` those that have
     /// failed before. Returns what can't be created now, for people.
     pub async fn create_awaited_indexes(&self, again: bool) -> Result<Vec<String>, SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         let sql = sql!("index_awaited");
         let rows = session.rows(&sql, &[&again]).await?;
         let one = |row| {
@@ -48,7 +48,7 @@ impl Postgres {
         }
         let problems = sql!("index_problems");
         let rows = session.rows(&problems, &[]).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         rows.iter()
             .map(|row| column(problems.name, row, 0))
             .collect()
@@ -57,32 +57,32 @@ impl Postgres {
     /// Drops what failed attempts at unique indexes have left, of the agent and of users: rows of other nodes can't
     /// be applied to their tables. Returns the statements.
     pub async fn drop_abandoned_indexes(&self) -> Result<Vec<String>, SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         let dropped = session
             .execute_generated(&sql!("index_abandoned"), &[])
             .await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(dropped)
     }
 
     /// Is a unique index being created concurrently?
     pub async fn has_unfinished_index(&self) -> Result<bool, SqlError> {
         let sql = sql!("index_unfinished");
-        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
         column(sql.name, &row, 0)
     }
 
     /// How far the one is that is being created.
     pub async fn index_progress(&self) -> Result<Vec<String>, SqlError> {
         let sql = sql!("index_progress");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
     /// The session is not used again: it is somebody else's. PostgreSQL runs code that an index needs as the
     /// table's owner, who can't become another role in it.
     async fn create_index(&self, index: &AwaitedIndex) -> Result<(), SqlError> {
-        let session = self.open(Purpose::Copy).await?;
+        let session = self.pool.open(Purpose::Copy).await?;
         session.rows(&sql!("index_role"), &[&index.author]).await?;
         for (name, value) in index.settings.iter().filter_map(|one| one.split_once('=')) {
             match session.rows(&sql!("index_setting"), &[&name, &value]).await {

@@ -2,9 +2,10 @@
 //!
 //! Must not know how the lease is got: `daemon::schema` does.
 
+use super::Ddl;
+use crate::postgres::OWN_SET;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
-use crate::postgres::{OWN_SET, Postgres};
 use pgaa_core::ids::{NodeId, Ordinal};
 use pgaa_core::schema::lease::Term;
 use std::collections::BTreeMap;
@@ -44,11 +45,11 @@ fn term(number: i64) -> Term {
     Term(u64::try_from(number).unwrap_or(0))
 }
 
-impl Postgres {
+impl Ddl {
     /// Opens the session that [`LeaseListener::rung`] waits for. Transactions that needed the lease before are
     /// seen by [`Postgres::look_at_schema_lease`] after this.
     pub async fn schema_bell(&self) -> Result<LeaseListener, SqlError> {
-        Ok(LeaseListener(self.open(Purpose::Bell).await?))
+        Ok(LeaseListener(self.pool.open(Purpose::Bell).await?))
     }
 
     /// Who uses the lease, or needs it, and which end marks of `holders` are here.
@@ -56,7 +57,7 @@ impl Postgres {
         &self,
         holders: &[Ordinal],
     ) -> Result<LeaseObservation, SqlError> {
-        let session = self.take(Purpose::Lease).await?;
+        let session = self.pool.take(Purpose::Lease).await?;
         let sql = sql!("schema_lease_look");
         let holders: Vec<i32> = holders.iter().map(|ordinal| i32::from(ordinal.0)).collect();
         let row = session.row(&sql, &[&holders]).await?;
@@ -70,13 +71,14 @@ impl Postgres {
             last: term(column(sql.name, &row, 4)?),
             open_us: column(sql.name, &row, 5)?,
         };
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(look)
     }
 
     /// Notes which changes of other nodes are here, before a new lease is opened.
     pub async fn begin_schema_lease(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Lease)
+        self.pool
+            .pooled(Purpose::Lease)
             .rows(&sql!("schema_lease_begin"), &[])
             .await?;
         Ok(())
@@ -86,14 +88,14 @@ impl Postgres {
     pub async fn open_schema_lease(&self, lease: Term, until_us: i64) -> Result<(), SqlError> {
         let sql = sql!("schema_lease_open");
         let values: crate::postgres::client::session::Params<'_> = &[&number(lease), &until_us];
-        self.pooled(Purpose::Lease).rows(&sql, values).await?;
+        self.pool.pooled(Purpose::Lease).rows(&sql, values).await?;
         Ok(())
     }
 
     /// Ends a lease when no transaction uses it. Returns `false` where one still does after two
     /// seconds.
     pub async fn end_schema_lease(&self, node: NodeId, lease: Term) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Lease).await?;
+        let session = self.pool.take(Purpose::Lease).await?;
         session.begin().await?;
         let fence = sql!("schema_lease_fence");
         match session.script(fence.name, fence.text).await {
@@ -104,13 +106,14 @@ impl Postgres {
         let values: crate::postgres::client::session::Params<'_> = &[&number(lease), &node.0];
         session.rows(&sql!("schema_lease_end"), values).await?;
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(true)
     }
 
     /// Ends the sessions that use the lease, because another node may get it.
     pub async fn cut_schema_lease(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Lease)
+        self.pool
+            .pooled(Purpose::Lease)
             .rows(&sql!("schema_lease_cut"), &[])
             .await?;
         Ok(())
@@ -122,10 +125,10 @@ impl Postgres {
         replicated: bool,
         ordinal: Option<Ordinal>,
     ) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.pool.take(Purpose::Change).await?;
         let ordinal = ordinal.map(|ordinal| i32::from(ordinal.0));
         let values: crate::postgres::client::session::Params<'_> =
-            &[&ordinal, &self.inner.excluded_schemas];
+            &[&ordinal, &self.pool.excluded_schemas];
         session.rows(&sql!("local_set"), values).await?;
         session
             .rows(&sql!("schema_lease_replicated"), &[&replicated])
@@ -135,13 +138,14 @@ impl Postgres {
                 .rows(&sql!(shared "own_tables_into_set"), &[&OWN_SET])
                 .await?;
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
     /// Who uses the lease here, for people.
     pub async fn schema_lease_users(&self) -> Result<Vec<String>, SqlError> {
         let users = self
+            .pool
             .pooled(Purpose::Lease)
             .written(&sql!("schema_lease_users"), &[])
             .await?;
@@ -150,7 +154,8 @@ impl Postgres {
 
     /// Tells those who wait for the lease why it does not come.
     pub async fn note_schema_obstacle(&self, text: &str) -> Result<(), SqlError> {
-        self.pooled(Purpose::Lease)
+        self.pool
+            .pooled(Purpose::Lease)
             .rows(&sql!("schema_lease_obstacle"), &[&text])
             .await?;
         Ok(())

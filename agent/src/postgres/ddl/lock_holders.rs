@@ -1,6 +1,6 @@
 //! Sessions whose locks keep schema changes of other nodes waiting.
 
-use crate::postgres::Postgres;
+use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 
@@ -33,11 +33,11 @@ impl LockHolder {
     }
 }
 
-impl Postgres {
+impl Ddl {
     /// Those that there are now. A change waits for a lock for three seconds at a time, and shows none in between.
     pub async fn lock_holders(&self) -> Result<Vec<LockHolder>, SqlError> {
         let sql = sql!("lock_holders");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let one = |row| {
             Ok(LockHolder {
                 subscription: column(sql.name, row, 0)?,
@@ -53,7 +53,8 @@ impl Postgres {
 
     /// Has it give its locks back.
     pub async fn end_lock_holder(&self, holder: &LockHolder) -> Result<(), SqlError> {
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("lock_holder_end"), &[&holder.pid])
             .await?;
         Ok(())

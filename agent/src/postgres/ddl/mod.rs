@@ -10,3 +10,11 @@ pub(super) mod order;
 pub(super) mod roles;
 pub(super) mod sequences;
 pub(super) mod view_queue;
+
+use crate::postgres::client::pool::Pool;
+use std::sync::Arc;
+
+/// Schema changes, roles, sequences, indexes and materialized views.
+pub struct Ddl {
+    pub(in crate::postgres) pool: Arc<Pool>,
+}

@@ -2,9 +2,10 @@
 //!
 //! Must not know what follows from it.
 
+use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
-use crate::postgres::{Postgres, Source};
+use crate::postgres::source::Source;
 use anyhow::bail;
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::rows::RowValues;
@@ -26,17 +27,17 @@ impl Source {
     }
 }
 
-impl Postgres {
+impl Ddl {
     /// Which schema changes this server has run.
     pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
         let sql = sql!("schema_progress");
-        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
         progress(&column::<String>(sql.name, &row, 0)?)
     }
 
     /// How the schema changes of another node's transaction relate to those that were run here.
     pub async fn order_of(&self, changes: &[RowValues]) -> anyhow::Result<Option<ChangeOrder>> {
-        let session = self.take(Purpose::Look).await?;
+        let session = self.pool.take(Purpose::Look).await?;
         let sql = sql!("schema_change_order");
         let mut greatest = None;
         for change in changes {
@@ -52,14 +53,14 @@ impl Postgres {
             };
             greatest = greatest.max(Some(order));
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(greatest)
     }
 
     /// A node whose schema change was run here behind one that it didn't know, and how many such changes there are.
     pub async fn reordered(&self) -> Result<Option<(NodeId, i64)>, SqlError> {
         let sql = sql!("schema_reordered");
-        let row = self.pooled(Purpose::Look).maybe(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Look).maybe(&sql, &[]).await?;
         row.map(|row| {
             Ok((
                 NodeId(column(sql.name, &row, 0)?),
@@ -71,7 +72,8 @@ impl Postgres {
 
     /// Clears that list if it still has so many changes; with `None` in any case.
     pub async fn clear_reordered(&self, count: Option<i64>) -> Result<(), SqlError> {
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("schema_reordered_clear"), &[&count])
             .await?;
         Ok(())
@@ -83,7 +85,7 @@ impl Postgres {
         let sql = sql!("column_order");
         let here: String = column(
             sql.name,
-            &self.pooled(Purpose::Long).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Long).row(&sql, &[]).await?,
             0,
         )?;
         let there = other.ask(sql.text).await?;

@@ -2,23 +2,23 @@
 //! decide what travels, because a transaction that changes the schema publishes roles as well. With them
 //! travel the owners that `REASSIGN OWNED` has changed.
 
-use crate::postgres::Postgres;
+use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
-use crate::postgres::copy::source::Source;
 use crate::postgres::instance::owner_password::Verifier;
+use crate::postgres::source::Source;
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::RoleFacts;
 use std::sync::atomic::Ordering;
 
-impl Postgres {
+impl Ddl {
     /// What there is to do about roles.
     pub(in crate::postgres) async fn roles(
         &self,
         session: &Session,
     ) -> Result<RoleFacts, SqlError> {
         // An agent that has just been updated finds the tables missing.
-        if !self.inner.migrated.load(Ordering::Relaxed) {
+        if !self.pool.migrated.load(Ordering::Relaxed) {
             return Ok(RoleFacts::default());
         }
         let sql = sql!("roles");
@@ -34,34 +34,35 @@ impl Postgres {
     /// this node begins to take part. With `password` the owner gets that, unless it has ever had one.
     pub async fn carry_roles(&self, password: Option<&Verifier>) -> Result<(), SqlError> {
         // Thousands of roles take seconds the first time.
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         let carry = sql!("roles_carry");
         if let Some(password) = password {
             session.begin().await?;
             session.rows(&carry, &[]).await?;
             let set = sql!("owner_password_ddl");
-            let (owner, verifier) = (&self.inner.owner, password.reveal());
+            let (owner, verifier) = (&self.pool.owner, password.reveal());
             session.execute_generated(&set, &[owner, &verifier]).await?;
             session.commit().await?;
         }
         session.rows(&carry, &[]).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
     /// Tells the other nodes who owns what here. Waits for the schema lease.
     pub async fn publish_owners(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Long)
+        self.pool
+            .pooled(Purpose::Long)
             .rows(&sql!("owners_publish"), &[])
             .await?;
-        self.inner.watch.lock().await.forget();
+        self.pool.note_change();
         Ok(())
     }
 
     /// The roles that other nodes have dropped and that still own something here, each with the node that dropped it.
     pub async fn owners_left_behind(&self) -> Result<Vec<(String, NodeId)>, SqlError> {
         let sql = sql!("owners_left_behind");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, NodeId(column(sql.name, row, 1)?)));
         rows.iter().map(one).collect()
     }
@@ -69,7 +70,8 @@ impl Postgres {
     /// Gives what a role owns here the owners that another node has.
     pub async fn take_owners(&self, from: &Source, former: &str) -> anyhow::Result<()> {
         let owners = from.ask("SELECT pgaa.owners_as_json()").await?;
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("owners_take"), &[&owners, &former])
             .await?;
         Ok(())
@@ -77,7 +79,8 @@ impl Postgres {
 
     /// Notes that the owners here are those of all nodes: this one was copied from another.
     pub async fn note_owners(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("owners_note"), &[])
             .await?;
         Ok(())

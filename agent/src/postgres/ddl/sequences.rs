@@ -2,7 +2,7 @@
 //!
 //! Each node has a range of the values; `functions/sequences/` divides them. Changes nothing unasked.
 
-use crate::postgres::Postgres;
+use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::observed::SequenceFacts;
@@ -133,11 +133,12 @@ pub struct SequenceCheck {
     pub overlapping: Vec<String>,
 }
 
-impl Postgres {
+impl Ddl {
     /// Checks all sequences, and sends their positions if a sender has started since the `last` check.
     pub async fn check_sequences(&self, last: &SequenceCheck) -> Result<SequenceCheck, SqlError> {
         let sql = sql!("sequences_check");
         let row = self
+            .pool
             .pooled(Purpose::Change)
             .row(&sql, &[&last.senders])
             .await?;
@@ -151,7 +152,11 @@ impl Postgres {
     /// Gives members that share a range their own ones, unless it is a `dry_run`. Returns the sequences.
     pub async fn separate_ranges(&self, dry_run: bool) -> Result<Vec<String>, SqlError> {
         let sql = sql!("sequences_separate");
-        let rows = self.pooled(Purpose::Change).rows(&sql, &[&dry_run]).await?;
+        let rows = self
+            .pool
+            .pooled(Purpose::Change)
+            .rows(&sql, &[&dry_run])
+            .await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
@@ -163,9 +168,9 @@ impl Postgres {
         names: &[String],
         dry_run: bool,
     ) -> Result<Vec<SequenceFix>, SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.pool.take(Purpose::Change).await?;
         let mut fixes: Vec<SequenceFix> = Vec::new();
-        for feeding in list(&session, &self.inner.excluded_schemas, true).await? {
+        for feeding in list(&session, &self.pool.excluded_schemas, true).await? {
             let named = names.is_empty() || names.contains(&feeding.sequence);
             if !named || fixes.iter().any(|fix| fix.sequence == feeding.sequence) {
                 continue;
@@ -182,8 +187,8 @@ impl Postgres {
                 ranged: feeding.ranged,
             });
         }
-        self.give_back(session);
-        self.inner.watch.lock().await.forget();
+        self.pool.give_back(session);
+        self.pool.note_change();
         Ok(fixes)
     }
 
@@ -194,24 +199,25 @@ impl Postgres {
         ordinals: impl FnOnce() -> Vec<i32>,
     ) -> Result<bool, SqlError> {
         // It may wait for the schema lease.
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         let sql = sql!("sequence_next_range");
         session.begin().await?;
         // No node joins from here on, so the members' ordinals are final.
         session.rows(&sql!("schema_lease_need"), &[]).await?;
         let row = session.row(&sql, &[&sequence, &ordinals()]).await?;
         session.commit().await?;
-        self.give_back(session);
-        self.inner.watch.lock().await.forget();
+        self.pool.give_back(session);
+        self.pool.note_change();
         column(sql.name, &row, 0)
     }
 
     /// Gives this node ranges of its own: it was copied from another one, with the ranges of that.
     pub async fn take_own_ranges(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("sequence_own_ranges"), &[])
             .await?;
-        self.inner.watch.lock().await.forget();
+        self.pool.note_change();
         Ok(())
     }
 }

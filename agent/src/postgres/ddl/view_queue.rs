@@ -1,6 +1,6 @@
 //! Materialized views that other nodes have refreshed (`schema/functions/views/`).
 
-use crate::postgres::Postgres;
+use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, SqlError, chain, column, sql};
 use std::collections::BTreeMap;
@@ -18,11 +18,11 @@ pub struct DueRefresh {
     arrived_until: String,
 }
 
-impl Postgres {
+impl Ddl {
     /// The refreshes to run now, in their order.
     pub async fn due_refreshes(&self) -> Result<Vec<DueRefresh>, SqlError> {
         let sql = sql!("views_due");
-        let rows = self.pooled(Purpose::Change).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Change).rows(&sql, &[]).await?;
         let due = |row| {
             Ok(DueRefresh {
                 requests: column(sql.name, row, 0)?,
@@ -35,7 +35,7 @@ impl Postgres {
     /// Refreshes a view as its owner, and gives way to apply workers. The session is not used again: the view's
     /// functions may have left something in it.
     pub async fn refresh_view(&self, due: &DueRefresh) -> Result<(), SqlError> {
-        let session = self.open(Purpose::Copy).await?;
+        let session = self.pool.open(Purpose::Copy).await?;
         let (own, refresh) = (sql!("session_process"), sql!("view_refresh"));
         let process: i32 = column(own.name, &session.row(&own, &[]).await?, 0)?;
         let values: Params<'_> = &[&due.requests, &due.arrived_until];
@@ -51,7 +51,8 @@ impl Postgres {
     }
 
     async fn yield_refresh(&self, process: i32) -> Result<(), SqlError> {
-        self.pooled(Purpose::Look)
+        self.pool
+            .pooled(Purpose::Look)
             .rows(&sql!("view_yield"), &[&process])
             .await?;
         Ok(())
@@ -67,7 +68,8 @@ impl Postgres {
         let waited = matches!(error, SqlError::TimedOut { .. });
         let problem = (!waited).then(|| chain(error));
         let values: Params<'_> = &[&due.requests, &problem, &took.as_secs_f64()];
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("view_failed"), values)
             .await?;
         Ok(())
@@ -76,7 +78,7 @@ impl Postgres {
     /// The views whose refresh has failed, each with the reason.
     pub async fn refresh_problems(&self) -> Result<BTreeMap<String, String>, SqlError> {
         let sql = sql!("view_problems");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let problem = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(problem).collect()
     }

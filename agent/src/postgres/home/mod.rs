@@ -3,10 +3,12 @@
 use super::client::purpose::Purpose;
 use super::client::session::{APPLICATION_NAME, SqlError, column, sql};
 use super::client::wire::Wire;
-use super::{Postgres, Source, SourceError};
+use super::source::{Source, SourceError};
+use crate::postgres::client::pool::Pool;
 use pgaa_core::home_lease::{Phase, Renewal, ServerLease};
 use pgaa_core::ids::{Lsn, NodeId};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::types::PgLsn;
 use uuid::Uuid;
@@ -24,13 +26,19 @@ fn millis(length: Duration) -> i64 {
     i64::try_from(length.as_millis()).unwrap_or(i64::MAX)
 }
 
-impl Postgres {
+/// The lease of the home.
+pub struct Home {
+    pub(in crate::postgres) pool: Arc<Pool>,
+}
+
+impl Home {
     /// Has the server loaded the module and the settings with which it refuses writes, of all roles or of some?
     pub async fn enforces_home(&self, for_all_roles: bool) -> Result<bool, SqlError> {
         let sql = sql!("enforced");
         column(
             sql.name,
             &self
+                .pool
                 .pooled(Purpose::Lease)
                 .row(&sql, &[&for_all_roles])
                 .await?,
@@ -41,7 +49,7 @@ impl Postgres {
     /// Tells the server the other voters, and the home that its errors name.
     pub async fn describe_home(&self, voters: &[NodeId], name: &str) -> Result<(), SqlError> {
         let voters: Vec<Uuid> = voters.iter().map(|voter| voter.0).collect();
-        let session = self.pooled(Purpose::Lease);
+        let session = self.pool.pooled(Purpose::Lease);
         session.row(&sql!("describe"), &[&voters, &name]).await?;
         Ok(())
     }
@@ -54,7 +62,7 @@ impl Postgres {
         length: Duration,
         known: Option<&str>,
     ) -> Result<Option<String>, SqlError> {
-        let (sql, session) = (sql!("direct_jobs"), self.pooled(Purpose::Lease));
+        let (sql, session) = (sql!("direct_jobs"), self.pool.pooled(Purpose::Lease));
         let row = session
             .row(
                 &sql,
@@ -79,6 +87,7 @@ impl Postgres {
             (term.cast_signed(), phase as i64, millis(length))
         });
         let row = self
+            .pool
             .pooled(Purpose::Lease)
             .row(&sql, &[&term, &number, &length])
             .await?;
@@ -99,7 +108,7 @@ impl Postgres {
     /// How far the changes of each provider are applied here, by its name in pglogical.
     pub async fn applied_positions(&self) -> Result<BTreeMap<String, Lsn>, SqlError> {
         let sql = sql!("positions");
-        let rows = self.pooled(Purpose::Lease).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Lease).rows(&sql, &[]).await?;
         let entries = rows.iter().map(|row| {
             let position: PgLsn = column(sql.name, row, 1)?;
             Ok((column(sql.name, row, 0)?, Lsn(position.into())))
@@ -112,7 +121,7 @@ impl Postgres {
         let sql = sql!("sequence_values");
         column(
             sql.name,
-            &self.pooled(Purpose::Lease).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Lease).row(&sql, &[]).await?,
             0,
         )
     }
@@ -120,7 +129,9 @@ impl Postgres {
     /// Advances the sequences to those of other nodes; with `gap` beyond all that a lost home may have used.
     pub async fn follow_sequences(&self, others: &[String], gap: bool) -> Result<(), SqlError> {
         // Beside older members the gap reads the highest value of each column, which takes long without an index.
-        let session = self.pooled(if gap { Purpose::Copy } else { Purpose::Record });
+        let session = self
+            .pool
+            .pooled(if gap { Purpose::Copy } else { Purpose::Record });
         session
             .row(&sql!("follow_sequences"), &[&others, &gap])
             .await?;
@@ -129,7 +140,7 @@ impl Postgres {
 
     /// Records that this node is about to open its term. Fails while it has a part of a late commit.
     pub async fn begin_term(&self) -> Result<(), SqlError> {
-        let session = self.pooled(Purpose::Record);
+        let session = self.pool.pooled(Purpose::Record);
         session.row(&sql!("begin_term"), &[]).await.map(drop)
     }
 
@@ -137,6 +148,7 @@ impl Postgres {
     pub async fn open_writers(&self, earlier: Option<&[String]>) -> Result<Vec<String>, SqlError> {
         let sql = sql!("writers");
         let row = self
+            .pool
             .pooled(Purpose::Lease)
             .row(&sql, &[&earlier, &APPLICATION_NAME])
             .await?;
@@ -145,7 +157,7 @@ impl Postgres {
 
     /// Ends the sessions with advisory locks or `LISTEN`, of these roles or of all.
     pub async fn end_stateful_sessions(&self, roles: Option<&[String]>) -> Result<(), SqlError> {
-        let session = self.pooled(Purpose::Change);
+        let session = self.pool.pooled(Purpose::Change);
         session
             .row(&sql!("end_stateful_sessions"), &[&roles, &APPLICATION_NAME])
             .await?;

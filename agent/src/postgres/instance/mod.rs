@@ -3,14 +3,18 @@
 pub mod audit;
 pub mod block;
 pub mod conf;
+mod control;
 pub mod gate;
 pub mod hba;
 pub mod ident;
 pub(super) mod inspect;
 pub mod layout;
+pub mod library;
 pub mod owner;
 pub mod owner_password;
 pub mod provision;
 pub mod required;
 pub mod server;
 pub mod upgrade_check;
+
+pub use control::Instance;

@@ -16,7 +16,7 @@ use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::config::distribution_version;
 use crate::durable::{self, DurableError};
-use crate::postgres::module::library::{self, Library};
+use crate::postgres::instance::library::{self, Library};
 use crate::trust::credentials::{CredentialsError, TlsFiles};
 use crate::trust::{Credentials, Identity};
 use nix::sys::statvfs::statvfs;

@@ -16,6 +16,21 @@ use std::path::{Path, PathBuf};
 /// What is allowed all the same: the file, the finding, and why.
 const ALLOWED: &[(&str, &str, &str)] = &[
     (
+        "merge_suggestions.sql",
+        "calls merge without its schema",
+        "the text of a comment",
+    ),
+    (
+        "rules.sql",
+        "calls merge without its schema",
+        "the text of a message",
+    ),
+    (
+        "source_tables.sql",
+        "casts a value of any type",
+        "literal OIDs",
+    ),
+    (
         "database.sql",
         "calls pg_terminate_backend without its schema",
         "a remedy, which is only printed",

@@ -2,7 +2,7 @@
 //!
 //! Decides nothing (`pgaa_core::durability` does).
 
-use crate::postgres::Postgres;
+use super::Replication;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::ids::Lsn;
@@ -29,13 +29,13 @@ pub struct WaitingCommit {
     began_us: i64,
 }
 
-impl Postgres {
+impl Replication {
     /// When the oldest transaction began whose commit waits for other nodes, Unix microseconds.
     pub async fn oldest_commit_wait(&self) -> Result<Option<i64>, SqlError> {
         let sql = sql!("commit_oldest_wait");
         let began_us = column(
             sql.name,
-            &self.pooled(Purpose::Look).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Look).row(&sql, &[]).await?,
             0,
         )?;
         Ok(began_us)
@@ -43,7 +43,7 @@ impl Postgres {
 
     /// Observes them.
     pub async fn commit_waits(&self, senders_only: bool) -> Result<CommitWaits, SqlError> {
-        let session = self.take(Purpose::Look).await?;
+        let session = self.pool.take(Purpose::Look).await?;
         let sql = sql!("durability");
         let row = session.row(&sql, &[]).await?;
         let waits = CommitWaits {
@@ -52,7 +52,7 @@ impl Postgres {
             applied: applied(&session).await?,
             in_the_way: in_the_way(&session, senders_only).await?,
         };
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(waits)
     }
 
@@ -64,6 +64,7 @@ impl Postgres {
         end_session: bool,
     ) -> Result<bool, SqlError> {
         let found = self
+            .pool
             .pooled(Purpose::Change)
             .maybe(&sql!("commit_release"), &[&commit.pid, &end_session])
             .await?;

@@ -8,9 +8,10 @@
 //! marked as synchronised and given its origin in ONE transaction, and enabled later. The slot on
 //! the provider exists before, and the stream starts where the slot starts.
 
+use super::Replication;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
-use crate::postgres::{OWN_SET, Postgres, SUBSCRIBED_SETS};
+use crate::postgres::{OWN_SET, SUBSCRIBED_SETS};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -61,11 +62,11 @@ fn lsn(position: PgLsn) -> Lsn {
     Lsn(position.into())
 }
 
-impl Postgres {
+impl Replication {
     /// Creates the local pglogical node and our replication set, or corrects the DSN the node
     /// announces. Idempotent.
     pub async fn ensure_local_node(&self, name: &str, dsn: &str) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.pool.take(Purpose::Change).await?;
         let find = sql!("node_find");
         session.begin().await?;
         match session.maybe(&find, &[]).await? {
@@ -96,7 +97,7 @@ impl Postgres {
             .rows(&sql!(shared "own_tables_into_set"), &[&OWN_SET])
             .await?;
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
@@ -105,6 +106,7 @@ impl Postgres {
     pub async fn slot_name(&self, provider: &str, subscription: &str) -> Result<String, SqlError> {
         let sql = sql!("slot_name");
         let row = self
+            .pool
             .pooled(Purpose::Change)
             .row(&sql, &[&provider, &subscription])
             .await?;
@@ -115,13 +117,13 @@ impl Postgres {
     /// Creates a slot for pglogical's plug-in. It waits for the transactions that run. Idempotent:
     /// a slot that is there stays; one that is lost, or another plug-in's, is refused.
     pub async fn create_slot(&self, name: &str) -> Result<Slot, SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         let find = sql!(shared "slot_find");
         let slot = if let Some(row) = session.maybe(&find, &[&name]).await? {
             let plugin: String = column(find.name, &row, 0)?;
             let database: String = column(find.name, &row, 1)?;
             let status: String = column(find.name, &row, 4)?;
-            if plugin != "pglogical_output" || database != self.inner.database || status == "lost" {
+            if plugin != "pglogical_output" || database != self.pool.database || status == "lost" {
                 return Err(SqlError::Unexpected {
                     what: "creating a slot",
                     found: format!(
@@ -142,7 +144,7 @@ impl Postgres {
                 existed: false,
             }
         };
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(slot)
     }
 
@@ -155,7 +157,8 @@ impl Postgres {
         if end_sender {
             self.end_sender(name).await?;
         }
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!(shared "slot_drop"), &[&name])
             .await?;
         Ok(())
@@ -165,6 +168,7 @@ impl Postgres {
     /// connects again. Returns whether there was one.
     pub async fn end_sender(&self, slot: &str) -> Result<bool, SqlError> {
         let ended = self
+            .pool
             .pooled(Purpose::Change)
             .maybe(&sql!("sender_end"), &[&slot])
             .await?
@@ -183,14 +187,14 @@ impl Postgres {
         provider: (&str, &str),
         forward: Forward,
     ) -> Result<Subscription, SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         let subscription = match find_subscription(&session, name).await? {
             Some(found) => found,
             None => subscribe(&session, name, provider, forward).await?,
         };
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(subscription)
     }
 
@@ -201,7 +205,7 @@ impl Postgres {
 
     /// Enables a subscription that has never run, to start at a position of its provider's WAL.
     pub async fn enable_at(&self, name: &str, start: Lsn) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         let advance = sql!(shared "subscription_advance");
         session
@@ -211,7 +215,7 @@ impl Postgres {
             .row(&sql!(shared "subscription_enable"), &[&name])
             .await?;
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
@@ -246,22 +250,22 @@ impl Postgres {
         sql: crate::postgres::client::session::Sql,
         names: &[&str],
     ) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         for name in names {
             session.row(&sql, &[name]).await?;
         }
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
     /// Wakes pglogical's manager once, or its supervisor while there is no manager. Returns which
     /// of the subscriptions have no apply worker yet.
     pub async fn wake_workers(&self, names: &[&str]) -> Result<Vec<String>, SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.pool.take(Purpose::Change).await?;
         let missing = wake(&session, names).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(missing)
     }
 
@@ -273,7 +277,7 @@ impl Postgres {
         names: &[&str],
         time_max: Duration,
     ) -> Result<Vec<String>, SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.pool.take(Purpose::Change).await?;
         let mut waited = Duration::ZERO;
         let missing = loop {
             let missing = wake(&session, names).await?;
@@ -283,7 +287,7 @@ impl Postgres {
             tokio::time::sleep(WAKE_EVERY).await;
             waited += WAKE_EVERY;
         };
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(missing)
     }
 
@@ -292,7 +296,7 @@ impl Postgres {
     /// PostgreSQL gives the lowest free number to the next origin, whose node would then own the
     /// rows of this one, and pglogical resolves nothing between equal origins.
     pub async fn drop_subscription(&self, name: &str) -> Result<Option<RetiredOrigin>, SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         let find = sql!("subscription_find");
         let number = match session.maybe(&find, &[&name]).await? {
@@ -306,13 +310,13 @@ impl Postgres {
             None => None,
         };
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(origin)
     }
 
     /// Points a subscription at another DSN of its provider. Idempotent.
     pub async fn redirect_subscription(&self, name: &str, dsn: &str) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Change).await?;
+        let session = self.pool.take(Purpose::Change).await?;
         let find = sql!("subscription_interface");
         session.begin().await?;
         let Some(row) = session.maybe(&find, &[&name, &dsn]).await? else {
@@ -336,7 +340,7 @@ impl Postgres {
                 .await?;
         }
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 }

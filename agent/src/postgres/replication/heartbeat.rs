@@ -3,7 +3,7 @@
 //!
 //! Has a connection of its own, so that a long statement never looks like a dead node.
 
-use crate::postgres::Postgres;
+use super::Replication;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::ids::{DataEpoch, NodeId};
@@ -19,7 +19,7 @@ pub enum Flush {
     Now,
 }
 
-impl Postgres {
+impl Replication {
     /// Writes the heartbeat and returns its number, which is above every number in the table and
     /// above `floor`: the highest number that is known to have been sent. So a database that was
     /// set back doesn't repeat numbers that others have seen.
@@ -29,10 +29,10 @@ impl Postgres {
         floor: u64,
         flush: Flush,
     ) -> Result<u64, SqlError> {
-        let mut kept = self.inner.beat.lock().await;
+        let mut kept = self.beat.lock().await;
         let session = match kept.take().filter(|session| !session.is_closed()) {
             Some(session) => session,
-            None => Session::open(&self.inner.place, &self.inner.database, Purpose::Beat).await?,
+            None => Session::open(&self.pool.place, &self.pool.database, Purpose::Beat).await?,
         };
         let sql = sql!("beat");
         let flush = match flush {

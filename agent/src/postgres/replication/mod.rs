@@ -1,4 +1,4 @@
-//! Slots, subscriptions, replication sets and heartbeats.
+//! Slots, subscriptions and heartbeats.
 
 pub(super) mod durability;
 pub(super) mod edges;
@@ -7,4 +7,36 @@ pub(super) mod own_slots;
 pub(super) mod routes;
 pub(super) mod slot_times;
 pub mod streams;
-pub(super) mod tables;
+
+use crate::config::Settings;
+use crate::postgres::client::conninfo;
+use crate::postgres::client::pool::Pool;
+use crate::postgres::client::session::{ServerPlace, Session};
+use std::sync::Arc;
+
+/// Slots, subscriptions and heartbeats.
+pub struct Replication {
+    pool: Arc<Pool>,
+    beat: tokio::sync::Mutex<Option<Session>>,
+    slot_times: tokio::sync::Mutex<slot_times::SlotCreationTimes>,
+}
+
+impl Replication {
+    pub(in crate::postgres) fn new(pool: Arc<Pool>, settings: &Settings) -> Replication {
+        Replication {
+            pool,
+            beat: tokio::sync::Mutex::default(),
+            slot_times: tokio::sync::Mutex::new(slot_times::SlotCreationTimes::new(settings)),
+        }
+    }
+
+    /// The connection string that the local pglogical node announces.
+    pub fn local_conninfo(&self) -> Result<String, conninfo::BadConninfo> {
+        let ServerPlace {
+            socket_dir,
+            port,
+            role,
+        } = &self.pool.place;
+        conninfo::local(socket_dir, *port, &self.pool.database, role)
+    }
+}

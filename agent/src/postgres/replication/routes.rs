@@ -2,7 +2,7 @@
 //!
 //! Must not know why a provider is relayed.
 
-use crate::postgres::Postgres;
+use super::Replication;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::observed::{AwaitedPosition, OrderFacts, Route};
@@ -61,7 +61,7 @@ fn awaited(activity: &str, time: Duration) -> Option<AwaitedPosition> {
     })
 }
 
-impl Postgres {
+impl Replication {
     /// Replaces all routes that aren't direct. Workers read them when they start.
     pub async fn set_routes(&self, routes: &BTreeMap<String, Route>) -> Result<(), SqlError> {
         let relay = |route: &Route| match route {
@@ -70,7 +70,7 @@ impl Postgres {
         };
         let subscriptions: Vec<&String> = routes.keys().collect();
         let relays: Vec<Option<String>> = routes.values().map(relay).collect();
-        let session = self.pooled(Purpose::Change);
+        let session = self.pool.pooled(Purpose::Change);
         session
             .rows(&sql!("routes_set"), &[&subscriptions, &relays])
             .await

@@ -2,9 +2,9 @@
 //!
 //! Each slot has a directory of its own below `pg_replslot`, made with it and removed with it.
 
+use super::Replication;
 use crate::config::Settings;
 use crate::durable;
-use crate::postgres::Postgres;
 use crate::postgres::client::session::SqlError;
 use log::warn;
 use pgaa_core::births::{Birth, Births};
@@ -72,13 +72,13 @@ fn birth(path: &Path) -> Option<Birth> {
     })
 }
 
-impl Postgres {
+impl Replication {
     /// Marks the slots that were dropped and made anew by somebody else.
     pub(in crate::postgres) async fn mark_made_anew(
         &self,
         slots: &mut BTreeMap<String, SlotFacts>,
     ) {
-        let anew = self.inner.slot_times.lock().await.made_anew(slots.keys());
+        let anew = self.slot_times.lock().await.made_anew(slots.keys());
         for (name, slot) in slots {
             slot.made_anew = anew.contains(name);
         }
@@ -87,7 +87,7 @@ impl Postgres {
     /// Was this slot dropped and made anew by somebody else?
     pub(in crate::postgres) async fn is_made_anew(&self, slot: &str) -> bool {
         let name = slot.to_owned();
-        let mut slot_times = self.inner.slot_times.lock().await;
+        let mut slot_times = self.slot_times.lock().await;
         !slot_times.made_anew(std::iter::once(&name)).is_empty()
     }
 
@@ -95,7 +95,7 @@ impl Postgres {
     /// refused, unless `end_sender` says that its reader is to be ended first.
     pub async fn drop_slot(&self, name: &str, end_sender: bool) -> Result<(), SqlError> {
         // Held throughout: a look in between must not take the old one for the next.
-        let mut slot_times = self.inner.slot_times.lock().await;
+        let mut slot_times = self.slot_times.lock().await;
         self.remove_slot(name, end_sender).await?;
         slot_times.forget(name);
         Ok(())

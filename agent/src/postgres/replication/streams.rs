@@ -1,8 +1,10 @@
 //! What the two processes of an edge are doing: the apply worker here, and the WAL sender on the provider.
 
+use super::Replication;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
-use crate::postgres::{Postgres, Source, SourceError, WireError};
+use crate::postgres::client::wire::WireError;
+use crate::postgres::source::{Source, SourceError};
 use pgaa_core::stall::{LockOwner, SenderObservation, StreamProcess};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -55,12 +57,12 @@ impl StreamRow {
     }
 }
 
-impl Postgres {
+impl Replication {
     /// The apply workers, by the name of their slot on the provider.
     pub async fn apply_workers(&self) -> Result<BTreeMap<String, ApplyWorker>, SqlError> {
         let sql = sql!("streams");
         let mut workers = BTreeMap::new();
-        for row in self.pooled(Purpose::Look).rows(&sql, &[]).await? {
+        for row in self.pool.pooled(Purpose::Look).rows(&sql, &[]).await? {
             let row: StreamRow =
                 serde_json::from_str(column(sql.name, &row, 0)?).map_err(|error| {
                     SqlError::Unexpected {
@@ -84,7 +86,7 @@ impl Postgres {
     /// The age of the oldest transaction of an application, milliseconds.
     pub async fn oldest_transaction_ms(&self) -> Result<u64, SqlError> {
         let sql = sql!("oldest_transaction");
-        let row = self.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
         Ok(column::<i64>(sql.name, &row, 0)?.unsigned_abs())
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Must not know what they are compared with.
 
+use super::Rows;
 use super::queries::{WHAT, number, queries, unexpected};
-use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 use pgaa_core::verify::{Digest, Key, Range, RowHash};
@@ -34,10 +34,10 @@ fn hashed(rows: &[Row]) -> Result<BTreeMap<Key, RowHash>, SqlError> {
     rows.iter().map(one).collect()
 }
 
-impl Postgres {
+impl Rows {
     /// Has this node a large object that is replicated?
     pub async fn has_large_objects(&self) -> Result<bool, SqlError> {
-        let session = self.pooled(Purpose::Compare);
+        let session = self.pool.pooled(Purpose::Compare);
         Ok(session
             .maybe(&sql!("large_objects_sent"), &[])
             .await?
@@ -46,9 +46,9 @@ impl Postgres {
 
     /// The shape of a table.
     pub async fn shape(&self, table: &str) -> Result<ComparedTable, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(queries.shape)
     }
 
@@ -58,7 +58,7 @@ impl Postgres {
         table: &str,
         range: &Range,
     ) -> Result<(ComparedTable, Digest), SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let what = WHAT;
         let rows = session
@@ -67,7 +67,7 @@ impl Postgres {
         let row = rows
             .first()
             .ok_or_else(|| unexpected("no row".to_owned()))?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok((queries.shape, digest(row)?))
     }
 
@@ -78,7 +78,7 @@ impl Postgres {
         range: &Range,
         step: u64,
     ) -> Result<Option<Key>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let step = i64::try_from(step.max(1)).unwrap_or(i64::MAX);
         let what = WHAT;
@@ -90,7 +90,7 @@ impl Postgres {
             )
             .await?;
         let bound = rows.first().map(|row| column(what, row, 0)).transpose()?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(bound)
     }
 
@@ -100,7 +100,7 @@ impl Postgres {
         table: &str,
         range: &Range,
     ) -> Result<BTreeMap<Key, RowHash>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let limit = ROWS_MAX + 1;
         let what = WHAT;
@@ -117,7 +117,7 @@ impl Postgres {
                  compare it again when less is written: pgaa-agent verify {table}"
             )));
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         hashed(&rows)
     }
 
@@ -127,11 +127,11 @@ impl Postgres {
         table: &str,
         keys: &[Key],
     ) -> Result<BTreeMap<Key, RowHash>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let flat: Vec<&String> = keys.iter().flatten().collect();
         let rows = session.rows_by(WHAT, &queries.look, &[&flat]).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         hashed(&rows)
     }
 }

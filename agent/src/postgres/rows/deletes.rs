@@ -5,9 +5,9 @@
 //! this list nobody could tell a row that was deleted from one that never arrived. Must not know
 //! what the list is for.
 
+use super::Rows;
 use super::queries::{canonical, queries_if_any};
 use super::queue;
-use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use crate::postgres::replication::own_slots;
@@ -68,11 +68,11 @@ pub(in crate::postgres) struct DeleteCounters {
     finished: Option<(u64, Deletes)>,
 }
 
-impl Postgres {
+impl Rows {
     /// Makes sure that own deletes are remembered from now on. `from_birth` says that nobody has
     /// written here before. Returns whether there is a gap: the slot was lost, or made only now.
     pub async fn remember_deletes(&self, from_birth: bool) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         let known = session.maybe(&sql!("deletes_known"), &[]).await?;
         let slot = sql!(shared "deletes_slot");
         let found = session.maybe(&slot, &[&DELETES_SLOT]).await?;
@@ -81,7 +81,7 @@ impl Postgres {
             None => false,
         };
         if readable && known.is_some() {
-            self.give_back(session);
+            self.pool.give_back(session);
             return Ok(false);
         }
         if found.is_some() {
@@ -96,38 +96,36 @@ impl Postgres {
         session
             .rows(&sql!("deletes_known_set"), &[&from_birth])
             .await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(!from_birth)
     }
 
     /// Drops what own deletes are read from, with the WAL that it holds back.
     pub async fn forget_deletes(&self) -> Result<(), SqlError> {
-        let _nobody_reads = self.inner.delete_counters.lock().await;
-        let session = self.take(Purpose::Change).await?;
+        let _nobody_reads = self.delete_counters.lock().await;
+        let session = self.pool.take(Purpose::Change).await?;
         session
             .rows(&sql!(shared "slot_drop"), &[&DELETES_SLOT])
             .await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
     /// Were whole tables queued since the last call, because too many rows were deleted?
     pub async fn take_truncated(&self) -> bool {
-        std::mem::take(&mut self.inner.delete_counters.lock().await.truncated)
+        std::mem::take(&mut self.delete_counters.lock().await.truncated)
     }
 
     /// Notes that a fence of the row check passes this node.
     pub fn note_fence(&self) {
-        let readings = self.inner.delete_readings.load(Ordering::SeqCst);
-        self.inner
-            .readings_at_fence
-            .store(readings, Ordering::SeqCst);
+        let readings = self.delete_readings.load(Ordering::SeqCst);
+        self.readings_at_fence.store(readings, Ordering::SeqCst);
     }
 
     /// Has a reading begun and finished since the last fence?
     pub(in crate::postgres) async fn has_read_since_fence(&self) -> bool {
-        let fenced = self.inner.readings_at_fence.load(Ordering::SeqCst);
-        let delete_counters = self.inner.delete_counters.lock().await;
+        let fenced = self.readings_at_fence.load(Ordering::SeqCst);
+        let delete_counters = self.delete_counters.lock().await;
         delete_counters
             .finished
             .as_ref()
@@ -141,10 +139,10 @@ impl Postgres {
         &self,
         at_rest: Option<(NodeId, Mono, &MeshProgress)>,
     ) -> Result<Deletes, SqlError> {
-        let readings = &self.inner.delete_readings;
+        let readings = &self.delete_readings;
         let before = readings.load(Ordering::SeqCst);
         // One at a time: two would name everything twice.
-        let mut delete_counters = self.inner.delete_counters.lock().await;
+        let mut delete_counters = self.delete_counters.lock().await;
         // All members ask at the same moment, and a reading may take half a second.
         if at_rest.is_none()
             && let Some((_, deletes)) = delete_counters
@@ -155,7 +153,7 @@ impl Postgres {
             return Ok(deletes.clone());
         }
         let reading = readings.fetch_add(1, Ordering::SeqCst) + 1;
-        let session = self.take(Purpose::Decode).await?;
+        let session = self.pool.take(Purpose::Decode).await?;
         let slot = sql!(shared "deletes_slot");
         let mut deletes = Deletes::default();
         if let Some((_, now, _)) = at_rest {
@@ -167,7 +165,7 @@ impl Postgres {
             None => false,
         };
         let (Some(row), true) = (found, readable) else {
-            self.give_back(session);
+            self.pool.give_back(session);
             deletes.unknown = true;
             return Ok(deletes);
         };
@@ -189,7 +187,7 @@ impl Postgres {
                 let advanced = own_slots::release(&session, DELETES_SLOT, upto).await?;
                 delete_counters.deferred = (!advanced).then_some((confirmed, upto));
             }
-            self.give_back(session);
+            self.pool.give_back(session);
             return Ok(deletes);
         }
         if read > confirmed {
@@ -217,7 +215,7 @@ impl Postgres {
             };
             own_slots::advance(&session, DELETES_SLOT, read).await?;
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         delete_counters.finished = Some((reading, deletes.clone()));
         Ok(deletes)
     }

@@ -2,12 +2,12 @@
 //!
 //! Must not know what they are compared with.
 
+use super::Rows;
 use super::hash_cursor::HashCursor;
 use super::queries::queries;
-use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError};
-use crate::postgres::copy::source::begin;
+use crate::postgres::source::begin;
 use pgaa_core::verify::{Digest, Key};
 use std::sync::Arc;
 
@@ -35,10 +35,10 @@ async fn digest(session: &Arc<Session>, table: &str) -> Result<Digest, SqlError>
     super::compare::digest(row)
 }
 
-impl Postgres {
+impl Rows {
     /// Hashes all rows of a table.
     pub async fn digest_whole(&self, table: &str) -> Result<Digest, SqlError> {
-        let session = Arc::new(self.open(Purpose::CompareWhole).await?);
+        let session = Arc::new(self.pool.open(Purpose::CompareWhole).await?);
         session.begin().await?;
         digest(&session, table).await
     }
@@ -50,7 +50,7 @@ impl Postgres {
         snapshot: &str,
         tables: &[String],
     ) -> Result<Vec<Digest>, SqlError> {
-        let session = Arc::new(self.open(Purpose::CompareWhole).await?);
+        let session = Arc::new(self.pool.open(Purpose::CompareWhole).await?);
         session.script("a snapshot", &begin(snapshot)).await?;
         let mut digests = Vec::with_capacity(tables.len());
         for table in tables {

@@ -1,6 +1,6 @@
 //! Rows that refer to nothing. Replication checks no foreign key, and nor does a repair.
 
-use crate::postgres::Postgres;
+use super::Rows;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
 use pgaa_core::rows::Referrers;
@@ -45,11 +45,11 @@ pub(super) async fn in_range(
     Ok(found)
 }
 
-impl Postgres {
+impl Rows {
     /// Looks for rows that refer to nothing: rows of `table` with these keys, and rows of other
     /// tables that refer to these keys.
     pub async fn orphans(&self, table: &str, keys: &[Key]) -> Result<Vec<Orphans>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let sql = sql!("foreign_keys" of columns);
         let flat: Vec<&String> = keys.iter().flatten().collect();
         let mut found = Vec::new();
@@ -58,21 +58,22 @@ impl Postgres {
             let rows = session.rows_by(WHAT, &query, &[&flat]).await?;
             found.extend(orphans(sql.name, &row, &rows)?);
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(found)
     }
 
     /// Looks for rows of `table` in this range of its primary key that refer to nothing.
     pub async fn orphans_in(&self, table: &str, range: &Range) -> Result<Vec<Orphans>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let found = in_range(&session, &[table.to_owned()], range).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(found)
     }
 
     /// Does this table refer to others, or do others refer to it?
     pub async fn has_foreign_keys(&self, table: &str) -> Result<bool, SqlError> {
         let rows = self
+            .pool
             .pooled(Purpose::Compare)
             .rows(&sql!("foreign_keys" of columns), &[&vec![table], &true])
             .await?;
@@ -82,13 +83,13 @@ impl Postgres {
     /// The tables whose rows can be orphans.
     pub async fn referring_tables(&self) -> Result<BTreeSet<String>, SqlError> {
         let sql = sql!("tables_referring");
-        let rows = self.pooled(Purpose::Compare).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Compare).rows(&sql, &[]).await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
     /// How many rows refer to the row of `table` with this key, by which foreign key.
     pub async fn referrers(&self, table: &str, key: &Key) -> Result<Vec<Referrers>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let sql = sql!("referrers" of columns);
         let mut found = Vec::new();
         for row in session.rows(&sql, &[&table, key]).await? {
@@ -106,7 +107,7 @@ impl Postgres {
                 });
             }
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(found)
     }
 }

@@ -1,7 +1,7 @@
 //! Reads the hashes of all rows of a table without a key, in their order. The server sorts them, so memory doesn't grow here.
 
+use super::Rows;
 use super::write_back::queries;
-use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column};
 use std::sync::Arc;
@@ -59,10 +59,10 @@ impl HashCursor {
     }
 }
 
-impl Postgres {
+impl Rows {
     /// `None` if the table has a key.
     pub async fn hash_cursor(&self, table: &str) -> Result<Option<HashCursor>, SqlError> {
-        let session = self.open(Purpose::CompareWhole).await?;
+        let session = self.pool.open(Purpose::CompareWhole).await?;
         session.begin().await?;
         HashCursor::open(Arc::new(session), table).await
     }

@@ -2,10 +2,12 @@
 //!
 //! Must not know how they are found.
 
+use super::Rows;
+use super::queue::QueuedRow;
 use super::queue::as_json;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, SqlError, column, sql};
-use crate::postgres::{Postgres, QueuedRow, Source};
+use crate::postgres::source::Source;
 use pgaa_core::rows::RowValues;
 use pgaa_core::rows::incident::IncidentCounts;
 use pgaa_core::verify::{Key, Orphans};
@@ -62,11 +64,11 @@ pub enum Remedy<'a> {
 /// A row that a node has moved: table, key, where to, and when (microseconds).
 type Move = (String, Key, (String, Key), i64);
 
-impl Postgres {
+impl Rows {
     /// The undecided incidents, and whether this node has some to publish.
     pub async fn incident_counts(&self) -> Result<(IncidentCounts, bool), SqlError> {
         let sql = sql!("incident_counts");
-        let row = self.pooled(Purpose::Change).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Change).row(&sql, &[]).await?;
         let count = |index| column(sql.name, &row, index).map(i64::unsigned_abs);
         let counts = IncidentCounts {
             removed: count(0)?,
@@ -75,13 +77,15 @@ impl Postgres {
             split: count(3)?,
             late: count(5)?,
             set_aside: count(6)?,
+            merged: count(7)?,
         };
         Ok((counts, column(sql.name, &row, 4)?))
     }
 
     /// Sends this node's incidents to all members, which must have the table.
     pub async fn publish_incidents(&self) -> Result<(), SqlError> {
-        self.pooled(Purpose::Long)
+        self.pool
+            .pooled(Purpose::Long)
             .rows(&sql!("incidents_publish"), &[])
             .await?;
         Ok(())
@@ -92,7 +96,7 @@ impl Postgres {
         let sql = sql!("withdrawals_due");
         column(
             sql.name,
-            &self.pooled(Purpose::Change).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Change).row(&sql, &[]).await?,
             0,
         )
     }
@@ -101,7 +105,7 @@ impl Postgres {
     pub async fn settle_withdrawals(&self) -> Result<(), SqlError> {
         if self.is_withdrawing().await? {
             // Not from the pool: code of users runs in it.
-            let session = self.open(Purpose::Copy).await?;
+            let session = self.pool.open(Purpose::Copy).await?;
             session.row(&sql!("withdrawals_settle"), &[]).await?;
         }
         Ok(())
@@ -115,6 +119,7 @@ impl Postgres {
         limit: i64,
     ) -> anyhow::Result<Vec<Incident>> {
         let found = self
+            .pool
             .pooled(Purpose::Change)
             .written(&sql!("incidents_open"), &[&id, &kind, &limit])
             .await?;
@@ -128,7 +133,7 @@ impl Postgres {
     pub async fn record_orphans(&self, orphans: &Orphans) -> Result<Vec<Key>, SqlError> {
         let sql = sql!("incident_orphans");
         let values: Params<'_> = &[&orphans.table, &as_json(&orphans.keys)?, &orphans.parent];
-        let rows = self.pooled(Purpose::Change).rows(&sql, values).await?;
+        let rows = self.pool.pooled(Purpose::Change).rows(&sql, values).await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
@@ -140,7 +145,8 @@ impl Postgres {
     ) -> Result<(), SqlError> {
         rows.sort();
         let [(table, key), (other_table, other_key)] = rows;
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(
                 &sql!("incident_split"),
                 &[table, key, other_table, other_key, &at_us],
@@ -157,6 +163,7 @@ impl Postgres {
     ) -> Result<i64, SqlError> {
         let sql = sql!("incidents_decide");
         let row = self
+            .pool
             .pooled(Purpose::Long)
             .row(&sql, &[&ids, &decision])
             .await?;
@@ -170,7 +177,7 @@ impl Postgres {
             Remedy::Merge => ("merged", None),
         };
         // Not from the pool: code of users runs in it.
-        let session = self.open(Purpose::WriteBack).await?;
+        let session = self.pool.open(Purpose::WriteBack).await?;
         session.begin().await?;
         let decide = sql!("incidents_decide");
         let decided = session.row(&decide, &[&vec![id], &decision]).await?;
@@ -194,7 +201,7 @@ impl Postgres {
 
     /// A row as it is now, if it exists.
     pub async fn current_row(&self, table: &str, key: &Key) -> anyhow::Result<Option<RowValues>> {
-        let session = self.open(Purpose::WriteBack).await?;
+        let session = self.pool.open(Purpose::WriteBack).await?;
         let sql = sql!("incident_row_query" of columns);
         let Some(row) = session.maybe(&sql, &[&table, key]).await? else {
             return Ok(None);

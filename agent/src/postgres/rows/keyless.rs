@@ -2,9 +2,9 @@
 //!
 //! Must not know which rows are right.
 
+use super::Rows;
 use super::compare::ComparedTable;
 use super::queries::{WHAT, unexpected};
-use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair};
@@ -49,10 +49,11 @@ fn number(texts: &Texts, place: usize) -> Option<u64> {
     texts.get(place)?.as_ref()?.parse().ok()
 }
 
-impl Postgres {
+impl Rows {
     /// Has this table no key?
     pub async fn is_keyless(&self, table: &str) -> Result<bool, SqlError> {
         let row = self
+            .pool
             .pooled(Purpose::Compare)
             .maybe(&sql!("table_is_keyless"), &[&table])
             .await?;
@@ -106,7 +107,7 @@ impl Postgres {
         query: &BucketQuery,
         read: impl Fn(&Texts) -> Option<T>,
     ) -> Result<TablePart<T>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let row = session
             .maybe(&sql!("keyless_queries" of columns), &[&table])
             .await?;
@@ -145,7 +146,7 @@ impl Postgres {
                 .ok_or_else(|| unexpected("an unreadable row".to_owned()))?;
             found.insert(id, value);
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(TablePart {
             shape: column(WHAT, &row, 0)?,
             next_page,
@@ -192,7 +193,7 @@ impl Postgres {
     /// When the last change arrived that has found no row.
     pub async fn newest_unapplied(&self) -> Result<Option<SystemTime>, SqlError> {
         let sql = sql!("unapplied_newest");
-        let row = self.pooled(Purpose::Queue).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Queue).row(&sql, &[]).await?;
         column(sql.name, &row, 0)
     }
 
@@ -208,7 +209,7 @@ impl Postgres {
 
     /// A transaction whose rows are older than any change, like those of a join. Code of users may run in its session.
     async fn begin_unsent(&self) -> Result<Session, SqlError> {
-        let session = self.open(Purpose::Copy).await?;
+        let session = self.pool.open(Purpose::Copy).await?;
         session
             .row(&sql!(shared "copy_session"), &[&ORIGIN])
             .await?;

@@ -16,3 +16,30 @@ mod survey;
 pub(super) mod unverified;
 pub(super) mod versions;
 pub(super) mod write_back;
+
+use crate::postgres::client::pool::Pool;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+/// Compares and repairs rows.
+pub struct Rows {
+    pool: Arc<Pool>,
+    pub(super) delete_counters: tokio::sync::Mutex<deletes::DeleteCounters>,
+    /// How many readings of the own deletes have started.
+    delete_readings: AtomicU64,
+    /// How many had at the last fence.
+    readings_at_fence: AtomicU64,
+    repairing: tokio::sync::Mutex<()>,
+}
+
+impl Rows {
+    pub(in crate::postgres) fn new(pool: Arc<Pool>) -> Rows {
+        Rows {
+            pool,
+            delete_counters: tokio::sync::Mutex::default(),
+            delete_readings: AtomicU64::default(),
+            readings_at_fence: AtomicU64::default(),
+            repairing: tokio::sync::Mutex::default(),
+        }
+    }
+}

@@ -2,7 +2,6 @@
 
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::verify::Key;
-use tokio::sync::Mutex;
 
 /// What all of them do is in `sql/table_queries.sql`.
 #[derive(Clone)]
@@ -34,7 +33,10 @@ pub(in crate::postgres) struct Queries {
 
 /// The queries that a session has used last, with their table and its version (`sql/table_version.sql`). Writing
 /// them takes longer than comparing a batch of rows.
-pub(in crate::postgres) type LastQueries = Mutex<Option<((String, String), Queries)>>;
+struct LastQueries {
+    version: (String, String),
+    queries: Queries,
+}
 
 /// The name under which large objects are compared.
 pub const LARGE_OBJECTS: &str = "pg_catalog.pg_largeobject";
@@ -71,12 +73,17 @@ pub(in crate::postgres) async fn queries_if_any(
         .await?
         .pop();
     let version = version.map(|version| (table.to_owned(), version));
-    let mut last = session.last_queries.lock().await;
-    if let Some((_, queries)) = last.as_ref().filter(|(of, _)| Some(of) == version.as_ref()) {
-        return Ok(Some(queries.clone()));
+    let mut cache = session.cache.lock().await;
+    let last = cache
+        .as_ref()
+        .and_then(|it| it.downcast_ref::<LastQueries>());
+    if let Some(last) = last.filter(|last| Some(&last.version) == version.as_ref()) {
+        return Ok(Some(last.queries.clone()));
     }
     let queries = write_queries(session, table).await?;
-    *last = version.zip(queries.clone());
+    *cache = version
+        .zip(queries.clone())
+        .map(|(version, queries)| Box::new(LastQueries { version, queries }) as _);
     Ok(queries)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Must not know why a row is named, nor what comes of it.
 
-use crate::postgres::Postgres;
+use super::Rows;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, Sql, SqlError, column, sql};
 use pgaa_core::rows::{NamedBy, ORDER_MAX, Suspect};
@@ -98,20 +98,20 @@ pub(in crate::postgres) async fn name_all(session: &Session, by: NamedBy) -> Res
     session.rows(&sql, &[&by.word()]).await.map(drop)
 }
 
-impl Postgres {
+impl Rows {
     /// Has all replicated tables compared as a whole.
     pub async fn name_all_tables(&self, by: NamedBy) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Queue).await?;
+        let session = self.pool.take(Purpose::Queue).await?;
         name_all(&session, by).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
     /// Names rows.
     pub async fn name_suspects(&self, suspects: &[Suspect]) -> Result<(), SqlError> {
-        let session = self.take(Purpose::Queue).await?;
+        let session = self.pool.take(Purpose::Queue).await?;
         name(&session, suspects).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(())
     }
 
@@ -119,6 +119,7 @@ impl Postgres {
     pub async fn suspects(&self, count_max: i64) -> Result<Vec<QueuedRow>, SqlError> {
         let sql = sql!("suspects_take");
         let rows = self
+            .pool
             .pooled(Purpose::Queue)
             .rows(&sql, &[&count_max])
             .await?;
@@ -144,14 +145,18 @@ impl Postgres {
     /// Are there any that a removed member may have written last?
     pub async fn has_lost_suspects(&self) -> Result<bool, SqlError> {
         let sql = sql!("suspects_lost");
-        let row = self.pooled(Purpose::Queue).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Queue).row(&sql, &[]).await?;
         column(sql.name, &row, 0)
     }
 
     /// How many rows are in the list, counted up to `count_max`.
     pub async fn suspects_count(&self, count_max: i64) -> Result<u64, SqlError> {
         let sql = sql!("suspects_count");
-        let row = self.pooled(Purpose::Queue).row(&sql, &[&count_max]).await?;
+        let row = self
+            .pool
+            .pooled(Purpose::Queue)
+            .row(&sql, &[&count_max])
+            .await?;
         Ok(column::<i64>(sql.name, &row, 0)?.unsigned_abs())
     }
 
@@ -168,14 +173,15 @@ impl Postgres {
     /// Queues the parked rows again.
     pub async fn unpark_suspects(&self) -> Result<(), SqlError> {
         // There may be millions.
-        let session = self.take(Purpose::Copy).await?;
+        let session = self.pool.take(Purpose::Copy).await?;
         session.rows(&sql!("suspects_unpark"), &[]).await.map(drop)
     }
 
     async fn close_suspects(&self, how: &Sql, settled: &[QueuedRow]) -> Result<(), SqlError> {
         let times: Vec<i64> = settled.iter().map(|named| named.named_us).collect();
         let (tables, digests) = columns(settled);
-        self.pooled(Purpose::Queue)
+        self.pool
+            .pooled(Purpose::Queue)
             .rows(how, &[&tables, &digests, &times])
             .await?;
         Ok(())
@@ -191,7 +197,8 @@ impl Postgres {
         let sql = sql!("suspects_order");
         let keys = as_json(keys)?;
         let longer = valid.saturating_sub(ORDER_MAX).as_secs_f64();
-        self.pooled(Purpose::Queue)
+        self.pool
+            .pooled(Purpose::Queue)
             .rows(&sql, &[&table, &keys, &longer])
             .await?;
         Ok(())
@@ -200,7 +207,8 @@ impl Postgres {
     /// Nobody waits any more for repairs of these.
     pub async fn end_orders(&self, over: &[QueuedRow]) -> Result<(), SqlError> {
         let (tables, digests) = columns(over);
-        self.pooled(Purpose::Queue)
+        self.pool
+            .pooled(Purpose::Queue)
             .rows(&sql!("suspects_orders_over"), &[&tables, &digests])
             .await?;
         Ok(())
@@ -209,7 +217,8 @@ impl Postgres {
     /// These are looked at again, after all others.
     pub async fn put_off_suspects(&self, open: &[QueuedRow]) -> Result<(), SqlError> {
         let (tables, digests) = columns(open);
-        self.pooled(Purpose::Queue)
+        self.pool
+            .pooled(Purpose::Queue)
             .rows(&sql!("suspects_put_off"), &[&tables, &digests])
             .await?;
         Ok(())

@@ -2,10 +2,11 @@
 //!
 //! Must not know who is right about a row.
 
+use super::Rows;
 use super::queries::{Queries, WHAT, number, queries};
 use super::queue::as_json;
 use super::versions::OLD_US;
-use crate::postgres::Postgres;
+use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
 use futures_util::future::join_all;
@@ -30,7 +31,7 @@ fn repair_origin(me: NodeId, author: Option<NodeId>) -> String {
     format!("pgaa_repair_{}_{author}", me.0.simple())
 }
 
-impl Postgres {
+impl Rows {
     /// Repairs rows of this node, each with the commit time of its version; the outcomes in the same order.
     /// `valid` says for how long each may still be done.
     pub async fn repair(
@@ -40,7 +41,7 @@ impl Postgres {
         repairs: &[Repair],
     ) -> Result<Vec<RepairOutcome>, SqlError> {
         // The sessions hold their origins: a second one would be refused.
-        let _one_at_a_time = self.inner.repairing.lock().await;
+        let _one_at_a_time = self.repairing.lock().await;
         let mut outcomes = vec![RepairOutcome::Raced; repairs.len()];
         let mut by_author: BTreeMap<Option<NodeId>, Vec<usize>> = BTreeMap::new();
         for (place, repair) in repairs.iter().enumerate() {
@@ -87,11 +88,11 @@ impl Postgres {
                     }
                 }
                 if failed && session.queries.runs_code {
-                    session.close(self).await?;
+                    session.close(&self.pool).await?;
                     session = self.open_repairs(table, &origin).await?;
                 }
             }
-            session.close(self).await?;
+            session.close(&self.pool).await?;
         }
         Ok(outcomes)
     }
@@ -114,19 +115,19 @@ impl Postgres {
         let Content::Values(right) = &right.content else {
             return Ok(refused);
         };
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let values = in_order(&queries, right);
         let rivals = session
             .rows_by(WHAT, &queries.rivals, &[&values, &repair.key])
             .await?;
         let rival = rivals.first().map(|row| column(WHAT, row, 0)).transpose()?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(rival.map_or(refused, RepairOutcome::Blocked))
     }
 
     async fn open_repairs(&self, table: &str, origin: &str) -> Result<Repairs, SqlError> {
-        let session = self.take(Purpose::Repair).await?;
+        let session = self.pool.take(Purpose::Repair).await?;
         let queries = queries(&session, table).await?;
         session.rows(&sql!("repair_session"), &[&origin]).await?;
         session
@@ -364,7 +365,7 @@ impl Repairs {
     }
 
     /// Leaves its origin to the next one.
-    async fn close(self, pool: &Postgres) -> Result<(), SqlError> {
+    async fn close(self, pool: &Pool) -> Result<(), SqlError> {
         // Not by a name: it would have to be prepared in a session in which code of users ran.
         let sql = sql!("repair_over");
         self.session.script(sql.name, sql.text).await?;

@@ -2,7 +2,7 @@
 //!
 //! Must not know what they are compared with.
 
-use crate::postgres::Postgres;
+use super::Rows;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 use pgaa_core::verify::{Definition, PieceName, Pieces};
@@ -19,7 +19,7 @@ const CHARACTERS_MAX: u32 = 500_000;
 /// Definitions together are cut to this, in bytes.
 const TEXTS_BYTES_MAX: usize = 3 * 1024 * 1024;
 
-impl Postgres {
+impl Rows {
     /// The pieces behind one of them, of these tables or, where none is named, of everything; and
     /// whether there are more.
     pub async fn pieces(
@@ -39,15 +39,15 @@ impl Postgres {
         tables: &[String],
         after: Option<&PieceName>,
     ) -> Result<Pieces, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let sql = sql!("structure");
         let tables = (!tables.is_empty()).then_some(tables);
         let none: Option<Vec<String>> = None;
         let kind = after.map(|piece| piece.kind.as_str());
         let name = after.map(|piece| piece.name.as_str());
         let limit = i64::try_from(PAGE_MAX + 1).unwrap_or(i64::MAX);
-        let excluded = &self.inner.excluded_schemas;
-        let mesh = &self.inner.mesh_role;
+        let excluded = &self.pool.excluded_schemas;
+        let mesh = &self.pool.mesh_role;
         let rows = session
             .rows(
                 &sql,
@@ -67,7 +67,7 @@ impl Postgres {
             let hash = [column(sql.name, row, 2)?, column(sql.name, row, 3)?];
             pieces.insert(PieceName { kind, name }, hash);
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         let more = pieces.len() < rows.len();
         Ok((pieces, more))
     }
@@ -89,7 +89,7 @@ impl Postgres {
         pieces: &[PieceName],
         characters: u32,
     ) -> Result<BTreeMap<PieceName, Definition>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let sql = sql!("structure");
         let none: Option<&str> = None;
         let all: Option<Vec<String>> = None;
@@ -97,8 +97,8 @@ impl Postgres {
         let names: Vec<&str> = pieces.iter().map(|piece| piece.name.as_str()).collect();
         let limit = i64::try_from(pieces.len()).unwrap_or(i64::MAX);
         let characters = i32::try_from(characters.min(CHARACTERS_MAX)).unwrap_or(0);
-        let excluded = &self.inner.excluded_schemas;
-        let mesh = &self.inner.mesh_role;
+        let excluded = &self.pool.excluded_schemas;
+        let mesh = &self.pool.mesh_role;
         let rows = session
             .rows(
                 &sql,
@@ -133,7 +133,7 @@ impl Postgres {
             };
             defined.insert(piece, definition);
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(defined)
     }
 }

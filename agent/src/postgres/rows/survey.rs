@@ -1,9 +1,9 @@
 //! Reads many small tables for one question. Writing a table's own queries takes longer than hashing its rows then.
 
+use super::Rows;
 use super::compare::ComparedTable;
 use super::foreign_keys;
 use super::queries::{WHAT, unexpected};
-use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::verify::{Digest, Range};
@@ -18,13 +18,13 @@ async fn small(session: &Session, tables: &[String]) -> Result<Vec<Row>, SqlErro
     session.rows(&sql, &[&tables, &SMALL_BYTES]).await
 }
 
-impl Postgres {
+impl Rows {
     /// Hashes those of the tables that are small. Each is a transaction of its own, which can't deadlock with a migration.
     pub async fn digest_small(
         &self,
         tables: &[String],
     ) -> Result<BTreeMap<String, (ComparedTable, Digest)>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let mut digests = BTreeMap::new();
         for table in small(&session, tables).await? {
             let row = session.rows_of(WHAT, column(WHAT, &table, 2)?).await?.pop();
@@ -35,20 +35,20 @@ impl Postgres {
                 (shape, super::compare::digest(&row)?),
             );
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(digests)
     }
 
     /// Those of the tables that are small and violate no foreign key.
     pub async fn small_without_orphans(&self, tables: &[String]) -> Result<Vec<String>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let found = small(&session, tables).await?;
         let names = found.iter().map(|table| column(WHAT, table, 0));
         let mut names: Vec<String> = names.collect::<Result<_, _>>()?;
         for orphans in foreign_keys::in_range(&session, &names, &Range::default()).await? {
             names.retain(|name| *name != orphans.table);
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(names)
     }
 }

@@ -1,6 +1,6 @@
 //! The list of tables that are compared, but not repaired unasked.
 
-use crate::postgres::Postgres;
+use super::Rows;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 use std::time::SystemTime;
@@ -18,11 +18,11 @@ pub struct UnverifiedTable {
     pub queued_at: SystemTime,
 }
 
-impl Postgres {
+impl Rows {
     /// The list, small tables first.
     pub async fn unverified_tables(&self) -> Result<Vec<UnverifiedTable>, SqlError> {
         let sql = sql!("unverified");
-        let rows = self.pooled(Purpose::Change).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Change).rows(&sql, &[]).await?;
         let one = |row| {
             let state: &str = column(sql.name, row, 1)?;
             Ok(UnverifiedTable {
@@ -46,7 +46,8 @@ impl Postgres {
 
     /// Queues a table.
     pub async fn mark_unverified(&self, table: &str, differs: bool) -> Result<(), SqlError> {
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("unverified_mark"), &[&table, &differs])
             .await?;
         Ok(())
@@ -54,7 +55,8 @@ impl Postgres {
 
     /// Removes a table that was found equal, unless it was queued again.
     pub async fn clear_unverified(&self, table: &UnverifiedTable) -> Result<(), SqlError> {
-        self.pooled(Purpose::Change)
+        self.pool
+            .pooled(Purpose::Change)
             .rows(&sql!("unverified_clear"), &[&table.name, &table.queued_at])
             .await?;
         Ok(())

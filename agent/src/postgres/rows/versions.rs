@@ -2,9 +2,9 @@
 //!
 //! Must not know who is right about a row.
 
+use super::Rows;
 use super::queries::{Queries, WHAT, canonical, number, queries, unexpected};
 use super::queue::as_json;
-use crate::postgres::Postgres;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::ids::NodeId;
@@ -58,7 +58,7 @@ async fn origins(
     Ok(origins)
 }
 
-impl Postgres {
+impl Rows {
     /// What this node, `me`, knows of these keys, in their order; and how many rows and tables were
     /// named on the way, because it has deleted them itself. `senders` says whose changes come under
     /// which number of an origin.
@@ -68,7 +68,7 @@ impl Postgres {
         table: &str,
         (keys, senders): (&[Key], &BTreeMap<u32, NodeId>),
     ) -> Result<(Vec<Seen>, usize), SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let origins = origins(&session, me, senders).await?;
         let mut rows = versions(&session, &queries, (keys, &origins)).await?;
@@ -81,21 +81,21 @@ impl Postgres {
                 keys = written.into();
             }
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         // After the rows: a delete that is not in the list yet is one after this look.
         // Batches share one reading for each fence: a later delete makes the two looks of a check differ.
         let named = match keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
             true => 0,
             false => self.name_deletes(None).await?.named,
         };
-        let session = self.take(Purpose::Queue).await?;
+        let session = self.pool.take(Purpose::Queue).await?;
         let deleted = own_deletes(&session, table, &keys).await?;
         let known = sql!("deletes_known");
         let since = match session.maybe(&known, &[]).await? {
             Some(row) => column::<Option<i64>>(known.name, &row, 0)?,
             None => Some(i64::MAX),
         };
-        self.give_back(session);
+        self.pool.give_back(session);
         let seen = keys.iter().enumerate().map(|(place, key)| {
             let deleted = deleted.get(&place).copied().unwrap_or_default();
             let row = rows.get(key).copied();
@@ -118,28 +118,28 @@ impl Postgres {
         table: &str,
         beginnings: &[Key],
     ) -> Result<BTreeSet<Key>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let flat: Vec<&String> = beginnings.iter().flatten().collect();
         let rows = session
             .rows_by(WHAT, &queries.begins, &[&flat, &number(BEGINS_MAX)])
             .await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         rows.iter().map(|row| column(WHAT, row, 0)).collect()
     }
 
     /// The columns whose values make a row: all but generated ones.
     pub async fn row_columns(&self, table: &str) -> Result<Vec<String>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(queries.columns)
     }
 
     /// The tables that are compared, each with the columns of its primary key.
     pub async fn replicated_keys(&self) -> Result<BTreeMap<String, Vec<String>>, SqlError> {
         let sql = sql!("replicated_keys");
-        let rows = self.pooled(Purpose::Compare).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Compare).rows(&sql, &[]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(one).collect()
     }
@@ -147,17 +147,17 @@ impl Postgres {
     /// Tables that were renamed: their names before and now.
     pub async fn former_tables(&self) -> Result<BTreeMap<String, String>, SqlError> {
         let sql = sql!("former_tables");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(one).collect()
     }
 
     /// These keys as the server would write them, in their order.
     pub async fn canonical_keys(&self, table: &str, keys: &[Key]) -> Result<Vec<Key>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let keys = canonical(&session, &queries, keys).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(keys)
     }
 
@@ -169,7 +169,7 @@ impl Postgres {
         table: &str,
         versions: &[(Key, u32)],
     ) -> Result<Vec<Option<Content>>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let flat: Vec<&String> = versions.iter().flat_map(|(key, _)| key).collect();
         let names: usize = queries.columns.iter().map(String::len).sum();
@@ -189,7 +189,7 @@ impl Postgres {
             };
             found.insert((column::<Key>(WHAT, row, 0)?, token), content);
         }
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(versions
             .iter()
             .map(|version| found.get(version).cloned())
@@ -204,7 +204,7 @@ impl Postgres {
         (key, version): &(Key, u32),
         (name, from): (&str, u64),
     ) -> Result<Option<ValuePart>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let place = vec![
             name.to_owned(),
@@ -212,7 +212,7 @@ impl Postgres {
             PART_CHARACTERS.to_string(),
         ];
         let rows = session.rows_by(WHAT, &queries.part, &[key, &place]).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         let Some(row) = rows.first() else {
             return Ok(None);
         };

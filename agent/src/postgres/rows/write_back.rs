@@ -3,7 +3,7 @@
 //!
 //! Must not know which rows, nor why.
 
-use crate::postgres::Postgres;
+use super::Rows;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::verify::Key;
@@ -67,38 +67,38 @@ async fn write(
     written.iter().map(|row| column(sql.name, row, 0)).collect()
 }
 
-impl Postgres {
+impl Rows {
     /// The replicated tables.
     pub async fn user_tables(&self) -> Result<Vec<String>, SqlError> {
         let sql = sql!("user_tables");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
     /// Which table refers to which: child, parent.
     pub async fn references(&self) -> Result<Vec<(String, String)>, SqlError> {
         let sql = sql!("references");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         let pair = |row: &Row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(pair).collect()
     }
 
     /// A table's columns and key in words: a row of one fits where these are equal.
     pub async fn row_structure(&self, table: &str) -> Result<String, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         Ok(queries.structure)
     }
 
     /// The rows with these keys, as far as they are there.
     pub async fn whole_rows(&self, table: &str, keys: &[Key]) -> Result<Vec<WholeRow>, SqlError> {
-        let session = self.take(Purpose::Compare).await?;
+        let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let what = "reading whole rows";
         let flat: Vec<&String> = keys.iter().flatten().collect();
         let rows = session.rows_by(what, &queries.fetch, &[&flat]).await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         let whole = |row: &Row| {
             Ok(WholeRow {
                 key: column(what, row, 0)?,
@@ -113,7 +113,7 @@ impl Postgres {
 
     /// Inserts rows, all or none; the keys of those that weren't in the way of another.
     pub async fn write_deleted(&self, table: &str, rows: &[String]) -> Result<Vec<Key>, SqlError> {
-        let session = self.open(Purpose::WriteBack).await?;
+        let session = self.pool.open(Purpose::WriteBack).await?;
         let queries = queries(&session, table).await?;
         write(session, &queries.owner, &queries.insert, (rows, &[])).await
     }
@@ -126,7 +126,7 @@ impl Postgres {
         rows: &[String],
         seen: &[String],
     ) -> Result<Vec<Key>, SqlError> {
-        let session = self.open(Purpose::WriteBack).await?;
+        let session = self.pool.open(Purpose::WriteBack).await?;
         let queries = queries(&session, table).await?;
         let Some(update) = &queries.update else {
             return Ok(Vec::new());

@@ -1,7 +1,8 @@
 //! The migrations of the schema `pgaa`: tables, triggers, and the removal of functions.
 //!
-//! Each runs once, followed by its check. A migration is never edited: `migrations/SHA256SUMS` freezes them. The
-//! functions that migrations 1 to 21 create are replaced by those of `functions` in the same transaction.
+//! Each runs once, followed by its check. What a released one leaves in a database never changes: `migrations/SHA256SUMS` freezes them.
+//! Migrations 7 to 21 keep the functions that capture schema changes without the server module: an upgraded server uses them
+//! until it is restarted. All others are in `functions`.
 
 use crate::postgres::client::session::Sql;
 

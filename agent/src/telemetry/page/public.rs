@@ -38,6 +38,7 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         Code::HbaError => "PostgreSQL can't read a line of its access rules or settings",
         Code::IndexFailed => "a statement of another node fails here",
         Code::IndexProgress => "an index of another node is being created",
+        Code::JobFailing => "a periodic job of the agent keeps failing",
         Code::JoinProblem => "this node can't join",
         Code::MemberProblem => "another member has a problem",
         Code::RefreshFailed => "a materialized view can't be refreshed",
@@ -58,6 +59,7 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         | Code::BackupNoOwner
         | Code::BackupOwnerGone
         | Code::ChangesUnsent
+        | Code::MergeViolation
         | Code::Clock
         | Code::ClockApart
         | Code::ClockOdd

@@ -132,7 +132,7 @@ fn a_reload_admits_no_second_writer(proxy: &Machine, url: &str, home: &str) -> R
     Ok(())
 }
 
-/// As docs/failover.md says.
+/// As docs/home.md says.
 fn install_proxies(yard: &Yard, proxy: &Machine, node: &Machine) -> Result<()> {
     yard.eventually(seconds(60), "the proxy has booted", || is_sound(proxy))?;
     proxy.run("mkdir", &["/root/packages"])?;

@@ -33,18 +33,18 @@ fn refused(node: &Node, statement: &str) -> Result<()> {
 }
 
 #[test]
-fn the_schema_stays_as_it_is_while_a_node_joins() -> Result<()> {
+fn the_schema_stays_as_it_is_during_the_hand_over() -> Result<()> {
     play_unstarted(3, |cluster| {
         let [a, b] = mesh(cluster, 2)?[..] else {
             anyhow::bail!("two founders are expected");
         };
         let [_, _, c] = cluster.each()?;
-        c.hold("rows_copied")?;
+        c.hold("prepared")?;
         cluster.boot(&[c])?;
-        held(cluster, c, "rows_copied")?;
+        held(cluster, c, "prepared")?;
         refused(b, "drop index public.orders_by_customer")?;
         a.sql("create temporary table mine (id int); drop table mine")?;
-        c.let_go("rows_copied")?;
+        c.let_go("prepared")?;
         ready(cluster, c)?;
         b.application_sql("create table public.news (id int primary key)")?;
         cluster.eventually(seconds(20), "the new table is replicated", |cluster| {

@@ -3,7 +3,7 @@
 use super::await_rows;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
-use pgaa_agent::postgres::module::library::shipped_with;
+use pgaa_agent::postgres::instance::library::shipped_with;
 use pgaa_tests::command::run;
 use pgaa_tests::scenario::{play, play_unstarted};
 

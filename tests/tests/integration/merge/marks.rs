@@ -51,12 +51,12 @@ fn marks_are_confirmed_refused_and_suggested() -> Result<()> {
         await_answer(cluster, rows, "2||2|3")?;
         let report: serde_json::Value =
             serde_json::from_str(&a.order(&["conflict", "list", "-o", "json"])?)?;
-        let doctor = String::from_utf8(a.ask(&["doctor", "-o", "json"])?.stdout)?;
-        ensure!(
-            doctor.contains("@merge(add)")
-                && a.order(&["conflict", "list"])?.contains("@merge(columns)"),
-            "{doctor}"
-        );
+        ensure!(a.order(&["conflict", "list"])?.contains("@merge(columns)"));
+        cluster.eventually(crate::RECOVERY_MAX, "doctor suggests it", |_| {
+            let doctor = String::from_utf8(a.ask(&["doctor", "-o", "json"])?.stdout)?;
+            ensure!(doctor.contains("@merge(add)"), "{doctor}");
+            Ok(())
+        })?;
         let mut said = String::new();
         for suggestion in report["suggestions"].as_array().context("no suggestions")? {
             said += &notices(a, suggestion["statement"].as_str().context("no statement")?)?;

@@ -55,7 +55,7 @@ fn the_books_balance_across_three_sites_through_a_partition_a_crash_and_a_join()
             cluster.await_assembly(RECOVERY_MAX * 4)?;
             runs.push(start(new)?);
             sleep(seconds(3));
-            drop(runs);
+            runs.into_iter().try_for_each(Daemon::kill9)?;
 
             let sums = "select (select sum(abalance) from pgbench_accounts), (select sum(tbalance) from pgbench_tellers),
                            (select sum(bbalance) from pgbench_branches), sum(delta), count(*) > 300 from pgbench_history";

@@ -120,7 +120,10 @@ fn increments_survive_a_skipped_transaction_a_broken_constraint_and_a_migration(
                     == 1,
                 "{shown}"
             );
-            Ok(())
+            cluster
+                .nodes()
+                .iter()
+                .try_for_each(|node| node.tells("merge_violation", ": 1"))
         })?;
 
         c.application_sql("update account set balance = 0 where id = 1")?;

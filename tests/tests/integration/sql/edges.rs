@@ -35,7 +35,7 @@ async fn starts_where_the_slot_starts(mesh: &Mesh) -> Result<()> {
     let [slot] = &mesh.provide(0).await?[..] else {
         anyhow::bail!("one slot was expected")
     };
-    mesh.postgres(0).add_table("public.t", false).await?;
+    mesh.postgres(0).tables.add_table("public.t", false).await?;
     mesh.server(0).shop("insert into t values (1)")?;
     let position = mesh.look(0).await?.wal;
     ensure!(position > *slot, "the slot starts in the future");
@@ -45,6 +45,7 @@ async fn starts_where_the_slot_starts(mesh: &Mesh) -> Result<()> {
     let name = mesh.subscription(1, 0);
     let reader = mesh.postgres(1);
     reader
+        .replication
         .create_subscription_disabled(&name, (&mesh.node_name(0), &dsn), Forward::All)
         .await?;
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -52,8 +53,9 @@ async fn starts_where_the_slot_starts(mesh: &Mesh) -> Result<()> {
         !mesh.look(1).await?.subscriptions[&name].worker,
         "a disabled edge has a worker"
     );
-    reader.enable_at(&name, position).await?;
+    reader.replication.enable_at(&name, position).await?;
     let missing = reader
+        .replication
         .start_workers(&[&name], Duration::from_secs(10))
         .await?;
     ensure!(missing.is_empty(), "no worker");
@@ -91,12 +93,16 @@ async fn moves(mesh: &Mesh) -> Result<()> {
     let old = mesh.servers.conninfo(1, 0)?;
     let new = format!("{old} keepalives='1'");
     for dsn in [&new, &new, &old] {
-        mesh.postgres(1).redirect_subscription(&name, dsn).await?;
+        mesh.postgres(1)
+            .replication
+            .redirect_subscription(&name, dsn)
+            .await?;
         ensure!(
             mesh.look(1).await?.subscriptions[&name].dsn == *dsn,
             "not redirected"
         );
         mesh.postgres(1)
+            .replication
             .start_workers(&[&name], Duration::from_secs(10))
             .await?;
         mesh.hears(1, 0).await?;
@@ -118,11 +124,19 @@ async fn ends(mesh: &Mesh) -> Result<()> {
     let facts = mesh.look(1).await?;
     let slot = facts.subscriptions[&name].slot.clone();
     ensure!(
-        mesh.postgres(0).drop_slot(&slot, false).await.is_err(),
+        mesh.postgres(0)
+            .replication
+            .drop_slot(&slot, false)
+            .await
+            .is_err(),
         "an active slot was dropped"
     );
-    mesh.postgres(1).disable(&[&name]).await?;
-    let origin = mesh.postgres(1).drop_subscription(&name).await?;
+    mesh.postgres(1).replication.disable(&[&name]).await?;
+    let origin = mesh
+        .postgres(1)
+        .replication
+        .drop_subscription(&name)
+        .await?;
     let number = origin.map(|origin| origin.number);
     let next = mesh
         .server(1)
@@ -132,17 +146,21 @@ async fn ends(mesh: &Mesh) -> Result<()> {
         "number {next} was given again"
     );
     ensure!(
-        mesh.postgres(1).drop_subscription(&name).await?.is_none(),
+        mesh.postgres(1)
+            .replication
+            .drop_subscription(&name)
+            .await?
+            .is_none(),
         "dropped twice"
     );
-    mesh.postgres(0).drop_slot(&slot, true).await?;
-    mesh.postgres(0).drop_slot(&slot, true).await?;
+    mesh.postgres(0).replication.drop_slot(&slot, true).await?;
+    mesh.postgres(0).replication.drop_slot(&slot, true).await?;
     ensure!(
         mesh.look(0).await?.slots.is_empty(),
         "the slot is still there"
     );
     ensure!(
-        mesh.postgres(0).remove_table("public.t").await?,
+        mesh.postgres(0).tables.remove_table("public.t").await?,
         "t was not in the set"
     );
     Ok(())
@@ -176,16 +194,16 @@ async fn sequences(mesh: &Mesh) -> Result<()> {
     );
     for (node, ordinal) in [(0, 1), (1, 2)] {
         let own = Some(Ordinal(ordinal));
-        mesh.postgres(node).replicate_schema(false, own).await?;
+        mesh.postgres(node).ddl.replicate_schema(false, own).await?;
     }
-    mesh.postgres(0).fix_sequences(&[], true).await?;
+    mesh.postgres(0).ddl.fix_sequences(&[], true).await?;
     ensure!(
         plain(&mesh.look(0).await?).len() == 3,
         "a dry run changed something"
     );
-    let fixed = mesh.postgres(0).fix_sequences(&[], false).await?;
+    let fixed = mesh.postgres(0).ddl.fix_sequences(&[], false).await?;
     ensure!(fixed.iter().all(|fix| !fix.ranged), "{fixed:?}");
-    let again = mesh.postgres(0).fix_sequences(&[], false).await?;
+    let again = mesh.postgres(0).ddl.fix_sequences(&[], false).await?;
     ensure!(again.iter().all(|fix| fix.ranged), "{again:?}");
     ensure!(
         plain(&mesh.look(0).await?).is_empty(),
@@ -209,6 +227,7 @@ async fn applications_are_ended(mesh: &Mesh) -> Result<()> {
     let mut psql = as_server("psql");
     let place = mesh
         .postgres(0)
+        .replication
         .local_conninfo()?
         .replace("user='postgres'", "user='app'");
     // An ordinary role can't set all that the agent's sessions are set to.
@@ -221,7 +240,7 @@ async fn applications_are_ended(mesh: &Mesh) -> Result<()> {
         "1",
     )
     .await?;
-    let ended = server.postgres.end_application_sessions().await?;
+    let ended = server.postgres.instance.end_application_sessions().await?;
     let status = application.wait()?;
     ensure!(ended == 1 && !status.success(), "{ended} ended, {status}");
     Ok(())
@@ -242,8 +261,8 @@ async fn hangs(mesh: &Mesh) -> Result<()> {
         kill(*pid, Signal::SIGSTOP)?;
     }
     let started = mesh.ms();
-    let seen = mesh.postgres(0).observe(mesh.clocks).await;
-    let again = mesh.postgres(0).observe(mesh.clocks).await;
+    let seen = mesh.postgres(0).observer.observe(mesh.clocks).await;
+    let again = mesh.postgres(0).observer.observe(mesh.clocks).await;
     let took = mesh.ms() - started;
     for pid in pids.iter().chain([&postmaster]) {
         kill(*pid, Signal::SIGCONT)?;

@@ -29,12 +29,12 @@ fn three_servers_become_a_mesh_and_one_comes_back() -> Result<()> {
 
 /// A second preparation changes nothing; another node is refused.
 async fn prepared_once(mesh: &Mesh) -> Result<()> {
-    let again = mesh.postgres(0).prepare(mesh.who[0].0).await?;
+    let again = mesh.postgres(0).setup.prepare(mesh.who[0].0).await?;
     ensure!(
         (again.node, again.epoch) == mesh.who[0],
         "another epoch was minted"
     );
-    let refused = mesh.postgres(0).prepare(mesh.who[1].0).await;
+    let refused = mesh.postgres(0).setup.prepare(mesh.who[1].0).await;
     ensure!(refused.is_err(), "a database was given to two nodes");
     let owner =
         "select pg_get_userbyid(datdba) from pg_database where datname = current_database()";
@@ -86,7 +86,11 @@ async fn subscribe(mesh: &Mesh, subscriber: usize) -> Result<()> {
         let dsn = mesh.servers.conninfo(subscriber, provider)?;
         let postgres = mesh.postgres(subscriber);
         let node = mesh.node_name(provider);
-        let made = postgres.create_subscription_disabled(&name, (&node, &dsn), Forward::Nothing);
+        let made = postgres.replication.create_subscription_disabled(
+            &name,
+            (&node, &dsn),
+            Forward::Nothing,
+        );
         let slot = made.await?.slot;
         let facts = mesh.look(provider).await?;
         ensure!(
@@ -111,9 +115,10 @@ async fn hears_others(mesh: &Mesh, to: usize) -> Result<()> {
 async fn enable(mesh: &Mesh, subscriber: usize) -> Result<()> {
     let names = mesh.subscriptions(subscriber);
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    mesh.postgres(subscriber).enable(&names).await?;
+    mesh.postgres(subscriber).replication.enable(&names).await?;
     let missing = mesh
         .postgres(subscriber)
+        .replication
         .start_workers(&names, Duration::from_secs(10))
         .await?;
     ensure!(missing.is_empty(), "no workers for {missing:?}");
@@ -208,11 +213,13 @@ async fn tables_replicate(mesh: &Mesh) -> Result<()> {
     ensure!(looks.0.has_rows, "a row was overlooked");
     for node in 0..NODES {
         mesh.postgres(node)
+            .tables
             .add_table("public.\"T x\"", true)
             .await?;
         ensure!(
             !mesh
                 .postgres(node)
+                .tables
                 .add_table("public.\"T x\"", true)
                 .await?,
             "added twice"
@@ -258,11 +265,12 @@ async fn back_after_a_crash(mesh: &mut Mesh) -> Result<()> {
     mesh.servers.all[2].start()?;
     let started = mesh.ms();
     for (node, edge) in edges.iter().enumerate() {
-        mesh.postgres(node).kick(edge).await?;
+        mesh.postgres(node).replication.kick(edge).await?;
     }
     let own = mesh.subscriptions(2);
     let own: Vec<&str> = own.iter().map(String::as_str).collect();
     mesh.postgres(2)
+        .replication
         .start_workers(&own, Duration::from_secs(10))
         .await?;
     mesh.hears(0, 2).await?;

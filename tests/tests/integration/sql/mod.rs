@@ -38,7 +38,7 @@ fn play(count: usize, scenario: impl AsyncFnOnce(&mut Mesh) -> Result<()>) -> Re
 }
 
 async fn facts(postgres: &Postgres, clocks: Clocks) -> Result<PostgresFacts> {
-    match postgres.observe(clocks).await {
+    match postgres.observer.observe(clocks).await {
         Fact::Known(facts) => Ok(facts),
         Fact::Unknown(why) => bail!("could not look: {why}"),
     }
@@ -64,7 +64,7 @@ impl Mesh {
     /// Prepares all servers.
     async fn prepare(&mut self) -> Result<()> {
         for server in &self.servers.all {
-            let identity = server.postgres.prepare(server.node).await?;
+            let identity = server.postgres.setup.prepare(server.node).await?;
             self.who.push((identity.node, identity.epoch));
         }
         Ok(())
@@ -91,13 +91,14 @@ impl Mesh {
         let postgres = self.postgres(provider);
         let name = self.node_name(provider);
         postgres
-            .ensure_local_node(&name, &postgres.local_conninfo()?)
+            .replication
+            .ensure_local_node(&name, &postgres.replication.local_conninfo()?)
             .await?;
         let mut positions = Vec::new();
         for subscriber in (0..self.len()).filter(|other| *other != provider) {
             let subscription = self.subscription(subscriber, provider);
-            let slot = postgres.slot_name(&name, &subscription).await?;
-            positions.push(postgres.create_slot(&slot).await?.position);
+            let slot = postgres.replication.slot_name(&name, &subscription).await?;
+            positions.push(postgres.replication.create_slot(&slot).await?.position);
         }
         Ok(positions)
     }
@@ -110,6 +111,7 @@ impl Mesh {
         let (node, epoch) = self.who[index];
         Ok(self
             .postgres(index)
+            .replication
             .beat((node, epoch), 0, Flush::Now)
             .await?)
     }

@@ -27,6 +27,7 @@ fn await_incidents(cluster: &Cluster, [removed, undone, orphan, split]: [u64; 4]
         split,
         late: 0,
         set_aside: 0,
+        merged: 0,
     };
     cluster
         .eventually(seconds(90), &format!("{expected:?}"), |cluster| {

@@ -203,7 +203,7 @@ impl Host for LeaseHost<'_> {
         let name = name.unwrap_or_default();
         logged(
             "naming the voters",
-            self.node.postgres.describe_home(&others, &name).await,
+            self.node.postgres.home.describe_home(&others, &name).await,
         )?;
         self.lease().await
     }
@@ -214,7 +214,7 @@ impl Host for LeaseHost<'_> {
         }
         logged(
             "reading the lease",
-            self.node.postgres.home_lease(None).await,
+            self.node.postgres.home.home_lease(None).await,
         )
     }
 
@@ -230,16 +230,17 @@ impl Host for LeaseHost<'_> {
         let step = (term, phase, length.unwrap_or(Duration::MAX));
         logged(
             "a step of the lease",
-            self.node.postgres.home_lease(Some(step)).await,
+            self.node.postgres.home.home_lease(Some(step)).await,
         )
     }
 
     async fn await_writers(&self, at_most: Duration) {
         let (postgres, began) = (&self.node.postgres, self.now());
-        let mut writers = postgres.open_writers(None).await.unwrap_or_default();
+        let mut writers = postgres.home.open_writers(None).await.unwrap_or_default();
         while !writers.is_empty() && self.now().since(began) < at_most {
             sleep(WRITERS_PERIOD).await;
             writers = postgres
+                .home
                 .open_writers(Some(&writers))
                 .await
                 .unwrap_or_default();
@@ -256,7 +257,7 @@ impl Host for LeaseHost<'_> {
         }
         let applied = logged(
             "reading positions",
-            self.node.postgres.applied_positions().await,
+            self.node.postgres.home.applied_positions().await,
         )?;
         self.node.cluster.with_roster(|roster| {
             let position = |author: NodeId| {
@@ -274,7 +275,7 @@ impl Host for LeaseHost<'_> {
         let for_all_roles = self.node.settings.writes.mode == WriteMode::Home;
         logged(
             "the fence",
-            self.node.postgres.enforces_home(for_all_roles).await,
+            self.node.postgres.home.enforces_home(for_all_roles).await,
         )?
         .then_some(())?;
         let life = self.node.cluster.life();
@@ -284,23 +285,29 @@ impl Host for LeaseHost<'_> {
         }
         if is_disk_full(self.node) {
             // Its streams may have stopped too. As after a crash, the next home has what any other member has.
-            let sequences = self.node.postgres.sequence_values().await;
+            let sequences = self.node.postgres.home.sequence_values().await;
             return Some((Lsn::default(), logged("reading sequences", sequences)?));
         }
-        let position = logged("the fence", self.node.postgres.insert_position().await)?;
+        let position = logged(
+            "the fence",
+            self.node.postgres.copier.insert_position().await,
+        )?;
         let (beat, sequences) = tokio::join!(
             self.node.beat(Flush::Now),
-            self.node.postgres.sequence_values()
+            self.node.postgres.home.sequence_values()
         );
         logged("the fence", beat)?;
         Some((position, logged("reading sequences", sequences)?))
     }
 
     async fn begin_term(&self, values: Vec<String>, gap: bool) -> Option<()> {
-        logged("beginning the term", self.node.postgres.begin_term().await)?;
+        logged(
+            "beginning the term",
+            self.node.postgres.home.begin_term().await,
+        )?;
         logged(
             "advancing sequences",
-            self.node.postgres.follow_sequences(&values, gap).await,
+            self.node.postgres.home.follow_sequences(&values, gap).await,
         )
     }
 }

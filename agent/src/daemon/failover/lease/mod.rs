@@ -53,7 +53,7 @@ async fn configure_server(node: &FailoverContext) -> anyhow::Result<()> {
         .watch_migrated()
         .wait_for(|migrated| *migrated)
         .await?;
-    let enforces = |for_all_roles| node.postgres.enforces_home(for_all_roles);
+    let enforces = |for_all_roles| node.postgres.home.enforces_home(for_all_roles);
     if node.settings.writes.has_lease() || enforces(true).await? || enforces(false).await? {
         write_settings(&node.agent).await?;
     }
@@ -91,6 +91,7 @@ async fn follow_sequences(node: &FailoverContext, home: NodeId) -> anyhow::Resul
         let values = timeout(MOVE_MAX, connection.sequence_values()).await??;
         if values != last {
             node.postgres
+                .home
                 .follow_sequences(std::slice::from_ref(&values), false)
                 .await?;
             last = values;
@@ -117,6 +118,7 @@ async fn note_changes(node: &FailoverContext) {
         } else if known == me
             && let Err(error) = node
                 .postgres
+                .home
                 .end_stateful_sessions(node.settings.writes.roles())
                 .await
         {
@@ -138,7 +140,10 @@ pub async fn answer(
     let is_unfenced = async || {
         !node.settings.policy.is_witness
             && matches!(
-                node.postgres.enforces_home(mode == WriteMode::Home).await,
+                node.postgres
+                    .home
+                    .enforces_home(mode == WriteMode::Home)
+                    .await,
                 Ok(false)
             )
     };

@@ -94,7 +94,7 @@ async fn await_definitions(node: &AgentState, server: &Source) {
 
 /// Without the server module this node would run users' functions as superuser.
 async fn refuse_unconfined_code(node: &AgentState, server: &Source) -> anyhow::Result<()> {
-    if node.settings.trust_table_owners || node.postgres.confines_code().await? {
+    if node.settings.trust_table_owners || node.postgres.ddl.confines_code().await? {
         return Ok(());
     }
     let code = server.code_needing_module().await?;
@@ -111,11 +111,15 @@ pub async fn plan(node: &AgentState, source: &OtherMember) -> anyhow::Result<Cop
         .context("the database is not prepared")?;
     let provider = pglogical_node_name(source.node, source.epoch);
     let subscription = subscription_name((node.id(), epoch), (source.node, source.epoch));
-    let slot = node.postgres.slot_name(&provider, &subscription).await?;
+    let slot = node
+        .postgres
+        .replication
+        .slot_name(&provider, &subscription)
+        .await?;
     let server = providers::server(node, source.node)?;
     refuse_unconfined_code(node, &server).await?;
-    node.postgres.end_copy_sessions().await?;
-    node.postgres.drop_user_objects().await?;
+    node.postgres.copier.end_copy_sessions().await?;
+    node.postgres.copier.drop_user_objects().await?;
     if node
         .cluster
         .with_roster(|roster| roster.record(source.node).is_some_and(|it| it.is_ordered))
@@ -149,10 +153,12 @@ pub async fn structure(
     let (dump, ()) = tokio::try_join!(dump, server.copy_roles())?;
     durable::write(&file(node, "dump"), &dump, 0o600)?;
     node.postgres
+        .copier
         .finish_copy_step(&plan.snapshot, "settings", &plan.settings)
         .await?;
     server.restore_tables(&plan, &file(node, "dump")).await?;
     node.postgres
+        .copier
         .finish_copy_step(&plan.snapshot, STRUCTURE, &[])
         .await?;
     let checkpoint = Checkpoint {
@@ -184,7 +190,7 @@ async fn complete_steps(
     plan: &CopyPlan,
 ) -> anyhow::Result<()> {
     let (sql, snapshot) = (&node.postgres, plan.snapshot.as_str());
-    let done = sql.copy_steps(snapshot).await?;
+    let done = sql.copier.copy_steps(snapshot).await?;
     ensure!(
         done.contains(STRUCTURE),
         "this server has lost the copied structure"
@@ -194,16 +200,16 @@ async fn complete_steps(
     }
     crate::failpoint::reached("structured").await;
     if !done.contains(ROWS) {
-        sql.show_domain_checks(false).await?;
+        sql.copier.show_domain_checks(false).await?;
         rows::copy(node, server, plan).await?;
-        sql.show_domain_checks(true).await?;
-        sql.finish_copy_step(snapshot, ROWS, &[]).await?;
+        sql.copier.show_domain_checks(true).await?;
+        sql.copier.finish_copy_step(snapshot, ROWS, &[]).await?;
     }
     crate::failpoint::reached("rows_copied").await;
     // If that fails, the snapshot ends when the slot is read.
     let (built, _) = tokio::join!(build(node, server, plan, &done), server.release_snapshot());
     built?;
-    Ok(sql.finish_copy_step(snapshot, COMPLETE, &[]).await?)
+    Ok(sql.copier.finish_copy_step(snapshot, COMPLETE, &[]).await?)
 }
 
 /// All that follows the rows, and that the schema changes in the stream need.
@@ -217,9 +223,9 @@ async fn build(
     node.join
         .update_progress(|progress| "building indexes".clone_into(&mut progress.what));
     if !done.contains(INDEXES) {
-        sql.end_copy_sessions().await?;
+        sql.copier.end_copy_sessions().await?;
         server.restore_indexes(plan, &file(node, "dump")).await?;
-        sql.finish_copy_step(snapshot, INDEXES, &[]).await?;
+        sql.copier.finish_copy_step(snapshot, INDEXES, &[]).await?;
     }
     let statements: Vec<String> = plan
         .foreign_keys
@@ -230,17 +236,18 @@ async fn build(
     for (number, some) in statements.chunks(STATEMENTS_AT_ONCE).enumerate() {
         let step = format!("statements {number}");
         if !done.contains(&step) {
-            sql.finish_copy_step(snapshot, &step, some).await?;
+            sql.copier.finish_copy_step(snapshot, &step, some).await?;
         }
     }
     triggers::protect_tables(node).await?;
-    sql.analyze().await?;
+    sql.copier.analyze().await?;
     refresh_views(node, &plan.views).await?;
-    sql.drop_repack_objects().await?;
-    sql.replicate_schema(false, node.cluster.life().ordinal)
+    sql.copier.drop_repack_objects().await?;
+    sql.ddl
+        .replicate_schema(false, node.cluster.life().ordinal)
         .await?;
-    sql.note_owners().await?;
-    Ok(sql.take_own_ranges().await?)
+    sql.ddl.note_owners().await?;
+    Ok(sql.ddl.take_own_ranges().await?)
 }
 
 /// Notes how far the members have gone in their sequences by now.
@@ -250,6 +257,7 @@ pub async fn positions(node: &AgentState, source: &OtherMember) -> anyhow::Resul
         .await?;
     for some in statements.chunks(STATEMENTS_AT_ONCE) {
         node.postgres
+            .copier
             .finish_copy_step("", "positions", some)
             .await?;
     }
@@ -260,6 +268,7 @@ pub async fn positions(node: &AgentState, source: &OtherMember) -> anyhow::Resul
 async fn refresh_views(node: &AgentState, views: &[String]) -> anyhow::Result<()> {
     let failed = node
         .postgres
+        .copier
         .refresh_views(views, || node.clocks.mono())
         .await?;
     for (view, why) in failed {

@@ -49,9 +49,12 @@ pub(super) async fn copy(
         outcome = round(node, server, plan).await;
     }
     outcome?;
-    node.postgres.end_copy_sessions().await?;
+    node.postgres.copier.end_copy_sessions().await?;
     for worker in 1..copy_jobs() {
-        node.postgres.retire_origin(&origin(node, worker)).await?;
+        node.postgres
+            .copier
+            .retire_origin(&origin(node, worker))
+            .await?;
     }
     Ok(())
 }
@@ -67,8 +70,8 @@ fn origin(node: &JoinContext, worker: usize) -> String {
 
 /// Lists the tables as they are now. A worker that fails leaves its other tables to the next round.
 async fn round(node: &JoinContext, server: &Source, plan: &CopyPlan) -> anyhow::Result<()> {
-    node.postgres.end_copy_sessions().await?;
-    let done = node.postgres.copy_steps(&plan.snapshot).await?;
+    node.postgres.copier.end_copy_sessions().await?;
+    let done = node.postgres.copier.copy_steps(&plan.snapshot).await?;
     let readers = join_all((0..copy_jobs()).map(|_| server.reader(plan))).await;
     let mut readers = readers.into_iter().collect::<Result<Vec<_>, _>>()?;
     let tables = readers
@@ -80,6 +83,7 @@ async fn round(node: &JoinContext, server: &Source, plan: &CopyPlan) -> anyhow::
     let queue = Mutex::new(batches(&parts));
     let work = async |(worker, reader): (usize, SnapshotReader)| match node
         .postgres
+        .copier
         .copy_session(&origin(node, worker))
         .await
     {

@@ -122,9 +122,12 @@ async fn guard(node: &AgentState, lease: &Lease) -> anyhow::Result<()> {
         Some(joiner) => {
             let name = node.cluster.with_roster(|roster| roster.name_of(joiner));
             let name = name.unwrap_or_else(|| joiner.short());
-            node.postgres.guard_schema(&name, lease.expires).await?;
+            node.postgres
+                .copier
+                .guard_schema(&name, lease.expires)
+                .await?;
         }
-        None => node.postgres.release_schema().await?,
+        None => node.postgres.copier.release_schema().await?,
     }
     Ok(())
 }

@@ -50,7 +50,9 @@ pub(super) async fn carry_out(
                 .await?;
             Ok(StepAnswer::Dump(archive))
         }
-        MemberStep::AppliedPositions => Ok(StepAnswer::Origins(sql.applied_origins().await?)),
+        MemberStep::AppliedPositions => {
+            Ok(StepAnswer::Origins(sql.copier.applied_origins().await?))
+        }
         MemberStep::SuspendAbsent => match are_suspended(node, joiner) {
             Some(true) => Ok(StepAnswer::Done),
             Some(false) | None => Err(NotYet("a member that is down may still get changes").into()),
@@ -60,13 +62,21 @@ pub(super) async fn carry_out(
             Ok(StepAnswer::Facts(Box::new(facts)))
         }
         MemberStep::CreateSlot { subscription } => {
-            let slot = sql.slot_name(&own_name(node)?, &subscription).await?;
-            sql.drop_slot(&slot, true).await?;
-            Ok(StepAnswer::Position(sql.create_slot(&slot).await?.position))
+            let slot = sql
+                .replication
+                .slot_name(&own_name(node)?, &subscription)
+                .await?;
+            sql.replication.drop_slot(&slot, true).await?;
+            Ok(StepAnswer::Position(
+                sql.replication.create_slot(&slot).await?.position,
+            ))
         }
         MemberStep::FindSlot { subscription } => {
-            let slot = sql.slot_name(&own_name(node)?, &subscription).await?;
-            let found = sql.find_slot(&slot).await?;
+            let slot = sql
+                .replication
+                .slot_name(&own_name(node)?, &subscription)
+                .await?;
+            let found = sql.copier.find_slot(&slot).await?;
             Ok(found.map_or(StepAnswer::Absent, StepAnswer::Position))
         }
         MemberStep::DropSlots => {
@@ -79,9 +89,9 @@ pub(super) async fn carry_out(
         MemberStep::Withdraw => withdraw(node, lease, joiner),
         MemberStep::Beat => Ok(StepAnswer::Heartbeat(node.beat(Flush::Now).await?)),
         MemberStep::Arrived => Ok(StepAnswer::Heartbeat(arrived(node, joiner).await?)),
-        MemberStep::InsertPosition => Ok(StepAnswer::Position(sql.insert_position().await?)),
+        MemberStep::InsertPosition => Ok(StepAnswer::Position(sql.copier.insert_position().await?)),
         MemberStep::OriginPositions { since, until } => Ok(StepAnswer::Origins(
-            sql.origin_positions(since, until).await?,
+            sql.copier.origin_positions(since, until).await?,
         )),
         MemberStep::Commit => {
             let mut next = Lease::clone(lease);
@@ -147,7 +157,7 @@ fn withdraw(
 /// The newest heartbeat of a joiner that has arrived here, of the contents that it has now.
 async fn arrived(node: &AgentState, joiner: NodeId) -> anyhow::Result<u64> {
     let epoch = node.cluster.with_roster(|roster| roster.epoch(joiner));
-    let heartbeats = node.postgres.heartbeats().await?;
+    let heartbeats = node.postgres.copier.heartbeats().await?;
     let newest = heartbeats
         .get(&joiner)
         .filter(|(of, _)| epoch == Some(Some(*of)));
@@ -173,7 +183,7 @@ async fn drop_subscription(node: &Arc<AgentState>, joiner: NodeId) -> anyhow::Re
     {
         let me = (node.id(), own_epoch(node)?);
         let name = subscription_name(me, (joiner, record.epoch));
-        node.postgres.drop_subscription(&name).await?;
+        node.postgres.replication.drop_subscription(&name).await?;
     }
     Ok(())
 }
@@ -197,8 +207,9 @@ pub(super) async fn drop_slots(node: &Arc<AgentState>, joiner: NodeId) -> anyhow
     let subscription = subscription_name((joiner, record.epoch), me);
     let slot = node
         .postgres
+        .replication
         .slot_name(&own_name(node)?, &subscription)
         .await?;
-    node.postgres.drop_slot(&slot, true).await?;
+    node.postgres.replication.drop_slot(&slot, true).await?;
     Ok(())
 }

@@ -73,7 +73,7 @@ impl Absences {
             .as_ref()
             .is_none_or(|silent| !silent.is_subset(participants.silent()));
         if returned {
-            node.postgres.unpark_suspects().await?;
+            node.postgres.rows.unpark_suspects().await?;
             self.parked_for = Some(BTreeSet::new());
             node.rows.notify_queued();
         }

@@ -33,7 +33,11 @@ pub(super) async fn repair(
             one.looked.valid_for(moment(node), max)
         })
     };
-    let mut outcomes = node.postgres.repair(me(ORDER_MAX), table, &repairs).await?;
+    let mut outcomes = node
+        .postgres
+        .rows
+        .repair(me(ORDER_MAX), table, &repairs)
+        .await?;
     let mut large: Vec<_> = repairs
         .into_iter()
         .zip(&mut outcomes)
@@ -59,7 +63,7 @@ pub(super) async fn repair(
             }
         };
         let one = std::slice::from_ref(&repair);
-        if let Some(done) = node.postgres.repair(me(max), table, one).await?.pop() {
+        if let Some(done) = node.postgres.rows.repair(me(max), table, one).await?.pop() {
             *outcome = done;
         }
         if *outcome != RepairOutcome::Raced {
@@ -107,6 +111,7 @@ async fn repair_in_groups<'a>(
         let valid = |one: &Repair| one.looked.valid_for(moment(node), LARGE_ORDER_MAX);
         let done = node
             .postgres
+            .rows
             .repair((node.id(), valid), table, &repairs)
             .await?;
         for (outcome, done) in outcomes.into_iter().zip(done) {
@@ -205,7 +210,7 @@ async fn fetch(
         None => return Ok(None),
     }
     let mut values = RowValues::new();
-    for column in node.postgres.row_columns(table).await? {
+    for column in node.postgres.rows.row_columns(table).await? {
         let mut value: Option<String> = None;
         let mut from = 0;
         loop {

@@ -55,7 +55,7 @@ async fn treat_keys(
             .iter()
             .map(|key| Suspect::row(&report.table, key, NamedBy::Verify))
             .collect();
-        let stored = node.postgres.name_suspects(&named).await;
+        let stored = node.postgres.rows.name_suspects(&named).await;
         stored.map_err(|error| ComparisonFailure(error.to_string()))?;
         node.rows.notify_queued();
     }

@@ -102,6 +102,7 @@ impl Rows for MemberRows<'_> {
             .0
             .node()
             .postgres
+            .rows
             .order_repairs(table, keys, valid)
             .await;
         noted.map_err(|error| ComparisonFailure(error.to_string()))

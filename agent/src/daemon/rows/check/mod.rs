@@ -73,7 +73,7 @@ const COUNTED_MAX: i64 = 1_000_000;
 pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::Result<CheckAnswer> {
     let sql = &node.postgres;
     // A repair would spread its rows.
-    if node.settings.writes.mode == WriteMode::Home && sql.is_withdrawing().await? {
+    if node.settings.writes.mode == WriteMode::Home && sql.rows.is_withdrawing().await? {
         bail!("a late commit of a former home is being withdrawn");
     }
     Ok(match ask {
@@ -81,6 +81,7 @@ pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::R
             // Before the look: what is ordered by it is valid from then on.
             let (looked, senders) = (moment(node), origins::read(node).await?);
             let (seen, named) = sql
+                .rows
                 .row_versions(node.id(), table, (&keys, &senders))
                 .await?;
             if named > 0 {
@@ -88,20 +89,22 @@ pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::R
             }
             CheckAnswer::Seen(looked, seen)
         }
-        CheckAsk::Begins(keys) => CheckAnswer::Keys(sql.keys_that_begin(table, &keys).await?),
+        CheckAsk::Begins(keys) => CheckAnswer::Keys(sql.rows.keys_that_begin(table, &keys).await?),
         CheckAsk::Values(versions) => {
-            CheckAnswer::Values(sql.row_values(node.id(), table, &versions).await?)
+            CheckAnswer::Values(sql.rows.row_values(node.id(), table, &versions).await?)
         }
-        CheckAsk::Part(version, column, from) => {
-            CheckAnswer::Part(sql.value_part(table, &version, (&column, from)).await?)
-        }
+        CheckAsk::Part(version, column, from) => CheckAnswer::Part(
+            sql.rows
+                .value_part(table, &version, (&column, from))
+                .await?,
+        ),
         CheckAsk::Repair(repairs) => {
             CheckAnswer::Repaired(large::repair(node, table, repairs).await?)
         }
         CheckAsk::Keyless(ask) => {
             CheckAnswer::Keyless(super::keyless::answer(node, table, ask).await?)
         }
-        CheckAsk::Referrers(key) => CheckAnswer::Referrers(sql.referrers(table, &key).await?),
+        CheckAsk::Referrers(key) => CheckAnswer::Referrers(sql.rows.referrers(table, &key).await?),
     })
 }
 
@@ -194,10 +197,11 @@ async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result
         .unwrap_or_default();
     let deletes = node
         .postgres
+        .rows
         .name_deletes(may_skip.then_some((node.id(), begun, &progress)))
         .await?;
     state.remembered = !deletes.unknown;
-    if node.postgres.take_truncated().await {
+    if node.postgres.rows.take_truncated().await {
         let text = "too many rows were deleted to queue each: their tables are compared instead";
         node.event(EventKind::RowsNotNamed, text);
     }
@@ -208,10 +212,11 @@ async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result
     state.look |= std::mem::replace(&mut state.schema_changes, schema_changes) != schema_changes;
     if node
         .postgres
+        .ddl
         .late_rows_wait(state.set_aside.unwrap_or(0))
         .await?
     {
-        node.postgres.settle_late_rows().await?;
+        node.postgres.ddl.settle_late_rows().await?;
         set_aside::report(node, &mut state.set_aside).await?;
         state.look = true;
     }
@@ -240,9 +245,9 @@ async fn check_queue(
     (begun, idle): (Mono, Duration),
 ) -> anyhow::Result<Duration> {
     let node = participants.node();
-    let mut named = node.postgres.suspects(ROUND_MAX).await?;
+    let mut named = node.postgres.rows.suspects(ROUND_MAX).await?;
     let waiting = waiting(node, named.len()).await?;
-    let lost = node.postgres.has_lost_suspects().await?;
+    let lost = node.postgres.rows.has_lost_suspects().await?;
     node.rows
         .update_view(|view| view.set_waiting(waiting, lost));
     let settled = named.is_empty() && state.remembered && !state.absences.has_parked();
@@ -303,6 +308,7 @@ async fn remember(node: &RowsContext, stage: Stage) -> anyhow::Result<()> {
     // Nobody writes here before the node is ready; what a founder held before is nobody else's.
     let gap = node
         .postgres
+        .rows
         .remember_deletes(stage != Stage::Ready)
         .await?;
     if gap {
@@ -315,7 +321,7 @@ async fn remember(node: &RowsContext, stage: Stage) -> anyhow::Result<()> {
 
 /// Has all replicated tables compared as a whole.
 pub async fn name_all(node: &RowsContext, by: NamedBy) -> anyhow::Result<()> {
-    node.postgres.name_all_tables(by).await?;
+    node.postgres.rows.name_all_tables(by).await?;
     node.rows.notify_queued();
     Ok(())
 }
@@ -345,7 +351,7 @@ async fn waiting(node: &AgentState, taken: usize) -> anyhow::Result<u64> {
     if i64::try_from(taken).is_ok_and(|taken| taken < ROUND_MAX) {
         return Ok(u64::try_from(taken)?);
     }
-    Ok(node.postgres.suspects_count(COUNTED_MAX).await?)
+    Ok(node.postgres.rows.suspects_count(COUNTED_MAX).await?)
 }
 
 fn is_any_edge_down(node: &AgentState) -> bool {
@@ -358,8 +364,8 @@ fn is_any_edge_down(node: &AgentState) -> bool {
 async fn settle(participants: &Participants<'_>, equal: &[QueuedRow]) -> anyhow::Result<()> {
     let postgres = &participants.node().postgres;
     match participants.silent().is_empty() {
-        true => postgres.settle_suspects(equal).await?,
-        false => postgres.park_suspects(equal).await?,
+        true => postgres.rows.settle_suspects(equal).await?,
+        false => postgres.rows.park_suspects(equal).await?,
     }
     Ok(())
 }
@@ -430,8 +436,8 @@ async fn conclude(
         }
     }
     settle(participants, &settled).await?;
-    node.postgres.end_orders(&over).await?;
-    node.postgres.put_off_suspects(&open).await?;
+    node.postgres.rows.end_orders(&over).await?;
+    node.postgres.rows.put_off_suspects(&open).await?;
     let mut problems = Vec::new();
     for (table, round) in rounds {
         if !round.repaired.is_empty() {
@@ -465,6 +471,7 @@ async fn conclude(
             .iter()
             .map(|key| Suspect::row(table, key, NamedBy::Repair));
         node.postgres
+            .rows
             .name_suspects(&met.collect::<Vec<_>>())
             .await?;
     }
@@ -484,12 +491,13 @@ async fn whole_table(
         return Ok(());
     };
     if participants.nodes().len() < 2 {
-        return Ok(node.postgres.settle_suspects(&[one]).await?);
+        return Ok(node.postgres.rows.settle_suspects(&[one]).await?);
     }
-    if node.postgres.is_keyless(&one.table).await? || node.postgres.needs_choice(&one.table).await?
+    if node.postgres.rows.is_keyless(&one.table).await?
+        || node.postgres.rows.needs_choice(&one.table).await?
     {
         super::keyless::queue(node, &one.table).await?;
-        return Ok(node.postgres.settle_suspects(&[one]).await?);
+        return Ok(node.postgres.rows.settle_suspects(&[one]).await?);
     }
     // What was written before it was named may still be on its way to a node that holds nothing of it:
     // until it arrives there all look the same.
@@ -499,14 +507,14 @@ async fn whole_table(
         Ok(verdict) => verdict,
         Err(failure) => {
             // It keeps no other table waiting.
-            node.postgres.put_off_suspects(&[one]).await?;
+            node.postgres.rows.put_off_suspects(&[one]).await?;
             return Err(told(failure));
         }
     };
     let different = verdict.different.into_iter().map(|row| row.key);
     queue_differing(node, &one, different.chain(verdict.undecided).collect()).await?;
     match verdict.cut_short {
-        true => node.postgres.put_off_suspects(&[one]).await?,
+        true => node.postgres.rows.put_off_suspects(&[one]).await?,
         false => settle(participants, &[one]).await?,
     }
     Ok(())

@@ -31,7 +31,7 @@ pub(super) async fn comparable_now(
             Comparable::Never => {
                 let tables = match newest.take() {
                     Some(tables) => tables,
-                    None => node.postgres.replicated_keys().await?,
+                    None => node.postgres.rows.replicated_keys().await?,
                 };
                 match tables.contains_key(&one.table)
                     && !report.tables.insert_only.contains(&one.table)
@@ -43,8 +43,8 @@ pub(super) async fn comparable_now(
             }
         }
     }
-    node.postgres.settle_suspects(&never).await?;
-    node.postgres.put_off_suspects(&later).await?;
+    node.postgres.rows.settle_suspects(&never).await?;
+    node.postgres.rows.put_off_suspects(&later).await?;
     Ok(now)
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn with_present_keys(
     node: &AgentState,
     named: Vec<QueuedRow>,
 ) -> anyhow::Result<Vec<QueuedRow>> {
-    let keys = node.postgres.replicated_keys().await?;
+    let keys = node.postgres.rows.replicated_keys().await?;
     let fits = |one: &QueuedRow| {
         let columns = keys.get(&one.table);
         columns.is_none_or(|columns| columns.len() == one.key.len())
@@ -78,8 +78,8 @@ pub(super) async fn with_present_keys(
 /// Has the tables of these rows compared as a whole instead of them.
 async fn compare_tables_of(node: &AgentState, rows: &[QueuedRow]) -> anyhow::Result<()> {
     let tables: Vec<Suspect> = rows.iter().map(QueuedRow::table_of_it).collect();
-    node.postgres.name_suspects(&tables).await?;
-    Ok(node.postgres.settle_suspects(rows).await?)
+    node.postgres.rows.name_suspects(&tables).await?;
+    Ok(node.postgres.rows.settle_suspects(rows).await?)
 }
 
 /// Those whose keys are written as the server writes them. The others are named anew, so that each
@@ -91,7 +91,7 @@ pub(super) async fn canonical(
     let mut right: BTreeMap<(String, Key), Key> = BTreeMap::new();
     let mut unreadable = BTreeSet::new();
     for (table, keys) in by_table(&named) {
-        match node.postgres.canonical_keys(&table, &keys).await {
+        match node.postgres.rows.canonical_keys(&table, &keys).await {
             Ok(canonical) => {
                 let pairs = keys.into_iter().zip(canonical);
                 right.extend(pairs.map(|(key, canonical)| ((table.clone(), key), canonical)));
@@ -112,8 +112,8 @@ pub(super) async fn canonical(
         .iter()
         .filter_map(|one| Some(one.row_of_it(is_right(one)?, NamedBy::Conflict)))
         .collect();
-    node.postgres.name_suspects(&anew).await?;
-    node.postgres.settle_suspects(&odd).await?;
+    node.postgres.rows.name_suspects(&anew).await?;
+    node.postgres.rows.settle_suspects(&odd).await?;
     Ok(kept)
 }
 
@@ -138,7 +138,7 @@ pub(super) async fn name_beginnings(
         }
     }
     let found: Vec<Suspect> = found.into_iter().collect();
-    node.postgres.name_suspects(&found).await?;
+    node.postgres.rows.name_suspects(&found).await?;
     settle(participants, cut).await
 }
 
@@ -156,5 +156,5 @@ pub async fn queue_differing(
     if !rows.is_empty() {
         warn!("{}: {} rows differ", table.table, rows.len());
     }
-    node.postgres.name_suspects(&rows).await
+    node.postgres.rows.name_suspects(&rows).await
 }

@@ -32,7 +32,12 @@ pub async fn perform(node: &RowsContext, act: IncidentAct) -> anyhow::Result<Act
 }
 
 async fn find(node: &AgentState, id: i64) -> anyhow::Result<Incident> {
-    let found = node.postgres.open_incidents(Some(id), None, 1).await?.pop();
+    let found = node
+        .postgres
+        .rows
+        .open_incidents(Some(id), None, 1)
+        .await?
+        .pop();
     found.with_context(|| format!("there is no undecided incident {id}: pgaa-agent conflict show"))
 }
 
@@ -48,7 +53,7 @@ async fn prepare_decision(node: &AgentState) -> anyhow::Result<()> {
         "upgrade pgaa-agent on {} first",
         lacking.join(", ")
     );
-    Ok(node.postgres.publish_incidents().await?)
+    Ok(node.postgres.rows.publish_incidents().await?)
 }
 
 fn summary(incident: &Incident) -> String {
@@ -90,7 +95,11 @@ fn is_restorable(incident: &Incident) -> bool {
 }
 
 async fn list(node: &AgentState) -> anyhow::Result<ActOutcome> {
-    let open = node.postgres.open_incidents(None, None, LISTED_MAX).await?;
+    let open = node
+        .postgres
+        .rows
+        .open_incidents(None, None, LISTED_MAX)
+        .await?;
     let mut lines: Vec<String> = open.iter().map(summary).collect();
     if i64::try_from(open.len()) == Ok(LISTED_MAX) {
         lines.push(
@@ -106,7 +115,12 @@ async fn list(node: &AgentState) -> anyhow::Result<ActOutcome> {
 
 async fn other_row(node: &AgentState, incident: &Incident) -> anyhow::Result<Option<RowValues>> {
     match &incident.other_key {
-        Some(key) => node.postgres.current_row(&incident.other_table, key).await,
+        Some(key) => {
+            node.postgres
+                .rows
+                .current_row(&incident.other_table, key)
+                .await
+        }
         None => Ok(None),
     }
 }
@@ -126,6 +140,7 @@ async fn show(node: &AgentState, incident: &Incident) -> anyhow::Result<ActOutco
         true => None,
         false => {
             node.postgres
+                .rows
                 .current_row(&incident.table, &incident.key)
                 .await?
         }
@@ -186,6 +201,7 @@ async fn accept(node: &AgentState, id: Option<i64>) -> anyhow::Result<String> {
     }
     let count = node
         .postgres
+        .rows
         .close_incidents(id.as_ref().map(std::slice::from_ref), "accepted")
         .await?;
     Ok(format!(
@@ -206,6 +222,7 @@ async fn restore(
     );
     let exists = node
         .postgres
+        .rows
         .current_row(&incident.table, &incident.key)
         .await?
         .is_some();
@@ -215,6 +232,7 @@ async fn restore(
     );
     let restored = node
         .postgres
+        .rows
         .remedy_incident(id, Remedy::Restore(changes))
         .await;
     restored.context(
@@ -234,7 +252,7 @@ async fn merge(node: &AgentState, incident: &Incident) -> anyhow::Result<String>
         other_row(node, incident).await?.is_some(),
         "the other row doesn't exist: pgaa-agent conflict restore {id}"
     );
-    let merged = node.postgres.remedy_incident(id, Remedy::Merge).await;
+    let merged = node.postgres.rows.remedy_incident(id, Remedy::Merge).await;
     merged
         .context("nothing was changed. Correct the rows that the error names, and merge again")?;
     Ok(format!(

@@ -9,8 +9,8 @@ pub use commands::perform;
 use super::participants::Participants;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
+use crate::daemon::state::periodic::Job;
 use crate::postgres::QueuedRow;
-use log::debug;
 use pgaa_core::life::Stage;
 use pgaa_core::rows::CheckedTable;
 use pgaa_core::rows::incident::SINCE;
@@ -19,42 +19,35 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two counts of the incidents.
-const PERIOD: Duration = Duration::from_secs(1);
-
-/// Between two checks whether an application has corrected orphans.
-const RECHECK: Duration = Duration::from_secs(5);
+const COUNT: Job =
+    Job::polling("counting incidents", Duration::from_secs(1)).in_stages(has_incidents);
+const CLOSE_ORPHANS: Job = Job::every(
+    "checking whether orphans were corrected",
+    Duration::from_secs(5),
+)
+.in_stages(has_incidents);
 
 /// For as long as the agent runs.
 pub async fn run(node: Arc<RowsContext>) {
-    let count = async {
-        loop {
-            if is_member(&node)
-                && let Err(error) = refresh(&node).await
-            {
-                debug!("incidents are counted later: {error:#}");
-            }
-            node.next_poll(PERIOD).await;
+    let close_orphans = || async {
+        let is_due = node.rows.view().incidents.orphan > 0 && lacking(&node).is_empty();
+        match is_due {
+            true => orphans::close_corrected(&node).await,
+            false => Ok(()),
         }
     };
-    let recheck = async {
-        loop {
-            node.clocks.pulse(RECHECK).await;
-            let due = node.rows.view().incidents.orphan > 0;
-            if due
-                && is_member(&node)
-                && lacking(&node).is_empty()
-                && let Err(error) = orphans::close_corrected(&node).await
-            {
-                debug!("orphans are checked later: {error:#}");
-            }
-        }
-    };
-    tokio::join!(count, recheck);
+    tokio::join!(
+        COUNT.repeat(&node, || refresh(&node)),
+        CLOSE_ORPHANS.repeat(&node, close_orphans)
+    );
+}
+
+fn has_incidents(stage: Stage) -> bool {
+    matches!(stage, Stage::Ready | Stage::Leaving)
 }
 
 fn is_member(node: &AgentState) -> bool {
-    *node.server.migrated() && matches!(node.cluster.life().stage, Stage::Ready | Stage::Leaving)
+    *node.server.migrated() && has_incidents(node.cluster.life().stage)
 }
 
 /// The members whose streams an incident or a decision would stop.
@@ -67,8 +60,8 @@ fn lacking(node: &AgentState) -> Vec<String> {
 
 async fn refresh(node: &RowsContext) -> anyhow::Result<()> {
     // `status` must show the incidents even if this fails.
-    let settled = node.postgres.settle_withdrawals().await;
-    let (counts, unpublished) = node.postgres.incident_counts().await?;
+    let settled = node.postgres.rows.settle_withdrawals().await;
+    let (counts, unpublished) = node.postgres.rows.incident_counts().await?;
     if node
         .rows
         .update_view(|view| std::mem::replace(&mut view.incidents, counts) != counts)
@@ -76,7 +69,7 @@ async fn refresh(node: &RowsContext) -> anyhow::Result<()> {
         node.cluster.changed.notify_one();
     }
     if unpublished && lacking(node).is_empty() {
-        node.postgres.publish_incidents().await?;
+        node.postgres.rows.publish_incidents().await?;
     }
     Ok(settled?)
 }

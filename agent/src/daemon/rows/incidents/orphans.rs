@@ -27,7 +27,7 @@ pub(super) async fn find(
 ) -> anyhow::Result<()> {
     let (node, mut fenced) = (participants.node(), false);
     for (table, round) in rounds {
-        if round.equal.is_empty() || !node.postgres.has_foreign_keys(table).await? {
+        if round.equal.is_empty() || !node.postgres.rows.has_foreign_keys(table).await? {
             continue;
         }
         // Others could refer to a deleted row until the round's own fence had passed.
@@ -38,7 +38,7 @@ pub(super) async fn find(
                 .map_err(|failure| anyhow!("{failure}"))?;
         }
         let keys: Vec<Key> = round.equal.iter().cloned().collect();
-        match node.postgres.orphans(table, &keys).await {
+        match node.postgres.rows.orphans(table, &keys).await {
             Ok(found) => {
                 for orphans in found {
                     record(node, &orphans).await?;
@@ -52,7 +52,7 @@ pub(super) async fn find(
 }
 
 async fn record(node: &AgentState, orphans: &Orphans) -> anyhow::Result<()> {
-    let new = node.postgres.record_orphans(orphans).await?;
+    let new = node.postgres.rows.record_orphans(orphans).await?;
     if !new.is_empty() {
         let keys: Vec<String> = new
             .iter()
@@ -78,6 +78,7 @@ async fn record(node: &AgentState, orphans: &Orphans) -> anyhow::Result<()> {
 pub(super) async fn close_corrected(node: &Arc<RowsContext>) -> anyhow::Result<()> {
     let open = node
         .postgres
+        .rows
         .open_incidents(None, Some("orphan"), RECHECKED_MAX)
         .await?;
     let candidates = corrected(node, open.clone()).await?;
@@ -101,6 +102,7 @@ pub(super) async fn close_corrected(node: &Arc<RowsContext>) -> anyhow::Result<(
     }
     let ids: Vec<i64> = corrected.iter().map(|one| one.id).collect();
     node.postgres
+        .rows
         .close_incidents(Some(&ids), "corrected")
         .await?;
     Ok(())
@@ -115,7 +117,7 @@ async fn corrected(node: &AgentState, mut open: Vec<Incident>) -> anyhow::Result
             .push(one.key.clone());
     }
     for (table, keys) in by_table {
-        for still in node.postgres.orphans(&table, &keys).await? {
+        for still in node.postgres.rows.orphans(&table, &keys).await? {
             let keys = BTreeSet::from_iter(still.keys);
             open.retain(|one| one.table != still.table || !keys.contains(&one.key));
         }

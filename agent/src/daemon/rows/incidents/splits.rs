@@ -23,6 +23,7 @@ pub(super) async fn find(
         let from = (row.table.clone(), row.key.clone());
         if round.restored.contains(&row.key) && from != *here {
             node.postgres
+                .rows
                 .record_split([&from, here], row.deleted_us.unwrap_or(0))
                 .await?;
         } else if round.deleted_elsewhere.contains(&row.key) {
@@ -44,6 +45,7 @@ pub(super) async fn find(
                 && let Some(here) = row.moved_to.as_ref().filter(|here| **here != there)
             {
                 node.postgres
+                    .rows
                     .record_split([here, &there], at_us.max(row.deleted_us.unwrap_or(0)))
                     .await?;
             }

@@ -10,22 +10,20 @@ pub use unverified::{announce, findings, queue};
 use super::participants::Participants;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
+use crate::daemon::state::periodic::Job;
 use crate::peer::{KeylessAnswer, KeylessAsk};
 use anyhow::anyhow;
-use pgaa_core::life::Stage;
+use pgaa_core::status::FindingCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Between two checks for work.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// A failure that lasts longer shows in `status`.
-const FAILING_MAX: Duration = Duration::from_secs(30);
-
 /// Precedes a comparison: a change that has arrived must count like any other.
 pub async fn apply_arrived(node: &AgentState) -> anyhow::Result<()> {
-    if node.postgres.newest_unapplied().await?.is_some() {
-        node.postgres.settle_unapplied(None).await?;
+    if node.postgres.rows.newest_unapplied().await?.is_some() {
+        node.postgres.rows.settle_unapplied(None).await?;
     }
     Ok(())
 }
@@ -43,19 +41,19 @@ pub async fn answer(
             if page == 0 {
                 apply_arrived(node).await?;
             }
-            let part = sql.buckets(table, &query, page).await?;
+            let part = sql.rows.buckets(table, &query, page).await?;
             (answer.shape, answer.next_page, answer.buckets) =
                 (part.shape, part.next_page, part.found);
         }
         KeylessAsk::Contents(hashes, page) => {
-            let part = sql.contents(table, hashes, page).await?;
+            let part = sql.rows.contents(table, hashes, page).await?;
             (answer.shape, answer.next_page, answer.contents) =
                 (part.shape, part.next_page, part.found);
         }
-        KeylessAsk::Repair(orders, rule) => sql.repair_counts(table, &orders, &rule).await?,
+        KeylessAsk::Repair(orders, rule) => sql.rows.repair_counts(table, &orders, &rule).await?,
         KeylessAsk::Differs(differs) => {
-            if differs || sql.needs_choice(table).await? {
-                sql.mark_unverified(table, differs).await?;
+            if differs || sql.rows.needs_choice(table).await? {
+                sql.rows.mark_unverified(table, differs).await?;
                 unverified::publish(node).await?;
             }
         }
@@ -67,44 +65,37 @@ pub async fn answer(
 pub async fn run(node: Arc<RowsContext>) {
     let schedule = unverified::Schedule::default();
     tokio::join!(
-        repeat(&node, "changes that found no row", || settle_unapplied(
-            &node
-        )),
-        repeat(&node, "tables that may differ", || schedule
+        repeat(&node, "checking changes that found no row", || {
+            settle_unapplied(&node)
+        }),
+        repeat(&node, "checking tables that may differ", || schedule
             .compare_due(&node)),
     );
 }
 
+/// The report of the rows names these jobs too, by what they check.
 async fn repeat<F: Future<Output = anyhow::Result<()>>>(
     node: &RowsContext,
-    subject: &str,
+    name: &'static str,
     work: impl Fn() -> F,
 ) {
-    let mut succeeded = node.clocks.mono();
+    let mut runner = Job::polling(name, PERIOD)
+        .reported_as(FindingCode::RowsUnchecked)
+        .runner(node);
+    let subject = name.trim_start_matches("checking ");
     loop {
-        node.next_poll(PERIOD).await;
-        let ready = *node.server.migrated() && node.cluster.life().stage == Stage::Ready;
-        let done = if ready { work().await } else { Ok(()) };
-        let now = node.clocks.mono();
-        node.rows.update_view(|view| match done {
-            Ok(()) => {
-                succeeded = now;
-                view.delayed.remove(subject).is_some()
-            }
-            Err(error) => {
-                now.since(succeeded) > FAILING_MAX
-                    && view
-                        .delayed
-                        .insert(subject.to_owned(), format!("{error:#}"))
-                        .is_none()
-            }
+        runner.due().await;
+        let failure = runner.finish(work().await);
+        node.rows.update_view(|view| match failure {
+            Some(why) => view.delayed.insert(subject.to_owned(), why).is_none(),
+            None => view.delayed.remove(subject).is_some(),
         });
     }
 }
 
 /// Behind a fence of all members, every row has arrived that an earlier change can have meant.
 async fn settle_unapplied(node: &Arc<RowsContext>) -> anyhow::Result<()> {
-    let Some(newest) = node.postgres.newest_unapplied().await? else {
+    let Some(newest) = node.postgres.rows.newest_unapplied().await? else {
         return Ok(());
     };
     let (participants, _) = Participants::gather(node);
@@ -114,6 +105,7 @@ async fn settle_unapplied(node: &Arc<RowsContext>) -> anyhow::Result<()> {
         && participants.silent().is_empty();
     let began = node.clocks.mono();
     node.postgres
+        .rows
         .settle_unapplied(complete.then_some(newest))
         .await?;
     if !complete {

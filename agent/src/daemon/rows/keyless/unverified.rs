@@ -85,7 +85,7 @@ async fn check(node: &Arc<RowsContext>, table: &UnverifiedTable) -> anyhow::Resu
         "{}",
         left_out.join("; ")
     );
-    let compared = if node.postgres.is_keyless(&table.name).await? {
+    let compared = if node.postgres.rows.is_keyless(&table.name).await? {
         let counted = compare(&MemberTable::new(&participants, &table.name, false)).await;
         counted.map(|found| {
             (
@@ -104,6 +104,7 @@ async fn check(node: &Arc<RowsContext>, table: &UnverifiedTable) -> anyhow::Resu
     } else {
         // It has got a key since, so the row check can decide.
         node.postgres
+            .rows
             .name_suspects(&[Suspect::whole(&table.name, NamedBy::Verify)])
             .await?;
         node.rows.notify_queued();
@@ -116,7 +117,7 @@ async fn check(node: &Arc<RowsContext>, table: &UnverifiedTable) -> anyhow::Resu
             .map_err(|failure| anyhow!("{failure}"));
     }
     ensure!(!open, "its rows change too fast to be compared");
-    Ok(node.postgres.clear_unverified(table).await?)
+    Ok(node.postgres.rows.clear_unverified(table).await?)
 }
 
 /// Tells all members that a table differs, or that those which believe so should compare it again.
@@ -134,13 +135,13 @@ pub async fn announce(
 
 /// Adds a table to the list.
 pub async fn queue(node: &RowsContext, table: &str) -> anyhow::Result<()> {
-    node.postgres.mark_unverified(table, false).await?;
+    node.postgres.rows.mark_unverified(table, false).await?;
     publish(node).await.map(drop)
 }
 
 /// Reads the list, and shows it in `status`.
 pub async fn publish(node: &RowsContext) -> anyhow::Result<Vec<UnverifiedTable>> {
-    let tables = node.postgres.unverified_tables().await?;
+    let tables = node.postgres.rows.unverified_tables().await?;
     let names = |differs| -> BTreeSet<String> {
         tables
             .iter()
@@ -172,11 +173,5 @@ pub fn findings(node: &RowsContext) -> Vec<Finding> {
             _ => format!("pgaa-agent verify --repair --from NODE '{}'", table.replace('\'', r"'\''")),
         },
     });
-    let delayed = view.delayed.iter().map(|(subject, why)| Finding {
-        severity: Health::Degraded,
-        code: FindingCode::RowsUnchecked.into(),
-        text: format!("{subject} can't be checked: {why}"),
-        command: "pgaa-agent topology".to_owned(),
-    });
-    diverged.chain(delayed).collect()
+    diverged.collect()
 }

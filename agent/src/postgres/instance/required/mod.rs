@@ -7,7 +7,7 @@
 use super::conf::Assigned;
 use super::layout::LayoutKind;
 use crate::config::Settings;
-use crate::postgres::module::library::Preload;
+use crate::postgres::instance::library::Preload;
 use crate::trust::credentials::TlsFiles;
 use pgaa_core::observed::DiskFacts;
 use std::collections::BTreeMap;

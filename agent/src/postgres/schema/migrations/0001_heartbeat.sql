@@ -17,14 +17,7 @@ CREATE TABLE pgaa.heartbeat (
     received_at timestamptz
 );
 
--- On a subscriber each arriving row is stamped, so that lag is measured at arrival and not when
--- somebody looks. ENABLE REPLICA: the trigger fires in pglogical's apply and nowhere else.
-CREATE FUNCTION pgaa.stamp_arrival() RETURNS trigger LANGUAGE plpgsql AS $function$
-BEGIN
-    NEW.received_at := pg_catalog.clock_timestamp();
-    RETURN NEW;
-END
-$function$;
+CREATE FUNCTION pgaa.stamp_arrival() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
 CREATE TRIGGER stamp_arrival BEFORE INSERT ON pgaa.heartbeat
     FOR EACH ROW EXECUTE FUNCTION pgaa.stamp_arrival();
 ALTER TABLE pgaa.heartbeat ENABLE REPLICA TRIGGER stamp_arrival

@@ -41,63 +41,11 @@ CREATE SEQUENCE pgaa.schema_change_number;
 -- The number of this node's next change. nextval() would change what lastval() returns to the application. The lock ends
 -- with its subtransaction, and the value of the sequence stays.
 CREATE TABLE pgaa.number_lock ();
-CREATE FUNCTION pgaa.next_change_number() RETURNS int8 LANGUAGE plpgsql AS $function$
-DECLARE
-    number int8;
-BEGIN
-    LOCK TABLE pgaa.number_lock IN EXCLUSIVE MODE;
-    number := pgaa.count_up('pgaa.schema_change_number');
-    RAISE EXCEPTION 'unlocked' USING ERRCODE = 'PGAA1';
-EXCEPTION WHEN SQLSTATE 'PGAA1' THEN
-    RETURN number;
-END
-$function$;
-
--- The number of the newest change of each node that is here. Reads one row of each node.
-CREATE FUNCTION pgaa.newest_changes() RETURNS jsonb LANGUAGE plpgsql STABLE AS $function$
-DECLARE
-    newest jsonb := '{}';
-    below uuid := 'ffffffff-ffff-ffff-ffff-ffffffffffff';
-    highest int8;
-BEGIN
-    LOOP
-        SELECT c.node, c.number INTO below, highest FROM pgaa.schema_change AS c
-         WHERE c.node < below ORDER BY c.node DESC, c.number DESC LIMIT 1;
-        EXIT WHEN NOT FOUND;
-        newest := newest || pg_catalog.jsonb_build_object(below, highest);
-    END LOOP;
-    RETURN newest;
-END
-$function$;
 
 -- Statements that no other node has to run.
 CREATE FUNCTION pgaa.stays_here(tag text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
 BEGIN
     RETURN tag IN ('REFRESH MATERIALIZED VIEW', 'REINDEX', 'ALTER SUBSCRIPTION', 'DROP SUBSCRIPTION');
-END
-$function$;
-
--- Statements that change nothing about the rows of the tables they name.
-CREATE FUNCTION pgaa.leaves_rows_alone(tag text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
-BEGIN
-    RETURN tag IN ('COMMENT', 'GRANT', 'REVOKE', 'SECURITY LABEL');
-END
-$function$;
-
--- Statements whose event triggers may be told of no objects.
-CREATE FUNCTION pgaa.names_no_objects(tag text) RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS $function$
-BEGIN
-    RETURN tag OPERATOR(pg_catalog.=) ANY (ARRAY['DROP OWNED', 'ALTER PUBLICATION']);
-END
-$function$;
-
--- Has anybody switched it off? Only superusers can: SET pgaa.replicate_schema = off.
-CREATE FUNCTION pgaa.schema_is_local() RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
-BEGIN
-    IF pg_catalog.current_setting('pgaa.replicate_schema', true) = 'off' THEN
-        RETURN (SELECT r.rolsuper FROM pg_catalog.pg_roles AS r WHERE r.rolname = session_user);
-    END IF;
-    RETURN false;
 END
 $function$;
 
@@ -556,23 +504,6 @@ BEGIN
 END
 $function$;
 
--- Writes a statement for the other nodes. To be called after need_schema_lease().
-CREATE FUNCTION pgaa.record_change(
-    author name, settings text[], tag text, statement text, rewritten text[]) RETURNS void
-    LANGUAGE plpgsql AS $function$
-BEGIN
-    INSERT INTO pgaa.schema_change
-           (node, number, term, after, known, ordinal, author, rights, tag, statement, settings, rewritten, seen)
-    SELECT c.node, pgaa.next_change_number(), c.term, c.after, c.known, c.ordinal,
-           author, pgaa.rights_of(author, 'USAGE'), tag, statement, settings, coalesce(rewritten, '{}'),
-           (SELECT coalesce(pg_catalog.jsonb_object_agg(h.node, h.sent_at), '{}') FROM pgaa.heartbeat AS h)
-      FROM pgaa.schema_commit AS c;
-    IF NOT FOUND THEN
-        RAISE EXCEPTION 'this transaction has no schema lease' USING ERRCODE = 'object_not_in_prerequisite_state';
-    END IF;
-END
-$function$;
-
 -- Updates and deletes of this transaction. They don't go to other nodes while the table has no primary key.
 CREATE FUNCTION pgaa.changed_rows(relation oid) RETURNS int8 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -600,139 +531,6 @@ BEGIN
                 AND CASE WHEN had_key THEN pg_catalog.age(a.xmin) > 0
                          ELSE pg_catalog.age(t.xmin) <= 0 AND pg_catalog.pg_relation_size(relation) = 0 END) AS t
       WHERE t.columns IS NOT NULL;
-END
-$function$;
-
--- Do the other nodes have all rows of a table that has got a primary key again?
-CREATE FUNCTION pgaa.is_sent(relation oid) RETURNS boolean LANGUAGE plpgsql AS $function$
-DECLARE
-    keyless jsonb := coalesce(nullif(pgaa.remembered('keyless'), ''), '{}')::jsonb -> relation::text;
-BEGIN
-    RETURN coalesce((keyless ->> 'changed')::int8 = pgaa.changed_rows(relation), false)
-       AND (SELECT keyless -> 'columns' @> pg_catalog.to_jsonb(x.indkey::int2[])
-              FROM pg_catalog.pg_index AS x WHERE x.indrelid = relation AND x.indisprimary);
-END
-$function$;
-
--- Puts tables into the replication set that fits them, after they were created or changed: the insert-only
--- one where UPDATE and DELETE can't be told, because there is no primary key.
-CREATE FUNCTION pgaa.replicate_tables(tables oid[]) RETURNS void
-    LANGUAGE plpgsql AS $function$
-DECLARE
-    found record;
-BEGIN
-    FOR found IN
-        SELECT c.oid, w.wanted, h.had
-          FROM pg_catalog.pg_class AS c
-          JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-         CROSS JOIN LATERAL (
-               SELECT CASE WHEN c.relpersistence <> 'p' THEN NULL
-                           WHEN c.relreplident IN ('d', 'i') AND EXISTS (
-                                SELECT FROM pg_catalog.pg_index AS x
-                                 WHERE x.indrelid = c.oid AND x.indisprimary AND x.indimmediate)
-                           THEN 'default' ELSE 'default_insert_only' END) AS w(wanted)
-         CROSS JOIN LATERAL (
-               SELECT pg_catalog.min(s.set_name)
-                 FROM pglogical.replication_set_table AS t
-                 JOIN pglogical.replication_set AS s ON s.set_id = t.set_id
-                WHERE t.set_reloid = c.oid AND s.set_name IN ('default', 'default_insert_only')) AS h(had)
-         WHERE c.oid = ANY (tables) AND c.relkind = 'r'
-           AND n.nspname NOT IN ('pgaa', 'pglogical')
-           AND n.nspname <> ALL ((SELECT l.excluded_schemas FROM pgaa.local AS l)::name[])
-           AND coalesce(w.wanted, '') <> coalesce(h.had, '')
-           AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS e
-                            WHERE e.classid = 'pg_catalog.pg_class'::pg_catalog.regclass
-                              AND e.objid = c.oid AND e.deptype = 'e')
-    LOOP
-        IF found.had IS NOT NULL THEN
-            PERFORM pglogical.replication_set_remove_table(found.had, found.oid);
-        END IF;
-        IF found.wanted IS NOT NULL THEN
-            PERFORM pglogical.replication_set_add_table(found.wanted, found.oid);
-        END IF;
-        IF found.wanted IS DISTINCT FROM 'default' THEN
-            PERFORM pgaa.note_keyless(found.oid, found.had IS NOT NULL);
-        END IF;
-    END LOOP;
-END
-$function$;
-
--- These relations, and those that inherit from them.
-CREATE FUNCTION pgaa.with_heirs(relations oid[]) RETURNS oid[] LANGUAGE plpgsql STABLE AS $function$
-DECLARE
-    heirs oid[] := relations;
-BEGIN
-    WHILE heirs IS NOT NULL LOOP
-        heirs := ARRAY(SELECT i.inhrelid FROM pg_catalog.pg_inherits AS i
-                        WHERE i.inhparent = ANY (heirs) AND i.inhrelid <> ALL (relations));
-        EXIT WHEN heirs = '{}';
-        relations := relations || heirs;
-    END LOOP;
-    RETURN relations;
-END
-$function$;
-
--- What has to be done on every node after a statement, for the relations that it created or changed. `created`:
--- sequences, also those that may have got other bounds.
-CREATE FUNCTION pgaa.follow_change(tag text, relations oid[], created oid[], author int4) RETURNS void
-    LANGUAGE plpgsql AS $function$
-DECLARE
-    sequence record;
-    new record;
-BEGIN
-    PERFORM pgaa.replicate_tables(relations);
-    SELECT pg_catalog.bool_or(pg_catalog.age(t.xmin) <= 0) AS tables,
-           pg_catalog.bool_or(x.indisprimary AND pg_catalog.age(x.xmin) <= 0) AS keys
-      INTO new
-      FROM pg_catalog.pg_class AS c
-      JOIN pg_catalog.pg_type AS t ON t.oid = c.reltype
-      LEFT JOIN pg_catalog.pg_index AS x ON x.indrelid = c.oid
-     WHERE c.oid = ANY (relations);
-    IF new.keys THEN
-        PERFORM pgaa.replace_keys(relations);
-    END IF;
-    IF new.tables THEN
-        PERFORM pgaa.note_reused_names(tag, relations);
-        PERFORM pgaa.guard_names(relations);
-    END IF;
-    PERFORM pgaa.guard_generated(relations);
-    FOR sequence IN
-        -- An existing one has no range yet, or lost it to widening_of(). ALTER SEQUENCE writes its other rows anew.
-        SELECT s.seqrelid, s.seqmin = 1 AND s.seqmax > pgaa.range_width(s.seqtypid) AND NOT made.now AS used,
-               CASE WHEN made.now THEN author ELSE coalesce(r.base, author) END AS base
-          FROM pg_catalog.pg_sequence AS s
-          JOIN pg_catalog.pg_attribute AS a ON a.attrelid = s.seqrelid AND a.attnum = 1
-         CROSS JOIN LATERAL (SELECT pg_catalog.age(a.xmin) <= 0) AS made(now)
-          LEFT JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
-         WHERE s.seqrelid = ANY (created)
-           AND (made.now OR r.sequence IS NULL OR s.seqmax <> s.seqmin + pgaa.width_of(s.seqrelid) - 2)
-    LOOP
-        PERFORM pgaa.range_sequence(sequence.seqrelid, sequence.base, sequence.used);
-    END LOOP;
-END
-$function$;
-
--- What pglogical can't apply on the other nodes is refused here.
-CREATE FUNCTION pgaa.refuse_unreplicable(objects oid[]) RETURNS void
-    LANGUAGE plpgsql AS $function$
-DECLARE
-    deferred record;
-BEGIN
-    SELECT x.indexrelid::pg_catalog.regclass AS index, x.indrelid::pg_catalog.regclass AS relation
-      INTO deferred
-      FROM pg_catalog.pg_index AS x
-      JOIN pg_catalog.pg_class AS c ON c.oid = x.indrelid AND c.relpersistence = 'p'
-     WHERE x.indrelid = ANY (objects) AND NOT x.indimmediate
-       AND pg_catalog.age(x.xmin) <= 0
-     LIMIT 1;
-    IF FOUND THEN
-        RAISE EXCEPTION USING
-            ERRCODE = 'feature_not_supported',
-            MESSAGE = pg_catalog.format('the constraint %s of %s is deferrable, and rows of such a table '
-                'can''t be replicated', deferred.index, deferred.relation),
-            HINT = 'Leave out DEFERRABLE for primary keys, UNIQUE and EXCLUDE constraints. Foreign keys may '
-                'be deferrable.';
-    END IF;
 END
 $function$;
 
@@ -1252,21 +1050,6 @@ BEGIN
             pgaa.remember('statement', pgaa.unmask(
                 CASE WHEN sent.masked ~* '^[[:space:];]*create' THEN sent.masked
                      ELSE pg_catalog.regexp_replace(sent.masked, '[[:<:]]concurrently[[:>:]]', ' ', 'i') END, sent.parts));
-END
-$function$;
-
--- Does an object belong to a temporary one, or use its type? It goes with that.
-CREATE FUNCTION pgaa.is_of_temporary(class oid, object oid) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
-DECLARE
-    temporary oid := pg_catalog.pg_my_temp_schema();
-BEGIN
-    RETURN EXISTS (
-        SELECT FROM pg_catalog.pg_depend AS d
-          LEFT JOIN pg_catalog.pg_class AS r
-                 ON d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND r.oid = d.refobjid
-          LEFT JOIN pg_catalog.pg_type AS t
-                 ON d.refclassid = 'pg_catalog.pg_type'::pg_catalog.regclass AND t.oid = d.refobjid
-         WHERE d.classid = class AND d.objid = object AND temporary IN (r.relnamespace, t.typnamespace));
 END
 $function$;
 

@@ -11,67 +11,7 @@ CREATE TABLE pgaa.sequence_value (
     given int8 NOT NULL
 );
 
--- The last value that a sequence has given, or the one before its next.
-CREATE FUNCTION pgaa.given_value(sequence oid) RETURNS int8 LANGUAGE plpgsql AS $function$
-DECLARE
-    given int8;
-BEGIN
-    EXECUTE pg_catalog.format('SELECT s.last_value - CASE WHEN s.is_called THEN 0 ELSE 1 END FROM %s AS s', sequence::regclass)
-       INTO given;
-    RETURN given;
-END
-$function$;
-
--- The definition of a sequence, if each node has a range of it; else NULL.
-CREATE FUNCTION pgaa.ranged_sequence(wanted oid) RETURNS pg_catalog.pg_sequence LANGUAGE plpgsql STABLE AS $function$
-BEGIN
-    RETURN (SELECT s FROM pg_catalog.pg_sequence AS s
-              JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
-             WHERE s.seqrelid = wanted AND greatest(s.seqmax, 0) - greatest(s.seqmin, 0) IN (254, 16777214, 70368744177662));
-END
-$function$;
-
--- Moves a sequence behind `given` and behind the values in its columns, as far as they are in this node's range. One that
--- is further already stays where it is.
-CREATE FUNCTION pgaa.advance_sequence(sequence oid, given int8) RETURNS void LANGUAGE plpgsql AS $function$
-DECLARE
-    own pg_catalog.pg_sequence := pgaa.ranged_sequence(sequence);
-    highest int8;
-BEGIN
-    IF own IS NULL THEN
-        RETURN;
-    END IF;
-    highest := greatest(pgaa.highest_value(sequence, own.seqmin, own.seqmax),
-                        CASE WHEN given BETWEEN own.seqmin AND own.seqmax THEN given END);
-    IF highest > pgaa.given_value(sequence) THEN
-        PERFORM pg_catalog.setval(sequence, highest);
-    END IF;
-END
-$function$;
-
--- The same on all nodes.
-CREATE FUNCTION pgaa.advance_everywhere(sequence oid, given int8) RETURNS void LANGUAGE plpgsql AS $function$
-DECLARE
-    own pg_catalog.pg_sequence := pgaa.ranged_sequence(sequence);
-    sent uuid;
-BEGIN
-    -- Whoever has not loaded a row with this value may expect the next one.
-    IF given > 1 AND given NOT BETWEEN own.seqmin - 1 AND own.seqmax AND pgaa.highest_value(sequence, given, given) IS NULL THEN
-        RAISE WARNING 'the sequence % stays between % and % on this node', sequence::regclass, own.seqmin, own.seqmax
-            USING DETAIL = pg_catalog.format('Each node has a range of its values. The node whose range has %s, if any, continues there.', given),
-                  HINT = 'To begin with a certain value, create the sequence with START WITH.';
-    END IF;
-    PERFORM pgaa.advance_sequence(sequence, given);
-    INSERT INTO pgaa.sequence_value AS v (name, given) VALUES (sequence::regclass::text, given) RETURNING v.id INTO sent;
-    DELETE FROM pgaa.sequence_value AS v WHERE v.id = sent;
-END
-$function$;
-CREATE FUNCTION pgaa.value_arrives() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-BEGIN
-    PERFORM pgaa.advance_sequence(pg_catalog.to_regclass(NEW.name), NEW.given);
-    RETURN NEW;
-END
-$function$;
+CREATE FUNCTION pgaa.value_arrives() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
 CREATE TRIGGER value_arrives BEFORE INSERT ON pgaa.sequence_value FOR EACH ROW EXECUTE FUNCTION pgaa.value_arrives();
 ALTER TABLE pgaa.sequence_value ENABLE REPLICA TRIGGER value_arrives;
 

@@ -87,7 +87,7 @@ BEGIN
     LOOP
         CONTINUE WHEN one.reason IS NULL;
         RAISE EXCEPTION '% can''t have @merge(%): %', pg_catalog.concat_ws('.', one.name, pg_catalog.quote_ident(one.column_name)), one.mark, one.reason
-            USING ERRCODE = 'invalid_table_definition', HINT = 'Correct that, or remove the mark from the comment.';
+            USING ERRCODE = 'invalid_table_definition', HINT = 'Correct that, or remove the mark.';
     END LOOP;
 END
 $function$;
@@ -112,7 +112,7 @@ BEGIN
             USING ERRCODE = 'invalid_table_definition', HINT = 'Set it NOT NULL first.';
     END IF;
     RAISE WARNING '%.% allows NULL, although no row has one', relation::regclass, pg_catalog.quote_ident(it.attname)
-        USING DETAIL = 'A change from or to NULL is no increment: the later write wins.', HINT = 'Set it NOT NULL.';
+        USING DETAIL = 'Setting or replacing a NULL is no increment: the later write wins.', HINT = 'Set it NOT NULL.';
 END
 $function$;
 

@@ -41,16 +41,16 @@ BEGIN
         INSERT INTO pgaa.merge_horizon (xid, lsn)
         SELECT pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot()), pg_catalog.pg_current_wal_insert_lsn()
          WHERE EXISTS (SELECT FROM pgaa.merge_state);
-        RETURN CASE WHEN FOUND THEN 5 ELSE 60 END;
+        RETURN CASE WHEN FOUND THEN 1 ELSE 55 END;
     ELSIF horizon.confirmed_at IS NULL THEN
         UPDATE pgaa.merge_horizon SET confirmed_at = pg_catalog.now()
          WHERE horizon.lsn <= ALL (SELECT s.confirmed_flush_lsn FROM pg_catalog.pg_replication_slots AS s
                                     WHERE s.plugin = 'pglogical_output' AND s.database = pg_catalog.current_database() AND NOT s.temporary);
-        RETURN 5;
+        RETURN 1;
     -- The margin is for clocks that differ.
     ELSIF EXISTS (SELECT FROM pgaa.local AS l JOIN pg_catalog.unnest(l.members) AS m(node) ON m.node <> l.node
                    WHERE NOT EXISTS (SELECT FROM pgaa.heartbeat AS b WHERE b.node = m.node AND b.sent_at > horizon.confirmed_at + interval '10 s')) THEN
-        RETURN 5;
+        RETURN 1;
     END IF;
     -- Writers wait for these locks, so each transaction takes few.
     WITH batch AS (SELECT s.row_hash FROM pgaa.merge_state AS s WHERE s.row_hash > coalesce(horizon.next_hash, '-9223372036854775808')
@@ -61,6 +61,6 @@ BEGIN
     SELECT pg_catalog.max(b.row_hash) INTO last_hash FROM batch AS b;
     UPDATE pgaa.merge_horizon SET next_hash = last_hash;
     DELETE FROM pgaa.merge_horizon WHERE last_hash IS NULL;
-    RETURN 0;
+    RETURN CASE WHEN FOUND THEN 1 ELSE 0 END;
 END
 $function$;

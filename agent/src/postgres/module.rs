@@ -1,7 +1,4 @@
 //! The agent's side of the server module (`agent/module`): see `docs/design/server-module.md`.
 
-pub mod library;
-mod triggers;
-
 /// The version of the module that this agent needs.
-pub const VERSION: &str = include_str!("../../../module/VERSION").trim_ascii();
+pub const VERSION: &str = include_str!("../../module/VERSION").trim_ascii();

@@ -1,12 +1,13 @@
 //! Gives existing tables the module's trigger. New tables get it from `pgaa.replicate_tables()`.
 
+use super::Tables;
+use crate::postgres::OWN_SET;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
-use crate::postgres::{OWN_SET, Postgres};
 use pgaa_core::ids::NodeId;
 use std::collections::BTreeSet;
 
-impl Postgres {
+impl Tables {
     /// Notes whether all members can apply the messages that the module sends, and whether notifications are among them.
     pub async fn follow_modules(
         &self,
@@ -14,7 +15,7 @@ impl Postgres {
         notifies: Option<bool>,
     ) -> Result<(), SqlError> {
         let members: Vec<_> = members.iter().map(|member| member.0).collect();
-        let session = self.take(Purpose::Change).await?;
+        let session = self.pool.take(Purpose::Change).await?;
         session.begin().await?;
         let changed = session
             .maybe(&sql!("modules_follow"), &[&members, &notifies])
@@ -26,9 +27,9 @@ impl Postgres {
                 .await?;
         }
         session.commit().await?;
-        self.give_back(session);
+        self.pool.give_back(session);
         if changed {
-            self.inner.watch.lock().await.forget();
+            self.pool.note_change();
         }
         Ok(())
     }
@@ -37,15 +38,16 @@ impl Postgres {
     /// is left for the next call.
     pub async fn protect_tables(&self) -> Result<(), SqlError> {
         let sql = sql!("tables_unprotected");
-        let rows = self.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         for row in &rows {
             let table: u32 = column(sql.name, row, 0)?;
-            self.pooled(Purpose::Long)
+            self.pool
+                .pooled(Purpose::Long)
                 .rows(&sql!("table_protect"), &[&table])
                 .await?;
         }
         if !rows.is_empty() {
-            self.inner.watch.lock().await.forget();
+            self.pool.note_change();
         }
         Ok(())
     }

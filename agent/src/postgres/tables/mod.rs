@@ -2,14 +2,18 @@
 //!
 //! Must not decide which tables replicate; never touches rows except to send them.
 
+mod triggers;
+
+use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use crate::postgres::ddl::sequences;
-use crate::postgres::{Postgres, USER_SET, schema};
+use crate::postgres::{USER_SET, schema};
 use pgaa_core::observed::{ReplicaTrigger, SequenceFacts, TableFacts};
 use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind};
 use ring::digest::{Context, SHA256};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Everything the slow part of a look finds out about tables.
 #[derive(Default)]
@@ -211,13 +215,18 @@ fn digest(tables: &[TableFacts]) -> u64 {
         .fold(0, |number, byte| (number << 8) | u64::from(*byte))
 }
 
-impl Postgres {
+/// The users' tables, their replication sets and their triggers.
+pub struct Tables {
+    pub(in crate::postgres) pool: Arc<Pool>,
+}
+
+impl Tables {
     /// What the database holds and pglogical doesn't replicate, by kind.
     pub async fn unreplicated(&self) -> Result<Vec<Unreplicated>, SqlError> {
-        let session = self.take(Purpose::Look).await?;
+        let session = self.pool.take(Purpose::Look).await?;
         let sent = sent(&session).await?;
-        let found = unreplicated(&session, &self.inner.excluded_schemas, sent).await?;
-        self.give_back(session);
+        let found = unreplicated(&session, &self.pool.excluded_schemas, sent).await?;
+        self.pool.give_back(session);
         Ok(found)
     }
 
@@ -229,7 +238,7 @@ impl Postgres {
     /// set and put back after. Subscribers see inserts alone, never a delete, so that a row which several
     /// nodes hold meets the ordinary insert/insert rule, under which all nodes converge.
     pub async fn add_table(&self, name: &str, send_existing: bool) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         let Some((oid, replicated)) = find(&session, name).await? else {
             return Err(no_such_table(name));
@@ -254,15 +263,15 @@ impl Postgres {
             }
         }
         session.commit().await?;
-        self.give_back(session);
-        self.inner.watch.lock().await.forget();
+        self.pool.give_back(session);
+        self.pool.note_change();
         Ok(!replicated)
     }
 
     /// Takes a table out of the replication set; returns false when it was not in it. Its rows
     /// stay, here and elsewhere.
     pub async fn remove_table(&self, name: &str) -> Result<bool, SqlError> {
-        let session = self.take(Purpose::Long).await?;
+        let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         let Some((oid, replicated)) = find(&session, name).await? else {
             return Err(no_such_table(name));
@@ -273,8 +282,8 @@ impl Postgres {
                 .await?;
         }
         session.commit().await?;
-        self.give_back(session);
-        self.inner.watch.lock().await.forget();
+        self.pool.give_back(session);
+        self.pool.note_change();
         Ok(replicated)
     }
 }

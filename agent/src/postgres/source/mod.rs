@@ -27,6 +27,9 @@ use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 
+/// What `pg_stat_activity` shows of the sessions that load rows and build indexes.
+pub(super) const LOADER: &str = "pgaa-agent: loads a copy";
+
 /// How much of a program's complaints is kept, bytes.
 const COMPLAINT_MAX: u64 = 8 * 1024;
 

@@ -55,10 +55,10 @@ impl Source {
 impl SnapshotReader {
     /// The replicated tables, largest first, and then the large objects.
     pub async fn tables(&mut self, plan: &CopyPlan) -> Result<Vec<SourceTable>, SourceError> {
-        let mut queries = vec![include_str!("../sql/source_tables.sql")];
+        let mut queries = vec![include_str!("sql/source_tables.sql")];
         queries.extend(
             plan.has_large_objects
-                .then_some(include_str!("../sql/source_large_objects.sql")),
+                .then_some(include_str!("sql/source_large_objects.sql")),
         );
         let changes = sql!("source_changes").text;
         self.wire

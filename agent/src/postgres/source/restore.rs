@@ -1,10 +1,10 @@
 //! Restores the source's structure on this node, with `pg_restore`.
 
+use super::LOADER;
 use super::{CopyPlan, LOCK_TIMEOUT, Source, SourceError};
 use crate::postgres::client::conninfo;
 use crate::postgres::client::pinned::VIEWS_TOO;
 use crate::postgres::client::session::sql;
-use crate::postgres::copy::target::LOADER;
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::path::Path;

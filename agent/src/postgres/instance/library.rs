@@ -1,11 +1,11 @@
 //! Finds the module's library, and copies it into the state directory. The server preloads that copy, so it still
 //! starts when the package is removed.
 
-use super::VERSION;
 use crate::config::Settings;
 use crate::durable::{self, DurableError};
 use crate::postgres::instance::owner::Owner;
 use crate::postgres::instance::provision::ProvisionError;
+use crate::postgres::module::VERSION;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use pgaa_core::server_module::ModuleProblem;
 use std::fs;

@@ -106,7 +106,7 @@ impl Source {
     }
 }
 
-const POSITIONS: &str = include_str!("../sql/source_positions.sql");
+const POSITIONS: &str = include_str!("sql/source_positions.sql");
 
 async fn read_catalogs(
     wire: &mut Wire,
@@ -114,13 +114,13 @@ async fn read_catalogs(
     has_steps: bool,
 ) -> Result<(), SourceError> {
     let settings = [
-        include_str!("../sql/source_sending.sql"),
-        include_str!("../sql/source_database.sql"),
+        include_str!("sql/source_sending.sql"),
+        include_str!("sql/source_database.sql"),
     ];
     let sequences = [
-        has_steps.then_some(include_str!("../sql/source_stepped_sequences.sql")),
+        has_steps.then_some(include_str!("sql/source_stepped_sequences.sql")),
         plan.has_positions.then_some(POSITIONS),
-        Some(include_str!("../sql/source_sequences.sql")),
+        Some(include_str!("sql/source_sequences.sql")),
     ];
     let sequences: Vec<&str> = sequences.into_iter().flatten().collect();
     for query in [
@@ -129,7 +129,7 @@ async fn read_catalogs(
         &settings.join(";"),
         sql!("source_foreign_keys" of columns).text,
         &sequences.join(";"),
-        include_str!("../sql/source_views.sql"),
+        include_str!("sql/source_views.sql"),
         sql!("source_column_order").text,
         sql!("tablespaces").text,
         "ROLLBACK TO catalogs; RELEASE catalogs",

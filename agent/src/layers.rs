@@ -1,0 +1,126 @@
+//! Holds the structure of `daemon/` and `postgres/`: which folder may import which.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// From the top: a layer imports only those below it.
+const DAEMON: [&str; 13] = [
+    "api",
+    "reconcile",
+    "health",
+    "join",
+    "conflicts",
+    "schema",
+    "rows",
+    "backup",
+    "failover",
+    "cluster",
+    "clock",
+    "local",
+    "state",
+];
+
+const POSTGRES: [&str; 17] = [
+    "lint",
+    "observe",
+    "prepare",
+    "checkup",
+    "backup",
+    "copy",
+    "conflicts",
+    "home",
+    "tables",
+    "ddl",
+    "rows",
+    "replication",
+    "source",
+    "schema",
+    "instance",
+    "module",
+    "client",
+];
+
+const TREES: [(&str, &[&str]); 2] = [("daemon", &DAEMON), ("postgres", &POSTGRES)];
+
+fn root(tree: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(tree)
+}
+
+/// The files of a layer, each with its code without comments and white space.
+fn sources(tree: &str, layer: &str) -> Vec<(PathBuf, String)> {
+    let mut pending = vec![
+        root(tree).join(layer),
+        root(tree).join(layer).with_extension("rs"),
+    ];
+    let mut found = Vec::new();
+    while let Some(path) = pending.pop() {
+        if let Ok(entries) = fs::read_dir(&path) {
+            pending.extend(entries.map(|entry| entry.unwrap().path()));
+        } else if let Ok(text) = fs::read_to_string(&path)
+            && path.extension() == Some("rs".as_ref())
+        {
+            let code = text.lines().flat_map(|line| line.split("//").next());
+            let code = code.flat_map(str::split_whitespace).collect();
+            found.push((path.strip_prefix(root(tree)).unwrap().to_owned(), code));
+        }
+    }
+    assert!(!found.is_empty(), "{layer} has no files");
+    found
+}
+
+/// The first name of each path that begins with `prefix`, also within braces.
+fn after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    let paths = code
+        .split(prefix)
+        .skip(1)
+        .flat_map(|rest| match rest.strip_prefix('{') {
+            Some(list) => list.split(';').next().unwrap().split(',').collect(),
+            None => vec![rest],
+        });
+    let names = paths.flat_map(|path| {
+        path.split(|c: char| !c.is_alphanumeric() && c != '_')
+            .next()
+    });
+    names.filter(|name| !name.is_empty())
+}
+
+#[test]
+fn every_folder_is_a_layer() {
+    for (tree, layers) in TREES {
+        for entry in fs::read_dir(root(tree)).unwrap() {
+            let path = entry.unwrap().path();
+            let name = path.file_stem().unwrap().to_str().unwrap();
+            assert!(
+                layers.contains(&name) || ["mod", "sql"].contains(&name),
+                "add {name} to the layers of {tree}"
+            );
+        }
+    }
+}
+
+/// What `postgres/mod.rs` exports must be imported from its own layer. The names of the replication sets belong to none.
+#[test]
+fn a_layer_imports_only_those_below_it() {
+    let mut upward = Vec::new();
+    for (tree, layers) in TREES {
+        for (index, layer) in layers.iter().enumerate() {
+            for (path, code) in sources(tree, layer) {
+                let depth = path.components().count() - usize::from(path.ends_with("mod.rs"));
+                let (absolute, relative) = (format!("crate::{tree}::"), "super::".repeat(depth));
+                let code = code.split("#[cfg(test)]modtests").next().unwrap();
+                let is_allowed =
+                    |name: &&str| layers[index..].contains(name) || name.contains("_SET");
+                let imported = after(code, &absolute).chain(after(code, &relative));
+                upward.extend(
+                    imported
+                        .filter(|name| !is_allowed(name))
+                        .map(|name| format!("{tree}/{}: {name}", path.display())),
+                );
+            }
+        }
+    }
+    assert!(
+        upward.is_empty(),
+        "name one lower layer in each path: {upward:#?}"
+    );
+}

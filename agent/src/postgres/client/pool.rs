@@ -1,0 +1,157 @@
+//! The sessions in the mesh's database, which the handles of all subjects share.
+
+use super::purpose::Purpose;
+use super::session::{Params, ServerPlace, Session, Sql, SqlError, column, sql};
+use crate::config::Settings;
+use parking_lot::Mutex;
+use pgaa_core::time::Mono;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio_postgres::Row;
+
+/// Sessions that are idle for longer are closed.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+
+/// Connects when it is first used.
+pub(in crate::postgres) struct Pool {
+    pub(in crate::postgres) place: ServerPlace,
+    pub(in crate::postgres) database: String,
+    pub(in crate::postgres) mesh_role: String,
+    pub(in crate::postgres) owner: String,
+    pub(in crate::postgres) excluded_schemas: Vec<String>,
+    pub(in crate::postgres) trust_table_owners: bool,
+    /// Have all migrations run since the agent started?
+    pub(in crate::postgres) migrated: AtomicBool,
+    /// The newest migration that this agent knows.
+    known_format: u32,
+    is_changed: AtomicBool,
+    idle: Mutex<IdleSessions>,
+}
+
+#[derive(Default)]
+struct IdleSessions {
+    sessions: Vec<(Purpose, Session)>,
+    used: bool,
+    since: Mono,
+}
+
+impl Pool {
+    pub(in crate::postgres) fn new(settings: &Settings, known_format: u32) -> Pool {
+        let postgres = &settings.postgres;
+        Pool {
+            place: ServerPlace {
+                socket_dir: postgres.socket_dir.clone(),
+                port: postgres.port,
+                role: postgres.superuser.clone(),
+            },
+            database: settings.policy.database.clone(),
+            mesh_role: postgres.mesh_role.clone(),
+            owner: postgres
+                .owner
+                .as_ref()
+                .unwrap_or(&postgres.superuser)
+                .clone(),
+            excluded_schemas: settings.policy.excluded_schemas.clone(),
+            trust_table_owners: settings.trust_table_owners,
+            migrated: AtomicBool::new(false),
+            known_format,
+            is_changed: AtomicBool::new(false),
+            idle: Mutex::default(),
+        }
+    }
+
+    /// The agent has changed the server, so the next observation must read everything.
+    pub(in crate::postgres) fn note_change(&self) {
+        self.is_changed.store(true, Ordering::SeqCst);
+    }
+
+    /// Has a change been noted since the last call?
+    pub(in crate::postgres) fn take_change(&self) -> bool {
+        self.is_changed.swap(false, Ordering::SeqCst)
+    }
+
+    pub(in crate::postgres) fn pooled(&self, purpose: Purpose) -> Pooled<'_> {
+        Pooled(self, purpose)
+    }
+
+    /// A session in the mesh's database: one that lies idle, or a new one. Whoever is done with
+    /// it gives it back; after an error it is dropped, and with it what was half done.
+    pub(in crate::postgres) async fn take(&self, purpose: Purpose) -> Result<Session, SqlError> {
+        let found = {
+            let mut idle = self.idle.lock();
+            idle.used = true;
+            idle.sessions.retain(|(_, session)| !session.is_closed());
+            // The session that was used last has the current table's queries cached.
+            let place = idle.sessions.iter().rposition(|(kind, _)| *kind == purpose);
+            place.map(|place| idle.sessions.remove(place).1)
+        };
+        match found {
+            Some(session) => Ok(session),
+            None => self.open(purpose).await,
+        }
+    }
+
+    /// A session of one's own.
+    pub(in crate::postgres) async fn open(&self, purpose: Purpose) -> Result<Session, SqlError> {
+        let session = Session::open(&self.place, &self.database, purpose).await?;
+        if !self.migrated.load(Ordering::Relaxed) {
+            supported_format(&session, self.known_format).await?;
+        }
+        Ok(session)
+    }
+
+    pub(in crate::postgres) fn give_back(&self, session: Session) {
+        self.idle.lock().sessions.push((session.purpose(), session));
+    }
+
+    /// Closes sessions that were not used for a while.
+    pub(in crate::postgres) fn close_idle(&self, now: Mono) {
+        let mut idle = self.idle.lock();
+        if std::mem::take(&mut idle.used) {
+            idle.since = now;
+        } else if now.since(idle.since) > IDLE_MAX {
+            idle.sessions.clear();
+        }
+    }
+}
+
+/// The newest migration of a database; 0 if it has none. Fails if this agent doesn't know it.
+pub(in crate::postgres) async fn supported_format(
+    session: &Session,
+    known: u32,
+) -> Result<u32, SqlError> {
+    let exists = sql!("migration_exists");
+    if !column::<bool>(exists.name, &session.row(&exists, &[]).await?, 0)? {
+        return Ok(0);
+    }
+    let made = sql!("migrations_made");
+    let found = column::<i32>(made.name, &session.row(&made, &[]).await?, 0)?.unsigned_abs();
+    match found > known {
+        true => Err(SqlError::AgentTooOld { found, known }),
+        false => Ok(found),
+    }
+}
+
+/// Runs one statement as [`Session`] does. The session returns to the pool unless the statement fails.
+pub(in crate::postgres) struct Pooled<'a>(&'a Pool, Purpose);
+
+macro_rules! delegate {
+    ($($method:ident($($name:ident: $type:ty),*) -> $result:ty;)*) => {$(
+        pub(in crate::postgres) async fn $method(self, $($name: $type),*) -> Result<$result, SqlError> {
+            let session = self.0.take(self.1).await?;
+            let result = session.$method($($name),*).await?;
+            self.0.give_back(session);
+            Ok(result)
+        }
+    )*};
+}
+
+impl Pooled<'_> {
+    delegate! {
+        rows(sql: &Sql, params: Params<'_>) -> Vec<Row>;
+        row(sql: &Sql, params: Params<'_>) -> Row;
+        maybe(sql: &Sql, params: Params<'_>) -> Option<Row>;
+        written(sql: &Sql, params: Params<'_>) -> Vec<String>;
+        script(what: &'static str, text: &str) -> ();
+    }
+}
