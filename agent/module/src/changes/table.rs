@@ -206,8 +206,8 @@ impl Column {
 
     /// Have both the same bytes? Fetches no large value that an update has left alone.
     pub fn is_same(&self, one: Option<pg_sys::Datum>, other: Option<pg_sys::Datum>) -> bool {
-        // SAFETY: a value of this length begins with its size.
         let stored = |value: Option<pg_sys::Datum>| {
+            // SAFETY: a value of this length begins with its size.
             value.map(|it| unsafe {
                 std::slice::from_raw_parts(
                     it.cast_mut_ptr::<u8>(),

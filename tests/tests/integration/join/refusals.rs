@@ -25,7 +25,7 @@ fn refused(node: &Node, statement: &str) -> Result<()> {
     let text = format!("{error:#}");
     ensure!(
         text.contains("c is joining the mesh")
-            && text.contains("% copied")
+            && text.contains("(catching_up)")
             && text.contains("pgaa-agent node list"),
         "{text}"
     );
