@@ -272,13 +272,17 @@ impl Node {
             .iter()
             .map(|seed| format!("{seed:?}"))
             .collect();
+        let site = match self.site.as_str() {
+            "" => String::new(),
+            site => format!("site = {site:?}\n\n[network]\nprofile = \"wan\"\n"),
+        };
         format!(
             "[cluster]\nname = {:?}\nbootstrap_expect = {}\nseeds = [{}]\ntoken_file = {:?}\n\
              late_joins_h = {}\n\n\
-             [node]\nname = {:?}\nreplaces = {:?}\nsite = {:?}\n\n\
+             [node]\nname = {:?}\nreplaces = {:?}\n{site}\n\
              [postgres]\ndatabase = {DATABASE:?}\nowner = {APPLICATION:?}\ndata_dir = {:?}\nbin_dir = {SERVER_BIN:?}\n\
              socket_dir = {:?}\nport = 5432\nexcluded_schemas = [\"harness\"]\n\n\
-             [paths]\nstate_dir = {:?}\nrun_dir = {:?}\n{}",
+             [paths]\nstate_dir = {:?}\nrun_dir = {:?}\n",
             config.cluster,
             config.expect,
             seeds.join(", "),
@@ -286,16 +290,10 @@ impl Node {
             config.late_joins_h,
             self.name,
             config.replaces.as_deref().unwrap_or_default(),
-            self.site,
             at("data"),
             at("sock"),
             at("state"),
             at("run"),
-            if self.site.is_empty() {
-                ""
-            } else {
-                "\n[network]\nprofile = \"wan\"\n"
-            },
         )
     }
 
