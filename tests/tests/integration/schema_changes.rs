@@ -232,7 +232,7 @@ fn for_an_open_migration(cluster: &Cluster, [author, other, _]: [&Node; 3]) -> R
     author.order(&["wait", "--for=converged", "--timeout=30s"])?;
     for node in cluster.nodes() {
         let found = node
-            .sql("select count(*) from information_schema.columns where column_name = 'first'")?;
+            .sql("select count(*) from information_schema.columns where table_name = 'work' and column_name = 'first'")?;
         ensure!(
             found == "1",
             "{} lacks the column although all have converged",

@@ -138,7 +138,6 @@ fn by_dump(cluster: &Cluster, source: &Node, plain: &Node) -> Result<f64> {
         to = plain.socket_directory().display(),
     ))?;
     fs::remove_dir_all(files)?;
-    plain.sql_in("postgres", "drop database restored")?;
     plain.stop_postgres()?;
     Ok(took)
 }
