@@ -4,7 +4,7 @@
 //! the WAL remove it from their copies of the records.
 
 use crate::sender::records::{commit_record, is_commit, message};
-use crate::{home, order, worker};
+use crate::{home, order, unreadable, worker};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, RmgrIds, XLogRecordBuffer, XactEvent};
 use std::cell::RefCell;
@@ -125,6 +125,9 @@ unsafe extern "C-unwind" fn decode(
         let record = (*(*context).reader).record;
         if (*record).record_origin != 0 && is_adopted((*context).reader) {
             (*record).record_origin = 0;
+        }
+        if !pg_sys::am_walsender {
+            unreadable::guard(&mut (*context).callbacks);
         }
         let manager: RmgrIds::Type = (*record).header.xl_rmid.into();
         let place = WRAPPED.iter().position(|wrapped| *wrapped == manager);

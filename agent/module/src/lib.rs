@@ -46,6 +46,7 @@ mod statement;
 mod supervisor;
 mod timer;
 mod trigger;
+mod unreadable;
 mod utility;
 mod worker;
 

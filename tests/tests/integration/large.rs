@@ -135,3 +135,43 @@ pub fn peak_mb(node: &Node) -> Result<u64> {
     let peak = peak.and_then(|text| text.trim().strip_suffix(" kB"));
     Ok(peak.context("the kernel tells no VmHWM")?.parse::<u64>()? / 1024)
 }
+
+#[test]
+fn a_value_that_has_no_text_stops_no_stream() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table blob (id int primary key, content bytea)")?;
+        let has_rows = |wanted: &str| {
+            cluster.eventually(seconds(120), wanted, |_| {
+                let rows =
+                    "select string_agg(id || ':' || length(content), ' ' order by id) from blob";
+                let found = b.sql(rows)?;
+                ensure!(found == wanted, "{found}");
+                Ok(())
+            })
+        };
+        // Its hex form exceeds 1 GB.
+        a.sql_patiently(
+            "set role app; set default_toast_compression = lz4;
+             insert into blob values (1, 'x'), (2, repeat(repeat('x', 1 << 20), 513)::bytea), (3, 'xx')",
+        )?;
+        has_rows("1:1 3:2")?;
+        for node in [a, b] {
+            cluster.eventually(seconds(60), "it is reported", |_| {
+                node.tells("rows_set_aside", "could not be sent")
+            })?;
+        }
+        let shown = a.order(&["conflict", "show"])?;
+        ensure!(
+            shown.contains("public.blob () has a row that could not be sent"),
+            "{shown}"
+        );
+        a.application_sql("delete from blob where id = 1")?;
+        a.application_sql("update blob set content = 'small' where id = 2")?;
+        has_rows("2:5 3:2")?;
+        a.order(&["conflict", "accept", "--all"])?;
+        a.order(&["wait", "--for=converged", "--timeout=120s"])
+            .map(drop)
+    })
+}

@@ -21,7 +21,8 @@ pub struct IncidentCounts {
     pub split: u64,
     /// Commits of a former home that were withdrawn, and rows that missed one which could not be.
     pub late: u64,
-    /// Changes of rows that were concurrent with a change of their table, and could not simply be carried over.
+    /// Changes of rows that were concurrent with a change of their table, and could not simply be carried over; and rows
+    /// that could not be sent.
     pub set_aside: u64,
     /// Merged rows that break a constraint.
     pub merged: u64,
@@ -60,7 +61,7 @@ impl IncidentCounts {
                 self.set_aside,
                 Health::Degraded,
                 FindingCode::RowsSetAside,
-                "rows that were written while another node changed their table, and need a decision",
+                "rows that were written while another node changed their table, or could not be sent, and need a decision",
             ),
             (
                 self.merged,

@@ -7,6 +7,7 @@ mod domains;
 pub mod late;
 pub mod late_commit;
 pub mod protocol;
+mod unreadable;
 
 use crate::row::Row;
 use crate::sender::wire::PAYLOAD;
@@ -75,7 +76,7 @@ unsafe extern "C-unwind" fn is_taken(message: *const u8, length: usize) -> bool 
     } else if message.starts_with(b"C") {
         late_commit::finish();
     }
-    late::take(message)
+    unreadable::take(message) || late::take(message)
 }
 
 /// pglogical looks a name up again after each change of its relation.

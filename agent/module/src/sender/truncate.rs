@@ -5,6 +5,7 @@
 
 use super::{sequences, version, wire};
 use crate::row::{Row, bytes};
+use crate::unreadable::{self, WriteChange};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, Relation, ReorderBufferChange, ReorderBufferTXN};
 use std::ffi::{CStr, c_int};
@@ -40,7 +41,24 @@ unsafe extern "C-unwind" fn on_change(
             && !(is_special && is_replaced(context, table, change))
         {
             version::announce(context, table);
-            next(context, transaction, table, change);
+            send_or_report(next, context, transaction, table, change);
+        }
+    }
+}
+
+#[pg_guard]
+unsafe extern "C-unwind" fn send_or_report(
+    send: WriteChange,
+    context: *mut LogicalDecodingContext,
+    transaction: *mut ReorderBufferTXN,
+    table: Relation,
+    change: *mut ReorderBufferChange,
+) {
+    // SAFETY: passes the call on. The table is open.
+    unsafe {
+        if let Err(reason) = unreadable::try_write(send, context, transaction, table, change) {
+            let name = Row::new(table, null_mut()).table_name();
+            super::emit(context, &wire::unreadable(&name, &reason));
         }
     }
 }

@@ -21,6 +21,14 @@ pub fn schema_version(version: &str) -> Vec<u8> {
     [SCHEMA_VERSION, version.as_bytes()].concat()
 }
 
+/// Like `SCHEMA_VERSION`. A table's name, a zero and a reason follow.
+pub const UNREADABLE: &[u8] = b"R\0\0\0\0\x05\x01\0\x01\0A\0\0";
+
+pub fn unreadable(table: &[u8], reason: &str) -> Vec<u8> {
+    let reason = reason.replace(|letter: char| !letter.is_ascii(), "?");
+    [UNREADABLE, table, b"\0", reason.as_bytes(), b"\0"].concat()
+}
+
 /// An `XLogData` message without a position, so that the subscriber confirms none for it.
 pub fn data(parts: &[&[u8]]) -> Vec<u8> {
     let mut message =

@@ -81,6 +81,9 @@ fn summary(incident: &Incident) -> String {
         "merged" => {
             format!("has broken {reason} since concurrent changes were merged; correct it with SQL")
         }
+        "unreadable" => format!(
+            "has a row that could not be sent ({reason}); correct or delete it on the node that has it"
+        ),
         "late_doubt" => format!("was changed during a schema change; check it: {reason}"),
         "late_insert" | "late_update" | "late_delete" => {
             format!("missed a {}: {reason}", incident.kind.replace('_', " "))

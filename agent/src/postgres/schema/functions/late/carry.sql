@@ -154,3 +154,12 @@ BEGIN
     PERFORM pgaa.keep_late_row(incident, NULL, name, old_row, new_row, reason);
 END
 $function$;
+
+-- The module calls it for a row that its author's sender could not read (agent/module/src/unreadable.rs).
+CREATE OR REPLACE FUNCTION pgaa.note_unreadable_row(name text, reason text, committed_at timestamptz) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    PERFORM pgaa.compare_whole(name),
+            pgaa.keep_late_row(pgaa.incident_id('unreadable', name, '{}', extract(epoch FROM committed_at)::text), 'unreadable', name, NULL, NULL, reason);
+END
+$function$;
