@@ -305,3 +305,36 @@ fn lacks_changes(subscriber: &Node, provider: &Node, says: &str) -> Result<()> {
     ensure!(text.contains(says), "{text}");
     Ok(())
 }
+
+#[test]
+fn a_node_that_could_not_be_filled_again_keeps_its_data() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table note (id serial primary key, v text); insert into note (v) values ('kept')")?;
+        // As a dictionary's file or a library, it is part of the machine and not of a dump.
+        let of_machine =
+            "create function pg_catalog.shout(text) returns text language sql return upper($1)";
+        a.sql_here(of_machine)?;
+        b.stop_agent()?;
+        drop_slot(a, &slot(a, b)?)?;
+        a.sql_here("create role author; create view loud as select shout(v) from note; alter view loud owner to author")?;
+        b.start_agent()?;
+        cluster.eventually(ANEW_MAX, "status names what is missing", |_| {
+            let shown = String::from_utf8(b.ask(&["status"])?.stdout)?;
+            ensure!(shown.contains("shout(text)"), "{shown}");
+            b.application_sql("select").map(drop)
+        })?;
+        ensure!(b.application_sql("select v from note")? == "kept");
+        ensure!(b.sql("select to_regrole('author') is null")? == "t");
+        ensure!(!event(b, "exported")?);
+
+        b.sql_here(of_machine)?;
+        b.stop_agent()?;
+        b.start_agent()?;
+        was_made_anew(cluster, b)?;
+        ensure!(b.sql("select v from note")? == "kept");
+        ensure!(b.sql("select to_regclass('loud')")? == "loud");
+        Ok(())
+    })
+}

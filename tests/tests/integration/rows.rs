@@ -386,3 +386,43 @@ fn rows_that_nobody_has_named_are_mended_by_a_command() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn many_tables_and_collisions_are_repaired_across_two_sites() -> Result<()> {
+    const TABLES: usize = 40;
+    pgaa_tests::sites::across(&[0, 1], || {
+        play(2, |cluster| {
+            let [a, b] = cluster.each()?;
+            cluster.await_assembly(ASSEMBLY_MAX)?;
+            let each = |statement: &str| -> String {
+                let of = |n: usize| statement.replace('#', &n.to_string());
+                (0..TABLES).map(of).collect()
+            };
+            cluster.change_schema(&each(
+                "create table t# (id int primary key, v text unique); insert into t# values (1, 'old');",
+            ))?;
+            a.sql_unsent("insert into t0 select n, n from generate_series(100, 159) as n")?;
+            b.sql_unsent("insert into t0 select n + 100, n from generate_series(100, 159) as n")?;
+            b.sql_unsent(&each("update t# set v = 'new' where id = 1;"))?;
+            a.ask_within(300, &["verify", "--repair"])?;
+            let changed = format!(
+                "select count(*) from ({} select 'x') as t(v) where v = 'new'",
+                each("select v from t# union all ")
+            );
+            let right = |node: &Node| {
+                ensure!(node.sql(&changed)? == TABLES.to_string());
+                let newer = node.sql("select min(id), max(id), count(*) from t0 where id > 1")?;
+                ensure!(newer == "200|259|60", "{newer}");
+                ensure!(
+                    node.sql("select count(*) from pgaa.incident where kind = 'removed'")? == "60"
+                );
+                Ok(())
+            };
+            cluster
+                .eventually(seconds(60), "the newer rows are on both nodes", |_| {
+                    right(a).and_then(|()| right(b))
+                })
+                .map(drop)
+        })
+    })
+}

@@ -340,6 +340,13 @@ pub trait Host: Sync {
     ) -> impl Future<Output = Done<BTreeMap<String, String>>> + Send {
         async { Ok(BTreeMap::new()) }
     }
+    /// Replaces the structure by the source's, and rolls that back. Returns why it can't be restored here, if so.
+    fn try_structure(
+        &self,
+        _source: &OtherMember,
+    ) -> impl Future<Output = Done<Option<String>>> + Send {
+        async { Ok(None) }
+    }
     /// Makes a subscription, disabled. Its slot need not be there yet.
     fn subscribe(
         &self,

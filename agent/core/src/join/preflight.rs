@@ -138,6 +138,21 @@ async fn try_extensions<H: Host>(
         .collect())
 }
 
+/// A member must not be emptied unless it can be filled. The trial locks all tables, so clients must be blocked.
+pub(super) async fn try_structure<H: Host>(
+    host: &H,
+    source: &OtherMember,
+) -> Result<(), JoinFailure> {
+    let problem = host.try_structure(source).await?.map(|why| JoinProblem {
+        text: format!("the schema of {} can't be restored here, so this node keeps its data: {why}", source.name),
+        command: format!(
+            "give this server what it lacks, or drop the object on {}; then systemctl restart pgaa-agent",
+            source.name
+        ),
+    });
+    told(host, Vec::from_iter(problem))
+}
+
 /// Tells all of it at once, here and in `status`.
 fn told<H: Host>(host: &H, problems: Vec<JoinProblem>) -> Result<(), JoinFailure> {
     host.show(problems.clone());

@@ -41,6 +41,7 @@ pub(super) async fn prepare<H: Host>(host: &H, held: &HeldLeases) -> Result<(), 
     host.shut().await?;
     drain(host, held, &following).await?;
     host.reached("drained").await;
+    preflight::try_structure(host, &source).await?;
     host.export().await?;
     if let Some(member) = refusing.first() {
         host.export_unsent(member).await?;

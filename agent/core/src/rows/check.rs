@@ -4,7 +4,7 @@ use super::repair::{Wrong, repair_all};
 use super::rule::{Reason, Ruling, follow, judge};
 use super::{LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Stamp};
 use crate::ids::NodeId;
-use crate::verify::{Key, batches};
+use crate::verify::{KEYS_MAX, Key, TABLES_AT_ONCE, batches};
 use futures_util::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -197,38 +197,71 @@ pub async fn check<H: Rows>(
     repair: bool,
 ) -> Result<BTreeMap<String, CheckedTable>, ComparisonFailure> {
     host.fence().await?;
-    let mut rounds: BTreeMap<String, CheckedTable> = BTreeMap::new();
-    let mut unlike: BTreeMap<String, Sightings> = BTreeMap::new();
-    for (table, keys) in suspects {
-        let nodes = host.nodes();
-        let round = rounds.entry(table.clone()).or_default();
-        let looked = match look(host, table, keys).await {
-            Ok(looked) => looked,
-            Err(failure) => {
-                round.fail(host, failure).await?;
-                continue;
+    let mut tables: Vec<TableCheck<'_>> = Vec::new();
+    for group in groups(suspects.iter(), |(_, keys)| keys.len()) {
+        let looks = group
+            .into_iter()
+            .map(|(table, keys)| first_look(host, table, keys));
+        tables.extend(try_join_all(looks).await?);
+    }
+    if tables.iter().any(|table| !table.unlike.is_empty()) {
+        host.fence().await?;
+    }
+    let differing = tables.iter_mut().filter(|table| !table.unlike.is_empty());
+    for group in groups(differing, |table| table.unlike.len()) {
+        try_join_all(group.into_iter().map(|table| table.settle(host, repair))).await?;
+    }
+    let rounds = tables.into_iter().map(|it| (it.table.to_owned(), it.round));
+    Ok(rounds.collect())
+}
+
+/// Tables that share round trips. Together they have no more rows than one batch, because a repair expires.
+fn groups<T>(tables: impl Iterator<Item = T>, rows_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let (mut groups, mut rows): (Vec<Vec<T>>, usize) = (Vec::new(), 0);
+    for table in tables {
+        rows += rows_of(&table);
+        match groups.last_mut() {
+            Some(group) if rows <= KEYS_MAX && group.len() < TABLES_AT_ONCE => group.push(table),
+            Some(_) | None => {
+                rows = rows_of(&table);
+                groups.push(vec![table]);
             }
-        };
-        for (key, (_, seen)) in looked {
-            match judge(&nodes, &seen) {
-                Ruling::Equal => round.note_equal(host, key, &seen),
-                Ruling::Stays(..) | Ruling::Goes(..) => {
-                    unlike.entry(table.clone()).or_default().insert(key, seen);
+        }
+    }
+    groups
+}
+
+/// One table in a round.
+struct TableCheck<'a> {
+    table: &'a str,
+    round: CheckedTable,
+    /// The rows that differed at the first look.
+    unlike: Sightings,
+}
+
+async fn first_look<'a, H: Rows>(
+    host: &H,
+    table: &'a str,
+    keys: &[Key],
+) -> Result<TableCheck<'a>, ComparisonFailure> {
+    let (mut round, mut unlike) = (CheckedTable::default(), Sightings::new());
+    match look(host, table, keys).await {
+        Err(failure) => round.fail(host, failure).await?,
+        Ok(looked) => {
+            let nodes = host.nodes();
+            for (key, (_, seen)) in looked {
+                match judge(&nodes, &seen) {
+                    Ruling::Equal => round.note_equal(host, key, &seen),
+                    Ruling::Stays(..) | Ruling::Goes(..) => drop(unlike.insert(key, seen)),
                 }
             }
         }
     }
-    if unlike.is_empty() {
-        return Ok(rounds);
-    }
-    host.fence().await?;
-    for (table, before) in unlike {
-        let round = rounds.entry(table.clone()).or_default();
-        if let Err(failure) = settle(host, &table, (&before, repair), round).await {
-            round.fail(host, failure).await?;
-        }
-    }
-    Ok(rounds)
+    Ok(TableCheck {
+        table,
+        round,
+        unlike,
+    })
 }
 
 /// What each node holds, in the order of [`Rows::nodes`].
@@ -317,32 +350,45 @@ async fn look_at_batch<H: Rows>(
     batch.iter().enumerate().map(one).collect()
 }
 
-/// What the second look has shown of rows that differed at the first.
-async fn settle<H: Rows>(
-    host: &H,
-    table: &str,
-    (before, repair): (&Sightings, bool),
-    round: &mut CheckedTable,
-) -> Result<(), ComparisonFailure> {
-    let keys: Vec<Key> = before.keys().cloned().collect();
-    // What is ordered is valid for some seconds after the look: so one part is looked at and repaired
-    // after the other.
-    for batch in batches(&keys) {
-        let wrong = wrong(host, table, (before, batch), round).await?;
-        match repair {
-            true if wrong.is_empty() => {}
-            true => repair_all(host, table, &wrong, round).await?,
-            false => round.open.extend(wrong.into_iter().map(|one| one.key)),
+impl TableCheck<'_> {
+    /// Reads the rows that differed once more, and repairs them if `repair` is set.
+    async fn settle<H: Rows>(&mut self, host: &H, repair: bool) -> Result<(), ComparisonFailure> {
+        match self.settle_batches(host, repair).await {
+            Ok(()) => Ok(()),
+            Err(failure) => self.round.fail(host, failure).await,
         }
     }
-    Ok(())
+
+    /// A repair expires some seconds after its look, so each batch is read and repaired before the next one.
+    async fn settle_batches<H: Rows>(
+        &mut self,
+        host: &H,
+        repair: bool,
+    ) -> Result<(), ComparisonFailure> {
+        let TableCheck {
+            table,
+            round,
+            unlike,
+        } = self;
+        let keys: Vec<Key> = unlike.keys().cloned().collect();
+        for batch in batches(&keys) {
+            let wrong = wrong(host, table, unlike, batch, round).await?;
+            match repair {
+                true if wrong.is_empty() => {}
+                true => repair_all(host, table, &wrong, round).await?,
+                false => round.open.extend(wrong.into_iter().map(|one| one.key)),
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Those of these rows that were not the same everywhere at two looks.
 async fn wrong<H: Rows>(
     host: &H,
     table: &str,
-    (before, keys): (&Sightings, &[Key]),
+    before: &Sightings,
+    keys: &[Key],
     round: &mut CheckedTable,
 ) -> Result<Vec<Wrong>, ComparisonFailure> {
     let nodes = host.nodes();

@@ -1,9 +1,7 @@
 //! Two rows with one unique value: the newer one keeps it. The other returns to its version from before it got the
 //! value, and is removed only if it has none.
 
-use super::check::{
-    CheckedTable, Collision, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows, look,
-};
+use super::check::{Collision, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows, look};
 use super::repair::Wrong;
 use super::rivals::outlives;
 use super::rule::{Ruling, deleted_later, judge};
@@ -98,47 +96,73 @@ impl Sighted {
     }
 }
 
-/// On the node at this place, a repair has failed because another row, with this key, has its unique value.
-type Met<'a> = (usize, &'a Repair, &'a Key);
-
-/// The one whose rival is the newest: where that one goes, the others do as well.
-pub(super) async fn newest<'a, H: Rows>(
-    host: &H,
-    table: &str,
-    mut blocked: Vec<Met<'a>>,
-) -> Result<Option<Met<'a>>, ComparisonFailure> {
-    let nodes = host.nodes();
-    let mut found: Option<(Option<Stamp>, Met<'a>)> = None;
-    if blocked.len() < 2 {
-        return Ok(blocked.pop());
-    }
-    for met in blocked {
-        let Some(node) = nodes.get(met.0) else {
-            continue;
-        };
-        let (_, seen) = host.look(*node, table, std::slice::from_ref(met.2)).await?;
-        let stamp = seen.first().and_then(|one| one.row?.stamp);
-        let newer = found
-            .as_ref()
-            .is_none_or(|(before, other)| outlives((stamp, met.2), (*before, other.2)));
-        if newer {
-            found = Some((stamp, met));
-        }
-    }
-    Ok(found.map(|(_, met)| met))
+/// A repair has failed on a node, because another row has its unique value.
+pub(super) struct Blocked<'a> {
+    /// The node.
+    pub(super) place: usize,
+    pub(super) repair: &'a Repair,
+    /// The other row.
+    pub(super) rival: Key,
 }
 
-/// Settles two rows that can't both exist on the node at this place. Both are checked again. A newer one that isn't the
-/// same everywhere may itself lose to a third row, so its own check decides.
-pub(super) async fn rule_out<H: Rows>(
+/// The outcome of a collision.
+pub(super) enum Resolution {
+    /// The next round decides.
+    Open,
+    Resolved {
+        loser: Key,
+        winner: Key,
+    },
+    /// A server has refused the repair, for this reason.
+    Refused(String),
+}
+
+/// The one whose rival is the newest: where that one goes, the others do as well.
+async fn newest<'a, H: Rows>(
     host: &H,
     table: &str,
-    (one, repair, place, rival): (&Wrong, &Repair, usize, &Key),
-    round: &mut CheckedTable,
-) -> Result<(), ComparisonFailure> {
+    blocked: &'a [Blocked<'a>],
+) -> Result<Option<&'a Blocked<'a>>, ComparisonFailure> {
+    if blocked.len() < 2 {
+        return Ok(blocked.first());
+    }
+    let nodes = host.nodes();
+    let mut found: Option<(Option<Stamp>, &Blocked<'_>)> = None;
+    for one in blocked {
+        let Some(node) = nodes.get(one.place) else {
+            continue;
+        };
+        let (_, seen) = host
+            .look(*node, table, std::slice::from_ref(&one.rival))
+            .await?;
+        let stamp = seen.first().and_then(|one| one.row?.stamp);
+        if found.is_none_or(|(before, other)| outlives((stamp, &one.rival), (before, &other.rival)))
+        {
+            found = Some((stamp, one));
+        }
+    }
+    Ok(found.map(|(_, one)| one))
+}
+
+/// Settles two rows that can't both exist on a node. Both are checked again. A newer one that isn't the same everywhere
+/// may itself lose to a third row, so its own check decides.
+pub(super) async fn resolve<H: Rows>(
+    host: &H,
+    table: &str,
+    one: &Wrong,
+    blocked: &[Blocked<'_>],
+) -> Result<Resolution, ComparisonFailure> {
+    let Some(&Blocked {
+        place,
+        repair,
+        ref rival,
+    }) = newest(host, table, blocked).await?
+    else {
+        return Ok(Resolution::Open);
+    };
     let rival = Sighted::read(host, table, rival).await?;
     let (Some(held), Some(_)) = (rival.at(place), rival.right()) else {
-        return Ok(());
+        return Ok(Resolution::Open);
     };
     let own = Sighted::read(host, table, &one.key).await?;
     let unchanged = own
@@ -152,7 +176,7 @@ pub(super) async fn rule_out<H: Rows>(
         own.looked.get(place),
         unchanged && own.ruling == one.ruling,
     ) else {
-        return Ok(());
+        return Ok(Resolution::Open);
     };
     // The other row may have got another value meanwhile, and then both can stay.
     let repair = Repair {
@@ -160,25 +184,27 @@ pub(super) async fn rule_out<H: Rows>(
         ..repair.clone()
     };
     if !still_blocked(host, table, (node, repair), (&rival.key, held)).await? {
-        return Ok(());
+        return Ok(Resolution::Open);
     }
     if !rival.is_right_at(place) {
         return rival
             .overwrite((host, table), place, None, None)
             .await
-            .map(drop);
+            .map(|_| Resolution::Open);
     }
     let (winner, loser) = match outlives((own.stamp(), &own.key), (rival.stamp(), &rival.key)) {
         true => (&own, &rival),
         false if rival.ruling == Ruling::Equal => (&rival, &own),
-        false => return Ok(()),
+        false => return Ok(Resolution::Open),
     };
-    match give_way(host, table, loser, winner).await? {
-        RepairOutcome::Done => drop(round.outlived.insert(loser.key.clone(), winner.key.clone())),
-        RepairOutcome::Refused(why) => drop(round.problems.insert(one.key.clone(), why)),
-        RepairOutcome::Raced | RepairOutcome::Blocked(_) => {}
-    }
-    Ok(())
+    Ok(match give_way(host, table, loser, winner).await? {
+        RepairOutcome::Done => Resolution::Resolved {
+            loser: loser.key.clone(),
+            winner: winner.key.clone(),
+        },
+        RepairOutcome::Refused(why) => Resolution::Refused(why),
+        RepairOutcome::Raced | RepairOutcome::Blocked(_) => Resolution::Open,
+    })
 }
 
 /// Undoes the loser's update on all nodes, or else removes the row. The node with the best copy goes first, and records it.

@@ -3,12 +3,15 @@
 //! Must not decide which version is right: `rule` does.
 
 use super::check::{CheckedTable, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows};
-use super::collision::{newest, rule_out};
+use super::collision::{Blocked, Resolution, resolve};
 use super::rule::Ruling;
 use super::{LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Version};
 use crate::verify::Key;
-use futures_util::future::join_all;
-use std::collections::BTreeMap;
+use futures_util::future::{join_all, try_join_all};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Collisions that are resolved side by side, so that they share round trips.
+const COLLISIONS_AT_ONCE: usize = 24;
 
 /// A row that is not the same everywhere, and what is to be done about it.
 pub(super) struct Wrong {
@@ -78,19 +81,62 @@ pub(super) async fn repair_all<H: Rows>(
             list.push((place, repair, outcome));
         }
     }
+    let mut collisions = Vec::new();
     for one in wrong {
         let outcomes = outcomes.remove(&one.key).unwrap_or_default();
         note(one, &outcomes, round);
         let mut blocked = Vec::new();
-        for (place, repair, outcome) in &outcomes {
+        for (place, repair, outcome) in outcomes {
             if let RepairOutcome::Blocked(rival) = outcome {
                 round.rivals.insert(rival.clone());
-                blocked.push((*place, *repair, rival));
+                blocked.push(Blocked {
+                    place,
+                    repair,
+                    rival,
+                });
             }
         }
-        if let Some((place, repair, rival)) = newest(host, table, blocked).await? {
-            rule_out(host, table, (one, repair, place, rival), round).await?;
+        collisions.extend((!blocked.is_empty()).then_some((one, blocked)));
+    }
+    resolve_all(host, table, collisions, round).await
+}
+
+/// Collisions that have a row in common are resolved one after the other.
+async fn resolve_all<H: Rows>(
+    host: &H,
+    table: &str,
+    mut collisions: Vec<(&Wrong, Vec<Blocked<'_>>)>,
+    round: &mut CheckedTable,
+) -> Result<(), ComparisonFailure> {
+    while !collisions.is_empty() {
+        let mut taken = BTreeSet::new();
+        let is_disjoint = |(one, blocked): &mut (&Wrong, Vec<Blocked<'_>>)| {
+            let rivals = blocked.iter().map(|it| it.rival.clone());
+            let rows: BTreeSet<Key> = rivals.chain([one.key.clone()]).collect();
+            let is_disjoint = taken.is_disjoint(&rows);
+            taken.extend(rows);
+            is_disjoint
+        };
+        let some: Vec<_> = collisions
+            .extract_if(.., is_disjoint)
+            .take(COLLISIONS_AT_ONCE)
+            .collect();
+        let resolutions = join_all(
+            some.iter()
+                .map(|(one, blocked)| resolve(host, table, one, blocked)),
+        );
+        let mut failed = Ok(());
+        for (resolution, (one, _)) in resolutions.await.into_iter().zip(&some) {
+            match resolution {
+                Ok(Resolution::Resolved { loser, winner }) => {
+                    drop(round.outlived.insert(loser, winner))
+                }
+                Ok(Resolution::Refused(why)) => drop(round.problems.insert(one.key.clone(), why)),
+                Ok(Resolution::Open) => {}
+                Err(failure) => failed = Err(failure),
+            }
         }
+        failed?;
     }
     Ok(())
 }
@@ -126,13 +172,22 @@ async fn winners<H: Rows>(
             list.push((one.key.clone(), version));
         }
     }
+    let asked: Vec<_> = wanted
+        .iter()
+        .filter_map(|(place, versions)| {
+            let tokens: Vec<(Key, u32)> =
+                versions.iter().map(|(k, v)| (k.clone(), v.token)).collect();
+            Some((*nodes.get(*place)?, tokens))
+        })
+        .collect();
+    let fetched = try_join_all(
+        asked
+            .iter()
+            .map(|(node, tokens)| host.fetch(*node, table, tokens)),
+    )
+    .await?;
     let mut found = BTreeMap::new();
-    for (place, versions) in wanted {
-        let Some(node) = nodes.get(place) else {
-            continue;
-        };
-        let asked: Vec<(Key, u32)> = versions.iter().map(|(k, v)| (k.clone(), v.token)).collect();
-        let contents = host.fetch(*node, table, &asked).await?;
+    for (versions, contents) in wanted.into_values().zip(fetched) {
         for ((key, version), content) in versions.into_iter().zip(contents) {
             if let Some(content) = content {
                 let stamp = version.stamp;

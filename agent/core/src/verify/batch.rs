@@ -3,7 +3,7 @@
 use super::Key;
 
 /// Keys in one call at most.
-const KEYS_MAX: usize = 500;
+pub const KEYS_MAX: usize = 500;
 
 /// Bytes of the keys in one call at most, unless it is a single key: a request may have 4 MiB.
 const BYTES_MAX: usize = 512 * 1024;

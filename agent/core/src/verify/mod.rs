@@ -17,7 +17,7 @@ mod structure_tests;
 mod tests;
 mod uncompared;
 
-pub use batch::batches;
+pub use batch::{KEYS_MAX, batches};
 pub use host::{ComparisonFailure, Digest, Key, Range, RowHash, Tables};
 pub use orphans::{OrphanRows, Orphans, OrphansFound, OrphansReport};
 pub use report::{
@@ -43,6 +43,12 @@ const LEAF_ROWS: u64 = 500;
 
 /// Into how many parts a larger range is cut.
 const PARTS: u64 = 20;
+
+/// Ranges that are narrowed side by side, so that they share round trips.
+const RANGES_AT_ONCE: usize = 24;
+
+/// The same for tables.
+pub const TABLES_AT_ONCE: usize = 24;
 
 /// How often a range is cut again before it is said to change too fast.
 const CUTS_MAX: u32 = 64;
@@ -205,44 +211,68 @@ async fn narrow<H: Tables>(
     suspects: &mut BTreeSet<Key>,
 ) -> Result<(), ComparisonFailure> {
     let mut open = vec![(whole, 0)];
-    while let Some((range, cuts)) = open.pop() {
-        if suspects.len() > SUSPECTS_MAX {
-            return Ok(());
-        }
-        let nodes = host.nodes();
-        let digests = try_join_all(nodes.iter().map(|n| host.digest(*n, table, &range))).await?;
-        if digests.windows(2).all(|pair| pair[0] == pair[1]) {
-            continue;
-        }
-        let largest = digests.iter().zip(&nodes).max_by_key(|(d, _)| d.rows);
-        let Some((most, node)) = largest.map(|(d, node)| (d.rows, *node)) else {
-            continue;
-        };
-        if most <= LEAF_ROWS {
-            suspects.extend(differing(host, table, &range).await?);
-            if suspects.len() > SUSPECTS_MAX {
-                host.drain(table, suspects).await?;
+    while !open.is_empty() && suspects.len() <= SUSPECTS_MAX {
+        let some = open.split_off(open.len().saturating_sub(RANGES_AT_ONCE));
+        let examined = some.iter().map(|(range, _)| examine(host, table, range));
+        for (found, (_, cuts)) in try_join_all(examined).await?.into_iter().zip(&some) {
+            match found {
+                Examined::Keys(keys) => suspects.extend(keys),
+                Examined::Parts(_) if *cuts == CUTS_MAX => {
+                    return Err(ComparisonFailure(format!(
+                        "{table} grows faster than its ranges can be compared; try again when less \
+                         is written: pgaa-agent verify {table}"
+                    )));
+                }
+                Examined::Parts(parts) => {
+                    open.extend(parts.into_iter().map(|part| (part, cuts + 1)));
+                }
             }
-            continue;
         }
-        if cuts == CUTS_MAX {
-            let text = format!(
-                "{table} grows faster than its ranges can be compared; try again when less is \
-                 written: pgaa-agent verify {table}"
-            );
-            return Err(ComparisonFailure(text));
+        if suspects.len() > SUSPECTS_MAX {
+            host.drain(table, suspects).await?;
         }
-        let step = most.div_ceil(PARTS).max(LEAF_ROWS * 9 / 10);
-        let parts = cut(host, (node, table), &range, step).await?;
-        open.extend(parts.into_iter().map(|part| (part, cuts + 1)));
     }
     Ok(())
+}
+
+/// What is known of a range after it was hashed.
+enum Examined {
+    /// These rows differ.
+    Keys(BTreeSet<Key>),
+    /// It differs, and has too many rows to compare each.
+    Parts(Vec<Range>),
+}
+
+async fn examine<H: Tables>(
+    host: &H,
+    table: &str,
+    range: &Range,
+) -> Result<Examined, ComparisonFailure> {
+    let nodes = host.nodes();
+    let digests = try_join_all(nodes.iter().map(|n| host.digest(*n, table, range))).await?;
+    if digests.windows(2).all(|pair| pair[0] == pair[1]) {
+        return Ok(Examined::Keys(BTreeSet::new()));
+    }
+    let most = digests.iter().map(|digest| digest.rows).max().unwrap_or(0);
+    if most <= LEAF_ROWS {
+        return Ok(Examined::Keys(differing(host, table, range).await?));
+    }
+    // Each bound is a call, so this node cuts the range if it has nearly all its rows.
+    let counts = nodes.iter().zip(digests.iter().map(|digest| digest.rows));
+    let cutter = counts
+        .max_by_key(|(node, rows)| (**node == host.me() && *rows >= most - most / 20, *rows))
+        .map_or(host.me(), |(node, _)| *node);
+    let step = most.div_ceil(PARTS).max(LEAF_ROWS * 9 / 10);
+    Ok(Examined::Parts(
+        cut(host, cutter, table, range, step).await?,
+    ))
 }
 
 /// Parts of a range with `step` rows each on `node`.
 async fn cut<H: Tables>(
     host: &H,
-    (node, table): (NodeId, &str),
+    node: NodeId,
+    table: &str,
     range: &Range,
     step: u64,
 ) -> Result<Vec<Range>, ComparisonFailure> {

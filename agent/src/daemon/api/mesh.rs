@@ -185,7 +185,7 @@ impl MeshHost for MeshService {
     }
 
     async fn compare(&self, table: &str, ask: CompareAsk) -> Result<CompareAnswer, Refusal> {
-        let answer = verify::answer(&self.0, table, ask).await;
+        let answer = verify::answer(&self.0.for_rows, table, ask).await;
         answer.map_err(|error| Refusal::new("compare", &format!("{error:#}")))
     }
 

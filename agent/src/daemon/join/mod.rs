@@ -41,6 +41,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Between two attempts of a member that is to be synchronised anew.
 const PAUSE_ANEW: Duration = Duration::from_secs(20);
 
+/// The same after a failed trial of the source's structure, which has disconnected the clients.
+const PAUSE_AFTER_TRIAL: Duration = Duration::from_secs(600);
+
 /// A member that gives no lease for so long is down. One that restarts is back sooner.
 const DOWN_AFTER: Duration = Duration::from_secs(10);
 
@@ -90,9 +93,10 @@ pub async fn run(node: Arc<JoinContext>) {
         let outdated = node
             .cluster
             .with_roster(|roster| join_obstacle(roster, node.id()));
+        let joiner = Joiner(&node, Mutex::default());
         let ended = match outdated.flatten() {
             Some(obstacle) => Err(JoinFailure(obstacle)),
-            None => attempt(&Joiner(&node, Mutex::default())).await,
+            None => attempt(&joiner).await,
         };
         node.join.set_progress(None);
         match ended {
@@ -107,7 +111,13 @@ pub async fn run(node: Arc<JoinContext>) {
                 if node.cluster.life().stage == Stage::Ready {
                     let what = "this node can't resynchronise now, and still accepts clients";
                     note(&node, what, &failure, &mut last);
-                    sleep(PAUSE_ANEW).await;
+                    let has_failed_trial = joiner.1.lock().has_failed_trial;
+                    sleep(if has_failed_trial {
+                        PAUSE_AFTER_TRIAL
+                    } else {
+                        PAUSE_ANEW
+                    })
+                    .await;
                     node.join.set_failure(None);
                     node.join.set_problems(Vec::new());
                 } else {
@@ -147,8 +157,16 @@ pub async fn facts(node: &AgentState, joins: bool) -> anyhow::Result<ServerFacts
     Ok(facts)
 }
 
-/// One node that joins, and the plan of its copy until the structure is here.
-struct Joiner<'a>(&'a Arc<JoinContext>, Mutex<Option<CopyPlan>>);
+/// One node that joins.
+struct Joiner<'a>(&'a Arc<JoinContext>, Mutex<Attempt>);
+
+/// What the steps of one attempt leave for later ones.
+#[derive(Default)]
+struct Attempt {
+    /// The plan of the copy, until the structure is here.
+    plan: Option<CopyPlan>,
+    has_failed_trial: bool,
+}
 
 fn failed(error: impl Into<anyhow::Error>) -> JoinFailure {
     JoinFailure(format!("{:#}", error.into()))
@@ -350,13 +368,14 @@ impl Host for Joiner<'_> {
 
     async fn export_snapshot(&self, source: &OtherMember) -> Done<String> {
         let plan = copy::plan(self.0, source).await.map_err(failed)?;
-        Ok(self.1.lock().insert(plan).snapshot.clone())
+        Ok(self.1.lock().plan.insert(plan).snapshot.clone())
     }
 
     async fn copy_structure(&self, source: &OtherMember, dump: Option<Vec<u8>>) -> Done<()> {
         let plan = self
             .1
             .lock()
+            .plan
             .take()
             .ok_or_else(|| JoinFailure::new("the copy has no snapshot"))?;
         copy::structure(self.0, source, plan, dump)
@@ -387,6 +406,12 @@ impl Host for Joiner<'_> {
             .try_extensions(names)
             .await
             .map_err(failed)
+    }
+
+    async fn try_structure(&self, source: &OtherMember) -> Done<Option<String>> {
+        let obstacle = copy::try_structure(self.0, source).await.map_err(failed)?;
+        self.1.lock().has_failed_trial = obstacle.is_some();
+        Ok(obstacle)
     }
 
     async fn subscribe(&self, name: &str, to: &OtherMember, forward: Forward) -> Done<()> {

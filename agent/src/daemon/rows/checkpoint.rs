@@ -227,8 +227,8 @@ pub struct BackgroundComparison<'a> {
     table: &'a str,
     naming: i64,
     nodes: Vec<NodeId>,
-    /// What was written last, and when.
-    kept: Mutex<(BackgroundCheckpoints, Option<Mono>)>,
+    /// When its progress was last stored.
+    written: Mutex<Option<Mono>>,
 }
 
 impl<'a> BackgroundComparison<'a> {
@@ -238,28 +238,30 @@ impl<'a> BackgroundComparison<'a> {
         table: &'a str,
         naming: i64,
     ) -> BackgroundComparison<'a> {
-        let node = participants.node();
-        let background_checkpoints = node.store.background_checkpoints().unwrap_or_else(|error| {
-            let why = unreadable(&error);
-            warn!("whole tables are compared from their beginning: {why}");
-            BackgroundCheckpoints::new()
-        });
         BackgroundComparison {
-            node,
+            node: participants.node(),
             table,
             naming,
             nodes: participants.nodes(),
-            kept: Mutex::new((background_checkpoints, None)),
+            written: Mutex::new(None),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, (BackgroundCheckpoints, Option<Mono>)> {
-        self.kept.lock()
+    /// Those of all tables. Other comparisons of this task change them between two awaits.
+    fn read(&self) -> BackgroundCheckpoints {
+        self.node
+            .store
+            .background_checkpoints()
+            .unwrap_or_else(|error| {
+                let why = unreadable(&error);
+                warn!("whole tables are compared from their beginning: {why}");
+                BackgroundCheckpoints::new()
+            })
     }
 
     /// Where it goes on.
     pub async fn part(&self) -> ComparisonProgress {
-        let part = self.lock().0.get(self.table).cloned();
+        let part = self.read().remove(self.table);
         let fits = |part: &TableProgress| part.nodes == self.nodes && part.naming == self.naming;
         match part.filter(fits) {
             Some(part) if same_shape(self.node, self.table, part.shape).await => part.done,
@@ -275,20 +277,20 @@ impl<'a> BackgroundComparison<'a> {
             naming: self.naming,
             done: done.clone(),
         };
-        let mut kept = self.lock();
-        kept.0.insert(self.table.to_owned(), part);
-        let clock = self.node.clocks.mono();
-        if now || kept.1.is_none_or(|last| clock.since(last) >= WRITE_EVERY) {
-            kept.1 = Some(clock);
-            self.write(&kept.0);
+        let (mut written, clock) = (self.written.lock(), self.node.clocks.mono());
+        if now || written.is_none_or(|last| clock.since(last) >= WRITE_EVERY) {
+            *written = Some(clock);
+            let mut all = self.read();
+            all.insert(self.table.to_owned(), part);
+            self.write(&all);
         }
     }
 
     /// It has ended.
     pub fn close(&self) {
-        let mut kept = self.lock();
-        if kept.0.remove(self.table).is_some() {
-            self.write(&kept.0);
+        let mut all = self.read();
+        if all.remove(self.table).is_some() {
+            self.write(&all);
         }
     }
 

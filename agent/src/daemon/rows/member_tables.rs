@@ -30,6 +30,15 @@ pub enum Overflow<'a> {
     Queue(&'a QueuedRow),
 }
 
+/// Where the progress of a table is reported.
+#[derive(Clone, Copy)]
+pub struct Progress<'a> {
+    /// The table's place among `count` tables, from 1.
+    pub number: usize,
+    pub count: usize,
+    pub news: &'a mpsc::Sender<News>,
+}
+
 /// The members, as a comparison of one table sees them.
 pub struct MemberTables<'a> {
     node: &'a Arc<RowsContext>,
@@ -40,9 +49,7 @@ pub struct MemberTables<'a> {
     pub drained: AtomicUsize,
     /// How many were compared.
     rows: AtomicU64,
-    number: usize,
-    count: usize,
-    news: &'a mpsc::Sender<News>,
+    progress: Option<Progress<'a>>,
     /// What the table looks like here.
     pub shape: Mutex<Option<i64>>,
     rested: Mutex<Mono>,
@@ -52,12 +59,11 @@ pub struct MemberTables<'a> {
 }
 
 impl<'a> MemberTables<'a> {
-    /// What is compared is told to `news`, as table `number` of `count`; with `eager` there are no
-    /// rests. `note` keeps how far it has come.
+    /// With `eager` there are no rests. `note` stores how far the comparison has come.
     pub fn new(
         participants: &'a Participants<'a>,
         eager: bool,
-        (number, count, news): (usize, usize, &'a mpsc::Sender<News>),
+        progress: Option<Progress<'a>>,
         note: &'a (dyn Fn(i64, &ComparisonProgress) + Sync),
     ) -> MemberTables<'a> {
         let node = participants.node();
@@ -68,9 +74,7 @@ impl<'a> MemberTables<'a> {
             overflow: Overflow::Stop,
             drained: AtomicUsize::new(0),
             rows: AtomicU64::new(0),
-            number,
-            count,
-            news,
+            progress,
             shape: Mutex::new(None),
             rested: Mutex::new(node.clocks.mono()),
             told: Mutex::new(None),
@@ -79,6 +83,14 @@ impl<'a> MemberTables<'a> {
     }
 
     fn report_progress(&self, table: &str, suspects: usize) {
+        let Some(Progress {
+            number,
+            count,
+            news,
+        }) = self.progress
+        else {
+            return;
+        };
         let now = self.node.clocks.mono();
         let mut told = self.told.lock();
         if told.is_some_and(|told| now.since(told) < TELL_EVERY) {
@@ -87,10 +99,10 @@ impl<'a> MemberTables<'a> {
         *told = Some(now);
         let drained = self.drained.load(Ordering::Relaxed);
         // Who reads slowly sees fewer lines.
-        let _ = self.news.try_send(News::Progress {
+        let _ = news.try_send(News::Progress {
             table: table.to_owned(),
-            number: self.number,
-            tables: self.count,
+            number,
+            tables: count,
             rows: self.rows.load(Ordering::Relaxed).max(drained as u64),
             suspects: suspects + drained,
         });

@@ -6,7 +6,7 @@ use super::participants::Participants;
 use super::survey;
 use crate::events::EventKind;
 use crate::peer::{CompareAnswer, CompareAsk};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use pgaa_core::verify::{
     ComparisonFailure, Key, Orphans, OrphansFound, OrphansReport, RANGE_ROWS, Range, rest_after,
 };
@@ -31,10 +31,18 @@ pub async fn look(
     let mut tables = tables.to_vec();
     tables.retain(|table| referring.contains(table));
     for batch in tables.chunks(survey::BATCH) {
-        for table in survey::may_have_orphans(participants, batch).await {
-            match in_table(participants, &table, eager).await {
-                Ok(found) => report.found.extend(found.told(participants.nodes().len())),
-                Err(failure) => report.left_out.push(format!("{table}: {failure}")),
+        let open = survey::may_have_orphans(participants, batch).await;
+        for group in survey::groups(participants.node(), &open, |table| table).await {
+            let found = join_all(
+                group
+                    .iter()
+                    .map(|table| in_table(participants, table, eager)),
+            );
+            for (found, table) in found.await.into_iter().zip(group) {
+                match found {
+                    Ok(found) => report.found.extend(found.told(participants.nodes().len())),
+                    Err(failure) => report.left_out.push(format!("{table}: {failure}")),
+                }
             }
         }
     }

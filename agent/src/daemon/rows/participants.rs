@@ -13,7 +13,9 @@ use pgaa_core::verify::ComparisonFailure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 /// How long a heartbeat may take from any member to any other.
@@ -35,6 +37,10 @@ pub struct Participants<'a> {
     members: Vec<Member>,
     silent: BTreeSet<NodeId>,
     chosen: Option<usize>,
+    /// How many fences have begun.
+    fences_begun: AtomicU64,
+    /// The number of the last fence that has passed. It is locked while one runs.
+    fence_passed: Mutex<u64>,
 }
 
 impl<'a> Participants<'a> {
@@ -49,6 +55,8 @@ impl<'a> Participants<'a> {
                     members,
                     silent: BTreeSet::new(),
                     chosen: None,
+                    fences_begun: AtomicU64::new(0),
+                    fence_passed: Mutex::new(0),
                 },
                 left_out,
             );
@@ -91,6 +99,8 @@ impl<'a> Participants<'a> {
                 members,
                 silent,
                 chosen: None,
+                fences_begun: AtomicU64::new(0),
+                fence_passed: Mutex::new(0),
             },
             left_out,
         )
@@ -178,6 +188,7 @@ impl<'a> Participants<'a> {
                 return super::verify::answer(self.node, table, ask).await;
             }
             let address = self.address(of)?;
+            let _slot = self.node.rows.call_slot(of).await;
             Ok(self.node.peers.compare(of, address, (table, ask)).await?)
         };
         asked.await.map_err(|error| self.failed(of, &error))
@@ -195,6 +206,11 @@ impl<'a> Participants<'a> {
                 return super::check::answer(self.node, table, ask).await;
             }
             let address = self.address(of)?;
+            // A repair that has a slot may ask for parts.
+            let _slot = match matches!(ask, CheckAsk::Part(..)) {
+                true => None,
+                false => self.node.rows.call_slot(of).await,
+            };
             Ok(self
                 .node
                 .peers
@@ -220,10 +236,9 @@ impl<'a> Participants<'a> {
         &self,
         beats: &BTreeMap<NodeId, u64>,
     ) -> Result<Option<(NodeId, NodeId)>, ComparisonFailure> {
-        for member in &self.members {
-            let answer = self
-                .compare(member.node, "", CompareAsk::Heartbeats)
-                .await?;
+        let ask = |member: &Member| self.compare(member.node, "", CompareAsk::Heartbeats);
+        let answers = try_join_all(self.members.iter().map(ask)).await?;
+        for (member, answer) in self.members.iter().zip(answers) {
             let CompareAnswer::Heartbeats(arrived) = answer else {
                 return Err(self.unfit(member.node));
             };
@@ -238,8 +253,19 @@ impl<'a> Participants<'a> {
     }
 
     /// Returns when everything that was committed on any of them before the call has arrived on
-    /// all of them.
+    /// all of them. Concurrent calls share one fence.
     pub async fn fence(&self) -> Result<(), ComparisonFailure> {
+        let too_early = self.fences_begun.load(Ordering::SeqCst);
+        let mut passed = self.fence_passed.lock().await;
+        if *passed <= too_early {
+            let number = self.fences_begun.fetch_add(1, Ordering::SeqCst) + 1;
+            self.pass_fence().await?;
+            *passed = number;
+        }
+        Ok(())
+    }
+
+    async fn pass_fence(&self) -> Result<(), ComparisonFailure> {
         let beats = self.beats().await?;
         let began = self.node.clocks.mono();
         while let Some((at, from)) = self.lacking(&beats).await? {

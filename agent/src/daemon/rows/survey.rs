@@ -3,9 +3,11 @@
 //! transit, or a member has failed or is too old for the question.
 
 use super::participants::Participants;
+use crate::daemon::state::context::RowsContext;
 use crate::peer::{CompareAnswer, CompareAsk};
 use futures_util::future::try_join_all;
 use log::debug;
+use pgaa_core::verify::TABLES_AT_ONCE;
 use std::collections::BTreeMap;
 
 /// Tables of one question.
@@ -48,5 +50,25 @@ pub async fn may_have_orphans(participants: &Participants<'_>, batch: &[String])
         .iter()
         .filter(|table| !is_cleared(table))
         .cloned()
+        .collect()
+}
+
+/// Cuts tables into groups that are compared side by side, and so share round trips. A large table has a group to itself.
+pub async fn groups<'a, T: Sync>(
+    node: &RowsContext,
+    tables: &'a [T],
+    name: fn(&T) -> &String,
+) -> Vec<&'a [T]> {
+    let names: Vec<String> = tables.iter().map(|table| name(table).clone()).collect();
+    // If that fails, the comparison shows why.
+    let light = node
+        .postgres
+        .rows
+        .light_tables(&names)
+        .await
+        .unwrap_or_default();
+    tables
+        .chunk_by(|one, next| light.contains(name(one)) && light.contains(name(next)))
+        .flat_map(|run| run.chunks(TABLES_AT_ONCE))
         .collect()
 }

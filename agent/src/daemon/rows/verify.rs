@@ -2,7 +2,7 @@
 //! comparison. The choices are made in `pgaa_core::verify`.
 
 use super::checkpoint::{BackgroundComparison, Checkpointer, interrupted};
-use super::member_tables::{MemberTables, Overflow};
+use super::member_tables::{MemberTables, Overflow, Progress};
 use super::participants::Participants;
 use super::survey;
 use crate::daemon::state::agent::AgentState;
@@ -31,11 +31,15 @@ pub const SEND_LARGE_OBJECTS: &str = "SELECT pgaa.send_large_objects('{OID,...}'
 
 /// This node's part of a comparison.
 pub async fn answer(
-    node: &AgentState,
+    node: &RowsContext,
     table: &str,
     ask: CompareAsk,
 ) -> anyhow::Result<CompareAnswer> {
     let sql = &node.postgres;
+    let _slot = match matches!(ask, CompareAsk::Beat | CompareAsk::Heartbeats) {
+        true => None,
+        false => node.rows.reading_slot().await,
+    };
     Ok(match ask {
         CompareAsk::Digest(range) => {
             let (shape, digest) = sql.rows.digest(table, &range).await?;
@@ -106,16 +110,28 @@ pub fn start(
     tokio::spawn(async move {
         let closed = news.clone();
         tokio::select! {
-            () = compare_all(&node, (wish, before), &news) => {}
+            () = compare_all(&node, wish, before, &news) => {}
             () = closed.closed() => {}
         }
     });
     Ok(reader)
 }
 
+/// An operator's comparison.
+#[derive(Clone, Copy)]
+struct Comparison<'a> {
+    participants: &'a Participants<'a>,
+    /// Why each of the other members takes no part.
+    left_out: &'a [String],
+    kept: &'a Checkpointer<'a>,
+    wish: &'a ComparisonRequest,
+    news: &'a mpsc::Sender<News>,
+}
+
 async fn compare_all(
     node: &Arc<RowsContext>,
-    (wish, before): (ComparisonRequest, Option<VerifyCheckpoint>),
+    wish: ComparisonRequest,
+    before: Option<VerifyCheckpoint>,
     news: &mpsc::Sender<News>,
 ) {
     let (mut participants, left_out) = Participants::gather(node);
@@ -128,9 +144,16 @@ async fn compare_all(
         None => Checkpointer::begin(node, wish.clone(), participants.nodes()),
     };
     let names = participants.names();
+    let comparison = Comparison {
+        participants: &participants,
+        left_out: &left_out,
+        kept: &kept,
+        wish: &wish,
+        news,
+    };
     let (structure, tables) = tokio::join!(
         super::structure::compare(&participants, &wish.tables),
-        each_table((&participants, &left_out), (&kept, &wish), news)
+        each_table(comparison)
     );
     // Behind what was repaired.
     let compared: Vec<String> = tables.iter().map(|table| table.table.clone()).collect();
@@ -178,11 +201,13 @@ async fn uncompared(participants: &Participants<'_>) -> UncomparedReport {
     report
 }
 
-async fn each_table(
-    (participants, left_out): (&Participants<'_>, &[String]),
-    (kept, wish): (&Checkpointer<'_>, &ComparisonRequest),
-    news: &mpsc::Sender<News>,
-) -> Vec<TableReport> {
+async fn each_table(comparison: Comparison<'_>) -> Vec<TableReport> {
+    let Comparison {
+        participants,
+        wish,
+        news,
+        ..
+    } = comparison;
     let node = participants.node();
     let mut chosen = choose(node, &wish.tables);
     // If that is unknown, the comparison shows why.
@@ -196,7 +221,7 @@ async fn each_table(
     let mut tables = Vec::with_capacity(count);
     for batch in chosen.chunks(survey::BATCH) {
         let names = batch.iter().flatten().cloned().collect();
-        let cleared = clear_small((participants, left_out), kept, names).await;
+        let cleared = clear_small(comparison, names).await;
         if let Some(report) = cleared.values().last() {
             // Who reads slowly sees fewer lines.
             let _ = news.try_send(News::Progress {
@@ -207,26 +232,44 @@ async fn each_table(
                 suspects: 0,
             });
         }
-        for table in batch {
-            let place = (tables.len() + 1, count, news);
-            tables.push(match table {
-                Ok(name) => match cleared.get(name) {
-                    Some(report) => report.clone(),
-                    None => one_table((participants, left_out), (kept, wish), name, place).await,
-                },
-                Err((name, why)) => TableReport::failed(name, why.clone()),
-            });
+        let mut reports = cleared;
+        let open = batch
+            .iter()
+            .flatten()
+            .filter(|name| !reports.contains_key(*name));
+        let open: Vec<String> = open.cloned().collect();
+        for group in survey::groups(node, &open, |name| name).await {
+            let progress = Progress {
+                number: tables.len() + reports.len() + 1,
+                count,
+                news,
+            };
+            let compared = join_all(
+                group
+                    .iter()
+                    .map(|name| one_table(comparison, name, progress)),
+            );
+            reports.extend(group.iter().cloned().zip(compared.await));
         }
+        tables.extend(batch.iter().filter_map(|table| match table {
+            Ok(name) => reports.get(name).cloned(),
+            Err((name, why)) => Some(TableReport::failed(name, why.clone())),
+        }));
     }
     tables
 }
 
 /// Finishes those of the tables that are small and equal.
 async fn clear_small(
-    (participants, left_out): (&Participants<'_>, &[String]),
-    kept: &Checkpointer<'_>,
+    comparison: Comparison<'_>,
     mut tables: Vec<String>,
 ) -> BTreeMap<String, TableReport> {
+    let Comparison {
+        participants,
+        left_out,
+        kept,
+        ..
+    } = comparison;
     let node = participants.node();
     // These await more than a comparison.
     let Ok(unverified) = node.postgres.rows.unverified_tables().await else {
@@ -259,20 +302,24 @@ async fn clear_small(
 }
 
 /// Compares one table, from where it was broken off.
-async fn one_table(
-    (participants, left_out): (&Participants<'_>, &[String]),
-    (kept, wish): (&Checkpointer<'_>, &ComparisonRequest),
-    name: &str,
-    place: (usize, usize, &mpsc::Sender<News>),
-) -> TableReport {
+async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_>) -> TableReport {
+    let Comparison {
+        participants,
+        left_out,
+        kept,
+        wish,
+        ..
+    } = comparison;
     if let Some(report) = kept.finished(name) {
         return report;
     }
     let node = participants.node();
+    let slot = node.rows.reading_slot().await;
     let kind = tokio::try_join!(
         node.postgres.rows.is_keyless(name),
         node.postgres.rows.needs_choice(name)
     );
+    drop(slot);
     let (keyless, needs_choice) = match kind {
         Ok(kind) => kind,
         Err(error) => return TableReport::failed(name, error.to_string()),
@@ -292,7 +339,7 @@ async fn one_table(
         true => super::keyless::verify(participants, name, wish.eager, mode)
             .await
             .unwrap_or_else(|failure| TableReport::failed(name, failure.to_string())),
-        false => keyed_table((participants, left_out), (kept, wish), (name, mode), place).await,
+        false => keyed_table(comparison, name, mode, progress).await,
     };
     if mode != wish.repair_mode {
         report
@@ -316,17 +363,24 @@ async fn one_table(
 }
 
 async fn keyed_table(
-    (participants, left_out): (&Participants<'_>, &[String]),
-    (kept, wish): (&Checkpointer<'_>, &ComparisonRequest),
-    (name, mode): (&str, RepairMode),
-    place: (usize, usize, &mpsc::Sender<News>),
+    comparison: Comparison<'_>,
+    name: &str,
+    mode: RepairMode,
+    progress: Progress<'_>,
 ) -> TableReport {
+    let Comparison {
+        participants,
+        left_out,
+        kept,
+        wish,
+        ..
+    } = comparison;
     let repaired = AtomicUsize::new(0);
     let compared = match kept.parted(participants) {
         Some(why) => Err(ComparisonFailure(why)),
         None => {
             let note = |shape, done: &ComparisonProgress| kept.note(name, shape, done);
-            let mut host = MemberTables::new(participants, wish.eager, place, &note);
+            let mut host = MemberTables::new(participants, wish.eager, Some(progress), &note);
             if mode == RepairMode::On && participants.silent().is_empty() {
                 host.overflow = Overflow::Repair(&repaired);
             }
@@ -345,13 +399,7 @@ async fn keyed_table(
         Err(failure) => TableReport::failed(name, failure.to_string()),
     };
     report.repaired_unlisted = repaired.into_inner() as u64;
-    super::check::treat(
-        participants.node(),
-        (participants, left_out),
-        &mut report,
-        mode,
-    )
-    .await;
+    super::check::treat(participants, left_out, &mut report, mode).await;
     report
 }
 
@@ -360,8 +408,7 @@ pub async fn only_compare(
     participants: &Participants<'_>,
     table: &str,
 ) -> Result<Verdict, ComparisonFailure> {
-    let (news, _) = mpsc::channel(1);
-    let host = MemberTables::new(participants, false, (1, 1, &news), &|_, _| ());
+    let host = MemberTables::new(participants, false, None, &|_, _| ());
     participants.fence().await?;
     verify(&host, table, &mut ComparisonProgress::default()).await
 }
@@ -371,12 +418,10 @@ pub async fn in_background(
     participants: &Participants<'_>,
     queued: &QueuedRow,
 ) -> Result<Verdict, ComparisonFailure> {
-    // Nobody reads the news.
-    let (news, _) = mpsc::channel(1);
     let table = &queued.table;
     let own = BackgroundComparison::new(participants, table, queued.named_us());
     let note = |shape, done: &ComparisonProgress| own.note(shape, done, false);
-    let mut host = MemberTables::new(participants, false, (1, 1, &news), &note);
+    let mut host = MemberTables::new(participants, false, None, &note);
     host.overflow = Overflow::Queue(queued);
     let mut done = own.part().await;
     let compared = verify(&host, table, &mut done).await;

@@ -5,10 +5,18 @@ use pgaa_core::rows::RowValues;
 use pgaa_core::rows::RowsView;
 use pgaa_core::time::Mono;
 use pgaa_core::verify::Key;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+
+/// Requests for rows that this server works on at once. Each takes a session.
+const READINGS_MAX: usize = 4;
+
+/// Requests for rows in flight to one member. The rest of its connection's streams stays free for leases and pings.
+const CALLS_MAX: usize = 24;
 
 /// A large row, as another node has it.
 #[derive(Debug)]
@@ -29,9 +37,27 @@ pub struct RowState {
     rows_aside: watch::Sender<Vec<(String, i64)>>,
     /// Notified when rows are queued for comparison.
     queued: Notify,
+    /// By the node that answers; `None` stands for this server.
+    slots: parking_lot::Mutex<BTreeMap<Option<NodeId>, Arc<Semaphore>>>,
 }
 
 impl RowState {
+    /// Waits until this server may work on another request. The holder must not wait for a member.
+    pub async fn reading_slot(&self) -> Option<OwnedSemaphorePermit> {
+        self.slot(None, READINGS_MAX).await
+    }
+
+    /// Waits until another request may be sent to this member.
+    pub async fn call_slot(&self, member: NodeId) -> Option<OwnedSemaphorePermit> {
+        self.slot(Some(member), CALLS_MAX).await
+    }
+
+    async fn slot(&self, of: Option<NodeId>, count: usize) -> Option<OwnedSemaphorePermit> {
+        let new = || Arc::new(Semaphore::new(count));
+        let slots = Arc::clone(self.slots.lock().entry(of).or_insert_with(new));
+        slots.acquire_owned().await.ok()
+    }
+
     /// Returns the number of a new comparison.
     pub fn begin_comparison(&self) -> u64 {
         self.comparisons.fetch_add(1, Ordering::Relaxed) + 1

@@ -12,6 +12,9 @@ use tokio_postgres::Row;
 /// Sessions that are idle for longer are closed.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
+/// Idle sessions that are kept for one purpose.
+const SPARE_MAX: usize = 4;
+
 /// Connects when it is first used.
 pub(in crate::postgres) struct Pool {
     pub(in crate::postgres) place: ServerPlace,
@@ -101,7 +104,10 @@ impl Pool {
     }
 
     pub(in crate::postgres) fn give_back(&self, session: Session) {
-        self.idle.lock().sessions.push((session.purpose(), session));
+        let (purpose, sessions) = (session.purpose(), &mut self.idle.lock().sessions);
+        if sessions.iter().filter(|(kind, _)| *kind == purpose).count() < SPARE_MAX {
+            sessions.push((purpose, session));
+        }
     }
 
     /// Closes sessions that were not used for a while.

@@ -164,6 +164,30 @@ impl Copier {
         Ok(failed)
     }
 
+    /// Empties the database, runs the script, and rolls both back. Returns the script's error.
+    pub async fn try_structure(&self, script: &str) -> Result<Option<String>, SqlError> {
+        // The session is not used again, and its end is the rollback.
+        let session = self.pool.open(Purpose::Copy).await?;
+        let (begin, public) = (sql!("trial_begin"), sql!("public_schema"));
+        session.script(begin.name, begin.text).await?;
+        session
+            .execute_generated(&sql!("user_objects_drop_ddl"), &[])
+            .await?;
+        session.script(public.name, public.text).await?;
+        let Err(error) = session.script("restoring it", script).await else {
+            return Ok(None);
+        };
+        let SqlError::Refused { sqlstate, .. } = &error else {
+            return Err(error);
+        };
+        match sqlstate.as_str() {
+            // The lock table is full. The copy needs fewer locks, because it commits each statement.
+            "53200" => Ok(None),
+            state if state.starts_with("XX") || !error.retry() => Ok(Some(chain(&error))),
+            _ => Err(error),
+        }
+    }
+
     /// How far a subscription of this node has been applied, in its provider's WAL.
     pub async fn origin_progress(&self, subscription: &str) -> Result<Lsn, SqlError> {
         let sql = sql!("origin_progress");

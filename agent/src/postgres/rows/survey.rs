@@ -7,11 +7,14 @@ use super::queries::{WHAT, unexpected};
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::verify::{Digest, Range};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio_postgres::Row;
 
 /// Hashing a table of this size takes about as long as writing its queries.
 const SMALL_BYTES: i64 = 256 << 10;
+
+/// Hashing a table of this size takes about as long as a round trip between sites.
+const LIGHT_BYTES: i64 = 8 << 20;
 
 async fn small(session: &Session, tables: &[String]) -> Result<Vec<Row>, SqlError> {
     let sql = sql!("small_tables" of columns);
@@ -19,6 +22,13 @@ async fn small(session: &Session, tables: &[String]) -> Result<Vec<Row>, SqlErro
 }
 
 impl Rows {
+    /// Those of the tables that cost so little that several may be compared at once.
+    pub async fn light_tables(&self, tables: &[String]) -> Result<BTreeSet<String>, SqlError> {
+        let (session, sql) = (self.pool.pooled(Purpose::Compare), sql!("light_tables"));
+        let found = session.written(&sql, &[&tables, &LIGHT_BYTES]).await?;
+        Ok(found.into_iter().collect())
+    }
+
     /// Hashes those of the tables that are small. Each is a transaction of its own, which can't deadlock with a migration.
     pub async fn digest_small(
         &self,

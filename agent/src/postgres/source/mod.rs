@@ -195,8 +195,8 @@ impl Source {
         Ok(Wire::connect(&words, &[&who, more].concat()).await?)
     }
 
-    /// Dumps the structure of the user's schemas under a snapshot, as an archive.
-    pub async fn dump_structure(&self, snapshot: &str) -> Result<Vec<u8>, SourceError> {
+    /// Dumps the structure of the user's schemas as an archive: under a snapshot, or as it is now.
+    pub async fn dump_structure(&self, snapshot: Option<&str>) -> Result<Vec<u8>, SourceError> {
         let mut command = self.command("pg_dump");
         command
             .args([
@@ -206,7 +206,7 @@ impl Source {
                 "--no-subscriptions",
             ])
             .args(["--exclude-schema=pgaa", "--exclude-schema=pglogical"])
-            .arg(format!("--snapshot={snapshot}"))
+            .args(snapshot.map(|name| format!("--snapshot={name}")))
             .arg(format!("--dbname={}", self.remote()))
             .stdout(Stdio::piped());
         self.finish("pg_dump", command).await

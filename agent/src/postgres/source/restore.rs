@@ -7,7 +7,7 @@ use crate::postgres::client::pinned::VIEWS_TOO;
 use crate::postgres::client::session::sql;
 use std::collections::BTreeMap;
 use std::mem::take;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 /// Tables that are loaded, and indexes that are built, side by side at most.
@@ -69,6 +69,39 @@ impl Source {
         }
     }
 
+    /// The statements that create the source's roles, as far as they are missing, and the structure in this archive.
+    pub async fn structure_script(&self, from: &Path) -> Result<String, SourceError> {
+        let mut script = self.ask(sql!("source_role_stubs").text).await?;
+        let listed = [
+            self.list("pre-data", from).await?,
+            self.list("post-data", from).await?,
+        ]
+        .concat();
+        let wanted = write_list(from, &without(&listed, &BTreeMap::new()))?;
+        let mut restore = self.command("pg_restore");
+        restore
+            .args(["--no-tablespaces", "--file=-", "--use-list"])
+            .arg(&wanted)
+            .arg(from)
+            .stdout(Stdio::piped());
+        let dumped = self.finish("pg_restore", restore).await?;
+        let _ = std::fs::remove_file(&wanted);
+        let dumped = String::from_utf8_lossy(&dumped);
+        // Newer versions wrap it in two commands for psql, with a random key.
+        let key = dumped
+            .lines()
+            .find_map(|line| line.strip_prefix("\\restrict "));
+        let is_for_psql = |line: &&str| {
+            line.starts_with('\\') && key.is_some_and(|key| line.trim_end().ends_with(key))
+        };
+        script.extend(
+            dumped
+                .split_inclusive('\n')
+                .filter(|line| !is_for_psql(line)),
+        );
+        Ok(script)
+    }
+
     async fn list(&self, section: &str, from: &Path) -> Result<Vec<u8>, SourceError> {
         let mut list = self.command("pg_restore");
         list.arg(format!("--section={section}"))
@@ -94,12 +127,7 @@ impl Source {
         if lists_nothing(listed) {
             return Ok(());
         }
-        let wanted = from.with_extension("list");
-        let written = std::fs::write(&wanted, listed);
-        written.map_err(|source| SourceError::Run {
-            program: wanted.clone(),
-            source,
-        })?;
+        let wanted = write_list(from, listed)?;
         let mut command = self.command("pg_restore");
         let memory = index_memory();
         let own = [
@@ -138,6 +166,18 @@ impl Source {
         Ok(there
             .iter()
             .any(|name| !here.lines().any(|own| own == name)))
+    }
+}
+
+/// Writes a table of contents beside its archive.
+fn write_list(archive: &Path, listed: &str) -> Result<PathBuf, SourceError> {
+    let file = archive.with_extension("list");
+    match std::fs::write(&file, listed) {
+        Ok(()) => Ok(file),
+        Err(source) => Err(SourceError::Run {
+            program: file,
+            source,
+        }),
     }
 }
 

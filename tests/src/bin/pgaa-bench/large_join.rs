@@ -42,27 +42,43 @@ fn start(cluster: &Cluster) -> Result<&Node> {
     Ok(source)
 }
 
-/// 150 small tables.
+/// A join of 150 small tables, `verify`, and a repair of one row in each.
 pub fn far() -> Result<()> {
-    let measure = |sites: &[u8]| {
-        across(sites, || -> Result<f64> {
-            let cluster = Cluster::prepare(2)?;
-            let (source, joiner) = (start(&cluster)?, &cluster.nodes()[1]);
-            for n in 0..150 {
-                source.application_sql(&format!("create table t{n} (id serial primary key, v text unique); insert into t{n} (v) select generate_series(1, 20)"))?;
-            }
-            cluster.boot(&[joiner])?;
-            await_ready(&cluster, joiner)?;
-            between(joiner, "started", "-> ready")
-        })
-    };
-    let (near, far) = (measure(&[0, 0])?, measure(&[0, 1])?);
-    report(
-        "join of 150 tables, at 100 ms and 1 % loss / without",
-        &format!("{far:.1} s / {near:.1} s = {:.2}", far / near),
-        "2.00",
+    let (near, far) = (
+        across(&[0, 0], small_tables)?,
+        across(&[0, 1], small_tables)?,
     );
+    let jobs = [("join", "2.00"), ("verify", "-"), ("repair", "-")];
+    for (((job, goal), near), far) in jobs.into_iter().zip(near).zip(far) {
+        report(
+            &format!("{job} of 150 tables, at 100 ms and 1 % loss / without"),
+            &format!("{far:.1} s / {near:.1} s = {:.2}", far / near),
+            goal,
+        );
+    }
     Ok(())
+}
+
+fn small_tables() -> Result<[f64; 3]> {
+    let cluster = Cluster::prepare(2)?;
+    let (source, joiner) = (start(&cluster)?, &cluster.nodes()[1]);
+    for n in 0..150 {
+        source.application_sql(&format!("create table t{n} (id serial primary key, v text unique); insert into t{n} (v) select generate_series(1, 20)"))?;
+    }
+    cluster.boot(&[joiner])?;
+    await_ready(&cluster, joiner)?;
+    let joined = between(joiner, "started", "-> ready")?;
+    source.ask_within(300, &["wait", "--for=converged"])?;
+    let timed = |arguments: &[&str]| {
+        let clocks = Clocks::start();
+        let outcome = source.ask_within(600, arguments)?;
+        ensure!(outcome.status.success(), "{outcome:?}");
+        Ok(clocks.mono().0 as f64 / 1000.0)
+    };
+    let verified = timed(&["verify"])?;
+    let changes = (0..150).map(|n| format!("update t{n} set v = 'new' where id = 1;"));
+    joiner.sql_unsent(&changes.collect::<String>())?;
+    Ok([joined, verified, timed(&["verify", "--repair"])?])
 }
 
 /// `JOIN_GB` sets the size. All three run under the same load.

@@ -102,6 +102,20 @@ async fn refuse_unconfined_code(node: &AgentState, server: &Source) -> anyhow::R
     Ok(())
 }
 
+/// Returns why the source's structure can't be restored here, if so. Changes nothing.
+pub async fn try_structure(
+    node: &AgentState,
+    source: &OtherMember,
+) -> anyhow::Result<Option<String>> {
+    let server = providers::server(node, source.node)?;
+    refuse_unconfined_code(node, &server).await?;
+    let dump = file(node, "dump");
+    durable::write(&dump, &server.dump_structure(None).await?, 0o600)?;
+    let script = server.structure_script(&dump).await;
+    durable::remove(&dump)?;
+    Ok(node.postgres.copier.try_structure(&script?).await?)
+}
+
 /// Empties this database, copies the roles, and creates the slot on the source.
 pub async fn plan(node: &AgentState, source: &OtherMember) -> anyhow::Result<CopyPlan> {
     let epoch = node
@@ -147,7 +161,7 @@ pub async fn structure(
     let dump = async {
         match dump {
             Some(dump) => Ok(dump),
-            None => server.dump_structure(&plan.snapshot).await,
+            None => server.dump_structure(Some(&plan.snapshot)).await,
         }
     };
     let (dump, ()) = tokio::try_join!(dump, server.copy_roles())?;

@@ -46,7 +46,7 @@ pub(super) async fn carry_out(
             // It changes nothing, and the lease must be renewed meanwhile.
             drop(held);
             let archive = join::resync::own_server(node)?
-                .dump_structure(&snapshot)
+                .dump_structure(Some(&snapshot))
                 .await?;
             Ok(StepAnswer::Dump(archive))
         }

@@ -1,19 +1,17 @@
 //! Repairing rows that an operator has had compared.
 
 use super::{MemberRows, Participants};
-use crate::daemon::state::context::RowsContext;
 use pgaa_core::rows::{NamedBy, Ruling, Suspect, check};
 use pgaa_core::verify::{ComparisonFailure, Key, RepairMode, TableReport};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// How often rows that are being written to are looked at again.
 const ROUNDS: u32 = 8;
 
 /// Tells of every row in the report what the rule says, and repairs them where that is wished.
 pub async fn treat(
-    node: &Arc<RowsContext>,
-    (participants, left_out): (&Participants<'_>, &[String]),
+    participants: &Participants<'_>,
+    left_out: &[String],
     report: &mut TableReport,
     repair_mode: RepairMode,
 ) {
@@ -21,7 +19,7 @@ pub async fn treat(
         return;
     }
     let treated = match participants.silent().is_empty() {
-        true => treat_keys(node, participants, report, repair_mode).await,
+        true => treat_keys(participants, report, repair_mode).await,
         false => Err(ComparisonFailure(left_out.join("; "))),
     };
     if let Err(failure) = treated {
@@ -43,11 +41,11 @@ pub async fn repair_batch(
 }
 
 async fn treat_keys(
-    node: &Arc<RowsContext>,
     participants: &Participants<'_>,
     report: &mut TableReport,
     repair_mode: RepairMode,
 ) -> Result<(), ComparisonFailure> {
+    let node = participants.node();
     let keys: BTreeSet<Key> = report.different.iter().map(|row| row.key.clone()).collect();
     if repair_mode == RepairMode::On && participants.chosen().is_none() {
         // Whatever becomes of this command, the node goes on with them, by the usual rule.

@@ -8,6 +8,7 @@ mod large;
 mod manual;
 mod mesh;
 mod queue;
+mod whole_tables;
 
 pub use manual::{repair_batch, treat};
 pub use queue::queue_differing;
@@ -72,6 +73,11 @@ const COUNTED_MAX: i64 = 1_000_000;
 /// This node's part of another's check.
 pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::Result<CheckAnswer> {
     let sql = &node.postgres;
+    // Repairs run one at a time, and may wait for a member.
+    let _slot = match matches!(ask, CheckAsk::Repair(_)) {
+        true => None,
+        false => node.rows.reading_slot().await,
+    };
     // A repair would spread its rows.
     if node.settings.writes.mode == WriteMode::Home && sql.rows.is_withdrawing().await? {
         bail!("a late commit of a former home is being withdrawn");
@@ -274,14 +280,14 @@ async fn check_queue(
         return Ok(REST);
     }
     let named = comparable_now(node, named).await?;
-    let (background_checkpoints, rows): (Vec<QueuedRow>, Vec<QueuedRow>) =
+    let (tables, rows): (Vec<QueuedRow>, Vec<QueuedRow>) =
         named.into_iter().partition(QueuedRow::is_whole);
     let left = match rows.is_empty() {
         true => Remaining::ForPeople,
         false => round(node, participants, rows, &mut state.failing).await?,
     };
-    if left != Remaining::Open && !background_checkpoints.is_empty() {
-        whole_table(node, participants, background_checkpoints).await?;
+    if left != Remaining::Open && !tables.is_empty() {
+        whole_tables::compare(participants, tables).await?;
         return Ok(SOON);
     }
     Ok(match left {
@@ -478,44 +484,5 @@ async fn conclude(
     let repaired: usize = rounds.values().map(|round| round.repaired.len()).sum();
     node.rows
         .update_view(|view| view.conclude(repaired, problems));
-    Ok(())
-}
-
-/// Compares a table as a whole, and names the rows that differ.
-async fn whole_table(
-    node: &Arc<RowsContext>,
-    participants: &Participants<'_>,
-    background_checkpoints: Vec<QueuedRow>,
-) -> anyhow::Result<()> {
-    let Some(one) = background_checkpoints.into_iter().next() else {
-        return Ok(());
-    };
-    if participants.nodes().len() < 2 {
-        return Ok(node.postgres.rows.settle_suspects(&[one]).await?);
-    }
-    if node.postgres.rows.is_keyless(&one.table).await?
-        || node.postgres.rows.needs_choice(&one.table).await?
-    {
-        super::keyless::queue(node, &one.table).await?;
-        return Ok(node.postgres.rows.settle_suspects(&[one]).await?);
-    }
-    // What was written before it was named may still be on its way to a node that holds nothing of it:
-    // until it arrives there all look the same.
-    participants.fence().await.map_err(told)?;
-    let compared = super::verify::in_background(participants, &one).await;
-    let verdict = match compared {
-        Ok(verdict) => verdict,
-        Err(failure) => {
-            // It keeps no other table waiting.
-            node.postgres.rows.put_off_suspects(&[one]).await?;
-            return Err(told(failure));
-        }
-    };
-    let different = verdict.different.into_iter().map(|row| row.key);
-    queue_differing(node, &one, different.chain(verdict.undecided).collect()).await?;
-    match verdict.cut_short {
-        true => node.postgres.rows.put_off_suspects(&[one]).await?,
-        false => settle(participants, &[one]).await?,
-    }
     Ok(())
 }

@@ -1,0 +1,62 @@
+//! Compares the tables that are queued as a whole, and queues their rows that differ.
+
+use super::{queue_differing, settle, told};
+use crate::daemon::rows::participants::Participants;
+use crate::daemon::rows::{keyless, survey, verify};
+use crate::postgres::QueuedRow;
+use futures_util::future::join_all;
+
+/// Clears the small tables of one batch that are equal, and compares one group of the others.
+pub(super) async fn compare(
+    participants: &Participants<'_>,
+    mut queued: Vec<QueuedRow>,
+) -> anyhow::Result<()> {
+    let node = participants.node();
+    let rows = &node.postgres.rows;
+    if participants.nodes().len() < 2 {
+        return Ok(rows.settle_suspects(&queued).await?);
+    }
+    queued.truncate(survey::BATCH);
+    let mut keyed = Vec::new();
+    for one in queued {
+        if rows.is_keyless(&one.table).await? || rows.needs_choice(&one.table).await? {
+            keyless::queue(node, &one.table).await?;
+            rows.settle_suspects(&[one]).await?;
+        } else {
+            keyed.push(one);
+        }
+    }
+    if keyed.is_empty() {
+        return Ok(());
+    }
+    // Earlier writes may still be in transit to a node that has none of them, so that all nodes would look equal.
+    participants.fence().await.map_err(told)?;
+    let names = keyed.iter().map(|one| one.table.clone()).collect();
+    let equal = survey::equal(participants, names).await;
+    let (cleared, open): (Vec<_>, Vec<_>) = keyed
+        .into_iter()
+        .partition(|one| equal.contains_key(&one.table));
+    settle(participants, &cleared).await?;
+    let groups = survey::groups(node, &open, |one| &one.table).await;
+    let first = groups.into_iter().take(1).flatten();
+    let outcomes = join_all(first.map(|one| compare_one(participants, one))).await;
+    outcomes.into_iter().collect()
+}
+
+async fn compare_one(participants: &Participants<'_>, one: &QueuedRow) -> anyhow::Result<()> {
+    let (node, alone) = (participants.node(), std::slice::from_ref(one));
+    let verdict = match verify::in_background(participants, one).await {
+        Ok(verdict) => verdict,
+        Err(failure) => {
+            // It keeps no other table waiting.
+            node.postgres.rows.put_off_suspects(alone).await?;
+            return Err(told(failure));
+        }
+    };
+    let different = verdict.different.into_iter().map(|row| row.key);
+    queue_differing(node, one, different.chain(verdict.undecided).collect()).await?;
+    match verdict.cut_short {
+        true => Ok(node.postgres.rows.put_off_suspects(alone).await?),
+        false => settle(participants, alone).await,
+    }
+}
