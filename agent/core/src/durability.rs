@@ -55,7 +55,7 @@ impl DurabilityPolicy {
 /// The members whose confirmation counts, and how they show up at this server. Those that leave, join or
 /// are quarantined don't. One whose server is restarting does: it may be back in a second.
 #[must_use]
-pub fn subscribers(roster: &Roster, (me, site): (NodeId, &str)) -> Subscribers {
+pub fn subscribers(roster: &Roster, me: NodeId, site: &str) -> Subscribers {
     let Some(epoch) = roster.epoch(me) else {
         return BTreeMap::new();
     };
@@ -238,7 +238,7 @@ pub struct LastReceived {
 
 /// Who of the others has most of what `lost` committed; this node (`me`) has it up to `own`.
 #[must_use]
-pub fn last_received(roster: &Roster, lost: NodeId, (me, own): (NodeId, Lsn)) -> LastReceived {
+pub fn last_received(roster: &Roster, lost: NodeId, me: NodeId, own: Lsn) -> LastReceived {
     let others = roster.records.values().filter(|record| record.node != me);
     let theirs = others.filter_map(|record| Some((record.edges.get(&lost)?.position, record.node)));
     let (position, by) = theirs

@@ -271,7 +271,7 @@ fn edge_rows(inputs: &Inputs<'_>, roster: &Roster, around: &StatusInputs) -> Vec
     let mut rows = Vec::new();
     for subscriber in &members {
         for provider in members.iter().filter(|provider| *provider != subscriber) {
-            rows.push(edge_row(inputs, roster, around, (*subscriber, *provider)));
+            rows.push(edge_row(inputs, roster, around, *subscriber, *provider));
         }
     }
     for held in held(inputs) {
@@ -291,7 +291,8 @@ fn edge_row(
     inputs: &Inputs<'_>,
     roster: &Roster,
     around: &StatusInputs,
-    (subscriber, provider): (NodeId, NodeId),
+    subscriber: NodeId,
+    provider: NodeId,
 ) -> EdgeRow {
     let own = (subscriber == inputs.me).then(|| crate::plan::edge_reports(inputs));
     let reported = roster
@@ -309,7 +310,7 @@ fn edge_row(
         subscriber,
         provider,
         state: report.map_or(EdgeState::Unknown, |r| r.state),
-        desired: desired(inputs, roster, (subscriber, provider)),
+        desired: desired(inputs, roster, subscriber, provider),
         lag_ms: report.and_then(|r| r.lag_ms),
         detail: report.map(|r| r.detail.clone()).unwrap_or_default(),
         command: report.map(|r| r.command.clone()).unwrap_or_default(),
@@ -331,7 +332,8 @@ fn edge_row(
 fn desired(
     inputs: &Inputs<'_>,
     roster: &Roster,
-    (subscriber, provider): (NodeId, NodeId),
+    subscriber: NodeId,
+    provider: NodeId,
 ) -> EdgeState {
     let stage = if subscriber == inputs.me {
         inputs.life.stage
@@ -437,14 +439,14 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
 fn way_back(inputs: &Inputs<'_>, around: &StatusInputs) -> String {
     // The member itself is well, and must not be forgotten.
     if inputs.life.copied {
-        return "systemctl stop pgaa-agent && pgaa-agent image prepare && pg_dropcluster --stop 15 main && \
+        return "systemctl stop pgaa-agent && pgaa-agent image prepare && pg_dropcluster --stop $(ls /etc/postgresql) main && \
                 reboot: the machine then joins as a node of its own"
             .to_owned();
     }
     // Nobody knows whose rows these are, so that no cluster could be joined again.
     if inputs.life.quarantined.is_none() || inputs.life.replaced {
         return "pg_dump what this database holds, if somebody misses it; then systemctl stop pgaa-agent && \
-                pgaa-agent image prepare && pg_dropcluster --stop 15 main && reboot: the machine then \
+                pgaa-agent image prepare && pg_dropcluster --stop $(ls /etc/postgresql) main && reboot: the machine then \
                 joins empty"
             .to_owned();
     }

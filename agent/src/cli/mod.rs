@@ -147,7 +147,7 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
         }
         Command::Cluster(ClusterCommand::Restore { past, join, yes }) => {
             log_to_stderr(g)?;
-            restore::cluster(g, &past, (join, yes))
+            restore::cluster(g, &past, join, yes)
         }
         Command::Dump => restore::dump(g),
         Command::Conflict(command) => conflict(g, command),

@@ -4,8 +4,8 @@ use super::help::program;
 use crate::config::{default_words, keys::KEYS};
 use crate::events::EventKind;
 use crate::renamed::RENAMED;
+use clap::builder::PossibleValue;
 use clap::{Arg, Command};
-use pgaa_core::state::TRANSITIONS;
 use pgaa_core::status::FindingCode;
 use std::fmt::Write;
 use std::fs;
@@ -15,23 +15,31 @@ use strum::{EnumMessage, IntoEnumIterator};
 const HEAD: &str = "\
 # Reference
 
-Commands, settings, states and events of `pgaa-agent`. This page is generated from the program, and a test compares
+Commands, settings and events of `pgaa-agent`. This page is generated from the program, and a test compares
 them. [Monitoring](monitoring.md#metrics) lists the metrics, [Troubleshooting](troubleshooting.md) the problems that
-`status` reports.
+`status` reports, and [Concepts](concepts.md#states-of-a-node) the states of a node.
 
-- [Commands](#commands), [settings](#settings), [states](#states), [status codes](#status-codes), [events](#events), [old names](#old-names)
+- [Commands](#commands), [settings](#settings), [status codes](#status-codes), [events](#events), [old names](#old-names)
 
 ## Commands
 
-Options of every command: `--socket`, `--config`, `--config-dir`, `--verbose` (see `pgaa-agent --help`).
+Options of every command: `--socket`, `--config`, `--config-dir`, `--verbose` (see `pgaa-agent --help`). Those
+marked `-o json` take `--output FORMAT`, and print [JSON](json.md) with it.
 ";
 
 fn cell(text: &str) -> String {
     text.replace('|', "\\|").replace('\n', " ")
 }
 
+fn is_output(of: &Arg) -> bool {
+    of.get_long() == Some("output") && of.get_short() == Some('o')
+}
+
 fn argument(of: &Arg) -> Option<(String, String)> {
-    if of.is_hide_set() || of.is_global_set() || matches!(of.get_id().as_str(), "help" | "version")
+    if of.is_hide_set()
+        || of.is_global_set()
+        || is_output(of)
+        || matches!(of.get_id().as_str(), "help" | "version")
     {
         return None;
     }
@@ -46,6 +54,14 @@ fn argument(of: &Arg) -> Option<(String, String)> {
         (None, value) => value.unwrap_or_else(|| of.get_id().as_str().to_uppercase()),
     };
     let mut help = of.get_help().map(ToString::to_string).unwrap_or_default();
+    let values = of.get_possible_values();
+    let values = values
+        .iter()
+        .filter(|value| takes_value && !value.is_hide_set());
+    let values: Vec<&str> = values.map(PossibleValue::get_name).collect();
+    if !values.is_empty() {
+        let _ = write!(help, ": {}", values.join(", "));
+    }
     let defaults = of.get_default_values();
     if takes_value && !defaults.is_empty() {
         let defaults: Vec<_> = defaults
@@ -67,7 +83,12 @@ fn commands(text: &mut String, command: &Command, path: &str) {
         if !one.has_subcommands() || !arguments.is_empty() {
             let about = one.get_long_about().or(one.get_about());
             let about = about.map(ToString::to_string).unwrap_or_default();
-            let _ = write!(text, "\n### {path}\n\n{about}\n");
+            let json = if one.get_arguments().any(is_output) {
+                " (`-o json`)"
+            } else {
+                ""
+            };
+            let _ = write!(text, "\n### {path}\n\n{about}{json}\n");
             if !arguments.is_empty() {
                 *text += "\n| argument | meaning |\n|---|---|\n";
             }
@@ -102,22 +123,13 @@ fn settings(text: &mut String) {
     }
 }
 
-fn states(text: &mut String) {
-    *text += "\n## States\n\n[Concepts](concepts.md#states-of-a-node) describes them.\n\n\
-              | from | to | when |\n|---|---|---|\n";
-    for one in TRANSITIONS {
-        let (from, to) = (one.from.word(), one.to.word());
-        let _ = writeln!(text, "| `{from}` | `{to}` | {} |", cell(one.because));
-    }
-}
-
 fn status_codes(text: &mut String) {
     let codes: Vec<String> = FindingCode::iter()
         .map(|code| format!("`{code}`"))
         .collect();
     let _ = writeln!(
         text,
-        "\n## Status codes\n\n[Troubleshooting](troubleshooting.md) has the meaning and remedy of each.\n\n{}",
+        "\n## Status codes\n\n[Troubleshooting](troubleshooting.md) has the meaning of each, and `status` prints its remedy.\n\n{}",
         codes.join(", ")
     );
 }
@@ -152,7 +164,6 @@ fn the_reference_is_that_of_this_program() {
     let mut text = HEAD.to_owned();
     commands(&mut text, &program(), "pgaa-agent");
     settings(&mut text);
-    states(&mut text);
     status_codes(&mut text);
     events(&mut text);
     old_names(&mut text);

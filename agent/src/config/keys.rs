@@ -235,7 +235,7 @@ const GENERAL: &[ConfigKey] = &[
         KeyKind::Word(RESOLUTIONS),
         Default::Text("last_update_wins"),
         "\"last_update_wins\"",
-        "Which row wins when two nodes changed it at the same time.",
+        "Which row wins when two nodes changed it at the same time. keep_local is an alias of last_update_wins.",
     ),
     key(
         "cluster.notify",
@@ -324,7 +324,9 @@ const GENERAL: &[ConfigKey] = &[
     key(
         "postgres.data_dir",
         KeyKind::Path,
-        Default::Unset("the cluster found on this machine, else /var/lib/postgresql/15/main"),
+        Default::Unset(
+            "the cluster found on this machine, else /var/lib/postgresql/VERSION/main with the distribution's version",
+        ),
         "\"/var/lib/postgresql/15/main\"",
         "The data directory, where PG_VERSION lies.",
     ),

@@ -195,7 +195,7 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
             "decisions",
             with(&node.for_conflicts, conflicts::decide_all),
         ),
-        ("expiry", with(&node.agent, conflicts::expiry::run)),
+        ("expiry", with(&node.for_conflicts, conflicts::expiry::run)),
         ("links", with(&node.for_health, health::links::run)),
         ("stalls", with(&node.for_health, health::stalls::run)),
         (
@@ -213,7 +213,7 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
         ("leases", with(&node.for_join, join::lease::expire)),
         (
             "replaced",
-            with(&node.agent, join::replacement::export_when_replaced),
+            with(&node.for_join, join::replacement::export_when_replaced),
         ),
         ("vouch", with(&node.for_cluster, clones::prove)),
         ("address", with(&node.agent, watch_address)),
@@ -242,7 +242,7 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
         ("rotation", with(for_cluster, rotation::run)),
         ("membership", with(for_cluster, membership::finish)),
         ("home", with(&node.for_failover, failover::lease::run)),
-        ("jobs", with(agent, failover::jobs::run)),
+        ("jobs", with(&node.for_failover, failover::jobs::run)),
         ("join", with(&node.for_join, join::run)),
         ("rows", with(for_rows, check::run)),
         ("keyless", with(for_rows, keyless::run)),

@@ -111,7 +111,7 @@ pub enum EventKind {
     DeletesUnknown,
     /// Not every changed row was known, so whole tables are compared.
     RowsNotNamed,
-    /// Rows were compared without a member that is down.
+    /// Rows were compared without a member that was removed.
     ComparedWithout,
     /// Tables without a primary key have rows from before an upgrade, which other nodes may lack.
     RowsNotSent,

@@ -157,7 +157,7 @@ impl Peers {
                     cluster: enrolment.name.cluster,
                     node: to.0,
                 };
-                let channel = open(self.credentials.clone(), expected, (to.1, to.2));
+                let channel = open(self.credentials.clone(), expected, to.1, to.2);
                 let pooled = Pooled {
                     channel: channel.clone(),
                     serial: installed.serial,
@@ -391,7 +391,8 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        (table, ask): (&str, CheckAsk),
+        table: &str,
+        ask: CheckAsk,
     ) -> Result<CheckAnswer, PeerError> {
         let request = convert::check_ask_out(table, &ask);
         let call = async |mut stub: Stub| stub.check_rows(request).await;
@@ -492,12 +493,13 @@ impl Peers {
 fn open(
     credentials: Arc<Credentials>,
     expected: PeerName,
-    (address, by): (SocketAddr, ProvenBy),
+    address: SocketAddr,
+    by: ProvenBy,
 ) -> Channel {
     let connector = tower::service_fn(move |_: http::Uri| {
         let credentials = credentials.clone();
         async move {
-            reach(&credentials, expected, (address, by))
+            reach(&credentials, expected, address, by)
                 .await
                 .map(TokioIo::new)
         }
@@ -513,7 +515,8 @@ fn open(
 async fn reach(
     credentials: &Credentials,
     expected: PeerName,
-    (address, by): (SocketAddr, ProvenBy),
+    address: SocketAddr,
+    by: ProvenBy,
 ) -> Result<TlsStream<TcpStream>, PeerError> {
     let own = credentials.current();
     let connection = connect(&own, address).await?;

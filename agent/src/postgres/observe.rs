@@ -196,7 +196,7 @@ impl Observer {
                 // The tables of the database "postgres" are nobody's business.
                 if looking.in_mesh {
                     let print = fingerprint(session, false).await?;
-                    self.structure(watch, (session, print), glance, &mut facts)
+                    self.structure(watch, session, print, glance, &mut facts)
                         .await?;
                 }
                 return Ok(facts);
@@ -239,7 +239,7 @@ impl Observer {
         let extension = facts.pglogical.as_deref().unwrap_or_default();
         let fingerprint = format!("{} {extension}", committed.fingerprint);
         watch.committed = Some(committed);
-        self.structure(watch, (session, fingerprint), glance, &mut facts)
+        self.structure(watch, session, fingerprint, glance, &mut facts)
             .await?;
         Ok(facts)
     }
@@ -272,7 +272,8 @@ impl Observer {
     async fn structure(
         &self,
         watch: &mut ObservationCache,
-        (session, fingerprint): (&Session, String),
+        session: &Session,
+        fingerprint: String,
         glance: ObservationContext,
         facts: &mut PostgresFacts,
     ) -> Result<(), SqlError> {
@@ -352,7 +353,7 @@ impl Observer {
         }
         let begun = clocks.mono();
         let (excluded, in_mesh) = (&self.pool.excluded_schemas, facts.local_node.is_some());
-        let structure = tables::read(session, excluded, (prepared, migrated), in_mesh).await?;
+        let structure = tables::read(session, excluded, prepared, migrated, in_mesh).await?;
         let access_wrong = match prepared {
             true => self.ddl.wrong_access(session).await?,
             false => Vec::new(),

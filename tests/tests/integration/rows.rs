@@ -401,10 +401,14 @@ fn many_tables_and_collisions_are_repaired_across_two_sites() -> Result<()> {
             cluster.change_schema(&each(
                 "create table t# (id int primary key, v text unique); insert into t# values (1, 'old');",
             ))?;
-            a.sql_unsent("insert into t0 select n, n from generate_series(100, 159) as n")?;
-            b.sql_unsent("insert into t0 select n + 100, n from generate_series(100, 159) as n")?;
-            b.sql_unsent(&each("update t# set v = 'new' where id = 1;"))?;
-            a.ask_within(300, &["verify", "--repair"])?;
+            cluster.net.isolate(a.name())?;
+            a.application_sql("insert into t0 select n, n from generate_series(100, 159) as n")?;
+            a.application_sql(&each("delete from t# where id = 1;"))?;
+            b.application_sql(
+                "insert into t0 select n + 100, n from generate_series(100, 159) as n",
+            )?;
+            b.application_sql(&each("update t# set v = 'new' where id = 1;"))?;
+            cluster.net.heal()?;
             let changed = format!(
                 "select count(*) from ({} select 'x') as t(v) where v = 'new'",
                 each("select v from t# union all ")

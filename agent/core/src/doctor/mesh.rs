@@ -4,9 +4,12 @@ use super::database::NAMED_MAX;
 use super::server::compare_settings;
 use super::sites::sites;
 use super::{Check, CheckLine, Checkup, DatabaseFacts, ServerFacts};
+use crate::clock::ClockVerdict;
 use crate::conflicts::report::{Hot, Suggestion};
 use crate::durability::DurabilityPolicy;
 use crate::guard::in_words;
+use crate::record::EdgeState;
+use crate::state::NodeState;
 use crate::status::{Finding, FindingCode, Health, StatusReport};
 use crate::unreplicated::UnreplicatedKind;
 use std::time::Duration;
@@ -62,25 +65,21 @@ pub fn of_mesh(facts: &MeshFacts<'_>) -> Checkup {
     let checks = [
         facts.nodes(),
         sites(report, &facts.durability),
-        facts
-            .check("status")
-            .or_ok("all edges replicate, and no row waits for a decision"),
+        facts.status(),
         database.keys(),
-        facts
-            .check("sequences")
-            .or_ok("no two nodes generate the same key, and none is running out. Applications that need rising or dense keys, \
-             such as Synapse and MediaWiki's updater, need writes.mode = \"home\""),
+        facts.observed("sequences").or_ok(
+            "this node's overlap with no other node's, and none is running out. Applications that need rising or dense keys, \
+             such as Synapse and MediaWiki's updater, need writes.mode = \"home\"",
+        ),
         facts.unreplicated("large_objects", |kind| kind == UnreplicatedKind::LargeObject),
         facts.unreplicated("unreplicated", |kind| kind != UnreplicatedKind::LargeObject),
         database.long_transactions(),
         facts.conflicts(),
-        server.sender_timeout(round_trips.max().unwrap_or(0)),
+        server.sender_timeout(round_trips.max()),
         server.decoding_memory(*memory_bytes, senders),
         server.memory(*memory_bytes, senders, database.size_bytes),
         facts.settings(),
-        facts
-            .check("clocks")
-            .or_ok("this clock is synchronized, and the nodes agree"),
+        facts.clocks(),
         facts.slots(),
         facts.disk(),
         facts.certificates(),
@@ -98,7 +97,10 @@ pub fn of_witness(report: &StatusReport, durability: &DurabilityPolicy) -> Check
         status.add(finding.severity, &finding.text, &finding.command);
     }
     let checks = [
-        status.or_ok("this witness votes, and no member reports a problem"),
+        status.or_ok(format!(
+            "this witness is {}, and its status shows no problem",
+            report.node.state.word()
+        )),
         sites(report, durability),
     ];
     Checkup::new(
@@ -131,7 +133,7 @@ impl MeshFacts<'_> {
         name: &'static str,
         takes: fn(UnreplicatedKind) -> bool,
     ) -> Vec<CheckLine> {
-        let (mut check, mut intended) = (Check::new(name), Vec::new());
+        let (mut check, mut intended) = (self.observed(name), Vec::new());
         for one in self
             .report
             .tables
@@ -163,6 +165,54 @@ impl MeshFacts<'_> {
             }
         }
         check
+    }
+
+    /// The same for a check that rests on what only a ready node observes.
+    fn observed(&self, name: &'static str) -> Check {
+        let (mut check, state) = (self.check(name), self.report.node.state);
+        if state != NodeState::Ready {
+            check.add(
+                Health::Ok,
+                format!("not checked while this node is {}", state.word()),
+                "",
+            );
+        }
+        check
+    }
+
+    fn status(&self) -> Vec<CheckLine> {
+        let edges = &self.report.edges;
+        let working = edges
+            .iter()
+            .filter(|edge| edge.state == EdgeState::Replicating);
+        self.check("status").or_ok(format!(
+            "{} of {} edges replicate, and status shows no other problem",
+            working.count(),
+            edges.len()
+        ))
+    }
+
+    fn clocks(&self) -> Vec<CheckLine> {
+        let own = match self.report.node.clock.verdict {
+            ClockVerdict::Synchronized => "this clock is synchronized",
+            ClockVerdict::Drifting | ClockVerdict::Unsynchronized => {
+                "this clock is not synchronized"
+            }
+            ClockVerdict::Unknown => "this clock's time source is unknown",
+        };
+        let offsets = self
+            .report
+            .clock
+            .rows
+            .iter()
+            .map(|row| row.offset_us.unsigned_abs());
+        self.check("clocks").or_ok(match offsets.max() {
+            Some(most) => format!(
+                "{own}; the largest offset between two nodes is {:.1} ms",
+                most as f64 / 1e3
+            ),
+            None => format!("{own}; no other node's is measured"),
+        })
     }
 
     fn nodes(&self) -> Vec<CheckLine> {
@@ -211,7 +261,7 @@ impl MeshFacts<'_> {
     }
 
     fn settings(&self) -> Vec<CheckLine> {
-        let mut check = self.check("settings");
+        let mut check = self.observed("settings");
         let mut servers = vec![(self.report.answered_by.name.as_str(), &self.server)];
         for (name, other) in &self.others {
             match other {
@@ -223,7 +273,7 @@ impl MeshFacts<'_> {
             }
         }
         compare_settings(&mut check, &servers);
-        check.or_ok("they are what replication needs, and the same on all nodes")
+        check.or_ok("this server's are what replication needs, and those that a file sets are the same on all nodes")
     }
 
     fn slots(&self) -> Vec<CheckLine> {
@@ -244,9 +294,9 @@ impl MeshFacts<'_> {
             .iter()
             .filter_map(|edge| edge.retained_bytes)
             .max();
-        check.or_ok(format!(
-            "none retains more than {}",
-            in_words(most.unwrap_or(0))
+        check.or_ok(most.map_or_else(
+            || "no slot of an edge is measured yet".to_owned(),
+            |most| format!("no slot of an edge retains more than {}", in_words(most)),
         ))
     }
 

@@ -54,17 +54,20 @@ fn megabytes(bytes: u64) -> String {
 }
 
 impl ServerFacts {
-    pub(super) fn sender_timeout(&self, round_trip_us: u64) -> Vec<CheckLine> {
+    pub(super) fn sender_timeout(&self, round_trip_us: Option<u64>) -> Vec<CheckLine> {
         let mut check = Check::new("wal_sender_timeout");
         let timeout_ms = self.wal_sender_timeout_ms;
         let needed_s = SENDER_TIMEOUT_MS_MIN
-            .max(round_trip_us * ROUND_TRIPS_MIN / 1000)
+            .max(round_trip_us.unwrap_or(0) * ROUND_TRIPS_MIN / 1000)
             .div_ceil(1000);
-        let state = format!(
-            "{} s, and the longest round trip is {:.1} ms",
-            timeout_ms / 1000,
-            round_trip_us as f64 / 1e3
-        );
+        let state = match round_trip_us {
+            Some(us) => format!(
+                "{} s, and the longest round trip is {:.1} ms",
+                timeout_ms / 1000,
+                us as f64 / 1e3
+            ),
+            None => format!("{} s; no round trip is measured", timeout_ms / 1000),
+        };
         if timeout_ms != 0 && timeout_ms < needed_s * 1000 {
             let text = format!("{state}: streams can be interrupted");
             check.warn(text, set("wal_sender_timeout", &format!("{needed_s}s")));

@@ -28,7 +28,10 @@ pub(super) fn sites(report: &StatusReport, durability: &DurabilityPolicy) -> Vec
         };
         let keeps_commits = durability.sites > 1 || usize::from(durability.copies) > servers;
         let commits = match keeps_commits {
-            true => "no commit that has returned is lost",
+            true if durability.strict || durability.trusts_witness => {
+                "no commit that has returned is lost"
+            }
+            true => "commits are lost only if the site was cut off for durability.wait_s before",
             false => "its last commits may be lost, unless durability.sites = 2",
         };
         match 2 * left > voters {

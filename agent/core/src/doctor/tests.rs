@@ -23,10 +23,13 @@ fn only(lines: &[CheckLine]) -> (Health, &str) {
 
 #[test]
 fn the_timeout_of_senders_grows_with_the_round_trip() {
-    assert_eq!(only(&server().sender_timeout(300_000)), (Health::Ok, ""));
+    assert_eq!(
+        only(&server().sender_timeout(Some(300_000))),
+        (Health::Ok, "")
+    );
     let remedy = "ALTER SYSTEM SET wal_sender_timeout = '77s'; SELECT pg_reload_conf()";
     assert_eq!(
-        only(&server().sender_timeout(600_000)),
+        only(&server().sender_timeout(Some(600_000))),
         (Health::Degraded, remedy)
     );
 }

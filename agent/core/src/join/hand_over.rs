@@ -133,13 +133,14 @@ pub(super) async fn hand_over<H: Host>(
         relayed = starts(
             host,
             held,
-            (source, &absent.iter().collect::<Vec<_>>()),
+            source,
+            &absent.iter().collect::<Vec<_>>(),
             MemberStep::AppliedPositions,
         )
         .await?;
     }
     // Through the source: so it has passed the slot made above.
-    arrivals_through(host, held, source, (&others, &through)).await?;
+    arrivals_through(host, held, source, &others, &through).await?;
     // Relayed transactions advance their authors' origins. Only one of the source's own advances that of `through`.
     arrival(host, held, source, std::slice::from_ref(&through)).await?;
     host.discard_copy()?;
@@ -151,7 +152,8 @@ pub(super) async fn hand_over<H: Host>(
     let mut starts = starts(
         host,
         held,
-        (source, &others),
+        source,
+        &others,
         MemberStep::OriginPositions { since, until },
     )
     .await?;
@@ -170,7 +172,8 @@ async fn arrivals_through<H: Host>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
-    (others, through): (&[&OtherMember], &String),
+    others: &[&OtherMember],
+    through: &String,
 ) -> Result<(), JoinFailure> {
     let stream = std::slice::from_ref(through);
     let all = pin!(try_join_all(
@@ -233,7 +236,8 @@ async fn prepare<H: Host>(
 async fn starts<H: Host>(
     host: &H,
     held: &HeldLeases,
-    (source, others): (&OtherMember, &[&OtherMember]),
+    source: &OtherMember,
+    others: &[&OtherMember],
     step: MemberStep,
 ) -> Result<BTreeMap<String, Lsn>, JoinFailure> {
     if others.is_empty() {

@@ -90,7 +90,7 @@ async fn drain<H: Host>(
     let (heartbeat, position) = host.fence().await?;
     let began = host.now();
     for member in members {
-        while !arrived(host, held, member, (heartbeat, position)).await? {
+        while !arrived(host, held, member, heartbeat, position).await? {
             // The next attempt exports what a member refuses by now.
             if host.now().since(began) > DRAIN_MAX || refuses(host, member) {
                 return Err(JoinFailure(format!(
@@ -108,7 +108,8 @@ async fn arrived<H: Host>(
     host: &H,
     held: &HeldLeases,
     member: &OtherMember,
-    (heartbeat, position): (u64, Lsn),
+    heartbeat: u64,
+    position: Lsn,
 ) -> Result<bool, JoinFailure> {
     let Some(confirmed) = host.confirmed(member).await? else {
         return Err(JoinFailure(format!(

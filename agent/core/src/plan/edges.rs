@@ -82,7 +82,7 @@ pub(super) fn create_and_keep(view: &View<'_>, plan: &mut Plan) {
         let peer = (provider, record.epoch);
         match subscription_to(view.postgres, view.me(), peer) {
             None => create(view, plan, peer),
-            Some((name, facts)) => keep(view, plan, record, (name, facts)),
+            Some((name, facts)) => keep(view, plan, record, name, facts),
         }
     }
 }
@@ -128,7 +128,8 @@ fn keep(
     view: &View<'_>,
     plan: &mut Plan,
     record: &NodeRecord,
-    (name, facts): (&String, &SubscriptionFacts),
+    name: &str,
+    facts: &SubscriptionFacts,
 ) {
     let provider = record.node;
     let undecided = || {
@@ -145,7 +146,7 @@ fn keep(
     {
         if facts.enabled {
             let because = format!("{}: {because}", record.name);
-            let subscription = name.clone();
+            let subscription = name.to_owned();
             plan.actions.push(Action::DisableSubscription {
                 subscription,
                 because,
@@ -156,7 +157,7 @@ fn keep(
     if let Some(dsn) = view.inputs.dsns.get(&provider)
         && *dsn != facts.dsn
     {
-        let subscription = name.clone();
+        let subscription = name.to_owned();
         plan.actions.push(Action::RedirectSubscription {
             provider,
             subscription,
@@ -174,7 +175,7 @@ fn keep(
     if !facts.enabled {
         let sound = facts.origin && facts.sync_status == Some('r') && facts.forwards_nothing;
         if sound && view.inputs.life.stage != Stage::Leaving {
-            let subscription = name.clone();
+            let subscription = name.to_owned();
             plan.actions.push(Action::EnableSubscription {
                 provider,
                 subscription,
@@ -183,7 +184,7 @@ fn keep(
         return;
     }
     if let Some(because) = kick_reason(view, provider, name, facts) {
-        let subscription = name.clone();
+        let subscription = name.to_owned();
         plan.actions.push(Action::KickSubscription {
             provider,
             subscription,

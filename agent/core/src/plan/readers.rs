@@ -15,7 +15,7 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
     for record in others.filter(|record| reach(view.inputs, record.node) != Reach::Down) {
         let stopped = record.edges.iter().filter(|(_, edge)| is_stuck(edge));
         let findings =
-            stopped.map(|(provider, edge)| subscriber_stuck(view, record, (*provider, edge)));
+            stopped.map(|(provider, edge)| subscriber_stuck(view, record, *provider, edge));
         plan.findings.extend(findings);
     }
 }
@@ -28,7 +28,8 @@ fn is_stuck(edge: &EdgeReport) -> bool {
 fn subscriber_stuck(
     view: &View<'_>,
     record: &NodeRecord,
-    (provider, edge): (NodeId, &EdgeReport),
+    provider: NodeId,
+    edge: &EdgeReport,
 ) -> Finding {
     let whose = match provider == view.inputs.me {
         true => "this node, which retains its WAL for it".to_owned(),

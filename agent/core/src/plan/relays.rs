@@ -150,14 +150,15 @@ fn stream(
         is_applying: facts.order.is_in_transaction && wait.is_none(),
         still_for: advanced.map_or(Duration::ZERO, |advance| view.inputs.now.since(advance.at)),
     };
-    stream.supply = supply(view, provider, (name, facts), &stream);
+    stream.supply = supply(view, provider, name, facts, &stream);
     stream
 }
 
 fn supply(
     view: &View<'_>,
     provider: NodeId,
-    (name, facts): (&String, &SubscriptionFacts),
+    name: &String,
+    facts: &SubscriptionFacts,
     stream: &Stream,
 ) -> Supply {
     let inputs = view.inputs;
@@ -233,7 +234,7 @@ pub(super) fn route(inbound: &Inbound<'_>, plan: &mut Plan) -> bool {
         return false;
     }
     for (provider, (name, facts)) in &inbound.subscriptions {
-        renew_request(view, plan, *provider, (name, facts));
+        renew_request(view, plan, *provider, name, facts);
     }
     true
 }
@@ -243,7 +244,8 @@ fn renew_request(
     view: &View<'_>,
     plan: &mut Plan,
     provider: NodeId,
-    (name, facts): (&String, &SubscriptionFacts),
+    name: &String,
+    facts: &SubscriptionFacts,
 ) {
     let all = view.postgres.subscriptions.values();
     let authors: Vec<_> = all

@@ -33,11 +33,11 @@ enum Duty {
 pub(super) fn forget(view: &View<'_>, plan: &mut Plan) {
     for (node, tombstone) in &view.roster.tombstones {
         for (subscription, facts) in remnants(view.postgres, *node, tombstone) {
-            let compare = match duty(view, (*node, tombstone), facts) {
+            let compare = match duty(view, *node, tombstone, facts) {
                 Duty::Drop => None,
                 Duty::Compare => Some(tombstone.name.to_string()),
                 Duty::Equalise(members) => {
-                    equalise(view, plan, (subscription, facts), (tombstone, &members));
+                    equalise(view, plan, subscription, facts, (tombstone, &members));
                     continue;
                 }
                 Duty::Await => continue,
@@ -65,12 +65,13 @@ fn remnants<'a>(
 fn equalise(
     view: &View<'_>,
     plan: &mut Plan,
-    (subscription, facts): (&String, &SubscriptionFacts),
+    subscription: &str,
+    facts: &SubscriptionFacts,
     (gone, members): (&Tombstone, &[NodeId]),
 ) {
     if facts.enabled {
         plan.actions.push(Action::DisableSubscription {
-            subscription: subscription.clone(),
+            subscription: subscription.to_owned(),
             because: format!("{} was removed", gone.name),
         });
     }
@@ -93,11 +94,7 @@ fn equalise(
     });
 }
 
-fn duty(
-    view: &View<'_>,
-    (gone, tombstone): (NodeId, &Tombstone),
-    facts: &SubscriptionFacts,
-) -> Duty {
+fn duty(view: &View<'_>, gone: NodeId, tombstone: &Tombstone, facts: &SubscriptionFacts) -> Duty {
     // One that has left without force was drained.
     if view.inputs.life.stage != Stage::Ready || tombstone.left && !tombstone.unsettled {
         return Duty::Drop;

@@ -183,7 +183,7 @@ pub(super) async fn resolve<H: Rows>(
         looked,
         ..repair.clone()
     };
-    if !still_blocked(host, table, (node, repair), (&rival.key, held)).await? {
+    if !still_blocked(host, table, node, repair, (&rival.key, held)).await? {
         return Ok(Resolution::Open);
     }
     if !rival.is_right_at(place) {
@@ -277,7 +277,8 @@ fn earlier_version(
 async fn still_blocked<H: Rows>(
     host: &H,
     table: &str,
-    (node, repair): (NodeId, Repair),
+    node: NodeId,
+    repair: Repair,
     (rival, version): (&Key, Version),
 ) -> Result<bool, ComparisonFailure> {
     if host.repair(node, table, &[repair]).await? != [RepairOutcome::Blocked(rival.clone())] {

@@ -1,4 +1,4 @@
-//! Compares what the nodes' databases are made of: schema changes aren't replicated, so a node
+//! Compares what the nodes' databases are made of: after a change on one node alone, another
 //! may lack an index, a column's default or a privilege.
 //!
 //! A change that is being made on one node after the other looks like a difference. So pieces that
@@ -227,7 +227,7 @@ async fn look<H: Structures>(
 ) -> Result<Vec<Found>, Failed> {
     let mut found = Vec::new();
     for batch in pieces.chunks(BATCH) {
-        let all = everywhere(host, nodes, (batch, 0)).await?;
+        let all = everywhere(host, nodes, batch, 0).await?;
         for piece in batch {
             let here: Vec<Option<&Definition>> = all.iter().map(|node| node.get(piece)).collect();
             let held: Sighting = here.iter().map(|one| one.map(|one| one.hash)).collect();
@@ -244,7 +244,8 @@ async fn look<H: Structures>(
 async fn everywhere<H: Structures>(
     host: &H,
     nodes: &[NodeId],
-    (pieces, characters): (&[PieceName], u32),
+    pieces: &[PieceName],
+    characters: u32,
 ) -> Result<Vec<BTreeMap<PieceName, Definition>>, Failed> {
     let asked = nodes
         .iter()
@@ -310,7 +311,7 @@ async fn with_texts<H: Structures>(
     batch: &[Found],
 ) -> Result<Vec<Unlike>, Failed> {
     let pieces: Vec<PieceName> = batch.iter().map(|(piece, _, _)| piece.clone()).collect();
-    let all = everywhere(host, nodes, (&pieces, CHARACTERS_MAX)).await?;
+    let all = everywhere(host, nodes, &pieces, CHARACTERS_MAX).await?;
     let told = batch.iter().map(|(piece, held, _)| {
         let mut texts: Vec<(RowHash, String)> = Vec::new();
         for hash in held.iter().flatten() {

@@ -37,7 +37,7 @@ fn piece(kind: &str, name: &str) -> PieceName {
     }
 }
 
-fn set(made: &mut Made, (kind, name): (&str, &str), text: &str, within: &[&str]) {
+fn set(made: &mut Made, kind: &str, name: &str, text: &str, within: &[&str]) {
     let within = within.iter().map(|text| (*text).to_owned()).collect();
     made.insert(piece(kind, name), (text.to_owned(), within));
 }
@@ -54,18 +54,18 @@ fn alike(nodes: usize) -> Model {
     let mut made = Made::new();
     for table in ["t1", "t2", "t3", "t4"] {
         let whole = format!("table {table}");
-        set(&mut made, ("table", table), "table", &["schema s"]);
+        set(&mut made, "table", table, "table", &["schema s"]);
         for column in ["a", "b", "c"] {
             let name = format!("{table}.{column}");
-            set(&mut made, ("column", &name), "integer", &[&whole]);
+            set(&mut made, "column", &name, "integer", &[&whole]);
             let privileges = format!("column {name} to x");
             let within = format!("column {name}");
-            set(&mut made, ("privileges", &privileges), "SELECT", &[&within]);
+            set(&mut made, "privileges", &privileges, "SELECT", &[&within]);
         }
         let name = format!("{table}_by_a");
-        set(&mut made, ("index", &name), "CREATE INDEX", &[&whole]);
+        set(&mut made, "index", &name, "CREATE INDEX", &[&whole]);
         let name = format!("table {table}");
-        set(&mut made, ("owner", &name), "postgres", &[&whole]);
+        set(&mut made, "owner", &name, "postgres", &[&whole]);
     }
     Model {
         made: Mutex::new(vec![made; nodes]),
@@ -168,11 +168,11 @@ fn what_differs_is_named_with_what_each_node_has() {
     let model = alike(3);
     model.on(1, |made| {
         made.remove(&piece("index", "t2_by_a"));
-        set(made, ("column", "t4.c"), "bigint", &["table t4"]);
+        set(made, "column", "t4.c", "bigint", &["table t4"]);
     });
     model.on(2, |made| {
-        set(made, ("zebra", "a new kind"), "z", &[]);
-        set(made, ("column", "t4.c"), "text", &["table t4"]);
+        set(made, "zebra", "a new kind", "z", &[]);
+        set(made, "column", "t4.c", "text", &["table t4"]);
     });
     let outcome = run(&model);
     let expected = ["column t4.c", "index t2_by_a", "zebra a new kind"];
@@ -196,14 +196,9 @@ fn what_a_missing_piece_consists_of_goes_without_saying() {
     });
     model.on(2, |made| {
         let t1 = "table t1";
-        set(made, ("column", "t1.b"), "text", &[t1]);
-        set(made, ("column", "t1.extra"), "text", &[t1]);
-        set(
-            made,
-            ("owner", "column t1.extra"),
-            "x",
-            &["column t1.extra"],
-        );
+        set(made, "column", "t1.b", "text", &[t1]);
+        set(made, "column", "t1.extra", "text", &[t1]);
+        set(made, "owner", "column t1.extra", "x", &["column t1.extra"]);
     });
     let outcome = run(&model);
     // Two nodes have another column b, and one has one more: that doesn't follow from the first.
@@ -216,7 +211,7 @@ fn what_a_missing_piece_consists_of_goes_without_saying() {
 #[test]
 fn a_change_that_goes_from_node_to_node_is_no_difference() {
     let mut model = alike(4);
-    let add = |made: &mut Made| set(made, ("index", "t1_by_b"), "CREATE INDEX", &["table t1"]);
+    let add = |made: &mut Made| set(made, "index", "t1_by_b", "CREATE INDEX", &["table t1"]);
     model.on(0, add);
     model.change = Box::new(move |made, rests| {
         if let Some(made) = made.get_mut(rests as usize) {
@@ -228,11 +223,9 @@ fn a_change_that_goes_from_node_to_node_is_no_difference() {
     let mut model = alike(2);
     model.change = Box::new(|made, rests| {
         let text = format!("{rests}");
-        set(&mut made[0], ("index", "t1_by_a"), &text, &["table t1"]);
+        set(&mut made[0], "index", "t1_by_a", &text, &["table t1"]);
     });
-    model.on(0, |made| {
-        set(made, ("index", "t1_by_a"), "0", &["table t1"])
-    });
+    model.on(0, |made| set(made, "index", "t1_by_a", "0", &["table t1"]));
     assert_eq!(names(&run(&model)), ["index t1_by_a"], "it never rests");
 }
 
@@ -297,9 +290,9 @@ fn many_differences_are_told_in_part_and_counted() {
     model.on(1, |made| {
         for number in 0..6_000 {
             let name = format!("t1.{number:05}");
-            set(made, ("policy", &name), "p", &[]);
+            set(made, "policy", &name, "p", &[]);
         }
-        set(made, ("table", "other"), "table", &[]);
+        set(made, "table", "other", "table", &[]);
     });
     let outcome = run(&model);
     assert_eq!(outcome.unlike.len() + outcome.more, 6_001);

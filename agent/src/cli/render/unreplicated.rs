@@ -53,7 +53,7 @@ pub fn write_uncompared(page: &mut Page, report: &UncomparedReport, nodes: &[Str
     for one in &report.found {
         let count = one.counts.iter().flatten().copied().max().unwrap_or(0);
         let names = named(&one.names, count, NAMED_BY_VERIFY);
-        line(page, (one.kind, count), &names, &counts(one, nodes));
+        line(page, one.kind, count, &names, &counts(one, nodes));
         advise(page, one.kind, &one.names);
     }
     for text in &report.left_out {
@@ -62,7 +62,7 @@ pub fn write_uncompared(page: &mut Page, report: &UncomparedReport, nodes: &[Str
     }
 }
 
-fn line(page: &mut Page, (kind, count): (UnreplicatedKind, u64), names: &str, counts: &str) {
+fn line(page: &mut Page, kind: UnreplicatedKind, count: u64, names: &str, counts: &str) {
     let colon = if names.is_empty() { "" } else { ": " };
     let text = format!("{}{counts}{colon}{names}", kind.counted(count));
     page.paragraph("  ", Tint::Plain, &text);

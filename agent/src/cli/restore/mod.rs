@@ -72,7 +72,8 @@ pub fn restore(global: &Global, command: RestoreCommand) -> Result<Exit, Command
 pub fn cluster(
     global: &Global,
     past: &PastArgs,
-    (join, yes): (bool, bool),
+    join: bool,
+    yes: bool,
 ) -> Result<Exit, CommandFailure> {
     let settings = session::load(global)?.settings;
     become_owner(&settings, None)?;

@@ -152,13 +152,13 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
             sequences: names,
             dry_run,
         } => sequences(node, &names, dry_run).await,
-        Act::SchemaLog { limit } => history::log(node, limit).await,
+        Act::SchemaLog { limit } => history::log(&node.for_schema, limit).await,
         Act::Doctor => doctor::check(&node.for_health).await,
         Act::Purge {
             older_than,
             dry_run,
-        } => conflicts::expiry::purge(node, older_than, dry_run).await,
-        Act::SchemaCheck => history::check(node).await,
+        } => conflicts::expiry::purge(&node.for_conflicts, older_than, dry_run).await,
+        Act::SchemaCheck => history::check(&node.for_schema).await,
         Act::SchemaAllowWithout { node: wanted } => {
             schema::allow_without(&node.for_schema, &wanted)
         }
@@ -298,7 +298,7 @@ fn full_names(names: &[String], known: &[SequenceFix]) -> anyhow::Result<Vec<Str
 }
 
 async fn sequences(
-    node: &AgentState,
+    node: &DaemonContext,
     names: &[String],
     dry_run: bool,
 ) -> anyhow::Result<ActOutcome> {
@@ -329,7 +329,7 @@ async fn sequences(
     Ok(ActOutcome::done(text).with_json(sequence_rows(&fixes)))
 }
 
-async fn sequences_list(node: &AgentState) -> anyhow::Result<ActOutcome> {
+async fn sequences_list(node: &DaemonContext) -> anyhow::Result<ActOutcome> {
     let known = node.postgres.ddl.fix_sequences(&[], true).await?;
     let line = |one: &SequenceFix| {
         let values = match one.ranged {
@@ -533,7 +533,7 @@ async fn rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOutcome>
         )));
     }
     let in_cluster = node.cluster.roster().is_some();
-    if let Some(refusal) = keeps(&node.cluster.life(), in_cluster, (name, named)) {
+    if let Some(refusal) = keeps(&node.cluster.life(), in_cluster, name, named) {
         bail!(refusal);
     }
     join::start_over(&node.for_join);
@@ -545,7 +545,7 @@ async fn rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOutcome>
 
 /// Why a node keeps what it holds: only one that is set apart gives it up, when it is named; any
 /// other has a way that loses nothing.
-fn keeps(life: &Life, in_cluster: bool, (name, named): (&str, &str)) -> Option<String> {
+fn keeps(life: &Life, in_cluster: bool, name: &str, named: &str) -> Option<String> {
     if named != name {
         return Some(format!(
             "this node is {name}, not {named}; to confirm that its data is replaced: pgaa-agent node \
@@ -577,7 +577,7 @@ mod tests {
             ..Life::default()
         };
         let refusal = |life: &Life, in_cluster, named| {
-            keeps(life, in_cluster, ("c", named)).unwrap_or_default()
+            keeps(life, in_cluster, "c", named).unwrap_or_default()
         };
         assert_eq!(refusal(&apart, true, "c"), "");
         let another = refusal(&apart, true, "a");

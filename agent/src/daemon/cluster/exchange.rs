@@ -157,7 +157,7 @@ pub async fn exchange(node: Arc<ClusterContext>, peer: NodeId, address: SocketAd
     let (mut theirs, want) = match answer {
         Ok(answer) => answer,
         Err(PeerError::Refused { address, refusal }) => {
-            note_refusal(&node, (peer, address), &refusal);
+            note_refusal(&node, peer, address, &refusal);
             return true;
         }
         Err(error) => {
@@ -193,7 +193,7 @@ pub async fn exchange(node: Arc<ClusterContext>, peer: NodeId, address: SocketAd
 }
 
 /// A member that answers and refuses says something about this node's place in the mesh.
-fn note_refusal(node: &ClusterContext, (peer, address): (NodeId, SocketAddr), refusal: &Refusal) {
+fn note_refusal(node: &ClusterContext, peer: NodeId, address: SocketAddr, refusal: &Refusal) {
     match refusal.code.as_str() {
         // The first release says "buried".
         "removed" | "buried" | "parted" => {

@@ -81,7 +81,7 @@ async fn take_decided(node: &Arc<ClusterContext>) -> anyhow::Result<()> {
             Some(keys) => (issue(node, &keys.authority)?, SentKeys::of(&keys)),
             None => fetch(node, ca).await?,
         };
-        install(node, (certificate_der, keys), routine)?;
+        install(node, certificate_der, keys, routine)?;
     } else if !KeySet::is_marked(state_dir, ca) {
         return Ok(());
     }
@@ -120,7 +120,8 @@ async fn fetch(node: &AgentState, ca: KeyPrint) -> anyhow::Result<(Vec<u8>, Sent
 /// The certificate last: until it is there, all of this is done again.
 fn install(
     node: &ClusterContext,
-    (certificate_der, keys): (Vec<u8>, SentKeys),
+    certificate_der: Vec<u8>,
+    keys: SentKeys,
     routine: bool,
 ) -> anyhow::Result<()> {
     let state_dir = &node.settings.paths.state_dir;

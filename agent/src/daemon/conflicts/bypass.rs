@@ -6,7 +6,6 @@
 
 use super::transaction::Contents;
 use crate::daemon::local::providers::Edge;
-use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ConflictsContext;
 use crate::events::EventKind;
 use crate::postgres::SkippedTransaction;
@@ -19,7 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Leaves it behind. Returns what was queued, in words.
 pub(super) async fn bypass(
     node: &ConflictsContext,
-    (edge, commit): (&Edge, Commit),
+    edge: &Edge,
+    commit: Commit,
     contents: Contents,
 ) -> anyhow::Result<String> {
     let Contents {
@@ -146,7 +146,10 @@ fn told(changes: &Changes) -> String {
 
 /// The same with the keys as this server writes them. A table that reads them in another way has another
 /// structure here: it is compared as a whole, once it is the same everywhere.
-async fn canonical(node: &AgentState, suspects: Vec<Suspect>) -> anyhow::Result<Vec<Suspect>> {
+async fn canonical(
+    node: &ConflictsContext,
+    suspects: Vec<Suspect>,
+) -> anyhow::Result<Vec<Suspect>> {
     let mut by_table: BTreeMap<String, Vec<Suspect>> = BTreeMap::new();
     for suspect in suspects {
         let list = by_table.entry(suspect.table.clone()).or_default();

@@ -56,14 +56,14 @@ async fn turn(node: &Arc<ConflictsContext>, is_cleared: &mut bool) -> anyhow::Re
         if one.row.as_ref().is_none_or(RowValues::is_empty) {
             give_up(node, &one).await?;
         } else if policy == ConflictResolution::ApplyRemote {
-            apply_remote(&node.agent, &one).await?;
+            apply_remote(node, &one).await?;
         }
     }
     show(node).await
 }
 
 /// Without the older row there is nothing to decide: a person can still write it.
-async fn give_up(node: &AgentState, one: &Undecided) -> anyhow::Result<()> {
+async fn give_up(node: &ConflictsContext, one: &Undecided) -> anyhow::Result<()> {
     node.postgres
         .conflicts
         .forget_undecided(Some(one.id))
@@ -82,7 +82,7 @@ fn name(node: &AgentState, one: &Undecided) -> String {
 }
 
 /// Writes the older row, unless somebody has changed the later one since: he knew that one.
-async fn apply_remote(node: &Arc<AgentState>, one: &Undecided) -> anyhow::Result<()> {
+async fn apply_remote(node: &Arc<ConflictsContext>, one: &Undecided) -> anyhow::Result<()> {
     let written = write(node, one, true).await?;
     node.postgres
         .conflicts
@@ -100,7 +100,11 @@ async fn apply_remote(node: &Arc<AgentState>, one: &Undecided) -> anyhow::Result
     Ok(())
 }
 
-async fn write(node: &AgentState, one: &Undecided, unless_changed: bool) -> anyhow::Result<bool> {
+async fn write(
+    node: &ConflictsContext,
+    one: &Undecided,
+    unless_changed: bool,
+) -> anyhow::Result<bool> {
     let row = one.row.as_ref().context("the older row was not kept")?;
     let keys = std::slice::from_ref(&one.key);
     let key = node.postgres.rows.canonical_keys(&one.quoted, keys).await;

@@ -2,6 +2,7 @@
 
 use crate::control::ActOutcome;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ConflictsContext;
 use crate::daemon::state::periodic::Job;
 use crate::postgres::{Expired, Expiry};
 use anyhow::Context;
@@ -28,7 +29,7 @@ const MERGES: Job = Job::every("expiring the states of merged rows", Duration::f
 const HISTORY_PAUSE: Duration = Duration::from_secs(600);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<ConflictsContext>) {
     let history = || async {
         let expired = expire(&node).await?;
         debug!("expired: {expired:?}");
@@ -57,7 +58,7 @@ async fn repeat<F: Future<Output = anyhow::Result<Duration>>>(
     }
 }
 
-async fn expire(node: &AgentState) -> anyhow::Result<Expired> {
+async fn expire(node: &ConflictsContext) -> anyhow::Result<Expired> {
     let (age, now) = (node.settings.history, node.clocks.wall());
     // Earlier releases kept repairs and incidents for good, so an upgrade must not remove them at once.
     let since = node.store.expiry_began(now)?;
@@ -74,7 +75,11 @@ async fn expire(node: &AgentState) -> anyhow::Result<Expired> {
 }
 
 /// `conflict purge`
-pub async fn purge(node: &AgentState, age: Duration, dry_run: bool) -> anyhow::Result<ActOutcome> {
+pub async fn purge(
+    node: &ConflictsContext,
+    age: Duration,
+    dry_run: bool,
+) -> anyhow::Result<ActOutcome> {
     let incidents = node.cluster.life().stage == Stage::Ready;
     let rows = node
         .postgres

@@ -143,7 +143,7 @@ impl ConflictReader {
     }
 
     async fn read_owners(&mut self) -> anyhow::Result<()> {
-        let origins = origins::read(&self.node).await?;
+        let origins = origins::read(&self.node, &self.node.postgres.conflicts).await?;
         let roster = self.node.cluster.roster();
         let owner = |(origin, node): (u32, NodeId)| OriginOwner {
             origin,
@@ -277,7 +277,7 @@ impl ConflictReader {
             let postgres = &self.node.postgres;
             let marked = postgres
                 .conflicts
-                .distrust_conflicts(pair, from, period.until)
+                .distrust_conflicts(pair.0, pair.1, from, period.until)
                 .await?;
             if marked > 0 {
                 let text =

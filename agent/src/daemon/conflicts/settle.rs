@@ -76,7 +76,7 @@ impl StoppedStream {
         crate::failpoint::reached("transaction_failed").await;
         // Somebody may have skipped it by hand meanwhile.
         if is_stuck_at(node, subscription, commit) {
-            let outcome = self.settle(node, (provider, commit), stuck).await;
+            let outcome = self.settle(node, provider, commit, stuck).await;
             self.conclude(node, stuck, outcome);
         }
     }
@@ -114,7 +114,8 @@ impl StoppedStream {
     async fn settle(
         &mut self,
         node: &Arc<ConflictsContext>,
-        (provider, commit): (NodeId, Commit),
+        provider: NodeId,
+        commit: Commit,
         stuck: &Stuck,
     ) -> Result<Option<Unsettled>> {
         let edge = edge(node, provider)?;
@@ -257,7 +258,7 @@ async fn skip_if_allowed(
     if !obstacle.fits_schema() {
         contents.replay = Replay::default();
     }
-    let queued = bypass(node, (edge, commit), contents).await?;
+    let queued = bypass(node, edge, commit, contents).await?;
     let text = format!(
         "transaction {} of {} (commit {}) can't be applied here: {}; {queued}",
         commit.xid,

@@ -55,7 +55,7 @@ pub async fn skip(
     // The operator wants none of it applied before the row check.
     contents.replay = Replay::default();
     let end = contents.end;
-    let queued = bypass(node, (&edge, commit), contents).await?;
+    let queued = bypass(node, &edge, commit, contents).await?;
     node.conflicts
         .modify_stuck(|stuck| stuck.passed(subscription, commit.lsn));
     let text = format!(

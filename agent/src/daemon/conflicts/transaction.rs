@@ -4,7 +4,7 @@
 //! Must not know what is done about it.
 
 use crate::daemon::local::providers::Edge;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ConflictsContext;
 use crate::durable;
 use crate::postgres::{DecodedTransaction, Spool};
 use anyhow::{Context, ensure};
@@ -47,7 +47,7 @@ pub(super) struct Contents {
 /// Has the provider tell it, with transactions that have changed the same tables in the `later` bytes of WAL
 /// behind it. `version` is that of its failure. `keep` gets each line as well.
 pub(super) async fn read(
-    node: &AgentState,
+    node: &ConflictsContext,
     (edge, commit): (&Edge, Commit),
     later: u64,
     version: Option<&str>,

@@ -369,7 +369,7 @@ fn serves(node: &AgentState) -> bool {
 fn subscribers_of(node: &AgentState) -> Subscribers {
     let found = node
         .cluster
-        .with_roster(|roster| subscribers(roster, (node.id(), &node.settings.node.site)));
+        .with_roster(|roster| subscribers(roster, node.id(), &node.settings.node.site));
     found.unwrap_or_default()
 }
 

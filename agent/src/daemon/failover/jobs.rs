@@ -1,6 +1,6 @@
 //! Lets the schedulers of pg_cron and pg_partman work while this node is the home.
 
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::FailoverContext;
 use crate::daemon::state::periodic::Job;
 use pgaa_core::life::Stage;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const PERIOD_WITHOUT: Duration = Duration::from_secs(4);
 const ALLOWED_FOR: Duration = Duration::from_secs(4);
 
 /// For as long as the agent runs.
-pub async fn run(node: Arc<AgentState>) {
+pub async fn run(node: Arc<FailoverContext>) {
     let length = match node.settings.writes.has_lease() {
         true => Duration::ZERO,
         false => ALLOWED_FOR,

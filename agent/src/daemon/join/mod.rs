@@ -9,7 +9,6 @@ mod resync;
 pub use resync::exports;
 
 use super::schema::{failed_statement, order};
-use super::state::agent::AgentState;
 use super::state::context::JoinContext;
 use crate::events::EventKind;
 use crate::peer::PeerError;
@@ -78,7 +77,7 @@ pub async fn run(node: Arc<JoinContext>) {
         node.join.requested().await;
         if node.join.take_reinit_request() {
             node.join.set_problems(Vec::new());
-            if let Err(error) = resync::give_up(&node.agent).await {
+            if let Err(error) = resync::give_up(&node).await {
                 let failure = failed(error);
                 note(&node, "this node stays quarantined", &failure, &mut last);
                 continue;
@@ -147,7 +146,7 @@ fn note(node: &JoinContext, what: &str, failure: &JoinFailure, last: &mut String
 }
 
 /// What the own server is like, as a joiner's or a member's.
-pub async fn facts(node: &AgentState, joins: bool) -> anyhow::Result<ServerFacts> {
+pub async fn facts(node: &JoinContext, joins: bool) -> anyhow::Result<ServerFacts> {
     let mut facts = node.postgres.copier.join_facts(joins).await?;
     let data_dir = &node.settings.postgres.data_dir;
     // A number that can't be had is no reason against a join.
@@ -420,7 +419,7 @@ impl Host for Joiner<'_> {
         let provider = pglogical_node_name(to.node, to.epoch);
         let made = sql
             .replication
-            .create_subscription_disabled(name, (&provider, &dsn), forward);
+            .create_subscription_disabled(name, &provider, &dsn, forward);
         made.await.map(|_| ()).map_err(failed)
     }
 
@@ -509,7 +508,7 @@ impl Host for Joiner<'_> {
     }
 
     async fn shut(&self) -> Done<()> {
-        resync::shut(&self.0.agent).await.map_err(failed)
+        resync::shut(self.0).await.map_err(failed)
     }
 
     async fn fence(&self) -> Done<(u64, Lsn)> {
@@ -530,8 +529,8 @@ impl Host for Joiner<'_> {
     }
 
     async fn export(&self) -> Done<()> {
-        resync::export(&self.0.agent).await.map_err(failed)?;
-        failed_statement::keep_discarded(self.0)
+        resync::export(self.0).await.map_err(failed)?;
+        failed_statement::keep_discarded(&self.0.for_schema)
             .await
             .map_err(failed)
     }

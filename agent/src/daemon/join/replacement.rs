@@ -3,6 +3,7 @@
 
 use super::resync;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::JoinContext;
 use crate::events::EventKind;
 use futures_util::future::join_all;
 use log::warn;
@@ -60,7 +61,7 @@ pub fn quarantine(node: &AgentState) -> anyhow::Result<bool> {
 }
 
 /// Exports what this node had not sent, when it learns that it was replaced.
-pub async fn export_when_replaced(node: Arc<AgentState>) {
+pub async fn export_when_replaced(node: Arc<JoinContext>) {
     let mut told = String::new();
     while node.settings.replace_after.is_some() && !node.store.is_unsent_exported() {
         sleep(PERIOD).await;
@@ -75,7 +76,7 @@ pub async fn export_when_replaced(node: Arc<AgentState>) {
     std::future::pending().await
 }
 
-async fn export(node: &Arc<AgentState>) -> anyhow::Result<()> {
+async fn export(node: &Arc<JoinContext>) -> anyhow::Result<()> {
     if !(node.cluster.life().replaced || node.cluster.is_removed() && quarantine(node)?) {
         return Ok(());
     }

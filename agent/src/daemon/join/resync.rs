@@ -3,6 +3,7 @@
 
 use crate::daemon::local::server_conf::set_gate;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::JoinContext;
 use crate::events::EventKind;
 use crate::postgres::{Flush, Gate, Source};
 use anyhow::{Context, bail};
@@ -30,7 +31,7 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(50);
 
 /// Shuts the gate, and returns when no session of an application is left.
-pub(super) async fn shut(node: &Arc<AgentState>) -> anyhow::Result<()> {
+pub(super) async fn shut(node: &Arc<JoinContext>) -> anyhow::Result<()> {
     set_gate(node, Gate::Shut).await?;
     let began = node.clocks.mono();
     while node.postgres.instance.end_application_sessions().await? > 0 {
@@ -48,7 +49,7 @@ pub(super) async fn shut(node: &Arc<AgentState>) -> anyhow::Result<()> {
 
 /// Makes a node that is set apart a joiner, by its operator's wish: its contents don't go to the
 /// others any more, so they are exported, and it joins as another database.
-pub(super) async fn give_up(node: &Arc<AgentState>) -> anyhow::Result<()> {
+pub(super) async fn give_up(node: &Arc<JoinContext>) -> anyhow::Result<()> {
     if node.cluster.life().quarantined.is_none() {
         return Ok(());
     }
@@ -70,7 +71,7 @@ pub(super) async fn give_up(node: &Arc<AgentState>) -> anyhow::Result<()> {
 
 /// Makes this database another one, of which nobody has seen anything. Returns when this node
 /// speaks of it as that.
-pub(super) async fn renew(node: &AgentState) -> anyhow::Result<()> {
+pub(super) async fn renew(node: &JoinContext) -> anyhow::Result<()> {
     let epoch = node.postgres.copier.renew_epoch().await?;
     let mut local = node.server.watch_summary();
     let known = local.wait_for(|known| known.epoch == Some(epoch));
@@ -84,7 +85,7 @@ pub(super) async fn renew(node: &AgentState) -> anyhow::Result<()> {
 
 /// Up to where a member has this node's WAL on disk, if its slot here is still whole.
 pub(super) async fn confirmed(
-    node: &AgentState,
+    node: &JoinContext,
     member: (NodeId, DataEpoch),
 ) -> anyhow::Result<Option<Lsn>> {
     Ok(node
@@ -125,7 +126,7 @@ pub fn exports(node: &AgentState) -> Vec<String> {
 }
 
 /// Writes everything this database holds to a file that stays until somebody removes it.
-pub(super) async fn export(node: &Arc<AgentState>) -> anyhow::Result<()> {
+pub(super) async fn export(node: &Arc<JoinContext>) -> anyhow::Result<()> {
     let directory = export_directory(node)?;
     let file = directory.join(format!("{}.dump", node.clocks.wall().0));
     let needed = node.postgres.copier.join_facts(true).await?.database_bytes;

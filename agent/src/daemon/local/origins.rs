@@ -2,23 +2,23 @@
 //! to another node: whose one was is kept when the node has gone, because its rows are still here.
 
 use crate::daemon::state::agent::AgentState;
-use crate::postgres::SqlError;
+use crate::postgres::{Conflicts, SqlError};
 use pgaa_core::ids::{NodeId, pglogical_node_name};
 use pgaa_core::roster::Roster;
 use std::collections::BTreeMap;
 
 /// Reads them, and keeps what is new.
-pub async fn read(node: &AgentState) -> Result<BTreeMap<u32, NodeId>, SqlError> {
+pub async fn read(
+    node: &AgentState,
+    conflicts: &Conflicts,
+) -> Result<BTreeMap<u32, NodeId>, SqlError> {
     let by_name = node.cluster.with_roster(by_name).unwrap_or_default();
     let mut origins = BTreeMap::new();
-    for origin in node.postgres.conflicts.origins().await? {
+    for origin in conflicts.origins().await? {
         let now = origin.pglogical_node.as_ref();
         let now = now.and_then(|name| by_name.get(name).copied());
         if let Some(owner) = now.filter(|_| now != origin.kept) {
-            node.postgres
-                .conflicts
-                .keep_origin(origin.number, owner)
-                .await?;
+            conflicts.keep_origin(origin.number, owner).await?;
         }
         if let Some(owner) = now.or(origin.kept) {
             origins.insert(origin.number, owner);

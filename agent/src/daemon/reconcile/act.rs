@@ -129,7 +129,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             compare,
         } => {
             // Its rows stay, and it is known whose they are by its subscription.
-            origins::read(node).await?;
+            origins::read(node, &node.postgres.conflicts).await?;
             // Before: what isn't dropped yet is found again after a crash.
             if let Some(gone) = compare {
                 sql.replication.disable(&[subscription.as_str()]).await?;
@@ -187,7 +187,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
                 pglogical_node_name(*provider, epoch.context("the provider is no member")?);
             done(
                 sql.replication
-                    .create_subscription_disabled(subscription, (&provider, dsn), Forward::Nothing)
+                    .create_subscription_disabled(subscription, &provider, dsn, Forward::Nothing)
                     .await,
             )
         }
@@ -315,7 +315,7 @@ pub async fn upgrade_module(node: &AgentState) -> anyhow::Result<()> {
 }
 
 /// Drops every edge of ours. Origins stay, so that their numbers are never given to another.
-async fn leave(node: &AgentState) -> anyhow::Result<()> {
+async fn leave(node: &DaemonContext) -> anyhow::Result<()> {
     if join::replacement::quarantine(node)? {
         return Ok(());
     }

@@ -1,7 +1,7 @@
 //! The steps of an upgrade: refusing what a newer agent has stored, migrating, and ending the wait for the members.
 
 use crate::config::Settings;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::DaemonContext;
 use crate::daemon::state::misconfigured::Misconfigured;
 use crate::daemon::state::store::Store;
 use crate::events::EventKind;
@@ -29,7 +29,7 @@ pub fn has_module(facts: &PostgresFacts) -> bool {
 }
 
 /// Brings the schema to this agent's version, and the lines in pg_hba.conf to its settings.
-pub async fn migrate(node: &AgentState) -> anyhow::Result<()> {
+pub async fn migrate(node: &DaemonContext) -> anyhow::Result<()> {
     node.postgres.setup.prepare(node.id()).await?;
     if node.store.format()? != postgres::newest_migration() {
         node.store.set_format(postgres::newest_migration())?;
@@ -45,7 +45,7 @@ pub async fn migrate(node: &AgentState) -> anyhow::Result<()> {
 }
 
 /// Begins to replicate schema changes and roles: all members are upgraded.
-pub async fn finish(node: &AgentState) -> anyhow::Result<()> {
+pub async fn finish(node: &DaemonContext) -> anyhow::Result<()> {
     let keyless = node.postgres.setup.finish_upgrade().await?;
     let text = "all members are upgraded: run each schema change on one node from now on";
     node.event(EventKind::UpgradeFinished, text);

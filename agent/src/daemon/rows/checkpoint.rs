@@ -216,7 +216,7 @@ impl<'a> Checkpointer<'a> {
     }
 }
 
-async fn same_shape(node: &AgentState, table: &str, shape: i64) -> bool {
+async fn same_shape(node: &RowsContext, table: &str, shape: i64) -> bool {
     let now = node.postgres.rows.shape(table).await;
     now.is_ok_and(|now| now == shape)
 }

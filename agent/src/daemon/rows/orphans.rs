@@ -68,7 +68,7 @@ async fn in_table(
         range.upto = bound(participants, table, &range).await?;
         let asked = participants.nodes().into_iter().map(|of| {
             let ask = CompareAsk::Orphans(range.clone());
-            ask_one(participants, of, (table, ask))
+            ask_one(participants, of, table, ask)
         });
         for (place, told) in try_join_all(asked).await?.into_iter().enumerate() {
             found.take(place, told);
@@ -91,7 +91,7 @@ async fn in_table(
         let keys: Vec<Key> = found.keys(place).into_iter().collect();
         for batch in keys.chunks(BATCH) {
             let ask = CompareAsk::OrphansAmong(batch.to_vec());
-            let confirmed = ask_one(participants, of, (table, ask)).await?;
+            let confirmed = ask_one(participants, of, table, ask).await?;
             for orphans in confirmed.iter().filter(|_| of == participants.me()) {
                 let recorded = participants
                     .node()
@@ -123,7 +123,8 @@ async fn bound(
 async fn ask_one(
     participants: &Participants<'_>,
     of: pgaa_core::ids::NodeId,
-    (table, ask): (&str, CompareAsk),
+    table: &str,
+    ask: CompareAsk,
 ) -> Result<Vec<Orphans>, ComparisonFailure> {
     let CompareAnswer::Orphans(found) = participants.compare(of, table, ask).await? else {
         return Err(participants.unfit(of));

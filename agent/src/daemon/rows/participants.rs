@@ -211,11 +211,7 @@ impl<'a> Participants<'a> {
                 true => None,
                 false => self.node.rows.call_slot(of).await,
             };
-            Ok(self
-                .node
-                .peers
-                .check_rows(of, address, (table, ask))
-                .await?)
+            Ok(self.node.peers.check_rows(of, address, table, ask).await?)
         };
         asked.await.map_err(|error| self.failed(of, &error))
     }

@@ -1,5 +1,5 @@
 //! The way out when a statement of another node can't run here: this node is copied from its author.
-//! See `docs/design/failed-statements.md`.
+//! See `docs/design/schema-order.md`.
 
 use crate::daemon::local::providers::provider;
 use crate::daemon::rows::set_aside;
@@ -57,7 +57,7 @@ pub fn source(node: &AgentState) -> Option<NodeId> {
 }
 
 /// Before this node is emptied, when the source has received all its changes.
-pub async fn keep_discarded(node: &AgentState) -> Result<()> {
+pub async fn keep_discarded(node: &SchemaContext) -> Result<()> {
     let Some(author) = source(node) else {
         return Ok(());
     };

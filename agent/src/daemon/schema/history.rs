@@ -3,6 +3,7 @@
 use crate::control::ActOutcome;
 use crate::daemon::local::providers::provider;
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::postgres::PastChange;
 use futures_util::future::join_all;
 use pgaa_core::ids::NodeId;
@@ -19,7 +20,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 type NewestChanges = BTreeMap<String, Option<SchemaProgress>>;
 
 /// `schema log`
-pub async fn log(node: &AgentState, limit: u32) -> anyhow::Result<ActOutcome> {
+pub async fn log(node: &SchemaContext, limit: u32) -> anyhow::Result<ActOutcome> {
     let changes = node.postgres.ddl.newest_schema_changes(limit).await?;
     let others = ask_others(node).await;
     let mut lines: Vec<String> = Vec::new();
@@ -95,7 +96,7 @@ fn members(others: &NewestChanges, change: &PastChange, has: Option<bool>) -> Ve
 }
 
 /// `schema check`
-pub async fn check(node: &AgentState) -> anyhow::Result<ActOutcome> {
+pub async fn check(node: &SchemaContext) -> anyhow::Result<ActOutcome> {
     let found = node.postgres.ddl.check_schema().await?;
     let one = |(what, help): &(String, String)| format!("{what}\n  -> {help}");
     let lines: Vec<String> = found.iter().map(one).collect();

@@ -1,6 +1,5 @@
 //! Creates the indexes that other nodes have created with CONCURRENTLY.
 
-use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use crate::daemon::state::schema::IndexWork;
@@ -38,7 +37,7 @@ pub(super) async fn run(node: &SchemaContext) {
     }
 }
 
-async fn drop_abandoned(node: &AgentState) -> Result<(), SqlError> {
+async fn drop_abandoned(node: &SchemaContext) -> Result<(), SqlError> {
     for statement in node.postgres.ddl.drop_abandoned_indexes().await? {
         let text = format!(
             "a CREATE INDEX CONCURRENTLY has failed and left an invalid unique index, which stops replication into \

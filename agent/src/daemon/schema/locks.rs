@@ -1,7 +1,6 @@
 //! Ends sessions on this node that hold up a schema change of another node for too long. All later changes of
 //! that node wait behind it. PostgreSQL does the same on standbys (`max_standby_streaming_delay`).
 
-use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::SchemaContext;
 use crate::events::EventKind;
 use crate::postgres::ddl::lock_holders::LockHolder;
@@ -46,7 +45,7 @@ async fn check(node: &SchemaContext) -> Result<()> {
     Ok(())
 }
 
-async fn end_holders(node: &AgentState, edge: &Stuck, holders: &[&LockHolder]) -> Result<()> {
+async fn end_holders(node: &SchemaContext, edge: &Stuck, holders: &[&LockHolder]) -> Result<()> {
     let Some(limit) = node.settings.schema_wait else {
         return Ok(());
     };

@@ -1,17 +1,17 @@
 //! `REASSIGN OWNED` gives objects other owners on one node. Tells the others, and asks them.
 
 use crate::daemon::local::providers::provider;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use std::time::Duration;
 
 const JOB: Job = Job::every("replicating the owners of objects", Duration::from_secs(2));
 
-pub(super) async fn run(node: &AgentState) {
+pub(super) async fn run(node: &SchemaContext) {
     JOB.repeat(node, || exchange_owners(node)).await;
 }
 
-async fn exchange_owners(node: &AgentState) -> anyhow::Result<()> {
+async fn exchange_owners(node: &SchemaContext) -> anyhow::Result<()> {
     let Some(facts) = node.server.last_facts() else {
         return Ok(());
     };
@@ -26,7 +26,7 @@ async fn exchange_owners(node: &AgentState) -> anyhow::Result<()> {
 
 /// A role that was dropped elsewhere can't own anything there any more. What it owns here has another owner there, or is
 /// gone.
-async fn take_what_is_left_behind(node: &AgentState) -> anyhow::Result<()> {
+async fn take_what_is_left_behind(node: &SchemaContext) -> anyhow::Result<()> {
     for (role, dropped_by) in node.postgres.ddl.owners_left_behind().await? {
         let source = provider(node, dropped_by)?;
         node.postgres.ddl.take_owners(&source, &role).await?;

@@ -1,17 +1,17 @@
 //! Tells the other nodes what is installed here, so that they refuse schema changes which this server can't run.
 //! See `postgres/schema/functions/capture/servers.sql`.
 
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use std::time::Duration;
 
 const JOB: Job = Job::polling("publishing the installed versions", Duration::from_secs(5));
 
-pub(super) async fn run(node: &AgentState) {
+pub(super) async fn run(node: &SchemaContext) {
     JOB.repeat(node, || publish(node)).await;
 }
 
-async fn publish(node: &AgentState) -> anyhow::Result<()> {
+async fn publish(node: &SchemaContext) -> anyhow::Result<()> {
     let known = node
         .cluster
         .with_roster(|roster| (roster.name_of(node.id()), roster.members()));

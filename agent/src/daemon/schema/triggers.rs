@@ -1,7 +1,7 @@
 //! Keeps the server module's triggers on all tables, also those that are older than the module or were changed on this
 //! node alone.
 
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use crate::postgres::SqlError;
 use std::time::Duration;
@@ -13,7 +13,7 @@ const JOB: Job = Job::polling(
 );
 
 /// Gives the tables the triggers that all members can work with.
-pub async fn protect_tables(node: &AgentState) -> Result<(), SqlError> {
+pub async fn protect_tables(node: &SchemaContext) -> Result<(), SqlError> {
     if let Some(members) = node.cluster.with_roster(|roster| roster.members()) {
         node.postgres
             .tables
@@ -23,7 +23,7 @@ pub async fn protect_tables(node: &AgentState) -> Result<(), SqlError> {
     node.postgres.tables.protect_tables().await
 }
 
-pub(super) async fn run(node: &AgentState) {
+pub(super) async fn run(node: &SchemaContext) {
     JOB.repeat(node, || async { Ok(protect_tables(node).await?) })
         .await;
 }

@@ -4,6 +4,7 @@
 //! `set_x()`, `replace_x()` and `modify_x()` notify the subscribers; `update_x()` does so if its closure returns true.
 
 use super::cluster::ClusterState;
+use super::context::CommonHandles;
 use super::periodic::FailingJobs;
 use super::server::ServerState;
 use super::store::Store;
@@ -11,7 +12,7 @@ use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::events::{Event, EventKind, Events, Severity};
 use crate::peer::Peers;
-use crate::postgres::{Flush, Postgres};
+use crate::postgres::Flush;
 use crate::trust::{Credentials, Identity};
 use anyhow::Context;
 use pgaa_core::beats;
@@ -48,7 +49,7 @@ pub struct AgentState {
     /// The channels to other members.
     pub peers: Peers,
     /// The local server.
-    pub postgres: Arc<Postgres>,
+    pub postgres: CommonHandles,
     /// What was last observed of it.
     pub server: ServerState,
     /// Periodic jobs that `status` reports.
@@ -85,7 +86,7 @@ impl AgentState {
         Ok(self
             .postgres
             .replication
-            .beat((self.id(), epoch), floor, flush)
+            .beat(self.id(), epoch, floor, flush)
             .await?)
     }
 

@@ -1,4 +1,5 @@
-//! What the tasks of each layer are given: the common [`AgentState`], and only the subjects that they use.
+//! What the tasks of each layer are given: the common [`AgentState`], and only the subjects and the handles of
+//! the server that they use.
 //!
 //! A context dereferences to the common state, so a function that needs no subject takes `&AgentState`. A layer that
 //! calls into another one has that layer's context, in a field `for_<layer>`.
@@ -17,17 +18,38 @@ use super::rows::RowState;
 use super::schema::SchemaState;
 use super::skew::ClockState;
 use super::trust::TrustState;
+use crate::postgres::{self, Postgres};
 use pgaa_core::founding::Hello;
 use pgaa_core::ids::NodeId;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 
+/// Some of the handles of [`Postgres`].
+macro_rules! handles {
+    ($(#[$doc:meta])* $name:ident { $($field:ident: $handle:ident),* $(,)? }) => {
+        $(#[$doc])*
+        pub struct $name {
+            $(pub $field: Arc<postgres::$handle>,)*
+        }
+
+        impl From<&Postgres> for $name {
+            fn from(all: &Postgres) -> $name {
+                $name { $($field: Arc::clone(&all.$field),)* }
+            }
+        }
+    };
+}
+
+/// A context's `postgres` hides the common one.
 macro_rules! context {
-    ($(#[$doc:meta])* $name:ident { $($field:ident: $subject:ty),* $(,)? }) => {
+    ($(#[$doc:meta])* $name:ident { $($field:ident: $subject:ty),* $(,)? } $($handles:ident $list:tt)?) => {
+        $(handles!($handles $list);)?
+
         $(#[$doc])*
         pub struct $name {
             pub agent: Arc<AgentState>,
+            $(pub postgres: $handles,)?
             $(pub $field: Arc<$subject>,)*
         }
 
@@ -41,6 +63,11 @@ macro_rules! context {
     };
 }
 
+handles!(
+    /// What every layer may use: heartbeats, connection strings and the server's settings.
+    CommonHandles { instance: Instance, observer: Observer, replication: Replication }
+);
+
 context!(ClockContext { skew: ClockState });
 
 context!(ClusterContext {
@@ -50,43 +77,45 @@ context!(ClusterContext {
     join_lease: JoinLease,
 });
 
-context!(FailoverContext {
-    failover: FailoverState,
-    home_lease: HomeLeaseState,
-});
+context!(
+    FailoverContext { failover: FailoverState, home_lease: HomeLeaseState }
+    FailoverHandles { copier: Copier, home: Home, instance: Instance, replication: Replication }
+);
 
-context!(BackupContext { backups: Backups });
+context!(
+    BackupContext { backups: Backups }
+    BackupHandles { archive: Archive }
+);
 
-context!(RowsContext { rows: RowState });
+context!(
+    RowsContext { rows: RowState }
+    RowsHandles { conflicts: Conflicts, copier: Copier, ddl: Ddl, rows: Rows, tables: Tables }
+);
 
-context!(SchemaContext {
-    schema: SchemaState,
-    conflicts: ConflictState,
-    join_lease: JoinLease,
-    for_rows: RowsContext,
-});
+context!(
+    SchemaContext { schema: SchemaState, conflicts: ConflictState, join_lease: JoinLease, for_rows: RowsContext }
+    SchemaHandles { ddl: Ddl, tables: Tables }
+);
 
-context!(ConflictsContext {
-    conflicts: ConflictState,
-    rows: RowState,
-    skew: ClockState,
-});
+context!(
+    ConflictsContext { conflicts: ConflictState, rows: RowState, skew: ClockState }
+    ConflictsHandles { conflicts: Conflicts, ddl: Ddl, rows: Rows }
+);
 
-context!(HealthContext {
-    health: HealthState,
-    for_conflicts: ConflictsContext,
-});
+context!(
+    HealthContext { health: HealthState, for_conflicts: ConflictsContext }
+    HealthHandles { checkup: Checkup, replication: Replication }
+);
 
-context!(JoinContext {
-    join: JoinState,
-    join_lease: JoinLease,
-    for_cluster: ClusterContext,
-    for_schema: SchemaContext,
-});
+context!(
+    JoinContext { join: JoinState, join_lease: JoinLease, for_cluster: ClusterContext, for_schema: SchemaContext }
+    JoinHandles { copier: Copier, ddl: Ddl, instance: Instance, replication: Replication, tables: Tables }
+);
 
 context!(
     /// For the loop and the API, which report on every layer and dispatch to it.
     DaemonContext {
+        postgres: Postgres,
         for_clock: ClockContext,
         for_cluster: ClusterContext,
         for_failover: FailoverContext,

@@ -37,7 +37,8 @@ use tokio::sync::watch;
 impl DaemonContext {
     /// The state that the tasks start from.
     pub fn open(settings: Settings, clocks: Clocks) -> anyhow::Result<DaemonContext> {
-        let agent = Arc::new(open_agent(settings, clocks)?);
+        let postgres = Postgres::new(&settings);
+        let agent = Arc::new(open_agent(settings, clocks, &postgres)?);
         let directory = &agent.settings.paths.state_dir;
         let join_lease = Arc::new(JoinLease::open(directory)?);
         let skew = Arc::new(ClockState::new(agent.store.distrust().unwrap_or_default()));
@@ -46,12 +47,14 @@ impl DaemonContext {
         let for_cluster = Arc::new(open_cluster(&agent, &join_lease)?);
         let for_rows = Arc::new(RowsContext {
             agent: Arc::clone(&agent),
+            postgres: (&postgres).into(),
             rows: Arc::clone(&rows),
         });
         let schema_votes = SchemaVotes::open(directory, clocks.mono())?;
         schema_votes.set_able(agent.settings.policy.is_witness);
         let for_schema = Arc::new(SchemaContext {
             agent: Arc::clone(&agent),
+            postgres: (&postgres).into(),
             schema: Arc::new(SchemaState::new(schema_votes)),
             conflicts: Arc::clone(&conflicts),
             join_lease: Arc::clone(&join_lease),
@@ -59,6 +62,7 @@ impl DaemonContext {
         });
         let for_conflicts = Arc::new(ConflictsContext {
             agent: Arc::clone(&agent),
+            postgres: (&postgres).into(),
             conflicts: Arc::clone(&conflicts),
             rows: Arc::clone(&rows),
             skew: Arc::clone(&skew),
@@ -70,21 +74,25 @@ impl DaemonContext {
             }),
             for_failover: Arc::new(FailoverContext {
                 agent: Arc::clone(&agent),
+                postgres: (&postgres).into(),
                 failover: Arc::default(),
                 home_lease: Arc::new(HomeLeaseState::open(directory, agent.id(), clocks.mono())?),
             }),
             for_backup: Arc::new(BackupContext {
                 agent: Arc::clone(&agent),
+                postgres: (&postgres).into(),
                 backups: Arc::new(Backups::new(PgBackRest::new(&agent.settings))),
             }),
             for_health: Arc::new(HealthContext {
                 agent: Arc::clone(&agent),
+                postgres: (&postgres).into(),
                 health: Arc::default(),
                 for_conflicts: Arc::clone(&for_conflicts),
             }),
             for_conflicts,
             for_join: Arc::new(JoinContext {
                 agent: Arc::clone(&agent),
+                postgres: (&postgres).into(),
                 join: Arc::default(),
                 join_lease,
                 for_cluster: Arc::clone(&for_cluster),
@@ -94,11 +102,16 @@ impl DaemonContext {
             for_rows,
             for_schema,
             agent,
+            postgres: Arc::new(postgres),
         })
     }
 }
 
-fn open_agent(settings: Settings, clocks: Clocks) -> anyhow::Result<AgentState> {
+fn open_agent(
+    settings: Settings,
+    clocks: Clocks,
+    postgres: &Postgres,
+) -> anyhow::Result<AgentState> {
     let directory = settings.paths.state_dir.clone();
     durable::make_directory(&directory, 0o700)?;
     startup::ensure_no_pending_restore(&directory)?;
@@ -114,7 +127,7 @@ fn open_agent(settings: Settings, clocks: Clocks) -> anyhow::Result<AgentState> 
         events: Events::open(&directory),
         failing_jobs: super::periodic::FailingJobs::default(),
         peers: Peers::new(Arc::clone(&credentials)),
-        postgres: Arc::new(Postgres::new(&settings)),
+        postgres: postgres.into(),
         server: if settings.policy.is_witness {
             ServerState::of_witness()
         } else {

@@ -127,7 +127,8 @@ impl SchemaVotes {
     fn vote(
         &self,
         cluster: ClusterId,
-        (from, ask): (NodeId, &Ask),
+        from: NodeId,
+        ask: &Ask,
         around: &VoterContext<'_>,
         now: Mono,
     ) -> Result<Answer, Refusal> {
@@ -196,7 +197,7 @@ pub async fn answer(node: &Arc<SchemaContext>, from: NodeId, ask: &Ask) -> Resul
         able: node.schema.votes.able.load(Ordering::Relaxed),
     };
     let now = node.clocks.mono();
-    let answer = node.schema.votes.vote(cluster, (from, ask), &around, now)?;
+    let answer = node.schema.votes.vote(cluster, from, ask, &around, now)?;
     if from != node.id() {
         if matches!(ask.kind, AskKind::Return { .. }) {
             node.schema.votes.freed.notify_one();

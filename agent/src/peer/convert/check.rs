@@ -77,7 +77,7 @@ pub(super) fn values_out(row: &RowValues) -> wire::Values {
     }
 }
 
-fn content((row, large): (Option<wire::Values>, Option<wire::HeldBy>)) -> Taken<Option<Content>> {
+fn content(row: Option<wire::Values>, large: Option<wire::HeldBy>) -> Taken<Option<Content>> {
     Ok(match (row, large) {
         (Some(row), _) => Some(Content::Values(values(row)?)),
         (None, Some(held)) => Some(Content::At(node("check.held_by", &held.node)?, held.token)),
@@ -109,7 +109,7 @@ fn version_out((key, token): &(Key, u32)) -> wire::KeyVersion {
 
 fn repair(repair: wire::Repair) -> Taken<Repair> {
     let right = |right: wire::Right| {
-        let content = content((right.values, right.large))?;
+        let content = content(right.values, right.large)?;
         Ok(RightVersion {
             stamp: right.stamp.map(stamp).transpose()?,
             content: required("check.repair.values", content)?,
@@ -308,7 +308,7 @@ pub(in crate::peer) fn check_answer(reply: wire::CheckReply) -> Taken<CheckAnswe
         Reply::Keys(asked) => CheckAnswer::Keys(keys(asked)?.into_iter().collect()),
         Reply::Values(wire::AllValues { rows }) => {
             let rows = counted("check.rows", rows)?;
-            let one = |row: wire::MaybeValues| content((row.values, row.large));
+            let one = |row: wire::MaybeValues| content(row.values, row.large);
             CheckAnswer::Values(rows.into_iter().map(one).collect::<Taken<_>>()?)
         }
         Reply::Part(wire::MaybePart { part }) => {

@@ -300,7 +300,7 @@ async fn what_is_said_of_rows_and_done_to_them_keeps_every_field() {
         Agent::member(2, &ca, 0).await,
     );
     let peers = two.peers();
-    let asked = async |ask| peers.check_rows(one.node, one.address, ("t", ask)).await;
+    let asked = async |ask| peers.check_rows(one.node, one.address, "t", ask).await;
     let key = vec!["a".to_owned(), "\u{1}\u{7f}\u{e9}".to_owned()];
     let looked = asked(CheckAsk::Look(vec![key.clone(); 2])).await.unwrap();
     assert_eq!(looked, CheckAnswer::Seen(moment(), vec![seen(); 2]));

@@ -85,7 +85,8 @@ impl Conflicts {
     /// Marks conflicts that two clocks decided while they were too far apart; returns how many.
     pub async fn distrust_conflicts(
         &self,
-        (one, other): (NodeId, NodeId),
+        one: NodeId,
+        other: NodeId,
         from: Wall,
         until: Option<Wall>,
     ) -> Result<u64, SqlError> {

@@ -180,18 +180,19 @@ impl Replication {
     /// enabling it later starts at the slot's start. Idempotent: one that is there and sound stays
     /// as it is. The slot may be made later, and the provider may be down.
     ///
-    /// `provider`: its name in pglogical, and its DSN.
+    /// `provider` is its name in pglogical.
     pub async fn create_subscription_disabled(
         &self,
         name: &str,
-        provider: (&str, &str),
+        provider: &str,
+        dsn: &str,
         forward: Forward,
     ) -> Result<Subscription, SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         let subscription = match find_subscription(&session, name).await? {
             Some(found) => found,
-            None => subscribe(&session, name, provider, forward).await?,
+            None => subscribe(&session, name, provider, dsn, forward).await?,
         };
         session.commit().await?;
         self.pool.give_back(session);
@@ -375,7 +376,8 @@ async fn find_subscription(
 async fn subscribe(
     session: &Session,
     name: &str,
-    (provider, dsn): (&str, &str),
+    provider: &str,
+    dsn: &str,
     forward: Forward,
 ) -> Result<Subscription, SqlError> {
     let sets = SUBSCRIBED_SETS.as_slice();

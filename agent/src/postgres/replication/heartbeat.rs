@@ -25,7 +25,8 @@ impl Replication {
     /// set back doesn't repeat numbers that others have seen.
     pub async fn beat(
         &self,
-        (node, epoch): (NodeId, DataEpoch),
+        node: NodeId,
+        epoch: DataEpoch,
         floor: u64,
         flush: Flush,
     ) -> Result<u64, SqlError> {

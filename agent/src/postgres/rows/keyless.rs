@@ -73,7 +73,7 @@ impl Rows {
                 sum: number(texts, 2)?,
             })
         };
-        self.read_part((table, page), Reading::Buckets, query, bucket)
+        self.read_part(table, page, Reading::Buckets, query, bucket)
             .await
     }
 
@@ -92,7 +92,8 @@ impl Rows {
                 .collect()
         };
         self.read_part(
-            (table, page),
+            table,
+            page,
             Reading::Contents,
             &BucketQuery::rows(hashes),
             values,
@@ -102,7 +103,8 @@ impl Rows {
 
     async fn read_part<T>(
         &self,
-        (table, page): (&str, u32),
+        table: &str,
+        page: u32,
         reading: Reading,
         query: &BucketQuery,
         read: impl Fn(&Texts) -> Option<T>,

@@ -36,7 +36,8 @@ impl Rows {
     /// `valid` says for how long each may still be done.
     pub async fn repair(
         &self,
-        (me, valid): (NodeId, impl Fn(&Repair) -> Option<Duration>),
+        me: NodeId,
+        valid: impl Fn(&Repair) -> Option<Duration>,
         table: &str,
         repairs: &[Repair],
     ) -> Result<Vec<RepairOutcome>, SqlError> {
@@ -209,7 +210,7 @@ impl Repairs {
                 .map(|(_, _, values)| in_order(&self.queries, values))
                 .collect();
             let keys = self
-                .insert_many(&values, (stamp, rule), now_us.saturating_add(left_us))
+                .insert_many(&values, stamp, rule, now_us.saturating_add(left_us))
                 .await?;
             let done = rows
                 .iter()
@@ -223,7 +224,8 @@ impl Repairs {
     async fn insert_many(
         &self,
         rows: &[Vec<Option<&str>>],
-        (stamp, rule): (Option<Stamp>, &str),
+        stamp: Option<Stamp>,
+        rule: &str,
         until_us: i64,
     ) -> Result<BTreeSet<Key>, SqlError> {
         let Some(statement) = &self.queries.insert_many else {
@@ -316,7 +318,7 @@ impl Repairs {
         ];
         match &values {
             Some(values) if self.queries.deferrable => {
-                self.mend_checked((statement, &params), (values, key)).await
+                self.mend_checked(statement, &params, values, key).await
             }
             Some(_) | None => self.repair_by(statement, &params).await,
         }
@@ -343,15 +345,17 @@ impl Repairs {
     /// committed yet isn't seen here: it is compared when it arrives on the other nodes.
     async fn mend_checked(
         &self,
-        (statement, params): (&Statement, &[&(dyn ToSql + Sync)]),
-        (values, key): (&Vec<Option<&str>>, &Key),
+        statement: &Statement,
+        params: &[&(dyn ToSql + Sync)],
+        values: &[Option<&str>],
+        key: &Key,
     ) -> Result<RepairOutcome, SqlError> {
         self.session.begin().await?;
         let repaired = self.repair_by(statement, params).await;
         let rival = match &repaired {
             Ok(RepairOutcome::Done) => {
                 let rivals = &self.queries.rivals;
-                let found = self.session.rows_by(WHAT, rivals, &[values, key]).await?;
+                let found = self.session.rows_by(WHAT, rivals, &[&values, key]).await?;
                 found.first().map(|row| column(WHAT, row, 0)).transpose()?
             }
             Ok(_) | Err(_) => None,

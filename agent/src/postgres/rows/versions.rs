@@ -66,18 +66,19 @@ impl Rows {
         &self,
         me: NodeId,
         table: &str,
-        (keys, senders): (&[Key], &BTreeMap<u32, NodeId>),
+        keys: &[Key],
+        senders: &BTreeMap<u32, NodeId>,
     ) -> Result<(Vec<Seen>, usize), SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
         let origins = origins(&session, me, senders).await?;
-        let mut rows = versions(&session, &queries, (keys, &origins)).await?;
+        let mut rows = versions(&session, &queries, keys, &origins).await?;
         let mut keys = Cow::from(keys);
         // A key that was found is written as the server writes it.
         if !keys.iter().all(|key| rows.contains_key(key)) {
             let written = canonical(&session, &queries, &keys).await?;
             if keys != written {
-                rows = versions(&session, &queries, (&written, &origins)).await?;
+                rows = versions(&session, &queries, &written, &origins).await?;
                 keys = written.into();
             }
         }
@@ -202,7 +203,8 @@ impl Rows {
         &self,
         table: &str,
         (key, version): &(Key, u32),
-        (name, from): (&str, u64),
+        name: &str,
+        from: u64,
     ) -> Result<Option<ValuePart>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
@@ -233,7 +235,8 @@ fn token(xmin: i64) -> Result<u32, SqlError> {
 async fn versions(
     session: &Session,
     queries: &Queries,
-    (keys, origins): (&[Key], &Origins),
+    keys: &[Key],
+    origins: &Origins,
 ) -> Result<BTreeMap<Key, Version>, SqlError> {
     let flat: Vec<&String> = keys.iter().flatten().collect();
     let rows = session.rows_by(WHAT, &queries.versions, &[&flat]).await?;

@@ -58,7 +58,8 @@ async fn write(
     session: Session,
     owner: &str,
     statement: &str,
-    (rows, seen): (&[String], &[String]),
+    rows: &[String],
+    seen: &[String],
 ) -> Result<Vec<Key>, SqlError> {
     let sql = sql!("run_as_application");
     let values: crate::postgres::client::session::Params<'_> = &[&owner, &statement, &rows, &seen];
@@ -115,7 +116,7 @@ impl Rows {
     pub async fn write_deleted(&self, table: &str, rows: &[String]) -> Result<Vec<Key>, SqlError> {
         let session = self.pool.open(Purpose::WriteBack).await?;
         let queries = queries(&session, table).await?;
-        write(session, &queries.owner, &queries.insert, (rows, &[])).await
+        write(session, &queries.owner, &queries.insert, rows, &[]).await
     }
 
     /// Sets rows to what they were where they are still what was seen, all or none; the keys of
@@ -131,6 +132,6 @@ impl Rows {
         let Some(update) = &queries.update else {
             return Ok(Vec::new());
         };
-        write(session, &queries.owner, update, (rows, seen)).await
+        write(session, &queries.owner, update, rows, seen).await
     }
 }

@@ -28,12 +28,13 @@ pub(in crate::postgres) struct Structure {
     pub(in crate::postgres) has_rows: bool,
 }
 
-/// Reads the user's tables. `prepared` says whether pglogical is there, and whether our schema is the one of
+/// Reads the user's tables. `prepared` says whether pglogical is there, and `migrated` whether our schema is the one of
 /// this agent.
 pub(in crate::postgres) async fn read(
     session: &Session,
     excluded: &Vec<String>,
-    (prepared, migrated): (bool, bool),
+    prepared: bool,
+    migrated: bool,
     in_mesh: bool,
 ) -> Result<Structure, SqlError> {
     let sql = sql!("tables");

@@ -187,3 +187,32 @@ fn doctor_says_what_a_mesh_needs_of_any_database_and_changes_nothing() -> Result
         Ok(())
     })
 }
+
+#[test]
+fn a_job_that_keeps_failing_shows_until_its_cause_is_corrected() -> Result<()> {
+    pgaa_tests::scenario::play(1, |cluster| {
+        let [a] = cluster.each()?;
+        cluster.await_assembly(crate::ASSEMBLY_MAX)?;
+        a.sql_here("alter function pgaa.publish_server rename to misplaced")?;
+        cluster.eventually(RECOVERY_MAX * 2, "status names the job", |_| {
+            a.tells(
+                "job_failing",
+                "publishing the installed versions keeps failing",
+            )
+        })?;
+        line(&checkup(a, &[])?, "status", "publish_server")?;
+        a.sql_here("alter function pgaa.misplaced rename to publish_server")?;
+        cluster.eventually(RECOVERY_MAX, "the job works again", |_| {
+            ensure!(
+                a.status()?
+                    .findings
+                    .iter()
+                    .all(|it| it.code != "job_failing")
+            );
+            Ok(())
+        })?;
+        let checkup = checkup(a, &[])?;
+        line(&checkup, "wal_sender_timeout", "no round trip is measured")?;
+        line(&checkup, "slots", "is measured yet").map(drop)
+    })
+}

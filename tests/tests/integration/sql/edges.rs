@@ -46,7 +46,7 @@ async fn starts_where_the_slot_starts(mesh: &Mesh) -> Result<()> {
     let reader = mesh.postgres(1);
     reader
         .replication
-        .create_subscription_disabled(&name, (&mesh.node_name(0), &dsn), Forward::All)
+        .create_subscription_disabled(&name, &mesh.node_name(0), &dsn, Forward::All)
         .await?;
     tokio::time::sleep(Duration::from_millis(200)).await;
     ensure!(

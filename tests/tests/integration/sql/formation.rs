@@ -86,11 +86,10 @@ async fn subscribe(mesh: &Mesh, subscriber: usize) -> Result<()> {
         let dsn = mesh.servers.conninfo(subscriber, provider)?;
         let postgres = mesh.postgres(subscriber);
         let node = mesh.node_name(provider);
-        let made = postgres.replication.create_subscription_disabled(
-            &name,
-            (&node, &dsn),
-            Forward::Nothing,
-        );
+        let made =
+            postgres
+                .replication
+                .create_subscription_disabled(&name, &node, &dsn, Forward::Nothing);
         let slot = made.await?.slot;
         let facts = mesh.look(provider).await?;
         ensure!(

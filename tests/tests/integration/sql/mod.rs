@@ -112,7 +112,7 @@ impl Mesh {
         Ok(self
             .postgres(index)
             .replication
-            .beat((node, epoch), 0, Flush::Now)
+            .beat(node, epoch, 0, Flush::Now)
             .await?)
     }
 

@@ -90,7 +90,7 @@ fn last_words(node: &AgentState, lost: NodeId) -> Option<String> {
     let roster = node.cluster.roster()?;
     let facts = node.server.last_facts()?;
     let own = providers::applied(&facts, &roster, lost)?;
-    let last = last_received(&roster, lost, (node.id(), own));
+    let last = last_received(&roster, lost, node.id(), own);
     let name = roster.name_of(lost);
     let beat = facts.heartbeats.get(&lost).map(|beat| beat.sent_at.0);
     let at = beat.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
@@ -160,7 +160,7 @@ pub async fn remove(
     let name = roster.name_of(target);
     let mut wish = removal(&roster, target, false)?;
     if how.compromised {
-        wish.keys = Some(new_keys(node, &roster, (Some(target), None))?);
+        wish.keys = Some(new_keys(node, &roster, Some(target), None)?);
     }
     let up = node.cluster.reach(node.clocks.mono()).get(&target) == Some(&Reach::Up);
     if up && !how.compromised {
@@ -222,7 +222,7 @@ pub async fn rotate_keys(node: &Arc<ClusterContext>, how: Rotation<'_>) -> anyho
     let ca = how
         .ca
         .map(|ca| Authority::of_organisation(ca, node.clocks.wall()));
-    let mut keys = new_keys(node, &roster, (None, ca.transpose()?))?;
+    let mut keys = new_keys(node, &roster, None, ca.transpose()?)?;
     if Some(keys.ca) == node.credentials.authority() {
         bail!("the cluster uses this CA already; have one with a new key made");
     }
@@ -250,7 +250,8 @@ pub async fn rotate_keys(node: &Arc<ClusterContext>, how: Rotation<'_>) -> anyho
 fn new_keys(
     node: &ClusterContext,
     roster: &Roster,
-    (except, ca): (Option<NodeId>, Option<Authority>),
+    except: Option<NodeId>,
+    ca: Option<Authority>,
 ) -> anyhow::Result<KeyChange> {
     let mut members = known_keys(roster);
     members.retain(|member, _| Some(*member) != except);

@@ -93,7 +93,7 @@ async fn await_definitions(node: &AgentState, server: &Source) {
 }
 
 /// Without the server module this node would run users' functions as superuser.
-async fn refuse_unconfined_code(node: &AgentState, server: &Source) -> anyhow::Result<()> {
+async fn refuse_unconfined_code(node: &JoinContext, server: &Source) -> anyhow::Result<()> {
     if node.settings.trust_table_owners || node.postgres.ddl.confines_code().await? {
         return Ok(());
     }
@@ -104,7 +104,7 @@ async fn refuse_unconfined_code(node: &AgentState, server: &Source) -> anyhow::R
 
 /// Returns why the source's structure can't be restored here, if so. Changes nothing.
 pub async fn try_structure(
-    node: &AgentState,
+    node: &JoinContext,
     source: &OtherMember,
 ) -> anyhow::Result<Option<String>> {
     let server = providers::server(node, source.node)?;
@@ -117,7 +117,7 @@ pub async fn try_structure(
 }
 
 /// Empties this database, copies the roles, and creates the slot on the source.
-pub async fn plan(node: &AgentState, source: &OtherMember) -> anyhow::Result<CopyPlan> {
+pub async fn plan(node: &JoinContext, source: &OtherMember) -> anyhow::Result<CopyPlan> {
     let epoch = node
         .server
         .summary()
@@ -152,7 +152,7 @@ pub async fn plan(node: &AgentState, source: &OtherMember) -> anyhow::Result<Cop
 
 /// Restores what precedes the rows. `dump`: the structure, if the source has dumped it.
 pub async fn structure(
-    node: &AgentState,
+    node: &JoinContext,
     source: &OtherMember,
     plan: CopyPlan,
     dump: Option<Vec<u8>>,
@@ -253,7 +253,7 @@ async fn build(
             sql.copier.finish_copy_step(snapshot, &step, some).await?;
         }
     }
-    triggers::protect_tables(node).await?;
+    triggers::protect_tables(&node.for_schema).await?;
     sql.copier.analyze().await?;
     refresh_views(node, &plan.views).await?;
     sql.copier.drop_repack_objects().await?;
@@ -265,7 +265,7 @@ async fn build(
 }
 
 /// Notes how far the members have gone in their sequences by now.
-pub async fn positions(node: &AgentState, source: &OtherMember) -> anyhow::Result<()> {
+pub async fn positions(node: &JoinContext, source: &OtherMember) -> anyhow::Result<()> {
     let statements = providers::server(node, source.node)?
         .sequence_positions()
         .await?;
@@ -279,7 +279,7 @@ pub async fn positions(node: &AgentState, source: &OtherMember) -> anyhow::Resul
 }
 
 /// One that can't be refreshed keeps nobody from joining; an event names it.
-async fn refresh_views(node: &AgentState, views: &[String]) -> anyhow::Result<()> {
+async fn refresh_views(node: &JoinContext, views: &[String]) -> anyhow::Result<()> {
     let failed = node
         .postgres
         .copier

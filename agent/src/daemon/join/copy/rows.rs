@@ -87,7 +87,7 @@ async fn round(node: &JoinContext, server: &Source, plan: &CopyPlan) -> anyhow::
         .copy_session(&origin(node, worker))
         .await
     {
-        Ok(session) => load(node, (reader, session), &queue, &plan.snapshot).await,
+        Ok(session) => load(node, reader, session, &queue, &plan.snapshot).await,
         // There may be no room for further origins.
         Err(_) if worker > 0 => Ok(()),
         Err(error) => Err(error.into()),
@@ -148,7 +148,8 @@ fn batches(parts: &[Part]) -> VecDeque<Vec<&Part>> {
 
 async fn load(
     node: &JoinContext,
-    (mut reader, session): (SnapshotReader, CopySession),
+    mut reader: SnapshotReader,
+    session: CopySession,
     queue: &Mutex<VecDeque<Vec<&Part>>>,
     snapshot: &str,
 ) -> anyhow::Result<()> {

@@ -116,7 +116,7 @@ async fn await_record(node: &AgentState, from: NodeId) {
 }
 
 /// Refuses schema changes here for as long as the lease lasts, or no longer.
-async fn guard(node: &AgentState, lease: &Lease) -> anyhow::Result<()> {
+async fn guard(node: &JoinContext, lease: &Lease) -> anyhow::Result<()> {
     match lease.freezes() {
         _ if node.settings.policy.is_witness => {}
         Some(joiner) => {

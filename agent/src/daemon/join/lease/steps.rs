@@ -155,7 +155,7 @@ fn withdraw(
 }
 
 /// The newest heartbeat of a joiner that has arrived here, of the contents that it has now.
-async fn arrived(node: &AgentState, joiner: NodeId) -> anyhow::Result<u64> {
+async fn arrived(node: &JoinContext, joiner: NodeId) -> anyhow::Result<u64> {
     let epoch = node.cluster.with_roster(|roster| roster.epoch(joiner));
     let heartbeats = node.postgres.copier.heartbeats().await?;
     let newest = heartbeats

@@ -28,15 +28,11 @@ pub(super) async fn repair(
     table: &str,
     repairs: Vec<Repair>,
 ) -> anyhow::Result<Vec<RepairOutcome>> {
-    let me = |max: Duration| {
-        (node.id(), move |one: &Repair| {
-            one.looked.valid_for(moment(node), max)
-        })
-    };
+    let valid = |max: Duration| move |one: &Repair| one.looked.valid_for(moment(node), max);
     let mut outcomes = node
         .postgres
         .rows
-        .repair(me(ORDER_MAX), table, &repairs)
+        .repair(node.id(), valid(ORDER_MAX), table, &repairs)
         .await?;
     let mut large: Vec<_> = repairs
         .into_iter()
@@ -63,7 +59,13 @@ pub(super) async fn repair(
             }
         };
         let one = std::slice::from_ref(&repair);
-        if let Some(done) = node.postgres.rows.repair(me(max), table, one).await?.pop() {
+        if let Some(done) = node
+            .postgres
+            .rows
+            .repair(node.id(), valid(max), table, one)
+            .await?
+            .pop()
+        {
             *outcome = done;
         }
         if *outcome != RepairOutcome::Raced {
@@ -77,7 +79,7 @@ pub(super) async fn repair(
 
 /// Fetches and repairs `size` rows at a time. Returns those that are too large for that.
 async fn repair_in_groups<'a>(
-    node: &AgentState,
+    node: &RowsContext,
     table: &str,
     pending: Vec<Pending<'a>>,
     size: usize,
@@ -112,7 +114,7 @@ async fn repair_in_groups<'a>(
         let done = node
             .postgres
             .rows
-            .repair((node.id(), valid), table, &repairs)
+            .repair(node.id(), valid, table, &repairs)
             .await?;
         for (outcome, done) in outcomes.into_iter().zip(done) {
             *outcome = done;
@@ -133,7 +135,7 @@ async fn ask_holder(
     let address = address
         .flatten()
         .context("the node that has them is no member")?;
-    Ok(node.peers.check_rows(holder, address, (table, ask)).await?)
+    Ok(node.peers.check_rows(holder, address, table, ask).await?)
 }
 
 /// Gives up a large row that nobody has asked for any more.
@@ -172,7 +174,7 @@ fn values(repair: Repair) -> Option<RowValues> {
 
 /// The values that a repair needs, taken out of `held`. `None`: the version is gone.
 async fn fetched(
-    node: &AgentState,
+    node: &RowsContext,
     table: &str,
     (repair, (holder, token)): (&Repair, (NodeId, u32)),
     held: &mut Option<LargeRow>,
@@ -181,7 +183,7 @@ async fn fetched(
     if held.as_ref().is_none_or(|row| row.version != version) {
         // The one before must be gone before the next comes.
         *held = None;
-        let Some(values) = fetch(node, table, (holder, (repair.key.clone(), token))).await? else {
+        let Some(values) = fetch(node, table, holder, (repair.key.clone(), token)).await? else {
             return Ok(None);
         };
         let since = node.clocks.mono();
@@ -195,9 +197,10 @@ async fn fetched(
 }
 
 async fn fetch(
-    node: &AgentState,
+    node: &RowsContext,
     table: &str,
-    (holder, version): (NodeId, (Key, u32)),
+    holder: NodeId,
+    version: (Key, u32),
 ) -> anyhow::Result<Option<RowValues>> {
     let ask = |ask| ask_holder(node, holder, table, ask);
     let CheckAnswer::Values(mut found) = ask(CheckAsk::Values(vec![version.clone()])).await? else {

@@ -85,10 +85,10 @@ pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::R
     Ok(match ask {
         CheckAsk::Look(keys) => {
             // Before the look: what is ordered by it is valid from then on.
-            let (looked, senders) = (moment(node), origins::read(node).await?);
+            let (looked, senders) = (moment(node), origins::read(node, &sql.conflicts).await?);
             let (seen, named) = sql
                 .rows
-                .row_versions(node.id(), table, (&keys, &senders))
+                .row_versions(node.id(), table, &keys, &senders)
                 .await?;
             if named > 0 {
                 node.rows.notify_queued();
@@ -99,11 +99,9 @@ pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::R
         CheckAsk::Values(versions) => {
             CheckAnswer::Values(sql.rows.row_values(node.id(), table, &versions).await?)
         }
-        CheckAsk::Part(version, column, from) => CheckAnswer::Part(
-            sql.rows
-                .value_part(table, &version, (&column, from))
-                .await?,
-        ),
+        CheckAsk::Part(version, column, from) => {
+            CheckAnswer::Part(sql.rows.value_part(table, &version, &column, from).await?)
+        }
         CheckAsk::Repair(repairs) => {
             CheckAnswer::Repaired(large::repair(node, table, repairs).await?)
         }
@@ -237,18 +235,22 @@ async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result
         return Ok(rest);
     }
     check_queue(
-        (&participants, &left_out),
+        &participants,
+        &left_out,
         state,
-        (begun, if leaves { SOON } else { rest }),
+        begun,
+        if leaves { SOON } else { rest },
     )
     .await
 }
 
 /// Compares a part of the queue, which has all that was deleted before `begun`. Returns how long to rest; `idle` if it is empty.
 async fn check_queue(
-    (participants, left_out): (&Participants<'_>, &[String]),
+    participants: &Participants<'_>,
+    left_out: &[String],
     state: &mut CheckState,
-    (begun, idle): (Mono, Duration),
+    begun: Mono,
+    idle: Duration,
 ) -> anyhow::Result<Duration> {
     let node = participants.node();
     let mut named = node.postgres.rows.suspects(ROUND_MAX).await?;
@@ -353,7 +355,7 @@ async fn by_schedule(node: &RowsContext) -> anyhow::Result<bool> {
 }
 
 /// How many rows are queued.
-async fn waiting(node: &AgentState, taken: usize) -> anyhow::Result<u64> {
+async fn waiting(node: &RowsContext, taken: usize) -> anyhow::Result<u64> {
     if i64::try_from(taken).is_ok_and(|taken| taken < ROUND_MAX) {
         return Ok(u64::try_from(taken)?);
     }

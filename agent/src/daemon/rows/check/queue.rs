@@ -2,7 +2,7 @@
 
 use super::{settle, told};
 use crate::daemon::rows::participants::Participants;
-use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::RowsContext;
 use crate::peer::{CheckAnswer, CheckAsk};
 use crate::postgres::{QueuedRow, SqlError};
 use anyhow::bail;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Those whose tables can be compared now. Of tables that are gone nothing is compared any more; of others,
 /// which are being created or changed, it is later.
 pub(super) async fn comparable_now(
-    node: &AgentState,
+    node: &RowsContext,
     named: Vec<QueuedRow>,
 ) -> anyhow::Result<Vec<QueuedRow>> {
     let report = node.status().clone();
@@ -62,7 +62,7 @@ pub(super) fn by_table(named: &[QueuedRow]) -> BTreeMap<String, Vec<Key>> {
 /// Those whose keys have as many columns as the primary keys of their tables. Of others the tables have got other
 /// primary keys since.
 pub(super) async fn with_present_keys(
-    node: &AgentState,
+    node: &RowsContext,
     named: Vec<QueuedRow>,
 ) -> anyhow::Result<Vec<QueuedRow>> {
     let keys = node.postgres.rows.replicated_keys().await?;
@@ -76,7 +76,7 @@ pub(super) async fn with_present_keys(
 }
 
 /// Has the tables of these rows compared as a whole instead of them.
-async fn compare_tables_of(node: &AgentState, rows: &[QueuedRow]) -> anyhow::Result<()> {
+async fn compare_tables_of(node: &RowsContext, rows: &[QueuedRow]) -> anyhow::Result<()> {
     let tables: Vec<Suspect> = rows.iter().map(QueuedRow::table_of_it).collect();
     node.postgres.rows.name_suspects(&tables).await?;
     Ok(node.postgres.rows.settle_suspects(rows).await?)
@@ -85,7 +85,7 @@ async fn compare_tables_of(node: &AgentState, rows: &[QueuedRow]) -> anyhow::Res
 /// Those whose keys are written as the server writes them. The others are named anew, so that each
 /// row is in the list but once.
 pub(super) async fn canonical(
-    node: &AgentState,
+    node: &RowsContext,
     named: Vec<QueuedRow>,
 ) -> anyhow::Result<Vec<QueuedRow>> {
     let mut right: BTreeMap<(String, Key), Key> = BTreeMap::new();
@@ -119,7 +119,7 @@ pub(super) async fn canonical(
 
 /// Names all rows, on any member, whose keys begin like these, instead of them.
 pub(super) async fn name_beginnings(
-    node: &AgentState,
+    node: &RowsContext,
     participants: &Participants<'_>,
     cut: &[QueuedRow],
 ) -> anyhow::Result<()> {
@@ -144,7 +144,7 @@ pub(super) async fn name_beginnings(
 
 /// Queues rows that the comparison of a whole table has found.
 pub async fn queue_differing(
-    node: &AgentState,
+    node: &RowsContext,
     table: &QueuedRow,
     keys: Vec<Key>,
 ) -> Result<(), SqlError> {

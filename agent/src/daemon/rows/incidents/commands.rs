@@ -1,7 +1,6 @@
 //! `conflict show`, `restore`, `merge` and `accept`.
 
 use crate::control::{ActOutcome, IncidentAct};
-use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
 use crate::postgres::{Incident, Remedy, WithdrawnChange};
@@ -31,7 +30,7 @@ pub async fn perform(node: &RowsContext, act: IncidentAct) -> anyhow::Result<Act
     Ok(ActOutcome::done(text))
 }
 
-async fn find(node: &AgentState, id: i64) -> anyhow::Result<Incident> {
+async fn find(node: &RowsContext, id: i64) -> anyhow::Result<Incident> {
     let found = node
         .postgres
         .rows
@@ -42,7 +41,7 @@ async fn find(node: &AgentState, id: i64) -> anyhow::Result<Incident> {
 }
 
 /// Fails unless a decision can reach all members.
-async fn prepare_decision(node: &AgentState) -> anyhow::Result<()> {
+async fn prepare_decision(node: &RowsContext) -> anyhow::Result<()> {
     ensure!(
         super::is_member(node),
         "this node is not ready: decide on another one"
@@ -97,7 +96,7 @@ fn is_restorable(incident: &Incident) -> bool {
     incident.lost_row.is_some() && !matches!(incident.kind.as_str(), "late_delete" | "late_doubt")
 }
 
-async fn list(node: &AgentState) -> anyhow::Result<ActOutcome> {
+async fn list(node: &RowsContext) -> anyhow::Result<ActOutcome> {
     let open = node
         .postgres
         .rows
@@ -116,7 +115,7 @@ async fn list(node: &AgentState) -> anyhow::Result<ActOutcome> {
     Ok(ActOutcome::done(lines.join("\n")).with_json(json!({ "incidents": open })))
 }
 
-async fn other_row(node: &AgentState, incident: &Incident) -> anyhow::Result<Option<RowValues>> {
+async fn other_row(node: &RowsContext, incident: &Incident) -> anyhow::Result<Option<RowValues>> {
     match &incident.other_key {
         Some(key) => {
             node.postgres
@@ -138,7 +137,7 @@ fn describe(change: &WithdrawnChange) -> String {
     }
 }
 
-async fn show(node: &AgentState, incident: &Incident) -> anyhow::Result<ActOutcome> {
+async fn show(node: &RowsContext, incident: &Incident) -> anyhow::Result<ActOutcome> {
     let row = match incident.key.is_empty() {
         true => None,
         false => {
@@ -197,7 +196,7 @@ async fn show(node: &AgentState, incident: &Incident) -> anyhow::Result<ActOutco
         .with_json(json!({ "incident": incident, "row": row, "other_row": other })))
 }
 
-async fn accept(node: &AgentState, id: Option<i64>) -> anyhow::Result<String> {
+async fn accept(node: &RowsContext, id: Option<i64>) -> anyhow::Result<String> {
     prepare_decision(node).await?;
     if let Some(id) = id {
         find(node, id).await?;
@@ -213,7 +212,7 @@ async fn accept(node: &AgentState, id: Option<i64>) -> anyhow::Result<String> {
 }
 
 async fn restore(
-    node: &AgentState,
+    node: &RowsContext,
     incident: &Incident,
     changes: &RowValues,
 ) -> anyhow::Result<String> {
@@ -244,7 +243,7 @@ async fn restore(
     Ok(format!("the lost version of incident {id} is restored"))
 }
 
-async fn merge(node: &AgentState, incident: &Incident) -> anyhow::Result<String> {
+async fn merge(node: &RowsContext, incident: &Incident) -> anyhow::Result<String> {
     let id = incident.id;
     prepare_decision(node).await?;
     ensure!(

@@ -3,7 +3,6 @@
 
 use crate::daemon::rows::orphans;
 use crate::daemon::rows::participants::Participants;
-use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
 use crate::postgres::Incident;
@@ -51,7 +50,7 @@ pub(super) async fn find(
     Ok(())
 }
 
-async fn record(node: &AgentState, orphans: &Orphans) -> anyhow::Result<()> {
+async fn record(node: &RowsContext, orphans: &Orphans) -> anyhow::Result<()> {
     let new = node.postgres.rows.record_orphans(orphans).await?;
     if !new.is_empty() {
         let keys: Vec<String> = new
@@ -108,7 +107,7 @@ pub(super) async fn close_corrected(node: &Arc<RowsContext>) -> anyhow::Result<(
     Ok(())
 }
 
-async fn corrected(node: &AgentState, mut open: Vec<Incident>) -> anyhow::Result<Vec<Incident>> {
+async fn corrected(node: &RowsContext, mut open: Vec<Incident>) -> anyhow::Result<Vec<Incident>> {
     let mut by_table: BTreeMap<String, Vec<Key>> = BTreeMap::new();
     for one in &open {
         by_table

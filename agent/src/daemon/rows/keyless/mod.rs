@@ -8,7 +8,6 @@ pub use report::verify;
 pub use unverified::{announce, findings, queue};
 
 use super::participants::Participants;
-use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::periodic::Job;
 use crate::peer::{KeylessAnswer, KeylessAsk};
@@ -21,7 +20,7 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Precedes a comparison: a change that has arrived must count like any other.
-pub async fn apply_arrived(node: &AgentState) -> anyhow::Result<()> {
+pub async fn apply_arrived(node: &RowsContext) -> anyhow::Result<()> {
     if node.postgres.rows.newest_unapplied().await?.is_some() {
         node.postgres.rows.settle_unapplied(None).await?;
     }

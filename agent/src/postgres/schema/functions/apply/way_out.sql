@@ -1,4 +1,4 @@
--- A statement of another node fails here, and this node is copied from its author: see docs/design/failed-statements.md.
+-- A statement of another node fails here, and this node is copied from its author: see docs/design/schema-order.md.
 
 -- Raises an error again, with the statement that has caused it. The agent finds it by STATEMENT in
 -- agent/core/src/conflicts/stuck.rs, and offers the way out. A statement that only waits for an index gets none.
