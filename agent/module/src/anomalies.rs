@@ -2,7 +2,7 @@
 //!
 //! The agent reads the count as the parameter `pgaa.anomalies`. Only whether it changes matters.
 
-use crate::row::bytes;
+use crate::pg::bytes;
 use crate::{parameters, worker};
 use pgrx::{
     GucContext, GucFlags, GucRegistry, GucSetting, PgAtomic, pg_guard, pg_shmem_init, pg_sys,
@@ -18,11 +18,7 @@ static SHOWN: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(N
 
 const NAME: &CStr = c"pgaa.anomalies";
 
-#[allow(
-    clippy::undocumented_unsafe_blocks,
-    unexpected_cfgs,
-    reason = "in pgrx's macro"
-)]
+#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     // It begins at the time, so that a restart changes it too.
     pg_shmem_init!(

@@ -2,13 +2,14 @@
 //!
 //! No hook sees their arguments, and libpq calls some without a query. So this changes their entries in the function manager's table.
 
+use crate::pg::{self, Call};
 use crate::{large_objects, notify, patch, setval};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, Datum, FunctionCallInfo, NullableDatum, Oid};
+use pgrx::pg_sys::{self, Datum, Oid};
 use std::cell::Cell;
 use std::ffi::{c_char, c_int};
 
-pub type Function = unsafe extern "C-unwind" fn(FunctionCallInfo) -> Datum;
+pub type Function = unsafe extern "C-unwind" fn(Call) -> Datum;
 
 /// `FmgrBuiltin` of `utils/fmgrtab.h`.
 #[repr(C)]
@@ -72,40 +73,16 @@ pub fn without_jit_if_wrapped(may_compile: bool, start: impl FnOnce()) {
         return start();
     }
     let outer = IS_COMPILING.replace(true);
-    // SAFETY: only counts.
-    let level = unsafe { pg_sys::NewGUCNestLevel() };
-    start();
-    IS_COMPILING.set(outer);
-    // SAFETY: restores what was saved at this level.
-    unsafe { pg_sys::AtEOXact_GUC(true, level) };
+    pg::with_settings_level(true, || {
+        start();
+        IS_COMPILING.set(outer);
+    });
 }
 
 /// Call it when an expression is about to use a function.
 #[pg_guard]
 pub extern "C-unwind" fn note_use(function: Oid) {
     if IS_COMPILING.get() && WRAPPERS.iter().any(|(oid, _)| *oid == function.to_u32()) {
-        // SAFETY: PostgreSQL copies both strings.
-        unsafe {
-            pg_sys::set_config_option(
-                c"jit".as_ptr(),
-                c"off".as_ptr(),
-                pg_sys::GucContext::PGC_USERSET,
-                pg_sys::GucSource::PGC_S_SESSION,
-                pg_sys::GucAction::GUC_ACTION_SAVE,
-                true,
-                0,
-                false,
-            );
-        }
+        pg::set(c"jit", c"off", pg_sys::GucAction::GUC_ACTION_SAVE);
     }
-}
-
-/// The arguments of a call.
-///
-/// # Safety
-///
-/// The result is valid until the call returns.
-pub unsafe fn arguments<'a>(call: FunctionCallInfo) -> &'a [NullableDatum] {
-    // SAFETY: a call has room for its arguments.
-    unsafe { (*call).args.as_slice((*call).nargs as usize) }
 }

@@ -1,11 +1,11 @@
 //! Looks up when a row was written, and whether by a schema change. Needs a transaction.
 
+use crate::pg::{self, OpenRelation, Row, Scan};
 use crate::rule::{self, Age, Commit};
 use crate::{routine, schema_version, worker};
 use pgrx::pg_sys;
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::ptr::null_mut;
 
 #[cfg(any(feature = "pg15", feature = "pg16"))]
 use pg_sys::ShmemVariableCache as TransamVariables;
@@ -25,8 +25,9 @@ thread_local! {
     static SCHEMA_TIMES: Cell<Option<(u64, BTreeSet<i64>)>> = const { Cell::new(None) };
 }
 
-/// The age of a row with this raw xmin, which freezing preserves.
-pub fn age(xmin: u32, frozen: bool) -> Age {
+/// The age of a row, by its raw xmin, which freezing preserves.
+pub fn age(row: Row) -> Age {
+    let (xmin, frozen) = (row.raw_xmin(), row.is_frozen());
     // SAFETY: reads the state of this process.
     if unsafe { pg_sys::TransactionIdIsCurrentTransactionId(xmin.into()) } {
         return Age::Exact(worker::remote_commit());
@@ -84,24 +85,17 @@ pub fn changed_schema(at: i64) -> bool {
 }
 
 fn schema_times() -> BTreeSet<i64> {
-    let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
-    // SAFETY: a scan of a locked, ordinary table. Each tuple is read before the next is fetched.
-    unsafe {
-        let oid = pg_sys::get_relname_relid(c"schema_change".as_ptr(), worker::own_schema());
-        if pg_sys::get_rel_relkind(oid).to_ne_bytes() != [pg_sys::RELKIND_RELATION] {
-            return BTreeSet::new();
-        }
-        let log = pg_sys::table_open(oid, lock);
+    let oid = pg::relation_oid(worker::own_schema(), c"schema_change");
+    let mut times = BTreeSet::new();
+    if pg::relation_kind(oid) == pg_sys::RELKIND_RELATION {
+        let log = OpenRelation::table(oid, pg_sys::AccessShareLock);
         // The worker's own snapshot is too old if it has waited for the migration's locks.
         let snapshot = &raw mut pg_sys::SnapshotSelfData;
-        let scan =
-            pg_sys::systable_beginscan(log, pg_sys::InvalidOid, false, snapshot, 0, null_mut());
-        let found = std::iter::from_fn(|| pg_sys::systable_getnext(scan).as_ref())
-            .filter_map(|tuple| commit_of((*tuple.t_data).t_choice.t_heap.t_xmin.into()))
-            .map(|commit| commit.at)
-            .collect();
-        pg_sys::systable_endscan(scan);
-        pg_sys::table_close(log, lock);
-        found
+        // SAFETY: the scan has no keys, and the snapshot is static.
+        let mut scan = unsafe { Scan::new(&log, snapshot, pg_sys::InvalidOid, &mut []) };
+        while let Some(row) = scan.next_row() {
+            times.extend(commit_of(row.raw_xmin()).map(|commit| commit.at));
+        }
     }
+    times
 }

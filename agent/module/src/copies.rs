@@ -6,12 +6,11 @@
 
 use crate::confine::scope;
 use crate::home;
-use crate::row::bytes;
-use pgrx::pg_sys::{self, ResourceReleasePhase, SyncCommitLevel, XactEvent};
-use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, pg_guard};
+use crate::pg::{self, bytes};
+use pgrx::pg_sys::{self, SyncCommitLevel, XactEvent};
+use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting};
 use std::cell::Cell;
-use std::ffi::{c_int, c_void};
-use std::ptr::null_mut;
+use std::ffi::c_int;
 
 const LOCAL: c_int = SyncCommitLevel::SYNCHRONOUS_COMMIT_LOCAL_FLUSH as c_int;
 
@@ -36,14 +35,15 @@ pub fn install() {
         GucContext::Sighup,
         GucFlags::default(),
     );
-    // SAFETY: the callbacks take no argument, and the library is never unloaded.
-    unsafe {
-        pg_sys::RegisterXactCallback(Some(on_transaction), null_mut());
-        pg_sys::RegisterResourceReleaseCallback(Some(on_release), null_mut());
-    }
+    pg::on_transaction(on_transaction);
+    pg::on_locks_released(on_locks_released);
 }
 
 /// Call it before each utility statement. The transaction that runs `COMMIT PREPARED` waits instead of the prepared one.
+///
+/// # Safety
+///
+/// The statement must be a parse tree.
 pub unsafe fn note_statement(statement: *const pg_sys::Node) {
     // SAFETY: the caller passes a parse tree, whose tag names its type.
     unsafe {
@@ -87,47 +87,42 @@ pub fn withhold_acknowledgement() {
     }
 }
 
-#[pg_guard]
-extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_void) {
+fn on_transaction(event: XactEvent::Type) {
     const EXCLUSIVE: c_int = pg_sys::XACT_FLAGS_ACQUIREDACCESSEXCLUSIVELOCK as c_int;
-    // SAFETY: variables of this process. The setting is restored before the transaction's settings are.
+    match event {
+        XactEvent::XACT_EVENT_PRE_COMMIT => {
+            if IS_STRICT.get() && !scope::is_mesh_process() {
+                log_warnings();
+            }
+            // SAFETY: copies a variable of this process.
+            if unsafe { pg_sys::MyXactFlags } & EXCLUSIVE != 0 {
+                postpone_wait();
+            }
+        }
+        XactEvent::XACT_EVENT_COMMIT | XactEvent::XACT_EVENT_ABORT => {
+            if let Some(level) = SUSPENDED.take() {
+                // SAFETY: a variable of this process. It is restored before the transaction's settings are.
+                unsafe { pg_sys::synchronous_commit = level };
+                OWES_WAIT.set(event == XactEvent::XACT_EVENT_COMMIT);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Lets warnings reach the log hook until the commit ends. In the server's log, `log` ranks above errors.
+fn log_warnings() {
+    // SAFETY: a variable of this process.
     unsafe {
-        match event {
-            XactEvent::XACT_EVENT_PRE_COMMIT => {
-                if IS_STRICT.get() && !scope::is_mesh_process() {
-                    LOG_LEVEL.set(Some(pg_sys::log_min_messages));
-                    pg_sys::log_min_messages =
-                        pg_sys::log_min_messages.min(pg_sys::WARNING as c_int);
-                    // In the server's log, `log` ranks above errors.
-                    if pg_sys::log_min_messages == pg_sys::LOG as c_int {
-                        pg_sys::log_min_messages = pg_sys::WARNING as c_int;
-                    }
-                }
-                if pg_sys::MyXactFlags & EXCLUSIVE != 0 {
-                    postpone_wait();
-                }
-            }
-            XactEvent::XACT_EVENT_COMMIT | XactEvent::XACT_EVENT_ABORT => {
-                if let Some(level) = SUSPENDED.take() {
-                    pg_sys::synchronous_commit = level;
-                    OWES_WAIT.set(event == XactEvent::XACT_EVENT_COMMIT);
-                }
-            }
-            _ => {}
+        LOG_LEVEL.set(Some(pg_sys::log_min_messages));
+        pg_sys::log_min_messages = pg_sys::log_min_messages.min(pg_sys::WARNING as c_int);
+        if pg_sys::log_min_messages == pg_sys::LOG as c_int {
+            pg_sys::log_min_messages = pg_sys::WARNING as c_int;
         }
     }
 }
 
-#[pg_guard]
-extern "C-unwind" fn on_release(
-    phase: ResourceReleasePhase::Type,
-    _is_commit: bool,
-    is_top_level: bool,
-    _argument: *mut c_void,
-) {
-    if phase != ResourceReleasePhase::RESOURCE_RELEASE_AFTER_LOCKS || !is_top_level {
-        return;
-    }
+fn on_locks_released(_is_commit: bool) {
     if OWES_WAIT.take() {
         // SAFETY: the commit still holds interrupts off, as the function requires.
         unsafe { pg_sys::SyncRepWaitForLSN(pg_sys::XactLastCommitEnd, true) };

@@ -4,11 +4,11 @@
 //! fire. pglogical doesn't call `ExecutorStart`, so it still sees the trigger.
 
 use crate::internal_trigger::{KEEP_NEWER, hide, send_last};
+use crate::pg;
 use crate::statement::{queried, snapshot};
 use crate::{builtins, home};
 use pgrx::pg_sys;
 use std::ffi::c_int;
-use std::slice;
 
 static mut NEXT: pg_sys::ExecutorStart_hook_type = None;
 static mut NEXT_RUN: pg_sys::ExecutorRun_hook_type = None;
@@ -69,11 +69,7 @@ unsafe extern "C-unwind" fn start(query: *mut pg_sys::QueryDesc, flags: c_int) {
             });
         });
         let state = (*query).estate.as_ref();
-        let Some(targets) = state.and_then(|state| state.es_opened_result_relations.as_ref())
-        else {
-            return;
-        };
-        for cell in slice::from_raw_parts(targets.elements, targets.length as usize) {
+        for cell in state.map_or(&[][..], |it| pg::cells(it.es_opened_result_relations)) {
             let target = cell.ptr_value.cast::<pg_sys::ResultRelInfo>();
             if let Some(triggers) = (*target).ri_TrigDesc.as_mut() {
                 hide(triggers, &[KEEP_NEWER]);

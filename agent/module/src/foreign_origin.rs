@@ -3,14 +3,14 @@
 //! Subscriptions and tools such as pgcopydb need their origin in the commit record, to resume after a crash. So the mesh's readers of
 //! the WAL remove it from their copies of the records.
 
+use crate::pg::{self, CacheEntry};
 use crate::sender::records::{commit_record, is_commit, message};
 use crate::{home, order, unreadable, worker};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, RmgrIds, XLogRecordBuffer, XactEvent};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::{CStr, c_void};
-use std::ptr::null_mut;
+use std::ffi::CStr;
 
 /// The prefix of the logical message that precedes such a commit. Its origin may be dropped before it is read.
 const IS_FOREIGN: &CStr = c"pgaa.foreign_origin";
@@ -31,9 +31,7 @@ const WRAPPED: [RmgrIds::Type; 4] = [
     RmgrIds::RM_LOGICALMSG_ID,
 ];
 
-type Decode = unsafe extern "C-unwind" fn(*mut LogicalDecodingContext, *mut XLogRecordBuffer);
-
-static mut NEXT: [Option<Decode>; WRAPPED.len()] = [None; WRAPPED.len()];
+static mut NEXT: [Option<pg::Decode>; WRAPPED.len()] = [None; WRAPPED.len()];
 
 #[derive(Clone, Copy)]
 enum Owner {
@@ -51,12 +49,10 @@ thread_local! {
 }
 
 pub fn install() {
-    // SAFETY: the callback takes no argument, and the library is never unloaded.
-    unsafe { pg_sys::RegisterXactCallback(Some(on_transaction), null_mut()) }
+    pg::on_transaction(on_transaction);
 }
 
-#[pg_guard]
-extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_void) {
+fn on_transaction(event: XactEvent::Type) {
     let origin = worker::remote_commit().origin;
     let ends = [
         XactEvent::XACT_EVENT_PRE_COMMIT,
@@ -66,54 +62,42 @@ extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_vo
     {
         return;
     }
-    // SAFETY: variables of this process.
-    unsafe {
-        if pg_sys::GetTopTransactionIdIfAny() == pg_sys::InvalidTransactionId
-            || worker::own_schema() == pg_sys::InvalidOid
-            || matches!(look_up(origin), Owner::Mesh(_))
-        {
-            return;
-        }
-        home::require_home("commit under a replication origin");
-        // Conflicts are decided by when this node has written a row, not by when its source has.
-        pg_sys::replorigin_session_origin_timestamp = pg_sys::GetCurrentTimestamp();
+    if !pg::has_written()
+        || worker::own_schema() == pg_sys::InvalidOid
+        || matches!(look_up(origin), Owner::Mesh(_))
+    {
+        return;
     }
+    home::require_home("commit under a replication origin");
+    // Conflicts are decided by when this node has written a row, not by when its source has.
+    // SAFETY: a variable of this process.
+    unsafe { pg_sys::replorigin_session_origin_timestamp = pg::now() };
     order::log(IS_FOREIGN, "");
 }
 
 /// Needs a transaction.
 fn look_up(origin: u16) -> Owner {
-    let cache = pg_sys::SysCacheIdentifier::REPLORIGIDENT as i32;
-    // SAFETY: the second column is the name. The entry is read before it is released.
-    unsafe {
-        let other = Owner::Other {
-            read_at: pg_sys::GetCurrentTimestamp(),
-        };
-        let entry = pg_sys::SearchSysCache1(cache, u32::from(origin).into());
-        if entry.is_null() {
-            return other;
-        }
-        let name = pg_sys::SysCacheGetAttr(cache, entry, 2, &mut false);
-        let name = crate::row::bytes(pg_sys::text_to_cstring(name.cast_mut_ptr()));
-        let row = crate::row::Row::new(null_mut(), entry);
-        let since = (!row.is_frozen()).then(|| row.raw_xmin());
-        pg_sys::ReleaseSysCache(entry);
-        match OWN_PREFIXES.iter().any(|own| name.starts_with(own)) {
-            true => Owner::Mesh(since),
-            false => other,
-        }
+    let cache = pg_sys::SysCacheIdentifier::REPLORIGIDENT;
+    let other = Owner::Other { read_at: pg::now() };
+    // SAFETY: the key of this cache is an OID.
+    let Some(entry) = (unsafe { CacheEntry::find(cache, u32::from(origin).into()) }) else {
+        return other;
+    };
+    // SAFETY: the second column is the name, a text.
+    let name = unsafe { entry.datum(2).map(|name| pg::c_string(name)) }.unwrap_or_default();
+    match OWN_PREFIXES
+        .iter()
+        .any(|own| name.to_bytes().starts_with(own))
+    {
+        true => Owner::Mesh(entry.xmin()),
+        false => other,
     }
 }
 
 /// Call it once in a process that decodes for the mesh, after all others that wrap the decoding.
 pub fn adopt_transactions() {
-    for (place, manager) in WRAPPED.into_iter().enumerate() {
-        // SAFETY: this process has its own copy of the table, with an entry for each resource manager.
-        unsafe {
-            let entry = (&raw mut pg_sys::RmgrTable).cast::<pg_sys::RmgrData>();
-            NEXT[place] = (*entry.add(manager as usize)).rm_decode.replace(decode);
-        }
-    }
+    // SAFETY: these managers exist, and `decode` passes each record on. The variable is this process's.
+    unsafe { NEXT = WRAPPED.map(|manager| pg::replace_decoder(manager, decode)) };
 }
 
 unsafe extern "C-unwind" fn decode(
@@ -166,10 +150,7 @@ unsafe extern "C-unwind" fn is_adopted(reader: *const pg_sys::XLogReaderState) -
 fn may_be_foreign(origin: u16, xid: u32) -> bool {
     let is_current = |owner: &Owner| match owner {
         Owner::Mesh(_) => true,
-        Owner::Other { read_at } => {
-            // SAFETY: only reads the clock.
-            unsafe { pg_sys::GetCurrentTimestamp() }.abs_diff(*read_at) < FOREIGN_FOR_US
-        }
+        Owner::Other { read_at } => pg::now().abs_diff(*read_at) < FOREIGN_FOR_US,
     };
     let known = OWNERS.with_borrow(|owners| owners.get(&origin).copied());
     let owner = known.filter(is_current).unwrap_or_else(|| {

@@ -3,7 +3,7 @@
 //! Such a node rejects clients in `pg_hba.conf`, which also holds without this library. But libpq tries the next host only
 //! after the error code `cannot_connect_now`.
 
-use crate::row::bytes;
+use crate::pg::bytes;
 use pgrx::{PgSqlErrorCode, pg_sys};
 use std::ffi::{OsStr, c_int};
 use std::os::unix::ffi::OsStrExt;

@@ -3,6 +3,7 @@
 //! A build waits for older snapshots, because its index lacks rows that only they see. At `READ COMMITTED` the next query gets
 //! a new snapshot, and the running ones have their plans already.
 
+use crate::pg::{self, Call};
 use pgrx::{pg_guard, pg_sys};
 use std::cell::Cell;
 
@@ -15,12 +16,12 @@ thread_local! {
 
 /// Builds ignore this session's snapshots until it is called with `false`, which a rollback does.
 pub fn ignore_snapshots(ignored: bool) {
+    let ignored = ignored && !pg::keeps_snapshot();
+    if IS_IGNORED.replace(ignored) == ignored {
+        return;
+    }
     // SAFETY: sets the flag as set_indexsafe_procflags() does.
     unsafe {
-        let ignored = ignored && pg_sys::XactIsoLevel < pg_sys::XACT_REPEATABLE_READ as i32;
-        if IS_IGNORED.replace(ignored) == ignored {
-            return;
-        }
         let lock = &raw mut (*pg_sys::MainLWLockArray.add(PROC_ARRAY_LOCK)).lock;
         let (own, flag) = (pg_sys::MyProc, pg_sys::PROC_IN_SAFE_IC as u8);
         pg_sys::LWLockAcquire(lock, pg_sys::LWLockMode::LW_EXCLUSIVE);
@@ -34,10 +35,7 @@ pub fn ignore_snapshots(ignored: bool) {
 
 /// `pgaa.unblock_index_builds(waits)`
 #[pg_guard]
-pub unsafe extern "C-unwind" fn unblock_index_builds(
-    call: pg_sys::FunctionCallInfo,
-) -> pg_sys::Datum {
-    // SAFETY: the function is strict, and takes a boolean.
-    ignore_snapshots(unsafe { pgrx::pg_getarg_datum_raw(call, 0) }.value() != 0);
+pub extern "C-unwind" fn unblock_index_builds(call: Call) -> pg_sys::Datum {
+    ignore_snapshots(call.value(0).value() != 0);
     0.into()
 }

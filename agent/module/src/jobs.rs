@@ -2,12 +2,10 @@
 //!
 //! They are checked whenever they commit, first when they connect.
 
+use crate::pg;
 use crate::{home, order, own_table, worker};
-use pgrx::pg_guard;
 use pgrx::pg_sys::{self, XactEvent};
 use std::cell::Cell;
-use std::ffi::c_void;
-use std::ptr::null_mut;
 
 /// How often a scheduler that waits checks whether its node is the home.
 const CHECK_MS: i64 = 500;
@@ -17,16 +15,14 @@ thread_local! {
 }
 
 pub fn install() {
-    // SAFETY: the callback takes no argument, and the library is never unloaded.
-    unsafe { pg_sys::RegisterXactCallback(Some(on_transaction), null_mut()) }
+    pg::on_transaction(on_transaction);
 }
 
 fn may_work() -> bool {
     home::runs_jobs() || !own_table::is_on(c"jobs_follow_home")
 }
 
-#[pg_guard]
-extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_void) {
+fn on_transaction(event: XactEvent::Type) {
     if event != XactEvent::XACT_EVENT_PRE_COMMIT {
         return;
     }

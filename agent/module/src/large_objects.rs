@@ -3,16 +3,15 @@
 //!
 //! The wrappers own nothing, so an error may jump over them. All of these functions are strict.
 
-use crate::builtins::{Function, arguments};
+use crate::builtins::Function;
 use crate::confine::scope;
 use crate::own_function::{call_with, find_own_function};
 use crate::own_table;
+use crate::pg::{self, Call};
 use crate::scratch::Scratch;
 use crate::statement::tree::{self, Node};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{
-    self, Datum, FunctionCallInfo, ObjectAccessType, ObjectType::OBJECT_LARGEOBJECT, Oid,
-};
+use pgrx::pg_sys::{self, Datum, ObjectAccessType, ObjectType::OBJECT_LARGEOBJECT, Oid};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,16 +37,16 @@ thread_local! {
 
 // Not pgrx's wrappers, which would raise errors again without their position and context.
 unsafe extern "C-unwind" {
-    fn be_lo_create(call: FunctionCallInfo) -> Datum;
-    fn be_lo_from_bytea(call: FunctionCallInfo) -> Datum;
-    fn be_lo_get_fragment(call: FunctionCallInfo) -> Datum;
-    fn be_lo_import_with_oid(call: FunctionCallInfo) -> Datum;
-    fn be_lo_open(call: FunctionCallInfo) -> Datum;
-    fn be_lo_put(call: FunctionCallInfo) -> Datum;
-    fn be_lo_tell64(call: FunctionCallInfo) -> Datum;
-    fn be_lo_truncate(call: FunctionCallInfo) -> Datum;
-    fn be_lo_truncate64(call: FunctionCallInfo) -> Datum;
-    fn be_lowrite(call: FunctionCallInfo) -> Datum;
+    fn be_lo_create(call: Call) -> Datum;
+    fn be_lo_from_bytea(call: Call) -> Datum;
+    fn be_lo_get_fragment(call: Call) -> Datum;
+    fn be_lo_import_with_oid(call: Call) -> Datum;
+    fn be_lo_open(call: Call) -> Datum;
+    fn be_lo_put(call: Call) -> Datum;
+    fn be_lo_tell64(call: Call) -> Datum;
+    fn be_lo_truncate(call: Call) -> Datum;
+    fn be_lo_truncate64(call: Call) -> Datum;
+    fn be_lowrite(call: Call) -> Datum;
     fn DirectFunctionCall1Coll(function: Function, collation: Oid, first: Datum) -> Datum;
     fn DirectFunctionCall2Coll(
         function: Function,
@@ -67,102 +66,95 @@ unsafe extern "C-unwind" {
 }
 
 /// `lo_creat(mode)`
-pub unsafe extern "C-unwind" fn creat(_call: FunctionCallInfo) -> Datum {
-    // SAFETY: the function takes an OID.
-    unsafe { DirectFunctionCall1Coll(be_lo_create, Oid::INVALID, choose(0.into())) }
+pub extern "C-unwind" fn creat(_call: Call) -> Datum {
+    create_object(0.into())
 }
 
 /// `lo_create(object)`
-pub unsafe extern "C-unwind" fn create(call: FunctionCallInfo) -> Datum {
-    // SAFETY: passes an argument of the same type.
-    unsafe { DirectFunctionCall1Coll(be_lo_create, Oid::INVALID, choose(arguments(call)[0].value)) }
+pub extern "C-unwind" fn create(call: Call) -> Datum {
+    create_object(call.value(0))
+}
+
+fn create_object(wanted: Datum) -> Datum {
+    // SAFETY: the function takes an OID.
+    unsafe { DirectFunctionCall1Coll(be_lo_create, Oid::INVALID, choose(wanted)) }
 }
 
 /// `lo_from_bytea(object, data)`
-pub unsafe extern "C-unwind" fn from_bytea(call: FunctionCallInfo) -> Datum {
+pub unsafe extern "C-unwind" fn from_bytea(call: Call) -> Datum {
     // SAFETY: passes arguments of the same types.
     unsafe {
-        let given = arguments(call);
         let object = DirectFunctionCall2Coll(
             be_lo_from_bytea,
             Oid::INVALID,
-            choose(given[0].value),
-            given[1].value,
+            choose(call.value(0)),
+            call.value(1),
         );
-        send_data(object, 0, given[1].value);
+        send_data(object, 0, call.value(1));
         object
     }
 }
 
 /// `lo_import(path [, object])`
-pub unsafe extern "C-unwind" fn import(call: FunctionCallInfo) -> Datum {
+pub unsafe extern "C-unwind" fn import(call: Call) -> Datum {
     // SAFETY: passes arguments of the same types.
     unsafe {
-        let given = arguments(call);
-        let wanted = choose(given.get(1).map_or(0.into(), |it| it.value));
+        let wanted = choose(call.arguments().get(1).map_or(0.into(), |it| it.value));
         let object =
-            DirectFunctionCall2Coll(be_lo_import_with_oid, Oid::INVALID, given[0].value, wanted);
+            DirectFunctionCall2Coll(be_lo_import_with_oid, Oid::INVALID, call.value(0), wanted);
         send_content(object);
         object
     }
 }
 
 /// `lo_open(object, mode)`
-pub unsafe extern "C-unwind" fn open(call: FunctionCallInfo) -> Datum {
+pub unsafe extern "C-unwind" fn open(call: Call) -> Datum {
     // SAFETY: passes the call on.
-    let (descriptor, object) = unsafe { (be_lo_open(call), arguments(call)[0].value) };
+    let (descriptor, object) = (unsafe { be_lo_open(call) }, call.value(0));
     OPENED.with_borrow_mut(|opened| opened.insert(descriptor.value() as i32, object));
     descriptor
 }
 
 /// `lowrite(descriptor, data)`
-pub unsafe extern "C-unwind" fn write(call: FunctionCallInfo) -> Datum {
+pub unsafe extern "C-unwind" fn write(call: Call) -> Datum {
     // SAFETY: passes the call on, and its descriptor.
     unsafe {
-        let (written, given) = (be_lowrite(call), arguments(call));
-        let end = DirectFunctionCall1Coll(be_lo_tell64, Oid::INVALID, given[0].value);
-        send_data(opened(call), end.value() - written.value(), given[1].value);
+        let written = be_lowrite(call);
+        let end = DirectFunctionCall1Coll(be_lo_tell64, Oid::INVALID, call.value(0));
+        send_data(opened(call), end.value() - written.value(), call.value(1));
         written
     }
 }
 
 /// `lo_put(object, position, data)`
-pub unsafe extern "C-unwind" fn put(call: FunctionCallInfo) -> Datum {
+pub unsafe extern "C-unwind" fn put(call: Call) -> Datum {
     // SAFETY: passes the call on.
     unsafe {
-        let (result, given) = (be_lo_put(call), arguments(call));
-        send_data(given[0].value, given[1].value.value(), given[2].value);
+        let result = be_lo_put(call);
+        send_data(call.value(0), call.value(1).value(), call.value(2));
         result
     }
 }
 
 /// `lo_truncate(descriptor, length)`
-pub unsafe extern "C-unwind" fn truncate(call: FunctionCallInfo) -> Datum {
+pub unsafe extern "C-unwind" fn truncate(call: Call) -> Datum {
     // SAFETY: passes the call on.
-    unsafe {
-        let result = be_lo_truncate(call);
-        send_length(
-            opened(call),
-            arguments(call)[1].value.value() as u32 as usize,
-        );
-        result
-    }
+    let result = unsafe { be_lo_truncate(call) };
+    send_length(opened(call), call.value(1).value() as u32 as usize);
+    result
 }
 
 /// `lo_truncate64(descriptor, length)`
-pub unsafe extern "C-unwind" fn truncate64(call: FunctionCallInfo) -> Datum {
+pub unsafe extern "C-unwind" fn truncate64(call: Call) -> Datum {
     // SAFETY: passes the call on.
-    unsafe {
-        let result = be_lo_truncate64(call);
-        send_length(opened(call), arguments(call)[1].value.value());
-        result
-    }
+    let result = unsafe { be_lo_truncate64(call) };
+    send_length(opened(call), call.value(1).value());
+    result
 }
 
 /// The object whose descriptor is a call's first argument.
-unsafe fn opened(call: FunctionCallInfo) -> Datum {
-    // SAFETY: the call is running.
-    let descriptor = unsafe { arguments(call) }[0].value.value() as i32;
+fn opened(call: Call) -> Datum {
+    let descriptor = call.value(0).value() as i32;
     OPENED.with_borrow(|opened| opened.get(&descriptor).copied().unwrap_or(0.into()))
 }
 
@@ -204,13 +196,16 @@ fn note(object: Datum, action: u8) -> bool {
         scratch.run(|| {
             let function =
                 find_own_function(c"note_large_object", &[pg_sys::OIDOID, pg_sys::CHAROID])?;
-            pg_sys::CommandCounterIncrement();
+            pg::next_command();
             call_with(function, &[object, action.into()])
         })
     }
     .is_some_and(|is_sent| is_sent.value() != 0)
 }
 
+/// # Safety
+///
+/// The data must be a `bytea`.
 unsafe fn emit(object: Datum, action: u8, position: usize, data: Option<Datum>) {
     let message = [
         Some(object),
@@ -219,32 +214,37 @@ unsafe fn emit(object: Datum, action: u8, position: usize, data: Option<Datum>) 
         data,
         None,
     ];
-    // SAFETY: the caller passes an OID and a bytea.
+    // SAFETY: the caller's promise. The other values are not pointers.
     unsafe { own_table::emit(c"large_object_change", &message) }
 }
 
+/// # Safety
+///
+/// The data must be a `bytea`.
 #[pg_guard]
 unsafe extern "C-unwind" fn send_data(object: Datum, position: usize, data: Datum) {
     if !note(object, WRITE) {
         return;
     }
     // SAFETY: the data is a bytea, which outlives its chunks.
-    unsafe {
-        let data =
-            pgrx::varlena_to_byte_slice(pg_sys::pg_detoast_datum_packed(data.cast_mut_ptr()));
-        let mut scratch = Scratch::new(c"pgaa large object");
-        for (chunk, position) in data
-            .chunks(CHUNK_BYTES)
-            .zip((position..).step_by(CHUNK_BYTES))
-        {
-            scratch.run(|| emit(object, WRITE, position, pgrx::IntoDatum::into_datum(chunk)));
-            pgrx::check_for_interrupts!();
-        }
+    let data = unsafe {
+        pgrx::varlena_to_byte_slice(pg_sys::pg_detoast_datum_packed(data.cast_mut_ptr()))
+    };
+    let mut scratch = Scratch::new(c"pgaa large object");
+    for (chunk, position) in data
+        .chunks(CHUNK_BYTES)
+        .zip((position..).step_by(CHUNK_BYTES))
+    {
+        // SAFETY: the chunk becomes a bytea, which isn't kept.
+        unsafe {
+            scratch.run(|| emit(object, WRITE, position, pgrx::IntoDatum::into_datum(chunk)))
+        };
+        pgrx::check_for_interrupts!();
     }
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn send_content(object: Datum) {
+extern "C-unwind" fn send_content(object: Datum) {
     let mut scratch = Scratch::new(c"pgaa large object");
     let mut send = |position: usize| {
         // SAFETY: the arguments have the function's types, and it returns a bytea. The inner closure owns nothing.
@@ -281,7 +281,7 @@ unsafe extern "C-unwind" fn send_content(object: Datum) {
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn send_length(object: Datum, length: usize) {
+extern "C-unwind" fn send_length(object: Datum, length: usize) {
     if note(object, TRUNCATE) {
         // SAFETY: the object is an OID.
         unsafe { emit(object, TRUNCATE, length, None) };

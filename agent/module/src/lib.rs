@@ -32,7 +32,8 @@ mod own_function;
 mod own_table;
 mod parameters;
 mod patch;
-mod result_relation;
+mod pg;
+
 mod routine;
 mod row;
 mod row_time;

@@ -3,13 +3,11 @@
 //! It goes by where a value comes from, not by the parameter's name, so it also covers those of later versions.
 
 use crate::confine::scope;
-use crate::row::bytes;
+use crate::pg::{self, bytes};
 use crate::{origin, parameters, sender, worker};
-use pgrx::pg_guard;
 use pgrx::pg_sys::{self, GucContext, GucSource};
 use std::cell::Cell;
-use std::ffi::{CStr, c_int, c_void};
-use std::ptr::null_mut;
+use std::ffi::{CStr, c_int};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Users' constraints, indexes and schema changes may rely on these, and on custom settings.
@@ -63,13 +61,11 @@ thread_local! {
 }
 
 pub fn install() {
-    // SAFETY: the callback takes no argument, and the library is never unloaded.
-    unsafe { pg_sys::RegisterXactCallback(Some(on_transaction), null_mut()) }
+    pg::on_transaction(on_transaction);
 }
 
 /// A process applies the settings of its database and role in its first transaction.
-#[pg_guard]
-extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+fn on_transaction(event: pg_sys::XactEvent::Type) {
     if event != pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT || IS_CONNECTED.replace(true) {
         return;
     }
@@ -112,10 +108,8 @@ pub fn reload_if_asked() {
 }
 
 fn is_mesh_worker() -> bool {
-    // SAFETY: copies a variable of this process.
-    let has_database = unsafe { pg_sys::MyDatabaseId } != pg_sys::InvalidOid;
     worker::entry_point().is_some_and(|name| name.starts_with(b"pglogical_"))
-        && has_database
+        && pg::database() != pg_sys::InvalidOid
         && worker::own_schema() != pg_sys::InvalidOid
 }
 
@@ -134,9 +128,7 @@ pub fn is_mesh_connection() -> bool {
                 && bytes((**parameter).name) == b"pgaa.replicate_schema"
         }
     };
-    // SAFETY: a catalog lookup in a transaction.
-    let is_superuser = unsafe { pg_sys::superuser() };
-    is_superuser && parameters::all().iter().any(is_ours)
+    pg::runs_as_superuser() && parameters::all().iter().any(is_ours)
 }
 
 /// A reload gives a parameter that is marked as read from a file the file's value, or else its default.

@@ -4,9 +4,9 @@
 //! dump refers to this library. A function whose signature changes needs another name.
 
 use crate::builtins::Function;
+use crate::pg::{self, Call, Procedure};
 use crate::{changes, internal_trigger, statement, trigger, worker};
 use pgrx::{pg_guard, pg_sys};
-use std::ffi::CStr;
 
 fn named(name: &[u8]) -> Option<Function> {
     Some(match name {
@@ -72,8 +72,8 @@ unsafe extern "C-unwind" fn around_call(
     function: *mut pg_sys::FmgrInfo,
     private: *mut pg_sys::Datum,
 ) {
-    // SAFETY: `function` is the private copy through which fmgr_security_definer() makes the call. This frame owns
-    // nothing, so an error may jump over it.
+    // SAFETY: `function` is the private copy through which fmgr_security_definer() makes the call. `Call` has the
+    // layout of the pointer that it passes. This frame owns nothing, so an error may jump over it.
     unsafe {
         if let Some(next) = NEXT_HOOK {
             next(event, function, private);
@@ -81,7 +81,7 @@ unsafe extern "C-unwind" fn around_call(
         if event == pg_sys::FmgrHookEventType::FHET_START
             && let Some(native) = replacement((*function).fn_oid)
         {
-            (*function).fn_addr = Some(native);
+            (*function).fn_addr = std::mem::transmute::<Function, pg_sys::PGFunction>(native);
         }
     }
 }
@@ -89,30 +89,16 @@ unsafe extern "C-unwind" fn around_call(
 /// In another database any role can create a schema with our name. So the function must belong to a superuser.
 #[pg_guard]
 extern "C-unwind" fn replacement(function: pg_sys::Oid) -> Option<Function> {
-    // SAFETY: catalog lookups, where the function manager has just made one itself. The entry is read before it is
-    // released.
-    unsafe {
-        let cache = pg_sys::SysCacheIdentifier::PROCOID as i32;
-        let entry = pg_sys::SearchSysCache1(cache, function.into());
-        if entry.is_null() {
-            return None;
-        }
-        let row = &*pg_sys::GETSTRUCT(entry).cast::<pg_sys::FormData_pg_proc>();
-        let found = named(CStr::from_ptr(row.proname.data.as_ptr()).to_bytes()).filter(|_| {
-            row.pronamespace == worker::own_schema() && pg_sys::superuser_arg(row.proowner)
-        });
-        pg_sys::ReleaseSysCache(entry);
-        found
-    }
+    let row = Procedure::find(function)?;
+    named(row.name().to_bytes())
+        .filter(|_| row.pronamespace == worker::own_schema() && pg::is_superuser(row.proowner))
 }
 
 /// `pgaa.invalidate_relation(relation)`
 #[pg_guard]
-unsafe extern "C-unwind" fn invalidate_relation(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: the function is strict, and takes an OID. PostgreSQL raises an error for an unknown one.
-    unsafe {
-        let relation = pgrx::pg_getarg_datum_raw(call, 0).value() as u32;
-        pg_sys::CacheInvalidateRelcacheByRelid(relation.into());
-    }
+extern "C-unwind" fn invalidate_relation(call: Call) -> pg_sys::Datum {
+    let relation = call.value(0).value() as u32;
+    // SAFETY: PostgreSQL raises an error for an unknown OID.
+    unsafe { pg_sys::CacheInvalidateRelcacheByRelid(relation.into()) };
     pg_sys::Datum::null()
 }

@@ -1,20 +1,12 @@
-//! Safe access to a row that a trigger was called with.
+//! The names, keys and values of tables and rows, as conflicts record them.
 //!
 //! Texts are bytes in the database's encoding, which need not be UTF-8.
 
-use pgrx::{PgTupleDesc, pg_sys};
-use std::ffi::{CStr, c_char};
-use std::num::NonZeroUsize;
+use crate::pg::{self, OpenRelation, Relation, Row, bytes};
+use pgrx::pg_sys;
 
 /// The number of a B-tree's comparison function (`BTORDER_PROC`).
 const COMPARISON: u16 = 1;
-
-/// A row of an open table.
-#[derive(Clone, Copy)]
-pub struct Row {
-    table: pg_sys::Relation,
-    tuple: pg_sys::HeapTuple,
-}
 
 /// The names of a table.
 pub struct Shape {
@@ -52,174 +44,61 @@ pub enum Value {
 impl Shape {
     /// `None` if no table has this qualified name.
     pub fn named(quoted: &[u8]) -> Option<Shape> {
-        let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
-        // SAFETY: PostgreSQL copies the name. The table is open while it is described, which reads no row.
-        unsafe {
-            let name = pg_sys::cstring_to_text_with_len(quoted.as_ptr().cast(), quoted.len() as _);
-            let name = pg_sys::makeRangeVarFromNameList(pg_sys::textToQualifiedNameList(name));
-            let table = pg_sys::relation_openrv_extended(name, lock, true);
-            (!table.is_null()).then(|| {
-                let shape = Row::new(table, std::ptr::null_mut()).shape();
-                pg_sys::relation_close(table, lock);
-                shape
-            })
+        OpenRelation::named(quoted, pg_sys::AccessShareLock).map(|table| Shape::of(&table))
+    }
+
+    pub fn of(table: &Relation) -> Shape {
+        let column = |column: &pg_sys::FormData_pg_attribute| Column {
+            name: pg::name(&column.attname).to_bytes().to_vec(),
+            type_name: type_name(column.atttypid),
+            number: column.attnum,
+            type_oid: column.atttypid,
+        };
+        let all = table.columns();
+        let mut shape = Shape {
+            schema: table.schema_name(),
+            table: table.name().to_bytes().to_vec(),
+            quoted: table.quoted_name(),
+            index: Vec::new(),
+            columns: all
+                .iter()
+                .filter(|it| !it.attisdropped)
+                .map(column)
+                .collect(),
+            key: Vec::new(),
+        };
+        if let Some(key) = key_index(table) {
+            let index = OpenRelation::index(key, pg_sys::AccessShareLock);
+            let place = |number: &i16| shape.columns.iter().position(|it| it.number == *number);
+            shape.key = index.key_columns().iter().filter_map(place).collect();
+            shape.index = index.name().to_bytes().to_vec();
         }
+        shape
     }
 }
 
-impl Row {
-    /// # Safety
-    ///
-    /// `tuple` must be a row of `table`, and both must stay valid while the result is used.
-    pub unsafe fn new(table: pg_sys::Relation, tuple: pg_sys::HeapTuple) -> Row {
-        Row { table, tuple }
-    }
-
-    /// The transaction that wrote it, also if it is frozen.
-    pub fn raw_xmin(self) -> u32 {
-        // SAFETY: the tuple is valid, and both variants of the union are plain integers.
-        unsafe { (*(*self.tuple).t_data).t_choice.t_heap.t_xmin.into() }
-    }
-
-    /// Has the current transaction written it?
-    pub fn is_own(self) -> bool {
-        // SAFETY: reads the state of this process.
-        !self.is_frozen()
-            && unsafe { pg_sys::TransactionIdIsCurrentTransactionId(self.raw_xmin().into()) }
-    }
-
-    /// Is it the result of an update?
-    pub fn is_updated(self) -> bool {
-        // SAFETY: the tuple is valid.
-        u32::from(unsafe { (*(*self.tuple).t_data).t_infomask }) & pg_sys::HEAP_UPDATED != 0
-    }
-
-    pub fn is_frozen(self) -> bool {
-        // SAFETY: the tuple is valid.
-        let flags = u32::from(unsafe { (*(*self.tuple).t_data).t_infomask });
-        flags & pg_sys::HEAP_XMIN_FROZEN == pg_sys::HEAP_XMIN_FROZEN
-    }
-
-    pub fn table_oid(self) -> pg_sys::Oid {
-        // SAFETY: the table is open.
-        unsafe { (*self.table).rd_id }
-    }
-
-    /// The table's qualified name, quoted where necessary.
-    pub fn table_name(self) -> Vec<u8> {
-        // SAFETY: the table is open, so it and its schema exist.
-        unsafe {
-            let class = &*(*self.table).rd_rel;
-            let schema = pg_sys::get_namespace_name(class.relnamespace);
-            bytes(pg_sys::quote_qualified_identifier(
-                schema,
-                class.relname.data.as_ptr(),
-            ))
-        }
-    }
-
-    pub fn shape(self) -> Shape {
-        let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
-        // SAFETY: the table is open, so it keeps its descriptor, and its schema exists. Names are terminated.
-        unsafe {
-            let class = &*(*self.table).rd_rel;
-            let schema = pg_sys::get_namespace_name(class.relnamespace);
-            let table = class.relname.data.as_ptr();
-            let column = |column: &pg_sys::FormData_pg_attribute| Column {
-                name: bytes(column.attname.data.as_ptr()),
-                type_name: type_name(column.atttypid),
-                number: column.attnum,
-                type_oid: column.atttypid,
-            };
-            let all = PgTupleDesc::from_pg_unchecked((*self.table).rd_att);
-            let mut shape = Shape {
-                schema: bytes(schema),
-                table: bytes(table),
-                quoted: self.table_name(),
-                index: Vec::new(),
-                columns: all
-                    .iter()
-                    .filter(|it| !it.attisdropped)
-                    .map(column)
-                    .collect(),
-                key: Vec::new(),
-            };
-            if let Some(key) = self.key_index() {
-                let index = pg_sys::index_open(key, lock);
-                let form = (*index).rd_index;
-                let numbers = (*form).indkey.values.as_slice((*form).indnkeyatts as usize);
-                let place = |number: &i16| shape.columns.iter().position(|it| it.number == *number);
-                shape.key = numbers.iter().filter_map(place).collect();
-                shape.index = bytes((*(*index).rd_rel).relname.data.as_ptr());
-                pg_sys::index_close(index, lock);
-            }
-            shape
-        }
-    }
-
-    fn key_index(self) -> Option<pg_sys::Oid> {
-        // SAFETY: the table is open. The first call also fills rd_pkindex.
-        unsafe {
-            let identity = pg_sys::RelationGetReplicaIndex(self.table);
-            let is_primary = identity != pg_sys::InvalidOid
-                && identity == (*self.table).rd_pkindex
-                && is_btree(identity);
-            is_primary
-                .then_some(identity)
-                .or_else(|| crate::changes::key_index((*self.table).rd_id))
-        }
-    }
-
-    pub fn tuple(self) -> pg_sys::HeapTuple {
-        self.tuple
-    }
-
-    /// Block and offset of a stored row.
-    pub fn place(self) -> (u32, u16) {
-        // SAFETY: the tuple is valid.
-        pgrx::itemptr::item_pointer_get_both(unsafe { (*self.tuple).t_self })
-    }
-
-    /// Does a foreign key refer to its table?
-    pub fn is_referenced(self) -> bool {
-        // SAFETY: the table is open, and PostgreSQL makes a descriptor only for one trigger or more.
-        unsafe {
-            (*self.table).trigdesc.as_ref().is_some_and(|all| {
-                std::slice::from_raw_parts(all.triggers, all.numtriggers as usize)
-                    .iter()
-                    .any(|it| {
-                        pg_sys::RI_FKey_trigger_type(it.tgfoid) == pg_sys::RI_TRIGGER_PK as i32
-                    })
-            })
-        }
-    }
-
+impl Row<'_> {
     /// Does a row of the same table have another key? The index decides: 1.0 and 1.00 are one key.
     pub fn differs_in_key(self, other: Row) -> bool {
-        let lock = pg_sys::RowExclusiveLock as pg_sys::LOCKMODE;
-        // SAFETY: a key is a B-tree on plain columns, with a collation and a comparison function for each.
-        // That function gets two values of its column, neither of them null.
-        unsafe {
-            let Some(key) = self.key_index().filter(|_| self.table == other.table) else {
-                return false;
+        let Some(key) =
+            key_index(self.table()).filter(|_| std::ptr::eq(self.table(), other.table()))
+        else {
+            return false;
+        };
+        let index = OpenRelation::index(key, pg_sys::RowExclusiveLock);
+        (0..index.index().indnkeyatts).any(|place| {
+            let column = index.key_columns()[place as usize];
+            let (Some(one), Some(other)) = (self.datum(column), other.datum(column)) else {
+                return true;
             };
-            let index = pg_sys::index_open(key, lock);
-            let differs = (0..(*(*index).rd_index).indnkeyatts).any(|place| {
-                let column = *(*(*index).rd_index)
-                    .indkey
-                    .values
-                    .as_ptr()
-                    .offset(place.into());
-                let (Some(one), Some(other)) = (self.datum(column), other.datum(column)) else {
-                    return true;
-                };
-                let compare = pg_sys::index_getprocinfo(index, place + 1, COMPARISON);
-                let collation = *(*index).rd_indcollation.offset(place.into());
+            // SAFETY: a key is a B-tree on plain columns, with a collation and a comparison function for each.
+            // That function gets two values of its column, neither of them null.
+            unsafe {
+                let compare = pg_sys::index_getprocinfo(index.as_ptr(), place + 1, COMPARISON);
+                let collation = *(*index.as_ptr()).rd_indcollation.offset(place.into());
                 pg_sys::FunctionCall2Coll(compare, collation, one, other).value() as i32 != 0
-            });
-            pg_sys::index_close(index, lock);
-            differs
-        }
+            }
+        })
     }
 
     /// The values of its key, and those of the other columns that fit into `bytes_max`. The values of a row that
@@ -260,21 +139,24 @@ impl Row {
             false => Value::Text(text),
         }
     }
+}
 
-    pub fn datum(self, column: i16) -> Option<pg_sys::Datum> {
-        let column = NonZeroUsize::new(column.try_into().ok()?)?;
-        // SAFETY: the callers take the column's number from this table's catalog entries.
-        unsafe { pgrx::heap_getattr_raw(self.tuple, column, (*self.table).rd_att) }
-    }
+fn key_index(table: &Relation) -> Option<pg_sys::Oid> {
+    let identity = table.identity_index();
+    // SAFETY: the table is open, and the previous call has filled this field.
+    let primary = unsafe { (*table.as_ptr()).rd_pkindex };
+    let is_primary = identity != pg_sys::InvalidOid && identity == primary && is_btree(identity);
+    is_primary
+        .then_some(identity)
+        .or_else(|| crate::changes::key_index(table.oid()))
 }
 
 /// A key with `WITHOUT OVERLAPS` is not.
 fn is_btree(index: pg_sys::Oid) -> bool {
-    // SAFETY: the table is locked, so its index exists.
-    unsafe {
-        (*pgrx::PgRelation::with_lock(index, pg_sys::AccessShareLock as _).rd_rel).relam
-            == pg_sys::BTREE_AM_OID
-    }
+    OpenRelation::any(index, pg_sys::AccessShareLock)
+        .class()
+        .relam
+        == pg_sys::BTREE_AM_OID
 }
 
 /// `pg_type.typname`
@@ -286,15 +168,4 @@ fn type_name(oid: pg_sys::Oid) -> Vec<u8> {
         pg_sys::ReleaseSysCache(entry);
         bytes(name)
     }
-}
-
-/// # Safety
-///
-/// `text` must be null or terminated.
-pub unsafe fn bytes(text: *const c_char) -> Vec<u8> {
-    if text.is_null() {
-        return Vec::new();
-    }
-    // SAFETY: the caller's promise.
-    unsafe { CStr::from_ptr(text) }.to_bytes().to_vec()
 }

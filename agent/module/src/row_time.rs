@@ -1,29 +1,35 @@
 //! Gives a copied row the commit time of its original, as `VACUUM FULL` does: see `docs/design/maintenance.md`.
 
+use crate::pg::{self, Call, OpenRelation};
 use pgrx::{pg_guard, pg_sys};
 use std::ptr::null_mut;
 
 /// `pgaa.freeze_copy(relation, place, original)`: freezes a row that this transaction has inserted, with the raw xmin
 /// `original`. The row then survives a rollback, so the table must be dropped after one.
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn freeze_copy(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    let lock = pg_sys::RowExclusiveLock as pg_sys::LOCKMODE;
-    // SAFETY: the arguments have the types of the function's declaration. Reading a block checks its number.
+pub unsafe extern "C-unwind" fn freeze_copy(call: Call) -> pg_sys::Datum {
+    let (Some(relation), Some(place), Some(original), true) = (
+        call.oid(0),
+        call.get(1),
+        call.get(2),
+        pg::runs_as_superuser(),
+    ) else {
+        pgrx::error!("pgaa.freeze_copy must be called by a superuser, without nulls");
+    };
+    let table = OpenRelation::table(relation, pg_sys::RowExclusiveLock).keep_lock();
+    if !table.is_heap() {
+        pgrx::error!("pgaa.freeze_copy needs a table with the access method heap");
+    }
+    // SAFETY: the place is a tid, and the table is a heap. Reading a block checks its number.
     unsafe {
-        let arguments = [0, 1, 2].map(|place| pgrx::pg_getarg_datum(call, place));
-        let ([Some(relation), Some(place), Some(original)], true) =
-            (arguments, pg_sys::superuser())
-        else {
-            pgrx::error!("pgaa.freeze_copy must be called by a superuser, without nulls");
-        };
-        let table = pg_sys::table_open((relation.value() as u32).into(), lock);
-        if (*table).rd_tableam != pg_sys::GetHeapamTableAmRoutine() {
-            pgrx::error!("pgaa.freeze_copy needs a table with the access method heap");
-        }
         let (block, offset) = pgrx::itemptr::item_pointer_get_both(*place.cast_mut_ptr());
-        let buffer = pg_sys::ReadBuffer(table, block);
+        let buffer = pg_sys::ReadBuffer(table.as_ptr(), block);
         pg_sys::LockBuffer(buffer, pg_sys::BUFFER_LOCK_EXCLUSIVE as i32);
-        let record = pg_sys::GenericXLogStart(table);
+        let record = pg_sys::GenericXLogStart(table.as_ptr());
         let page = pg_sys::GenericXLogRegisterBuffer(record, buffer, 0);
         let Some(row) = header(page, offset).as_mut().filter(|row| is_new(row)) else {
             pgrx::error!(
@@ -34,12 +40,15 @@ pub unsafe extern "C-unwind" fn freeze_copy(call: pg_sys::FunctionCallInfo) -> p
         row.t_infomask |= pg_sys::HEAP_XMIN_FROZEN as u16;
         pg_sys::GenericXLogFinish(record);
         pg_sys::UnlockReleaseBuffer(buffer);
-        pg_sys::table_close(table, pg_sys::NoLock as pg_sys::LOCKMODE);
     }
     0.into()
 }
 
 /// Null if the page has no such row.
+///
+/// # Safety
+///
+/// The page must belong to a heap.
 unsafe fn header(page: pg_sys::Page, offset: u16) -> pg_sys::HeapTupleHeader {
     // SAFETY: the caller passes a heap page, and the offset is checked against it.
     unsafe {

@@ -1,9 +1,9 @@
 //! Which schema changes a snapshot sees: see `docs/design/late-rows.md`.
 
-use crate::row::Row;
+use crate::pg::{self, OpenRelation, Relation, Row};
 use crate::worker;
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, Relation, Snapshot};
+use pgrx::pg_sys::{self, Snapshot};
 use std::cell::Cell;
 use std::fmt::Write;
 
@@ -38,75 +38,80 @@ pub fn invalidations() -> u64 {
 ///
 /// The snapshot must be active or historic.
 pub unsafe fn read(snapshot: Snapshot) -> String {
-    let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
-    // SAFETY: both relations are open during the scans. Only a catalog table can be read as of an earlier time.
-    unsafe {
-        let [log, key] = [c"schema_change", c"schema_change_pkey"]
-            .map(|name| pg_sys::get_relname_relid(name.as_ptr(), worker::own_schema()));
-        if key == pg_sys::InvalidOid {
-            return String::new();
-        }
-        let log = pg_sys::table_open(log, lock);
-        let options = (*log).rd_options.cast::<pg_sys::StdRdOptions>().as_ref();
-        let mut version = String::new();
-        if options.is_some_and(|options| options.user_catalog_table) {
-            let key = pg_sys::index_open(key, lock);
-            let (mut below, mut members) = ([u8::MAX; 16], Vec::new());
-            while let Some((node, numbers)) = newest_changes([log, key], snapshot, &below) {
-                let name = pgrx::Uuid::from_bytes(node);
-                members.push(format!("\"{name}\":\"{}\"", missing(&numbers)));
-                below = node;
-            }
-            pg_sys::index_close(key, lock);
-            version = format!("{{{}}}", members.join(","));
-        }
-        pg_sys::table_close(log, lock);
-        version
+    let [log, key] = [c"schema_change", c"schema_change_pkey"]
+        .map(|name| pg::relation_oid(worker::own_schema(), name));
+    if key == pg_sys::InvalidOid {
+        return String::new();
     }
+    let log = OpenRelation::table(log, pg_sys::AccessShareLock);
+    // SAFETY: the options of an open table are null or have this type.
+    let options = unsafe {
+        (*log.as_ptr())
+            .rd_options
+            .cast::<pg_sys::StdRdOptions>()
+            .as_ref()
+    };
+    // Only a catalog table can be read as of an earlier time.
+    if !options.is_some_and(|options| options.user_catalog_table) {
+        return String::new();
+    }
+    let key = OpenRelation::index(key, pg_sys::AccessShareLock);
+    let (mut below, mut members) = ([u8::MAX; 16], Vec::new());
+    // SAFETY: the caller's promise.
+    while let Some((node, numbers)) = unsafe { newest_changes(&log, &key, snapshot, &below) } {
+        let name = pgrx::Uuid::from_bytes(node);
+        members.push(format!("\"{name}\":\"{}\"", missing(&numbers)));
+        below = node;
+    }
+    format!("{{{}}}", members.join(","))
 }
 
 /// The next node below this one, and its numbers in descending order: those of its last lease and one more, or 0 if there is
 /// no more. A lease outlasts its transactions, so earlier ones have no gaps that could be filled.
+///
+/// # Safety
+///
+/// The relations must be `pgaa.schema_change` and its key, and the snapshot active or historic.
 unsafe fn newest_changes(
-    [log, index]: [Relation; 2],
+    log: &Relation,
+    index: &Relation,
     snapshot: Snapshot,
     below: &Uuid,
 ) -> Option<(Uuid, Vec<u64>)> {
     let mut key = pg_sys::ScanKeyData::default();
+    let (less, function) = (
+        pg_sys::BTLessStrategyNumber as u16,
+        pg_sys::F_UUID_LT.into(),
+    );
+    // SAFETY: the first column of the index is a uuid.
+    let scan = unsafe {
+        pg_sys::ScanKeyInit(&mut key, 1, less, function, below.as_ptr().into());
+        pg_sys::systable_beginscan_ordered(log.as_ptr(), index.as_ptr(), snapshot, 1, &mut key)
+    };
+    let backward = pg_sys::ScanDirection::BackwardScanDirection;
     // SAFETY: the first columns are a uuid and two int8. Each row is read before the next is fetched.
-    unsafe {
-        let less = pg_sys::BTLessStrategyNumber as u16;
-        pg_sys::ScanKeyInit(
-            &mut key,
-            1,
-            less,
-            pg_sys::F_UUID_LT.into(),
-            below.as_ptr().into(),
+    let next = || unsafe {
+        let row = Row::new(
+            log,
+            pg_sys::systable_getnext_ordered(scan, backward).as_mut()?,
         );
-        let scan = pg_sys::systable_beginscan_ordered(log, index, snapshot, 1, &mut key);
-        let next = || {
-            let backward = pg_sys::ScanDirection::BackwardScanDirection;
-            let row = Row::new(
-                log,
-                pg_sys::systable_getnext_ordered(scan, backward).as_mut()?,
-            );
-            let node = *row.datum(1)?.cast_mut_ptr::<Uuid>();
-            Some((node, row.datum(2)?.value() as u64, row.datum(3)?.value()))
-        };
-        let found = next().map(|(node, newest, last_term)| {
-            let mut numbers = vec![newest];
-            while numbers.len() < SEARCHED_MAX {
-                let earlier = next().filter(|(of, ..)| *of == node);
-                numbers.push(earlier.map_or(0, |(_, number, _)| number));
-                if earlier.is_none_or(|(.., term)| term != last_term) {
-                    break;
-                }
+        let node = *row.datum(1)?.cast_mut_ptr::<Uuid>();
+        Some((node, row.datum(2)?.value() as u64, row.datum(3)?.value()))
+    };
+    let found = next().map(|(node, newest, last_term)| {
+        let mut numbers = vec![newest];
+        while numbers.len() < SEARCHED_MAX {
+            let earlier = next().filter(|(of, ..)| *of == node);
+            numbers.push(earlier.map_or(0, |(_, number, _)| number));
+            if earlier.is_none_or(|(.., term)| term != last_term) {
+                break;
             }
-            (node, numbers)
-        });
-        pg_sys::systable_endscan_ordered(scan);
-        found
-    }
+        }
+        (node, numbers)
+    });
+    // SAFETY: the scan is open.
+    unsafe { pg_sys::systable_endscan_ordered(scan) };
+    found
 }
 
 /// All that lies above or between these descending numbers.

@@ -1,22 +1,22 @@
 //! Passes the value of an application's `setval()` on to all nodes.
 
-use crate::builtins::arguments;
 use crate::confine::scope::{Identity, Scope};
 use crate::own_function::find_own_function;
+use crate::pg::{self, Call};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, Datum, FunctionCallInfo, Oid};
+use pgrx::pg_sys::{self, Datum, Oid};
 
 // Not pgrx's wrappers, which would raise errors again without their position, context and object names.
 unsafe extern "C-unwind" {
-    fn setval_oid(call: FunctionCallInfo) -> Datum;
-    fn setval3_oid(call: FunctionCallInfo) -> Datum;
+    fn setval_oid(call: Call) -> Datum;
+    fn setval3_oid(call: Call) -> Datum;
 }
 
 /// `setval(sequence, value [, is_called])`
-pub unsafe extern "C-unwind" fn setval(call: FunctionCallInfo) -> Datum {
+pub unsafe extern "C-unwind" fn setval(call: Call) -> Datum {
     // SAFETY: the function is strict. This frame owns nothing, so an error may jump over it.
     unsafe {
-        match (is_for_another_node(call), arguments(call)) {
+        match (is_for_another_node(call), call.arguments()) {
             (true, given) => given[1].value,
             (false, [_, _]) => setval_oid(call),
             (false, _) => setval3_oid(call),
@@ -26,7 +26,7 @@ pub unsafe extern "C-unwind" fn setval(call: FunctionCallInfo) -> Datum {
 
 /// Passes the value on if the role may set it. Otherwise `setval()` raises its own error.
 #[pg_guard]
-unsafe extern "C-unwind" fn is_for_another_node(call: FunctionCallInfo) -> bool {
+extern "C-unwind" fn is_for_another_node(call: Call) -> bool {
     if matches!(Identity::current().scope(), Scope::Mesh | Scope::Own) {
         return false;
     }
@@ -35,19 +35,23 @@ unsafe extern "C-unwind" fn is_for_another_node(call: FunctionCallInfo) -> bool 
     let Some(share) = find_own_function(c"share_value", &types) else {
         return false;
     };
-    // SAFETY: both functions have the same arguments, none of which is null.
-    unsafe {
-        let given = arguments(call);
-        let (sequence, value) = (given[0].value, given[1].value);
-        let is_called = given.get(2).map_or(true.into(), |it| it.value);
-        let oid = Oid::from(sequence.value() as u32);
-        let right = pg_sys::ACL_UPDATE as pg_sys::AclMode;
-        let is_permitted = pg_sys::get_rel_relkind(oid) as u8 == pg_sys::RELKIND_SEQUENCE
-            && pg_sys::pg_class_aclcheck(oid, pg_sys::GetUserId(), right)
-                == pg_sys::AclResult::ACLCHECK_OK;
-        is_permitted
-            && pg_sys::OidFunctionCall3Coll(share, pg_sys::InvalidOid, sequence, value, is_called)
+    let (sequence, value) = (call.value(0), call.value(1));
+    let is_called = call.arguments().get(2).map_or(true.into(), |it| it.value);
+    let oid = Oid::from(sequence.value() as u32);
+    let right = pg_sys::ACL_UPDATE as pg_sys::AclMode;
+    // SAFETY: a catalog lookup. The function's arguments are passed by value, and none is null.
+    pg::relation_kind(oid) == pg_sys::RELKIND_SEQUENCE
+        && unsafe {
+            pg_sys::pg_class_aclcheck(oid, pg_sys::GetUserId(), right)
+                == pg_sys::AclResult::ACLCHECK_OK
+                && pg_sys::OidFunctionCall3Coll(
+                    share,
+                    pg_sys::InvalidOid,
+                    sequence,
+                    value,
+                    is_called,
+                )
                 .value()
-                != 0
-    }
+                    != 0
+        }
 }

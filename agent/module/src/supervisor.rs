@@ -1,22 +1,20 @@
 //! Has the postmaster restart pglogical's supervisor after `pg_terminate_backend()`. It exits with 0, which means never.
 
+use crate::pg;
 use crate::worker;
 use pgrx::{pg_guard, pg_sys};
 use std::cell::Cell;
-use std::ffi::{c_int, c_void};
-use std::ptr::null_mut;
+use std::ffi::c_int;
 
 thread_local! {
     static IS_CONNECTED: Cell<bool> = const { Cell::new(false) };
 }
 
 pub fn install() {
-    // SAFETY: the callback takes no argument, and the library is never unloaded.
-    unsafe { pg_sys::RegisterXactCallback(Some(on_transaction), null_mut()) }
+    pg::on_transaction(on_transaction);
 }
 
-#[pg_guard]
-extern "C-unwind" fn on_transaction(_event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+fn on_transaction(_event: pg_sys::XactEvent::Type) {
     if !IS_CONNECTED.replace(true) && worker::entry_point() == Some(b"pglogical_supervisor_main") {
         #[cfg(feature = "pg15")]
         crate::barriers::install();

@@ -1,5 +1,6 @@
 //! A periodic timer of PostgreSQL. Its handler runs in that of `SIGALRM`. An error in a client's session disables it.
 
+use crate::pg;
 use pgrx::pg_sys;
 use std::ffi::c_int;
 
@@ -31,7 +32,7 @@ impl Timer {
         // SAFETY: the timer is registered.
         unsafe {
             if !get_timeout_active(self.0) {
-                let first = pg_sys::GetCurrentTimestamp() + i64::from(interval_ms) * 1000;
+                let first = pg::now() + i64::from(interval_ms) * 1000;
                 enable_timeout_every(self.0, first, interval_ms);
             }
         }

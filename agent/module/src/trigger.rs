@@ -7,45 +7,43 @@ use crate::arrival::late_commit;
 use crate::conflicts::{self, Meeting};
 use crate::merge::{self, Change, Merger};
 use crate::order::{self, Knowledge};
-use crate::row::Row;
+use crate::pg::{Call, Row, RowTrigger};
 use crate::rule::{self, Action, Age, Commit, Verdict};
-use crate::{anomalies, changes, commits, internal_trigger, routine, worker};
+use crate::{anomalies, changes, commits, routine, worker};
 use pgrx::{pg_guard, pg_sys};
 use std::ptr::null_mut;
 
 #[pg_guard]
-pub unsafe extern "C-unwind" fn keep_newer(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: the kind of call is checked first. The table and its rows stay valid until this returns.
-    unsafe {
-        let trigger = internal_trigger::row_trigger(call);
-        let (old, new) = (trigger.tg_trigtuple, trigger.tg_newtuple);
-        let local = Row::new(trigger.tg_relation, old);
-        let remote = pgrx::trigger_fired_by_update(trigger.tg_event)
-            .then(|| Row::new(trigger.tg_relation, new));
-        let age = commits::age(local.raw_xmin(), local.is_frozen());
-        // Only the triggers of our own tables are not internal.
-        let applies = match (*trigger.tg_trigger).tgisinternal {
-            true => {
-                let index = conflicts::take_insert(local);
-                !merge(local, remote, index.is_some())
-                    && allows(local, age, remote, index.as_deref())
-            }
-            false => worker::action().is_none() || decide(Action::Update, age).applies,
-        };
-        conflicts::store_if_many();
-        if let (true, Some(_), Age::Exact(commit)) = (applies, remote, age)
-            && commit.origin != worker::remote_commit().origin
-        {
-            routine::hide_commit_times();
+pub extern "C-unwind" fn keep_newer(call: Call) -> pg_sys::Datum {
+    let RowTrigger {
+        row: local,
+        new: remote,
+        is_internal,
+        ..
+    } = call.row_trigger();
+    let age = commits::age(local);
+    // Only the triggers of our own tables are not internal.
+    let applies = match is_internal {
+        true => {
+            let index = conflicts::take_insert(local);
+            !merge(local, remote, index.is_some()) && allows(local, age, remote, index.as_deref())
         }
-        let result = applies.then(|| remote.unwrap_or(local).tuple());
-        result.unwrap_or(null_mut()).into()
+        false => worker::action().is_none() || decide(Action::Update, age).applies,
+    };
+    conflicts::store_if_many();
+    if let (true, Some(_), Age::Exact(commit)) = (applies, remote, age)
+        && commit.origin != worker::remote_commit().origin
+    {
+        // SAFETY: this is a row trigger.
+        unsafe { routine::hide_commit_times() };
     }
+    let result = applies.then(|| remote.unwrap_or(local).tuple());
+    result.unwrap_or(null_mut()).into()
 }
 
 /// Applies the change in pglogical's place if the table is merged. It is an insert, or its author hadn't the comment yet.
 fn merge(local: Row, remote: Option<Row>, is_insert: bool) -> bool {
-    let Some(rules) = merge::rules(local.table_oid()) else {
+    let Some(rules) = merge::rules(local.table().oid()) else {
         return false;
     };
     if late_commit::is_of_home()
@@ -53,7 +51,7 @@ fn merge(local: Row, remote: Option<Row>, is_insert: bool) -> bool {
     {
         return false;
     }
-    changes::as_owner(local.table_oid(), |table| {
+    changes::as_owner(local.table().oid(), |table| {
         let (mut old, new) = (table.values(local), remote.map(|row| table.values(row)));
         old.retain(|(column, _)| rules.is_key(column));
         Merger::new(table, &rules, local).apply(match &new {
@@ -82,7 +80,7 @@ pub fn allows(local: Row, age: Age, remote: Option<Row>, index: Option<&[u8]>) -
         (verdict.applies, verdict.is_queued, collides) = (true, false, false);
     }
     // A concurrent transaction may have added a row that refers to this one.
-    if local.is_referenced() && remote.is_none_or(|remote| local.differs_in_key(remote)) {
+    if local.table().is_referenced() && remote.is_none_or(|remote| local.differs_in_key(remote)) {
         anomalies::note();
     }
     conflicts::note(&Meeting {

@@ -3,17 +3,28 @@
 //! PostgreSQL stores such values: a `bytea` whose hex form exceeds 1 GB, or a row of a type that was altered meanwhile.
 //! A WAL sender reports the row to its subscriber instead (`arrival/unreadable.rs`).
 
+use crate::pg::Relation;
 use crate::worker;
 use pgrx::pg_sys::panic::CaughtError;
-use pgrx::pg_sys::{self, LogicalDecodingContext, Relation, ReorderBufferChange, ReorderBufferTXN};
+use pgrx::pg_sys::{self, LogicalDecodingContext, ReorderBufferChange, ReorderBufferTXN};
 use pgrx::{PgSqlErrorCode, PgTryBuilder, pg_guard};
 use std::ptr::{fn_addr_eq, null_mut};
 
-/// An output plug-in's callback for a change.
+/// The arguments of an output plug-in's callback for a change.
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub struct DecodedChange {
+    pub context: *mut LogicalDecodingContext,
+    pub transaction: *mut ReorderBufferTXN,
+    pub table: pg_sys::Relation,
+    pub change: *mut ReorderBufferChange,
+}
+
+/// That callback.
 pub type WriteChange = unsafe extern "C-unwind" fn(
     *mut LogicalDecodingContext,
     *mut ReorderBufferTXN,
-    Relation,
+    pg_sys::Relation,
     *mut ReorderBufferChange,
 );
 
@@ -27,13 +38,15 @@ static mut NEXT: Option<WriteChange> = None;
 /// # Safety
 ///
 /// The arguments must be those that PostgreSQL has passed for a change.
-pub unsafe fn try_write(
-    write: WriteChange,
-    context: *mut LogicalDecodingContext,
-    transaction: *mut ReorderBufferTXN,
-    table: Relation,
-    change: *mut ReorderBufferChange,
-) -> Result<(), String> {
+pub unsafe fn try_write(write: WriteChange, decoded: DecodedChange) -> Result<(), String> {
+    let DecodedChange {
+        context,
+        transaction,
+        table,
+        change,
+    } = decoded;
+    // SAFETY: the table is open.
+    let is_users = || unsafe { Relation::from_ptr(table) }.schema() != worker::own_schema();
     // SAFETY: passes the call on. Such an error leaves no lock held, and decoding ends by a rollback, which releases all
     // else. The next message replaces the unfinished one.
     let attempt = || unsafe {
@@ -43,8 +56,7 @@ pub unsafe fn try_write(
     PgTryBuilder::new(attempt)
         .catch_others(|error| match &error {
             CaughtError::PostgresError(report)
-                // SAFETY: the table is open.
-                if is_lasting(report.sql_error_code()) && unsafe { is_users(table) } =>
+                if is_lasting(report.sql_error_code()) && is_users() =>
             {
                 Err(report.message().to_owned())
             }
@@ -66,22 +78,29 @@ pub fn guard(callbacks: &mut pg_sys::OutputPluginCallbacks) {
 unsafe extern "C-unwind" fn write_what_is_readable(
     context: *mut LogicalDecodingContext,
     transaction: *mut ReorderBufferTXN,
-    table: Relation,
+    table: pg_sys::Relation,
     change: *mut ReorderBufferChange,
 ) {
     // SAFETY: the plug-in only reads the change, so it takes a copy. It allows for missing rows.
     unsafe {
         let Some(next) = NEXT else { return };
         let mut change = *change;
-        if try_write(next, context, transaction, table, &raw mut change).is_ok() {
+        let change = &raw mut change;
+        let decoded = DecodedChange {
+            context,
+            transaction,
+            table,
+            change,
+        };
+        if try_write(next, decoded).is_ok() {
             return;
         }
-        change.data.tp.newtuple = null_mut();
-        if try_write(next, context, transaction, table, &raw mut change).is_ok() {
+        (*change).data.tp.newtuple = null_mut();
+        if try_write(next, decoded).is_ok() {
             return;
         }
-        change.data.tp.oldtuple = null_mut();
-        pg_sys::ffi::pg_guard_ffi_boundary(|| next(context, transaction, table, &raw mut change));
+        (*change).data.tp.oldtuple = null_mut();
+        pg_sys::ffi::pg_guard_ffi_boundary(|| next(context, transaction, table, change));
     }
 }
 
@@ -90,15 +109,6 @@ fn is_lasting(code: PgSqlErrorCode) -> bool {
     let class = [0, 6].map(|shift| b'0' + (code as u32 >> shift & 0x3f) as u8);
     code == PgSqlErrorCode::ERRCODE_INTERNAL_ERROR
         || (LASTING_CLASSES.contains(&&class) && code != PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE)
-}
-
-/// # Safety
-///
-/// The table must be open.
-unsafe fn is_users(table: Relation) -> bool {
-    // SAFETY: the caller's promise.
-    let schema = unsafe { (*(*table).rd_rel).relnamespace };
-    schema != worker::own_schema()
 }
 
 #[cfg(test)]

@@ -1,11 +1,10 @@
 //! Recognises the mesh's apply workers, and tells what they are applying.
 
-use crate::row::bytes;
+use crate::pg::{self, bytes};
 use crate::rule::{Action, Commit};
-use pgrx::{pg_guard, pg_sys};
+use pgrx::pg_sys;
 use std::cell::Cell;
-use std::ffi::{CStr, c_void};
-use std::ptr::null_mut;
+use std::ffi::CStr;
 
 thread_local! {
     /// Does this apply worker belong to the mesh? `None` in other processes, and before it streams.
@@ -13,8 +12,7 @@ thread_local! {
 }
 
 pub fn install() {
-    // SAFETY: the callback takes no argument, and the library is never unloaded.
-    unsafe { pg_sys::RegisterXactCallback(Some(on_transaction), null_mut()) }
+    pg::on_transaction(on_transaction);
 }
 
 /// Is this process an apply worker of the mesh's database?
@@ -65,8 +63,7 @@ pub fn subscription() -> Option<u32> {
 }
 
 /// An apply worker commits the transaction that sets up its origin before it receives the first change.
-#[pg_guard]
-extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+fn on_transaction(event: pg_sys::XactEvent::Type) {
     let commits = event == pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT;
     if commits
         && remote_commit().origin != 0

@@ -2,9 +2,8 @@
 //! checks every value that it reads as text, so a worker disables these constraints in its type cache.
 
 use crate::own_function::find_own_function;
-use crate::row::bytes;
+use crate::pg::{self, bytes};
 use crate::scratch::Scratch;
-use crate::statement::tree::pointers;
 use pgrx::pg_sys::{self, Datum, Oid};
 use pgrx::{PgMemoryContexts, pg_guard};
 use std::cell::Cell;
@@ -38,12 +37,12 @@ extern "C-unwind" fn refresh() {
     let Some(function) = find_own_function(c"unvalidated_checks", &[]) else {
         return;
     };
-    // SAFETY: the function returns a text[] without nulls. After an error the rollback removes the snapshot.
+    // SAFETY: the function returns a text[] without nulls.
     unsafe {
         Scratch::new(c"pgaa domains").run(|| {
-            pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
-            let found = pg_sys::OidFunctionCall0Coll(function, pg_sys::InvalidOid);
-            pg_sys::PopActiveSnapshot();
+            let found = pg::with_transaction_snapshot(|| {
+                pg_sys::OidFunctionCall0Coll(function, pg_sys::InvalidOid)
+            });
             let found = <pgrx::Array<&[u8]> as pgrx::FromDatum>::from_datum(found, false);
             let texts: Vec<&[u8]> = found.iter().flat_map(|it| it.iter().flatten()).collect();
             for [domain, name] in texts.as_chunks().0 {
@@ -64,8 +63,8 @@ unsafe fn disable(domain: Oid, name: &[u8]) {
         let cached: *mut pg_sys::DomainConstraintRef =
             pg_sys::palloc0(size_of::<pg_sys::DomainConstraintRef>()).cast();
         pg_sys::InitDomainConstraintRef(domain, cached, pg_sys::CurrentMemoryContext, false);
-        for constraint in pointers((*cached).constraints) {
-            let constraint = constraint.cast::<pg_sys::DomainConstraintState>();
+        for cell in pg::cells((*cached).constraints) {
+            let constraint = cell.ptr_value.cast::<pg_sys::DomainConstraintState>();
             if !(*constraint).check_expr.is_null() && bytes((*constraint).name) == name {
                 let cache = pg_sys::GetMemoryChunkContext(constraint.cast());
                 (*constraint).check_expr = PgMemoryContexts::For(cache)

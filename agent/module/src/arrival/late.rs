@@ -5,6 +5,7 @@ use super::late_commit;
 use super::protocol::{Reader, RemoteTable, RowChange};
 use crate::changes::{decode, encode, text};
 use crate::own_function::{call_with, find_own_function, own_function};
+use crate::pg::{self, Call};
 use crate::scratch::Scratch;
 use crate::sender::wire::SCHEMA_VERSION;
 use crate::{conflicts, schema_version, worker};
@@ -13,7 +14,6 @@ use pgrx::pg_sys::{self, INT8OID, TEXTARRAYOID, TEXTOID, TIMESTAMPTZOID};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
-use std::ptr::null_mut;
 use std::rc::Rc;
 
 /// The result of `pgaa.late_route()`.
@@ -132,25 +132,26 @@ pub fn other_version() -> Option<Vec<u8>> {
 }
 
 /// `pgaa.route_in_stream(name)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn route_in_stream(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+pub unsafe extern "C-unwind" fn route_in_stream(call: Call) -> pg_sys::Datum {
     // SAFETY: the function is strict, and takes a text.
-    unsafe {
-        let name = pg_sys::text_to_cstring(pgrx::pg_getarg_datum_raw(call, 0).cast_mut_ptr());
-        let steps = route(CStr::from_ptr(name)).steps;
-        steps.map_or_else(|| pgrx::pg_return_null(call), |steps| text(&steps))
-    }
+    let name = unsafe { pg::c_string(call.value(0)) };
+    call.result(route(name).steps.map(|steps| text(&steps)))
 }
 
 /// `pgaa.hold_truncate(name)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn hold_truncate(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+pub unsafe extern "C-unwind" fn hold_truncate(call: Call) -> pg_sys::Datum {
     // SAFETY: the function is strict, and takes a text.
-    let name = unsafe {
-        CStr::from_ptr(pg_sys::text_to_cstring(
-            pgrx::pg_getarg_datum_raw(call, 0).cast_mut_ptr(),
-        ))
-    };
+    let name = unsafe { pg::c_string(call.value(0)) };
     let (old, new) = (None, None);
     (late_commit::is_late() && carry(name, || Some(RowChange { old, new }))).into()
 }
@@ -190,13 +191,9 @@ fn refresh_version() -> bool {
     if STREAM.with_borrow_mut(|stream| stream.read_at.replace(now)) == Some(now) {
         return false;
     }
-    // SAFETY: a mark has begun the transaction. After an error the rollback removes the snapshot.
-    let version = unsafe {
-        pg_sys::PushActiveSnapshot(pg_sys::GetLatestSnapshot());
-        let version = schema_version::read(pg_sys::GetActiveSnapshot());
-        pg_sys::PopActiveSnapshot();
-        version
-    };
+    // SAFETY: a mark has begun the transaction, and the snapshot is active.
+    let version =
+        pg::with_latest_snapshot(|| unsafe { schema_version::read(pg_sys::GetActiveSnapshot()) });
     STREAM.with_borrow_mut(|stream| {
         let has_changed = stream.own_version != version;
         stream.routes.retain(|_, _| !has_changed);
@@ -219,15 +216,7 @@ fn look_up(table: &CStr) -> Option<Route> {
 
 /// Does nothing if no relation has this name.
 pub(super) fn lock(table: &CStr) {
-    // SAFETY: PostgreSQL parses a copy of the name.
-    unsafe {
-        let parts = pg_sys::textToQualifiedNameList(text(table).cast_mut_ptr());
-        pg_sys::RangeVarGetRelidExtended(
-            pg_sys::makeRangeVarFromNameList(parts),
-            pg_sys::RowExclusiveLock as pg_sys::LOCKMODE,
-            pg_sys::RVROption::RVR_MISSING_OK,
-            None,
-            null_mut(),
-        );
-    }
+    let flags = pg_sys::RVROption::RVR_MISSING_OK;
+    // SAFETY: the name is a text.
+    unsafe { pg::lock_named(text(table), pg_sys::RowExclusiveLock, flags) };
 }

@@ -9,17 +9,17 @@ pub mod late_commit;
 pub mod protocol;
 mod unreadable;
 
-use crate::row::Row;
+use crate::pg::Relation;
 use crate::sender::wire::PAYLOAD;
-use pgrx::pg_sys::{self, Datum, Oid, RangeVar, Relation};
-use pgrx::{PgSqlErrorCode, PgTupleDesc, pg_guard};
+use pgrx::pg_sys::{self, Datum, Oid, RangeVar};
+use pgrx::{PgSqlErrorCode, pg_guard};
 use std::ffi::{c_char, c_int, c_void};
 use std::ptr::null_mut;
 
 // Not pgrx's wrappers, which have other addresses and would raise errors again without their context.
 unsafe extern "C-unwind" {
-    fn table_openrv(name: *const RangeVar, lock: pg_sys::LOCKMODE) -> Relation;
-    fn build_column_default(table: Relation, column: c_int) -> *mut pg_sys::Node;
+    fn table_openrv(name: *const RangeVar, lock: pg_sys::LOCKMODE) -> pg_sys::Relation;
+    fn build_column_default(table: &Relation, column: c_int) -> *mut pg_sys::Node;
     fn OidInputFunctionCall(function: Oid, text: *mut c_char, kind: Oid, modifier: i32) -> Datum;
 }
 
@@ -66,6 +66,9 @@ unsafe extern "C-unwind" fn next_message(
     }
 }
 
+/// # Safety
+///
+/// The message must have this length.
 #[pg_guard]
 unsafe extern "C-unwind" fn is_taken(message: *const u8, length: usize) -> bool {
     // SAFETY: libpq has returned so many bytes.
@@ -80,21 +83,21 @@ unsafe extern "C-unwind" fn is_taken(message: *const u8, length: usize) -> bool 
 }
 
 /// pglogical looks a name up again after each change of its relation.
-unsafe extern "C-unwind" fn open_table(name: *const RangeVar, lock: pg_sys::LOCKMODE) -> Relation {
-    // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
-    unsafe {
-        let relation = table_openrv(name, lock);
-        if (*(*relation).rd_rel).relkind as u8 != pg_sys::RELKIND_RELATION {
-            refuse(relation);
-        }
-        relation
+unsafe extern "C-unwind" fn open_table(
+    name: *const RangeVar,
+    lock: pg_sys::LOCKMODE,
+) -> pg_sys::Relation {
+    // SAFETY: passes the call on, which opens the relation. This frame owns nothing, so an error may jump over it.
+    let relation = unsafe { Relation::from_ptr(table_openrv(name, lock)) };
+    if !relation.is_ordinary_table() {
+        refuse(relation);
     }
+    relation.as_ptr()
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn refuse(relation: Relation) {
-    // SAFETY: the relation is open.
-    let name = unsafe { Row::new(relation, null_mut()) }.table_name();
+extern "C-unwind" fn refuse(relation: &Relation) {
+    let name = relation.quoted_name();
     pgrx::ereport!(
         ERROR,
         PgSqlErrorCode::ERRCODE_UNDEFINED_TABLE,
@@ -107,20 +110,17 @@ unsafe extern "C-unwind" fn refuse(relation: Relation) {
 
 /// pglogical evaluates the default of a missing column without a row, which a generated column needs. The column stays
 /// null until the row check compares the late rows.
-unsafe extern "C-unwind" fn column_default(table: Relation, column: c_int) -> *mut pg_sys::Node {
-    // SAFETY: the table is open and has this column. This frame owns nothing, so an error may jump over it.
-    unsafe {
-        match is_generated(table, column) {
-            true => null_mut(),
-            false => build_column_default(table, column),
-        }
+unsafe extern "C-unwind" fn column_default(table: &Relation, column: c_int) -> *mut pg_sys::Node {
+    match is_generated(table, column) {
+        true => null_mut(),
+        // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
+        false => unsafe { build_column_default(table, column) },
     }
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn is_generated(table: Relation, column: c_int) -> bool {
-    // SAFETY: the table is open.
-    let columns = unsafe { PgTupleDesc::from_pg_unchecked((*table).rd_att) };
+extern "C-unwind" fn is_generated(table: &Relation, column: c_int) -> bool {
+    let columns = table.columns();
     let column = columns.get(column as usize - 1);
     column.is_some_and(|column| column.attgenerated != 0)
 }

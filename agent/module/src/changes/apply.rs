@@ -7,96 +7,82 @@ use super::scan::{Access, find_and_lock};
 use super::table::{Table, Values};
 use super::write::{as_owner, write};
 use crate::arrival::{late, late_commit, protocol::RowChange};
-use crate::row::Row;
+use crate::pg::{self, Call, Row, RowTrigger};
 use crate::rule::{Action, Commit};
-use crate::{commits, conflicts, internal_trigger, merge, trigger, worker};
+use crate::{commits, conflicts, merge, trigger, worker};
 use pgrx::{pg_guard, pg_sys};
-use std::ffi::CStr;
-use std::ptr::null_mut;
 
 /// The first trigger of `pgaa.row_change`. It passes a change on to the second if that has found no row.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn receive_row_change(
-    call: pg_sys::FunctionCallInfo,
-) -> pg_sys::Datum {
-    // SAFETY: the table is checked to be ours, so its columns have the types of a message.
-    unsafe {
-        let trigger = internal_trigger::row_trigger(call);
-        if (*(*trigger.tg_relation).rd_rel).relnamespace != worker::own_schema() {
-            pgrx::error!("this function is a trigger of pgaa.row_change");
-        }
-        let row = Row::new(trigger.tg_relation, trigger.tg_trigtuple);
-        let message @ [_, Some(name), Some(old), new] =
-            [1, 2, 3, 4].map(|column| row.datum(column))
-        else {
-            pgrx::error!("a replicated change has no table or no old row");
-        };
-        let (old, new) = (decode(old), new.map(|new| decode(new)));
-        let change = || {
-            Some(RowChange {
-                old: Some(old.clone()),
-                new: new.clone(),
-            })
-        };
-        if late::carry(
-            CStr::from_ptr(pg_sys::text_to_cstring(name.cast_mut_ptr())),
-            change,
-        ) {
-            return 0.into();
-        }
-        conflicts::store_if_many();
-        let name =
-            pg_sys::makeRangeVarFromNameList(pg_sys::textToQualifiedNameList(name.cast_mut_ptr()));
-        let oid = pg_sys::RangeVarGetRelidExtended(
-            name,
-            pg_sys::RowExclusiveLock as i32,
-            0,
-            None,
-            null_mut(),
-        );
-        if let Some(rules) = merge::rules(oid).filter(|_| !late_commit::is_of_home()) {
-            as_owner(oid, |table| {
-                merged::receive(
-                    table,
-                    &rules,
-                    &table.parse_all(&old),
-                    new.as_ref().map(|new| table.parse(new)).as_ref(),
-                )
-            });
-            return 0.into();
-        }
-        // For those to which this node relays.
-        message::emit(message);
-        match as_owner(oid, |table| receive(table, &old, new.as_ref())) {
-            true => 0.into(),
-            false => row.tuple().into(),
-        }
+pub extern "C-unwind" fn receive_row_change(call: Call) -> pg_sys::Datum {
+    let RowTrigger { table, row, .. } = call.row_trigger();
+    if table.schema() != worker::own_schema() {
+        pgrx::error!("this function is a trigger of pgaa.row_change");
+    }
+
+    let message @ [_, Some(name), Some(old), new] = [1, 2, 3, 4].map(|column| row.datum(column))
+    else {
+        pgrx::error!("a replicated change has no table or no old row");
+    };
+    // SAFETY: the table is ours, so its columns have the types of a message.
+    let (old, new, quoted) =
+        unsafe { (decode(old), new.map(|new| decode(new)), pg::c_string(name)) };
+    let change = || {
+        Some(RowChange {
+            old: Some(old.clone()),
+            new: new.clone(),
+        })
+    };
+    if late::carry(quoted, change) {
+        return 0.into();
+    }
+    conflicts::store_if_many();
+    // SAFETY: the name is a text.
+    let oid = unsafe { pg::lock_named(name, pg_sys::RowExclusiveLock, 0) };
+    if let Some(rules) = merge::rules(oid).filter(|_| !late_commit::is_of_home()) {
+        as_owner(oid, |table| {
+            merged::receive(
+                table,
+                &rules,
+                &table.parse_all(&old),
+                new.as_ref().map(|new| table.parse(new)).as_ref(),
+            )
+        });
+        return 0.into();
+    }
+    // For those to which this node relays.
+    // SAFETY: the values come from a row of that table.
+    unsafe { message::emit(message) };
+    match as_owner(oid, |table| receive(table, &old, new.as_ref())) {
+        true => 0.into(),
+        false => row.tuple().into(),
     }
 }
 
 /// `pgaa.apply_row_change(relation, old_row, new_row, committed_at)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn apply_row_change(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: the arguments have the types of the function's declaration.
-    unsafe {
-        let [oid, old, new, at] = [0, 1, 2, 3].map(|place| pgrx::pg_getarg_datum(call, place));
-        let (Some(oid), true) = (oid, pg_sys::superuser()) else {
-            pgrx::error!("this function needs a table and a superuser");
-        };
-        // No row has this origin.
-        let commit = Commit {
-            at: at.map_or(i64::MAX, |at| at.value() as i64),
-            origin: u16::MAX,
-        };
-        let rows = [old, new].map(|row| row.map(|row| decode(row)));
-        let applied = as_owner((oid.value() as u32).into(), |table| {
-            match rows.map(|row| Some(table.parse(&row?))) {
-                [Some(old), new] => by_values(table, &old, new.as_ref(), commit),
-                [None, new] => write(table, None, new.map(|new| table.form(&new, None))).is_some(),
-            }
-        });
-        applied.into()
-    }
+pub unsafe extern "C-unwind" fn apply_row_change(call: Call) -> pg_sys::Datum {
+    let (Some(oid), true) = (call.oid(0), pg::runs_as_superuser()) else {
+        pgrx::error!("this function needs a table and a superuser");
+    };
+    // No row has this origin.
+    let commit = Commit {
+        at: call.get(3).map_or(i64::MAX, |at| at.value() as i64),
+        origin: u16::MAX,
+    };
+    // SAFETY: both arguments are text[] or null.
+    let rows = [1, 2].map(|place| call.get(place).map(|row| unsafe { decode(row) }));
+    let applied = as_owner(oid, |table| {
+        match rows.map(|row| Some(table.parse(&row?))) {
+            [Some(old), new] => by_values(table, &old, new.as_ref(), commit),
+            [None, new] => write(table, None, new.map(|new| table.form(&new, None))).is_some(),
+        }
+    });
+    applied.into()
 }
 
 /// Returns whether the change is settled.
@@ -123,7 +109,7 @@ fn by_key(table: &Table, key: &Access, old: &Values<'_>, new: Option<&Values<'_>
         return conflicts::note_missing(action, table.form(new.unwrap_or(old), None));
     };
     let remote = new.map(|new| table.form(new, Some(local)));
-    let age = commits::age(local.raw_xmin(), local.is_frozen());
+    let age = commits::age(local);
     // Its author has merged this table, and sent only some columns.
     if old.len() < table.columns().count() && !late_commit::is_of_home() {
         conflicts::queue([local].into_iter());
@@ -136,7 +122,7 @@ fn by_key(table: &Table, key: &Access, old: &Values<'_>, new: Option<&Values<'_>
 /// Changes one of the equal rows, but none that was written after the change.
 fn by_values(table: &Table, old: &Values<'_>, new: Option<&Values<'_>>, commit: Commit) -> bool {
     let is_older = |row: Row| {
-        let age = commits::age(row.raw_xmin(), row.is_frozen());
+        let age = commits::age(row);
         trigger::decide_for(Action::Delete, age, commit).applies
     };
     with_history(table.oid(), |history| {

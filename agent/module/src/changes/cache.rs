@@ -2,12 +2,11 @@
 
 use super::search::History;
 use crate::merge::Rules;
+use crate::pg::{self, Procedure};
 use crate::worker;
 use pgrx::{pg_guard, pg_sys};
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::ffi::c_void;
-use std::ptr::null_mut;
 use std::rc::Rc;
 use std::thread::LocalKey;
 
@@ -22,11 +21,9 @@ thread_local! {
 }
 
 pub fn install() {
-    // SAFETY: the callbacks take no argument, and the library is never unloaded.
-    unsafe {
-        pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into());
-        pg_sys::RegisterXactCallback(Some(on_transaction), null_mut());
-    }
+    // SAFETY: the callback takes no argument, and the library is never unloaded.
+    unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into()) };
+    pg::on_transaction(on_transaction);
 }
 
 /// The result of `pgaa.key_index()`.
@@ -62,25 +59,17 @@ impl<T> Drop for Placeholder<T> {
 }
 
 fn look_up_key(table: pg_sys::Oid) -> Option<pg_sys::Oid> {
-    // SAFETY: the function is found by its signature, and never returns null.
-    let found = unsafe {
-        let function = pg_sys::GetSysCacheOid(
-            pg_sys::SysCacheIdentifier::PROCNAMEARGSNSP as i32,
-            pg_sys::Anum_pg_proc_oid as i16,
-            c"key_index_or_zero".as_ptr().into(),
-            pg_sys::buildoidvector(&pg_sys::OIDOID, 1).into(),
-            worker::own_schema().into(),
-            0.into(),
-        );
-        // The agent has not migrated the database yet.
-        if function == pg_sys::InvalidOid {
-            return None;
-        }
-        pg_sys::PushActiveSnapshot(pg_sys::GetLatestSnapshot());
-        let found = pg_sys::OidFunctionCall1Coll(function, pg_sys::InvalidOid, table.into());
-        pg_sys::PopActiveSnapshot();
-        found.value() as u32
-    };
+    // It is missing until the agent has migrated the database.
+    let function = Procedure::named(
+        worker::own_schema(),
+        c"key_index_or_zero",
+        &[pg_sys::OIDOID],
+    )?
+    .oid;
+    // SAFETY: the function takes an OID, and never returns null.
+    let call =
+        || unsafe { pg_sys::OidFunctionCall1Coll(function, pg_sys::InvalidOid, table.into()) };
+    let found = pg::with_latest_snapshot(call).value() as u32;
     (found != 0).then(|| found.into())
 }
 
@@ -108,7 +97,6 @@ extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, table: pg_sys::Oi
     let _ = HISTORIES.try_with(|all| forget(all, table));
 }
 
-#[pg_guard]
-extern "C-unwind" fn on_transaction(_event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+fn on_transaction(_event: pg_sys::XactEvent::Type) {
     let _ = HISTORIES.try_with(|all| all.borrow_mut().clear());
 }

@@ -8,84 +8,78 @@ use super::send::send;
 use super::table::{Table, Values};
 use super::write::{as_owner, fits_partition, write};
 use crate::merge::{self, Change, Merger};
-use crate::row::Row;
+use crate::pg::{self, Call, Row};
+use crate::row::Shape;
 use crate::rule::{Action, Age, Commit};
 use crate::{commits, conflicts, internal_trigger, trigger, worker};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::CString;
 
 /// `pgaa.write_late_row(relation, old_row, new_row, not_after, is_last_try)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn write_late_row(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: the arguments have the types of the function's declaration.
-    unsafe {
-        let [oid, old, new, not_after, is_last_try] =
-            [0, 1, 2, 3, 4].map(|place| pgrx::pg_getarg_datum(call, place));
-        let (Some(oid), true) = (oid, pg_sys::superuser()) else {
-            pgrx::error!("this function needs a table and a superuser");
+pub unsafe extern "C-unwind" fn write_late_row(call: Call) -> pg_sys::Datum {
+    let (Some(oid), true) = (call.oid(0), pg::runs_as_superuser()) else {
+        pgrx::error!("this function needs a table and a superuser");
+    };
+    // SAFETY: both arguments are text[] or null.
+    let rows = [1, 2].map(|place| call.get(place).map(|row| unsafe { decode(row) }));
+    let rest = as_owner(oid, |table| {
+        let writer = LateWriter {
+            table,
+            not_after: call.get(3).map(|at| at.value() as i64),
+            is_last_try: call.get(4).is_some_and(|it| it.value() != 0),
         };
-        let rows = [old, new].map(|row| row.map(|row| decode(row)));
-        let rest = as_owner((oid.value() as u32).into(), |table| {
-            let writer = LateWriter {
-                table,
-                not_after: not_after.map(|at| at.value() as i64),
-                is_last_try: is_last_try.is_some_and(|it| it.value() != 0),
-            };
-            let [old, new] = rows.map(|row| Some(table.parse(&row?)));
-            new.iter().for_each(|new| table.check_domains(new));
-            match old {
-                Some(old) => writer.change(&old, new.as_ref()),
-                None => new.map(|new| writer.insert(&table.with_defaults(new))),
-            }
-        });
-        rest.map_or_else(|| pgrx::pg_return_null(call), |rest| encode(&rest))
-    }
+        let [old, new] = rows.map(|row| Some(table.parse(&row?)));
+        new.iter().for_each(|new| table.check_domains(new));
+        match old {
+            Some(old) => writer.change(&old, new.as_ref()),
+            None => new.map(|new| writer.insert(&table.with_defaults(new))),
+        }
+    });
+    call.result(rest.map(|rest| encode(&rest)))
 }
 
 /// `pgaa.read_row(relation, wanted, locks)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn read_row(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: the function is strict, and the arguments have the types of its declaration.
-    unsafe {
-        let [oid, wanted, locks] = [0, 1, 2].map(|place| pgrx::pg_getarg_datum_raw(call, place));
-        if !pg_sys::superuser() {
-            pgrx::error!("this function needs a superuser");
-        }
-        let found = as_owner((oid.value() as u32).into(), |table| {
-            let wanted = table.parse(&decode(wanted));
-            let key = key_index(table.oid()).and_then(|index| Access::by_index(index, &wanted));
-            let with_age = |row: Row| {
-                (
-                    table.print(row),
-                    commits::age(row.raw_xmin(), row.is_frozen()),
-                )
-            };
-            match key {
-                Some(key) if locks.value() == 0 => {
-                    let mut found = None;
-                    key.find(table, |row| found.replace(with_age(row)).is_none());
-                    found
-                }
-                Some(key) => {
-                    find_and_lock(table, || key.clone().find(table, |_| true)).map(with_age)
-                }
-                None => History::default()
-                    .find(table, &wanted, |_| true)
-                    .map(with_age),
+pub unsafe extern "C-unwind" fn read_row(call: Call) -> pg_sys::Datum {
+    let [oid, wanted, locks] = [0, 1, 2].map(|place| call.value(place));
+    pg::require_superuser();
+    let found = as_owner((oid.value() as u32).into(), |table| {
+        // SAFETY: the function is strict, and the argument is a text[].
+        let wanted = table.parse(&unsafe { decode(wanted) });
+        let key = key_index(table.oid()).and_then(|index| Access::by_index(index, &wanted));
+        let with_age = |row: Row| (table.print(row), commits::age(row));
+        match key {
+            Some(key) if locks.value() == 0 => {
+                let mut found = None;
+                key.find(table, |row| found.replace(with_age(row)).is_none());
+                found
             }
-        });
-        let Some((mut row, age)) = found else {
-            return pgrx::pg_return_null(call);
-        };
-        if let Age::Exact(Commit { at, origin }) = age {
-            let version = format!(
-                "{{{origin},{at},{}}}",
-                u8::from(commits::changed_schema(at))
-            );
-            row.push((CString::default(), CString::new(version).ok()));
+            Some(key) => find_and_lock(table, || key.clone().find(table, |_| true)).map(with_age),
+            None => History::default()
+                .find(table, &wanted, |_| true)
+                .map(with_age),
         }
-        encode(&row)
+    });
+    let Some((mut row, age)) = found else {
+        return call.result(None);
+    };
+    if let Age::Exact(Commit { at, origin }) = age {
+        let version = format!(
+            "{{{origin},{at},{}}}",
+            u8::from(commits::changed_schema(at))
+        );
+        row.push((CString::default(), CString::new(version).ok()));
     }
+    encode(&row)
 }
 
 /// The `not_after` of a change that the caller has decided on: it replaces any row, and isn't queued.
@@ -93,19 +87,19 @@ const DECIDED: Option<i64> = Some(i64::MAX);
 
 /// Its methods return the new row if that belongs to another partition, and else an empty one.
 struct LateWriter<'a> {
-    table: &'a Table,
+    table: &'a Table<'a>,
     /// `None` for a row of the stream, whose conflicts are resolved as usual.
     not_after: Option<i64>,
     is_last_try: bool,
 }
 
-impl LateWriter<'_> {
+impl<'a> LateWriter<'a> {
     fn key(&self, values: &Values<'_>) -> Option<Access> {
         let index = key_index(self.table.oid()).filter(|_| self.not_after.is_none())?;
         Access::by_index(index, values)
     }
 
-    fn find(&self, key: &Access) -> Option<Row> {
+    fn find(&self, key: &Access) -> Option<Row<'a>> {
         find_and_lock(self.table, || key.clone().find(self.table, |_| true))
     }
 
@@ -118,7 +112,7 @@ impl LateWriter<'_> {
         if local.is_some_and(|local| self.merge(local, Change::Insert(values))) {
             return RowText::new();
         }
-        if local.is_none_or(|local| wins(Some(row), local, Some(&local.shape().index))) {
+        if local.is_none_or(|local| wins(Some(row), local, Some(&Shape::of(local.table()).index))) {
             self.store(local, Some(row));
         }
         RowText::new()
@@ -162,7 +156,7 @@ impl LateWriter<'_> {
         true
     }
 
-    fn find_by_values(&self, old: &Values<'_>) -> Option<Row> {
+    fn find_by_values(&self, old: &Values<'_>) -> Option<Row<'a>> {
         // No row has this origin.
         let bound = self.not_after.map(|at| Commit {
             at,
@@ -170,7 +164,7 @@ impl LateWriter<'_> {
         });
         let commit = bound.unwrap_or_else(worker::remote_commit);
         let is_older = |row: Row| {
-            let age = commits::age(row.raw_xmin(), row.is_frozen());
+            let age = commits::age(row);
             self.not_after == DECIDED || trigger::decide_for(Action::Delete, age, commit).applies
         };
         let find = || {
@@ -181,11 +175,9 @@ impl LateWriter<'_> {
         (!old.is_empty()).then(find)?
     }
 
-    fn store(&self, old: Option<Row>, new: Option<Row>) -> Option<Row> {
-        // SAFETY: the table is open.
-        let triggers = unsafe { (*self.table.relation).trigdesc.as_mut() };
+    fn store(&self, old: Option<Row>, new: Option<Row>) -> Option<Row<'a>> {
         if let Some(old) = old
-            && triggers.is_some_and(internal_trigger::sends_changes)
+            && internal_trigger::sends_changes(self.table.relation)
         {
             send(self.table, old, new);
         }
@@ -198,10 +190,5 @@ impl LateWriter<'_> {
 }
 
 fn wins(remote: Option<Row>, local: Row, index: Option<&[u8]>) -> bool {
-    trigger::allows(
-        local,
-        commits::age(local.raw_xmin(), local.is_frozen()),
-        remote,
-        index,
-    )
+    trigger::allows(local, commits::age(local), remote, index)
 }

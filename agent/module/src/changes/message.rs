@@ -1,6 +1,7 @@
 //! Rows of `pgaa.row_change`. A table's row travels as a `text[]`: the name of each column, then its value.
 
 use crate::own_table::{self, split};
+use crate::pg;
 use pgrx::pg_sys;
 use std::ffi::{CStr, CString, c_char};
 use std::ptr::null_mut;
@@ -60,10 +61,7 @@ pub unsafe fn decode(array: pg_sys::Datum) -> RowText {
             &mut length,
         );
         let element = |place: usize| {
-            (!*nulls.add(place)).then(|| {
-                CStr::from_ptr(pg_sys::text_to_cstring((*values.add(place)).cast_mut_ptr()))
-                    .to_owned()
-            })
+            (!*nulls.add(place)).then(|| pg::c_string(*values.add(place)).to_owned())
         };
         (0..length as usize / 2)
             .map(|pair| (element(2 * pair).unwrap_or_default(), element(2 * pair + 1)))

@@ -1,7 +1,7 @@
 //! Reads and locks the rows of a table, without the planner: no policy hides any.
 
 use super::table::{Table, Values};
-use crate::row::Row;
+use crate::pg::{OpenRelation, Relation, Row, Scan};
 use crate::scratch::Scratch;
 use pgrx::pg_sys;
 
@@ -22,133 +22,115 @@ pub struct Access {
 impl Access {
     /// `None` unless this is a B-tree of all rows, on columns that have one of the values.
     pub fn by_index(oid: pg_sys::Oid, values: &Values<'_>) -> Option<Access> {
-        // SAFETY: the index's arrays have an entry for each key column, and are read while it is open.
-        unsafe {
-            let index = pg_sys::index_open(oid, pg_sys::AccessShareLock as i32);
-            let form = &*(*index).rd_index;
-            let whole = pg_sys::heap_attisnull(
-                (*index).rd_indextuple,
-                pg_sys::Anum_pg_index_indpred as i32,
+        let index = OpenRelation::index(oid, pg_sys::AccessShareLock).keep_lock();
+        let predicate = pg_sys::Anum_pg_index_indpred as i32;
+        // SAFETY: an open index has its row of pg_index.
+        let whole = unsafe {
+            pg_sys::heap_attisnull(
+                (*index.as_ptr()).rd_indextuple,
+                predicate,
                 std::ptr::null_mut(),
-            );
-            let usable =
-                whole && form.indisvalid && (*(*index).rd_rel).relam == pg_sys::BTREE_AM_OID;
-            let key = |place: usize| {
-                let number = *form.indkey.values.as_ptr().add(place);
-                let (_, value) = values
-                    .iter()
-                    .find(|(column, _)| usable && column.number == number)?;
-                let operand = *(*index).rd_opcintype.add(place);
-                let operator = pg_sys::get_opfamily_member(
-                    *(*index).rd_opfamily.add(place),
-                    operand,
-                    operand,
-                    EQUAL as i16,
-                );
-                let flags = value.map_or(pg_sys::SK_ISNULL | pg_sys::SK_SEARCHNULL, |_| 0);
-                let mut key = pg_sys::ScanKeyData::default();
-                pg_sys::ScanKeyEntryInitialize(
-                    &mut key,
-                    flags as i32,
-                    number,
-                    EQUAL,
-                    pg_sys::InvalidOid,
-                    *(*index).rd_indcollation.add(place),
-                    pg_sys::get_opcode(operator),
-                    value.unwrap_or(0.into()),
-                );
-                Some(key)
-            };
-            let keys: Option<Vec<_>> = (0..form.indnkeyatts as usize).map(key).collect();
-            let unique = form.indisunique;
-            pg_sys::index_close(index, pg_sys::NoLock as i32);
-            let mut keys = keys?;
-            // A scan takes the keys of a column that the index has twice for those of its first place.
-            let mut seen = std::collections::BTreeSet::new();
-            keys.retain(|key| seen.insert(key.sk_attno));
-            let unique = unique && keys.iter().all(|key| key.sk_flags == 0);
-            Some(Access {
-                index: oid,
-                keys,
-                unique,
-            })
-        }
+            )
+        };
+        let usable =
+            whole && index.index().indisvalid && index.class().relam == pg_sys::BTREE_AM_OID;
+        let key = |place: usize| {
+            let number = index.key_columns()[place];
+            let (_, value) = values
+                .iter()
+                .find(|(column, _)| usable && column.number == number)?;
+            Some(equality(&index, place, *value))
+        };
+        let mut keys: Vec<_> = (0..index.key_columns().len())
+            .map(key)
+            .collect::<Option<_>>()?;
+        // A scan takes the keys of a column that the index has twice for those of its first place.
+        let mut seen = std::collections::BTreeSet::new();
+        keys.retain(|key| seen.insert(key.sk_attno));
+        let unique = index.index().indisunique && keys.iter().all(|key| key.sk_flags == 0);
+        Some(Access {
+            index: oid,
+            keys,
+            unique,
+        })
     }
 
     /// The access that probably reads the fewest rows.
     pub fn best(table: &Table, values: &Values<'_>) -> Access {
-        // SAFETY: the result is a list of OIDs, or null.
-        let indexes: Vec<_> = unsafe {
-            let list = pg_sys::RelationGetIndexList(table.relation).as_ref();
-            let cells =
-                list.map(|list| std::slice::from_raw_parts(list.elements, list.length as usize));
-            cells
-                .into_iter()
-                .flatten()
-                .map(|cell| cell.oid_value)
-                .collect()
-        };
-        let usable = indexes
-            .into_iter()
+        let usable = table
+            .relation
+            .indexes()
             .filter_map(|index| Access::by_index(index, values));
         usable
             .max_by_key(|access| (access.unique, access.keys.len()))
             .unwrap_or_default()
     }
 
-    /// The first row that `accepts` takes. That function must not keep the row, or memory of PostgreSQL.
+    /// The first row that `accepts` takes. That function must not keep memory of PostgreSQL.
     pub fn find(mut self, table: &Table, mut accepts: impl FnMut(Row) -> bool) -> Option<Place> {
         let mut scratch = Scratch::new(c"pgaa row search");
-        // SAFETY: each tuple is used before the next is fetched.
-        unsafe {
-            let snapshot = pg_sys::RegisterSnapshot(pg_sys::GetLatestSnapshot());
-            let count = self.keys.len() as i32;
-            let keys = if count > 0 {
-                self.keys.as_mut_ptr()
-            } else {
-                std::ptr::null_mut()
-            };
-            let scan = pg_sys::systable_beginscan(
-                table.relation,
-                self.index,
-                count > 0,
-                snapshot,
-                count,
-                keys,
-            );
-            let found = std::iter::from_fn(|| pg_sys::systable_getnext(scan).as_mut())
-                .map(|tuple| Row::new(table.relation, tuple))
-                .find(|row| scratch.run(|| accepts(*row)))
-                .map(Row::place);
-            pg_sys::systable_endscan(scan);
-            pg_sys::UnregisterSnapshot(snapshot);
-            found
-        }
+        // SAFETY: registering copies the snapshot.
+        let snapshot = unsafe { pg_sys::RegisterSnapshot(pg_sys::GetLatestSnapshot()) };
+        // SAFETY: the keys were made for this index.
+        let mut scan = unsafe { Scan::new(table.relation, snapshot, self.index, &mut self.keys) };
+        let found = loop {
+            match scan.next_row() {
+                // SAFETY: the result is a boolean.
+                Some(row) if !unsafe { scratch.run(|| accepts(row)) } => {}
+                row => break row.map(Row::place),
+            }
+        };
+        drop(scan);
+        // SAFETY: the scan has ended.
+        unsafe { pg_sys::UnregisterSnapshot(snapshot) };
+        found
     }
 }
 
+/// The condition that a key column of a B-tree has this value.
+fn equality(index: &Relation, place: usize, value: Option<pg_sys::Datum>) -> pg_sys::ScanKeyData {
+    let number = index.key_columns()[place];
+    let flags = value.map_or(pg_sys::SK_ISNULL | pg_sys::SK_SEARCHNULL, |_| 0);
+    let mut key = pg_sys::ScanKeyData::default();
+    // SAFETY: the index's arrays have an entry for each key column.
+    unsafe {
+        let index = index.as_ptr();
+        let (family, operand) = (
+            *(*index).rd_opfamily.add(place),
+            *(*index).rd_opcintype.add(place),
+        );
+        let operator = pg_sys::get_opfamily_member(family, operand, operand, EQUAL as i16);
+        pg_sys::ScanKeyEntryInitialize(
+            &mut key,
+            flags as i32,
+            number,
+            EQUAL,
+            pg_sys::InvalidOid,
+            *(*index).rd_indcollation.add(place),
+            pg_sys::get_opcode(operator),
+            value.unwrap_or(0.into()),
+        );
+    }
+    key
+}
+
 /// A copy of the row at this place, locked. `None` if it was updated or deleted.
-pub fn lock(table: &Table, place: Place) -> Option<Row> {
-    // SAFETY: the table is open.
+pub fn lock<'a>(table: &Table<'a>, place: Place) -> Option<Row<'a>> {
+    // SAFETY: `as_owner` has checked that the table is a heap.
     unsafe { lock_row(table.relation, place) }
 }
 
 /// # Safety
 ///
-/// The table must be open.
-pub unsafe fn lock_row(table: pg_sys::Relation, (block, offset): Place) -> Option<Row> {
+/// The table must be a heap.
+pub unsafe fn lock_row(relation: &Relation, (block, offset): Place) -> Option<Row<'_>> {
+    let (table, snapshot) = (relation.as_ptr(), &raw mut pg_sys::SnapshotSelfData);
     let mut tuple = pg_sys::HeapTupleData::default();
     pgrx::itemptr::item_pointer_set_all(&mut tuple.t_self, block, offset);
     let (mut fetched, mut locked) = (0, 0);
     // SAFETY: the table is a heap. The first pin keeps vacuum from removing the tuple until it is copied.
     unsafe {
-        if !pg_sys::heap_fetch(
-            table,
-            &raw mut pg_sys::SnapshotSelfData,
-            &mut tuple,
-            &mut fetched,
-            false,
-        ) {
+        if !pg_sys::heap_fetch(table, snapshot, &mut tuple, &mut fetched, false) {
             return None;
         }
         let result = pg_sys::heap_lock_tuple(
@@ -162,7 +144,7 @@ pub unsafe fn lock_row(table: pg_sys::Relation, (block, offset): Place) -> Optio
             &mut pg_sys::TM_FailureData::default(),
         );
         let row = (result == pg_sys::TM_Result::TM_Ok)
-            .then(|| Row::new(table, pg_sys::heap_copytuple(&mut tuple)));
+            .then(|| Row::new(relation, pg_sys::heap_copytuple(&mut tuple)));
         pg_sys::ReleaseBuffer(locked);
         pg_sys::ReleaseBuffer(fetched);
         row
@@ -170,7 +152,10 @@ pub unsafe fn lock_row(table: pg_sys::Relation, (block, offset): Place) -> Optio
 }
 
 /// Searches until the row that is found can be locked.
-pub fn find_and_lock(table: &Table, mut find: impl FnMut() -> Option<Place>) -> Option<Row> {
+pub fn find_and_lock<'a>(
+    table: &Table<'a>,
+    mut find: impl FnMut() -> Option<Place>,
+) -> Option<Row<'a>> {
     loop {
         pgrx::check_for_interrupts!();
         if let Some(row) = lock(table, find()?) {

@@ -5,7 +5,7 @@
 
 use super::scan::{self, Access, Place};
 use super::table::{Table, Values};
-use crate::row::Row;
+use crate::pg::Row;
 use pgrx::pg_sys;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -34,12 +34,12 @@ pub struct History {
 
 impl History {
     /// Locks a row with these values that `eligible` takes.
-    pub fn find(
+    pub fn find<'a>(
         &mut self,
-        table: &Table,
+        table: &Table<'a>,
         values: &Values<'_>,
         eligible: impl Fn(Row) -> bool,
-    ) -> Option<Row> {
+    ) -> Option<Row<'a>> {
         let columns: Vec<i16> = values.iter().map(|(column, _)| column.number).collect();
         if self.columns != columns {
             *self = History {
@@ -52,7 +52,7 @@ impl History {
             .iter()
             .map(|(column, _)| (column, column.text_in(wanted)))
             .collect();
-        let matches = |row| {
+        let matches = |row: Row| {
             texts
                 .iter()
                 .all(|(column, text)| column.text_in(row) == *text)
@@ -73,7 +73,7 @@ impl History {
         let (access, began) = (Access::best(table, values), Instant::now());
         let found = scan::find_and_lock(table, || access.clone().find(table, matches));
         // One search alone, such as a wait for a lock, is no bulk change.
-        if !self.spent.is_zero() && self.spent > HASHING_A_PAGE * pages(table) {
+        if !self.spent.is_zero() && self.spent > HASHING_A_PAGE * table.relation.blocks() {
             self.hash_rows(table, values, found.map(Row::place).unwrap_or_default());
         } else {
             self.spent += began.elapsed().saturating_sub(FAST_SEARCH);
@@ -124,13 +124,6 @@ fn hash(values: &Values<'_>, row: Row) -> u32 {
         column.text_in(row).hash(&mut hasher);
     }
     hasher.finish() as u32
-}
-
-fn pages(table: &Table) -> u32 {
-    // SAFETY: the table is open.
-    unsafe {
-        pg_sys::RelationGetNumberOfBlocksInFork(table.relation, pg_sys::ForkNumber::MAIN_FORKNUM)
-    }
 }
 
 fn inserted(table: &Table) -> i64 {

@@ -7,9 +7,9 @@ use super::cache::key_index;
 use super::message::{self, encode};
 use super::table::{Table, Values};
 use super::write::fits_partition;
-use crate::row::Row;
+use crate::pg::{self, Call, Row, RowTrigger};
 use crate::rule::Action;
-use crate::{internal_trigger, merge, worker};
+use crate::{merge, worker};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::{CStr, CString};
 
@@ -36,25 +36,24 @@ const PLAIN_TYPES: [pg_sys::Oid; 8] = [
 ];
 
 #[pg_guard]
-pub unsafe extern "C-unwind" fn send_row_change(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: the kind of call is checked first. The table and its rows stay valid until this returns.
-    unsafe {
-        let trigger = internal_trigger::row_trigger(call);
-        let table = trigger.tg_relation;
-        let old = Row::new(table, trigger.tg_trigtuple);
-        let new = pgrx::trigger_fired_by_update(trigger.tg_event)
-            .then(|| Row::new(table, trigger.tg_newtuple));
-        // Every node runs a replicated statement or a replica trigger itself. But pglogical turns an insert that meets a row into an
-        // update, and a relay must pass that on.
-        let sends = (*trigger.tg_trigger).tgisinternal
-            && (!worker::applies_for_mesh() || worker::action() == Some(Action::Insert));
-        let table = Table::new(table);
-        // PostgreSQL turns an update that leaves the partition into a delete and an insert, which are sent as such.
-        if sends && new.is_none_or(|new| fits_partition(&table, new)) {
-            send(&table, old, new);
-        }
-        new.unwrap_or(old).tuple().into()
+pub extern "C-unwind" fn send_row_change(call: Call) -> pg_sys::Datum {
+    let RowTrigger {
+        table,
+        row: old,
+        new,
+        is_internal,
+        ..
+    } = call.row_trigger();
+    // Every node runs a replicated statement or a replica trigger itself. But pglogical turns an insert that meets a row into an
+    // update, and a relay must pass that on.
+    let sends =
+        is_internal && (!worker::applies_for_mesh() || worker::action() == Some(Action::Insert));
+    let table = Table::new(table);
+    // PostgreSQL turns an update that leaves the partition into a delete and an insert, which are sent as such.
+    if sends && new.is_none_or(|new| fits_partition(&table, new)) {
+        send(&table, old, new);
     }
+    new.unwrap_or(old).tuple().into()
 }
 
 pub fn send(table: &Table, old: Row, new: Option<Row>) {
@@ -84,29 +83,22 @@ pub fn emit_change(table: &Table, frees_key: bool, old: &Values<'_>, new: Option
     };
     let mut values = old.iter().chain(new.into_iter().flatten());
     let needs_settings = values.any(|(column, _)| !PLAIN_TYPES.contains(&column.type_oid));
-    // SAFETY: an error ends the level of settings with the transaction. The message has the types of its columns.
-    unsafe {
-        let level = pg_sys::NewGUCNestLevel();
-        for (name, value) in OUTPUT.into_iter().filter(|(name, _)| {
-            needs_settings || *name == c"quote_all_identifiers" && pg_sys::quote_all_identifiers
-        }) {
-            pg_sys::set_config_option(
-                name.as_ptr(),
-                value.as_ptr(),
-                pg_sys::GucContext::PGC_USERSET,
-                pg_sys::GucSource::PGC_S_SESSION,
-                pg_sys::GucAction::GUC_ACTION_SAVE,
-                true,
-                0,
-                false,
-            );
+    // SAFETY: copies a variable of this process.
+    let quotes_all = unsafe { pg_sys::quote_all_identifiers };
+    let message = pg::with_settings_level(true, || {
+        for (name, value) in OUTPUT {
+            if needs_settings || quotes_all && name == c"quote_all_identifiers" {
+                pg::set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
+            }
         }
-        let name = message::text(
-            &CString::new(Row::new(table.relation, std::ptr::null_mut()).table_name())
-                .unwrap_or_default(),
-        );
-        let [old, new] = [Some(old), new].map(|values| values.map(print));
-        pg_sys::AtEOXact_GUC(true, level);
-        message::emit([Some(frees_key.into()), Some(name), old, new]);
-    }
+        let name = message::text(&CString::new(table.relation.quoted_name()).unwrap_or_default());
+        [
+            Some(frees_key.into()),
+            Some(name),
+            Some(print(old)),
+            new.map(print),
+        ]
+    });
+    // SAFETY: the message has the types of its columns.
+    unsafe { message::emit(message) };
 }

@@ -1,15 +1,15 @@
 //! An open table, and the conversion of its rows from and to text.
 
 use super::message::RowText;
-use crate::own_table::split;
-use crate::row::Row;
-use pgrx::{PgTupleDesc, pg_sys};
+use crate::own_table;
+use crate::pg::{self, Relation, Row};
+use pgrx::pg_sys;
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 
-/// A table that stays open and locked while this value is used.
-pub struct Table {
-    pub relation: pg_sys::Relation,
+/// An open table with its stored columns. All rows and values given to it must be its own.
+pub struct Table<'t> {
+    pub relation: &'t Relation,
     /// Without dropped and generated columns.
     columns: Vec<Column>,
 }
@@ -34,13 +34,9 @@ pub fn value_in(values: &Values<'_>, column: &Column) -> Option<pg_sys::Datum> {
     values.iter().find(|(it, _)| it.number == column.number)?.1
 }
 
-impl Table {
-    /// # Safety
-    ///
-    /// The relation must stay open while the result is used, and all rows given to it must be its own.
-    pub unsafe fn new(relation: pg_sys::Relation) -> Table {
-        // SAFETY: the open table keeps its descriptor, and this wrapper doesn't release it.
-        let all = unsafe { PgTupleDesc::from_pg_unchecked((*relation).rd_att) };
+impl<'t> Table<'t> {
+    pub fn new(relation: &'t Relation) -> Table<'t> {
+        let all = relation.columns();
         let stored = all
             .iter()
             .filter(|one| !one.attisdropped && one.attgenerated == 0);
@@ -51,8 +47,7 @@ impl Table {
     }
 
     pub fn oid(&self) -> pg_sys::Oid {
-        // SAFETY: the table is open.
-        unsafe { (*self.relation).rd_id }
+        self.relation.oid()
     }
 
     pub fn columns(&self) -> impl Iterator<Item = &Column> {
@@ -63,19 +58,6 @@ impl Table {
         self.columns()
             .map(|column| (column, row.datum(column.number)))
             .collect()
-    }
-
-    pub fn checks(&self) -> &[pg_sys::ConstrCheck] {
-        // SAFETY: the open table keeps its descriptor, whose array has this length.
-        unsafe {
-            let constraints = (*(*self.relation).rd_att)
-                .constr
-                .as_ref()
-                .filter(|it| it.num_check > 0);
-            constraints.map_or(&[], |it| {
-                std::slice::from_raw_parts(it.check, it.num_check.into())
-            })
-        }
     }
 
     pub fn print(&self, row: Row) -> RowText {
@@ -135,7 +117,8 @@ impl Table {
     fn default_of(&self, column: &Column) -> Option<pg_sys::Datum> {
         // SAFETY: the table has this column. The result of `evaluate_expr` is a constant in the current memory context.
         unsafe {
-            let default = pg_sys::build_column_default(self.relation, column.number.into());
+            let default =
+                pg_sys::build_column_default(self.relation.as_ptr(), column.number.into());
             let planned = pg_sys::expression_planner(default.cast::<pg_sys::Expr>().as_mut()?);
             let value = pg_sys::evaluate_expr(planned, column.type_oid, -1, pg_sys::InvalidOid);
             let value = &*value.cast::<pg_sys::Const>();
@@ -144,45 +127,36 @@ impl Table {
     }
 
     /// A row with these values. Its other columns are those of `base`, or null.
-    pub fn form(&self, values: &Values<'_>, base: Option<Row>) -> Row {
-        // SAFETY: there is one value for each column of the descriptor, of that column's type.
-        unsafe {
-            let descriptor = (*self.relation).rd_att;
-            let mut all = vec![None; (*descriptor).natts as usize];
-            let kept = self
-                .columns
-                .iter()
-                .map(|column| (column, base.and_then(|row| row.datum(column.number))));
-            for (column, value) in kept.chain(values.iter().copied()) {
-                all[column.number as usize - 1] = value;
-            }
-            let (mut values, mut nulls) = split(all.into_iter());
-            Row::new(
-                self.relation,
-                pg_sys::heap_form_tuple(descriptor, values.as_mut_ptr(), nulls.as_mut_ptr()),
-            )
+    pub fn form(&self, values: &Values<'_>, base: Option<Row>) -> Row<'t> {
+        let mut all = vec![None; self.relation.column_count()];
+        let kept = self
+            .columns
+            .iter()
+            .map(|column| (column, base.and_then(|row| row.datum(column.number))));
+        for (column, value) in kept.chain(values.iter().copied()) {
+            all[column.number as usize - 1] = value;
         }
+        // SAFETY: there is one value for each column, of that column's type.
+        unsafe { own_table::form(self.relation, all.into_iter()) }
     }
 }
 
 impl Column {
     fn new(attribute: &pg_sys::FormData_pg_attribute) -> Column {
         let (mut output, mut modifier) = (pg_sys::InvalidOid, attribute.atttypmod);
-        // SAFETY: catalog lookups, and a copy of a terminated name.
-        unsafe {
-            // An old row need not satisfy a domain's constraint that is NOT VALID.
-            let type_oid = pg_sys::getBaseTypeAndTypmod(attribute.atttypid, &mut modifier);
-            pg_sys::getTypeOutputInfo(type_oid, &mut output, &mut false);
-            let name = CStr::from_ptr(attribute.attname.data.as_ptr()).to_owned();
-            Column {
-                number: attribute.attnum,
-                name,
-                type_oid,
-                declared_type: attribute.atttypid,
-                length: (!attribute.attbyval).then_some(attribute.attlen),
-                modifier,
-                output,
-            }
+        // An old row need not satisfy a domain's constraint that is NOT VALID.
+        // SAFETY: a catalog lookup.
+        let type_oid = unsafe { pg_sys::getBaseTypeAndTypmod(attribute.atttypid, &mut modifier) };
+        // SAFETY: a catalog lookup.
+        unsafe { pg_sys::getTypeOutputInfo(type_oid, &mut output, &mut false) };
+        Column {
+            number: attribute.attnum,
+            name: pg::name(&attribute.attname).to_owned(),
+            type_oid,
+            declared_type: attribute.atttypid,
+            length: (!attribute.attbyval).then_some(attribute.attlen),
+            modifier,
+            output,
         }
     }
 

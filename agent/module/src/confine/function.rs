@@ -1,6 +1,7 @@
 //! What the catalog says about a function that is being called.
 
-use super::{is_superuser, settings};
+use super::settings;
+use crate::pg::{self, Procedure};
 use crate::worker;
 use pgrx::pg_sys;
 use std::ffi::CStr;
@@ -37,26 +38,14 @@ impl Function {
         if oid.to_u32() < pg_sys::FirstNormalObjectId {
             return None;
         }
-        // SAFETY: a catalog lookup, where the function manager has just made one itself. The entry is read before it
-        // is released.
-        unsafe {
-            let cache = pg_sys::SysCacheIdentifier::PROCOID as i32;
-            let entry = pg_sys::SearchSysCache1(cache, oid.into());
-            if entry.is_null() {
-                return None;
-            }
-            let row = &*pg_sys::GETSTRUCT(entry).cast::<pg_sys::FormData_pg_proc>();
-            let is_own = [worker::own_schema(), pg_sys::PG_CATALOG_NAMESPACE.into()]
-                .contains(&row.pronamespace);
-            let (column, mut is_null) = (pg_sys::Anum_pg_proc_proconfig as i16, false);
-            let clauses = pg_sys::SysCacheGetAttr(cache, entry, column, &raw mut is_null);
-            let clauses = settings::List::new((!is_null).then_some(clauses));
-            let is_skipped =
-                is_compiled(row.prolang) || row.prokind as u8 == pg_sys::PROKIND_PROCEDURE;
-            let found = (!is_skipped).then(|| Function::new(row, &clauses, is_own));
-            pg_sys::ReleaseSysCache(entry);
-            found
-        }
+        let row = Procedure::find(oid)?;
+        let is_own =
+            [worker::own_schema(), pg_sys::PG_CATALOG_NAMESPACE.into()].contains(&row.pronamespace);
+        let column = pg_sys::Anum_pg_proc_proconfig as i16;
+        // SAFETY: the column is a text[], which is copied.
+        let clauses = unsafe { settings::List::new(row.entry().datum(column)) };
+        let is_skipped = is_compiled(row.prolang) || row.prokind as u8 == pg_sys::PROKIND_PROCEDURE;
+        (!is_skipped).then(|| Function::new(&row, &clauses, is_own))
     }
 
     fn new(row: &pg_sys::FormData_pg_proc, clauses: &settings::List, is_own: bool) -> Function {
@@ -64,7 +53,7 @@ impl Function {
         let is_trigger = [pg_sys::TRIGGEROID, pg_sys::EVENT_TRIGGEROID].contains(&row.prorettype);
         Function {
             oid: row.oid,
-            kind: match is_superuser(row.proowner) {
+            kind: match pg::is_superuser(row.proowner) {
                 true if is_own => Kind::Own,
                 true if is_trigger || sets("search_path") => Kind::Vouched,
                 _ => Kind::User,

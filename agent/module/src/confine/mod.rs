@@ -8,6 +8,7 @@ pub mod settings;
 pub mod statements;
 mod tables;
 
+use crate::pg;
 use crate::statement::volatility;
 use crate::{anomalies, order, worker};
 pub use function::is_compiled;
@@ -77,9 +78,9 @@ unsafe extern "C-unwind" fn around_call(
 extern "C-unwind" fn is_wrapped(function: pg_sys::Oid) -> bool {
     let caller = Identity::current();
     Function::find(function).is_some_and(|found| match (found.kind, caller.scope()) {
-        (Kind::Own, scope) => scope != Scope::Own && is_superuser(caller.role),
+        (Kind::Own, scope) => scope != Scope::Own && pg::is_superuser(caller.role),
         (_, Scope::Application | Scope::Confined) => false,
-        (_, Scope::Vouched) => !is_superuser(found.owner),
+        (_, Scope::Vouched) => !pg::is_superuser(found.owner),
         (_, Scope::Mesh | Scope::Own) => true,
     })
 }
@@ -107,6 +108,9 @@ unsafe extern "C-unwind" fn call(info: pg_sys::FunctionCallInfo) -> pg_sys::Datu
     }
 }
 
+/// # Safety
+///
+/// The call must be in progress.
 #[pg_guard]
 unsafe extern "C-unwind" fn enter(info: pg_sys::FunctionCallInfo) -> Saved {
     // SAFETY: the call is in progress, and the kind of its context is checked.
@@ -122,7 +126,7 @@ unsafe extern "C-unwind" fn enter(info: pg_sys::FunctionCallInfo) -> Saved {
     let caller = Identity::current();
     let callee = match function.kind {
         Kind::Own => caller.within(Scope::Own),
-        Kind::Vouched if is_superuser(caller.role) => caller.within(Scope::Vouched),
+        Kind::Vouched if pg::is_superuser(caller.role) => caller.within(Scope::Vouched),
         _ if is_trusted(caller) => caller.within(Scope::Application),
         _ => confined(&function, caller, fired_for),
     };
@@ -162,7 +166,7 @@ fn confined(function: &Function, caller: Identity, fired_for: Option<pg_sys::Oid
         // PostgreSQL has already applied that clause, with a superuser's rights.
         refuse(function, "it sets the role");
     }
-    let keeps_role = function.is_security_definer || !is_superuser(caller.role);
+    let keeps_role = function.is_security_definer || !pg::is_superuser(caller.role);
     let is_callable = fired_for.is_some() || function.is_granted_to(pg_sys::InvalidOid);
     if keeps_role && (is_callable || !function.is_security_definer) {
         return caller.confined_to(caller.role);
@@ -173,7 +177,7 @@ fn confined(function: &Function, caller: Identity, fired_for: Option<pg_sys::Oid
     if !is_callable && !function.is_granted_to(role) {
         refuse(function, "the table's owner may not execute it");
     }
-    match (keeps_role, is_superuser(role)) {
+    match (keeps_role, pg::is_superuser(role)) {
         (_, true) => caller.within(Scope::Vouched),
         (true, false) => caller.confined_to(caller.role),
         (false, false) => caller.confined_to(role),
@@ -191,26 +195,18 @@ fn refuse(function: &Function, reason: &str) -> ! {
 
 /// With `security.trust_table_owners` apply workers and the `COPY` of a join keep their rights.
 fn is_trusted(caller: Identity) -> bool {
-    // SAFETY: the portal is null or running. The sequence is locked by the function that reads it.
-    unsafe {
-        let command = pg_sys::ActivePortal
-            .as_ref()
-            .map(|portal| portal.commandTag);
-        let copies = command == Some(pg_sys::CommandTag::CMDTAG_COPY);
-        if caller.scope() != Scope::Mesh || !(copies || worker::applies_for_mesh()) {
-            return false;
-        }
-        let flag = pg_sys::get_relname_relid(c"trust_table_owners".as_ptr(), worker::own_schema());
-        caller.with_role(pg_sys::GetSessionUserId()).assume();
-        let read =
-            || pgrx::direct_function_call(pg_sys::pg_sequence_last_value, &[Some(flag.into())]);
-        let trusted = flag != pg_sys::InvalidOid && read() == Some(1_i64);
-        caller.assume();
-        trusted
+    // SAFETY: the portal is null or running.
+    let command = unsafe { pg_sys::ActivePortal.as_ref() }.map(|portal| portal.commandTag);
+    let copies = command == Some(pg_sys::CommandTag::CMDTAG_COPY);
+    if caller.scope() != Scope::Mesh || !(copies || worker::applies_for_mesh()) {
+        return false;
     }
-}
-
-fn is_superuser(role: pg_sys::Oid) -> bool {
-    // SAFETY: a catalog lookup; functions are only called in transactions.
-    unsafe { pg_sys::superuser_arg(role) }
+    let flag = pg::relation_oid(worker::own_schema(), c"trust_table_owners");
+    // SAFETY: copies a variable of this process.
+    let session = caller.with_role(unsafe { pg_sys::GetSessionUserId() });
+    // SAFETY: the function takes an OID, and locks the sequence.
+    let read = || unsafe {
+        pgrx::direct_function_call(pg_sys::pg_sequence_last_value, &[Some(flag.into())])
+    };
+    flag != pg_sys::InvalidOid && session.run(read) == Some(1_i64)
 }

@@ -1,7 +1,7 @@
 //! Chooses the role that a user's function runs as.
 
-use super::is_superuser;
 use super::tables::{self, Owners};
+use crate::pg;
 use pgrx::pg_sys::{self, Oid};
 
 /// `fired_for` is the owner of a trigger's table. `None` if every choice could give one role the rights of another.
@@ -9,10 +9,10 @@ pub fn for_call(function_owner: Oid, fired_for: Option<Oid>) -> Option<Oid> {
     let owners = fired_for.map_or_else(tables::owners, |owner| Owners::Open(vec![owner]));
     // SAFETY: a catalog lookup.
     let includes = |member, role| unsafe { pg_sys::is_member_of_role(member, role) };
-    let chosen = choose(function_owner, owners, is_superuser, includes);
+    let chosen = choose(function_owner, owners, pg::is_superuser, includes);
     // SAFETY: copies a variable of this process.
     let session = unsafe { pg_sys::GetOuterUserId() };
-    if is_superuser(session) {
+    if pg::is_superuser(session) {
         return chosen;
     }
     // In one of our triggers. The user can open any table that it may read.

@@ -65,6 +65,15 @@ impl Identity {
         unsafe { pg_sys::SetUserIdAndSecContext(self.role, self.context) }
     }
 
+    /// Runs `work` as this identity. After an error the rollback restores the previous one.
+    pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
+        let previous = Identity::current();
+        self.assume();
+        let result = work();
+        previous.assume();
+        result
+    }
+
     pub fn scope(self) -> Scope {
         use Scope::{Application, Confined, Mesh, Own, Vouched};
         [Application, Mesh, Own, Vouched, Confined]
@@ -91,9 +100,14 @@ impl Identity {
     }
 
     /// As in `VACUUM`: nothing can be left behind in the session or deferred to the commit.
+    pub fn restricted(self) -> Identity {
+        let context = self.context | pg_sys::SECURITY_RESTRICTED_OPERATION as c_int;
+        Identity { context, ..self }
+    }
+
+    /// For a user's function: restricted, and subject to all policies.
     pub fn confined_to(mut self, role: pg_sys::Oid) -> Identity {
-        self.context |= pg_sys::SECURITY_RESTRICTED_OPERATION as c_int;
         self.context &= !(pg_sys::SECURITY_NOFORCE_RLS as c_int);
-        self.with_role(role).within(Scope::Confined)
+        self.restricted().with_role(role).within(Scope::Confined)
     }
 }

@@ -1,14 +1,12 @@
 //! Gives a user's function the settings that it has in its application's sessions.
 
 use super::function::Function;
-use crate::row::bytes;
+use crate::pg::{self, OpenRelation, Scan, bytes};
 use crate::worker;
 use pgrx::pg_sys::{self, Oid};
 use pgrx::{Array, FromDatum};
 use std::cell::Cell;
-use std::ffi::{CStr, CString, c_int};
-use std::num::NonZeroUsize;
-use std::ptr::null_mut;
+use std::ffi::{CString, c_int};
 use std::sync::OnceLock;
 
 /// The OID of `pg_db_role_setting`.
@@ -54,7 +52,7 @@ pub fn install() {
 pub fn enter(function: &Function, role: Oid, changes_role: bool) -> c_int {
     // SAFETY: the caller ends the level, or a rollback does.
     let level = unsafe { pg_sys::NewGUCNestLevel() };
-    let set = |name, value| set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
+    let set = |name, value| pg::set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
     let is_pinned = PINNED_PATHS.contains(&current_path().as_slice());
     let needs_path =
         !function.sets_path && (changes_role || is_pinned || worker::applies_for_mesh());
@@ -65,26 +63,6 @@ pub fn enter(function: &Function, role: Oid, changes_role: bool) -> c_int {
     set(c"row_security", c"on");
     set(c"restrict_nonsystem_relation_kind", c"");
     level
-}
-
-pub fn set(name: &CStr, value: &CStr, action: pg_sys::GucAction::Type) {
-    let (context, source) = (
-        pg_sys::GucContext::PGC_USERSET,
-        pg_sys::GucSource::PGC_S_SESSION,
-    );
-    // SAFETY: PostgreSQL copies the strings.
-    unsafe {
-        pg_sys::set_config_option(
-            name.as_ptr(),
-            value.as_ptr(),
-            context,
-            source,
-            action,
-            true,
-            0,
-            false,
-        );
-    }
 }
 
 fn current_path() -> Vec<u8> {
@@ -118,34 +96,20 @@ fn path_for(function: &Function, role: Oid) -> CString {
 
 /// The search path with which a session of this role starts.
 fn configured_path(role: Oid) -> Vec<u8> {
-    let (any, lock) = (pg_sys::InvalidOid, pg_sys::AccessShareLock as c_int);
-    let mut found = Vec::new();
-    // SAFETY: scans a catalog whose columns are two OIDs and a text[]. Values are copied before the next row.
-    unsafe {
-        let here = pg_sys::MyDatabaseId;
-        let precedence = [(here, role), (any, role), (here, any), (any, any)];
-        let catalog = pg_sys::table_open(ROLE_SETTINGS.into(), lock);
-        let scan = pg_sys::systable_beginscan(catalog, any, false, null_mut(), 0, null_mut());
-        while let Some(row) = pg_sys::systable_getnext(scan).as_mut() {
-            let [database, role, list] = [1, 2, 3].map(|column| {
-                pgrx::heap_getattr_raw(row, NonZeroUsize::new(column)?, (*catalog).rd_att)
-            });
-            let oid = |value: Option<pg_sys::Datum>| {
-                value.map_or(any, |value| Oid::from(value.value() as u32))
-            };
-            if let Some(rank) = precedence
-                .iter()
-                .position(|key| *key == (oid(database), oid(role)))
-            {
-                found.extend(
-                    List::new(list)
-                        .get("search_path")
-                        .map(|path| (rank, path.to_vec())),
-                );
-            }
+    let (any, here) = (pg_sys::InvalidOid, pg::database());
+    let precedence = [(here, role), (any, role), (here, any), (any, any)];
+    let catalog = OpenRelation::table(ROLE_SETTINGS.into(), pg_sys::AccessShareLock);
+    let (mut scan, mut found) = (Scan::all(&catalog), Vec::new());
+    while let Some(row) = scan.next_row() {
+        let oid = |column| {
+            row.datum(column)
+                .map_or(any, |it| Oid::from(it.value() as u32))
+        };
+        if let Some(rank) = precedence.iter().position(|key| *key == (oid(1), oid(2))) {
+            // SAFETY: the column is a text[], which is copied.
+            let list = unsafe { List::new(row.datum(3)) };
+            found.extend(list.get("search_path").map(|path| (rank, path.to_vec())));
         }
-        pg_sys::systable_endscan(scan);
-        pg_sys::table_close(catalog, lock);
     }
     let first = found.into_iter().min().map(|(_, path)| path);
     first

@@ -3,6 +3,7 @@
 //! No hook is told. But pglogical, `COPY`, the planner and the executor all have the table locked and open meanwhile.
 
 use super::scope::{Identity, Scope};
+use crate::pg::{self, OpenRelation};
 use crate::scratch::Scratch;
 use crate::worker;
 use pgrx::pg_sys::{self, Oid};
@@ -65,21 +66,14 @@ fn uses() -> Vec<TableUse> {
 }
 
 fn inspect(table: Oid) -> Option<TableUse> {
-    // SAFETY: the cache entry is pinned while it is read.
-    unsafe {
-        let relation = pg_sys::RelationIdGetRelation(table);
-        let entry = relation.as_ref()?;
-        let triggers = entry.trigdesc.as_ref().map_or(&[][..], |all| {
-            slice::from_raw_parts(all.triggers, all.numtriggers as usize)
-        });
-        let found = TableUse {
-            owner: (*entry.rd_rel).relowner,
-            is_open: entry.rd_refcnt > 1,
-            may_stay_open: worker::applies_for_mesh() && triggers.iter().any(fires_after_apply),
-        };
-        pg_sys::RelationClose(relation);
-        Some(found)
-    }
+    let relation = OpenRelation::cached(table)?;
+    Some(TableUse {
+        owner: relation.class().relowner,
+        // SAFETY: the entry is pinned. One of its pins is ours.
+        is_open: unsafe { (*relation.as_ptr()).rd_refcnt } > 1,
+        may_stay_open: worker::applies_for_mesh()
+            && relation.triggers().iter().any(fires_after_apply),
+    })
 }
 
 fn fires_after_apply(trigger: &pg_sys::Trigger) -> bool {
@@ -119,7 +113,7 @@ fn is_user_table(relation: Oid) -> bool {
     unsafe {
         let pglogical = pg_sys::get_namespace_oid(c"pglogical".as_ptr(), true);
         relation.to_u32() >= pg_sys::FirstNormalObjectId
-            && kinds.contains(&(pg_sys::get_rel_relkind(relation) as u8))
+            && kinds.contains(&pg::relation_kind(relation))
             && ![worker::own_schema(), pglogical].contains(&pg_sys::get_rel_namespace(relation))
     }
 }

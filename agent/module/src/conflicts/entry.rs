@@ -2,7 +2,8 @@
 
 use super::json::{self, Json};
 use super::message;
-use crate::row::{Column, Row, Shape, Value};
+use crate::pg::Row;
+use crate::row::{Column, Shape, Value};
 use crate::rule::{Action, Age, Commit, Verdict};
 use crate::{order, worker};
 
@@ -46,10 +47,10 @@ impl Remote {
 pub struct Meeting<'a> {
     pub action: Action,
     pub verdict: Verdict,
-    pub local: Row,
+    pub local: Row<'a>,
     pub age: Age,
     /// `None` for a delete.
-    pub remote: Option<Row>,
+    pub remote: Option<Row<'a>>,
     /// For an insert, the index by which it has found the row.
     pub index: Option<&'a [u8]>,
     /// Has an insert met a row with another key?
@@ -58,7 +59,10 @@ pub struct Meeting<'a> {
 
 pub fn meeting(meeting: &Meeting<'_>) -> Json {
     let Meeting { local, verdict, .. } = *meeting;
-    let (shape, author) = (local.shape(), Remote::current(&worker::context()));
+    let (shape, author) = (
+        Shape::of(local.table()),
+        Remote::current(&worker::context()),
+    );
     let here = local.values(&shape, ROW_BYTES_MAX, true);
     let there = meeting
         .remote
@@ -136,7 +140,10 @@ pub fn missing(
 
 /// The same for a row that the module has itself.
 pub fn missing_row(action: Action, remote: Row) -> Json {
-    let (shape, author) = (remote.shape(), Remote::current(&worker::context()));
+    let (shape, author) = (
+        Shape::of(remote.table()),
+        Remote::current(&worker::context()),
+    );
     let values = remote.values(&shape, ROW_BYTES_MAX, false);
     missing((action, author), &shape, Ok(&values))
 }
@@ -172,9 +179,9 @@ pub fn parse(shape: &Shape, text: &[u8]) -> Option<Vec<Value>> {
 }
 
 /// Queues rows that have met no conflict.
-pub fn queued(rows: impl Iterator<Item = Row>) -> Json {
+pub fn queued<'a>(rows: impl Iterator<Item = Row<'a>>) -> Json {
     let one = |row: Row| {
-        let shape = row.shape();
+        let shape = Shape::of(row.table());
         suspect(&shape, Some(&row.values(&shape, 0, false)), None)
     };
     json::object([("suspects", json::array(rows.map(one)))])

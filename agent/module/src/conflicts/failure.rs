@@ -3,7 +3,7 @@
 use super::json::{self, Json};
 use super::message;
 use crate::arrival::late;
-use crate::row::bytes;
+use crate::pg::{self, Call, bytes};
 use crate::{anomalies, order, worker};
 use pgrx::pg_sys::{self, XactEvent};
 use pgrx::{PGRXSharedMemory, PgLwLock, pg_guard, pg_shmem_init};
@@ -45,11 +45,7 @@ thread_local! {
     static COMMIT_END: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-#[allow(
-    clippy::undocumented_unsafe_blocks,
-    unexpected_cfgs,
-    reason = "in pgrx's macro"
-)]
+#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     const NONE: Error = Error {
         source: (0, 0, false),
@@ -71,15 +67,9 @@ pub fn on_transaction(event: XactEvent::Type) {
 
 /// Keeps an error if this process is an apply worker. It replaces its predecessor, or else the oldest one.
 pub fn note(error: &pg_sys::ErrorData) {
-    // SAFETY: copies of variables of this process, and the clock.
-    let (database, at, can_lock) = unsafe {
-        let can_lock = !pg_sys::proc_exit_inprogress && error.elevel < pg_sys::PANIC as i32;
-        (
-            pg_sys::MyDatabaseId,
-            pg_sys::GetCurrentTimestamp(),
-            can_lock,
-        )
-    };
+    // SAFETY: copies a variable of this process.
+    let can_lock = !unsafe { pg_sys::proc_exit_inprogress } && error.elevel < pg_sys::PANIC as i32;
+    let (database, at) = (pg::database(), pg::now());
     let Some(subscription) = worker::subscription().filter(|_| can_lock) else {
         return;
     };
@@ -155,12 +145,9 @@ fn describe(
 
 /// `pgaa.apply_errors()`
 #[pg_guard]
-pub unsafe extern "C-unwind" fn apply_errors(_call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: a catalog lookup, and a copy of a variable of this process.
-    let (is_superuser, database) = unsafe { (pg_sys::superuser(), pg_sys::MyDatabaseId.to_u32()) };
-    if !is_superuser {
-        pgrx::error!("this function needs a superuser");
-    }
+pub extern "C-unwind" fn apply_errors(_call: Call) -> pg_sys::Datum {
+    pg::require_superuser();
+    let database = pg::database().to_u32();
     let errors = {
         let errors = ERRORS.share();
         let here = errors

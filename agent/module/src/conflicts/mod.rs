@@ -11,18 +11,17 @@ mod message;
 pub use entry::Meeting;
 
 use crate::own_function::find_own_function;
-use crate::row::{Row, Shape, bytes};
+use crate::pg::{self, Row, bytes};
+use crate::row::Shape;
 use crate::rule::Action;
 use crate::scratch::Scratch;
 use crate::{anomalies, worker};
 use entry::Remote;
 use json::Json;
-use pgrx::pg_guard;
 use pgrx::pg_sys::{self, XactEvent};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::ffi::{c_int, c_void};
-use std::ptr::null_mut;
+use std::ffi::c_int;
 
 /// One call stores about so many bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -73,12 +72,12 @@ thread_local! {
 /// Must come last: its callback then runs first, and the others see what it has written.
 pub fn install() {
     failure::install();
-    // SAFETY: runs once, in the postmaster's only thread. The callback takes no argument.
+    // SAFETY: runs once, in the postmaster's only thread.
     unsafe {
         NEXT = pg_sys::emit_log_hook;
         pg_sys::emit_log_hook = Some(on_message);
-        pg_sys::RegisterXactCallback(Some(on_transaction), null_mut());
     }
+    pg::on_transaction(on_transaction);
 }
 
 /// Records or queues a change that has met a row, as its verdict says.
@@ -94,7 +93,7 @@ pub fn note_missing(action: Action, remote: Row) {
 }
 
 /// Queues rows for comparison.
-pub fn queue(rows: impl Iterator<Item = Row>) {
+pub fn queue<'a>(rows: impl Iterator<Item = Row<'a>>) {
     add(|| entry::queued(rows));
 }
 
@@ -114,12 +113,12 @@ fn add(entry: impl FnOnce() -> Json) {
 /// Counts a routine update of a row from this origin.
 pub fn count_routine(row: Row, origin: u16) {
     let key = (
-        row.table_oid().into(),
+        row.table().oid().into(),
         [worker::remote_commit().origin, origin],
     );
     let count = |counts: &mut Counts| counts.get_mut(&key).map(|(_, count)| *count += 1);
     if ROUTINE.with_borrow_mut(count).is_none() {
-        let shape = row.shape();
+        let shape = Shape::of(row.table());
         ROUTINE.with_borrow_mut(|counts| counts.insert(key, (shape, 1)));
     }
 }
@@ -127,7 +126,7 @@ pub fn count_routine(row: Row, origin: u16) {
 /// If the update trigger was fired by an insert: the index by which that has found the row.
 pub fn take_insert(row: Row) -> Option<Vec<u8>> {
     let insert = PENDING.with_borrow_mut(|pending| pending.insert.take())?;
-    if worker::action() == Some(Action::Insert) && insert.table == row.table_name() {
+    if worker::action() == Some(Action::Insert) && insert.table == row.table().quoted_name() {
         return Some(insert.index);
     }
     PENDING.with_borrow_mut(|pending| pending.queue_table(Some(insert.table)));
@@ -195,8 +194,7 @@ unsafe extern "C-unwind" fn on_message(message: *mut pg_sys::ErrorData) {
     }
 }
 
-#[pg_guard]
-extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_void) {
+fn on_transaction(event: XactEvent::Type) {
     failure::on_transaction(event);
     if !worker::applies_for_mesh() {
         return;
@@ -215,15 +213,9 @@ fn add_routine() {
     if ROUTINE.with_borrow(BTreeMap::is_empty) {
         return;
     }
-    // SAFETY: reads the clock, and the state of this process.
-    let (now, xid) = unsafe {
-        (
-            pg_sys::GetCurrentTimestamp(),
-            pg_sys::GetTopTransactionIdIfAny(),
-        )
-    };
+    let now = pg::now();
     // The clock may have been set back. pglogical's own transactions must not begin to write.
-    if now.abs_diff(ROUTINE_STORED.get()) >= ROUTINE_EVERY_US && u32::from(xid) != 0 {
+    if now.abs_diff(ROUTINE_STORED.get()) >= ROUTINE_EVERY_US && pg::has_written() {
         ROUTINE_STORED.set(now);
         let counts = ROUTINE.take().into_iter();
         let entries =
@@ -279,12 +271,12 @@ fn call(mut entries: impl Iterator<Item = Json>) {
         if batch.is_empty() {
             return;
         }
-        // SAFETY: the function takes a text, and returns void. After an error the rollback removes the snapshot.
-        with_own_memory(|| unsafe {
+        with_own_memory(|| {
             let argument = json::datum(&json::array(batch));
-            pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
-            pg_sys::OidFunctionCall1Coll(function, pg_sys::DEFAULT_COLLATION_OID, argument);
-            pg_sys::PopActiveSnapshot();
+            // SAFETY: the function takes a text, and returns void.
+            pg::with_transaction_snapshot(|| unsafe {
+                pg_sys::OidFunctionCall1Coll(function, pg_sys::DEFAULT_COLLATION_OID, argument)
+            });
         });
     }
 }

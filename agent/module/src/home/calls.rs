@@ -3,6 +3,7 @@
 use super::lease::Phase;
 use super::{SHARED, now};
 use crate::confine::scope;
+use crate::pg::{self, Call};
 use pgrx::{IntoDatum, Uuid, pg_getarg, pg_guard, pg_sys};
 use std::cell::Cell;
 
@@ -13,16 +14,16 @@ thread_local! {
 }
 
 fn require_agent() {
-    // SAFETY: a catalog lookup in a transaction.
-    if !scope::is_mesh_process() || !unsafe { pg_sys::superuser() } {
+    if !scope::is_mesh_process() || !pg::runs_as_superuser() {
         pgrx::error!("only pgaa-agent can use the lease of the home");
     }
 }
 
-fn number(call: pg_sys::FunctionCallInfo, index: usize) -> u64 {
-    // SAFETY: the argument is an int8.
-    let given = unsafe { pg_getarg::<i64>(call, index) };
-    given.unwrap_or_default().max(0).unsigned_abs()
+fn number(call: Call, place: usize) -> u64 {
+    call.get(place)
+        .map_or(0, |it| it.value() as i64)
+        .max(0)
+        .unsigned_abs()
 }
 
 fn voter(uuid: Uuid) -> u128 {
@@ -35,14 +36,18 @@ fn numbers(values: [u64; 3]) -> pg_sys::Datum {
 }
 
 /// `pgaa.describe_home(voters, name)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn describe_home(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+pub unsafe extern "C-unwind" fn describe_home(call: Call) -> pg_sys::Datum {
     require_agent();
     // SAFETY: the arguments have these types.
     let (voters, name) = unsafe {
         (
-            pg_getarg::<Vec<Uuid>>(call, 0),
-            pg_getarg::<String>(call, 1),
+            pg_getarg::<Vec<Uuid>>(call.as_ptr(), 0),
+            pg_getarg::<String>(call.as_ptr(), 1),
         )
     };
     let voters: Vec<u128> = voters.into_iter().flatten().map(voter).collect();
@@ -58,7 +63,7 @@ pub unsafe extern "C-unwind" fn describe_home(call: pg_sys::FunctionCallInfo) ->
 
 /// `pgaa.enter_home_phase(term, phase, length_ms)`
 #[pg_guard]
-pub unsafe extern "C-unwind" fn enter_home_phase(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+pub extern "C-unwind" fn enter_home_phase(call: Call) -> pg_sys::Datum {
     require_agent();
     let (term, length) = (number(call, 0), number(call, 2));
     let phases = [Phase::Closed, Phase::Prepared, Phase::Open, Phase::Draining];
@@ -80,12 +85,16 @@ pub unsafe extern "C-unwind" fn enter_home_phase(call: pg_sys::FunctionCallInfo)
 }
 
 /// `pgaa.renew_home(term, voter, length_ms)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn renew_home(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+pub unsafe extern "C-unwind" fn renew_home(call: Call) -> pg_sys::Datum {
     require_agent();
     let (term, length) = (number(call, 0), number(call, 2));
     // SAFETY: the argument is a UUID.
-    let caller = unsafe { pg_getarg::<Uuid>(call, 1) };
+    let caller = unsafe { pg_getarg::<Uuid>(call.as_ptr(), 1) };
     let mut shared = SHARED.exclusive();
     let (lease, now) = (&mut shared.lease, now());
     let phase = match lease.term() == term {
@@ -109,7 +118,7 @@ pub unsafe extern "C-unwind" fn renew_home(call: pg_sys::FunctionCallInfo) -> pg
 
 /// `pgaa.allow_jobs(length_ms)`
 #[pg_guard]
-pub unsafe extern "C-unwind" fn allow_jobs(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+pub extern "C-unwind" fn allow_jobs(call: Call) -> pg_sys::Datum {
     require_agent();
     let until = now().saturating_add(number(call, 0));
     SHARED.exclusive().jobs_until = until;

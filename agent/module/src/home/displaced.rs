@@ -1,26 +1,23 @@
 //! Refuses reads while this node has only a part of a late commit: see `docs/design/late-commits.md`.
 
 use super::session::is_away;
+use crate::pg::{self, OpenRelation, Scan};
 use crate::worker;
 use pgrx::{PgSqlErrorCode, ereport, pg_guard, pg_sys};
-use std::ptr::null_mut;
 
 /// Call it before a statement reads. Those that use only catalogs go on.
+///
+/// # Safety
+///
+/// The query must have a plan and a snapshot.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn check_query(query: *const pg_sys::QueryDesc) {
-    // SAFETY: the query has a plan, whose list holds OIDs, and a snapshot.
+    // SAFETY: the caller's promise. The plan's list holds OIDs.
     unsafe {
-        let Some(relations) = (*(*query).plannedstmt)
-            .relationOids
-            .as_ref()
-            .filter(|_| is_away())
-        else {
-            return;
-        };
-        let relations = std::slice::from_raw_parts(relations.elements, relations.length as usize);
-        if relations
-            .iter()
-            .any(|it| it.oid_value.to_u32() >= pg_sys::FirstNormalObjectId)
+        let mut relations = pg::oids((*(*query).plannedstmt).relationOids).peekable();
+        if relations.peek().is_some()
+            && is_away()
+            && relations.any(|oid| oid.to_u32() >= pg_sys::FirstNormalObjectId)
         {
             check((*query).snapshot);
         }
@@ -31,22 +28,15 @@ pub unsafe extern "C-unwind" fn check_query(query: *const pg_sys::QueryDesc) {
 ///
 /// The snapshot must be active or registered.
 pub(super) unsafe fn check(snapshot: pg_sys::Snapshot) {
-    let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
-    // SAFETY: a scan of a locked, ordinary table.
-    let is_displaced = unsafe {
-        let oid = pg_sys::get_relname_relid(c"displaced_commit".as_ptr(), worker::own_schema());
-        if snapshot.is_null()
-            || pg_sys::get_rel_relkind(oid).to_ne_bytes() != [pg_sys::RELKIND_RELATION]
-        {
-            return;
-        }
-        let table = pg_sys::table_open(oid, lock);
-        let scan =
-            pg_sys::systable_beginscan(table, pg_sys::InvalidOid, false, snapshot, 0, null_mut());
-        let has_row = !pg_sys::systable_getnext(scan).is_null();
-        pg_sys::systable_endscan(scan);
-        pg_sys::table_close(table, lock);
-        has_row
+    let oid = pg::relation_oid(worker::own_schema(), c"displaced_commit");
+    if snapshot.is_null() || pg::relation_kind(oid) != pg_sys::RELKIND_RELATION {
+        return;
+    }
+    let is_displaced = {
+        let table = OpenRelation::table(oid, pg_sys::AccessShareLock);
+        // SAFETY: the caller's promise. The scan has no keys.
+        let mut scan = unsafe { Scan::new(&table, snapshot, pg_sys::InvalidOid, &mut []) };
+        scan.next_row().is_some()
     };
     if is_displaced {
         ereport!(

@@ -31,11 +31,7 @@ unsafe impl PGRXSharedMemory for Shared {}
 // SAFETY: nothing else in the server has this name.
 static SHARED: PgLwLock<Shared> = unsafe { PgLwLock::new(c"pgaa home lease") };
 
-#[allow(
-    clippy::undocumented_unsafe_blocks,
-    unexpected_cfgs,
-    reason = "in pgrx's macro"
-)]
+#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
 pub fn install() {
     pg_shmem_init!(
         SHARED = Shared {

@@ -2,7 +2,7 @@
 
 use super::{SHARED, displaced, now, ties};
 use crate::confine::scope;
-use crate::row::bytes;
+use crate::pg::{self, bytes};
 use crate::scratch::Scratch;
 use crate::{mesh_settings, parameters, worker};
 use pgrx::pg_sys::{self, NodeTag, XactEvent};
@@ -85,8 +85,7 @@ pub fn install() {
             }
         }
     }
-    // SAFETY: the callback takes no argument, and the library is never unloaded.
-    unsafe { pg_sys::RegisterXactCallback(Some(on_transaction), null_mut()) }
+    pg::on_transaction(on_transaction);
 }
 
 /// Does the lease apply to this session? Needs a transaction.
@@ -98,17 +97,18 @@ fn is_fenced() -> bool {
     let Some(database) = DATABASE.get() else {
         return false;
     };
-    // SAFETY: variables of this process, and catalog lookups.
+
+    if !runs_applications() || scope::is_mesh_process() {
+        return false;
+    }
+    if IS_MESH.with(|known| *known.get_or_init(mesh_settings::is_mesh_connection)) {
+        return false;
+    }
+    // A query can start another one for each of its rows.
+    // SAFETY: the name is null or a string, and the result is a boolean.
     unsafe {
-        if !runs_applications() || scope::is_mesh_process() {
-            return false;
-        }
-        if IS_MESH.with(|known| *known.get_or_init(mesh_settings::is_mesh_connection)) {
-            return false;
-        }
-        // A query can start another one for each of its rows.
         Scratch::new(c"pgaa fence").run(|| {
-            let name = pg_sys::get_database_name(pg_sys::MyDatabaseId);
+            let name = pg_sys::get_database_name(pg::database());
             !name.is_null()
                 && bytes(name) == database.as_bytes()
                 && (ALL_ROLES.get() || has_home_role())
@@ -123,10 +123,10 @@ fn runs_applications() -> bool {
         !name.starts_with(b"pglogical_")
             && ![&b"ParallelWorkerMain"[..], b"PgCronLauncherMain"].contains(&name)
     };
-    // SAFETY: copies variables of this process.
-    let (kind, database) = unsafe { (pg_sys::MyBackendType, pg_sys::MyDatabaseId) };
+    // SAFETY: copies a variable of this process.
+    let kind = unsafe { pg_sys::MyBackendType };
     kind == pg_sys::BackendType::B_BACKEND
-        || database != pg_sys::InvalidOid && worker::entry_point().is_some_and(is_foreign)
+        || pg::database() != pg_sys::InvalidOid && worker::entry_point().is_some_and(is_foreign)
 }
 
 /// Since PostgreSQL 16 the creator of a role is a member that can only administer it.
@@ -152,12 +152,8 @@ fn has_home_role() -> bool {
             b',' as c_char,
             &raw mut names,
         );
-        let Some(names) = names.as_ref() else {
-            return false;
-        };
         let users = [pg_sys::GetSessionUserId(), pg_sys::GetOuterUserId()];
-        let names = std::slice::from_raw_parts(names.elements, names.length as usize);
-        names.iter().any(|name| {
+        pg::cells(names).iter().any(|name| {
             let role = pg_sys::get_role_oid(name.ptr_value.cast(), true);
             role != pg_sys::InvalidOid && users.iter().any(|user| can_act_as(*user, role))
         })
@@ -222,6 +218,10 @@ pub fn require_home(what: &str) -> Option<u64> {
 }
 
 /// The same for a utility statement. Those that control transactions also run in a failed one, which can't read catalogs.
+///
+/// # Safety
+///
+/// The statement must be a parse tree.
 pub unsafe fn fence_utility(statement: *const pg_sys::Node) {
     // SAFETY: the caller passes a parse tree.
     let tag = unsafe { (*statement).type_ };
@@ -259,11 +259,7 @@ fn covers(term: u64) -> bool {
     SHARED.share().lease.covers(term, now())
 }
 
-#[pg_guard]
-extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_void) {
-    // SAFETY: reads a variable of this process.
-    let has_written =
-        || unsafe { pg_sys::GetTopTransactionIdIfAny() } != pg_sys::InvalidTransactionId;
+fn on_transaction(event: XactEvent::Type) {
     if [
         XactEvent::XACT_EVENT_COMMIT,
         XactEvent::XACT_EVENT_ABORT,
@@ -283,7 +279,7 @@ extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_vo
         (XactEvent::XACT_EVENT_PRE_COMMIT, _) if IS_FENCED.get().is_none() => {
             IS_FENCED.set(Some(is_fenced()))
         }
-        (XactEvent::XACT_EVENT_PRE_COMMIT, Transaction::Admitted(term)) if has_written() => {
+        (XactEvent::XACT_EVENT_PRE_COMMIT, Transaction::Admitted(term)) if pg::has_written() => {
             if !covers(term) {
                 let code = PgSqlErrorCode::ERRCODE_READ_ONLY_SQL_TRANSACTION;
                 ereport!(

@@ -7,7 +7,7 @@ use super::{Rules, constraints};
 use crate::changes::{Column, Table, Values, emit_change, value_in, write, write_unchecked};
 use crate::conflicts::{self, Meeting};
 use crate::order::{self, Knowledge};
-use crate::row::Row;
+use crate::pg::Row;
 use crate::rule::{Action, Age, Verdict};
 use crate::{anomalies, commits, trigger, worker};
 use pgrx::AnyNumeric;
@@ -27,9 +27,9 @@ pub enum Change<'v, 'a> {
 
 /// One row, which is locked, during one change.
 pub struct Merger<'a> {
-    table: &'a Table,
+    table: &'a Table<'a>,
     rules: &'a Rules,
-    local: Row,
+    local: Row<'a>,
     entry: Entry,
     state: State,
     /// The values that the row gets.
@@ -41,7 +41,7 @@ pub struct Merger<'a> {
 }
 
 impl<'a> Merger<'a> {
-    pub fn new(table: &'a Table, rules: &'a Rules, local: Row) -> Merger<'a> {
+    pub fn new(table: &'a Table, rules: &'a Rules, local: Row<'a>) -> Merger<'a> {
         let entry = Entry::of(table, rules, local);
         Merger {
             table,
@@ -157,21 +157,13 @@ impl<'a> Merger<'a> {
         } = self;
         let remote = new.map(|new| table.form(new, Some(local)));
         let action = remote.map_or(Action::Delete, |_| Action::Update);
-        let age = commits::age(local.raw_xmin(), local.is_frozen());
+        let age = commits::age(local);
         let verdict = Verdict {
             applies: true,
             ..trigger::decide(action, age)
         };
-        conflicts::note(&Meeting {
-            action,
-            verdict,
-            local,
-            age,
-            remote,
-            index: None,
-            collides: false,
-        });
-        if local.is_referenced() {
+        self.note_conflict(action, verdict, age, remote);
+        if local.table().is_referenced() {
             anomalies::note();
         }
         self.entry.remove();
@@ -191,6 +183,18 @@ impl<'a> Merger<'a> {
         let (sum, fits) = value(column, sum);
         self.merged.push((column, sum));
         self.overflows.extend((!fits).then_some(column));
+    }
+
+    fn note_conflict(&self, action: Action, verdict: Verdict, age: Age, remote: Option<Row>) {
+        conflicts::note(&Meeting {
+            action,
+            verdict,
+            local: self.local,
+            age,
+            remote,
+            index: None,
+            collides: false,
+        });
     }
 
     /// The later write of a column wins. Returns whether this one has.
@@ -227,19 +231,11 @@ impl<'a> Merger<'a> {
         let Merger { table, local, .. } = self;
         if let Some((verdict, age)) = self.conflict {
             let remote = Some(table.form(sent, Some(local)));
-            conflicts::note(&Meeting {
-                action,
-                verdict,
-                local,
-                age,
-                remote,
-                index: None,
-                collides: false,
-            });
+            self.note_conflict(action, verdict, age, remote);
         }
         self.entry.save(&self.state);
         if let Some(stored) = write_unchecked(table, local, table.form(&self.merged, Some(local))) {
-            constraints::report(table, (local, stored), &self.overflows);
+            constraints::report(table, local, stored, &self.overflows);
         }
     }
 }

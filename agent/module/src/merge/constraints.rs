@@ -1,16 +1,16 @@
 //! Records an incident when a merge makes a row break a constraint.
 
 use crate::changes::{Column, Table, encode, text};
+use crate::confine::scope::Identity;
 use crate::own_function::{call_with, own_function};
-use crate::row::{Row, bytes};
+use crate::pg::{self, Row, bytes};
 use crate::rule::Age;
-use crate::statement::tree::pointers;
 use crate::{commits, worker};
 use pgrx::pg_sys::{self, INT8OID, OIDOID, TEXTARRAYOID, TEXTOID};
 use std::ffi::CString;
 
 /// Call it as the table's owner. A constraint that the row has broken before isn't reported again.
-pub fn report(table: &Table, (before, after): (Row, Row), overflows: &[&Column]) {
+pub fn report(table: &Table, before: Row, after: Row, overflows: &[&Column]) {
     let mut names = broken(table, after);
     if !names.is_empty() {
         let known = broken(table, before);
@@ -25,7 +25,7 @@ pub fn report(table: &Table, (before, after): (Row, Row), overflows: &[&Column])
         return;
     }
     // With the later of both commits, the two authors record one incident.
-    let at = match commits::age(before.raw_xmin(), before.is_frozen()) {
+    let at = match commits::age(before) {
         Age::Exact(local) => local.at.max(worker::remote_commit().at),
         Age::NotAfter(_) | Age::Unknown => worker::remote_commit().at,
     };
@@ -40,14 +40,11 @@ pub fn report(table: &Table, (before, after): (Row, Row), overflows: &[&Column])
         c"record_broken_row",
         &[OIDOID, TEXTARRAYOID, TEXTOID, INT8OID],
     );
-    let (mut user, mut context) = (pg_sys::InvalidOid, 0);
-    // SAFETY: the arguments have these types. After an error the abort restores the user.
-    unsafe {
-        pg_sys::GetUserIdAndSecContext(&mut user, &mut context);
-        pg_sys::SetUserIdAndSecContext(pg_sys::GetOuterUserId(), context);
-        call_with(function, &arguments);
-        pg_sys::SetUserIdAndSecContext(user, context);
-    }
+    let mut outer = Identity::current();
+    // SAFETY: copies a variable of this process.
+    outer.role = unsafe { pg_sys::GetOuterUserId() };
+    // SAFETY: the arguments have these types.
+    outer.run(|| unsafe { call_with(function, &arguments) });
 }
 
 /// The names of the table's checks, and of those of its numeric columns' domains, that a row fails.
@@ -57,7 +54,7 @@ fn broken(table: &Table, row: Row) -> Vec<Vec<u8>> {
             && super::amount::amount(column, row.datum(column.number)).is_some()
     };
     let domains: Vec<&Column> = table.columns().filter(is_domain).collect();
-    let checks = table.checks();
+    let checks = table.relation.checks();
     if checks.is_empty() && domains.is_empty() {
         return Vec::new();
     }
@@ -66,7 +63,7 @@ fn broken(table: &Table, row: Row) -> Vec<Vec<u8>> {
         let state = pg_sys::CreateExecutorState();
         let context = pg_sys::MakePerTupleExprContext(state);
         (*context).ecxt_scantuple =
-            pg_sys::table_slot_create(table.relation, &raw mut (*state).es_tupleTable);
+            pg_sys::table_slot_create(table.relation.as_ptr(), &raw mut (*state).es_tupleTable);
         pg_sys::ExecForceStoreHeapTuple(row.tuple(), (*context).ecxt_scantuple, false);
         pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
         let fails = move |expression| {
@@ -93,9 +90,9 @@ fn broken(table: &Table, row: Row) -> Vec<Vec<u8>> {
             );
             (*context).domainValue_datum = row.datum(column.number).unwrap_or(0.into());
             (*context).domainValue_isNull = false;
-            let all = pointers((*domain).constraints)
-                .into_iter()
-                .map(|it| &*it.cast::<pg_sys::DomainConstraintState>());
+            let all = pg::cells((*domain).constraints)
+                .iter()
+                .map(|it| &*it.ptr_value.cast::<pg_sys::DomainConstraintState>());
             names.extend(
                 all.filter(|it| !it.check_expr.is_null() && fails(it.check_expr.cast()))
                     .map(|it| bytes(it.name)),

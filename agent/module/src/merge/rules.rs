@@ -2,7 +2,7 @@
 
 use crate::changes::{Column, MERGE_RULES, cached};
 use crate::own_table::KeyedTable;
-use crate::row::Row;
+use crate::pg::Row;
 use pgrx::{FromDatum, pg_sys};
 use std::rc::Rc;
 

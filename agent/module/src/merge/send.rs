@@ -5,7 +5,7 @@ use super::amount::{amount, note_increment};
 use super::state::{State, Version};
 use super::store::Entry;
 use crate::changes::{Column, Table, Values};
-use crate::row::Row;
+use crate::pg::Row;
 
 /// Both rows have the key and the counters that have changed. Only the new one has the other columns that are written.
 pub struct Parts<'a> {

@@ -5,7 +5,7 @@ use super::state::{State, Version};
 use crate::changes::Table;
 use crate::commits;
 use crate::own_table::KeyedTable;
-use crate::row::{Row, bytes};
+use crate::pg::{self, Row};
 use crate::rule::Age;
 use pgrx::{IntoDatum, pg_sys};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,7 +14,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 pub struct Entry {
     states: KeyedTable,
     hash: i64,
-    stored: Option<Row>,
+    /// A locked copy of the row in `states`.
+    stored: Option<pg_sys::HeapTuple>,
 }
 
 impl Entry {
@@ -24,23 +25,28 @@ impl Entry {
         };
         let hash = hash(table, rules, row);
         Entry {
-            stored: states.lock(hash),
+            stored: states.lock(hash).map(Row::tuple),
             states,
             hash,
         }
+    }
+
+    fn stored(&self) -> Option<Row<'_>> {
+        // SAFETY: the tuple is a copy of a row of this table.
+        self.stored
+            .map(|tuple| unsafe { Row::new(self.states.relation(), tuple) })
     }
 
     /// A state is valid only for the version of the row that was written with it: repairs and rewrites keep none.
     pub fn load(&self, row: Row) -> State {
         let version = version_of(row);
         let stored = self
-            .stored
+            .stored()
             .filter(|it| it.raw_xmin() == row.raw_xmin())
             .and_then(|it| it.datum(2));
         // SAFETY: the column is a text.
-        let text =
-            stored.map(|text| unsafe { bytes(pg_sys::text_to_cstring(text.cast_mut_ptr())) });
-        let parsed = text.and_then(|text| State::parse(str::from_utf8(&text).ok()?, version));
+        let text = stored.map(|text| unsafe { pg::c_string(text) });
+        let parsed = text.and_then(|text| State::parse(text.to_str().ok()?, version));
         parsed.unwrap_or_else(|| State::new(version, !row.is_updated()))
     }
 
@@ -48,14 +54,14 @@ impl Entry {
         // SAFETY: the columns are an int8 and a text.
         unsafe {
             self.states.put(
-                self.stored,
+                self.stored(),
                 &[self.hash.into_datum(), state.to_string().into_datum()],
             )
         };
     }
 
     pub fn remove(self) {
-        self.stored.inspect(|row| self.states.delete(*row));
+        self.stored().inspect(|row| self.states.delete(*row));
     }
 }
 
@@ -63,7 +69,7 @@ fn version_of(row: Row) -> Version {
     if row.is_own() {
         return Version::Own;
     }
-    match commits::age(row.raw_xmin(), row.is_frozen()) {
+    match commits::age(row) {
         Age::Exact(commit) => Version::At(commit),
         Age::NotAfter(_) | Age::Unknown => Version::Settled,
     }

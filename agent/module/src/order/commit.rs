@@ -5,12 +5,11 @@ use super::mark::{self, Receipt};
 use super::{origins, progress, receive, wait};
 use crate::confine::scope;
 use crate::own_function::call_own_function;
+use crate::pg;
 use crate::worker;
-use pgrx::pg_guard;
-use pgrx::pg_sys::{self, ResourceReleasePhase, XactEvent};
+use pgrx::pg_sys::{self, XactEvent};
 use std::cell::Cell;
-use std::ffi::{CStr, c_char, c_void};
-use std::ptr::null_mut;
+use std::ffi::{CStr, c_char};
 
 unsafe extern "C-unwind" {
     fn LogLogicalMessage(
@@ -30,15 +29,11 @@ thread_local! {
 }
 
 pub fn install() {
-    // SAFETY: the callbacks take no argument, and the library is never unloaded.
-    unsafe {
-        pg_sys::RegisterXactCallback(Some(on_transaction), null_mut());
-        pg_sys::RegisterResourceReleaseCallback(Some(on_release), null_mut());
-    }
+    pg::on_transaction(on_transaction);
+    pg::on_locks_released(on_locks_released);
 }
 
-#[pg_guard]
-extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_void) {
+fn on_transaction(event: XactEvent::Type) {
     if event != XactEvent::XACT_EVENT_PRE_COMMIT {
         return;
     }
@@ -57,17 +52,11 @@ extern "C-unwind" fn on_transaction(event: XactEvent::Type, _argument: *mut c_vo
 /// A transaction with rows must, even if none of them had an effect here: on other nodes it has, and dependants follow.
 /// One without rows must not, or each announcement would be announced in turn.
 fn advances_origin() -> bool {
-    // SAFETY: reads the state of this process.
-    let (has_position, has_written) = unsafe {
-        let xid = pg_sys::GetTopTransactionIdIfAny();
-        (
-            pg_sys::replorigin_session_origin_lsn != 0,
-            xid != pg_sys::InvalidTransactionId,
-        )
-    };
+    // SAFETY: copies a variable of this process.
+    let has_position = unsafe { pg_sys::replorigin_session_origin_lsn } != 0;
     let has_rows =
         receive::with_mark(|mark| Some(mark.provenance.is_some() || mark.relayed.is_some()));
-    has_position && has_rows.unwrap_or(has_written)
+    has_position && has_rows.unwrap_or_else(pg::has_written)
 }
 
 fn write_receipt(origin: u16) {
@@ -107,17 +96,9 @@ pub fn log(prefix: &CStr, text: &str) {
 }
 
 /// After the locks, the commit is visible and its changes of the catalog are announced. Nothing here may fail.
-#[pg_guard]
-extern "C-unwind" fn on_release(
-    phase: ResourceReleasePhase::Type,
-    is_commit: bool,
-    is_top_level: bool,
-    _argument: *mut c_void,
-) {
+fn on_locks_released(is_commit: bool) {
     // SAFETY: copies variables of this process. A portal's resources are released within the transaction.
-    let ends_transaction = is_top_level
-        && unsafe { pg_sys::CurrentResourceOwner == pg_sys::TopTransactionResourceOwner };
-    if phase != ResourceReleasePhase::RESOURCE_RELEASE_AFTER_LOCKS || !ends_transaction {
+    if unsafe { pg_sys::CurrentResourceOwner != pg_sys::TopTransactionResourceOwner } {
         return;
     }
     if let Some(origin) = COMMITTING.take() {

@@ -2,6 +2,7 @@
 
 use super::mark::Node;
 use crate::own_function::find_own_function;
+use crate::pg;
 use pgrx::{FromDatum, pg_sys};
 use std::cell::{Cell, RefCell};
 
@@ -26,12 +27,10 @@ thread_local! {
 
 /// The result of `pgaa.stream_origins()`; none before the agent has installed that.
 pub fn read() -> Vec<Origin> {
-    // SAFETY: the function takes no argument and returns an int8[] without nulls. After an error the rollback removes
-    // the snapshot.
+    // SAFETY: the function takes no argument and returns an int8[] without nulls.
     let numbers = find_own_function(c"stream_origins", &[]).and_then(|function| unsafe {
-        pg_sys::PushActiveSnapshot(pg_sys::GetLatestSnapshot());
-        let array = pg_sys::OidFunctionCall0Coll(function, pg_sys::InvalidOid);
-        pg_sys::PopActiveSnapshot();
+        let array =
+            pg::with_latest_snapshot(|| pg_sys::OidFunctionCall0Coll(function, pg_sys::InvalidOid));
         Vec::<i64>::from_datum(array, false)
     });
     let numbers = numbers.unwrap_or_default();
@@ -43,13 +42,8 @@ pub fn read() -> Vec<Origin> {
     };
     let all: Vec<Origin> = numbers.as_chunks().0.iter().map(origin).collect();
     KNOWN.set(all.clone());
-    READ_AT.set(now());
+    READ_AT.set(pg::now());
     all
-}
-
-fn now() -> i64 {
-    // SAFETY: only reads the clock.
-    unsafe { pg_sys::GetCurrentTimestamp() }
 }
 
 fn cached(is_it: impl Fn(&Origin) -> bool) -> Option<Origin> {
@@ -58,7 +52,7 @@ fn cached(is_it: impl Fn(&Origin) -> bool) -> Option<Origin> {
 
 pub fn by_number(number: u16) -> Option<Origin> {
     let is_it = |origin: &Origin| origin.number == number;
-    let may_be_new = || now().abs_diff(READ_AT.get()) > MISS_US;
+    let may_be_new = || pg::now().abs_diff(READ_AT.get()) > MISS_US;
     cached(is_it).or_else(|| may_be_new().then(|| read().into_iter().find(is_it))?)
 }
 

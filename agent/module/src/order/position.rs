@@ -2,6 +2,7 @@
 
 use super::progress;
 use crate::index_builds::ignore_snapshots;
+use crate::pg::{self, Call};
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
 
 /// `SizeOfXLogShortPHD` and `SizeOfXLogLongPHD`
@@ -12,7 +13,7 @@ const SEGMENT_HEADER_BYTES: u64 =
 /// `pgaa.flush_wal()`: the end of the last WAL record. It is on disk afterwards, so it is sent at once, and no crash
 /// gives the position to another record.
 #[pg_guard]
-pub extern "C-unwind" fn flush_wal(_call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
+pub extern "C-unwind" fn flush_wal(_call: Call) -> pg_sys::Datum {
     // SAFETY: the position is that of a complete record.
     unsafe {
         if pg_sys::RecoveryInProgress() {
@@ -38,16 +39,10 @@ fn end_of_previous(next: u64, segment_bytes: u64) -> u64 {
 
 /// `pgaa.await_origin(origin, target, time_ms)`: returns whether the position is visible.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn await_origin(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: the function is strict, and its arguments are passed by value.
-    let ([origin, target, time_ms], keeps_snapshot) = unsafe {
-        let is_repeatable = pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32;
-        (
-            [0, 1, 2].map(|place| pgrx::pg_getarg_datum_raw(call, place).value() as u64),
-            is_repeatable && pg_sys::IsTransactionBlock(),
-        )
-    };
-    if keeps_snapshot {
+pub extern "C-unwind" fn await_origin(call: Call) -> pg_sys::Datum {
+    let [origin, target, time_ms] = [0, 1, 2].map(|place| call.value(place).value() as u64);
+    // SAFETY: reads the state of this process.
+    if pg::keeps_snapshot() && unsafe { pg_sys::IsTransactionBlock() } {
         pgrx::ereport!(
             ERROR,
             PgSqlErrorCode::ERRCODE_ACTIVE_SQL_TRANSACTION,

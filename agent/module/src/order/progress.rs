@@ -2,6 +2,7 @@
 //!
 //! PostgreSQL advances an origin before the commit is visible, and not at all for a transaction without rows.
 
+use crate::pg;
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::c_long;
 use std::ptr::null_mut;
@@ -151,10 +152,10 @@ pub fn await_visible(origin: u16, position: u64, time_ms: i64) -> bool {
 fn wait(origin: u16, time_ms: i64, condition: impl Fn() -> bool) -> bool {
     // SAFETY: the usual loop around a condition variable. After an error the abort cancels the sleep.
     unsafe {
-        let start = pg_sys::GetCurrentTimestamp();
+        let start = pg::now();
         pg_sys::ConditionVariablePrepareToSleep(signal(origin));
         let holds = loop {
-            let left_ms = time_ms - (pg_sys::GetCurrentTimestamp() - start).abs() / 1000;
+            let left_ms = time_ms - (pg::now() - start).abs() / 1000;
             let holds = condition();
             if holds || left_ms <= 0 {
                 break holds;

@@ -3,9 +3,9 @@
 use super::mark::{Mark, Relayed};
 use super::{Authorship, Knowledge, origins, progress, wait};
 use crate::own_function::own_function;
-use crate::row::{Row, bytes};
+use crate::pg::{self, Call, RowTrigger};
 use crate::rule::Commit;
-use crate::{internal_trigger, worker};
+use crate::worker;
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
 use std::cell::{Cell, RefCell};
 
@@ -54,21 +54,14 @@ fn seen_until(origin: u16) -> Option<pg_sys::TimestampTz> {
 
 /// `pgaa.applied_by_author(origin)`
 #[pg_guard]
-pub unsafe extern "C-unwind" fn applied_by_author(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: the function is strict, and takes an OID.
-    unsafe {
-        let origin = pgrx::pg_getarg_datum_raw(call, 0).value() as u16;
-        seen_until(origin).map_or_else(|| pgrx::pg_return_null(call), Into::into)
-    }
+pub extern "C-unwind" fn applied_by_author(call: Call) -> pg_sys::Datum {
+    call.result(seen_until(call.value(0).value() as u16).map(Into::into))
 }
 
 /// `pgaa.is_unseen(committed_at, origin)`
 #[pg_guard]
-pub unsafe extern "C-unwind" fn is_unseen(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: the function is strict, and takes a time and an OID.
-    let [at, origin] =
-        [0, 1].map(|place| unsafe { pgrx::pg_getarg_datum_raw(call, place) }.value());
-    let (at, origin) = (at as i64, origin as u16);
+pub extern "C-unwind" fn is_unseen(call: Call) -> pg_sys::Datum {
+    let (at, origin) = (call.value(0).value() as i64, call.value(1).value() as u16);
     (knowledge(Commit { at, origin }) == Knowledge::Unseen).into()
 }
 
@@ -91,20 +84,15 @@ pub fn await_dependant(time_ms: i64) -> bool {
 
 /// The trigger of `pgaa.stream_mark`. It stores nothing.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn receive_mark(call: pg_sys::FunctionCallInfo) -> pg_sys::Datum {
-    // SAFETY: the table is checked to be ours, so both columns are texts.
-    let (text, skipped) = unsafe {
-        let trigger = internal_trigger::row_trigger(call);
-        if (*(*trigger.tg_relation).rd_rel).relnamespace != worker::own_schema() {
-            pgrx::error!("this function is a trigger of pgaa.stream_mark");
-        }
-        let row = Row::new(trigger.tg_relation, trigger.tg_trigtuple);
-        let text = row
-            .datum(1)
-            .map(|text| bytes(pg_sys::text_to_cstring(text.cast_mut_ptr())));
-        (text, row.datum(2))
-    };
-    let Some(mark) = text.and_then(|text| Mark::parse(str::from_utf8(&text).ok()?)) else {
+pub extern "C-unwind" fn receive_mark(call: Call) -> pg_sys::Datum {
+    let RowTrigger { table, row, .. } = call.row_trigger();
+    if table.schema() != worker::own_schema() {
+        pgrx::error!("this function is a trigger of pgaa.stream_mark");
+    }
+    // SAFETY: the table is ours, so both columns are texts.
+    let text = row.datum(1).map(|text| unsafe { pg::c_string(text) });
+    let skipped = row.datum(2);
+    let Some(mark) = text.and_then(|text| Mark::parse(text.to_str().ok()?)) else {
         pgrx::error!("the provider has sent a mark that this server module can't read");
     };
     prepare(&mark);

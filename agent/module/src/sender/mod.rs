@@ -13,7 +13,7 @@ mod version;
 pub mod wire;
 
 use crate::order::{mark, origins};
-use crate::row::bytes;
+use crate::pg;
 use ledger::Ledger;
 use pgrx::pg_sys;
 
@@ -21,14 +21,7 @@ use pgrx::pg_sys;
 pub fn install() {
     batch::install();
     read_ahead::install();
-    // SAFETY: the result is null or terminated, and is copied at once.
-    let request = unsafe {
-        bytes(pg_sys::GetConfigOption(
-            c"pgaa.stream".as_ptr(),
-            true,
-            false,
-        ))
-    };
+    let request = pg::setting(c"pgaa.stream");
     // A subscriber with an older module asks for nothing, and can't read marks.
     if let Some(request) = str::from_utf8(&request).ok().and_then(mark::parse_request) {
         let mut others = origins::read();

@@ -4,6 +4,7 @@
 //! every sender reads all WAL, also that of the changes which its node has only applied.
 
 use super::batch;
+use crate::pg;
 use pgrx::pg_sys::{self, LogicalDecodingContext, XLogReaderState, XLogRecordBuffer};
 use std::cell::Cell;
 use std::ffi::c_char;
@@ -11,8 +12,6 @@ use std::ptr::null_mut;
 
 /// Then the subscriber's replies are read.
 const RUN_MAX: usize = 256;
-
-type Decode = unsafe extern "C-unwind" fn(*mut LogicalDecodingContext, *mut XLogRecordBuffer);
 
 // Not pgrx's wrappers, which would raise errors again without their context.
 unsafe extern "C-unwind" {
@@ -27,7 +26,7 @@ unsafe extern "C-unwind" {
     fn GetFlushRecPtr(timeline: *mut pg_sys::TimeLineID) -> pg_sys::XLogRecPtr;
 }
 
-static mut HEAP_DECODE: Option<Decode> = None;
+static mut HEAP_DECODE: Option<pg::Decode> = None;
 
 thread_local! {
     /// After an error it stays set, and the sender goes on record by record.
@@ -35,13 +34,8 @@ thread_local! {
 }
 
 pub fn install() {
-    // SAFETY: this process has its own copy of the table, with an entry for each resource manager.
-    unsafe {
-        let heap = (&raw mut pg_sys::RmgrTable)
-            .cast::<pg_sys::RmgrData>()
-            .add(pg_sys::RmgrIds::RM_HEAP_ID as usize);
-        HEAP_DECODE = (*heap).rm_decode.replace(decode);
-    }
+    // SAFETY: the manager exists, and `decode` passes each record on. The variable is this process's.
+    unsafe { HEAP_DECODE = pg::replace_decoder(pg_sys::RmgrIds::RM_HEAP_ID, decode) };
 }
 
 /// Slot creation and the SQL functions must stop at a certain record. A stream has no such end, and takes its position from

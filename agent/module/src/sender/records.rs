@@ -5,12 +5,11 @@ use super::marks::STREAM;
 use super::{pace, sequences, truncate};
 use crate::order::mark;
 use crate::order::origins::Origin;
+use crate::pg;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, RmgrIds, XLogRecordBuffer};
 use std::cell::{Cell, RefCell};
 use std::ffi::CStr;
-
-type Decode = unsafe extern "C-unwind" fn(*mut LogicalDecodingContext, *mut XLogRecordBuffer);
 
 /// The resource managers whose decoding is wrapped.
 const WRAPPED: [RmgrIds::Type; 5] = [
@@ -36,7 +35,7 @@ struct MessageHeader {
     message_bytes: usize,
 }
 
-static mut NEXT: [Option<Decode>; WRAPPED.len()] = [None; WRAPPED.len()];
+static mut NEXT: [Option<pg::Decode>; WRAPPED.len()] = [None; WRAPPED.len()];
 static mut NEXT_FILTER: pg_sys::LogicalDecodeFilterByOriginCB = None;
 
 thread_local! {
@@ -47,15 +46,8 @@ thread_local! {
 
 pub fn install(origins: Vec<Origin>) {
     UNSEEDED.set(origins);
-    for (place, manager) in WRAPPED.into_iter().enumerate() {
-        // SAFETY: this process has its own copy of the table, with an entry for each resource manager.
-        unsafe {
-            let entry = (&raw mut pg_sys::RmgrTable)
-                .cast::<pg_sys::RmgrData>()
-                .add(manager as usize);
-            NEXT[place] = (*entry).rm_decode.replace(decode);
-        }
-    }
+    // SAFETY: these managers exist, and `decode` passes each record on. The variable is this process's.
+    unsafe { NEXT = WRAPPED.map(|manager| pg::replace_decoder(manager, decode)) };
 }
 
 unsafe extern "C-unwind" fn decode(
@@ -77,6 +69,10 @@ unsafe extern "C-unwind" fn decode(
 }
 
 /// Returns whether the record is a commit.
+///
+/// # Safety
+///
+/// The context must be the one that is decoding.
 #[pg_guard]
 unsafe extern "C-unwind" fn before(context: *mut LogicalDecodingContext) -> bool {
     // SAFETY: the reader has decoded the record, whose data has the type that its manager and kind stand for.

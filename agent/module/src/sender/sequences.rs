@@ -5,13 +5,12 @@
 use super::wire;
 use crate::conflicts::json::{self, Json};
 use crate::order::mark::Node;
-use crate::row::{Row, bytes};
+use crate::pg::{self, CacheEntry, Row, bytes};
 use crate::worker;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, Oid, ReorderBufferTXN, XLogRecPtr};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::ffi::c_int;
 
 /// A tablespace and a file in it.
 type File = (u32, u32);
@@ -68,8 +67,7 @@ fn parse(data: &[u8]) -> Option<(u32, File, i64, bool)> {
 
 /// Takes the data of a WAL record of a sequence.
 pub fn note_record(data: &[u8], xid: u32) {
-    // SAFETY: copies a variable of this process.
-    let here = unsafe { pg_sys::MyDatabaseId }.to_u32();
+    let here = pg::database().to_u32();
     if let Some((_, file, last, is_called)) = parse(data).filter(|it| it.0 == here) {
         UNSENT.with_borrow_mut(|unsent| {
             let earlier = unsent.get(&file).and_then(|logged| logged.first);
@@ -104,6 +102,10 @@ unsafe extern "C-unwind" fn on_commit(
 }
 
 /// At the end of the transaction, which may have created the sequence.
+///
+/// # Safety
+///
+/// Call it from a callback of the output plug-in.
 #[pg_guard]
 unsafe extern "C-unwind" fn send_unsent(context: *mut LogicalDecodingContext) {
     let mut unsent = UNSENT.take();
@@ -112,48 +114,40 @@ unsafe extern "C-unwind" fn send_unsent(context: *mut LogicalDecodingContext) {
     }
     let mut positions = Vec::new();
     // SAFETY: during a callback of the output plug-in the catalog's snapshot is the historic one.
-    unsafe {
-        let running_from: u32 = (*pg_sys::GetCatalogSnapshot(pg_sys::RelationRelationId))
-            .xmin
-            .into();
-        unsent.retain(|(tablespace, file), logged| {
-            let sequence = pg_sys::ffi::pg_guard_ffi_boundary(|| {
-                RelidByRelfilenumber((*tablespace).into(), (*file).into())
-            });
-            positions.extend(position(sequence, logged));
-            // The transaction that has created the file may still commit.
-            sequence == pg_sys::InvalidOid
-                && logged.xid.wrapping_sub(running_from).cast_signed() >= 0
-        });
-        UNSENT.set(unsent);
-        if !positions.is_empty() {
-            send(context, &json::array(positions));
-        }
+    let running_from: u32 =
+        unsafe { (*pg_sys::GetCatalogSnapshot(pg_sys::RelationRelationId)).xmin }.into();
+    unsent.retain(|&(tablespace, file), logged| {
+        // SAFETY: a catalog lookup. The closure owns nothing that an error would have to drop.
+        let sequence = unsafe {
+            pg_sys::ffi::pg_guard_ffi_boundary(|| {
+                RelidByRelfilenumber(tablespace.into(), file.into())
+            })
+        };
+        positions.extend(position(sequence, logged));
+        // The transaction that has created the file may still commit.
+        sequence == pg_sys::InvalidOid && logged.xid.wrapping_sub(running_from).cast_signed() >= 0
+    });
+    UNSENT.set(unsent);
+    if !positions.is_empty() {
+        // SAFETY: the caller's promise.
+        unsafe { send(context, &json::array(positions)) };
     }
 }
 
-/// As `pgaa.note_positions()` takes it. `None` unless it is a user's sequence.
-///
-/// # Safety
-///
-/// Needs a transaction.
-unsafe fn position(sequence: Oid, logged: &Logged) -> Option<Json> {
-    // SAFETY: catalog lookups. The entry is copied before it is released.
-    let (limits, name) = unsafe {
-        let cache = pg_sys::SysCacheIdentifier::SEQRELID as c_int;
-        let entry = pg_sys::SearchSysCache1(cache, sequence.into()).as_mut()?;
-        let limits = *pg_sys::GETSTRUCT(entry).cast::<SequenceRow>();
-        pg_sys::ReleaseSysCache(entry);
+/// As `pgaa.note_positions()` takes it. `None` unless it is a user's sequence. Needs a transaction.
+fn position(sequence: Oid, logged: &Logged) -> Option<Json> {
+    let cache = pg_sys::SysCacheIdentifier::SEQRELID;
+    // SAFETY: the key of this cache is an OID, and its rows begin like this.
+    let limits = unsafe { *CacheEntry::find(cache, sequence)?.form::<SequenceRow>() };
+    // SAFETY: catalog lookups, whose results are null or strings.
+    let name = unsafe {
         let schema = pg_sys::get_rel_namespace(sequence);
         (schema != worker::own_schema()).then_some(())?;
-        let (schema, name) = (
-            pg_sys::get_namespace_name(schema),
+        let schema = pg_sys::get_namespace_name(schema);
+        bytes(pg_sys::quote_qualified_identifier(
+            schema,
             pg_sys::get_rel_name(sequence),
-        );
-        (
-            limits,
-            bytes(pg_sys::quote_qualified_identifier(schema, name)),
-        )
+        ))
     };
     let step = if logged.is_called {
         0
@@ -190,15 +184,13 @@ struct SequenceRow {
 pub unsafe fn forward(context: *mut LogicalDecodingContext, row: Row) {
     if let Some(text) = row.datum(1) {
         // SAFETY: the column is a text.
-        unsafe {
-            send(
-                context,
-                &bytes(pg_sys::text_to_cstring(text.cast_mut_ptr())),
-            )
-        }
+        unsafe { send(context, pg::c_string(text).to_bytes()) }
     }
 }
 
+/// # Safety
+///
+/// Call it from a callback of the output plug-in.
 unsafe fn send(context: *mut LogicalDecodingContext, positions: &[u8]) {
     for message in wire::sequences(positions) {
         // SAFETY: the caller is a callback of the output plug-in.

@@ -4,12 +4,12 @@
 //! messages are left out for a subscriber that gets ours.
 
 use super::{sequences, version, wire};
-use crate::row::{Row, bytes};
-use crate::unreadable::{self, WriteChange};
+use crate::internal_trigger::is_named;
+use crate::pg::{Relation, Row};
+use crate::unreadable::{self, DecodedChange, WriteChange};
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, LogicalDecodingContext, Relation, ReorderBufferChange, ReorderBufferTXN};
-use std::ffi::{CStr, c_int};
-use std::ptr::null_mut;
+use pgrx::pg_sys::{self, LogicalDecodingContext, ReorderBufferChange, ReorderBufferTXN};
+use std::ffi::c_int;
 use std::slice;
 
 /// `pglogical.queue.message_type`, and its value for a `TRUNCATE`.
@@ -30,66 +30,71 @@ pub fn install(callbacks: &mut pg_sys::OutputPluginCallbacks) {
 unsafe extern "C-unwind" fn on_change(
     context: *mut LogicalDecodingContext,
     transaction: *mut ReorderBufferTXN,
-    table: Relation,
+    table: pg_sys::Relation,
     change: *mut ReorderBufferChange,
 ) {
+    let decoded = DecodedChange {
+        context,
+        transaction,
+        table,
+        change,
+    };
     // SAFETY: passes the call on. The table is open. This frame owns nothing, so an error may jump over it.
     unsafe {
-        let name = CStr::from_ptr((*(*table).rd_rel).relname.data.as_ptr());
-        let is_special = name == c"queue" || name == c"stream_sequence";
+        let table = Relation::from_ptr(table);
+        let is_special = [c"queue", c"stream_sequence"].contains(&table.name());
         if let Some(next) = NEXT_CHANGE
-            && !(is_special && is_replaced(context, table, change))
+            && !(is_special && is_replaced(decoded))
         {
             version::announce(context, table);
-            send_or_report(next, context, transaction, table, change);
+            send_or_report(next, decoded);
         }
     }
 }
 
+/// # Safety
+///
+/// The arguments must be those that PostgreSQL has passed for a change.
 #[pg_guard]
-unsafe extern "C-unwind" fn send_or_report(
-    send: WriteChange,
-    context: *mut LogicalDecodingContext,
-    transaction: *mut ReorderBufferTXN,
-    table: Relation,
-    change: *mut ReorderBufferChange,
-) {
-    // SAFETY: passes the call on. The table is open.
+unsafe extern "C-unwind" fn send_or_report(send: WriteChange, decoded: DecodedChange) {
+    // SAFETY: the caller's promise.
     unsafe {
-        if let Err(reason) = unreadable::try_write(send, context, transaction, table, change) {
-            let name = Row::new(table, null_mut()).table_name();
-            super::emit(context, &wire::unreadable(&name, &reason));
+        if let Err(reason) = unreadable::try_write(send, decoded) {
+            let name = Relation::from_ptr(decoded.table).quoted_name();
+            super::emit(decoded.context, &wire::unreadable(&name, &reason));
         }
     }
 }
 
 /// Returns whether a message of ours stands for this change.
+///
+/// # Safety
+///
+/// The arguments must be those that PostgreSQL has passed for a change.
 #[pg_guard]
-unsafe extern "C-unwind" fn is_replaced(
-    context: *mut LogicalDecodingContext,
-    table: Relation,
-    change: *mut ReorderBufferChange,
-) -> bool {
-    // SAFETY: an insert has a new row, and the table is checked to be pglogical's or ours.
-    unsafe {
-        if (*change).action != pg_sys::ReorderBufferChangeType::REORDER_BUFFER_CHANGE_INSERT {
+unsafe extern "C-unwind" fn is_replaced(decoded: DecodedChange) -> bool {
+    // SAFETY: the caller's promise. An insert has a new row.
+    let row = unsafe {
+        let change = &*decoded.change;
+        if change.action != pg_sys::ReorderBufferChangeType::REORDER_BUFFER_CHANGE_INSERT {
             return false;
         }
-        let tuple = (*change).data.tp.newtuple;
+        let tuple = change.data.tp.newtuple;
         #[cfg(any(feature = "pg15", feature = "pg16"))]
         let tuple = &raw mut (*tuple).tuple;
-        let row = Row::new(table, tuple);
-        match &row.table_name()[..] {
-            b"pglogical.queue" => {
-                let kind = row.datum(MESSAGE_TYPE.0);
-                kind.is_some_and(|kind| kind.value() as u8 == MESSAGE_TYPE.1)
-            }
-            b"pgaa.stream_sequence" => {
-                sequences::forward(context, row);
-                true
-            }
-            _ => false,
+        Row::new(Relation::from_ptr(decoded.table), tuple)
+    };
+    match &row.table().quoted_name()[..] {
+        b"pglogical.queue" => {
+            let kind = row.datum(MESSAGE_TYPE.0);
+            kind.is_some_and(|kind| kind.value() as u8 == MESSAGE_TYPE.1)
         }
+        b"pgaa.stream_sequence" => {
+            // SAFETY: the row is one of that table.
+            unsafe { sequences::forward(decoded.context, row) };
+            true
+        }
+        _ => false,
     }
 }
 
@@ -98,20 +103,19 @@ unsafe extern "C-unwind" fn send(
     context: *mut LogicalDecodingContext,
     _transaction: *mut ReorderBufferTXN,
     count: c_int,
-    tables: *mut Relation,
+    tables: *mut pg_sys::Relation,
     _change: *mut ReorderBufferChange,
 ) {
-    // SAFETY: PostgreSQL passes `count` open tables, and copies each message.
+    // SAFETY: PostgreSQL passes `count` open tables. A reference has the layout of their pointers.
+    let tables: &[&Relation] = unsafe { slice::from_raw_parts(tables.cast(), count as usize) };
+    let replicated = tables.iter().filter(|table| was_replicated(table));
+    let names: Vec<_> = replicated.map(|table| table.quoted_name()).collect();
+    if names.is_empty() {
+        return;
+    }
+    // SAFETY: this is a callback of the output plug-in.
     unsafe {
-        let names: Vec<Vec<u8>> = slice::from_raw_parts(tables, count as usize)
-            .iter()
-            .filter(|table| was_replicated(**table))
-            .map(|table| Row::new(*table, null_mut()).table_name())
-            .collect();
-        if names.is_empty() {
-            return;
-        }
-        version::announce(context, *tables);
+        version::announce(context, tables[0]);
         for message in wire::truncate(&names) {
             super::emit(context, &message);
         }
@@ -119,17 +123,6 @@ unsafe extern "C-unwind" fn send(
 }
 
 /// The receiver knows whether it still is.
-///
-/// # Safety
-///
-/// The table must be open.
-unsafe fn was_replicated(table: Relation) -> bool {
-    // SAFETY: PostgreSQL makes a descriptor only for one trigger or more, and each has a name.
-    unsafe {
-        (*table).trigdesc.as_ref().is_some_and(|all| {
-            slice::from_raw_parts(all.triggers, all.numtriggers as usize)
-                .iter()
-                .any(|it| it.tgisinternal && bytes(it.tgname).starts_with(TRIGGER))
-        })
-    }
+fn was_replicated(table: &Relation) -> bool {
+    table.triggers().iter().any(|it| is_named(it, TRIGGER))
 }

@@ -1,12 +1,12 @@
 //! Tells the subscriber which schema changes this node had when it wrote a row.
 
 use super::wire;
+use crate::pg::Relation;
 use crate::schema_version;
 use crate::scratch::Scratch;
 use pgrx::pg_guard;
-use pgrx::pg_sys::{self, LogicalDecodingContext, Relation};
+use pgrx::pg_sys::{self, LogicalDecodingContext};
 use std::cell::{Cell, RefCell};
-use std::ffi::CStr;
 
 thread_local! {
     /// What distinguishes the historic snapshot that was read last.
@@ -15,10 +15,14 @@ thread_local! {
 }
 
 /// Call it before a change of this table is sent.
+///
+/// # Safety
+///
+/// Call it from a callback of the output plug-in.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn announce(context: *mut LogicalDecodingContext, table: Relation) {
-    // SAFETY: during a callback of the output plug-in the table is open, and the catalog's snapshot is the historic one.
-    unsafe {
+pub unsafe extern "C-unwind" fn announce(context: *mut LogicalDecodingContext, table: &Relation) {
+    // SAFETY: during a callback of the output plug-in the catalog's snapshot is the historic one.
+    let (snapshot, identity) = unsafe {
         let snapshot = pg_sys::GetCatalogSnapshot(pg_sys::RelationRelationId);
         let it = &*snapshot;
         let own_xid = if it.subxcnt > 0 {
@@ -26,19 +30,20 @@ pub unsafe extern "C-unwind" fn announce(context: *mut LogicalDecodingContext, t
         } else {
             0
         };
-        let identity = [it.xmin.into(), it.xmax.into(), it.xcnt, own_xid, it.curcid];
-        let class = &*(*table).rd_rel;
-        let is_ours = || {
-            class.relnamespace == crate::worker::own_schema()
-                && CStr::from_ptr(class.relname.data.as_ptr()) != c"row_change"
-        };
-        if READ_WITH.get() == identity || is_ours() {
-            return;
-        }
-        READ_WITH.set(identity);
-        let version = Scratch::new(c"pgaa version").run(|| schema_version::read(snapshot));
-        if SENT.replace(version.clone()) != version {
-            super::emit(context, &wire::schema_version(&version));
-        }
+        (
+            snapshot,
+            [it.xmin.into(), it.xmax.into(), it.xcnt, own_xid, it.curcid],
+        )
+    };
+    let is_ours = || table.schema() == crate::worker::own_schema() && table.name() != c"row_change";
+    if READ_WITH.get() == identity || is_ours() {
+        return;
+    }
+    READ_WITH.set(identity);
+    // SAFETY: the snapshot is historic, and the result is Rust's own value.
+    let version = unsafe { Scratch::new(c"pgaa version").run(|| schema_version::read(snapshot)) };
+    if SENT.replace(version.clone()) != version {
+        // SAFETY: the caller's promise.
+        unsafe { super::emit(context, &wire::schema_version(&version)) };
     }
 }

@@ -4,7 +4,7 @@
 
 use super::tree::{self, Node};
 use crate::confine::scope;
-use crate::row::bytes;
+use crate::pg::{self, bytes};
 use pgrx::pg_sys::{self, AlterTableType};
 use std::ffi::CStr;
 use std::ptr::null_mut;
@@ -76,6 +76,5 @@ fn is_existing_role(role: Node) -> bool {
 }
 
 pub fn is_set(name: &CStr) -> bool {
-    // SAFETY: the value is null or a string.
-    unsafe { !bytes(pg_sys::GetConfigOption(name.as_ptr(), true, false)).is_empty() }
+    !pg::setting(name).is_empty()
 }

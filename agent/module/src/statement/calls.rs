@@ -2,47 +2,46 @@
 
 use super::facts::Facts;
 use super::{parser, session, stack};
-use pgrx::pg_sys::{self, Datum, FunctionCallInfo};
+use crate::pg::{self, Call};
+use pgrx::pg_sys::{self, Datum};
 use pgrx::{Array, FromDatum, IntoDatum, pg_guard};
-use std::ffi::{CStr, CString, c_int};
+use std::ffi::{CString, c_int};
 
 #[pg_guard]
-pub extern "C-unwind" fn statement_depth(_call: FunctionCallInfo) -> Datum {
+pub extern "C-unwind" fn statement_depth(_call: Call) -> Datum {
     stack::depth().into()
 }
 
 #[pg_guard]
-pub extern "C-unwind" fn close_statement(_call: FunctionCallInfo) -> Datum {
-    require_superuser();
+pub extern "C-unwind" fn close_statement(_call: Call) -> Datum {
+    pg::require_superuser();
     stack::close();
     Datum::null()
 }
 
 #[pg_guard]
-pub extern "C-unwind" fn statement_facts(_call: FunctionCallInfo) -> Datum {
+pub extern "C-unwind" fn statement_facts(_call: Call) -> Datum {
     jsonb(stack::captured().map_or_else(|| b"{}".to_vec(), |captured| captured.facts.clone()))
 }
 
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn statement_text(call: FunctionCallInfo) -> Datum {
+pub unsafe extern "C-unwind" fn statement_text(call: Call) -> Datum {
     // SAFETY: the argument is null or a text[].
     let replacements = unsafe { texts(call, 0) };
     let rendered = stack::captured().and_then(|own| Some(own.text.as_ref()?.render(&replacements)));
-    // SAFETY: the call is in progress. Text is stored as bytea is.
-    unsafe {
-        rendered
-            .into_datum()
-            .unwrap_or_else(|| pgrx::pg_return_null(call))
-    }
+    // Text is stored as bytea is.
+    call.result(rendered.into_datum())
 }
 
 #[pg_guard]
-pub unsafe extern "C-unwind" fn statement_settings(call: FunctionCallInfo) -> Datum {
+pub extern "C-unwind" fn statement_settings(call: Call) -> Datum {
     let mut entries = Vec::new();
     if let Some(captured) = stack::captured() {
         entries.extend_from_slice(&captured.settings.basic);
-        // SAFETY: the function is strict, and takes a boolean.
-        if unsafe { pgrx::pg_getarg_datum_raw(call, 0).value() != 0 } {
+        if call.value(0).value() != 0 {
             entries.extend_from_slice(&captured.settings.evaluating);
             if stack::has_read_settings() {
                 entries.extend_from_slice(&captured.settings.custom);
@@ -65,24 +64,28 @@ pub unsafe extern "C-unwind" fn statement_settings(call: FunctionCallInfo) -> Da
     }
 }
 
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn describe(call: FunctionCallInfo) -> Datum {
+pub unsafe extern "C-unwind" fn describe(call: Call) -> Datum {
     // SAFETY: the function is strict, and takes a text and a boolean. The trees live until the call ends.
     unsafe {
-        let text = pgrx::pg_getarg_datum_raw(call, 0);
-        let text = CStr::from_ptr(pg_sys::text_to_cstring(text.cast_mut_ptr()));
-        let standard_strings = pgrx::pg_getarg_datum_raw(call, 1).value() != 0;
+        let (text, standard_strings) = (pg::c_string(call.value(0)), call.value(1).value() != 0);
         let statements = parser::parse(text, standard_strings);
         jsonb(Facts::of(&statements, &parser::scan(text, standard_strings)).to_json())
     }
 }
 
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn adopt_settings(call: FunctionCallInfo) -> Datum {
-    require_superuser();
+pub unsafe extern "C-unwind" fn adopt_settings(call: Call) -> Datum {
+    pg::require_superuser();
     // SAFETY: the function is strict, and takes a name and a text[].
     unsafe {
-        let role = pg_sys::get_role_oid(pgrx::pg_getarg_datum_raw(call, 0).cast_mut_ptr(), false);
+        let role = pg_sys::get_role_oid(call.value(0).cast_mut_ptr(), false);
         for entry in texts(call, 1).into_iter().flatten() {
             session::adopt(&entry, role);
         }
@@ -90,18 +93,15 @@ pub unsafe extern "C-unwind" fn adopt_settings(call: FunctionCallInfo) -> Datum 
     Datum::null()
 }
 
-fn require_superuser() {
-    // SAFETY: a catalog lookup.
-    if !unsafe { pg_sys::superuser() } {
-        pgrx::error!("this function needs a superuser");
-    }
-}
-
 /// The elements of an argument of type `text[]`, in the database's encoding.
-unsafe fn texts(call: FunctionCallInfo, argument: usize) -> Vec<Option<Vec<u8>>> {
+///
+/// # Safety
+///
+/// The argument must have that type.
+unsafe fn texts(call: Call, argument: usize) -> Vec<Option<Vec<u8>>> {
     // SAFETY: text is stored as bytea is.
     let array = unsafe {
-        pgrx::pg_getarg_datum(call, argument)
+        call.get(argument)
             .and_then(|array| Array::<&[u8]>::from_datum(array, false))
     };
     array.map_or_else(Vec::new, |array| {

@@ -1,5 +1,6 @@
 //! Another node's statement runs at its author's time, so that `now()`, `CURRENT_DATE` and `'today'` have the same value.
 
+use crate::pg;
 use pgrx::pg_sys::{self, SubTransactionId, TimestampTz};
 use std::cell::Cell;
 use std::ffi::CStr;
@@ -26,9 +27,7 @@ pub fn adopt(value: &[u8]) {
     let value = String::from_utf8_lossy(value);
     let mut times = value.split(' ').flat_map(str::parse);
     if let (Some(transaction), Some(statement)) = (times.next(), times.next()) {
-        // SAFETY: reads the state of this process.
-        let subtransaction = unsafe { pg_sys::GetCurrentSubTransactionId() };
-        OWN.set(OWN.get().or(Some((starts(), subtransaction))));
+        OWN.set(OWN.get().or(Some((starts(), pg::subtransaction()))));
         set([transaction, statement]);
     }
 }

@@ -7,12 +7,12 @@ use super::stack;
 use super::tree::{self, Node};
 use crate::confine::scope::{self, Identity, Scope};
 use crate::own_function::find_own_function;
-use crate::row::bytes;
+use crate::pg::{self, Procedure, bytes};
 use crate::worker;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Datum, FunctionCallInfo, ObjectType::OBJECT_EVENT_TRIGGER, Oid};
 use std::cell::Cell;
-use std::ffi::{CStr, c_int};
+use std::ffi::CStr;
 
 static mut NEXT_NEEDS_HOOK: pg_sys::needs_fmgr_hook_type = None;
 static mut NEXT_HOOK: pg_sys::fmgr_hook_type = None;
@@ -91,23 +91,12 @@ unsafe extern "C-unwind" fn around_call(
 /// Compiled ones, such as pgaudit's, keep state for their own hooks.
 #[pg_guard]
 extern "C-unwind" fn is_users(function: Oid) -> bool {
-    if !stack::has_frames() {
-        return false;
-    }
-    // SAFETY: a catalog lookup, where the function manager has just made one itself. The entry is read before it is released.
-    unsafe {
-        let cache = pg_sys::SysCacheIdentifier::PROCOID as c_int;
-        let entry = pg_sys::SearchSysCache1(cache, function.into());
-        if entry.is_null() {
-            return false;
-        }
-        let row = &*pg_sys::GETSTRUCT(entry).cast::<pg_sys::FormData_pg_proc>();
-        let (result, language, schema) = (row.prorettype, row.prolang, row.pronamespace);
-        pg_sys::ReleaseSysCache(entry);
-        result == pg_sys::EVENT_TRIGGEROID
-            && !crate::confine::is_compiled(language)
-            && schema != worker::own_schema()
-    }
+    let is_users = |row: Procedure| {
+        row.prorettype == pg_sys::EVENT_TRIGGEROID
+            && !crate::confine::is_compiled(row.prolang)
+            && row.pronamespace != worker::own_schema()
+    };
+    stack::has_frames() && Procedure::find(function).is_some_and(is_users)
 }
 
 unsafe extern "C-unwind" fn fire(call: FunctionCallInfo) -> Datum {
@@ -171,10 +160,7 @@ unsafe extern "C-unwind" fn own_call(
         let Some(function) = function else {
             return std::ptr::null_mut();
         };
-        let call: FunctionCallInfo =
-            pg_sys::palloc0(size_of::<pg_sys::FunctionCallInfoBaseData>()).cast();
-        (*call).flinfo = pg_sys::palloc0(size_of::<pg_sys::FmgrInfo>()).cast();
-        pg_sys::fmgr_info(function, (*call).flinfo);
+        let call = pg::new_call(function, 0);
         (*call).context = (*like).context;
         call
     }

@@ -3,7 +3,7 @@
 use super::event_triggers;
 use super::parser::Token;
 use super::tree::{self, Node, RelationName};
-use crate::row::bytes;
+use crate::pg::bytes;
 use pgrx::pg_sys::{self, AlterTableType, ConstrType, NodeTag, ObjectType};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{c_char, c_void};

@@ -1,6 +1,6 @@
 //! Calls PostgreSQL's scanner and parser.
 
-use crate::row::bytes;
+use crate::pg::bytes;
 use pgrx::{PgSqlErrorCode, PgTryBuilder, pg_sys};
 use std::ffi::{CStr, c_int};
 use std::ops::Range;

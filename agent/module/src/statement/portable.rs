@@ -2,7 +2,7 @@
 
 use super::parser::Token;
 use super::tree::{self, Node};
-use crate::row::bytes;
+use crate::pg::bytes;
 use pgrx::pg_sys;
 use std::ffi::c_int;
 use std::ops::Range;

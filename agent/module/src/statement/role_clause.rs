@@ -6,7 +6,7 @@
 
 use super::tree::{self, Node};
 use crate::parameters;
-use crate::row::bytes;
+use crate::pg::bytes;
 use pgrx::pg_sys::{self, GucSource, GucStringCheckHook, VariableSetKind, config_string};
 use std::cell::Cell;
 use std::ffi::{c_char, c_int, c_void};

@@ -3,7 +3,7 @@
 use super::clock;
 use super::tree::{self, Node};
 use crate::parameters;
-use crate::row::bytes;
+use crate::pg;
 use pgrx::pg_sys::{self, GucContext, GucSource, Oid};
 use std::ffi::{CStr, CString, c_int};
 
@@ -116,9 +116,7 @@ fn is_ours(name: &[u8]) -> bool {
 }
 
 fn entry(name: &CStr) -> Vec<u8> {
-    // SAFETY: the value is null or a string.
-    let value = unsafe { bytes(pg_sys::GetConfigOption(name.as_ptr(), true, false)) };
-    [name.to_bytes(), b"=", &value].concat()
+    [name.to_bytes(), b"=", &pg::setting(name)].concat()
 }
 
 fn custom_names() -> Vec<CString> {

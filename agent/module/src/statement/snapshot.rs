@@ -2,16 +2,19 @@
 
 use super::stack;
 use crate::confine::scope::{Identity, Scope};
+use crate::pg;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, QueryDesc};
 
 fn is_stale() -> bool {
-    // SAFETY: reads a variable of this process.
-    let is_fixed = unsafe { pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32 };
-    is_fixed && stack::has_frames() && Identity::current().scope() == Scope::Own
+    pg::keeps_snapshot() && stack::has_frames() && Identity::current().scope() == Scope::Own
 }
 
 /// Before the executor starts: gives such a query a current snapshot.
+///
+/// # Safety
+///
+/// The query must be valid.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn renew(query: *mut QueryDesc) {
     // SAFETY: a query owns a registration of its snapshot, and registering the latest one copies it.

@@ -8,13 +8,12 @@ use super::tree::{self, Node};
 use super::{adapt, clock, event_triggers, parser, role_clause, volatility};
 use crate::confine::scope::{self, Identity, Scope};
 use crate::own_function::call_own_function;
-use crate::row::bytes;
+use crate::pg::{self, bytes};
 use crate::{anomalies, index_builds, large_objects};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, NodeTag, Oid};
 use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
-use std::ptr::null_mut;
 use std::rc::Rc;
 
 /// These fire event triggers, and change nothing that is replicated as a schema change.
@@ -58,10 +57,10 @@ thread_local! {
 static mut NEXT_ACCESS_HOOK: pg_sys::object_access_hook_type = None;
 
 pub fn install() {
-    // SAFETY: runs once, in the postmaster's only thread. The library is never unloaded.
+    pg::on_transaction(on_transaction);
+    pg::on_subtransaction_abort(on_subtransaction_abort);
+    // SAFETY: runs once, in the postmaster's only thread.
     unsafe {
-        pg_sys::RegisterXactCallback(Some(on_transaction), null_mut());
-        pg_sys::RegisterSubXactCallback(Some(on_subtransaction), null_mut());
         NEXT_ACCESS_HOOK = pg_sys::object_access_hook;
         pg_sys::object_access_hook = Some(on_access);
     }
@@ -97,11 +96,7 @@ pub unsafe extern "C-unwind" fn enter(
                 && matches!(tree::node(statement), Node::CreateIndex(index) if index.concurrent)
             {
                 // The agent builds another node's index in a session with that statement's settings.
-                clock::adopt(&bytes(pg_sys::GetConfigOption(
-                    clock::SETTING.as_ptr(),
-                    true,
-                    false,
-                )));
+                clock::adopt(&pg::setting(clock::SETTING));
                 planned = adapt::adapted(planned);
             }
             if frames_before == 0 && adapt::is_replicated() {
@@ -111,7 +106,7 @@ pub unsafe extern "C-unwind" fn enter(
             let frame = Frame {
                 planned,
                 source,
-                subtransaction: pg_sys::GetCurrentSubTransactionId(),
+                subtransaction: pg::subtransaction(),
                 role: pg_sys::GetUserId(),
                 subject,
                 is_closed: subject == Subject::SurelyTemporary
@@ -310,8 +305,7 @@ unsafe fn own_text(planned: &pg_sys::PlannedStmt, source: *const c_char) -> (usi
     (offset, CString::new(text).unwrap_or_default())
 }
 
-#[pg_guard]
-extern "C-unwind" fn on_transaction(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+fn on_transaction(event: pg_sys::XactEvent::Type) {
     super::queried::clear();
     match event {
         pg_sys::XactEvent::XACT_EVENT_ABORT => {
@@ -338,20 +332,12 @@ fn first_commit_of_index() -> bool {
     with_innermost(is_first) == Some(true)
 }
 
-#[pg_guard]
-extern "C-unwind" fn on_subtransaction(
-    event: pg_sys::SubXactEvent::Type,
-    ended: pg_sys::SubTransactionId,
-    _parent: pg_sys::SubTransactionId,
-    _argument: *mut c_void,
-) {
-    if event == pg_sys::SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
-        FRAMES.with_borrow_mut(|frames| frames.retain(|frame| frame.subtransaction < ended));
-        restore_overrides();
-        clock::on_rollback(ended);
-        crate::home::ties::check();
-        index_builds::ignore_snapshots(false);
-    }
+fn on_subtransaction_abort(ended: pg_sys::SubTransactionId) {
+    FRAMES.with_borrow_mut(|frames| frames.retain(|frame| frame.subtransaction < ended));
+    restore_overrides();
+    clock::on_rollback(ended);
+    crate::home::ties::check();
+    index_builds::ignore_snapshots(false);
 }
 
 unsafe extern "C-unwind" fn on_access(

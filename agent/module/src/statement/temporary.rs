@@ -2,6 +2,7 @@
 
 use super::parser::Token;
 use super::tree::{self, Node, RelationName};
+use crate::pg;
 use pgrx::pg_sys::{self, InvalidOid, Oid};
 use std::ffi::{CStr, CString};
 
@@ -59,10 +60,8 @@ pub fn is_mentioned(tokens: &[Token]) -> bool {
     tokens.iter().filter_map(Token::name).any(|name| {
         name == b"pg_temp"
             || schema != InvalidOid
-                && CString::new(name).is_ok_and(|name| {
-                    // SAFETY: a catalog lookup.
-                    unsafe { pg_sys::get_relname_relid(name.as_ptr(), schema) != InvalidOid }
-                })
+                && CString::new(name)
+                    .is_ok_and(|name| pg::relation_oid(schema, &name) != InvalidOid)
     })
 }
 
@@ -95,11 +94,8 @@ fn is_temporary(relation: Oid) -> bool {
 
 /// Can no other session create a relation that hides this temporary one?
 fn is_unambiguous(relation: &RelationName) -> bool {
-    // SAFETY: the path is null or a list of OIDs that is not empty.
-    let first = || unsafe {
-        let path = pg_sys::fetch_search_path(true).as_ref();
-        path.map(|path| (*path.elements).oid_value)
-    };
+    // SAFETY: the path is a new list of OIDs.
+    let first = || unsafe { pg::oids(pg_sys::fetch_search_path(true)) }.next();
     !relation.schema.is_null() || first() == Some(temporary_schema())
 }
 

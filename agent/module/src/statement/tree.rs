@@ -2,7 +2,7 @@
 //!
 //! All pointers here must be null or lead into a parse tree that outlives the result.
 
-use crate::row::bytes;
+use crate::pg::bytes;
 use pgrx::pg_sys::{self, NodeTag, ObjectType};
 use std::ffi::{CStr, c_char};
 use std::ptr::null;

@@ -3,10 +3,11 @@
 //! a statement that its author's server has accepted, their catalog cache calls such functions immutable.
 
 use super::{adapt, stack};
+use crate::pg::Procedure;
 use crate::worker;
 use pgrx::pg_sys::{self, Oid};
 use std::cell::Cell;
-use std::ffi::{c_char, c_int};
+use std::ffi::c_char;
 
 /// `SQLlanguageId`
 const SQL: u32 = 14;
@@ -26,19 +27,11 @@ pub fn assume_immutable(function: Oid) {
     if !stack::checks_volatility() || !is_wanted() {
         return;
     }
-    // SAFETY: the entry is this process's copy, and is changed before it is released.
-    unsafe {
-        let cache = pg_sys::SysCacheIdentifier::PROCOID as c_int;
-        let entry = pg_sys::SearchSysCache1(cache, function.into());
-        if entry.is_null() {
-            return;
-        }
-        let row = &mut *pg_sys::GETSTRUCT(entry).cast::<pg_sys::FormData_pg_proc>();
-        if row.prolang.to_u32() == SQL {
-            row.provolatile = pg_sys::PROVOLATILE_IMMUTABLE as c_char;
-            HAS_CHANGED.set(true);
-        }
-        pg_sys::ReleaseSysCache(entry);
+    if let Some(row) = Procedure::find(function).filter(|row| row.prolang.to_u32() == SQL) {
+        let form = row.entry().form::<pg_sys::FormData_pg_proc>();
+        // SAFETY: the entry is pinned, and is this process's copy.
+        unsafe { (*form).provolatile = pg_sys::PROVOLATILE_IMMUTABLE as c_char };
+        HAS_CHANGED.set(true);
     }
 }
 

@@ -1,0 +1,90 @@
+//! Calls of SQL functions and triggers.
+
+use super::{Relation, Row};
+use pgrx::pg_sys::{self, Datum, FunctionCallInfo, NullableDatum, Oid};
+use std::marker::PhantomData;
+
+/// A call in progress. PostgreSQL passes it to a function in place of a `FunctionCallInfo`.
+#[derive(Clone, Copy)]
+#[repr(transparent)]
+pub struct Call<'a>(FunctionCallInfo, PhantomData<&'a ()>);
+
+/// The arguments of a row trigger.
+pub struct RowTrigger<'a> {
+    pub table: &'a Relation,
+    /// The row that is inserted or deleted, or the old row of an update.
+    pub row: Row<'a>,
+    /// The new row of an update.
+    pub new: Option<Row<'a>>,
+    pub is_internal: bool,
+    pub data: &'a pg_sys::TriggerData,
+}
+
+impl<'a> Call<'a> {
+    pub fn as_ptr(self) -> FunctionCallInfo {
+        self.0
+    }
+
+    pub fn arguments(self) -> &'a [NullableDatum] {
+        // SAFETY: a call has room for its arguments.
+        unsafe { (*self.0).args.as_slice((*self.0).nargs as usize) }
+    }
+
+    /// An argument of a strict function.
+    pub fn value(self, place: usize) -> Datum {
+        self.arguments()[place].value
+    }
+
+    /// An argument that may be null.
+    pub fn get(self, place: usize) -> Option<Datum> {
+        (!self.arguments()[place].isnull).then(|| self.value(place))
+    }
+
+    pub fn oid(self, place: usize) -> Option<Oid> {
+        self.get(place).map(|oid| (oid.value() as u32).into())
+    }
+
+    /// The value to return. `None` makes the result null.
+    pub fn result(self, value: Option<Datum>) -> Datum {
+        // SAFETY: the call is in progress.
+        value.unwrap_or_else(|| unsafe { pgrx::pg_return_null(self.0) })
+    }
+
+    /// Raises an error unless a row trigger has made the call.
+    pub fn row_trigger(self) -> RowTrigger<'a> {
+        // SAFETY: the kind of the context is checked before it is read.
+        let data = unsafe {
+            pgrx::called_as_trigger(self.0)
+                .then(|| &*(*self.0).context.cast::<pg_sys::TriggerData>())
+        };
+        let Some(data) = data.filter(|data| !data.tg_trigtuple.is_null()) else {
+            pgrx::error!("this function must be called by a row trigger");
+        };
+        let is_update = pgrx::trigger_fired_by_update(data.tg_event);
+        // SAFETY: the trigger, the table and its rows stay valid until the call returns.
+        unsafe {
+            let table = Relation::from_ptr(data.tg_relation);
+            RowTrigger {
+                table,
+                row: Row::new(table, data.tg_trigtuple),
+                new: is_update.then(|| Row::new(table, data.tg_newtuple)),
+                is_internal: (*data.tg_trigger).tgisinternal,
+                data,
+            }
+        }
+    }
+}
+
+/// Prepares a call in the current memory context. The caller sets its arguments.
+pub fn new_call(function: Oid, argument_count: usize) -> FunctionCallInfo {
+    let size =
+        size_of::<pg_sys::FunctionCallInfoBaseData>() + argument_count * size_of::<NullableDatum>();
+    // SAFETY: zeros are valid for all fields. PostgreSQL raises an error for an unknown function.
+    unsafe {
+        let call: FunctionCallInfo = pg_sys::palloc0(size).cast();
+        (*call).flinfo = pg_sys::palloc0(size_of::<pg_sys::FmgrInfo>()).cast();
+        pg_sys::fmgr_info(function, (*call).flinfo);
+        (*call).nargs = argument_count as i16;
+        call
+    }
+}

@@ -1,0 +1,66 @@
+//! Registers callbacks for the life of the process. Of each kind, the last one registered runs first.
+
+use pgrx::pg_guard;
+use pgrx::pg_sys::{self, ResourceReleasePhase, SubTransactionId, SubXactEvent, XactEvent};
+use std::ffi::c_void;
+use std::mem::transmute;
+
+/// A resource manager's `rm_decode`.
+pub type Decode =
+    unsafe extern "C-unwind" fn(*mut pg_sys::LogicalDecodingContext, *mut pg_sys::XLogRecordBuffer);
+
+pub fn on_transaction(callback: fn(XactEvent::Type)) {
+    #[pg_guard]
+    unsafe extern "C-unwind" fn run(event: XactEvent::Type, callback: *mut c_void) {
+        // SAFETY: the argument is the function that was registered.
+        unsafe { transmute::<*mut c_void, fn(XactEvent::Type)>(callback)(event) }
+    }
+    // SAFETY: the library is never unloaded.
+    unsafe { pg_sys::RegisterXactCallback(Some(run), callback as *mut c_void) }
+}
+
+pub fn on_subtransaction_abort(callback: fn(SubTransactionId)) {
+    #[pg_guard]
+    unsafe extern "C-unwind" fn run(
+        event: SubXactEvent::Type,
+        ended: SubTransactionId,
+        _parent: SubTransactionId,
+        callback: *mut c_void,
+    ) {
+        if event == SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
+            // SAFETY: the argument is the function that was registered.
+            unsafe { transmute::<*mut c_void, fn(SubTransactionId)>(callback)(ended) }
+        }
+    }
+    // SAFETY: the library is never unloaded.
+    unsafe { pg_sys::RegisterSubXactCallback(Some(run), callback as *mut c_void) }
+}
+
+/// The callback runs for each resource owner of a top-level transaction, after its locks are released.
+pub fn on_locks_released(callback: fn(is_commit: bool)) {
+    #[pg_guard]
+    unsafe extern "C-unwind" fn run(
+        phase: ResourceReleasePhase::Type,
+        is_commit: bool,
+        is_top_level: bool,
+        callback: *mut c_void,
+    ) {
+        if phase == ResourceReleasePhase::RESOURCE_RELEASE_AFTER_LOCKS && is_top_level {
+            // SAFETY: the argument is the function that was registered.
+            unsafe { transmute::<*mut c_void, fn(bool)>(callback)(is_commit) }
+        }
+    }
+    // SAFETY: the library is never unloaded.
+    unsafe { pg_sys::RegisterResourceReleaseCallback(Some(run), callback as *mut c_void) }
+}
+
+/// Replaces the decoder of a resource manager in this process. Returns the previous one.
+///
+/// # Safety
+///
+/// The manager must exist, and `decode` must accept its records.
+pub unsafe fn replace_decoder(manager: pg_sys::RmgrIds::Type, decode: Decode) -> Option<Decode> {
+    let table = (&raw mut pg_sys::RmgrTable).cast::<pg_sys::RmgrData>();
+    // SAFETY: this process has its own copy of the table, with an entry for each resource manager.
+    unsafe { (*table.add(manager as usize)).rm_decode.replace(decode) }
+}

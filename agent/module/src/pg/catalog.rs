@@ -1,0 +1,156 @@
+//! Catalog lookups.
+
+use pgrx::pg_sys::{self, Datum, Oid, SysCacheIdentifier};
+use std::ffi::{CStr, c_int};
+use std::ops::Deref;
+
+/// A pinned entry of the system cache.
+pub struct CacheEntry {
+    cache: c_int,
+    tuple: pg_sys::HeapTuple,
+}
+
+impl CacheEntry {
+    /// # Safety
+    ///
+    /// The cache must have one key, which is an OID.
+    pub unsafe fn find(cache: SysCacheIdentifier::Type, key: Oid) -> Option<CacheEntry> {
+        // SAFETY: the caller's promise.
+        CacheEntry::new(cache, unsafe {
+            pg_sys::SearchSysCache1(cache as c_int, key.into())
+        })
+    }
+
+    fn new(cache: SysCacheIdentifier::Type, tuple: pg_sys::HeapTuple) -> Option<CacheEntry> {
+        let cache = cache as c_int;
+        (!tuple.is_null()).then(|| CacheEntry { cache, tuple })
+    }
+
+    /// The columns of fixed length, as the catalog's `FormData` structure.
+    pub fn form<T>(&self) -> *mut T {
+        // SAFETY: the entry is pinned.
+        unsafe { pg_sys::GETSTRUCT(self.tuple).cast() }
+    }
+
+    /// # Safety
+    ///
+    /// The catalog must have this column. The result may point into the entry.
+    pub unsafe fn datum(&self, column: i16) -> Option<Datum> {
+        let mut is_null = false;
+        // SAFETY: the caller's promise.
+        let value =
+            unsafe { pg_sys::SysCacheGetAttr(self.cache, self.tuple, column, &mut is_null) };
+        (!is_null).then_some(value)
+    }
+
+    /// The transaction that wrote the entry; `None` if it is frozen.
+    pub fn xmin(&self) -> Option<u32> {
+        // SAFETY: the entry is pinned, and both variants of the union are plain integers.
+        let (flags, xmin) = unsafe {
+            let header = &*(*self.tuple).t_data;
+            (u32::from(header.t_infomask), header.t_choice.t_heap.t_xmin)
+        };
+        (flags & pg_sys::HEAP_XMIN_FROZEN != pg_sys::HEAP_XMIN_FROZEN).then_some(xmin.into())
+    }
+}
+
+impl Drop for CacheEntry {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            // SAFETY: the entry is pinned.
+            unsafe { pg_sys::ReleaseSysCache(self.tuple) }
+        }
+    }
+}
+
+/// A pinned row of `pg_proc`.
+pub struct Procedure(CacheEntry);
+
+impl Procedure {
+    pub fn find(oid: Oid) -> Option<Procedure> {
+        // SAFETY: the key of this cache is an OID.
+        unsafe { CacheEntry::find(SysCacheIdentifier::PROCOID, oid) }.map(Procedure)
+    }
+
+    pub fn named(schema: Oid, name: &CStr, arguments: &[Oid]) -> Option<Procedure> {
+        let cache = SysCacheIdentifier::PROCNAMEARGSNSP;
+        // SAFETY: these are the keys of the cache, which only reads them.
+        let tuple = unsafe {
+            let types = pg_sys::buildoidvector(arguments.as_ptr(), arguments.len() as c_int);
+            pg_sys::SearchSysCache3(
+                cache as c_int,
+                name.as_ptr().into(),
+                types.into(),
+                schema.into(),
+            )
+        };
+        CacheEntry::new(cache, tuple).map(Procedure)
+    }
+
+    pub fn name(&self) -> &CStr {
+        name(&self.proname)
+    }
+
+    pub fn entry(&self) -> &CacheEntry {
+        &self.0
+    }
+}
+
+impl Deref for Procedure {
+    type Target = pg_sys::FormData_pg_proc;
+
+    fn deref(&self) -> &Self::Target {
+        // SAFETY: the entry is a pinned row of pg_proc.
+        unsafe { &*self.0.form() }
+    }
+}
+
+/// The text of a value of the type `name`.
+pub fn name(name: &pg_sys::NameData) -> &CStr {
+    // SAFETY: the array has so many bytes.
+    let bytes = unsafe { std::slice::from_raw_parts(name.data.as_ptr().cast(), name.data.len()) };
+    CStr::from_bytes_until_nul(bytes).unwrap_or_default()
+}
+
+/// The invalid OID if the schema has no such relation.
+pub fn relation_oid(schema: Oid, name: &CStr) -> Oid {
+    // SAFETY: a catalog lookup, which only reads the name.
+    unsafe { pg_sys::get_relname_relid(name.as_ptr(), schema) }
+}
+
+/// `pg_class.relkind`, or 0 if there is no such relation.
+pub fn relation_kind(oid: Oid) -> u8 {
+    // SAFETY: a catalog lookup.
+    unsafe { pg_sys::get_rel_relkind(oid) }.to_ne_bytes()[0]
+}
+
+/// Locks the relation with this quoted name until the transaction ends. Raises an error if there is none, unless `flags` has
+/// `RVR_MISSING_OK`.
+///
+/// # Safety
+///
+/// The name must be a `text`.
+pub unsafe fn lock_named(name: Datum, lock: u32, flags: u32) -> Oid {
+    // SAFETY: PostgreSQL parses a copy of the name.
+    unsafe {
+        let name =
+            pg_sys::makeRangeVarFromNameList(pg_sys::textToQualifiedNameList(name.cast_mut_ptr()));
+        pg_sys::RangeVarGetRelidExtended(name, lock as c_int, flags, None, std::ptr::null_mut())
+    }
+}
+
+pub fn is_superuser(role: Oid) -> bool {
+    // SAFETY: a catalog lookup.
+    unsafe { pg_sys::superuser_arg(role) }
+}
+
+pub fn runs_as_superuser() -> bool {
+    // SAFETY: a catalog lookup.
+    unsafe { pg_sys::superuser() }
+}
+
+pub fn require_superuser() {
+    if !runs_as_superuser() {
+        pgrx::error!("this function needs a superuser");
+    }
+}

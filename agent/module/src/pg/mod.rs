@@ -1,0 +1,74 @@
+//! Small safe types around PostgreSQL's pointers. They know nothing of the mesh.
+//!
+//! A type that owns a resource releases it when it is dropped, except while an error unwinds: then the rollback does.
+//! A frame that an error may jump over must not hold such a value. Catalog lookups need a transaction.
+
+mod call;
+mod callbacks;
+mod catalog;
+mod executor;
+mod relation;
+mod row;
+mod session;
+
+pub use call::{Call, RowTrigger, new_call};
+pub use callbacks::*;
+pub use catalog::*;
+pub use executor::Executor;
+pub use relation::{OpenRelation, Relation};
+pub use row::{Row, Scan};
+pub use session::*;
+
+use pgrx::pg_sys;
+use std::ffi::{CStr, c_char};
+
+/// # Safety
+///
+/// `text` must be null, or terminated and outlive the result.
+pub unsafe fn optional_str<'a>(text: *const c_char) -> Option<&'a CStr> {
+    // SAFETY: the caller's promise.
+    (!text.is_null()).then(|| unsafe { CStr::from_ptr(text) })
+}
+
+/// A copy of a string, in the database's encoding. Empty for a null pointer.
+///
+/// # Safety
+///
+/// `text` must be null or terminated.
+pub unsafe fn bytes(text: *const c_char) -> Vec<u8> {
+    // SAFETY: the caller's promise.
+    unsafe { optional_str(text) }
+        .unwrap_or_default()
+        .to_bytes()
+        .to_vec()
+}
+
+/// A copy of a value in the current memory context.
+///
+/// # Safety
+///
+/// The value must be a `text`, and the memory context must outlive the result.
+pub unsafe fn c_string<'a>(text: pg_sys::Datum) -> &'a CStr {
+    // SAFETY: the caller's promise.
+    unsafe { CStr::from_ptr(pg_sys::text_to_cstring(text.cast_mut_ptr())) }
+}
+
+/// # Safety
+///
+/// The list must be null or outlive the result.
+pub unsafe fn cells<'a>(list: *const pg_sys::List) -> &'a [pg_sys::ListCell] {
+    // SAFETY: a list has `length` cells.
+    unsafe {
+        list.as_ref().map_or(&[], |it| {
+            std::slice::from_raw_parts(it.elements, it.length as usize)
+        })
+    }
+}
+
+/// # Safety
+///
+/// The list must be null, or hold OIDs and outlive the result.
+pub unsafe fn oids(list: *const pg_sys::List) -> impl Iterator<Item = pg_sys::Oid> {
+    // SAFETY: the caller's promise.
+    unsafe { cells(list).iter().map(|cell| cell.oid_value) }
+}

@@ -1,0 +1,233 @@
+//! Open tables and indexes.
+
+use super::bytes;
+use pgrx::pg_sys::{self, LOCKMODE, Oid};
+use std::cell::UnsafeCell;
+use std::ffi::CStr;
+use std::ops::Deref;
+use std::slice;
+
+/// An entry of the relation cache. A reference to it stands for a relation that is open and locked.
+#[repr(transparent)]
+pub struct Relation(UnsafeCell<pg_sys::RelationData>);
+
+impl Relation {
+    /// # Safety
+    ///
+    /// The relation must stay open while the result is used.
+    pub unsafe fn from_ptr<'a>(relation: pg_sys::Relation) -> &'a Relation {
+        // SAFETY: both types have the same layout.
+        unsafe { &*relation.cast() }
+    }
+
+    pub fn as_ptr(&self) -> pg_sys::Relation {
+        self.0.get()
+    }
+
+    pub fn oid(&self) -> Oid {
+        // SAFETY: the relation is open.
+        unsafe { (*self.as_ptr()).rd_id }
+    }
+
+    /// Its row of `pg_class`. Don't keep it across a catalog lookup, which may reload it.
+    pub fn class(&self) -> &pg_sys::FormData_pg_class {
+        // SAFETY: the relation is open.
+        unsafe { &*(*self.as_ptr()).rd_rel }
+    }
+
+    pub fn name(&self) -> &CStr {
+        super::name(&self.class().relname)
+    }
+
+    pub fn schema(&self) -> Oid {
+        self.class().relnamespace
+    }
+
+    pub fn schema_name(&self) -> Vec<u8> {
+        // SAFETY: a catalog lookup, whose result is null or a string.
+        unsafe { bytes(pg_sys::get_namespace_name(self.schema())) }
+    }
+
+    /// The qualified name, quoted where necessary.
+    pub fn quoted_name(&self) -> Vec<u8> {
+        // SAFETY: a catalog lookup, whose result is null or a string.
+        unsafe {
+            let schema = pg_sys::get_namespace_name(self.schema());
+            bytes(pg_sys::quote_qualified_identifier(
+                schema,
+                self.name().as_ptr(),
+            ))
+        }
+    }
+
+    pub fn is_ordinary_table(&self) -> bool {
+        self.class().relkind.to_ne_bytes() == [pg_sys::RELKIND_RELATION]
+    }
+
+    pub fn is_heap(&self) -> bool {
+        // SAFETY: the relation is open.
+        unsafe { (*self.as_ptr()).rd_tableam == pg_sys::GetHeapamTableAmRoutine() }
+    }
+
+    pub fn descriptor(&self) -> pg_sys::TupleDesc {
+        // SAFETY: the relation is open.
+        unsafe { (*self.as_ptr()).rd_att }
+    }
+
+    /// Dropped columns are included.
+    pub fn columns(&self) -> pgrx::PgTupleDesc<'_> {
+        // SAFETY: the open relation keeps its descriptor, and this wrapper doesn't release it.
+        unsafe { pgrx::PgTupleDesc::from_pg_unchecked(self.descriptor()) }
+    }
+
+    /// Dropped columns are included.
+    pub fn column_count(&self) -> usize {
+        // SAFETY: the open relation keeps its descriptor.
+        unsafe { (*self.descriptor()).natts as usize }
+    }
+
+    /// Its `CHECK` constraints.
+    pub fn checks(&self) -> &[pg_sys::ConstrCheck] {
+        // SAFETY: the open relation keeps its descriptor, whose array has this length.
+        unsafe {
+            let all = (*self.descriptor())
+                .constr
+                .as_ref()
+                .filter(|it| it.num_check > 0);
+            all.map_or(&[], |it| {
+                slice::from_raw_parts(it.check, it.num_check.into())
+            })
+        }
+    }
+
+    /// Don't keep them across a catalog lookup, which may reload them.
+    pub fn triggers(&self) -> &[pg_sys::Trigger] {
+        // SAFETY: the relation is open, and PostgreSQL makes a descriptor only for one trigger or more.
+        unsafe {
+            let all = (*self.as_ptr()).trigdesc.as_ref();
+            all.map_or(&[], |it| {
+                slice::from_raw_parts(it.triggers, it.numtriggers as usize)
+            })
+        }
+    }
+
+    /// Does a foreign key refer to it?
+    pub fn is_referenced(&self) -> bool {
+        // SAFETY: only compares the OID.
+        let kind = |function| unsafe { pg_sys::RI_FKey_trigger_type(function) };
+        self.triggers()
+            .iter()
+            .any(|it| kind(it.tgfoid) == pg_sys::RI_TRIGGER_PK as i32)
+    }
+
+    pub fn indexes(&self) -> impl Iterator<Item = Oid> {
+        // SAFETY: the relation is open, and the result is a new list of OIDs.
+        unsafe { super::oids(pg_sys::RelationGetIndexList(self.as_ptr())) }
+    }
+
+    /// The index of its replica identity, or the invalid OID.
+    pub fn identity_index(&self) -> Oid {
+        // SAFETY: the relation is open.
+        unsafe { pg_sys::RelationGetReplicaIndex(self.as_ptr()) }
+    }
+
+    pub fn blocks(&self) -> u32 {
+        let fork = pg_sys::ForkNumber::MAIN_FORKNUM;
+        // SAFETY: the relation is open.
+        unsafe { pg_sys::RelationGetNumberOfBlocksInFork(self.as_ptr(), fork) }
+    }
+
+    /// Its row of `pg_index`. Raises an error unless it is an index.
+    pub fn index(&self) -> &pg_sys::FormData_pg_index {
+        // SAFETY: the relation is open.
+        let form = unsafe { (*self.as_ptr()).rd_index.as_ref() };
+        form.unwrap_or_else(|| pgrx::error!("relation {} is not an index", self.oid().to_u32()))
+    }
+
+    /// The numbers in its table of an index's key columns; 0 for an expression.
+    pub fn key_columns(&self) -> &[i16] {
+        let count = self.index().indnkeyatts as usize;
+        // SAFETY: the vector has an entry for each column.
+        unsafe { (*(*self.as_ptr()).rd_index).indkey.values.as_slice(count) }
+    }
+}
+
+/// A relation that is closed when this value is dropped.
+pub struct OpenRelation {
+    relation: pg_sys::Relation,
+    /// The lock that is released then.
+    released: u32,
+}
+
+impl OpenRelation {
+    pub fn table(oid: Oid, lock: u32) -> OpenRelation {
+        // SAFETY: PostgreSQL raises an error unless it is a table.
+        OpenRelation::new(unsafe { pg_sys::table_open(oid, lock as LOCKMODE) }, lock)
+    }
+
+    pub fn index(oid: Oid, lock: u32) -> OpenRelation {
+        // SAFETY: PostgreSQL raises an error unless it is an index.
+        OpenRelation::new(unsafe { pg_sys::index_open(oid, lock as LOCKMODE) }, lock)
+    }
+
+    /// A relation of any kind.
+    pub fn any(oid: Oid, lock: u32) -> OpenRelation {
+        // SAFETY: PostgreSQL raises an error unless it exists.
+        OpenRelation::new(
+            unsafe { pg_sys::relation_open(oid, lock as LOCKMODE) },
+            lock,
+        )
+    }
+
+    pub fn if_exists(oid: Oid, lock: u32) -> Option<OpenRelation> {
+        // SAFETY: the result is null or open.
+        let relation = unsafe { pg_sys::try_relation_open(oid, lock as LOCKMODE) };
+        (!relation.is_null()).then(|| OpenRelation::new(relation, lock))
+    }
+
+    /// Pins the cache entry without taking a lock, which the caller has.
+    pub fn cached(oid: Oid) -> Option<OpenRelation> {
+        // SAFETY: the result is null or pinned.
+        let relation = unsafe { pg_sys::RelationIdGetRelation(oid) };
+        (!relation.is_null()).then(|| OpenRelation::new(relation, pg_sys::NoLock))
+    }
+
+    /// `None` if no relation has this qualified name.
+    pub fn named(quoted: &[u8], lock: u32) -> Option<OpenRelation> {
+        // SAFETY: PostgreSQL copies the name. The result is null or open.
+        let relation = unsafe {
+            let name = pg_sys::cstring_to_text_with_len(quoted.as_ptr().cast(), quoted.len() as _);
+            let name = pg_sys::makeRangeVarFromNameList(pg_sys::textToQualifiedNameList(name));
+            pg_sys::relation_openrv_extended(name, lock as LOCKMODE, true)
+        };
+        (!relation.is_null()).then(|| OpenRelation::new(relation, lock))
+    }
+
+    fn new(relation: pg_sys::Relation, released: u32) -> OpenRelation {
+        OpenRelation { relation, released }
+    }
+
+    /// Keeps the lock until the transaction ends.
+    pub fn keep_lock(mut self) -> OpenRelation {
+        self.released = pg_sys::NoLock;
+        self
+    }
+}
+
+impl Deref for OpenRelation {
+    type Target = Relation;
+
+    fn deref(&self) -> &Relation {
+        // SAFETY: it is open until the drop.
+        unsafe { Relation::from_ptr(self.relation) }
+    }
+}
+
+impl Drop for OpenRelation {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            // SAFETY: it is open. table_close() and index_close() do the same.
+            unsafe { pg_sys::relation_close(self.relation, self.released as LOCKMODE) }
+        }
+    }
+}

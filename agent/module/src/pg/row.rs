@@ -1,0 +1,130 @@
+//! Rows of open tables, and scans that read them without the planner.
+
+use super::Relation;
+use pgrx::pg_sys::{self, Datum, Oid, ScanKeyData};
+use std::num::NonZeroUsize;
+use std::ptr::null_mut;
+
+/// A row of an open table. It can't outlive the table, or the trigger call or scan that has produced it.
+///
+/// A copied or formed row lies in the current memory context, which the lifetime doesn't track: see `Scratch::run`.
+#[derive(Clone, Copy)]
+pub struct Row<'a> {
+    table: &'a Relation,
+    tuple: pg_sys::HeapTuple,
+}
+
+impl<'a> Row<'a> {
+    /// # Safety
+    ///
+    /// `tuple` must be a row of `table`, and stay valid while the result is used.
+    pub unsafe fn new(table: &'a Relation, tuple: pg_sys::HeapTuple) -> Row<'a> {
+        Row { table, tuple }
+    }
+
+    pub fn table(self) -> &'a Relation {
+        self.table
+    }
+
+    pub fn tuple(self) -> pg_sys::HeapTuple {
+        self.tuple
+    }
+
+    fn header(self) -> &'a pg_sys::HeapTupleHeaderData {
+        // SAFETY: the tuple is valid.
+        unsafe { &*(*self.tuple).t_data }
+    }
+
+    /// The transaction that wrote it, also if it is frozen.
+    pub fn raw_xmin(self) -> u32 {
+        // SAFETY: both variants of the union are plain integers.
+        unsafe { self.header().t_choice.t_heap.t_xmin.into() }
+    }
+
+    /// Has the current transaction written it?
+    pub fn is_own(self) -> bool {
+        // SAFETY: reads the state of this process.
+        !self.is_frozen()
+            && unsafe { pg_sys::TransactionIdIsCurrentTransactionId(self.raw_xmin().into()) }
+    }
+
+    /// Is it the result of an update?
+    pub fn is_updated(self) -> bool {
+        u32::from(self.header().t_infomask) & pg_sys::HEAP_UPDATED != 0
+    }
+
+    pub fn is_frozen(self) -> bool {
+        u32::from(self.header().t_infomask) & pg_sys::HEAP_XMIN_FROZEN == pg_sys::HEAP_XMIN_FROZEN
+    }
+
+    /// Block and offset of a stored row.
+    pub fn place(self) -> (u32, u16) {
+        // SAFETY: the tuple is valid.
+        pgrx::itemptr::item_pointer_get_both(unsafe { (*self.tuple).t_self })
+    }
+
+    /// `None` for null, and if the table has no such column.
+    pub fn datum(self, column: i16) -> Option<Datum> {
+        let column = NonZeroUsize::new(column.try_into().ok()?)
+            .filter(|it| it.get() <= self.table.column_count())?;
+        // SAFETY: the table has this column.
+        unsafe { pgrx::heap_getattr_raw(self.tuple, column, self.table.descriptor()) }
+    }
+}
+
+/// A scan of a table. It takes no predicate lock, and no policy hides a row.
+pub struct Scan<'a> {
+    table: &'a Relation,
+    scan: pg_sys::SysScanDesc,
+}
+
+impl<'a> Scan<'a> {
+    /// Reads the rows that match the keys through the index, or without keys the whole table.
+    ///
+    /// # Safety
+    ///
+    /// The keys must fit the index. The snapshot must outlive the scan; null stands for the catalog's.
+    pub unsafe fn new(
+        table: &'a Relation,
+        snapshot: pg_sys::Snapshot,
+        index: Oid,
+        keys: &'a mut [ScanKeyData],
+    ) -> Scan<'a> {
+        let count = keys.len() as i32;
+        let keys = if count > 0 {
+            keys.as_mut_ptr()
+        } else {
+            null_mut()
+        };
+        // SAFETY: the caller's promise.
+        let scan = unsafe {
+            pg_sys::systable_beginscan(table.as_ptr(), index, count > 0, snapshot, count, keys)
+        };
+        Scan { table, scan }
+    }
+
+    /// Reads all rows that the catalog's snapshot sees.
+    pub fn all(table: &'a Relation) -> Scan<'a> {
+        // SAFETY: the scan has no keys, and registers its own snapshot.
+        unsafe { Scan::new(table, null_mut(), Oid::INVALID, &mut []) }
+    }
+
+    pub fn next_row(&mut self) -> Option<Row<'_>> {
+        // SAFETY: the tuple is valid until the next call.
+        unsafe {
+            Some(Row::new(
+                self.table,
+                pg_sys::systable_getnext(self.scan).as_mut()?,
+            ))
+        }
+    }
+}
+
+impl Drop for Scan<'_> {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            // SAFETY: the scan is open.
+            unsafe { pg_sys::systable_endscan(self.scan) }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The state of this process: its transaction, snapshots and settings.
+//!
+//! The functions that take a closure have no destructor. After an error the rollback undoes what they did.
+
+use pgrx::pg_sys::{self, GucAction, GucContext, GucSource};
+use std::ffi::CStr;
+
+pub fn now() -> pg_sys::TimestampTz {
+    // SAFETY: only reads the clock.
+    unsafe { pg_sys::GetCurrentTimestamp() }
+}
+
+pub fn database() -> pg_sys::Oid {
+    // SAFETY: copies a variable of this process.
+    unsafe { pg_sys::MyDatabaseId }
+}
+
+pub fn subtransaction() -> pg_sys::SubTransactionId {
+    // SAFETY: reads a variable of this process.
+    unsafe { pg_sys::GetCurrentSubTransactionId() }
+}
+
+/// Has the top-level transaction got an ID?
+pub fn has_written() -> bool {
+    // SAFETY: reads a variable of this process.
+    unsafe { pg_sys::GetTopTransactionIdIfAny() != pg_sys::InvalidTransactionId }
+}
+
+/// Is the isolation level `REPEATABLE READ` or higher?
+pub fn keeps_snapshot() -> bool {
+    // SAFETY: reads a variable of this process.
+    unsafe { pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32 }
+}
+
+/// Makes the transaction's changes visible to itself.
+pub fn next_command() {
+    // SAFETY: PostgreSQL raises an error where this isn't allowed.
+    unsafe { pg_sys::CommandCounterIncrement() }
+}
+
+/// Runs `work` with the transaction's snapshot as the active one.
+pub fn with_transaction_snapshot<T>(work: impl FnOnce() -> T) -> T {
+    // SAFETY: PostgreSQL copies the snapshot.
+    unsafe { pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot()) };
+    pop_snapshot_after(work)
+}
+
+/// Runs `work` with a snapshot that sees all commits, at any isolation level.
+pub fn with_latest_snapshot<T>(work: impl FnOnce() -> T) -> T {
+    // SAFETY: PostgreSQL copies the snapshot.
+    unsafe { pg_sys::PushActiveSnapshot(pg_sys::GetLatestSnapshot()) };
+    pop_snapshot_after(work)
+}
+
+fn pop_snapshot_after<T>(work: impl FnOnce() -> T) -> T {
+    let result = work();
+    // SAFETY: the caller has pushed it.
+    unsafe { pg_sys::PopActiveSnapshot() };
+    result
+}
+
+/// Runs `work` in a new level of settings. Its end restores those set with `GUC_ACTION_SAVE`, and all others unless `commits`.
+pub fn with_settings_level<T>(commits: bool, work: impl FnOnce() -> T) -> T {
+    // SAFETY: only counts.
+    let level = unsafe { pg_sys::NewGUCNestLevel() };
+    let result = work();
+    // SAFETY: ends that level.
+    unsafe { pg_sys::AtEOXact_GUC(commits, level) };
+    result
+}
+
+/// Empty for an unknown parameter.
+pub fn setting(name: &CStr) -> Vec<u8> {
+    // SAFETY: the value is null or a string, and is copied at once.
+    unsafe { super::bytes(pg_sys::GetConfigOption(name.as_ptr(), true, false)) }
+}
+
+/// Sets a parameter with the rights of any user.
+pub fn set(name: &CStr, value: &CStr, action: GucAction::Type) {
+    let (name, value) = (name.as_ptr(), value.as_ptr());
+    let (context, source) = (GucContext::PGC_USERSET, GucSource::PGC_S_SESSION);
+    // SAFETY: PostgreSQL copies the strings.
+    unsafe { pg_sys::set_config_option(name, value, context, source, action, true, 0, false) };
+}
