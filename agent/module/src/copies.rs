@@ -6,6 +6,7 @@
 
 use crate::confine::scope;
 use crate::home;
+use crate::pg::tree::{Node, Tree};
 use crate::pg::{self, bytes};
 use pgrx::pg_sys::{self, SyncCommitLevel, XactEvent};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting};
@@ -40,21 +41,13 @@ pub fn install() {
 }
 
 /// Call it before each utility statement. The transaction that runs `COMMIT PREPARED` waits instead of the prepared one.
-///
-/// # Safety
-///
-/// The statement must be a parse tree.
-pub unsafe fn note_statement(statement: *const pg_sys::Node) {
-    // SAFETY: the caller passes a parse tree, whose tag names its type.
-    unsafe {
-        if (*statement).type_ == pg_sys::NodeTag::T_TransactionStmt
-            && (*statement.cast::<pg_sys::TransactionStmt>()).kind
-                == pg_sys::TransactionStmtKind::TRANS_STMT_COMMIT_PREPARED
-            && !pg_sys::IsTransactionBlock()
-            && !pg_sys::IsSubTransaction()
-        {
-            postpone_wait();
-        }
+pub fn note_statement(statement: Tree) {
+    let kind = pg_sys::TransactionStmtKind::TRANS_STMT_COMMIT_PREPARED;
+    if matches!(statement.node(), Node::Transaction(it) if it.kind == kind)
+// SAFETY: reads the state of this process.
+&& unsafe { !pg_sys::IsTransactionBlock() && !pg_sys::IsSubTransaction() }
+    {
+        postpone_wait();
     }
 }
 

@@ -4,7 +4,7 @@
 //! the WAL remove it from their copies of the records.
 
 use crate::pg::{self, CacheEntry};
-use crate::sender::records::{commit_record, is_commit, message};
+use crate::sender::records::Record;
 use crate::{home, order, unreadable, worker};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, RmgrIds, XLogRecordBuffer, XactEvent};
@@ -107,7 +107,7 @@ unsafe extern "C-unwind" fn decode(
     // SAFETY: the reader has decoded a record. This frame owns nothing, so an error may jump over it.
     unsafe {
         let record = (*(*context).reader).record;
-        if (*record).record_origin != 0 && is_adopted((*context).reader) {
+        if (*record).record_origin != 0 && is_adopted(Record::of(context)) {
             (*record).record_origin = 0;
         }
         if !pg_sys::am_walsender {
@@ -123,27 +123,22 @@ unsafe extern "C-unwind" fn decode(
 
 /// The commit decides. A change that is decoded in vain only costs time.
 #[pg_guard]
-unsafe extern "C-unwind" fn is_adopted(reader: *const pg_sys::XLogReaderState) -> bool {
-    // SAFETY: the reader has decoded a record, of the kind that is checked.
-    unsafe {
-        let record = &*(*reader).record;
-        let xid = record.header.xl_xid.into();
-        match record.header.xl_rmid.into() {
-            RmgrIds::RM_XACT_ID if is_commit(record) => {
-                let xid = commit_record(&*reader, record).xid;
-                ANNOUNCED.with_borrow_mut(|announced| announced.remove(&xid))
+extern "C-unwind" fn is_adopted(record: Record) -> bool {
+    let (origin, xid) = (record.decoded().record_origin, record.xid());
+    match record.manager() {
+        RmgrIds::RM_XACT_ID => record.commit().is_some_and(|commit| {
+            ANNOUNCED.with_borrow_mut(|announced| announced.remove(&commit.xid))
+        }),
+        RmgrIds::RM_LOGICALMSG_ID => {
+            if record
+                .message()
+                .is_some_and(|(prefix, _)| prefix == IS_FOREIGN)
+            {
+                ANNOUNCED.with_borrow_mut(|announced| announced.insert(xid));
             }
-            RmgrIds::RM_XACT_ID => false,
-            RmgrIds::RM_LOGICALMSG_ID => {
-                if message(record).is_some_and(|(prefix, _)| prefix == IS_FOREIGN) {
-                    ANNOUNCED.with_borrow_mut(|announced| announced.insert(xid));
-                }
-                false
-            }
-            _ => {
-                record.record_origin != NOT_REPLICATED && may_be_foreign(record.record_origin, xid)
-            }
+            false
         }
+        _ => origin != NOT_REPLICATED && may_be_foreign(origin, xid),
     }
 }
 

@@ -11,30 +11,17 @@ use std::os::unix::ffi::OsStrExt;
 /// As in `agent/src/postgres/instance/hba.rs`.
 const SHUT_SIGN: &[u8] = b"# gate: shut";
 
-static mut NEXT: pg_sys::emit_log_hook_type = None;
-
-pub fn install() {
-    // SAFETY: runs once, in the postmaster's only thread.
-    unsafe {
-        NEXT = pg_sys::emit_log_hook;
-        pg_sys::emit_log_hook = Some(emit);
-    }
-}
-
-unsafe extern "C-unwind" fn emit(error: *mut pg_sys::ErrorData) {
-    // SAFETY: the hook runs before the error is sent, and nothing here panics. `message_id` is the untranslated format.
-    unsafe {
-        if (*error).sqlerrcode
-            == PgSqlErrorCode::ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION as c_int
-            && !(*error).message_id.is_null()
-            && bytes((*error).message_id).starts_with(b"pg_hba.conf rejects connection")
-            && is_shut(&bytes(pg_sys::HbaFileName))
-        {
-            (*error).sqlerrcode = PgSqlErrorCode::ERRCODE_CANNOT_CONNECT_NOW as c_int;
-        }
-        if let Some(next) = NEXT {
-            next(error);
-        }
+/// Changes the code of a rejection before it is sent. Raises no error.
+pub fn amend(error: &mut pg_sys::ErrorData) {
+    let code = PgSqlErrorCode::ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION as c_int;
+    // SAFETY: both texts are null or terminated. `message_id` is the untranslated format.
+    let is_rejected = error.sqlerrcode == code
+        && unsafe {
+            bytes(error.message_id).starts_with(b"pg_hba.conf rejects connection")
+                && is_shut(&bytes(pg_sys::HbaFileName))
+        };
+    if is_rejected {
+        error.sqlerrcode = PgSqlErrorCode::ERRCODE_CANNOT_CONNECT_NOW as c_int;
     }
 }
 

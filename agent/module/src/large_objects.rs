@@ -7,9 +7,9 @@ use crate::builtins::Function;
 use crate::confine::scope;
 use crate::own_function::{call_with, find_own_function};
 use crate::own_table;
+use crate::pg::tree::{Node, Tree};
 use crate::pg::{self, Call};
 use crate::scratch::Scratch;
-use crate::statement::tree::{self, Node};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Datum, ObjectAccessType, ObjectType::OBJECT_LARGEOBJECT, Oid};
 use std::cell::RefCell;
@@ -311,28 +311,22 @@ pub fn is_class(class: Oid) -> bool {
 }
 
 /// The large objects whose owner, privileges or comment a statement sets. It is no schema change.
-pub unsafe fn named_by(statement: *mut pg_sys::Node) -> Vec<*mut pg_sys::Node> {
-    // SAFETY: reads the tree.
-    unsafe {
-        match tree::node(statement) {
-            Node::AlterOwner(it) if it.objectType == OBJECT_LARGEOBJECT => vec![it.object],
-            Node::Comment(it) if it.objtype == OBJECT_LARGEOBJECT => vec![it.object],
-            Node::Grant(it) if it.objtype == OBJECT_LARGEOBJECT => tree::pointers(it.objects),
-            _ => Vec::new(),
-        }
+pub fn named_by(statement: Tree<'_>) -> Vec<Tree<'_>> {
+    match statement.node() {
+        Node::AlterOwner(it) if it.objectType == OBJECT_LARGEOBJECT => vec![it.object()],
+        Node::Comment(it) if it.objtype == OBJECT_LARGEOBJECT => vec![it.object()],
+        Node::Grant(it) if it.objtype == OBJECT_LARGEOBJECT => it.objects().items().collect(),
+        _ => Vec::new(),
     }
 }
 
 /// Call it after a statement that may have set owners, privileges or comments.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn note_statement(statement: *mut pg_sys::Node) {
+pub extern "C-unwind" fn note_statement(statement: Tree) {
     let mut objects = ALTERED.take();
     // SAFETY: the statement has parsed these numbers itself.
-    objects.extend(unsafe {
-        named_by(statement)
-            .into_iter()
-            .map(|it| pg_sys::oidparse(it).to_u32())
-    });
+    let parse = |number: Tree| unsafe { pg_sys::oidparse(number.as_ptr()) }.to_u32();
+    objects.extend(named_by(statement).into_iter().map(parse));
     for object in objects {
         note(object.into(), DESCRIBE);
     }

@@ -18,6 +18,7 @@ mod executor;
 mod foreign_origin;
 mod gate;
 mod home;
+mod hooks;
 mod index_builds;
 mod internal_trigger;
 mod jobs;
@@ -80,19 +81,18 @@ pub extern "C-unwind" fn _PG_init() {
     order::install();
     mesh_settings::install();
     supervisor::install();
-    origin::install();
     worker::install();
     schema_version::install();
     changes::install();
-    native::install();
+    hooks::install();
     confine::install();
     deferred::install();
     executor::install();
     statement::stack::install();
-    statement::event_triggers::install();
+
     utility::install();
     builtins::install();
-    gate::install();
+
     home::install();
     foreign_origin::install();
     copies::install();

@@ -49,46 +49,17 @@ fn named(name: &[u8]) -> Option<Function> {
     })
 }
 
-static mut NEXT_NEEDS_HOOK: pg_sys::needs_fmgr_hook_type = None;
-static mut NEXT_HOOK: pg_sys::fmgr_hook_type = None;
-
-pub fn install() {
-    // SAFETY: runs once, in the postmaster's only thread.
-    unsafe {
-        NEXT_NEEDS_HOOK = pg_sys::needs_fmgr_hook;
-        pg_sys::needs_fmgr_hook = Some(needs_hook);
-        NEXT_HOOK = pg_sys::fmgr_hook;
-        pg_sys::fmgr_hook = Some(around_call);
-    }
-}
-
-unsafe extern "C-unwind" fn needs_hook(function: pg_sys::Oid) -> bool {
-    // SAFETY: this frame owns nothing, so an error may jump over it.
-    unsafe { replacement(function).is_some() || NEXT_NEEDS_HOOK.is_some_and(|next| next(function)) }
-}
-
-unsafe extern "C-unwind" fn around_call(
-    event: pg_sys::FmgrHookEventType::Type,
-    function: *mut pg_sys::FmgrInfo,
-    private: *mut pg_sys::Datum,
-) {
-    // SAFETY: `function` is the private copy through which fmgr_security_definer() makes the call. `Call` has the
-    // layout of the pointer that it passes. This frame owns nothing, so an error may jump over it.
-    unsafe {
-        if let Some(next) = NEXT_HOOK {
-            next(event, function, private);
-        }
-        if event == pg_sys::FmgrHookEventType::FHET_START
-            && let Some(native) = replacement((*function).fn_oid)
-        {
-            (*function).fn_addr = std::mem::transmute::<Function, pg_sys::PGFunction>(native);
-        }
+/// Makes a call run the module's code, if the function has a replacement.
+pub fn replace(function: &mut pg_sys::FmgrInfo) {
+    if let Some(native) = replacement(function.fn_oid) {
+        // SAFETY: `Call` has the layout of the pointer that PostgreSQL passes.
+        function.fn_addr = unsafe { std::mem::transmute::<Function, pg_sys::PGFunction>(native) };
     }
 }
 
 /// In another database any role can create a schema with our name. So the function must belong to a superuser.
 #[pg_guard]
-extern "C-unwind" fn replacement(function: pg_sys::Oid) -> Option<Function> {
+pub extern "C-unwind" fn replacement(function: pg_sys::Oid) -> Option<Function> {
     let row = Procedure::find(function)?;
     named(row.name().to_bytes())
         .filter(|_| row.pronamespace == worker::own_schema() && pg::is_superuser(row.proowner))

@@ -5,6 +5,7 @@
 use crate::changes::text;
 use crate::confine::scope;
 use crate::own_table;
+use crate::pg::tree::{Node, Tree};
 use crate::pg::{self, Call};
 use crate::scratch::Scratch;
 use pgrx::pg_guard;
@@ -49,6 +50,9 @@ pub unsafe extern "C-unwind" fn notify(call: Call) -> Datum {
     }
 }
 
+/// # Safety
+///
+/// The call must be one of `pg_notify()`.
 #[pg_guard]
 unsafe extern "C-unwind" fn note_call(call: Call) {
     // SAFETY: both arguments are texts or null.
@@ -57,11 +61,10 @@ unsafe extern "C-unwind" fn note_call(call: Call) {
 
 /// Call it after the statement has succeeded.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn note_statement(statement: *const pg_sys::NotifyStmt) {
-    // SAFETY: the statement's strings are null or terminated.
-    note(unsafe {
-        [(*statement).conditionname, (*statement).payload].map(|part| pg::optional_str(part))
-    });
+pub extern "C-unwind" fn note_statement(statement: Tree) {
+    if let Node::Notify(notify) = statement.node() {
+        note([notify.conditionname(), notify.payload()]);
+    }
 }
 
 /// Every node runs a replica trigger, a replicated statement or an extension's script itself.

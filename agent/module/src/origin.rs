@@ -7,18 +7,8 @@ use pgrx::pg_sys;
 use std::cell::Cell;
 use std::ffi::c_int;
 
-static mut NEXT: pg_sys::emit_log_hook_type = None;
-
 thread_local! {
     static IS_GUARDED: Cell<bool> = const { Cell::new(false) };
-}
-
-pub fn install() {
-    // SAFETY: runs once, in the postmaster's only thread.
-    unsafe {
-        NEXT = pg_sys::emit_log_hook;
-        pg_sys::emit_log_hook = Some(on_message);
-    }
 }
 
 /// For a process of the mesh, once it is connected: callbacks run in reverse order, so this one precedes the abort.
@@ -34,14 +24,9 @@ unsafe extern "C-unwind" fn on_exit(_code: c_int, _argument: pg_sys::Datum) {
 }
 
 /// A session reports an error before it aborts. Errors that are caught don't come here.
-unsafe extern "C-unwind" fn on_message(message: *mut pg_sys::ErrorData) {
-    // SAFETY: sets a variable of this process, and passes the message on.
-    unsafe {
-        if IS_GUARDED.get() && (*message).elevel >= pg_sys::PGERROR as c_int {
-            pg_sys::replorigin_session_origin_lsn = 0;
-        }
-        if let Some(next) = NEXT {
-            next(message);
-        }
+pub fn note_message(message: &pg_sys::ErrorData) {
+    if IS_GUARDED.get() && message.elevel >= pg_sys::PGERROR as c_int {
+        // SAFETY: sets a variable of this process.
+        unsafe { pg_sys::replorigin_session_origin_lsn = 0 };
     }
 }

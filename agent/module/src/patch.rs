@@ -59,6 +59,9 @@ impl Data {
         data
     }
 
+    /// # Safety
+    ///
+    /// The entry must be an aligned function pointer, and the value a function with its signature.
     unsafe fn write(&self, entry: usize, value: *const ()) -> Result<()> {
         if !self.segments.iter().any(|segment| segment.contains(&entry)) {
             return Err(Error::other("it is not position-independent"));

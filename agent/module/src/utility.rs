@@ -1,5 +1,6 @@
 //! The hook around all utility statements.
 
+use crate::pg::tree::Tree;
 use crate::{confine, home, large_objects, notify, statement};
 use pgrx::pg_sys;
 use pgrx::pg_sys::NodeTag::{
@@ -41,33 +42,33 @@ unsafe extern "C-unwind" fn run(
     destination: *mut pg_sys::DestReceiver,
     completion: *mut pg_sys::QueryCompletion,
 ) {
-    // SAFETY: passes the call on, with the statement or a copy of it. This frame owns nothing, so an error may jump
-    // over it; the rollback then removes the statement from the stack.
-    unsafe {
-        home::fence_utility((*planned).utilityStmt);
-        crate::copies::note_statement((*planned).utilityStmt);
-        confine::statements::check((*planned).utilityStmt);
-        let entered = statement::stack::enter(planned, text, context);
-        let tag = (*(*planned).utilityStmt).type_;
-        home::explaining(|| {
-            NEXT.unwrap_or(standard_ProcessUtility)(
-                entered.planned,
-                text,
-                read_only,
-                context,
-                parameters,
-                environment,
-                destination,
-                completion,
-            )
-        });
-        statement::stack::leave(entered);
-        match tag {
-            T_NotifyStmt => notify::note_statement((*planned).utilityStmt.cast()),
-            T_AlterOwnerStmt | T_CommentStmt | T_GrantStmt | T_ReassignOwnedStmt => {
-                large_objects::note_statement((*planned).utilityStmt);
-            }
-            _ => {}
+    // SAFETY: the statement outlives this call.
+    let tree = unsafe { Tree::new((*planned).utilityStmt) };
+    home::fence_utility(tree);
+    crate::copies::note_statement(tree);
+    confine::statements::check(tree);
+    // SAFETY: the same. After an error the rollback removes the statement from the stack.
+    let entered = unsafe { statement::stack::enter(planned, text, context) };
+    let tag = tree.tag();
+    // SAFETY: passes the call on, with the statement or a copy of it. This frame owns nothing, so an error may jump over it.
+    home::explaining(|| unsafe {
+        NEXT.unwrap_or(standard_ProcessUtility)(
+            entered.planned,
+            text,
+            read_only,
+            context,
+            parameters,
+            environment,
+            destination,
+            completion,
+        )
+    });
+    statement::stack::leave(entered);
+    match tag {
+        T_NotifyStmt => notify::note_statement(tree),
+        T_AlterOwnerStmt | T_CommentStmt | T_GrantStmt | T_ReassignOwnedStmt => {
+            large_objects::note_statement(tree);
         }
+        _ => {}
     }
 }

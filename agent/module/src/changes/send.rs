@@ -48,7 +48,8 @@ pub extern "C-unwind" fn send_row_change(call: Call) -> pg_sys::Datum {
     // update, and a relay must pass that on.
     let sends =
         is_internal && (!worker::applies_for_mesh() || worker::action() == Some(Action::Insert));
-    let table = Table::new(table);
+    // SAFETY: it gets only the trigger's rows.
+    let table = unsafe { Table::new(table) };
     // PostgreSQL turns an update that leaves the partition into a delete and an insert, which are sent as such.
     if sends && new.is_none_or(|new| fits_partition(&table, new)) {
         send(&table, old, new);

@@ -7,7 +7,7 @@ use pgrx::pg_sys;
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 
-/// An open table with its stored columns. All rows and values given to it must be its own.
+/// An open table with its stored columns.
 pub struct Table<'t> {
     pub relation: &'t Relation,
     /// Without dropped and generated columns.
@@ -35,7 +35,10 @@ pub fn value_in(values: &Values<'_>, column: &Column) -> Option<pg_sys::Datum> {
 }
 
 impl<'t> Table<'t> {
-    pub fn new(relation: &'t Relation) -> Table<'t> {
+    /// # Safety
+    ///
+    /// All rows and values given to the result must be the relation's own.
+    pub unsafe fn new(relation: &'t Relation) -> Table<'t> {
         let all = relation.columns();
         let stored = all
             .iter()

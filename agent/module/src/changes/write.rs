@@ -49,5 +49,7 @@ pub fn as_owner<T>(oid: pg_sys::Oid, work: impl FnOnce(&Table) -> T) -> T {
     let owner = Identity::current()
         .with_role(relation.class().relowner)
         .restricted();
-    owner.run(|| pg::with_settings_level(false, || work(&Table::new(&relation))))
+    // SAFETY: the callers read and form their rows through this table.
+    let table = || unsafe { Table::new(&relation) };
+    owner.run(|| pg::with_settings_level(false, || work(&table())))
 }

@@ -18,35 +18,19 @@ use scope::{Identity, Scope};
 use std::cell::Cell;
 use std::ffi::c_int;
 
-static mut NEXT_NEEDS_HOOK: pg_sys::needs_fmgr_hook_type = None;
-static mut NEXT_HOOK: pg_sys::fmgr_hook_type = None;
-
 thread_local! {
     /// The code that [`call`] stands in for. Nothing runs between the hook and that call.
     static CALLED: Cell<pg_sys::PGFunction> = const { Cell::new(None) };
 }
 
-/// Must follow `native::install`, whose replacements it wraps.
 pub fn install() {
     scope::install();
     settings::install();
-    // SAFETY: runs once, in the postmaster's only thread.
-    unsafe {
-        NEXT_NEEDS_HOOK = pg_sys::needs_fmgr_hook;
-        pg_sys::needs_fmgr_hook = Some(needs_hook);
-        NEXT_HOOK = pg_sys::fmgr_hook;
-        pg_sys::fmgr_hook = Some(around_call);
-    }
-}
-
-unsafe extern "C-unwind" fn needs_hook(function: pg_sys::Oid) -> bool {
-    // SAFETY: this frame owns nothing, so an error may jump over it.
-    unsafe { is_watched(function) || NEXT_NEEDS_HOOK.is_some_and(|next| next(function)) }
 }
 
 /// The planner inlines no such function. Expressions are cached, so the mesh's processes answer alike in all scopes.
 #[pg_guard]
-extern "C-unwind" fn is_watched(function: pg_sys::Oid) -> bool {
+pub extern "C-unwind" fn is_watched(function: pg_sys::Oid) -> bool {
     let is_watched = (scope::is_mesh_process()
         || Identity::current().scope() != Scope::Application)
         && Function::find(function).is_some_and(|found| found.kind != Kind::Own);
@@ -57,20 +41,9 @@ extern "C-unwind" fn is_watched(function: pg_sys::Oid) -> bool {
 }
 
 /// The hook's end event comes after PostgreSQL has made a function's `SET` commands permanent. So this wraps the call.
-unsafe extern "C-unwind" fn around_call(
-    event: pg_sys::FmgrHookEventType::Type,
-    function: *mut pg_sys::FmgrInfo,
-    private: *mut pg_sys::Datum,
-) {
-    // SAFETY: `function` is the private copy through which fmgr_security_definer() makes the call. This frame owns
-    // nothing, so an error may jump over it.
-    unsafe {
-        if let Some(next) = NEXT_HOOK {
-            next(event, function, private);
-        }
-        if event == pg_sys::FmgrHookEventType::FHET_START && is_wrapped((*function).fn_oid) {
-            CALLED.set((*function).fn_addr.replace(call));
-        }
+pub fn wrap(function: &mut pg_sys::FmgrInfo) {
+    if is_wrapped(function.fn_oid) {
+        CALLED.set(function.fn_addr.replace(call));
     }
 }
 

@@ -1,7 +1,8 @@
 //! Watches the utility statements of users' code.
 
 use super::scope::{Identity, Scope};
-use pgrx::pg_sys::{self, NodeTag};
+use crate::pg::tree::{Node, Tree};
+use pgrx::pg_sys::NodeTag;
 use pgrx::{PgSqlErrorCode, ereport, pg_guard};
 use std::cell::Cell;
 
@@ -30,17 +31,10 @@ pub fn lasting() -> u64 {
 }
 
 #[pg_guard]
-pub unsafe extern "C-unwind" fn check(statement: *mut pg_sys::Node) {
-    // SAFETY: every utility statement is a node.
-    let tag = unsafe { (*statement).type_ };
-    let lasts = match tag {
-        NodeTag::T_DeclareCursorStmt | NodeTag::T_PrepareStmt => true,
-        // SAFETY: the tag names the type.
-        NodeTag::T_ConstraintsSetStmt => unsafe {
-            (*statement.cast::<pg_sys::ConstraintsSetStmt>()).deferred
-        },
-        _ => false,
-    };
+pub extern "C-unwind" fn check(statement: Tree) {
+    let tag = statement.tag();
+    let lasts = matches!(tag, NodeTag::T_DeclareCursorStmt | NodeTag::T_PrepareStmt)
+        || matches!(statement.node(), Node::SetConstraints(set) if set.deferred);
     LASTING.set(LASTING.get() + u64::from(lasts));
     if Identity::current().scope() == Scope::Confined && !ALLOWED.contains(&tag) {
         ereport!(

@@ -59,8 +59,6 @@ struct Pending {
 /// By table, origin of the updates and origin of the rows.
 type Counts = BTreeMap<(u32, [u16; 2]), (Shape, u64)>;
 
-static mut NEXT: pg_sys::emit_log_hook_type = None;
-
 thread_local! {
     static PENDING: RefCell<Pending> = RefCell::default();
     static ROUTINE: RefCell<Counts> = const { RefCell::new(BTreeMap::new()) };
@@ -72,11 +70,6 @@ thread_local! {
 /// Must come last: its callback then runs first, and the others see what it has written.
 pub fn install() {
     failure::install();
-    // SAFETY: runs once, in the postmaster's only thread.
-    unsafe {
-        NEXT = pg_sys::emit_log_hook;
-        pg_sys::emit_log_hook = Some(on_message);
-    }
     pg::on_transaction(on_transaction);
 }
 
@@ -169,27 +162,22 @@ impl Pending {
     }
 }
 
-/// Takes pglogical's reports out of the log.
-unsafe extern "C-unwind" fn on_message(message: *mut pg_sys::ErrorData) {
-    // SAFETY: the texts are null or terminated. Nothing here reads a catalog or raises an error.
-    unsafe {
-        crate::copies::note_message(&*message);
-        if (*message).elevel >= pg_sys::PGERROR as c_int {
-            failure::note(&*message);
-        } else if worker::applies_for_mesh()
-            && bytes((*message).funcname) == b"pglogical_report_conflict"
-            && let Some(report) = message::report(&bytes((*message).message))
-        {
-            (*message).output_to_server = false;
-            // Our own rows are never compared.
-            if !report.table.starts_with(b"pgaa.") {
-                anomalies::note();
-                let (detail, context) = (bytes((*message).detail), bytes((*message).context));
-                PENDING.with_borrow_mut(|pending| pending.take_report(&report, &detail, &context));
-            }
-        }
-        if let Some(next) = NEXT {
-            next(message);
+/// Keeps errors, and takes pglogical's reports out of the log. Reads no catalog, and raises no error.
+pub fn note_message(message: &mut pg_sys::ErrorData) {
+    // SAFETY: the texts of a message are null or terminated.
+    let copy = |text| unsafe { bytes(text) };
+    if message.elevel >= pg_sys::PGERROR as c_int {
+        failure::note(message);
+    } else if worker::applies_for_mesh()
+        && copy(message.funcname) == b"pglogical_report_conflict"
+        && let Some(report) = message::report(&copy(message.message))
+    {
+        message.output_to_server = false;
+        // Our own rows are never compared.
+        if !report.table.starts_with(b"pgaa.") {
+            anomalies::note();
+            let (detail, context) = (copy(message.detail), copy(message.context));
+            PENDING.with_borrow_mut(|pending| pending.take_report(&report, &detail, &context));
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{SHARED, displaced, now, ties};
 use crate::confine::scope;
+use crate::pg::tree::Tree;
 use crate::pg::{self, bytes};
 use crate::scratch::Scratch;
 use crate::{mesh_settings, parameters, worker};
@@ -218,13 +219,8 @@ pub fn require_home(what: &str) -> Option<u64> {
 }
 
 /// The same for a utility statement. Those that control transactions also run in a failed one, which can't read catalogs.
-///
-/// # Safety
-///
-/// The statement must be a parse tree.
-pub unsafe fn fence_utility(statement: *const pg_sys::Node) {
-    // SAFETY: the caller passes a parse tree.
-    let tag = unsafe { (*statement).type_ };
+pub fn fence_utility(statement: Tree) {
+    let tag = statement.tag();
     if tag != NodeTag::T_TransactionStmt {
         fence();
     }

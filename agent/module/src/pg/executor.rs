@@ -126,7 +126,10 @@ impl<'a> Executor<'a> {
     }
 
     fn slot(&self, row: Row) -> *mut TupleTableSlot {
-        // SAFETY: the callers pass rows of this table. The slot ends with the state.
+        if row.table().oid() != self.table.oid() {
+            pgrx::error!("the row belongs to another table");
+        }
+        // SAFETY: the row is one of this table. The slot ends with the state.
         unsafe {
             let slot = pg_sys::table_slot_create(
                 self.table.as_ptr(),

@@ -10,6 +10,7 @@ mod executor;
 mod relation;
 mod row;
 mod session;
+pub mod tree;
 
 pub use call::{Call, RowTrigger, new_call};
 pub use callbacks::*;

@@ -29,7 +29,7 @@ impl Relation {
         unsafe { (*self.as_ptr()).rd_id }
     }
 
-    /// Its row of `pg_class`. Don't keep it across a catalog lookup, which may reload it.
+    /// Its row of `pg_class`. A catalog lookup may update it in place.
     pub fn class(&self) -> &pg_sys::FormData_pg_class {
         // SAFETY: the relation is open.
         unsafe { &*(*self.as_ptr()).rd_rel }

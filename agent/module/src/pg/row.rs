@@ -72,7 +72,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// A scan of a table. It takes no predicate lock, and no policy hides a row.
+/// A scan of a table. No policy hides a row from it.
 pub struct Scan<'a> {
     table: &'a Relation,
     scan: pg_sys::SysScanDesc,

@@ -56,7 +56,7 @@ unsafe extern "C-unwind" fn decode(
 ) {
     // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
     unsafe {
-        let manager: RmgrIds::Type = (*(*(*context).reader).record).header.xl_rmid.into();
+        let manager = Record::of(context).manager();
         let has_committed = before(context);
         let place = WRAPPED.iter().position(|wrapped| *wrapped == manager);
         if let Some(next) = place.and_then(|place| NEXT[place]) {
@@ -75,39 +75,40 @@ unsafe extern "C-unwind" fn decode(
 /// The context must be the one that is decoding.
 #[pg_guard]
 unsafe extern "C-unwind" fn before(context: *mut LogicalDecodingContext) -> bool {
-    // SAFETY: the reader has decoded the record, whose data has the type that its manager and kind stand for.
-    unsafe {
-        // A transaction that is sent begins after a record of running transactions, or after a shutdown.
+    // A transaction that is sent begins after a record of running transactions, or after a shutdown.
+    // SAFETY: the caller's promise.
+    let current = unsafe {
         start_filtering(context);
-        let record = &*(*(*context).reader).record;
-        let kind = u32::from(record.header.xl_info) & !pg_sys::XLR_INFO_MASK;
-        match record.header.xl_rmid.into() {
-            RmgrIds::RM_XACT_ID if is_commit(record) => {
-                let commit = commit_record(&*(*context).reader, record);
-                seed(commit.xid, &[]);
-                pace::note_commit(&mut *(*context).reader);
-                STREAM.with_borrow_mut(|stream| {
-                    (stream.commit, stream.is_sent) = (Some(commit), false)
-                });
-                return true;
-            }
-            RmgrIds::RM_LOGICALMSG_ID if record.record_origin != 0 => note_message(record),
-            RmgrIds::RM_SEQ_ID => {
-                let (xid, length) = (record.header.xl_xid, record.main_data_len as usize);
-                // As PostgreSQL does for a record that it doesn't decode.
-                pg_sys::ReorderBufferProcessXid((*context).reorder, xid, record.lsn);
-                let data = std::slice::from_raw_parts(record.main_data.cast(), length);
-                sequences::note_record(data, xid.into());
-            }
-            RmgrIds::RM_STANDBY_ID if kind == RUNNING_XACTS => {
-                let running = &*record.main_data.cast::<pg_sys::xl_running_xacts>();
-                let count = (running.xcnt + running.subxcnt) as usize;
-                seed(running.nextXid.into(), running.xids.as_slice(count));
-            }
-            _ => {}
-        }
-        false
+        Record::of(context)
+    };
+    if let Some(commit) = current.commit() {
+        seed(commit.xid, &[]);
+        // SAFETY: the record isn't used any more.
+        pace::note_commit(unsafe { &mut *(*context).reader });
+        STREAM.with_borrow_mut(|stream| (stream.commit, stream.is_sent) = (Some(commit), false));
+        return true;
     }
+    let record = current.decoded();
+    let kind = u32::from(record.header.xl_info) & !pg_sys::XLR_INFO_MASK;
+    match current.manager() {
+        RmgrIds::RM_LOGICALMSG_ID if record.record_origin != 0 => note_message(current),
+        // SAFETY: the data has this length.
+        RmgrIds::RM_SEQ_ID => unsafe {
+            let (xid, length) = (record.header.xl_xid, record.main_data_len as usize);
+            // As PostgreSQL does for a record that it doesn't decode.
+            pg_sys::ReorderBufferProcessXid((*context).reorder, xid, record.lsn);
+            let data = std::slice::from_raw_parts(record.main_data.cast(), length);
+            sequences::note_record(data, xid.into());
+        },
+        // SAFETY: the data of such a record has this type.
+        RmgrIds::RM_STANDBY_ID if kind == RUNNING_XACTS => unsafe {
+            let running = &*record.main_data.cast::<pg_sys::xl_running_xacts>();
+            let count = (running.xcnt + running.subxcnt) as usize;
+            seed(running.nextXid.into(), running.xids.as_slice(count));
+        },
+        _ => {}
+    }
+    false
 }
 
 #[pg_guard]
@@ -119,67 +120,75 @@ extern "C-unwind" fn after_commit() {
     });
 }
 
-/// Is a record of the transaction manager a commit?
-pub fn is_commit(record: &pg_sys::DecodedXLogRecord) -> bool {
-    let operation = u32::from(record.header.xl_info) & pg_sys::XLOG_XACT_OPMASK;
-    [pg_sys::XLOG_XACT_COMMIT, pg_sys::XLOG_XACT_COMMIT_PREPARED].contains(&operation)
-}
+/// The record that a WAL reader has decoded last.
+#[derive(Clone, Copy)]
+#[repr(transparent)]
+pub struct Record<'a>(&'a pg_sys::XLogReaderState);
 
-/// # Safety
-///
-/// The record must be a commit.
-pub unsafe fn commit_record(
-    reader: &pg_sys::XLogReaderState,
-    record: &pg_sys::DecodedXLogRecord,
-) -> CommitRecord {
-    let mut parsed = pg_sys::xl_xact_parsed_commit::default();
-    // SAFETY: the caller's promise.
-    unsafe {
-        pg_sys::ParseCommitRecord(record.header.xl_info, record.main_data.cast(), &mut parsed)
-    };
-    let prepared: u32 = parsed.twophase_xid.into();
-    CommitRecord {
-        origin: record.record_origin,
-        xid: if prepared == 0 {
-            record.header.xl_xid.into()
-        } else {
-            prepared
-        },
-        start: reader.ReadRecPtr,
-        end: reader.EndRecPtr,
-        origin_end: parsed.origin_lsn,
-        origin_at: parsed.origin_timestamp,
+impl<'a> Record<'a> {
+    /// # Safety
+    ///
+    /// The context must be decoding a record, and stay at it while the result is used.
+    pub unsafe fn of(context: *mut LogicalDecodingContext) -> Record<'a> {
+        // SAFETY: the caller's promise.
+        Record(unsafe { &*(*context).reader })
     }
-}
 
-/// The prefix and the content, if it is part of a transaction in this database.
-///
-/// # Safety
-///
-/// The record must be a logical message.
-pub unsafe fn message(record: &pg_sys::DecodedXLogRecord) -> Option<(&CStr, &[u8])> {
-    // SAFETY: the caller's promise. The prefix is terminated.
-    unsafe {
-        let header = record.main_data.cast::<MessageHeader>();
-        if (*header).database != pg_sys::MyDatabaseId || !(*header).is_transactional {
-            return None;
+    pub fn decoded(self) -> &'a pg_sys::DecodedXLogRecord {
+        // SAFETY: the reader has decoded a record.
+        unsafe { &*self.0.record }
+    }
+
+    pub fn manager(self) -> RmgrIds::Type {
+        self.decoded().header.xl_rmid.into()
+    }
+
+    pub fn xid(self) -> u32 {
+        self.decoded().header.xl_xid.into()
+    }
+
+    pub fn commit(self) -> Option<CommitRecord> {
+        let (record, mut parsed) = (self.decoded(), pg_sys::xl_xact_parsed_commit::default());
+        let operation = u32::from(record.header.xl_info) & pg_sys::XLOG_XACT_OPMASK;
+        let commits = [pg_sys::XLOG_XACT_COMMIT, pg_sys::XLOG_XACT_COMMIT_PREPARED];
+        (self.manager() == RmgrIds::RM_XACT_ID && commits.contains(&operation)).then_some(())?;
+        // SAFETY: the record is a commit.
+        unsafe {
+            pg_sys::ParseCommitRecord(record.header.xl_info, record.main_data.cast(), &mut parsed)
+        };
+        let prepared: u32 = parsed.twophase_xid.into();
+        Some(CommitRecord {
+            origin: record.record_origin,
+            xid: if prepared == 0 { self.xid() } else { prepared },
+            start: self.0.ReadRecPtr,
+            end: self.0.EndRecPtr,
+            origin_end: parsed.origin_lsn,
+            origin_at: parsed.origin_timestamp,
+        })
+    }
+
+    /// The prefix and the content of a logical message that is part of a transaction in this database.
+    pub fn message(self) -> Option<(&'a CStr, &'a [u8])> {
+        (self.manager() == RmgrIds::RM_LOGICALMSG_ID).then_some(())?;
+        // SAFETY: the record is a logical message, whose prefix is terminated.
+        unsafe {
+            let header = self.decoded().main_data.cast::<MessageHeader>();
+            ((*header).database == pg::database() && (*header).is_transactional).then_some(())?;
+            let prefix = header.add(1).cast::<u8>();
+            let content = std::slice::from_raw_parts(
+                prefix.add((*header).prefix_bytes),
+                (*header).message_bytes,
+            );
+            Some((CStr::from_ptr(prefix.cast()), content))
         }
-        let prefix = header.add(1).cast::<u8>();
-        let content =
-            std::slice::from_raw_parts(prefix.add((*header).prefix_bytes), (*header).message_bytes);
-        Some((CStr::from_ptr(prefix.cast()), content))
     }
 }
 
-/// # Safety
-///
-/// The record must be a logical message.
-unsafe fn note_message(record: &pg_sys::DecodedXLogRecord) {
-    // SAFETY: the caller's promise.
-    let Some((prefix, content)) = (unsafe { message(record) }) else {
+fn note_message(record: Record) {
+    let Some((prefix, content)) = record.message() else {
         return;
     };
-    let (origin, xid) = (record.record_origin, record.header.xl_xid.into());
+    let (origin, xid) = (record.decoded().record_origin, record.xid());
     STREAM.with_borrow_mut(|stream| {
         let ledger = &mut stream.ledger;
         if prefix == mark::TRIGGER_END {
@@ -241,20 +250,14 @@ unsafe extern "C-unwind" fn filter(
     context: *mut LogicalDecodingContext,
     origin: pg_sys::RepOriginId,
 ) -> bool {
-    // SAFETY: the reader has decoded a record. This frame owns nothing, and nothing in it panics.
-    unsafe {
-        let record = &*(*(*context).reader).record;
-        let passes = STREAM.with_borrow_mut(|stream| match stream.commit {
-            Some(commit) => stream.ledger.relays(&commit),
-            None => stream.ledger.decodes(
-                origin,
-                record.header.xl_xid.into(),
-                record.toplevel_xid.into(),
-            ),
-        });
-        passes.map_or_else(
-            || NEXT_FILTER.is_some_and(|next| next(context, origin)),
-            |passes| !passes,
-        )
-    }
+    // SAFETY: the reader has decoded a record.
+    let record = unsafe { Record::of(context) };
+    let top_xid = record.decoded().toplevel_xid.into();
+    let passes = STREAM.with_borrow_mut(|stream| match stream.commit {
+        Some(commit) => stream.ledger.relays(&commit),
+        None => stream.ledger.decodes(origin, record.xid(), top_xid),
+    });
+    // SAFETY: passes the call on. This frame owns nothing, and nothing in it panics.
+    let next = || unsafe { NEXT_FILTER.is_some_and(|next| next(context, origin)) };
+    passes.map_or_else(next, |passes| !passes)
 }

@@ -18,7 +18,7 @@ thread_local! {
 ///
 /// # Safety
 ///
-/// Call it from a callback of the output plug-in.
+/// The caller must be a callback of the output plug-in.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn announce(context: *mut LogicalDecodingContext, table: &Relation) {
     // SAFETY: during a callback of the output plug-in the catalog's snapshot is the historic one.

@@ -2,9 +2,9 @@
 //!
 //! What it drops may be missing here: an invalid index, for example. Each node keeps its own range of a sequence.
 
-use super::tree::{self, Node};
 use crate::confine::scope;
-use crate::pg::{self, bytes};
+use crate::pg;
+use crate::pg::tree::{Node, Tree};
 use pgrx::pg_sys::{self, AlterTableType};
 use std::ffi::CStr;
 use std::ptr::null_mut;
@@ -15,21 +15,29 @@ pub fn is_replicated() -> bool {
 }
 
 /// Returns a changed copy.
+///
+/// # Safety
+///
+/// The statement must be valid.
 pub unsafe fn adapted(planned: *mut pg_sys::PlannedStmt) -> *mut pg_sys::PlannedStmt {
     // SAFETY: changes only the copy, whose lists hold nodes.
     unsafe {
         let copy: *mut pg_sys::PlannedStmt = pg_sys::copyObjectImpl(planned.cast()).cast();
-        super::tablespaces::adapt(tree::node((*copy).utilityStmt));
-        match tree::node((*copy).utilityStmt) {
-            Node::CreateFunction(create) => super::role_clause::permit(create.options, false),
-            Node::AlterFunction(alter) => super::role_clause::permit(alter.actions, true),
-            Node::Drop(drop) => drop.missing_ok = true,
-            Node::DropUserMapping(drop) => drop.missing_ok = true,
-            Node::DropOwned(drop) => drop.roles = filtered(drop.roles, is_existing_role),
+        let statement = Tree::new((*copy).utilityStmt);
+        super::tablespaces::adapt(statement);
+        match statement.node() {
+            Node::CreateFunction(create) => super::role_clause::permit(create.options(), false),
+            Node::AlterFunction(alter) => super::role_clause::permit(alter.actions(), true),
+            Node::Drop(drop) => drop.edit().missing_ok = true,
+            Node::DropUserMapping(drop) => drop.edit().missing_ok = true,
+            Node::DropOwned(drop) => drop.edit().roles = filtered(drop.roles(), is_existing_role),
             Node::AlterSequence(alter) if is_set(c"pgaa.keeps_range") => {
-                alter.options = filtered(alter.options, keeps_range);
+                alter.edit().options = filtered(alter.options(), keeps_range);
             }
-            Node::AlterTable(alter) => tree::commands(alter).into_iter().for_each(adapt_command),
+            Node::AlterTable(alter) => alter
+                .cmds()
+                .commands()
+                .for_each(|it| adapt_command(it.edit())),
             _ => {}
         }
         copy
@@ -43,28 +51,26 @@ fn adapt_command(command: &mut pg_sys::AlterTableCmd) {
         }
         AlterTableType::AT_SetIdentity if is_set(c"pgaa.keeps_range") => {
             // SAFETY: this subcommand has a list of options.
-            command.def = unsafe { filtered(command.def.cast(), keeps_range).cast() };
+            command.def = filtered(unsafe { Tree::new(command.def) }, keeps_range).cast();
         }
         _ => {}
     }
 }
 
-unsafe fn filtered(list: *mut pg_sys::List, keeps: fn(Node) -> bool) -> *mut pg_sys::List {
+fn filtered(list: Tree, keeps: fn(Node) -> bool) -> *mut pg_sys::List {
+    let kept = list.items().filter(|item| keeps(item.node()));
     // SAFETY: builds a new list of the same nodes.
-    unsafe {
-        let all = tree::pointers(list).into_iter();
-        all.filter(|node| keeps(tree::node(*node)))
-            .fold(null_mut(), |list, node| pg_sys::lappend(list, node.cast()))
-    }
+    kept.fold(null_mut(), |list, item| unsafe {
+        pg_sys::lappend(list, item.as_ptr().cast())
+    })
 }
 
 fn keeps_range(option: Node) -> bool {
     let Node::Option(option) = option else {
         return true;
     };
-    // SAFETY: a string of the tree.
-    let name = unsafe { bytes(option.defname) };
-    !matches!(&name[..], b"restart" | b"start" | b"minvalue" | b"maxvalue")
+    let name = option.defname().unwrap_or_default().to_bytes();
+    !matches!(name, b"restart" | b"start" | b"minvalue" | b"maxvalue")
 }
 
 fn is_existing_role(role: Node) -> bool {
@@ -72,7 +78,7 @@ fn is_existing_role(role: Node) -> bool {
         return true;
     };
     // SAFETY: a catalog lookup.
-    unsafe { pg_sys::get_rolespec_oid(role, true) != pg_sys::InvalidOid }
+    unsafe { pg_sys::get_rolespec_oid(&*role, true) != pg_sys::InvalidOid }
 }
 
 pub fn is_set(name: &CStr) -> bool {

@@ -69,12 +69,11 @@ pub extern "C-unwind" fn statement_settings(call: Call) -> Datum {
 /// The arguments must have the types of the SQL declaration.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn describe(call: Call) -> Datum {
-    // SAFETY: the function is strict, and takes a text and a boolean. The trees live until the call ends.
-    unsafe {
-        let (text, standard_strings) = (pg::c_string(call.value(0)), call.value(1).value() != 0);
-        let statements = parser::parse(text, standard_strings);
-        jsonb(Facts::of(&statements, &parser::scan(text, standard_strings)).to_json())
-    }
+    // SAFETY: the function is strict, and takes a text.
+    let text = unsafe { pg::c_string(call.value(0)) };
+    let standard_strings = call.value(1).value() != 0;
+    let statements = parser::parse(text, standard_strings);
+    jsonb(Facts::of(&statements, &parser::scan(text, standard_strings)).to_json())
 }
 
 /// # Safety

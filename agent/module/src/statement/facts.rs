@@ -2,47 +2,38 @@
 
 use super::event_triggers;
 use super::parser::Token;
-use super::tree::{self, Node, RelationName};
-use crate::pg::bytes;
+use crate::pg;
+use crate::pg::tree::{Node, RelationName, Tree, Typed};
 use pgrx::pg_sys::{self, AlterTableType, ConstrType, NodeTag, ObjectType};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::{c_char, c_void};
+use std::ffi::{CStr, c_void};
 
 /// Lists of strings in the database's encoding. A flag is an empty list.
 #[derive(Default)]
 pub struct Facts(BTreeMap<&'static str, Vec<Vec<u8>>>);
 
 impl Facts {
-    pub unsafe fn of(statements: &[*mut pg_sys::Node], tokens: &[Token]) -> Facts {
+    pub fn of(statements: &[Tree], tokens: &[Token]) -> Facts {
         let mut facts = Facts::default();
         facts.add_words(tokens);
-        for statement in statements {
-            // SAFETY: reads the tree.
-            unsafe {
-                for target in tree::targets(*statement) {
-                    facts.add("relations", target.quoted());
-                }
-                for name in event_triggers::named_by(*statement) {
-                    facts.add("event_triggers", name);
-                }
-                if let Some((partition, _)) = tree::computed_bound(*statement) {
-                    facts.add("computed_bound", partition.quoted());
-                }
-                facts.add_statement(*statement);
+        for &statement in statements {
+            for target in statement.targets() {
+                facts.add("relations", target.quoted());
             }
+            for name in event_triggers::named_by(statement) {
+                facts.add_name("event_triggers", Some(name));
+            }
+            if let Some((partition, _)) = statement.computed_bound() {
+                facts.add("computed_bound", partition.quoted());
+            }
+            facts.add_statement(statement);
         }
         facts
     }
 
     /// The text of `USING` for each retyped column, or an empty one.
-    pub unsafe fn add_conversions(
-        &mut self,
-        statement: *mut pg_sys::Node,
-        text: &[u8],
-        tokens: &[Token],
-    ) {
-        // SAFETY: reads the tree.
-        let Node::AlterTable(alter) = (unsafe { tree::node(statement) }) else {
+    pub fn add_conversions(&mut self, statement: Tree, text: &[u8], tokens: &[Token]) {
+        let Node::AlterTable(alter) = statement.node() else {
             return;
         };
         let mut depth = 0;
@@ -52,7 +43,7 @@ impl Facts {
                 i32::from(matches!(sign, b"(" | b"[")) - i32::from(matches!(sign, b")" | b"]"));
             depth == 0 && matches!(sign, b"," | b";")
         });
-        for (command, clause) in tree::commands(alter).into_iter().zip(clauses) {
+        for (command, clause) in alter.cmds().commands().zip(clauses) {
             if command.subtype == AlterTableType::AT_AlterColumnType {
                 let first = clause.iter().skip_while(|token| !token.is("using")).nth(1);
                 let span = first
@@ -84,11 +75,9 @@ impl Facts {
         [b"{", &members.join(&b',')[..], b"}"].concat()
     }
 
-    /// Does nothing for a null pointer.
-    unsafe fn add_name(&mut self, fact: &'static str, name: *const c_char) {
-        if !name.is_null() {
-            // SAFETY: a string of the tree.
-            self.add(fact, unsafe { bytes(name) });
+    fn add_name(&mut self, fact: &'static str, name: Option<&CStr>) {
+        if let Some(name) = name {
+            self.add(fact, name.to_bytes().to_vec());
         }
     }
 
@@ -105,201 +94,181 @@ impl Facts {
         self.flag("conditional", has("if", "exists") || has("if", "not"));
     }
 
-    unsafe fn add_statement(&mut self, statement: *mut pg_sys::Node) {
+    fn add_statement(&mut self, statement: Tree) {
         let is_large = |kind| kind == ObjectType::OBJECT_LARGEOBJECT;
-        // SAFETY: reads the tree.
-        unsafe {
-            match tree::node(statement) {
-                Node::AlterTable(alter) => self.add_commands(alter),
-                Node::AlterSequence(alter) => self.add_sequence_options(alter.options),
-                Node::AlterDomain(alter) => {
-                    self.add_name("defines", tree::last_name(alter.typeName));
-                }
-                Node::AlterEnum(alter) if !alter.oldVal.is_null() => {
-                    self.add_name("old_name", alter.oldVal);
-                    self.add_name("new_name", alter.newVal);
-                }
-                Node::AlterExtension(alter) => {
-                    self.flag("installs", true);
-                    self.add_extension_options(alter.options);
-                }
-                Node::CreateExtension(create) => {
-                    self.flag("installs", true);
-                    self.add_extension_options(create.options);
-                }
-                Node::AlterOwner(alter) => {
-                    self.flag("sets_owner", true);
-                    self.flag("large_object", is_large(alter.objectType));
-                }
-                Node::Comment(comment) => self.flag("large_object", is_large(comment.objtype)),
-                Node::Grant(grant) => self.flag("large_object", is_large(grant.objtype)),
-                Node::SecurityLabel(label) => self.flag("large_object", is_large(label.objtype)),
-                Node::CreateIndex(index) => {
-                    self.flag("concurrently", index.concurrent);
-                    self.add_name("defines", index.idxname);
-                }
-                Node::CreateTable(create) => self.add_models(create),
-                Node::CreateTableAs(create) => self.flag("no_data", (*create.into).skipData),
-                Node::Drop(drop) => self.add_drop(drop),
-                Node::Rename(rename) => {
-                    self.add_move(rename.renameType, rename.relation, rename.subname);
-                    self.add_name("new_name", rename.newname);
-                    self.add_name("defines", rename.newname);
-                }
-                Node::SetSchema(alter) => {
-                    self.add_move(alter.objectType, alter.relation, std::ptr::null());
-                }
-                _ => {}
+        match statement.node() {
+            Node::AlterTable(alter) => self.add_commands(alter),
+            Node::AlterSequence(alter) => self.add_sequence_options(alter.options()),
+            Node::AlterDomain(alter) => {
+                self.add_name("defines", alter.typeName().last_name());
             }
+            Node::AlterEnum(alter) if !alter.oldVal.is_null() => {
+                self.add_name("old_name", alter.oldVal());
+                self.add_name("new_name", alter.newVal());
+            }
+            Node::AlterExtension(alter) => {
+                self.flag("installs", true);
+                self.add_extension_options(alter.options());
+            }
+            Node::CreateExtension(create) => {
+                self.flag("installs", true);
+                self.add_extension_options(create.options());
+            }
+            Node::AlterOwner(alter) => {
+                self.flag("sets_owner", true);
+                self.flag("large_object", is_large(alter.objectType));
+            }
+            Node::Comment(comment) => self.flag("large_object", is_large(comment.objtype)),
+            Node::Grant(grant) => self.flag("large_object", is_large(grant.objtype)),
+            Node::SecurityLabel(label) => self.flag("large_object", is_large(label.objtype)),
+            Node::CreateIndex(index) => {
+                self.flag("concurrently", index.concurrent);
+                self.add_name("defines", index.idxname());
+            }
+            Node::CreateTable(create) => self.add_models(create),
+            Node::CreateTableAs(create) => self.flag(
+                "no_data",
+                matches!(create.target().node(), Node::Into(into) if into.skipData),
+            ),
+            Node::Drop(drop) => self.add_drop(drop),
+            Node::Rename(rename) => {
+                self.add_move(rename.renameType, rename.relation(), rename.subname());
+                self.add_name("new_name", rename.newname());
+                self.add_name("defines", rename.newname());
+            }
+            Node::SetSchema(alter) => {
+                self.add_move(alter.objectType, alter.relation(), None);
+            }
+            _ => {}
         }
     }
 
-    unsafe fn add_move(
-        &mut self,
-        kind: ObjectType::Type,
-        relation: *mut pg_sys::RangeVar,
-        part: *const c_char,
-    ) {
+    fn add_move(&mut self, kind: ObjectType::Type, relation: Tree, part: Option<&CStr>) {
         let moves_tables = matches!(kind, ObjectType::OBJECT_TABLE | ObjectType::OBJECT_SCHEMA);
         self.flag("renames", true);
         self.flag("renames_tables", moves_tables);
-        // SAFETY: reads the tree.
-        unsafe {
-            match relation.as_ref() {
-                Some(relation) if part.is_null() => self.add_name("old_name", relation.relname),
-                _ => self.add_name("old_name", part),
-            }
-        }
+        self.add_name(
+            "old_name",
+            part.or(relation.relation_name().map(|it| it.name)),
+        );
     }
 
-    unsafe fn add_drop(&mut self, drop: &pg_sys::DropStmt) {
+    fn add_drop(&mut self, drop: Typed<pg_sys::DropStmt>) {
         self.flag("concurrently", drop.concurrent);
         let cascades = drop.behavior == pg_sys::DropBehavior::DROP_CASCADE;
         self.flag("cascade", cascades);
-        // SAFETY: reads the tree.
-        unsafe {
-            for object in tree::nodes(drop.objects) {
-                match object {
-                    Node::List(parts) => self.add_name("removes", tree::last_name(parts)),
-                    Node::Type(name) => self.add_name("removes", tree::last_name(name.names)),
-                    _ => {}
+        for object in drop.objects().items() {
+            self.add_name("removes", object.last_name());
+        }
+    }
+
+    fn add_models(&mut self, create: Typed<pg_sys::CreateStmt>) {
+        for element in create.tableElts().nodes() {
+            if let Node::Like(like) = element
+                && let Some(model) = like.relation().relation_name().map(RelationName::quoted)
+            {
+                if like.options != 0 {
+                    self.add("like_including", model.clone());
                 }
+                self.add("like", model);
             }
         }
     }
 
-    unsafe fn add_models(&mut self, create: &pg_sys::CreateStmt) {
-        // SAFETY: reads the tree. Each LIKE has a relation.
-        unsafe {
-            for element in tree::nodes(create.tableElts) {
-                if let Node::Like(like) = element {
-                    let model = RelationName::of(&*like.relation).quoted();
-                    if like.options != 0 {
-                        self.add("like_including", model.clone());
-                    }
-                    self.add("like", model);
-                }
-            }
-        }
-    }
-
-    unsafe fn add_extension_options(&mut self, options: *mut pg_sys::List) {
-        // SAFETY: reads the tree.
-        for (name, _) in unsafe { tree::options(options) } {
+    fn add_extension_options(&mut self, options: Tree) {
+        for (name, _) in options.options() {
             self.flag("version", name == b"new_version");
             self.flag("cascade", name == b"cascade");
         }
     }
 
-    unsafe fn add_commands(&mut self, alter: &pg_sys::AlterTableStmt) {
+    fn add_commands(&mut self, alter: Typed<pg_sys::AlterTableStmt>) {
         use AlterTableType as Kind;
-        let commands = tree::commands(alter);
-        for command in &commands {
-            // SAFETY: reads the tree.
-            unsafe {
-                match (command.subtype, tree::node(command.def)) {
-                    (Kind::AT_AddColumn, Node::Column(column)) => self.add_column(column),
-                    (Kind::AT_AddConstraint, Node::Constraint(added)) => self.add_constraint(added),
-                    (Kind::AT_AlterColumnType, Node::Column(column)) => {
-                        self.add_name("retyped", command.name);
-                        self.add_new_type(column.typeName, command.name);
-                        add_calls(column.raw_default, (&raw mut *self).cast());
-                    }
-                    (Kind::AT_SetIdentity, Node::List(options)) => {
-                        self.add_name("identity", command.name);
-                        self.add_sequence_options(options);
-                    }
-                    (Kind::AT_AttachPartition, Node::Partition(attached)) => {
-                        self.add("attaches", RelationName::of(&*attached.name).quoted());
-                        self.add_name("defines", (*attached.name).relname);
-                    }
-                    (Kind::AT_DetachPartition, Node::Partition(detached)) => {
-                        self.flag("concurrently", detached.concurrent);
-                        self.add("detaches", RelationName::of(&*detached.name).quoted());
-                        self.add_name("removes", (*detached.name).relname);
-                    }
-                    (Kind::AT_DropConstraint, _) => self.add_name("removes", command.name),
-                    (Kind::AT_ChangeOwner, _) => self.flag("sets_owner", true),
-                    (Kind::AT_SetLogged, _) => self.flag("sets_logged", true),
-                    _ => {}
+        for command in alter.cmds().commands() {
+            match (command.subtype, command.def().node()) {
+                (Kind::AT_AddColumn, Node::Column(column)) => self.add_column(column),
+                (Kind::AT_AddConstraint, Node::Constraint(added)) => self.add_constraint(added),
+                (Kind::AT_AlterColumnType, Node::Column(column)) => {
+                    self.add_name("retyped", command.name());
+                    self.add_new_type(column.typeName(), command.name());
+                    // SAFETY: the expression is part of the tree.
+                    unsafe { add_calls(column.raw_default, (&raw mut *self).cast()) };
                 }
-            }
-        }
-    }
-
-    unsafe fn add_column(&mut self, column: &pg_sys::ColumnDef) {
-        // SAFETY: reads the tree.
-        unsafe {
-            self.add_name("added", column.colname);
-            for constraint in tree::nodes(column.constraints) {
-                if let Node::Constraint(constraint) = constraint {
-                    self.add_constraint(constraint);
-                    if constraint.contype == ConstrType::CONSTR_PRIMARY {
-                        self.add_name("primary_key", column.colname);
-                    }
+                (Kind::AT_SetIdentity, Node::List(options)) => {
+                    self.add_name("identity", command.name());
+                    self.add_sequence_options(options.tree());
                 }
-            }
-        }
-    }
-
-    unsafe fn add_constraint(&mut self, constraint: &pg_sys::Constraint) {
-        self.flag("using_index", !constraint.indexname.is_null());
-        // SAFETY: reads the tree.
-        unsafe {
-            self.add_name("defines", constraint.conname);
-            if constraint.contype == ConstrType::CONSTR_PRIMARY {
-                self.flag("primary_key", true);
-                for column in tree::strings(constraint.keys) {
-                    self.add_name("primary_key", column);
+                (Kind::AT_AttachPartition, Node::Partition(attached)) => {
+                    self.add_partition("attaches", "defines", attached.name())
                 }
-            }
-        }
-    }
-
-    unsafe fn add_new_type(&mut self, new: *mut pg_sys::TypeName, column: *const c_char) {
-        // SAFETY: reads the tree.
-        unsafe {
-            let name = new.as_ref().map(|new| bytes(tree::last_name(new.names)));
-            match name.as_deref() {
-                Some(b"int2" | b"int4") => self.add("to_integer", bytes(column)),
-                Some(b"int8") => self.add("to_bigint", bytes(column)),
+                (Kind::AT_DetachPartition, Node::Partition(detached)) => {
+                    self.flag("concurrently", detached.concurrent);
+                    self.add_partition("detaches", "removes", detached.name());
+                }
+                (Kind::AT_DropConstraint, _) => self.add_name("removes", command.name()),
+                (Kind::AT_ChangeOwner, _) => self.flag("sets_owner", true),
+                (Kind::AT_SetLogged, _) => self.flag("sets_logged", true),
                 _ => {}
             }
         }
     }
 
-    unsafe fn add_sequence_options(&mut self, options: *mut pg_sys::List) {
-        // SAFETY: reads the tree. The argument of AS is a type, and those of START and RESTART are numbers.
-        unsafe {
-            for (name, option) in tree::options(options) {
-                match name {
-                    b"as" => self.add_new_type(option.arg.cast(), std::ptr::null()),
-                    b"minvalue" | b"maxvalue" => self.flag("limits", true),
-                    b"start" | b"restart" if !option.arg.is_null() => {
-                        self.add_name("starts", pg_sys::defGetString(option));
-                    }
-                    _ => {}
+    fn add_partition(
+        &mut self,
+        quoted_fact: &'static str,
+        name_fact: &'static str,
+        partition: Tree,
+    ) {
+        if let Some(partition) = partition.relation_name() {
+            self.add(quoted_fact, partition.quoted());
+            self.add_name(name_fact, Some(partition.name));
+        }
+    }
+
+    fn add_column(&mut self, column: Typed<pg_sys::ColumnDef>) {
+        self.add_name("added", column.colname());
+        for constraint in column.constraints().nodes() {
+            if let Node::Constraint(constraint) = constraint {
+                self.add_constraint(constraint);
+                if constraint.contype == ConstrType::CONSTR_PRIMARY {
+                    self.add_name("primary_key", column.colname());
                 }
+            }
+        }
+    }
+
+    fn add_constraint(&mut self, constraint: Typed<pg_sys::Constraint>) {
+        self.flag("using_index", !constraint.indexname.is_null());
+        self.add_name("defines", constraint.conname());
+        if constraint.contype == ConstrType::CONSTR_PRIMARY {
+            self.flag("primary_key", true);
+            for column in constraint.keys().strings() {
+                self.add_name("primary_key", Some(column));
+            }
+        }
+    }
+
+    fn add_new_type(&mut self, new: Tree, column: Option<&CStr>) {
+        let column = column.or(Some(c""));
+        match new.last_name().map(CStr::to_bytes) {
+            Some(b"int2" | b"int4") => self.add_name("to_integer", column),
+            Some(b"int8") => self.add_name("to_bigint", column),
+            _ => {}
+        }
+    }
+
+    fn add_sequence_options(&mut self, options: Tree) {
+        for (name, option) in options.options() {
+            match name {
+                b"as" => self.add_new_type(option.arg(), None),
+                b"minvalue" | b"maxvalue" => self.flag("limits", true),
+                b"start" | b"restart" if !option.arg.is_null() => {
+                    // SAFETY: the function only reads the option, and returns a string.
+                    self.add_name("starts", unsafe {
+                        pg::optional_str(pg_sys::defGetString(option.tree().as_ptr().cast()))
+                    });
+                }
+                _ => {}
             }
         }
     }
@@ -318,14 +287,18 @@ unsafe extern "C-unwind" {
 }
 
 /// Adds the functions that an expression calls to `facts`.
+///
+/// # Safety
+///
+/// The node must be null or part of a parse tree, and nothing else may use the facts meanwhile.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn add_calls(node: *mut pg_sys::Node, facts: *mut c_void) -> bool {
-    // SAFETY: reads the tree. Nothing else uses the facts meanwhile.
+    // SAFETY: the caller's promise.
     unsafe {
         let found = &mut *facts.cast::<Facts>();
-        match tree::node(node) {
+        match Tree::new(node).node() {
             _ if node.is_null() => return false,
-            Node::Call(call) => found.add_name("calls", tree::last_name(call.funcname)),
+            Node::Call(call) => found.add_name("calls", call.funcname().last_name()),
             _ => found.flag("reads_state", (*node).type_ == NodeTag::T_SQLValueFunction),
         }
         pg_sys::ffi::pg_guard_ffi_boundary(|| raw_expression_tree_walker(node, add_calls, facts))

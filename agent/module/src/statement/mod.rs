@@ -15,5 +15,5 @@ pub mod snapshot;
 pub mod stack;
 mod tablespaces;
 mod temporary;
-pub mod tree;
+
 pub mod volatility;

@@ -1,6 +1,7 @@
 //! Calls PostgreSQL's scanner and parser.
 
 use crate::pg::bytes;
+use crate::pg::tree::{Node, Tree};
 use pgrx::{PgSqlErrorCode, PgTryBuilder, pg_sys};
 use std::ffi::{CStr, c_int};
 use std::ops::Range;
@@ -80,29 +81,32 @@ impl Drop for ScannerSettings {
 }
 
 /// The raw parse trees of a text's statements. Raises a syntax error.
-pub fn parse(text: &CStr, standard_strings: bool) -> Vec<*mut pg_sys::Node> {
+pub fn parse(text: &CStr, standard_strings: bool) -> Vec<Tree<'_>> {
     let _settings = ScannerSettings::set(standard_strings);
     // SAFETY: the parser returns a list of RawStmt in the current memory context.
-    unsafe {
-        let list = pg_sys::raw_parser(text.as_ptr(), pg_sys::RawParseMode::RAW_PARSE_DEFAULT);
-        let tree = |node| match node {
-            super::tree::Node::Raw(raw) => Some(raw.stmt),
-            _ => None,
-        };
-        super::tree::nodes(list).filter_map(tree).collect()
-    }
+    let list = unsafe {
+        Tree::new(pg_sys::raw_parser(
+            text.as_ptr(),
+            pg_sys::RawParseMode::RAW_PARSE_DEFAULT,
+        ))
+    };
+    let tree = |node| match node {
+        Node::Raw(raw) => Some(raw.stmt()),
+        _ => None,
+    };
+    list.nodes().filter_map(tree).collect()
 }
 
 /// With which value of `standard_conforming_strings` does a text give this tree? The setting may have changed since
 /// the statement was parsed. `None` if the text is no single statement.
-pub fn standard_strings_of(text: &CStr, tree: *mut pg_sys::Node) -> Option<bool> {
+pub fn standard_strings_of(text: &CStr, tree: Tree) -> Option<bool> {
     // SAFETY: copies a variable of this process.
     let current = unsafe { pg_sys::standard_conforming_strings };
     let mut parsable = None;
     for value in [current, !current] {
         if let [parsed] = try_parse(text, value)[..] {
             // SAFETY: compares two trees.
-            if unsafe { pg_sys::equal(parsed.cast(), tree.cast()) } {
+            if unsafe { pg_sys::equal(parsed.as_ptr().cast(), tree.as_ptr().cast()) } {
                 return Some(value);
             }
             // The tree of a statement with a query is no longer raw.
@@ -113,7 +117,7 @@ pub fn standard_strings_of(text: &CStr, tree: *mut pg_sys::Node) -> Option<bool>
 }
 
 /// The parser holds no resources, so its errors need no rollback.
-fn try_parse(text: &CStr, standard_strings: bool) -> Vec<*mut pg_sys::Node> {
+fn try_parse(text: &CStr, standard_strings: bool) -> Vec<Tree<'_>> {
     PgTryBuilder::new(|| parse(text, standard_strings))
         .catch_when(PgSqlErrorCode::ERRCODE_QUERY_CANCELED, |error| {
             error.rethrow()

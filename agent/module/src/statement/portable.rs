@@ -1,8 +1,8 @@
 //! The text of a statement as other nodes get it.
 
 use super::parser::Token;
-use super::tree::{self, Node};
 use crate::pg::bytes;
+use crate::pg::tree::{Node, Tree, Typed};
 use pgrx::pg_sys;
 use std::ffi::c_int;
 use std::ops::Range;
@@ -18,49 +18,48 @@ pub struct PortableText {
 
 impl PortableText {
     /// `offset` is where `text` begins in the string that the tree's locations refer to.
-    pub unsafe fn new(
-        statement: *mut pg_sys::Node,
-        text: &[u8],
-        tokens: &[Token],
-        offset: usize,
-    ) -> PortableText {
+    pub fn new(statement: Tree, text: &[u8], tokens: &[Token], offset: usize) -> PortableText {
         let mut portable = PortableText::without_comments(text, tokens);
         let at = |location: c_int| {
             let start = usize::try_from(location).ok()?.checked_sub(offset)?;
             let found = tokens.binary_search_by_key(&start, |token| token.span.start);
             found.ok()
         };
-        // SAFETY: reads the tree, and looks up the session's role.
-        unsafe {
-            for place in session_users(statement).into_iter().filter_map(at) {
-                let name = pg_sys::GetUserNameFromId(pg_sys::GetSessionUserId(), false);
-                portable.pieces[place].1 = bytes(pg_sys::quote_identifier(name));
+        for place in session_users(statement).into_iter().filter_map(at) {
+            // SAFETY: a catalog lookup, whose result is a string.
+            portable.pieces[place].1 = unsafe {
+                bytes(pg_sys::quote_identifier(pg_sys::GetUserNameFromId(
+                    pg_sys::GetSessionUserId(),
+                    false,
+                )))
+            };
+        }
+        if let Some((_, location)) = statement.computed_bound() {
+            let clause = at(location).and_then(|first| portable.bound_clause(first));
+            portable.slots.extend(clause);
+        }
+        // The other nodes drop and detach in the ordinary way, within the transaction of their stream.
+        match statement.node() {
+            Node::Drop(drop) if drop.concurrent => portable.remove(2),
+            Node::AlterTable(alter) if detaches_concurrently(alter) => {
+                portable.remove(tokens.len().saturating_sub(1));
             }
-            if let Some((_, bound)) = tree::computed_bound(statement) {
-                let clause = at(bound.location).and_then(|first| portable.bound_clause(first));
-                portable.slots.extend(clause);
+            Node::CreateIndex(index) if index.idxname.is_null() => {
+                let on = tokens.iter().position(|token| token.is("on"));
+                portable.slots.extend(on.map(|on| on..on + 1));
             }
-            // The other nodes drop and detach in the ordinary way, within the transaction of their stream.
-            match tree::node(statement) {
-                Node::Drop(drop) if drop.concurrent => portable.remove(2),
-                Node::AlterTable(alter) if detaches_concurrently(alter) => {
-                    portable.remove(tokens.len().saturating_sub(1));
-                }
-                Node::CreateIndex(index) if index.idxname.is_null() => {
-                    let on = tokens.iter().position(|token| token.is("on"));
-                    portable.slots.extend(on.map(|on| on..on + 1));
-                }
-                Node::CreateTable(create) => {
-                    for element in tree::nodes(create.tableElts) {
-                        if let Node::Like(like) = element {
-                            let clause = at((*like.relation).location);
-                            let clause = clause.map(|name| portable.like_clause(name));
-                            portable.slots.extend(clause);
-                        }
+            Node::CreateTable(create) => {
+                for element in create.tableElts().nodes() {
+                    if let Node::Like(like) = element
+                        && let Node::Relation(model) = like.relation().node()
+                    {
+                        let clause = at(model.location);
+                        let clause = clause.map(|name| portable.like_clause(name));
+                        portable.slots.extend(clause);
                     }
                 }
-                _ => {}
             }
+            _ => {}
         }
         portable
     }
@@ -121,41 +120,35 @@ impl PortableText {
     }
 }
 
-fn detaches_concurrently(alter: &pg_sys::AlterTableStmt) -> bool {
-    tree::commands(alter).iter().any(|command| {
-        // SAFETY: reads the tree.
-        matches!(unsafe { tree::node(command.def) }, Node::Partition(detach) if detach.concurrent)
-    })
+fn detaches_concurrently(alter: Typed<pg_sys::AlterTableStmt>) -> bool {
+    let mut commands = alter.cmds().commands();
+    commands.any(|it| matches!(it.def().node(), Node::Partition(detach) if detach.concurrent))
 }
 
 /// The locations at which `SESSION_USER` names a role. In an expression it stays as it is.
-unsafe fn session_users(node: *mut pg_sys::Node) -> Vec<c_int> {
-    // SAFETY: reads the tree.
-    unsafe {
-        let below: Vec<*mut pg_sys::Node> = match tree::node(node) {
-            Node::Role(role) if role.roletype == pg_sys::RoleSpecType::ROLESPEC_SESSION_USER => {
-                return vec![role.location];
-            }
-            Node::List(list) => tree::pointers(list),
-            Node::Option(option) => vec![option.arg],
-            Node::Command(command) => vec![command.newowner.cast()],
-            Node::AlterTable(alter) => vec![alter.cmds.cast()],
-            Node::AlterDefaultPrivileges(alter) => vec![alter.options.cast(), alter.action.cast()],
-            Node::AlterOwner(alter) => vec![alter.newowner.cast()],
-            Node::AlterPolicy(alter) => vec![alter.roles.cast()],
-            Node::AlterUserMapping(alter) => vec![alter.user.cast()],
-            Node::CreatePolicy(create) => vec![create.roles.cast()],
-            Node::CreateSchema(create) => vec![create.authrole.cast(), create.schemaElts.cast()],
-            Node::CreateUserMapping(create) => vec![create.user.cast()],
-            Node::DropOwned(drop) => vec![drop.roles.cast()],
-            Node::DropUserMapping(drop) => vec![drop.user.cast()],
-            Node::Grant(grant) => vec![grant.grantees.cast(), grant.grantor.cast()],
-            Node::MoveAll(alter) => vec![alter.roles.cast()],
-            _ => Vec::new(),
-        };
-        let locations = below.into_iter().flat_map(|node| session_users(node));
-        locations.collect()
-    }
+fn session_users(node: Tree) -> Vec<c_int> {
+    let below = match node.node() {
+        Node::Role(role) if role.roletype == pg_sys::RoleSpecType::ROLESPEC_SESSION_USER => {
+            return vec![role.location];
+        }
+        Node::List(list) => list.tree().items().collect(),
+        Node::Option(option) => vec![option.arg()],
+        Node::Command(command) => vec![command.newowner()],
+        Node::AlterTable(alter) => vec![alter.cmds()],
+        Node::AlterDefaultPrivileges(alter) => vec![alter.options(), alter.action()],
+        Node::AlterOwner(alter) => vec![alter.newowner()],
+        Node::AlterPolicy(alter) => vec![alter.roles()],
+        Node::AlterUserMapping(alter) => vec![alter.user()],
+        Node::CreatePolicy(create) => vec![create.roles()],
+        Node::CreateSchema(create) => vec![create.authrole(), create.schemaElts()],
+        Node::CreateUserMapping(create) => vec![create.user()],
+        Node::DropOwned(drop) => vec![drop.roles()],
+        Node::DropUserMapping(drop) => vec![drop.user()],
+        Node::Grant(grant) => vec![grant.grantees(), grant.grantor()],
+        Node::MoveAll(alter) => vec![alter.roles()],
+        _ => Vec::new(),
+    };
+    below.into_iter().flat_map(session_users).collect()
 }
 
 #[cfg(test)]

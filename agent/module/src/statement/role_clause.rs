@@ -4,12 +4,12 @@
 //! validation, which precedes all that could run code of users: `CREATE FUNCTION` reads its options before its parameters, and
 //! `ALTER FUNCTION` evaluates nothing.
 
-use super::tree::{self, Node};
 use crate::parameters;
 use crate::pg::bytes;
+use crate::pg::tree::{Node, Tree};
 use pgrx::pg_sys::{self, GucSource, GucStringCheckHook, VariableSetKind, config_string};
 use std::cell::Cell;
-use std::ffi::{c_char, c_int, c_void};
+use std::ffi::{CStr, c_char, c_int, c_void};
 
 const REFUSED: c_int = pg_sys::GUC_NOT_WHILE_SEC_REST as c_int;
 
@@ -19,24 +19,29 @@ thread_local! {
 }
 
 /// Takes the options of the statement. `RESET` is not validated, so it counts only with `is_alter`.
-pub unsafe fn permit(options: *mut pg_sys::List, is_alter: bool) {
+pub fn permit(options: Tree, is_alter: bool) {
     restore();
-    // SAFETY: reads the tree. Only `role` and `session_authorization` have the flag, and both are strings.
-    unsafe {
-        for (_, option) in tree::options(options) {
-            if let Node::Set(set) = tree::node(option.arg)
-                && (is_alter || set.kind == VariableSetKind::VAR_SET_VALUE)
-                && let Some(parameter) = parameters::all().into_iter().find(|it| {
-                    (**it).flags & REFUSED != 0
-                        && bytes((**it).name).eq_ignore_ascii_case(&bytes(set.name))
-                })
-            {
-                let parameter = parameter.cast::<config_string>();
+    for (_, option) in options.options() {
+        if let Node::Set(set) = option.arg().node()
+            && (is_alter || set.kind == VariableSetKind::VAR_SET_VALUE)
+            && let Some(parameter) = refused(set.name().unwrap_or_default())
+        {
+            // SAFETY: only `role` and `session_authorization` have the flag, and both are strings.
+            let check = unsafe {
                 (*parameter).gen_.flags &= !REFUSED;
-                return LIFTED.set(Some((parameter, (*parameter).check_hook.replace(validate))));
-            }
+                (*parameter).check_hook.replace(validate)
+            };
+            return LIFTED.set(Some((parameter, check)));
         }
     }
+}
+
+fn refused(name: &CStr) -> Option<*mut config_string> {
+    // SAFETY: each parameter has a name, and no library is loaded meanwhile.
+    let found = parameters::all().into_iter().find(|it| unsafe {
+        (**it).flags & REFUSED != 0 && bytes((**it).name).eq_ignore_ascii_case(name.to_bytes())
+    });
+    found.map(|parameter| parameter.cast())
 }
 
 /// Call it when the statement ends, also by an error.

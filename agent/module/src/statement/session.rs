@@ -1,9 +1,9 @@
 //! The settings that travel with a statement.
 
 use super::clock;
-use super::tree::{self, Node};
 use crate::parameters;
 use crate::pg;
+use crate::pg::tree::{Node, Tree};
 use pgrx::pg_sys::{self, GucContext, GucSource, Oid};
 use std::ffi::{CStr, CString, c_int};
 
@@ -65,18 +65,15 @@ pub fn may_read_settings(function: Oid) -> bool {
 }
 
 /// Does a statement have `SET ... FROM CURRENT`?
-pub unsafe fn copies_settings(statement: *mut pg_sys::Node) -> bool {
-    // SAFETY: reads the tree.
-    unsafe {
-        let options = match tree::node(statement) {
-            Node::CreateFunction(create) => create.options,
-            Node::AlterFunction(alter) => alter.actions,
-            _ => return false,
-        };
-        tree::options(options).iter().any(|(_, option)| {
-            matches!(tree::node(option.arg), Node::Set(set) if set.kind == pg_sys::VariableSetKind::VAR_SET_CURRENT)
+pub fn copies_settings(statement: Tree) -> bool {
+    let options = match statement.node() {
+        Node::CreateFunction(create) => create.options(),
+        Node::AlterFunction(alter) => alter.actions(),
+        _ => return false,
+    };
+    options.options().any(|(_, option)| {
+            matches!(option.arg().node(), Node::Set(set) if set.kind == pg_sys::VariableSetKind::VAR_SET_CURRENT)
         })
-    }
 }
 
 /// Sets an entry until the end of the transaction, with no more rights than `role` has. A value that this server

@@ -4,10 +4,10 @@ use super::facts::Facts;
 use super::portable::PortableText;
 use super::session::{self, Settings};
 use super::temporary::{self, Subject};
-use super::tree::{self, Node};
 use super::{adapt, clock, event_triggers, parser, role_clause, volatility};
 use crate::confine::scope::{self, Identity, Scope};
 use crate::own_function::call_own_function;
+use crate::pg::tree::{Node, Tree};
 use crate::pg::{self, bytes};
 use crate::{anomalies, index_builds, large_objects};
 use pgrx::pg_guard;
@@ -74,6 +74,9 @@ pub struct Entered {
     frames_before: usize,
 }
 
+/// # Safety
+///
+/// The statement and its source must stay valid until [`leave`] or the rollback.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn enter(
     planned: *mut pg_sys::PlannedStmt,
@@ -81,49 +84,52 @@ pub unsafe extern "C-unwind" fn enter(
     context: pg_sys::ProcessUtilityContext::Type,
 ) -> Entered {
     let (mut planned, frames_before) = (planned, FRAMES.with_borrow(Vec::len));
-    // SAFETY: reads the statement. A schema change runs in a transaction.
-    unsafe {
-        let statement = (*planned).utilityStmt;
-        let fires_none = !event_triggers::named_by(statement).is_empty();
-        if creates_table_unseen(statement) {
-            call_own_function(c"refuse_explained_table");
-        } else if context != pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND
-            && (fires_none
-                || pg_sys::command_tag_event_trigger_ok(pg_sys::CreateCommandTag(statement)))
+    // SAFETY: the caller's promise.
+    let statement = unsafe { Tree::new((*planned).utilityStmt) };
+    // SAFETY: only reads the tree.
+    let fires_event_triggers = || unsafe {
+        pg_sys::command_tag_event_trigger_ok(pg_sys::CreateCommandTag(statement.as_ptr()))
+    };
+    // SAFETY: it gets the caller's statement, or a copy.
+    let adapted = |planned| unsafe { adapt::adapted(planned) };
+    let fires_none = !event_triggers::named_by(statement).is_empty();
+    if creates_table_unseen(statement) {
+        call_own_function(c"refuse_explained_table");
+    } else if context != pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND
+        && (fires_none || fires_event_triggers())
+    {
+        with_innermost(|outer| outer.event_trigger = outer.event_trigger.and(Some(true)));
+        if scope::is_mesh_process()
+            && matches!(statement.node(), Node::CreateIndex(index) if index.concurrent)
         {
-            with_innermost(|outer| outer.event_trigger = outer.event_trigger.and(Some(true)));
-            if scope::is_mesh_process()
-                && matches!(tree::node(statement), Node::CreateIndex(index) if index.concurrent)
-            {
-                // The agent builds another node's index in a session with that statement's settings.
-                clock::adopt(&pg::setting(clock::SETTING));
-                planned = adapt::adapted(planned);
-            }
-            if frames_before == 0 && adapt::is_replicated() {
-                planned = adapt::adapted(planned);
-            }
-            let subject = temporary::subject(statement);
-            let frame = Frame {
-                planned,
-                source,
-                subtransaction: pg::subtransaction(),
-                role: pg_sys::GetUserId(),
-                subject,
-                is_closed: subject == Subject::SurelyTemporary
-                    || LOCAL.contains(&(*statement).type_)
-                    || !large_objects::named_by(statement).is_empty(),
-                reads_settings: session::copies_settings(statement),
-                has_committed: false,
-                captured: None,
-                event_trigger: None,
-            };
-            FRAMES.with_borrow_mut(|frames| frames.push(frame));
-            event_triggers::keep_own_enabled();
-            let is_users = Identity::current().scope() == Scope::Application;
-            if fires_none && is_users && !scope::is_mesh_process() {
-                captured();
-                call_own_function(c"capture_event_trigger");
-            }
+            // The agent builds another node's index in a session with that statement's settings.
+            clock::adopt(&pg::setting(clock::SETTING));
+            planned = adapted(planned);
+        }
+        if frames_before == 0 && adapt::is_replicated() {
+            planned = adapted(planned);
+        }
+        let subject = temporary::subject(statement);
+        let frame = Frame {
+            planned,
+            source,
+            subtransaction: pg::subtransaction(),
+            role: Identity::current().role,
+            subject,
+            is_closed: subject == Subject::SurelyTemporary
+                || LOCAL.contains(&statement.tag())
+                || !large_objects::named_by(statement).is_empty(),
+            reads_settings: session::copies_settings(statement),
+            has_committed: false,
+            captured: None,
+            event_trigger: None,
+        };
+        FRAMES.with_borrow_mut(|frames| frames.push(frame));
+        event_triggers::keep_own_enabled();
+        let is_users = Identity::current().scope() == Scope::Application;
+        if fires_none && is_users && !scope::is_mesh_process() {
+            captured();
+            call_own_function(c"capture_event_trigger");
         }
     }
     Entered {
@@ -196,20 +202,23 @@ fn is_triggered() -> bool {
 }
 
 /// `EXPLAIN ANALYZE CREATE TABLE AS` fires no event trigger.
-unsafe fn creates_table_unseen(statement: *mut pg_sys::Node) -> bool {
-    // SAFETY: reads the tree. The values of options are checked as EXPLAIN does.
-    unsafe {
-        let Node::Explain(explain) = tree::node(statement) else {
-            return false;
-        };
-        let Node::Query(query) = tree::node(explain.query) else {
-            return false;
-        };
-        tree::created(query.utilityStmt).is_some_and(|new| !temporary::is_declared_temporary(new))
-            && tree::options(explain.options)
-                .into_iter()
-                .any(|(name, option)| name == b"analyze" && pg_sys::defGetBoolean(option))
-    }
+fn creates_table_unseen(statement: Tree) -> bool {
+    // SAFETY: checks the value of an option as EXPLAIN does.
+    let is_on = |option: Tree| unsafe { pg_sys::defGetBoolean(option.as_ptr().cast()) };
+    let Node::Explain(explain) = statement.node() else {
+        return false;
+    };
+    let Node::Query(query) = explain.query().node() else {
+        return false;
+    };
+    query
+        .utilityStmt()
+        .created()
+        .is_some_and(|new| !temporary::is_declared_temporary(new))
+        && explain
+            .options()
+            .options()
+            .any(|(name, option)| name == b"analyze" && is_on(option.tree()))
 }
 
 /// 0 if the innermost statement is closed, 1 if it is part of no other open one, and more if it is.
@@ -257,40 +266,48 @@ fn with_innermost<T>(use_frame: impl FnOnce(&mut Frame) -> T) -> Option<T> {
     FRAMES.with_borrow_mut(|frames| frames.last_mut().map(use_frame))
 }
 
+/// # Safety
+///
+/// The statement must be running, and come from this source.
 unsafe fn capture(
     planned: &pg_sys::PlannedStmt,
     source: *const c_char,
     role: Oid,
     subject: Subject,
 ) -> Rc<Captured> {
-    let statement = planned.utilityStmt;
-    // SAFETY: reads the tree and its source, and looks up a role.
+    // SAFETY: the caller's promise.
+    let (statement, (offset, text)) =
+        unsafe { (Tree::new(planned.utilityStmt), own_text(planned, source)) };
+    let standard_strings = parser::standard_strings_of(&text, statement);
+    let tokens = standard_strings.map_or_else(Vec::new, |value| parser::scan(&text, value));
+    let mut facts = Facts::of(&[statement], &tokens);
+    facts.add_conversions(statement, text.as_bytes(), &tokens);
+    // SAFETY: a catalog lookup, a setting and a constant. All are strings.
     unsafe {
-        let (offset, text) = own_text(planned, source);
-        let standard_strings = parser::standard_strings_of(&text, statement);
-        let tokens = standard_strings.map_or_else(Vec::new, |value| parser::scan(&text, value));
-        let mut facts = Facts::of(&[statement], &tokens);
-        facts.add_conversions(statement, text.as_bytes(), &tokens);
         facts.add("author", bytes(pg_sys::GetUserNameFromId(role, false)));
         facts.add("path", bytes(pg_sys::namespace_search_path));
-        let tag = pg_sys::GetCommandTagName(pg_sys::CreateCommandTag(statement));
+        let tag = pg_sys::GetCommandTagName(pg_sys::CreateCommandTag(statement.as_ptr()));
         facts.add("tag", bytes(tag));
-        facts.flag("triggered", is_triggered());
-        facts.flag("mixed", subject == Subject::Mixed);
-        facts.flag("temporary", subject == Subject::Temporary);
-        if subject == Subject::Unknown {
-            facts.flag("mentions_temporary", temporary::is_mentioned(&tokens));
-        }
-        Rc::new(Captured {
-            facts: facts.to_json(),
-            text: standard_strings
-                .map(|_| PortableText::new(statement, text.as_bytes(), &tokens, offset)),
-            settings: Settings::of_session(standard_strings.unwrap_or(true)),
-        })
     }
+    facts.flag("triggered", is_triggered());
+    facts.flag("mixed", subject == Subject::Mixed);
+    facts.flag("temporary", subject == Subject::Temporary);
+    if subject == Subject::Unknown {
+        facts.flag("mentions_temporary", temporary::is_mentioned(&tokens));
+    }
+    Rc::new(Captured {
+        facts: facts.to_json(),
+        text: standard_strings
+            .map(|_| PortableText::new(statement, text.as_bytes(), &tokens, offset)),
+        settings: Settings::of_session(standard_strings.unwrap_or(true)),
+    })
 }
 
 /// A statement's part of its query string, and where that begins.
+///
+/// # Safety
+///
+/// The source must be null or that of the statement.
 unsafe fn own_text(planned: &pg_sys::PlannedStmt, source: *const c_char) -> (usize, CString) {
     let offset = usize::try_from(planned.stmt_location).unwrap_or(0);
     // SAFETY: the location and length of a statement lie within its source. A length of 0 means all the rest, and

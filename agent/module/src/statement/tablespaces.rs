@@ -1,32 +1,37 @@
 //! Tablespaces belong to each server. Where another node's statement names one that it can't use here, it gets the database's.
 
-use super::tree::{self, Node};
+use crate::pg::tree::{Node, Tree};
 use pgrx::pg_sys::{self, AlterTableType};
 use std::ffi::c_char;
 use std::ptr::null_mut;
 
 /// Changes the tree.
-pub unsafe fn adapt(node: Node) {
-    // SAFETY: follows pointers of the tree. Catalog lookups.
+///
+/// # Safety
+///
+/// Nothing else may use the tree meanwhile.
+pub unsafe fn adapt(tree: Tree) {
+    // SAFETY: the caller's promise. Catalog lookups.
     unsafe {
         let default = || pg_sys::get_tablespace_name(pg_sys::MyDatabaseTableSpace);
-        let each = |list| tree::nodes(list).for_each(|part| adapt(part));
-        match node {
-            Node::CreateSchema(create) => each(create.schemaElts),
-            Node::AlterTable(alter) => each(alter.cmds),
-            Node::Column(column) => each(column.constraints),
+        let each = |list: Tree| list.items().for_each(|part| adapt(part));
+        match tree.node() {
+            Node::CreateSchema(create) => each(create.schemaElts()),
+            Node::AlterTable(alter) => each(alter.cmds()),
+            Node::Column(column) => each(column.constraints()),
             Node::CreateTable(create) => {
-                replace(&mut create.tablespacename, null_mut());
-                each(create.tableElts);
+                replace(&mut create.edit().tablespacename, null_mut());
+                each(create.tableElts());
             }
             Node::CreateTableAs(create) => replace(&mut (*create.into).tableSpaceName, null_mut()),
-            Node::CreateIndex(index) => replace(&mut index.tableSpace, null_mut()),
-            Node::Constraint(constraint) => replace(&mut constraint.indexspace, null_mut()),
+            Node::CreateIndex(index) => replace(&mut index.edit().tableSpace, null_mut()),
+            Node::Constraint(constraint) => replace(&mut constraint.edit().indexspace, null_mut()),
             Node::Command(set) if set.subtype == AlterTableType::AT_SetTableSpace => {
-                replace(&mut set.name, default())
+                replace(&mut set.edit().name, default())
             }
-            Node::Command(command) => adapt(tree::node(command.def)),
+            Node::Command(command) => adapt(command.def()),
             Node::MoveAll(all) => {
+                let all = all.edit();
                 replace(&mut all.new_tablespacename, default());
                 replace(&mut all.orig_tablespacename, all.new_tablespacename);
             }
@@ -35,6 +40,9 @@ pub unsafe fn adapt(node: Node) {
     }
 }
 
+/// # Safety
+///
+/// The name must be null or terminated.
 unsafe fn replace(name: &mut *mut c_char, instead: *mut c_char) {
     if name.is_null() {
         return;

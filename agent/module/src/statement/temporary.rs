@@ -1,10 +1,10 @@
 //! Recognises statements about temporary objects, which need no lease and are not replicated.
 
 use super::parser::Token;
-use super::tree::{self, Node, RelationName};
 use crate::pg;
+use crate::pg::tree::{Node, RelationName, Tree, Typed};
 use pgrx::pg_sys::{self, InvalidOid, Oid};
-use std::ffi::{CStr, CString};
+use std::ffi::CString;
 
 /// What a statement is about, as far as its names tell before it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,12 +21,8 @@ pub enum Subject {
 }
 
 /// Must be called with the role and search path that the statement has.
-pub unsafe fn subject(statement: *mut pg_sys::Node) -> Subject {
-    // SAFETY: reads the tree.
-    let (node, created, targets) = unsafe {
-        let created = tree::created(statement);
-        (tree::node(statement), created, tree::targets(statement))
-    };
+pub fn subject(statement: Tree) -> Subject {
+    let (node, created, targets) = (statement.node(), statement.created(), statement.targets());
     match (created, &node) {
         (Some(relation), _) if is_declared_temporary(relation) => return Subject::SurelyTemporary,
         // A view of a temporary table is temporary.
@@ -65,24 +61,21 @@ pub fn is_mentioned(tokens: &[Token]) -> bool {
     })
 }
 
-pub fn is_declared_temporary(relation: &pg_sys::RangeVar) -> bool {
-    let schema = relation.schemaname;
+pub fn is_declared_temporary(relation: Typed<pg_sys::RangeVar>) -> bool {
     relation.relpersistence as u8 == pg_sys::RELPERSISTENCE_TEMP
-        // SAFETY: a string of the tree.
-        || !schema.is_null() && unsafe { CStr::from_ptr(schema) } == c"pg_temp"
+        || relation.schemaname() == Some(c"pg_temp")
 }
 
 /// Raises no error, so that the statement raises its own.
 fn find(relation: RelationName) -> Option<Oid> {
-    // SAFETY: catalog lookups by strings of the tree.
-    let found = unsafe {
-        match relation.schema.is_null() {
-            true => pg_sys::RelnameGetRelid(relation.name),
-            false => pg_sys::get_relname_relid(
-                relation.name,
-                pg_sys::LookupNamespaceNoError(relation.schema),
-            ),
-        }
+    let found = match relation.schema {
+        // SAFETY: a catalog lookup, which only reads the name.
+        None => unsafe { pg_sys::RelnameGetRelid(relation.name.as_ptr()) },
+        // SAFETY: the same.
+        Some(schema) => pg::relation_oid(
+            unsafe { pg_sys::LookupNamespaceNoError(schema.as_ptr()) },
+            relation.name,
+        ),
     };
     (found != InvalidOid).then_some(found)
 }
@@ -96,7 +89,7 @@ fn is_temporary(relation: Oid) -> bool {
 fn is_unambiguous(relation: &RelationName) -> bool {
     // SAFETY: the path is a new list of OIDs.
     let first = || unsafe { pg::oids(pg_sys::fetch_search_path(true)) }.next();
-    !relation.schema.is_null() || first() == Some(temporary_schema())
+    relation.schema.is_some() || first() == Some(temporary_schema())
 }
 
 fn temporary_schema() -> Oid {
