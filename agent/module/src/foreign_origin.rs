@@ -85,10 +85,8 @@ fn look_up(origin: u16) -> Owner {
     };
     // SAFETY: the second column is the name, a text.
     let name = unsafe { entry.datum(2).map(|name| pg::c_string(name)) }.unwrap_or_default();
-    match OWN_PREFIXES
-        .iter()
-        .any(|own| name.to_bytes().starts_with(own))
-    {
+    let name = name.to_bytes();
+    match OWN_PREFIXES.iter().any(|own| name.starts_with(own)) {
         true => Owner::Mesh(entry.xmin()),
         false => other,
     }
@@ -130,10 +128,7 @@ extern "C-unwind" fn is_adopted(record: Record) -> bool {
             ANNOUNCED.with_borrow_mut(|announced| announced.remove(&commit.xid))
         }),
         RmgrIds::RM_LOGICALMSG_ID => {
-            if record
-                .message()
-                .is_some_and(|(prefix, _)| prefix == IS_FOREIGN)
-            {
+            if matches!(record.message(), Some((prefix, _)) if prefix == IS_FOREIGN) {
                 ANNOUNCED.with_borrow_mut(|announced| announced.insert(xid));
             }
             false

@@ -23,10 +23,8 @@ pub fn local(column: &CStr) -> Option<usize> {
     let table = open(c"local", pg_sys::AccessShareLock)?;
     // SAFETY: a catalog lookup, which only reads the name.
     let number = unsafe { pg_sys::get_attnum(table.oid(), column.as_ptr()) };
-    Scan::all(&table)
-        .next_row()?
-        .datum(number)
-        .map(Datum::value)
+    let mut scan = Scan::all(&table);
+    scan.next_row()?.datum(number).map(Datum::value)
 }
 
 pub fn is_on(column: &CStr) -> bool {
@@ -100,14 +98,9 @@ pub fn split(values: impl Iterator<Item = Option<Datum>>) -> (Vec<Datum>, Vec<bo
 /// There must be one value for each column, of that column's type.
 pub unsafe fn form(table: &Relation, values: impl Iterator<Item = Option<Datum>>) -> Row<'_> {
     let (mut values, mut nulls) = split(values);
-    let (values, nulls) = (values.as_mut_ptr(), nulls.as_mut_ptr());
+    let (columns, values, nulls) = (table.descriptor(), values.as_mut_ptr(), nulls.as_mut_ptr());
     // SAFETY: the caller's promise.
-    unsafe {
-        Row::new(
-            table,
-            pg_sys::heap_form_tuple(table.descriptor(), values, nulls),
-        )
-    }
+    unsafe { Row::new(table, pg_sys::heap_form_tuple(columns, values, nulls)) }
 }
 
 /// One of our tables with an `int8` as its primary key. Reading it takes no predicate lock, and sees the newest rows.
@@ -126,19 +119,15 @@ impl KeyedTable {
     /// A copy of the row.
     pub fn find(&self, key: i64) -> Option<Row<'_>> {
         let mut condition = [pg_sys::ScanKeyData::default()];
-        let (equal, function) = (
-            pg_sys::BTEqualStrategyNumber as u16,
-            pg_sys::F_INT8EQ.into(),
-        );
+        let equal = pg_sys::BTEqualStrategyNumber as u16;
+        let function = pg_sys::F_INT8EQ.into();
         let snapshot = &raw mut pg_sys::SnapshotSelfData;
         // SAFETY: the condition fits the index's one column. The row is copied before the scan ends.
         unsafe {
             pg_sys::ScanKeyInit(&mut condition[0], 1, equal, function, key.into());
             let mut scan = Scan::new(&self.0, snapshot, self.0.identity_index(), &mut condition);
-            Some(Row::new(
-                &self.0,
-                pg_sys::heap_copytuple(scan.next_row()?.tuple()),
-            ))
+            let copy = pg_sys::heap_copytuple(scan.next_row()?.tuple());
+            Some(Row::new(&self.0, copy))
         }
     }
 

@@ -80,9 +80,8 @@ impl Shape {
 impl Row<'_> {
     /// Does a row of the same table have another key? The index decides: 1.0 and 1.00 are one key.
     pub fn differs_in_key(self, other: Row) -> bool {
-        let Some(key) =
-            key_index(self.table()).filter(|_| std::ptr::eq(self.table(), other.table()))
-        else {
+        let table = self.table();
+        let Some(key) = key_index(table).filter(|_| std::ptr::eq(table, other.table())) else {
             return false;
         };
         let index = OpenRelation::index(key, pg_sys::RowExclusiveLock);
@@ -153,10 +152,8 @@ fn key_index(table: &Relation) -> Option<pg_sys::Oid> {
 
 /// A key with `WITHOUT OVERLAPS` is not.
 fn is_btree(index: pg_sys::Oid) -> bool {
-    OpenRelation::any(index, pg_sys::AccessShareLock)
-        .class()
-        .relam
-        == pg_sys::BTREE_AM_OID
+    let index = OpenRelation::any(index, pg_sys::AccessShareLock);
+    index.class().relam == pg_sys::BTREE_AM_OID
 }
 
 /// `pg_type.typname`

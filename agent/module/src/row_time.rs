@@ -12,12 +12,10 @@ use std::ptr::null_mut;
 /// The arguments must have the types of the SQL declaration.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn freeze_copy(call: Call) -> pg_sys::Datum {
-    let (Some(relation), Some(place), Some(original), true) = (
-        call.oid(0),
-        call.get(1),
-        call.get(2),
-        pg::runs_as_superuser(),
-    ) else {
+    let arguments = (call.oid(0), call.get(1), call.get(2));
+    let ((Some(relation), Some(place), Some(original)), true) =
+        (arguments, pg::runs_as_superuser())
+    else {
         pgrx::error!("pgaa.freeze_copy must be called by a superuser, without nulls");
     };
     let table = OpenRelation::table(relation, pg_sys::RowExclusiveLock).keep_lock();

@@ -44,15 +44,11 @@ pub unsafe fn read(snapshot: Snapshot) -> String {
         return String::new();
     }
     let log = OpenRelation::table(log, pg_sys::AccessShareLock);
-    // SAFETY: the options of an open table are null or have this type.
-    let options = unsafe {
-        (*log.as_ptr())
-            .rd_options
-            .cast::<pg_sys::StdRdOptions>()
-            .as_ref()
-    };
+    // SAFETY: the table is open.
+    let options = unsafe { (*log.as_ptr()).rd_options }.cast::<pg_sys::StdRdOptions>();
     // Only a catalog table can be read as of an earlier time.
-    if !options.is_some_and(|options| options.user_catalog_table) {
+    // SAFETY: the options of a table are null or have this type.
+    if !unsafe { options.as_ref() }.is_some_and(|options| options.user_catalog_table) {
         return String::new();
     }
     let key = OpenRelation::index(key, pg_sys::AccessShareLock);
@@ -79,10 +75,8 @@ unsafe fn newest_changes(
     below: &Uuid,
 ) -> Option<(Uuid, Vec<u64>)> {
     let mut key = pg_sys::ScanKeyData::default();
-    let (less, function) = (
-        pg_sys::BTLessStrategyNumber as u16,
-        pg_sys::F_UUID_LT.into(),
-    );
+    let less = pg_sys::BTLessStrategyNumber as u16;
+    let function = pg_sys::F_UUID_LT.into();
     // SAFETY: the first column of the index is a uuid.
     let scan = unsafe {
         pg_sys::ScanKeyInit(&mut key, 1, less, function, below.as_ptr().into());

@@ -39,19 +39,13 @@ extern "C-unwind" fn is_for_another_node(call: Call) -> bool {
     let is_called = call.arguments().get(2).map_or(true.into(), |it| it.value);
     let oid = Oid::from(sequence.value() as u32);
     let right = pg_sys::ACL_UPDATE as pg_sys::AclMode;
-    // SAFETY: a catalog lookup. The function's arguments are passed by value, and none is null.
+    // SAFETY: a catalog lookup.
+    let check = || unsafe { pg_sys::pg_class_aclcheck(oid, pg_sys::GetUserId(), right) };
+    // SAFETY: the function's arguments are passed by value, and none is null.
+    let share = || unsafe {
+        pg_sys::OidFunctionCall3Coll(share, pg_sys::InvalidOid, sequence, value, is_called)
+    };
     pg::relation_kind(oid) == pg_sys::RELKIND_SEQUENCE
-        && unsafe {
-            pg_sys::pg_class_aclcheck(oid, pg_sys::GetUserId(), right)
-                == pg_sys::AclResult::ACLCHECK_OK
-                && pg_sys::OidFunctionCall3Coll(
-                    share,
-                    pg_sys::InvalidOid,
-                    sequence,
-                    value,
-                    is_called,
-                )
-                .value()
-                    != 0
-        }
+        && check() == pg_sys::AclResult::ACLCHECK_OK
+        && share().value() != 0
 }

@@ -7,7 +7,7 @@ use crate::arrival::late_commit;
 use crate::conflicts::{self, Meeting};
 use crate::merge::{self, Change, Merger};
 use crate::order::{self, Knowledge};
-use crate::pg::{Call, Row, RowTrigger};
+use crate::pg::{Call, Row};
 use crate::rule::{self, Action, Age, Commit, Verdict};
 use crate::{anomalies, changes, commits, routine, worker};
 use pgrx::{pg_guard, pg_sys};
@@ -15,15 +15,11 @@ use std::ptr::null_mut;
 
 #[pg_guard]
 pub extern "C-unwind" fn keep_newer(call: Call) -> pg_sys::Datum {
-    let RowTrigger {
-        row: local,
-        new: remote,
-        is_internal,
-        ..
-    } = call.row_trigger();
+    let trigger = call.row_trigger();
+    let (local, remote) = (trigger.row, trigger.new);
     let age = commits::age(local);
     // Only the triggers of our own tables are not internal.
-    let applies = match is_internal {
+    let applies = match trigger.is_internal {
         true => {
             let index = conflicts::take_insert(local);
             !merge(local, remote, index.is_some()) && allows(local, age, remote, index.as_deref())

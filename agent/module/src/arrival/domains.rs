@@ -43,8 +43,7 @@ extern "C-unwind" fn refresh() {
             let found = pg::with_transaction_snapshot(|| {
                 pg_sys::OidFunctionCall0Coll(function, pg_sys::InvalidOid)
             });
-            let found = <pgrx::Array<&[u8]> as pgrx::FromDatum>::from_datum(found, false);
-            let texts: Vec<&[u8]> = found.iter().flat_map(|it| it.iter().flatten()).collect();
+            let texts: Vec<_> = pg::texts(Some(found)).into_iter().flatten().collect();
             for [domain, name] in texts.as_chunks().0 {
                 if let Ok(domain) = String::from_utf8_lossy(domain).parse::<u32>() {
                     disable(domain.into(), name);

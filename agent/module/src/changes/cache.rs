@@ -60,12 +60,8 @@ impl<T> Drop for Placeholder<T> {
 
 fn look_up_key(table: pg_sys::Oid) -> Option<pg_sys::Oid> {
     // It is missing until the agent has migrated the database.
-    let function = Procedure::named(
-        worker::own_schema(),
-        c"key_index_or_zero",
-        &[pg_sys::OIDOID],
-    )?
-    .oid;
+    let name = c"key_index_or_zero";
+    let function = Procedure::named(worker::own_schema(), name, &[pg_sys::OIDOID])?.oid;
     // SAFETY: the function takes an OID, and never returns null.
     let call =
         || unsafe { pg_sys::OidFunctionCall1Coll(function, pg_sys::InvalidOid, table.into()) };

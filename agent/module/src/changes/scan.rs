@@ -23,15 +23,7 @@ impl Access {
     /// `None` unless this is a B-tree of all rows, on columns that have one of the values.
     pub fn by_index(oid: pg_sys::Oid, values: &Values<'_>) -> Option<Access> {
         let index = OpenRelation::index(oid, pg_sys::AccessShareLock).keep_lock();
-        let predicate = pg_sys::Anum_pg_index_indpred as i32;
-        // SAFETY: an open index has its row of pg_index.
-        let whole = unsafe {
-            pg_sys::heap_attisnull(
-                (*index.as_ptr()).rd_indextuple,
-                predicate,
-                std::ptr::null_mut(),
-            )
-        };
+        let whole = !index.is_partial();
         let usable =
             whole && index.index().indisvalid && index.class().relam == pg_sys::BTREE_AM_OID;
         let key = |place: usize| {
@@ -57,10 +49,8 @@ impl Access {
 
     /// The access that probably reads the fewest rows.
     pub fn best(table: &Table, values: &Values<'_>) -> Access {
-        let usable = table
-            .relation
-            .indexes()
-            .filter_map(|index| Access::by_index(index, values));
+        let indexes = table.relation.indexes();
+        let usable = indexes.filter_map(|index| Access::by_index(index, values));
         usable
             .max_by_key(|access| (access.unique, access.keys.len()))
             .unwrap_or_default()
@@ -95,10 +85,8 @@ fn equality(index: &Relation, place: usize, value: Option<pg_sys::Datum>) -> pg_
     // SAFETY: the index's arrays have an entry for each key column.
     unsafe {
         let index = index.as_ptr();
-        let (family, operand) = (
-            *(*index).rd_opfamily.add(place),
-            *(*index).rd_opcintype.add(place),
-        );
+        let family = *(*index).rd_opfamily.add(place);
+        let operand = *(*index).rd_opcintype.add(place);
         let operator = pg_sys::get_opfamily_member(family, operand, operand, EQUAL as i16);
         pg_sys::ScanKeyEntryInitialize(
             &mut key,

@@ -7,7 +7,7 @@ use super::cache::key_index;
 use super::message::{self, encode};
 use super::table::{Table, Values};
 use super::write::fits_partition;
-use crate::pg::{self, Call, Row, RowTrigger};
+use crate::pg::{self, Call, Row};
 use crate::rule::Action;
 use crate::{merge, worker};
 use pgrx::{pg_guard, pg_sys};
@@ -37,19 +37,14 @@ const PLAIN_TYPES: [pg_sys::Oid; 8] = [
 
 #[pg_guard]
 pub extern "C-unwind" fn send_row_change(call: Call) -> pg_sys::Datum {
-    let RowTrigger {
-        table,
-        row: old,
-        new,
-        is_internal,
-        ..
-    } = call.row_trigger();
+    let trigger = call.row_trigger();
+    let (old, new) = (trigger.row, trigger.new);
     // Every node runs a replicated statement or a replica trigger itself. But pglogical turns an insert that meets a row into an
     // update, and a relay must pass that on.
-    let sends =
-        is_internal && (!worker::applies_for_mesh() || worker::action() == Some(Action::Insert));
+    let sends = trigger.is_internal
+        && (!worker::applies_for_mesh() || worker::action() == Some(Action::Insert));
     // SAFETY: it gets only the trigger's rows.
-    let table = unsafe { Table::new(table) };
+    let table = unsafe { Table::new(trigger.table) };
     // PostgreSQL turns an update that leaves the partition into a delete and an insert, which are sent as such.
     if sends && new.is_none_or(|new| fits_partition(&table, new)) {
         send(&table, old, new);
@@ -93,12 +88,8 @@ pub fn emit_change(table: &Table, frees_key: bool, old: &Values<'_>, new: Option
             }
         }
         let name = message::text(&CString::new(table.relation.quoted_name()).unwrap_or_default());
-        [
-            Some(frees_key.into()),
-            Some(name),
-            Some(print(old)),
-            new.map(print),
-        ]
+        let [old, new] = [Some(old), new].map(|values| values.map(print));
+        [Some(frees_key.into()), Some(name), old, new]
     });
     // SAFETY: the message has the types of its columns.
     unsafe { message::emit(message) };

@@ -4,7 +4,6 @@ use super::function::Function;
 use crate::pg::{self, OpenRelation, Scan, bytes};
 use crate::worker;
 use pgrx::pg_sys::{self, Oid};
-use pgrx::{Array, FromDatum};
 use std::cell::Cell;
 use std::ffi::{CString, c_int};
 use std::sync::OnceLock;
@@ -31,11 +30,8 @@ impl List {
     ///
     /// `array` must be a `text[]`.
     pub unsafe fn new(array: Option<pg_sys::Datum>) -> List {
-        // SAFETY: text is stored as bytea is.
-        let array = array.and_then(|array| unsafe { Array::<&[u8]>::from_datum(array, false) });
-        List(array.map_or_else(Vec::new, |all| {
-            all.iter().flatten().map(<[u8]>::to_vec).collect()
-        }))
+        // SAFETY: the caller's promise.
+        List(unsafe { pg::texts(array) }.into_iter().flatten().collect())
     }
 
     pub fn get(&self, name: &str) -> Option<&[u8]> {

@@ -59,10 +59,8 @@ pub struct Meeting<'a> {
 
 pub fn meeting(meeting: &Meeting<'_>) -> Json {
     let Meeting { local, verdict, .. } = *meeting;
-    let (shape, author) = (
-        Shape::of(local.table()),
-        Remote::current(&worker::context()),
-    );
+    let shape = Shape::of(local.table());
+    let author = Remote::current(&worker::context());
     let here = local.values(&shape, ROW_BYTES_MAX, true);
     let there = meeting
         .remote
@@ -140,10 +138,8 @@ pub fn missing(
 
 /// The same for a row that the module has itself.
 pub fn missing_row(action: Action, remote: Row) -> Json {
-    let (shape, author) = (
-        Shape::of(remote.table()),
-        Remote::current(&worker::context()),
-    );
+    let shape = Shape::of(remote.table());
+    let author = Remote::current(&worker::context());
     let values = remote.values(&shape, ROW_BYTES_MAX, false);
     missing((action, author), &shape, Ok(&values))
 }

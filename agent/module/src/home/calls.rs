@@ -20,10 +20,8 @@ fn require_agent() {
 }
 
 fn number(call: Call, place: usize) -> u64 {
-    call.get(place)
-        .map_or(0, |it| it.value() as i64)
-        .max(0)
-        .unsigned_abs()
+    let given = call.get(place).map_or(0, |it| it.value() as i64);
+    given.max(0).unsigned_abs()
 }
 
 fn voter(uuid: Uuid) -> u128 {

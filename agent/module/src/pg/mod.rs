@@ -20,7 +20,7 @@ pub use relation::{OpenRelation, Relation};
 pub use row::{Row, Scan};
 pub use session::*;
 
-use pgrx::pg_sys;
+use pgrx::{Array, FromDatum, pg_sys};
 use std::ffi::{CStr, c_char};
 
 /// # Safety
@@ -52,6 +52,18 @@ pub unsafe fn bytes(text: *const c_char) -> Vec<u8> {
 pub unsafe fn c_string<'a>(text: pg_sys::Datum) -> &'a CStr {
     // SAFETY: the caller's promise.
     unsafe { CStr::from_ptr(pg_sys::text_to_cstring(text.cast_mut_ptr())) }
+}
+
+/// Copies the elements of an array, in the database's encoding. A null array has none.
+///
+/// # Safety
+///
+/// The value must be a `text[]`.
+pub unsafe fn texts(array: Option<pg_sys::Datum>) -> Vec<Option<Vec<u8>>> {
+    // SAFETY: text is stored as bytea is.
+    let array = array.and_then(|array| unsafe { Array::<&[u8]>::from_datum(array, false) });
+    let elements = array.iter().flat_map(|array| array.iter());
+    elements.map(|text| text.map(<[u8]>::to_vec)).collect()
 }
 
 /// # Safety

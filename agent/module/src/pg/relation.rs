@@ -144,6 +144,16 @@ impl Relation {
         form.unwrap_or_else(|| pgrx::error!("relation {} is not an index", self.oid().to_u32()))
     }
 
+    /// Is it an index with a `WHERE` clause?
+    pub fn is_partial(&self) -> bool {
+        let predicate = pg_sys::Anum_pg_index_indpred as i32;
+        // SAFETY: the relation is open. The row is null unless it is an index.
+        unsafe {
+            let row = (*self.as_ptr()).rd_indextuple;
+            !row.is_null() && !pg_sys::heap_attisnull(row, predicate, std::ptr::null_mut())
+        }
+    }
+
     /// The numbers in its table of an index's key columns; 0 for an expression.
     pub fn key_columns(&self) -> &[i16] {
         let count = self.index().indnkeyatts as usize;

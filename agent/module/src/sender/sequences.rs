@@ -144,10 +144,8 @@ fn position(sequence: Oid, logged: &Logged) -> Option<Json> {
         let schema = pg_sys::get_rel_namespace(sequence);
         (schema != worker::own_schema()).then_some(())?;
         let schema = pg_sys::get_namespace_name(schema);
-        bytes(pg_sys::quote_qualified_identifier(
-            schema,
-            pg_sys::get_rel_name(sequence),
-        ))
+        let name = pg_sys::get_rel_name(sequence);
+        bytes(pg_sys::quote_qualified_identifier(schema, name))
     };
     let step = if logged.is_called {
         0

@@ -30,10 +30,8 @@ pub unsafe extern "C-unwind" fn announce(context: *mut LogicalDecodingContext, t
         } else {
             0
         };
-        (
-            snapshot,
-            [it.xmin.into(), it.xmax.into(), it.xcnt, own_xid, it.curcid],
-        )
+        let identity = [it.xmin.into(), it.xmax.into(), it.xcnt, own_xid, it.curcid];
+        (snapshot, identity)
     };
     let is_ours = || table.schema() == crate::worker::own_schema() && table.name() != c"row_change";
     if READ_WITH.get() == identity || is_ours() {

@@ -4,7 +4,7 @@ use super::facts::Facts;
 use super::{parser, session, stack};
 use crate::pg::{self, Call};
 use pgrx::pg_sys::{self, Datum};
-use pgrx::{Array, FromDatum, IntoDatum, pg_guard};
+use pgrx::{IntoDatum, pg_guard};
 use std::ffi::{CString, c_int};
 
 #[pg_guard]
@@ -30,7 +30,7 @@ pub extern "C-unwind" fn statement_facts(_call: Call) -> Datum {
 #[pg_guard]
 pub unsafe extern "C-unwind" fn statement_text(call: Call) -> Datum {
     // SAFETY: the argument is null or a text[].
-    let replacements = unsafe { texts(call, 0) };
+    let replacements = unsafe { pg::texts(call.get(0)) };
     let rendered = stack::captured().and_then(|own| Some(own.text.as_ref()?.render(&replacements)));
     // Text is stored as bytea is.
     call.result(rendered.into_datum())
@@ -85,27 +85,11 @@ pub unsafe extern "C-unwind" fn adopt_settings(call: Call) -> Datum {
     // SAFETY: the function is strict, and takes a name and a text[].
     unsafe {
         let role = pg_sys::get_role_oid(call.value(0).cast_mut_ptr(), false);
-        for entry in texts(call, 1).into_iter().flatten() {
+        for entry in pg::texts(call.get(1)).into_iter().flatten() {
             session::adopt(&entry, role);
         }
     }
     Datum::null()
-}
-
-/// The elements of an argument of type `text[]`, in the database's encoding.
-///
-/// # Safety
-///
-/// The argument must have that type.
-unsafe fn texts(call: Call, argument: usize) -> Vec<Option<Vec<u8>>> {
-    // SAFETY: text is stored as bytea is.
-    let array = unsafe {
-        call.get(argument)
-            .and_then(|array| Array::<&[u8]>::from_datum(array, false))
-    };
-    array.map_or_else(Vec::new, |array| {
-        array.iter().map(|text| text.map(<[u8]>::to_vec)).collect()
-    })
 }
 
 fn jsonb(json: Vec<u8>) -> Datum {

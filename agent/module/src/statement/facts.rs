@@ -147,10 +147,8 @@ impl Facts {
         let moves_tables = matches!(kind, ObjectType::OBJECT_TABLE | ObjectType::OBJECT_SCHEMA);
         self.flag("renames", true);
         self.flag("renames_tables", moves_tables);
-        self.add_name(
-            "old_name",
-            part.or(relation.relation_name().map(|it| it.name)),
-        );
+        let relation = relation.relation_name().map(|it| it.name);
+        self.add_name("old_name", part.or(relation));
     }
 
     fn add_drop(&mut self, drop: Typed<pg_sys::DropStmt>) {

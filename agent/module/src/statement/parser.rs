@@ -83,13 +83,9 @@ impl Drop for ScannerSettings {
 /// The raw parse trees of a text's statements. Raises a syntax error.
 pub fn parse(text: &CStr, standard_strings: bool) -> Vec<Tree<'_>> {
     let _settings = ScannerSettings::set(standard_strings);
+    let mode = pg_sys::RawParseMode::RAW_PARSE_DEFAULT;
     // SAFETY: the parser returns a list of RawStmt in the current memory context.
-    let list = unsafe {
-        Tree::new(pg_sys::raw_parser(
-            text.as_ptr(),
-            pg_sys::RawParseMode::RAW_PARSE_DEFAULT,
-        ))
-    };
+    let list = unsafe { Tree::new(pg_sys::raw_parser(text.as_ptr(), mode)) };
     let tree = |node| match node {
         Node::Raw(raw) => Some(raw.stmt()),
         _ => None,

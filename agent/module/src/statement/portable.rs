@@ -28,10 +28,8 @@ impl PortableText {
         for place in session_users(statement).into_iter().filter_map(at) {
             // SAFETY: a catalog lookup, whose result is a string.
             portable.pieces[place].1 = unsafe {
-                bytes(pg_sys::quote_identifier(pg_sys::GetUserNameFromId(
-                    pg_sys::GetSessionUserId(),
-                    false,
-                )))
+                let name = pg_sys::GetUserNameFromId(pg_sys::GetSessionUserId(), false);
+                bytes(pg_sys::quote_identifier(name))
             };
         }
         if let Some((_, location)) = statement.computed_bound() {

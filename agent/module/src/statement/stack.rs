@@ -211,14 +211,9 @@ fn creates_table_unseen(statement: Tree) -> bool {
     let Node::Query(query) = explain.query().node() else {
         return false;
     };
-    query
-        .utilityStmt()
-        .created()
-        .is_some_and(|new| !temporary::is_declared_temporary(new))
-        && explain
-            .options()
-            .options()
-            .any(|(name, option)| name == b"analyze" && is_on(option.tree()))
+    let (created, mut options) = (query.utilityStmt().created(), explain.options().options());
+    created.is_some_and(|new| !temporary::is_declared_temporary(new))
+        && options.any(|(name, option)| name == b"analyze" && is_on(option.tree()))
 }
 
 /// 0 if the innermost statement is closed, 1 if it is part of no other open one, and more if it is.
