@@ -44,8 +44,8 @@ pub fn install() {
 pub fn note_statement(statement: Tree) {
     let kind = pg_sys::TransactionStmtKind::TRANS_STMT_COMMIT_PREPARED;
     if matches!(statement.node(), Node::Transaction(it) if it.kind == kind)
-// SAFETY: reads the state of this process.
-&& unsafe { !pg_sys::IsTransactionBlock() && !pg_sys::IsSubTransaction() }
+        // SAFETY: reads the state of this process.
+        && unsafe { !pg_sys::IsTransactionBlock() && !pg_sys::IsSubTransaction() }
     {
         postpone_wait();
     }

@@ -219,7 +219,8 @@ pub fn require_home(what: &str) -> Option<u64> {
 }
 
 /// The same for a utility statement. Those that control transactions also run in a failed one, which can't read catalogs.
-pub fn fence_utility(statement: Tree) {
+#[pg_guard]
+pub extern "C-unwind" fn fence_utility(statement: Tree) {
     let tag = statement.tag();
     if tag != NodeTag::T_TransactionStmt {
         fence();

@@ -16,6 +16,8 @@ pub(in crate::postgres) enum Purpose {
     Long,
     /// Copying whole tables: as long as it takes.
     Copy,
+    /// Trying what a copy will do, in a transaction that is rolled back. It must set its own search path first.
+    Trial,
     /// Hashing a range of rows: values look the same on all nodes.
     Compare,
     /// Hashing whole tables: the same, for as long as it takes.
@@ -66,7 +68,7 @@ impl Purpose {
                 statement_ms: 60_000,
                 lock_ms: 10_000,
             },
-            Purpose::Copy | Purpose::CompareWhole => Limits {
+            Purpose::Copy | Purpose::Trial | Purpose::CompareWhole => Limits {
                 statement_ms: 0,
                 lock_ms: 10_000,
             },
@@ -114,6 +116,7 @@ impl Purpose {
             | Purpose::Change
             | Purpose::Long
             | Purpose::Copy
+            | Purpose::Trial
             | Purpose::Compare
             | Purpose::CompareWhole
             | Purpose::Decode
@@ -132,7 +135,7 @@ impl Purpose {
     /// only a server that hangs altogether is given up from here.
     pub(in crate::postgres) fn patience(self) -> Duration {
         match self {
-            Purpose::Copy | Purpose::CompareWhole => COPY_PATIENCE,
+            Purpose::Copy | Purpose::Trial | Purpose::CompareWhole => COPY_PATIENCE,
             Purpose::Look
             | Purpose::Change
             | Purpose::Long
@@ -184,6 +187,8 @@ impl Purpose {
             // WAL: the agent does so every few seconds. It reports errors itself.
             Purpose::Decode => Some(("log_min_messages", "fatal")),
             Purpose::Queue => Some(("plan_cache_mode", "force_custom_plan")),
+            // The script of postgis_topology returns to the session's default, and must find PostGIS there.
+            Purpose::Trial => Some(("search_path", "pgaa_trial,public")),
             Purpose::Refresh => Some(VIEWS_TOO),
             Purpose::Look
             | Purpose::Change

@@ -150,7 +150,7 @@ impl Copier {
             .await?
         {
             // The session is not used again: it has loaded the extension's library.
-            let session = self.pool.open(Purpose::Long).await?;
+            let session = self.pool.open(Purpose::Trial).await?;
             match session
                 .script("creating it", &column::<String>(sql.name, &row, 1)?)
                 .await
@@ -167,7 +167,7 @@ impl Copier {
     /// Empties the database, runs the script, and rolls both back. Returns the script's error.
     pub async fn try_structure(&self, script: &str) -> Result<Option<String>, SqlError> {
         // The session is not used again, and its end is the rollback.
-        let session = self.pool.open(Purpose::Copy).await?;
+        let session = self.pool.open(Purpose::Trial).await?;
         let (begin, public) = (sql!("trial_begin"), sql!("public_schema"));
         session.script(begin.name, begin.text).await?;
         session

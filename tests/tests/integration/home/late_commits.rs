@@ -197,3 +197,20 @@ fn a_late_commit_is_withdrawn_while_the_next_home_is_down() -> Result<()> {
         await_outcome(cluster, members)
     })
 }
+
+#[test]
+fn reads_are_refused_while_a_commit_is_half_withdrawn() -> Result<()> {
+    play_with(ONE_COPY, |cluster, members, _| {
+        let home = await_home(cluster, members)?;
+        home.application_sql("create table item (id int primary key)")?;
+        let former = others(members, home)[0];
+        await_answer(cluster, &[former], "select count(*) from item", "0")?;
+        former.stop_agent()?;
+        former.sql("insert into pgaa.displaced_commit (relation) values ('public.item')")?;
+        for read in ["table item", "copy item to stdout"] {
+            former.refuses(read, "is being withdrawn")?;
+        }
+        former.sql("delete from pgaa.displaced_commit")?;
+        former.start_agent()
+    })
+}

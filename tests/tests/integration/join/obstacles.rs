@@ -1,6 +1,7 @@
 //! What used to be valid is copied, and what can't be copied is found first.
 
 use super::{join, mesh};
+use crate::resync::{drop_slot, slot, was_made_anew};
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_tests::scenario::play_unstarted;
@@ -49,6 +50,22 @@ fn an_extension_that_needs_preloading_is_named_on_both_nodes_before_the_copy() -
             Ok(())
         })?;
         ensure!(!b.agent_log().contains("joining: copying"));
+        Ok(())
+    })
+}
+
+#[test]
+fn an_extension_that_resets_the_search_path_joins_and_resynchronises() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        mesh(cluster, 1)?;
+        a.sql("create extension postgis_topology cascade")?;
+        a.sql("create table place (id int primary key, spot geometry); insert into place values (1, 'POINT(1 2)')")?;
+        join(cluster, b)?;
+        ensure!(b.sql("select st_astext(spot) from place")? == "POINT(1 2)");
+        drop_slot(a, &slot(a, b)?)?;
+        was_made_anew(cluster, b)?;
+        ensure!(b.sql("select st_astext(spot) from place")? == "POINT(1 2)");
         Ok(())
     })
 }
