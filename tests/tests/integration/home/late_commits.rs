@@ -206,11 +206,13 @@ fn reads_are_refused_while_a_commit_is_half_withdrawn() -> Result<()> {
         let former = others(members, home)[0];
         await_answer(cluster, &[former], "select count(*) from item", "0")?;
         former.stop_agent()?;
-        former.sql("insert into pgaa.displaced_commit (relation) values ('public.item')")?;
+        let as_agent =
+            |sql: &str| former.sql_in("dbname=shop options='-c pgaa.agent_session=on'", sql);
+        as_agent("insert into pgaa.displaced_commit (relation) values ('public.item')")?;
         for read in ["table item", "copy item to stdout"] {
             former.refuses(read, "is being withdrawn")?;
         }
-        former.sql("delete from pgaa.displaced_commit")?;
+        as_agent("delete from pgaa.displaced_commit")?;
         former.start_agent()
     })
 }

@@ -83,3 +83,50 @@ fn the_books_balance_across_three_sites_through_a_partition_a_crash_and_a_join()
         })
     })
 }
+
+/// Each node increments its own row all the time, and the shared row as soon as it has the mark.
+const INCREMENTS: &str = "
+    with changed as (
+        update tally set amount = amount + 1
+         where id = :own or id = 0 and col_description('tally'::regclass, 2) is not null returning id)
+    insert into ledger (tally) select id from changed";
+
+#[test]
+fn a_mark_that_is_set_under_load_loses_and_doubles_no_increment() -> Result<()> {
+    let schema = "create table tally (id int primary key, amount int not null);
+                  create table ledger (id bigserial primary key, tally int);
+                  insert into tally select generate_series(0, 3), 0";
+    super::play_with(schema, |cluster, nodes @ [a, ..]| {
+        let mut runs = Vec::new();
+        for (own, node) in (1..).zip(nodes) {
+            let script = node.file("increments.sql");
+            std::fs::write(&script, INCREMENTS)?;
+            let mut pgbench = node.application(node, "pgbench");
+            pgbench
+                .args(["-n", "-c2", "-T600", "-R40", &format!("-Down={own}"), "-f"])
+                .arg(script);
+            runs.push(Daemon::spawn(
+                "pgbench",
+                &mut pgbench,
+                &node.file("pgbench.log"),
+            )?);
+        }
+        let all_have = |rows: &str| {
+            format!(
+                "select count(*) from (select from ledger group by tally having count(*) > {rows}) as t"
+            )
+        };
+        await_answer(cluster, &all_have("100"), "3")?;
+        a.application_sql("comment on column tally.amount is '@merge(add)'")?;
+        await_answer(cluster, &all_have("300"), "4")?;
+        runs.into_iter().try_for_each(Daemon::kill9)?;
+        a.order(&["wait", "--for=converged"])?;
+        let wrong = "select count(*) from tally as t where amount <> (select count(*) from ledger where tally = t.id)";
+        await_answer(cluster, wrong, "0")?;
+        await_answer(
+            cluster,
+            "select (select count(*) from pgaa.conflict_history), (select count(*) from pgaa.repairs)",
+            "0|0",
+        )
+    })
+}

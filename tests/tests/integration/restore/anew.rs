@@ -1,7 +1,8 @@
 //! The whole mesh's way back: a new mesh is founded from a backup, and the old one can't talk to it.
 
 use super::backups::repository_for;
-use super::{SUM, equal, now, open_shop, succeeded};
+use super::{SUM, equal, now, open_shop, succeed, succeeded};
+use crate::judge::session::Session;
 use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
@@ -21,7 +22,21 @@ fn the_whole_mesh_goes_back_to_a_moment_before_a_disaster() -> Result<()> {
         let _backups = open_shop(cluster)?;
         cluster.change_schema("create sequence ticket; create table sold (no text primary key)")?;
         sell_tickets(cluster, 3)?;
+        cluster.change_schema(
+            "create table tally (id int primary key, amount int not null); insert into tally values (1, 0);
+             comment on column tally.amount is '@merge(add)'",
+        )?;
+        increment_concurrently(cluster, 3)?;
         let (before, expected) = (now(a)?, a.sql(SUM)?);
+
+        b.application_sql("delete from tally")?;
+        await_rows(cluster, &nodes, &[("tally", "")])?;
+        succeed(
+            a,
+            &["recover-rows", "tally", "--target-time", &before, "--yes"],
+        )?;
+        await_rows(cluster, &nodes, &[("tally", "(1,3)")])?;
+        increment_concurrently(cluster, 6)?;
 
         // The disaster: more than anybody would write back row by row.
         c.application_sql(
@@ -73,6 +88,7 @@ fn the_whole_mesh_goes_back_to_a_moment_before_a_disaster() -> Result<()> {
         })?;
         // It is a mesh like any other.
         sell_tickets(cluster, 6)?;
+        increment_concurrently(cluster, 6)?;
         let known = "select count(distinct node) > 3, to_regnamespace('pgaa_restored') from pgaa.sequence_position
                       where sequence = 'public.ticket'::regclass and first is not null";
         ensure!(c.sql(known)? == "t|");
@@ -88,7 +104,21 @@ fn the_whole_mesh_goes_back_to_a_moment_before_a_disaster() -> Result<()> {
     })
 }
 
-/// `cluster restore`
+/// Each node adds one to a counter before any of them commits.
+fn increment_concurrently(cluster: &Cluster, total: u32) -> Result<()> {
+    let all: Vec<&Node> = cluster.nodes().iter().collect();
+    let sessions = all
+        .iter()
+        .map(|node| Session::open(node))
+        .collect::<Result<Vec<_>>>()?;
+    for statement in ["begin; update tally set amount = amount + 1", "commit"] {
+        sessions
+            .iter()
+            .try_for_each(|session| session.query(statement).map(drop))?;
+    }
+    await_rows(cluster, &all, &[("tally", &format!("(1,{total})"))])
+}
+
 /// Each node takes a value that only a text shows.
 fn sell_tickets(cluster: &Cluster, total: u32) -> Result<()> {
     for node in cluster.nodes() {
@@ -102,6 +132,7 @@ fn sell_tickets(cluster: &Cluster, total: u32) -> Result<()> {
     )
 }
 
+/// `cluster restore`
 fn restore(node: &Node, arguments: &[&str]) -> Result<Output> {
     output(&mut node.agent_command(&[&["cluster", "restore"], arguments].concat()))
 }
