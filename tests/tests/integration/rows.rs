@@ -430,3 +430,29 @@ fn many_tables_and_collisions_are_repaired_across_two_sites() -> Result<()> {
         })
     })
 }
+
+#[test]
+fn a_repair_does_not_follow_its_name_to_another_table() -> Result<()> {
+    play(2, |cluster| {
+        let nodes @ [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(
+            "create table blue (id int primary key, v text); create table green (like blue including all);
+             insert into blue values (1, 'old')",
+        )?;
+        a.hold("repair_requested")?;
+        cluster.net.isolate(a.name())?;
+        a.application_sql("delete from blue")?;
+        b.application_sql("update blue set v = 'new'")?;
+        cluster.net.heal()?;
+        cluster.eventually(RECOVERY_MAX, "a is about to insert the row", |_| {
+            ensure!(a.is_held("repair_requested"));
+            Ok(())
+        })?;
+        a.application_sql("alter table blue rename to spare; alter table green rename to blue; alter table spare rename to green")?;
+        a.let_go("repair_requested")?;
+        crate::last_write::await_rows(cluster, &nodes, &[("green", "(1,new)"), ("blue", "")])?;
+        ensure!(a.sql("select string_agg(relation, ' ') from pgaa.repairs")? == "public.green");
+        Ok(())
+    })
+}

@@ -18,6 +18,9 @@ const READINGS_MAX: usize = 4;
 /// Requests for rows in flight to one member. The rest of its connection's streams stays free for leases and pings.
 const CALLS_MAX: usize = 24;
 
+/// Names of tables that are remembered. Forgetting them only delays repairs by a round.
+const NAMES_MAX: usize = 100_000;
+
 /// A large row, as another node has it.
 #[derive(Debug)]
 pub struct LargeRow {
@@ -37,11 +40,30 @@ pub struct RowState {
     rows_aside: watch::Sender<Vec<(String, i64)>>,
     /// Notified when rows are queued for comparison.
     queued: Notify,
+    /// For each name, the OID of the table that the row check has found under it, and since when.
+    names: parking_lot::Mutex<BTreeMap<String, (Option<u32>, Mono)>>,
     /// By the node that answers; `None` stands for this server.
     slots: parking_lot::Mutex<BTreeMap<Option<NodeId>, Arc<Semaphore>>>,
 }
 
 impl RowState {
+    /// Call it after rows were read under this name.
+    pub fn note_table(&self, name: &str, oid: Option<u32>, now: Mono) {
+        let mut names = self.names.lock();
+        if names.len() > NAMES_MAX {
+            names.clear();
+        }
+        if names.get(name).is_none_or(|(known, _)| *known != oid) {
+            names.insert(name.to_owned(), (oid, now));
+        }
+    }
+
+    /// Was this table known under this name before a reading began? Otherwise the nodes may have read different tables.
+    pub fn is_same_table(&self, name: &str, oid: Option<u32>, read_at: Mono) -> bool {
+        let known = self.names.lock().get(name).copied();
+        known.is_some_and(|(known, since)| known == oid && since <= read_at)
+    }
+
     /// Waits until this server may work on another request. The holder must not wait for a member.
     pub async fn reading_slot(&self) -> Option<OwnedSemaphorePermit> {
         self.slot(None, READINGS_MAX).await

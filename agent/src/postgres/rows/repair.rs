@@ -33,11 +33,11 @@ fn repair_origin(me: NodeId, author: Option<NodeId>) -> String {
 
 impl Rows {
     /// Repairs rows of this node, each with the commit time of its version; the outcomes in the same order.
-    /// `valid` says for how long each may still be done.
+    /// `valid` says for how long each may still be done in the table with this OID.
     pub async fn repair(
         &self,
         me: NodeId,
-        valid: impl Fn(&Repair) -> Option<Duration>,
+        valid: impl Fn(&Repair, Option<u32>) -> Option<Duration>,
         table: &str,
         repairs: &[Repair],
     ) -> Result<Vec<RepairOutcome>, SqlError> {
@@ -55,6 +55,9 @@ impl Rows {
         for (author, places) in by_author {
             let origin = repair_origin(me, author);
             let mut session = self.open_repairs(table, &origin).await?;
+            // The statements write to no other table than the one that had the name just now.
+            let oid = self.table_oid(table).await?;
+            let valid = |repair: &Repair| valid(repair, oid);
             let inserted = session.insert_missing(repairs, &places, &valid).await?;
             let mut queue = VecDeque::new();
             for place in places {
@@ -91,11 +94,20 @@ impl Rows {
                 if failed && session.queries.runs_code {
                     session.close(&self.pool).await?;
                     session = self.open_repairs(table, &origin).await?;
+                    if self.table_oid(table).await? != oid {
+                        queue.clear();
+                    }
                 }
             }
             session.close(&self.pool).await?;
         }
         Ok(outcomes)
+    }
+
+    /// The table that has this name now.
+    pub async fn table_oid(&self, table: &str) -> Result<Option<u32>, SqlError> {
+        let (session, sql) = (self.pool.pooled(Purpose::Queue), sql!("table_oid"));
+        column(sql.name, &session.row(&sql, &[&table]).await?, 0)
     }
 
     /// Locks and transactions that met are a race; a unique column has a rival; anything else won't

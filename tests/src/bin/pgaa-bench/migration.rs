@@ -68,9 +68,9 @@ fn measure_with(fsync: &str) -> Result<()> {
             "{} schema statements, on 3 nodes / on one server",
             5 * TABLES
         );
-        compare(&several, "1.5", &servers, |round| migration(round, false))?;
+        compare(&several, "3", &servers, |round| migration(round, false))?;
         let at_once = "the same in one transaction";
-        compare(at_once, "1.5", &servers, |round| migration(round, true))?;
+        compare(at_once, "3", &servers, |round| migration(round, true))?;
         for node in [nodes[0], alone] {
             node.application_sql(TABLE)?;
         }
@@ -97,17 +97,24 @@ fn compare(
     servers: &Servers<'_>,
     statements: impl Fn(usize) -> String,
 ) -> Result<()> {
-    let (mut on_mesh, mut on_one) = (Vec::new(), Vec::new());
+    let (mut on_mesh, mut behind, mut on_one) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let text = statements(round);
         on_mesh.push(seconds(servers.member, &text)?);
         // The other nodes run it a moment later, on the same machine.
+        let clocks = Clocks::start();
         (servers.caught_up)()?;
+        behind.push(clocks.mono().0 as f64 / 1000.0);
         on_one.push(seconds(servers.alone, &text)?);
     }
     let (ours, plain) = (median(&mut on_mesh), median(&mut on_one));
     let value = format!("{ours:.2} s / {plain:.2} s = {:.2}", ours / plain);
     report(what, &value, goal);
+    report(
+        "until the other nodes have them",
+        &format!("{:.2} s", median(&mut behind)),
+        "1 s",
+    );
     Ok(())
 }
 

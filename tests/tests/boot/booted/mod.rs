@@ -11,6 +11,7 @@ mod provisioning;
 mod resources;
 mod timekeeping;
 mod trouble;
+mod witness;
 
 use crate::machine::{APPLICATION, Machine};
 use crate::yard::Yard;

@@ -10,6 +10,7 @@ use crate::peer::{CheckAnswer, CheckAsk};
 use anyhow::{Context, bail};
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{Content, LARGE_ORDER_MAX, ORDER_MAX, Repair, RepairOutcome, RowValues};
+use pgaa_core::time::Mono;
 use pgaa_core::verify::Key;
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ pub(super) async fn repair(
     table: &str,
     repairs: Vec<Repair>,
 ) -> anyhow::Result<Vec<RepairOutcome>> {
-    let valid = |max: Duration| move |one: &Repair| one.looked.valid_for(moment(node), max);
+    crate::failpoint::reached("repair_requested").await;
+    let valid = |max: Duration| validity(node, table, max);
     let mut outcomes = node
         .postgres
         .rows
@@ -77,6 +79,18 @@ pub(super) async fn repair(
     Ok(outcomes)
 }
 
+/// A repair expires after `max`, and when another table takes the name.
+fn validity<'a>(
+    node: &'a RowsContext,
+    table: &'a str,
+    max: Duration,
+) -> impl Fn(&Repair, Option<u32>) -> Option<Duration> + 'a {
+    move |one, oid| {
+        let is_same = node.rows.is_same_table(table, oid, Mono(one.looked.at_ms));
+        one.looked.valid_for(moment(node), max).filter(|_| is_same)
+    }
+}
+
 /// Fetches and repairs `size` rows at a time. Returns those that are too large for that.
 async fn repair_in_groups<'a>(
     node: &RowsContext,
@@ -110,7 +124,7 @@ async fn repair_in_groups<'a>(
                 None => {}
             }
         }
-        let valid = |one: &Repair| one.looked.valid_for(moment(node), LARGE_ORDER_MAX);
+        let valid = validity(node, table, LARGE_ORDER_MAX);
         let done = node
             .postgres
             .rows

@@ -90,6 +90,8 @@ pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::R
                 .rows
                 .row_versions(node.id(), table, &keys, &senders)
                 .await?;
+            let oid = sql.rows.table_oid(table).await?;
+            node.rows.note_table(table, oid, node.clocks.mono());
             if named > 0 {
                 node.rows.notify_queued();
             }

@@ -247,7 +247,9 @@
                pk.compared, pk.after, pk.compared, pk.upto, (SELECT d.condition FROM dumped AS d WHERE d.oid = it.oid)) AS range,
            pg_catalog.format('(%s) = (%s)', pk.compared, pk.upto) AS given,
            pg_catalog.format('(%s) = (%s)', pk.compared, pk.after) AS keyed,
-           CASE WHEN code.of_users THEN 'true' ELSE 'EXISTS (SELECT FROM stamp)' END AS due
+           -- A statement is parsed again if another table has taken the name meanwhile.
+           pg_catalog.format('pg_catalog.to_regclass(%L)::oid = %L::oid', it.name, it.oid)
+               || CASE WHEN code.of_users THEN '' ELSE ' AND EXISTS (SELECT FROM stamp)' END AS due
       FROM it, code, cols, pk, parts_of_row AS r, uniques, ruled
      WHERE pk.width IS NOT NULL
 ), held AS (
@@ -367,13 +369,13 @@
                '''0/1'', ''epoch''::timestamptz + $6::int8 * interval ''1 microsecond'')), '
            'done(key, shown) AS (INSERT INTO %s AS pgaa_row (%s) OVERRIDING SYSTEM VALUE '
                'SELECT %s FROM pg_catalog.jsonb_array_elements($1::text::jsonb) AS pgaa_given(v) '
-               'WHERE EXISTS (SELECT FROM stamp) '
+               'WHERE %s '
                'AND pg_catalog.clock_timestamp() < ''epoch''::timestamptz + $7::int8 * interval ''1 microsecond'' '
                'ON CONFLICT DO NOTHING RETURNING ARRAY[%s], %s) '
            'INSERT INTO pgaa.repairs (relation, key, rule, after, author, committed_at) '
            'SELECT $2::text, d.key, $3::text, CASE WHEN pg_catalog.octet_length(d.shown) < 100000 THEN d.shown::jsonb END, '
                '$4::uuid, ''epoch''::timestamptz + $5::int8 * interval ''1 microsecond'' FROM done AS d RETURNING key',
-           p.name, p.names, p.listed, p.texts, p.shown) END
+           p.name, p.names, p.listed, p.due, p.texts, p.shown) END
       FROM parts AS p
 )
 SELECT pg_catalog.hashtextextended(p.shape || ' | ' || p.key, 0), p.of_users,
