@@ -150,6 +150,10 @@ pub trait Rows: Sync {
     fn is_partial(&self) -> bool {
         false
     }
+    /// Do nodes answer so slowly that repairs would expire while they wait for others?
+    fn is_congested(&self) -> bool {
+        false
+    }
     /// The place of the node that an operator has declared right.
     fn chosen(&self) -> Option<usize> {
         None
@@ -198,7 +202,7 @@ pub async fn check<H: Rows>(
 ) -> Result<BTreeMap<String, CheckedTable>, ComparisonFailure> {
     host.fence().await?;
     let mut tables: Vec<TableCheck<'_>> = Vec::new();
-    for group in groups(suspects.iter(), |(_, keys)| keys.len()) {
+    for group in groups(suspects.iter(), TABLES_AT_ONCE, |(_, keys)| keys.len()) {
         let looks = group
             .into_iter()
             .map(|(table, keys)| first_look(host, table, keys));
@@ -208,7 +212,12 @@ pub async fn check<H: Rows>(
         host.fence().await?;
     }
     let differing = tables.iter_mut().filter(|table| !table.unlike.is_empty());
-    for group in groups(differing, |table| table.unlike.len()) {
+    let at_once = if host.is_congested() {
+        1
+    } else {
+        TABLES_AT_ONCE
+    };
+    for group in groups(differing, at_once, |table| table.unlike.len()) {
         try_join_all(group.into_iter().map(|table| table.settle(host, repair))).await?;
     }
     let rounds = tables.into_iter().map(|it| (it.table.to_owned(), it.round));
@@ -216,12 +225,16 @@ pub async fn check<H: Rows>(
 }
 
 /// Tables that share round trips. Together they have no more rows than one batch, because a repair expires.
-fn groups<T>(tables: impl Iterator<Item = T>, rows_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+fn groups<T>(
+    tables: impl Iterator<Item = T>,
+    at_once: usize,
+    rows_of: impl Fn(&T) -> usize,
+) -> Vec<Vec<T>> {
     let (mut groups, mut rows): (Vec<Vec<T>>, usize) = (Vec::new(), 0);
     for table in tables {
         rows += rows_of(&table);
         match groups.last_mut() {
-            Some(group) if rows <= KEYS_MAX && group.len() < TABLES_AT_ONCE => group.push(table),
+            Some(group) if rows <= KEYS_MAX && group.len() < at_once => group.push(table),
             Some(_) | None => {
                 rows = rows_of(&table);
                 groups.push(vec![table]);

@@ -119,7 +119,11 @@ async fn resolve_all<H: Rows>(
         };
         let some: Vec<_> = collisions
             .extract_if(.., is_disjoint)
-            .take(COLLISIONS_AT_ONCE)
+            .take(if host.is_congested() {
+                1
+            } else {
+                COLLISIONS_AT_ONCE
+            })
             .collect();
         let resolutions = join_all(
             some.iter()

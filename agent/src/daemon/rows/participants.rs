@@ -13,7 +13,7 @@ use pgaa_core::verify::ComparisonFailure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
@@ -23,6 +23,9 @@ const FENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Between two looks at which heartbeats have arrived.
 const FENCE_LOOK: Duration = Duration::from_millis(50);
+
+/// A repair takes four answers in a row, and must not expire meanwhile.
+const SLOW_ANSWER: Duration = Duration::from_millis(1_200);
 
 #[derive(Debug, Clone)]
 struct Member {
@@ -41,6 +44,8 @@ pub struct Participants<'a> {
     fences_begun: AtomicU64,
     /// The number of the last fence that has passed. It is locked while one runs.
     fence_passed: Mutex<u64>,
+    /// Has an answer about queued rows taken longer than [`SLOW_ANSWER`]?
+    is_congested: AtomicBool,
 }
 
 impl<'a> Participants<'a> {
@@ -57,6 +62,7 @@ impl<'a> Participants<'a> {
                     chosen: None,
                     fences_begun: AtomicU64::new(0),
                     fence_passed: Mutex::new(0),
+                    is_congested: AtomicBool::new(false),
                 },
                 left_out,
             );
@@ -101,6 +107,7 @@ impl<'a> Participants<'a> {
                 chosen: None,
                 fences_begun: AtomicU64::new(0),
                 fence_passed: Mutex::new(0),
+                is_congested: AtomicBool::new(false),
             },
             left_out,
         )
@@ -213,7 +220,17 @@ impl<'a> Participants<'a> {
             };
             Ok(self.node.peers.check_rows(of, address, table, ask).await?)
         };
-        asked.await.map_err(|error| self.failed(of, &error))
+        let began = self.node.clocks.mono();
+        let answer = asked.await;
+        if self.node.clocks.mono().since(began) > SLOW_ANSWER {
+            self.is_congested.store(true, Ordering::Relaxed);
+        }
+        answer.map_err(|error| self.failed(of, &error))
+    }
+
+    /// Have the members been slow to answer?
+    pub fn is_congested(&self) -> bool {
+        self.is_congested.load(Ordering::Relaxed)
     }
 
     async fn beats(&self) -> Result<BTreeMap<NodeId, u64>, ComparisonFailure> {

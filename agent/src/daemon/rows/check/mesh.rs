@@ -112,6 +112,10 @@ impl Rows for MemberRows<'_> {
         self.0.chosen()
     }
 
+    fn is_congested(&self) -> bool {
+        self.0.is_congested()
+    }
+
     fn is_partial(&self) -> bool {
         !self.0.silent().is_empty()
     }
