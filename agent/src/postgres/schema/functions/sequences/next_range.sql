@@ -75,6 +75,9 @@ BEGIN
     PERFORM pgaa.note_position(ROW(sequence, -1, 1, through, 1, through, true)) WHERE through IS NOT NULL;
     PERFORM pgaa.note_range(r.sequence, (o.value ->> 0)::int4) FROM pg_catalog.jsonb_each(offers) AS o, pgaa.sequence_range AS r
       WHERE r.sequence = accept_offers.sequence AND (o.value ->> 0)::int4 <> ALL (r.taken);
+    -- The overlap is over, although the nodes report their new ranges only later.
+    PERFORM pgaa.note_position(ROW(sequence, o.key::int8, (o.value ->> 1)::int8, (o.value ->> 2)::int8, NULL, (o.value ->> 1)::int8 - 1, true))
+       FROM pg_catalog.jsonb_each(offers) AS o WHERE binding AND o.key::int8 <> pgaa.own_number();
     IF own IS NULL THEN
         RETURN;
     ELSIF NOT (binding AND offer IS NOT NULL OR is_offered_to_another OR greatest(through, pgaa.given_value(sequence)) >= own.seqmax) THEN
