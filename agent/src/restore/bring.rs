@@ -283,6 +283,9 @@ async fn copy(
     let begun = ["backup.manifest", "PG_VERSION"];
     if begun.iter().any(|file| data.join(file).exists()) {
         options.push("--delta".to_owned());
+    } else {
+        // It creates the directories before that file, and refuses to restore into them.
+        side.scratch().clear()?;
     }
     told(&format!("copying to {}", data.display()));
     program

@@ -174,9 +174,7 @@ impl Scratch {
             lock,
         };
         scratch.save()?;
-        for part in DIRECTORIES {
-            durable::make_directory(&scratch.path(part), 0o700)?;
-        }
+        scratch.clear()?;
         Ok(scratch)
     }
 
@@ -246,9 +244,16 @@ impl Scratch {
         Ok(durable::write_json(&self.path(MANIFEST), &self.manifest)?)
     }
 
-    /// Removes what was made here, and the directory with it if that was made here too and holds
-    /// nothing else. Its server must have been stopped. Returns what is left.
-    pub fn remove(self) -> Result<Option<String>, ScratchError> {
+    /// Empties its directories.
+    pub fn clear(&self) -> Result<(), ScratchError> {
+        self.remove_parts()?;
+        for part in DIRECTORIES {
+            durable::make_directory(&self.path(part), 0o700)?;
+        }
+        Ok(())
+    }
+
+    fn remove_parts(&self) -> Result<(), ScratchError> {
         for part in DIRECTORIES {
             let path = self.path(part);
             match remove_tree(&path) {
@@ -258,6 +263,13 @@ impl Scratch {
                 Ok(()) | Err(_) => {}
             }
         }
+        Ok(())
+    }
+
+    /// Removes what was made here, and the directory with it if that was made here too and holds
+    /// nothing else. Its server must have been stopped. Returns what is left.
+    pub fn remove(self) -> Result<Option<String>, ScratchError> {
+        self.remove_parts()?;
         // The manifest goes last: what is left before it can be removed by another attempt.
         for part in FILES.iter().chain([&LOCK, &MANIFEST]) {
             durable::remove(&self.path(part))?;

@@ -88,6 +88,8 @@ fn a_copy(cluster: &Cluster, node: &Node, before: &str) -> Result<()> {
     };
     killed_at(cluster, node, &restore, "restore_made")?;
     unfinished()?;
+    // What pgBackRest leaves if it is killed before it has written its list of files.
+    server_directory(&copy.join("data/base"), 0o700)?;
     let copying = || copy.join("data/global").exists();
     killed(cluster, node, &restore, ("copying", &copying))?;
     unfinished()?;
