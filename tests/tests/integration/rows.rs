@@ -11,6 +11,7 @@ use pgaa_tests::load::{
 };
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::{play, play_unstarted};
+use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -52,10 +53,37 @@ fn clean(nodes: &[&Node]) -> Result<()> {
 
 fn await_clean(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
     eprintln!("          after the load: {:?}", differences(nodes)?);
-    cluster.eventually(EQUAL_MAX, "all rows are equal, untouched by hand", |_| {
-        clean(nodes)
-    })?;
-    Ok(())
+    let what = "all rows are equal, untouched by hand";
+    let waited = cluster.eventually(EQUAL_MAX, what, |_| clean(nodes));
+    waited
+        .map(drop)
+        .with_context(|| histories(nodes).unwrap_or_else(|error| error.to_string()))
+}
+
+/// What each node has recorded about some rows of `crossed` that differ.
+fn histories(nodes: &[&Node]) -> Result<String> {
+    let mut holders: BTreeMap<String, usize> = BTreeMap::new();
+    for node in nodes {
+        for row in node.sql("select id, value from public.crossed")?.lines() {
+            *holders.entry(row.to_owned()).or_default() += 1;
+        }
+    }
+    holders.retain(|_, count| *count < nodes.len());
+    let mut text = String::new();
+    for (id, _) in holders.keys().filter_map(|row| row.split_once('|')).take(4) {
+        for node in nodes {
+            text += &node.sql(&format!(
+                "select 'row {id} on {}';
+                 select t, pg_xact_commit_timestamp_origin(t.xmin) from public.crossed t where id = {id};
+                 select 'conflict', to_json(t) from pgaa.conflict_history t where t::text ~ '\\m{id}\\M';
+                 select 'repair', to_json(t) from pgaa.repairs t where key = '{{{id}}}';
+                 select 'queued', to_json(t) from pgaa.suspects t where key = '{{{id}}}'",
+                node.name()
+            ))?;
+            text.push('\n');
+        }
+    }
+    Ok(text)
 }
 
 /// Makes two nodes differ in a way that no stream cures: one deletes a row that the other updates later.

@@ -8,6 +8,7 @@ use crate::verify::{KEYS_MAX, Key, TABLES_AT_ONCE, batches};
 use futures_util::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::iter::Peekable;
 use std::time::Duration;
 
 pub use crate::verify::ComparisonFailure;
@@ -150,8 +151,8 @@ pub trait Rows: Sync {
     fn is_partial(&self) -> bool {
         false
     }
-    /// Do nodes answer so slowly that repairs would expire while they wait for others?
-    fn is_congested(&self) -> bool {
+    /// Has a node answered so slowly since the last call that a repair could expire while it waits for others?
+    fn take_congestion(&self) -> bool {
         false
     }
     /// The place of the node that an operator has declared right.
@@ -202,7 +203,8 @@ pub async fn check<H: Rows>(
 ) -> Result<BTreeMap<String, CheckedTable>, ComparisonFailure> {
     host.fence().await?;
     let mut tables: Vec<TableCheck<'_>> = Vec::new();
-    for group in groups(suspects.iter(), TABLES_AT_ONCE, |(_, keys)| keys.len()) {
+    let mut unread = suspects.iter().peekable();
+    while let Some(group) = next_group(&mut unread, TABLES_AT_ONCE, |(_, keys)| keys.len()) {
         let looks = group
             .into_iter()
             .map(|(table, keys)| first_look(host, table, keys));
@@ -211,37 +213,49 @@ pub async fn check<H: Rows>(
     if tables.iter().any(|table| !table.unlike.is_empty()) {
         host.fence().await?;
     }
-    let differing = tables.iter_mut().filter(|table| !table.unlike.is_empty());
-    let at_once = if host.is_congested() {
-        1
-    } else {
-        TABLES_AT_ONCE
-    };
-    for group in groups(differing, at_once, |table| table.unlike.len()) {
+    let differing: Vec<_> = tables
+        .iter_mut()
+        .filter(|table| !table.unlike.is_empty())
+        .collect();
+    let (mut differing, mut window) = (differing.into_iter().peekable(), Window::default());
+    while let Some(group) = next_group(&mut differing, window.next(host), |it| it.unlike.len()) {
         try_join_all(group.into_iter().map(|table| table.settle(host, repair))).await?;
     }
     let rounds = tables.into_iter().map(|it| (it.table.to_owned(), it.round));
     Ok(rounds.collect())
 }
 
-/// Tables that share round trips. Together they have no more rows than one batch, because a repair expires.
-fn groups<T>(
-    tables: impl Iterator<Item = T>,
+/// The next tables that share round trips. Together they have no more rows than one batch, because a repair expires.
+fn next_group<T>(
+    tables: &mut Peekable<impl Iterator<Item = T>>,
     at_once: usize,
     rows_of: impl Fn(&T) -> usize,
-) -> Vec<Vec<T>> {
-    let (mut groups, mut rows): (Vec<Vec<T>>, usize) = (Vec::new(), 0);
-    for table in tables {
+) -> Option<Vec<T>> {
+    let first = tables.next()?;
+    let (mut rows, mut group) = (rows_of(&first), vec![first]);
+    while group.len() < at_once
+        && let Some(table) = tables.next_if(|table| rows + rows_of(table) <= KEYS_MAX)
+    {
         rows += rows_of(&table);
-        match groups.last_mut() {
-            Some(group) if rows <= KEYS_MAX && group.len() < at_once => group.push(table),
-            Some(_) | None => {
-                rows = rows_of(&table);
-                groups.push(vec![table]);
-            }
-        }
+        group.push(table);
     }
-    groups
+    Some(group)
+}
+
+/// How many tables or collisions are repaired side by side. It shrinks after slow answers, and grows again.
+#[derive(Default)]
+pub(super) struct Window(Option<usize>);
+
+impl Window {
+    /// The size of the next group.
+    pub(super) fn next<H: Rows>(&mut self, host: &H) -> usize {
+        let last = self.0.unwrap_or(TABLES_AT_ONCE);
+        let next = match host.take_congestion() {
+            true => last / 4,
+            false => last * 2,
+        };
+        *self.0.insert(next.clamp(1, TABLES_AT_ONCE))
+    }
 }
 
 /// One table in a round.

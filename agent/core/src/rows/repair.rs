@@ -2,16 +2,15 @@
 //!
 //! Must not decide which version is right: `rule` does.
 
-use super::check::{CheckedTable, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows};
+use super::check::{
+    CheckedTable, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows, Window,
+};
 use super::collision::{Blocked, Resolution, resolve};
 use super::rule::Ruling;
 use super::{LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Version};
 use crate::verify::Key;
 use futures_util::future::{join_all, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Collisions that are resolved side by side, so that they share round trips.
-const COLLISIONS_AT_ONCE: usize = 24;
 
 /// A row that is not the same everywhere, and what is to be done about it.
 pub(super) struct Wrong {
@@ -108,6 +107,7 @@ async fn resolve_all<H: Rows>(
     mut collisions: Vec<(&Wrong, Vec<Blocked<'_>>)>,
     round: &mut CheckedTable,
 ) -> Result<(), ComparisonFailure> {
+    let mut window = Window::default();
     while !collisions.is_empty() {
         let mut taken = BTreeSet::new();
         let is_disjoint = |(one, blocked): &mut (&Wrong, Vec<Blocked<'_>>)| {
@@ -119,11 +119,7 @@ async fn resolve_all<H: Rows>(
         };
         let some: Vec<_> = collisions
             .extract_if(.., is_disjoint)
-            .take(if host.is_congested() {
-                1
-            } else {
-                COLLISIONS_AT_ONCE
-            })
+            .take(window.next(host))
             .collect();
         let resolutions = join_all(
             some.iter()

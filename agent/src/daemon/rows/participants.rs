@@ -228,9 +228,9 @@ impl<'a> Participants<'a> {
         answer.map_err(|error| self.failed(of, &error))
     }
 
-    /// Have the members been slow to answer?
-    pub fn is_congested(&self) -> bool {
-        self.is_congested.load(Ordering::Relaxed)
+    /// Have the members been slow to answer since the last call?
+    pub fn take_congestion(&self) -> bool {
+        self.is_congested.swap(false, Ordering::Relaxed)
     }
 
     async fn beats(&self) -> Result<BTreeMap<NodeId, u64>, ComparisonFailure> {

@@ -178,8 +178,8 @@ impl Rows {
             && own_slots::is_advance_due(&session, DELETES_SLOT, end).await?;
         let inserted: PgLsn = column(slot.name, &row, 4)?;
         let step = at_rest.map_or(WalStep::Decode, |(me, now, mesh)| {
-            let wal = (Lsn(read.into()), Lsn(inserted.into()));
-            delete_counters.watch.step((me, now), wal, mesh)
+            let wal = Lsn(read.into())..Lsn(inserted.into());
+            delete_counters.watch.step(me, now, wal, mesh)
         });
         if step != WalStep::Decode && !deletes.churn && !retains_too_much {
             if let WalStep::Skip(upto) = step {

@@ -112,8 +112,8 @@ impl Rows for MemberRows<'_> {
         self.0.chosen()
     }
 
-    fn is_congested(&self) -> bool {
-        self.0.is_congested()
+    fn take_congestion(&self) -> bool {
+        self.0.take_congestion()
     }
 
     fn is_partial(&self) -> bool {

@@ -36,6 +36,8 @@ SELECT n.relation, n.digest, n.key, n.cut, pg_catalog.min(n.named_by),
                 WHERE 'epoch'::timestamptz + (j.named ->> 'deleted_us')::int8 * interval '1 microsecond' < p.noted_at
                ) AS r(name)) AS n
  GROUP BY n.relation, n.digest, n.key, n.cut
+ -- Statements that wait for rows of the queue lock them in this order. The others skip locked rows.
+ ORDER BY n.relation, n.digest
     ON CONFLICT (relation, digest) DO UPDATE
    SET named_at = excluded.named_at, parked = false, moved_to = coalesce(excluded.moved_to, s.moved_to),
        named_by = CASE s.named_by WHEN 'lost' THEN s.named_by ELSE excluded.named_by END,

@@ -5,4 +5,5 @@ SELECT $1, pg_catalog.md5(k.key::text || 'false')::uuid,
        ARRAY(SELECT pg_catalog.jsonb_array_elements_text(k.key)), false, 'repair',
        pg_catalog.clock_timestamp(), pg_catalog.clock_timestamp() + $3::float8 * interval '1 second'
   FROM pg_catalog.jsonb_array_elements($2::text::jsonb) AS k(key)
+ ORDER BY 2
     ON CONFLICT (relation, digest) DO UPDATE SET parked = false, ordered_at = greatest(s.ordered_at, excluded.ordered_at)

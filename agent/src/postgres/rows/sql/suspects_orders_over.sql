@@ -1,5 +1,8 @@
 -- Nobody waits any more for repairs of these rows: relations $1, digests $2.
 UPDATE pgaa.suspects AS s
    SET ordered_at = NULL
-  FROM ROWS FROM (pg_catalog.unnest($1::text[]), pg_catalog.unnest($2::uuid[])) AS d(relation, digest)
- WHERE s.relation = d.relation AND s.digest = d.digest
+  FROM (SELECT q.relation, q.digest
+        FROM ROWS FROM (pg_catalog.unnest($1::text[]), pg_catalog.unnest($2::uuid[])) AS d(relation, digest)
+        JOIN pgaa.suspects AS q ON q.relation = d.relation AND q.digest = d.digest
+         FOR UPDATE OF q SKIP LOCKED) AS f
+ WHERE s.relation = f.relation AND s.digest = f.digest
