@@ -128,7 +128,8 @@ impl Confirmations {
         &mut self,
         members: &BTreeSet<NodeId>,
         progress: &SubscriberProgress,
-        (now, wait): (Mono, Duration),
+        now: Mono,
+        wait: Duration,
     ) {
         self.awaited.retain(|node, _| members.contains(node));
         for node in members {
@@ -375,7 +376,7 @@ mod tests {
                 applied: applied.filter_map(|(n, at)| Some((n, Lsn(at?)))).collect(),
             };
             let now = Mono(self.now_s * 1_000);
-            self.seen.note(&nodes.into(), &progress, (now, WAIT));
+            self.seen.note(&nodes.into(), &progress, now, WAIT);
             self.seen.confirming().len()
         }
     }

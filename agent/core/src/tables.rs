@@ -36,7 +36,8 @@ pub struct TablePlan {
 pub fn judge(
     local: &[TableFacts],
     others: &BTreeMap<NodeId, Fact<Catalog>>,
-    (roster, changes): (&Roster, u64),
+    roster: &Roster,
+    changes: u64,
 ) -> TablePlan {
     let mut verdict = TablePlan::default();
     let other_schema = |node: &&NodeId| {
@@ -302,11 +303,12 @@ mod tests {
         let verdict = judge(
             &[table("public.a", 1)],
             &other(&[("public.a", 1)]),
-            (&roster(), 0),
+            &roster(),
+            0,
         );
         assert_eq!(verdict.add, ["public.a"]);
         for others in [other(&[]), other(&[("public.a", 2)])] {
-            let verdict = judge(&[table("public.a", 1)], &others, (&roster(), 0));
+            let verdict = judge(&[table("public.a", 1)], &others, &roster(), 0);
             assert!(verdict.add.is_empty());
             assert_eq!(verdict.report.waiting.len(), 1);
         }
@@ -316,14 +318,14 @@ mod tests {
     fn an_unknown_catalogue_lets_nothing_in() {
         let node = NodeId(Uuid::from_u128(3));
         let others = BTreeMap::from([(node, Fact::Unknown("no answer".to_owned()))]);
-        let verdict = judge(&[table("public.a", 1)], &others, (&roster(), 0));
+        let verdict = judge(&[table("public.a", 1)], &others, &roster(), 0);
         assert!(verdict.add.is_empty());
         assert_eq!(verdict.report.waiting[0].unknown.len(), 1);
     }
 
     #[test]
     fn a_table_missing_here_is_named() {
-        let verdict = judge(&[], &other(&[("public.b", 1)]), (&roster(), 0));
+        let verdict = judge(&[], &other(&[("public.b", 1)]), &roster(), 0);
         assert_eq!(verdict.report.waiting[0].table, "public.b");
     }
 
@@ -335,9 +337,9 @@ mod tests {
             ..table("public.a", 1)
         };
         let others = other(&[("public.a", 1)]);
-        let verdict = judge(&[keyless(false)], &others, (&roster(), 0));
+        let verdict = judge(&[keyless(false)], &others, &roster(), 0);
         assert_eq!(verdict.add, ["public.a"]);
-        let verdict = judge(&[keyless(true)], &others, (&roster(), 0));
+        let verdict = judge(&[keyless(true)], &others, &roster(), 0);
         assert_eq!(verdict.report.insert_only, ["public.a"]);
         assert!(verdict.report.replicated.is_empty());
     }
@@ -374,7 +376,7 @@ mod tests {
             }],
             ..table("public.a", 1)
         };
-        let verdict = judge(&[collides], &other(&[("public.a", 1)]), (&roster(), 0));
+        let verdict = judge(&[collides], &other(&[("public.a", 1)]), &roster(), 0);
         assert_eq!(verdict.findings[0].code, "plain_sequence");
         assert_eq!(verdict.findings[0].severity, Health::Critical);
     }

@@ -116,7 +116,7 @@ pub fn decide_for(action: Action, age: Age, remote: Commit) -> Verdict {
     let is_rewritten = was_seen != Some(true)
         && !rule::is_ancient(age, remote)
         && matches!(age, Age::Exact(commit) if commits::changed_schema(commit.at));
-    let mut verdict = rule::decide(action, (age, was_seen.filter(|_| !is_rewritten)), remote);
+    let mut verdict = rule::decide(action, age, was_seen.filter(|_| !is_rewritten), remote);
     verdict.applies |= is_rewritten;
     verdict.concurrent.take_if(|_| is_rewritten);
     if action == Action::Delete && was_seen != Some(true) && !rule::is_ancient(age, remote) {

@@ -324,7 +324,8 @@ fn tables_into_set(view: &View<'_>, plan: &mut Plan) {
     let verdict = tables::judge(
         &view.postgres.tables,
         view.inputs.catalogs,
-        (view.roster, view.postgres.schema_changes),
+        view.roster,
+        view.postgres.schema_changes,
     );
     plan.tables = verdict.report;
     plan.tables

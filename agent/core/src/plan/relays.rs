@@ -57,7 +57,7 @@ impl<'a> Inbound<'a> {
             .collect();
         let streams = subscriptions
             .iter()
-            .map(|(node, it)| (*node, stream(view, &nodes, *node, *it)));
+            .map(|(node, (name, facts))| (*node, stream(view, &nodes, *node, name, facts)));
         Inbound {
             view: *view,
             streams: streams.collect(),
@@ -124,7 +124,8 @@ fn stream(
     view: &View<'_>,
     nodes: &BTreeMap<String, NodeId>,
     provider: NodeId,
-    (name, facts): (&String, &SubscriptionFacts),
+    name: &str,
+    facts: &SubscriptionFacts,
 ) -> Stream {
     let advanced = view.inputs.memory.advanced.get(name);
     // Its worker has waited since before it was chosen as the relay. That is no reason to choose another one.
@@ -157,7 +158,7 @@ fn stream(
 fn supply(
     view: &View<'_>,
     provider: NodeId,
-    name: &String,
+    name: &str,
     facts: &SubscriptionFacts,
     stream: &Stream,
 ) -> Supply {
@@ -244,7 +245,7 @@ fn renew_request(
     view: &View<'_>,
     plan: &mut Plan,
     provider: NodeId,
-    name: &String,
+    name: &str,
     facts: &SubscriptionFacts,
 ) {
     let all = view.postgres.subscriptions.values();
@@ -265,7 +266,7 @@ fn renew_request(
     }
     plan.actions.push(Action::KickSubscription {
         provider,
-        subscription: name.clone(),
+        subscription: name.to_owned(),
         because: "it has to relay other nodes than before",
     });
 }

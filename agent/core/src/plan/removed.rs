@@ -37,7 +37,7 @@ pub(super) fn forget(view: &View<'_>, plan: &mut Plan) {
                 Duty::Drop => None,
                 Duty::Compare => Some(tombstone.name.to_string()),
                 Duty::Equalise(members) => {
-                    equalise(view, plan, subscription, facts, (tombstone, &members));
+                    equalise(view, plan, subscription, facts, tombstone, &members);
                     continue;
                 }
                 Duty::Await => continue,
@@ -67,7 +67,8 @@ fn equalise(
     plan: &mut Plan,
     subscription: &str,
     facts: &SubscriptionFacts,
-    (gone, members): (&Tombstone, &[NodeId]),
+    gone: &Tombstone,
+    members: &[NodeId],
 ) {
     if facts.enabled {
         plan.actions.push(Action::DisableSubscription {

@@ -59,7 +59,8 @@ impl Sighted {
     /// Replaces or removes the row on one node, if it is still what was seen there. `winner` is the row that it has lost to.
     async fn overwrite<H: Rows>(
         &self,
-        (host, table): (&H, &str),
+        host: &H,
+        table: &str,
         place: usize,
         right: Option<RightVersion>,
         winner: Option<&Key>,
@@ -183,12 +184,12 @@ pub(super) async fn resolve<H: Rows>(
         looked,
         ..repair.clone()
     };
-    if !still_blocked(host, table, node, repair, (&rival.key, held)).await? {
+    if !still_blocked(host, table, node, repair, &rival.key, held).await? {
         return Ok(Resolution::Open);
     }
     if !rival.is_right_at(place) {
         return rival
-            .overwrite((host, table), place, None, None)
+            .overwrite(host, table, place, None, None)
             .await
             .map(|_| Resolution::Open);
     }
@@ -217,7 +218,7 @@ async fn give_way<H: Rows>(
     let Some((first, lost)) = loser.right() else {
         return Ok(RepairOutcome::Raced);
     };
-    let (mesh, won) = ((host, table), Some(&winner.key));
+    let won = Some(&winner.key);
     let mut earlier = None;
     if let Some((node, version)) = earlier_version(&host.nodes(), loser, winner) {
         let mut fetched = host
@@ -233,20 +234,24 @@ async fn give_way<H: Rows>(
         });
         earlier = Some(RightVersion { stamp, content });
     }
-    let mut outcome = loser.overwrite(mesh, first, earlier.clone(), won).await?;
+    let mut outcome = loser
+        .overwrite(host, table, first, earlier.clone(), won)
+        .await?;
     if let RepairOutcome::Blocked(third) = &outcome {
         let third = Sighted::read(host, table, third).await?;
         if !third.is_right_at(first) {
-            third.overwrite(mesh, first, None, None).await?;
+            third.overwrite(host, table, first, None, None).await?;
             return Ok(RepairOutcome::Raced);
         }
         earlier = None;
-        outcome = loser.overwrite(mesh, first, None, won).await?;
+        outcome = loser.overwrite(host, table, first, None, won).await?;
     }
     if outcome == RepairOutcome::Done {
         for place in (0..loser.seen.len()).filter(|place| *place != first) {
             if earlier.is_none() || loser.is_right_at(place) {
-                loser.overwrite(mesh, place, earlier.clone(), won).await?;
+                loser
+                    .overwrite(host, table, place, earlier.clone(), won)
+                    .await?;
             }
         }
     }
@@ -279,7 +284,8 @@ async fn still_blocked<H: Rows>(
     table: &str,
     node: NodeId,
     repair: Repair,
-    (rival, version): (&Key, Version),
+    rival: &Key,
+    version: Version,
 ) -> Result<bool, ComparisonFailure> {
     if host.repair(node, table, &[repair]).await? != [RepairOutcome::Blocked(rival.clone())] {
         return Ok(false);

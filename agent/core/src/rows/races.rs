@@ -6,6 +6,7 @@ use crate::ids::{Lsn, NodeId};
 use crate::roster::Roster;
 use crate::time::Mono;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 /// A slot releases WAL only as often as the server logs its running transactions, so more advances would gain nothing.
@@ -89,13 +90,15 @@ pub struct DeleteWatch {
 }
 
 impl DeleteWatch {
-    /// Decides on the WAL of the node `me` from `read` to `end`. `end` must have been read after `mesh`.
+    /// Decides on the unread WAL of the node `me`. Its end must have been read after `mesh`.
     pub fn step(
         &mut self,
-        (me, now): (NodeId, Mono),
-        (read, end): (Lsn, Lsn),
+        me: NodeId,
+        now: Mono,
+        unread: Range<Lsn>,
         mesh: &MeshProgress,
     ) -> WalStep {
+        let Range { start: read, end } = unread;
         if mesh.anomalies.is_none() || mesh.anomalies != self.anomalies {
             self.anomalies.clone_from(&mesh.anomalies);
             (self.fences_due, self.fence) = (FENCES_AFTER_ANOMALY, None);
@@ -143,7 +146,7 @@ mod tests {
     }
 
     fn step(watch: &mut DeleteWatch, at_s: u64, wal: [u64; 2], mesh: &MeshProgress) -> WalStep {
-        watch.step((ME, Mono(at_s * 1000)), (Lsn(wal[0]), Lsn(wal[1])), mesh)
+        watch.step(ME, Mono(at_s * 1000), Lsn(wal[0])..Lsn(wal[1]), mesh)
     }
 
     /// It has decoded up to 100. At 15 s its WAL ended at 200, and the other node's at 50.

@@ -116,7 +116,8 @@ pub fn meeting(meeting: &Meeting<'_>) -> Json {
 
 /// A change that has found no row. `values` are `Err` with pglogical's text if that has no certain reading.
 pub fn missing(
-    (action, author): (Action, Remote),
+    action: Action,
+    author: Remote,
     shape: &Shape,
     values: Result<&[Value], &[u8]>,
 ) -> Json {
@@ -141,7 +142,7 @@ pub fn missing_row(action: Action, remote: Row) -> Json {
     let shape = Shape::of(remote.table());
     let author = Remote::current(&worker::context());
     let values = remote.values(&shape, ROW_BYTES_MAX, false);
-    missing((action, author), &shape, Ok(&values))
+    missing(action, author, &shape, Ok(&values))
 }
 
 fn missing_fields(action: Action) -> Fields {

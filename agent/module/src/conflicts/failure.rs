@@ -83,7 +83,7 @@ pub fn note(error: &pg_sys::ErrorData) {
     let source = (database.into(), subscription, context.is_some());
     // Escapes can make a text six times as long.
     let texts = [TEXT_BYTES_MAX, TEXT_BYTES_MAX / 8].into_iter();
-    let mut texts = texts.map(|max| describe(error, (subscription, at), context.as_ref(), max));
+    let mut texts = texts.map(|max| describe(error, subscription, at, context.as_ref(), max));
     let json = texts
         .find(|json| json.len() <= JSON_BYTES_MAX)
         .unwrap_or_default();
@@ -98,7 +98,8 @@ pub fn note(error: &pg_sys::ErrorData) {
 /// As the agent's `Failure`.
 fn describe(
     error: &pg_sys::ErrorData,
-    (subscription, at): (u32, pg_sys::TimestampTz),
+    subscription: u32,
+    at: pg_sys::TimestampTz,
     context: Option<&message::Context<'_>>,
     text_bytes_max: usize,
 ) -> Json {

@@ -36,7 +36,8 @@ const ROUTINE_EVERY_US: u64 = 10_000_000;
 struct Missing {
     table: Vec<u8>,
     row: Vec<u8>,
-    change: (Action, Remote),
+    action: Action,
+    author: Remote,
 }
 
 /// An insert that has met a row. pglogical reports it just before it fires the update triggers.
@@ -157,8 +158,13 @@ impl Pending {
         }
         let row = message::missing_row(detail).unwrap_or(detail).to_vec();
         self.bytes += size_of::<Missing>() + table.len() + row.len();
-        let change = (action, Remote::current(context));
-        self.missing.push(Missing { table, row, change });
+        let author = Remote::current(context);
+        self.missing.push(Missing {
+            table,
+            row,
+            action,
+            author,
+        });
     }
 }
 
@@ -230,7 +236,12 @@ fn store() {
         let shape = shapes.get(&missing.table)?.as_ref()?;
         let values = entry::parse(shape, &missing.row);
         let values = values.as_deref().ok_or(missing.row.as_slice());
-        Some(entry::missing(missing.change, shape, values))
+        Some(entry::missing(
+            missing.action,
+            missing.author,
+            shape,
+            values,
+        ))
     });
     let tables = pending.tables.iter().filter_map(|((name, action), count)| {
         let (shape, origin) = (shapes.get(name)?.as_ref()?, worker::remote_commit().origin);

@@ -3,8 +3,8 @@
 //! Must not know how a transaction is left behind; `pgaa_core::conflicts::way` decides whether it is.
 
 use super::bypass::bypass;
-use super::transaction::read;
-use crate::daemon::local::providers::{Edge, edge};
+use super::transaction::{Stretch, read};
+use crate::daemon::local::providers::edge;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ConflictsContext;
 use crate::events::EventKind;
@@ -142,7 +142,12 @@ impl StoppedStream {
         // The worker carries the late rows of the next ones over itself.
         let is_alone = commit.relayed_end.is_some() || stuck.failure.schema_version.is_some();
         let later = if is_alone { 0 } else { later };
-        let unsettled = skip_if_allowed(node, (&edge, commit, later), stuck, obstacle).await?;
+        let stretch = Stretch {
+            edge: &edge,
+            commit,
+            later,
+        };
+        let unsettled = skip_if_allowed(node, stretch, stuck, obstacle).await?;
         // The second attempt follows at once. Behind a change that waits for a lock other sessions come first.
         if unsettled.is_some() && stuck.times == 1 && !stuck.waits() {
             node.postgres
@@ -235,10 +240,10 @@ fn why_not(obstacle: &StuckTransaction<'_>) -> Option<Unsettled> {
     })
 }
 
-/// Skips the transaction, with those that change the same tables in the `later` bytes behind it; or returns why not.
+/// Skips the transactions, or returns why not.
 async fn skip_if_allowed(
     node: &ConflictsContext,
-    (edge, commit, later): (&Edge, Commit, u64),
+    stretch: Stretch<'_>,
     stuck: &Stuck,
     mut obstacle: StuckTransaction<'_>,
 ) -> Result<Option<Unsettled>> {
@@ -246,7 +251,8 @@ async fn skip_if_allowed(
         return Ok(Some(unsettled));
     }
     let version = stuck.failure.schema_version.as_deref();
-    let mut contents = read(node, (edge, commit), later, version, |_| Ok(())).await?;
+    let Stretch { edge, commit, .. } = stretch;
+    let mut contents = read(node, stretch, version, |_| Ok(())).await?;
     obstacle.order = node.postgres.ddl.order_of(&contents.changes.schema).await?;
     // Only rows are left of a transaction whose statements a third node has passed on.
     obstacle.changes_schema =

@@ -2,7 +2,7 @@
 //! exported before.
 
 use super::bypass::bypass;
-use super::transaction::read;
+use super::transaction::{Stretch, read};
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::local::providers::edge;
@@ -37,11 +37,14 @@ pub async fn skip(
     let path = export_file(node, &name, commit)?;
     let unwritable = || format!("{} can't be written", path.display());
     let mut export = BufWriter::new(File::create(&path).with_context(unwritable)?);
-    let mut contents = read(node, (&edge, commit), 0, version, |line| {
-        writeln!(export, "{line}")
-    })
-    .await
-    .with_context(|| format!("it is not skipped; is {name} reachable?"))?;
+    let stretch = Stretch {
+        edge: &edge,
+        commit,
+        later: 0,
+    };
+    let mut contents = read(node, stretch, version, |line| writeln!(export, "{line}"))
+        .await
+        .with_context(|| format!("it is not skipped; is {name} reachable?"))?;
     let export = export.into_inner().map_err(|error| error.into_error());
     export
         .and_then(|file| file.sync_all())

@@ -44,15 +44,27 @@ pub(super) struct Contents {
     pub(super) end: Lsn,
 }
 
-/// Has the provider tell it, with transactions that have changed the same tables in the `later` bytes of WAL
-/// behind it. `version` is that of its failure. `keep` gets each line as well.
+/// What is read of a stream: a transaction, and those that change the same tables just behind it.
+#[derive(Clone, Copy)]
+pub(super) struct Stretch<'a> {
+    pub(super) edge: &'a Edge,
+    pub(super) commit: Commit,
+    /// How many bytes of WAL behind the transaction are searched.
+    pub(super) later: u64,
+}
+
+/// Reads transactions from their provider. `version` is that of the first one's failure. `keep` gets each line as well.
 pub(super) async fn read(
     node: &ConflictsContext,
-    (edge, commit): (&Edge, Commit),
-    later: u64,
+    stretch: Stretch<'_>,
     version: Option<&str>,
     mut keep: impl FnMut(&str) -> std::io::Result<()> + Send,
 ) -> anyhow::Result<Contents> {
+    let Stretch {
+        edge,
+        commit,
+        later,
+    } = stretch;
     let keys = node.postgres.rows.replicated_keys().await?;
     let former = node.postgres.rows.former_tables().await?;
     let directory = node.settings.paths.skipped_dir();
@@ -89,7 +101,7 @@ pub(super) async fn read(
                 rows.add(&row.table, &row).map_err(Into::into)
             }
             (Ok(Picked::Nothing), _) => Ok(()),
-            _ => contents.take((&text, &keys), &waiting),
+            _ => contents.take(&text, &keys, &waiting),
         };
         if let Err(error) = taken.and_then(|()| Ok(keep(&text)?)) {
             failed.get_or_insert(error);
@@ -146,7 +158,8 @@ impl Contents {
 
     fn take(
         &mut self,
-        (line, keys): (&str, &BTreeMap<String, Vec<String>>),
+        line: &str,
+        keys: &BTreeMap<String, Vec<String>>,
         waiting: &Path,
     ) -> anyhow::Result<()> {
         if !line.starts_with("BEGIN") {

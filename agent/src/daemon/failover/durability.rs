@@ -152,8 +152,8 @@ impl DurabilityKeeper {
         let subscribers = subscribers_of(&self.node);
         let progress = progress(&waits, &subscribers);
         let members = subscribers.keys().copied().collect();
-        let at = (now, self.policy.wait);
-        self.confirmations.note(&members, &progress, at);
+        self.confirmations
+            .note(&members, &progress, now, self.policy.wait);
         let confirming = self.confirmations.confirming();
         // A full disk must not keep the others from going on.
         let kept = self.decide(&subscribers, &confirming, &waits).await;

@@ -46,12 +46,12 @@ pub(super) async fn repair(
         large = repair_in_groups(node, table, large, size).await?;
     }
     for (repair, outcome) in large {
-        let Some(holder) = holder(&repair) else {
+        let Some((holder, token)) = holder(&repair) else {
             continue;
         };
         let max = repair.order_max();
         let mut held = node.rows.lock_large_row().await;
-        let repair = match fetched(node, table, (&repair, holder), &mut held).await {
+        let repair = match fetched(node, table, &repair, holder, token, &mut held).await {
             Ok(Some(values)) => with(repair, values),
             Ok(None) => continue,
             Err(error) => {
@@ -190,7 +190,9 @@ fn values(repair: Repair) -> Option<RowValues> {
 async fn fetched(
     node: &RowsContext,
     table: &str,
-    (repair, (holder, token)): (&Repair, (NodeId, u32)),
+    repair: &Repair,
+    holder: NodeId,
+    token: u32,
     held: &mut Option<LargeRow>,
 ) -> anyhow::Result<Option<RowValues>> {
     let version = (table.to_owned(), holder, repair.key.clone(), token);
