@@ -1,12 +1,14 @@
 //! docs/reference.md: written from the program itself, so that it is never older.
 
 use super::help::program;
-use crate::config::{default_words, keys::KEYS};
+use crate::config::default_words;
+use crate::config::keys::{KEYS, KeyKind};
 use crate::events::EventKind;
 use crate::renamed::RENAMED;
 use clap::builder::PossibleValue;
 use clap::{Arg, Command};
 use pgaa_core::status::FindingCode;
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,13 +25,9 @@ them. [Monitoring](monitoring.md#metrics) lists the metrics, [Troubleshooting](t
 
 ## Commands
 
-Options of every command: `--socket`, `--config`, `--config-dir`, `--verbose` (see `pgaa-agent --help`). Those
+Every command takes `--socket`, `--config`, `--config-dir` and `--verbose` (see `--help`). Those
 marked `-o json` take `--output FORMAT`, and print [JSON](json.md) with it.
 ";
-
-fn cell(text: &str) -> String {
-    text.replace('|', "\\|").replace('\n', " ")
-}
 
 fn is_output(of: &Arg) -> bool {
     of.get_long() == Some("output") && of.get_short() == Some('o')
@@ -73,12 +71,45 @@ fn argument(of: &Arg) -> Option<(String, String)> {
     Some((name, help))
 }
 
-fn commands(text: &mut String, command: &Command, path: &str) {
+/// For each argument and its description, the first command that has it.
+type Described = BTreeMap<(String, String), String>;
+
+/// Refers to an earlier command for the arguments that it has described at length.
+fn argument_list(
+    text: &mut String,
+    arguments: Vec<(String, String)>,
+    path: &str,
+    described: &mut Described,
+) {
+    const LONG: usize = 50;
+    let mut repeated: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    if !arguments.is_empty() {
+        text.push('\n');
+    }
+    for (name, help) in arguments {
+        let first = described
+            .entry((name.clone(), help.clone()))
+            .or_insert_with(|| path.to_owned());
+        if first != path && help.len() > LONG {
+            repeated
+                .entry(first.clone())
+                .or_default()
+                .push(format!("`{name}`"));
+        } else {
+            let _ = writeln!(text, "- `{name}`: {help}");
+        }
+    }
+    for (first, names) in repeated {
+        let _ = writeln!(text, "- {}: as for `{first}`", names.join(", "));
+    }
+}
+
+fn commands(text: &mut String, command: &Command, parent: &str, described: &mut Described) {
     for one in command
         .get_subcommands()
         .filter(|one| one.get_name() != "help")
     {
-        let path = format!("{path} {}", one.get_name());
+        let path = format!("{parent} {}", one.get_name());
         let arguments: Vec<_> = one.get_arguments().filter_map(argument).collect();
         if !one.has_subcommands() || !arguments.is_empty() {
             let about = one.get_long_about().or(one.get_about());
@@ -89,36 +120,35 @@ fn commands(text: &mut String, command: &Command, path: &str) {
                 ""
             };
             let _ = write!(text, "\n### {path}\n\n{about}{json}\n");
-            if !arguments.is_empty() {
-                *text += "\n| argument | meaning |\n|---|---|\n";
-            }
-            for (name, help) in arguments {
-                let _ = writeln!(text, "| `{name}` | {} |", cell(&help));
-            }
+            argument_list(text, arguments, &path, described);
         }
-        commands(text, one, &path);
+        commands(text, one, &path, described);
     }
 }
 
 fn settings(text: &mut String) {
-    *text += "\n## Settings\n\n`pgaa-agent config sample` prints them as a file.\n";
+    *text += "\n## Settings\n\n`pgaa-agent config sample` prints them as a file. Numbers are integers, paths are absolute, and lists hold strings.\n";
     let mut section = "";
     for key in KEYS {
         let (of, _) = key.parts();
         if of != section {
-            let _ = write!(
-                text,
-                "\n### [{of}]\n\n| setting | value | meaning |\n|---|---|---|\n"
-            );
+            let _ = write!(text, "\n### [{of}]\n\n");
             section = of;
         }
-        let meaning = format!("{} {}", key.doc, default_words(key));
+        let values = match key.kind {
+            KeyKind::Text => "string".to_owned(),
+            KeyKind::Word(words) => format!("`{}`", words.join("`, `")),
+            KeyKind::Path => "path".to_owned(),
+            KeyKind::Integer { min, max } => format!("{min} to {max}"),
+            KeyKind::List => "list".to_owned(),
+            KeyKind::Flag => "boolean".to_owned(),
+        };
         let _ = writeln!(
             text,
-            "| `{}` | {} | {} |",
+            "- `{}` ({values}): {} {}",
             key.name,
-            cell(&key.kind.describe()),
-            cell(&meaning)
+            key.doc,
+            default_words(key)
         );
     }
 }
@@ -135,12 +165,11 @@ fn status_codes(text: &mut String) {
 }
 
 fn events(text: &mut String) {
-    *text += "\n## Events\n\n`pgaa-agent events` shows them, and the agent logs them.\n\n\
-              | event | severity | meaning |\n|---|---|---|\n";
+    *text += "\n## Events\n\n`pgaa-agent events` shows them, and the agent logs them.\n\n";
     for kind in EventKind::iter() {
         let severity = format!("{:?}", kind.severity()).to_lowercase();
-        let meaning = cell(kind.get_documentation().unwrap().trim());
-        let _ = writeln!(text, "| `{kind}` | {severity} | {meaning} |");
+        let meaning = kind.get_documentation().unwrap().trim().replace('\n', " ");
+        let _ = writeln!(text, "- `{kind}` ({severity}): {meaning}");
     }
 }
 
@@ -162,7 +191,7 @@ fn docs(page: &str) -> PathBuf {
 #[test]
 fn the_reference_is_that_of_this_program() {
     let mut text = HEAD.to_owned();
-    commands(&mut text, &program(), "pgaa-agent");
+    commands(&mut text, &program(), "pgaa-agent", &mut Described::new());
     settings(&mut text);
     status_codes(&mut text);
     events(&mut text);
