@@ -218,7 +218,7 @@ async fn fill<H: Host>(host: &H, held: &HeldLeases) -> Result<Vec<OtherMember>, 
     Ok(members)
 }
 
-/// Ends when the source says that it lacks changes of another: what it waits for comes no more.
+/// Ends when changes that the join would wait for can't arrive on the source any more.
 async fn spoiled<H: Host>(host: &H, source: &OtherMember) -> JoinFailure {
     loop {
         let record = host
@@ -231,6 +231,10 @@ async fn spoiled<H: Host>(host: &H, source: &OtherMember) -> JoinFailure {
         if record.is_ok_and(|record| record.as_ref().is_some_and(lacks)) {
             let _ = host.discard_copy();
             return JoinFailure(format!("{} lacks changes itself", source.name));
+        }
+        if let Ok(Err(failure)) = host.roster().map(|roster| yield_to_refused(host, &roster)) {
+            let _ = host.discard_copy();
+            return failure;
         }
         host.sleep(LOOK).await;
     }
@@ -428,6 +432,28 @@ pub fn sound(record: &NodeRecord, but: NodeId) -> bool {
     takes_part(record) == Some(true) && edges.all(|(_, edge)| edge.state != EdgeState::NeedsResync)
 }
 
+/// A member whose changes another member refuses, leaving out those in `but`. It has to resynchronise before anybody else can join,
+/// because a hand-over waits for the changes of all members.
+#[must_use]
+pub fn refused_member<'a>(roster: &'a Roster, but: &[NodeId]) -> Option<&'a NodeRecord> {
+    let members = || {
+        let records = roster.records.values();
+        records.filter(|record| !but.contains(&record.node) && takes_part(record) == Some(true))
+    };
+    members().find(|record| members().any(|other| other.refuses(record.node)))
+}
+
+/// Fails while the lease is needed for the resynchronisation of a [`refused_member`].
+fn yield_to_refused<H: Host>(host: &H, roster: &Roster) -> Result<(), JoinFailure> {
+    let but: Vec<NodeId> = host.absent().into_iter().chain([host.me()]).collect();
+    refused_member(roster, &but).map_or(Ok(()), |record| {
+        Err(JoinFailure(format!(
+            "{} has to resynchronise first",
+            record.name
+        )))
+    })
+}
+
 /// Are the slots that others hold for the node of this record in use, so that nobody may drop
 /// them for the sake of a join?
 #[must_use]
@@ -438,6 +464,7 @@ pub fn relied_on(record: &NodeRecord) -> bool {
 /// The member to copy from: the wanted one, or the nearest that lacks nothing and answers. Among equals, the first by UUID.
 fn source<H: Host>(host: &H, members: &[OtherMember]) -> Result<OtherMember, JoinFailure> {
     let (reach, roster) = (host.reach(), host.roster()?);
+    yield_to_refused(host, &roster)?;
     // What it still gets of a removed node after the hand-over would never reach this one.
     if let Some((member, gone)) = crate::plan::follower_of_the_gone(&roster) {
         let (member, gone) = (roster.name_of(member), roster.name_of(gone));

@@ -248,3 +248,12 @@ fn a_node_whose_schema_change_is_refused_resynchronises_when_every_member_has_de
     refuse(&mut world, 3);
     assert_eq!(world.plan().actions, [Action::StartResync]);
 }
+
+#[test]
+fn a_node_whose_schema_change_is_refused_resynchronises_before_any_other() {
+    let mut world = World::lost();
+    assert_eq!(world.plan().actions, [Action::StartResync]);
+    world.record_mut(2).edges.get_mut(&node(3)).unwrap().refused = true;
+    assert_eq!(world.plan().actions, []);
+    world.waits("n3 has resynchronised");
+}
