@@ -451,7 +451,7 @@ fn many_tables_and_collisions_are_repaired_across_two_sites() -> Result<()> {
                 Ok(())
             };
             cluster
-                .eventually(seconds(60), "the newer rows are on both nodes", |_| {
+                .eventually(2 * EQUAL_MAX, "the newer rows are on both nodes", |_| {
                     right(a).and_then(|()| right(b))
                 })
                 .map(drop)

@@ -4,6 +4,7 @@ use super::{is_sound, make_table, visit};
 use crate::seconds;
 use crate::yard::play_with;
 use anyhow::{Result, ensure};
+use pgaa_core::observed::Reach;
 use pgaa_core::state::NodeState;
 use pgaa_tests::cluster::built_agent;
 use pgaa_tests::command::{clean, run};
@@ -46,6 +47,15 @@ fn a_witness_boots_without_postgres_and_gives_the_survivor_a_majority() -> Resul
         yard.eventually(seconds(120), "the survivor changes the schema", || {
             a.application_sql("alter table visit add if not exists note text")
                 .map(drop)
+        })?;
+        yard.eventually(seconds(60), "it sees that the other server is down", || {
+            let members = a.status()?.members;
+            let lost = members.iter().find(|member| member.name == "b");
+            ensure!(
+                lost.is_some_and(|member| member.reach == Reach::Down),
+                "{lost:?}"
+            );
+            Ok(())
         })?;
         a.run("pgaa-agent", &["node", "remove", "b"])?;
         yard.await_mesh(seconds(60), &[a]).map(drop)

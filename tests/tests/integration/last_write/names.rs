@@ -1,6 +1,6 @@
 //! Schemas, tables, columns and enum labels swap their names.
 
-use super::{apart, await_rows};
+use super::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_tests::scenario::play;
@@ -78,14 +78,14 @@ fn late_and_early_rows_keep_their_meaning_when_names_swap() -> Result<()> {
                 "insert into pair values ({id}, 'first', 'second'); insert into hand values ({id}, '{{left}}')"
             )
         };
-        apart(cluster, [a, b], || {
-            b.application_sql(&insert(1))?;
-            b.application_sql("insert into live.t values (1); insert into blue values (1)")?;
-            a.application_sql(&format!("{SWAP_CONTENTS}; {SWAP_RELATIONS}"))?;
-            cluster.await_schema_on(a, &[c])?;
-            c.application_sql(&insert(2))?;
-            await_rows(cluster, &[b], &[("(select id from pair)", "(1) (2)")])
-        })?;
+        cluster.net.cut(a.name(), b.name())?;
+        b.application_sql(&insert(1))?;
+        b.application_sql("insert into live.t values (1); insert into blue values (1)")?;
+        a.application_sql(&format!("{SWAP_CONTENTS}; {SWAP_RELATIONS}"))?;
+        cluster.await_schema_on(a, &[c])?;
+        c.application_sql(&insert(2))?;
+        await_rows(cluster, &[b], &[("(select id from pair)", "(1) (2)")])?;
+        cluster.net.heal()?;
         // A late row stays in its table.
         await_rows(
             cluster,

@@ -1,6 +1,6 @@
 //! The database's settings change how keys are printed, and rows are still repaired.
 
-use super::{apart, await_rows};
+use super::await_rows;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Result, ensure};
 use pgaa_tests::scenario::play;
@@ -45,16 +45,16 @@ fn an_update_that_overtakes_its_insert_is_repaired_under_any_setting() -> Result
         c.stop_postgres()?;
         c.start_postgres()?;
         cluster.await_assembly(RECOVERY_MAX)?;
-        apart(cluster, [a, c], || {
-            a.application_sql(&for_each_key(
-                "insert into by_$type values ('$key', 'older')",
-                ";",
-            ))?;
-            await_rows(cluster, &[b], &[("(select v from by_date)", "(older)")])?;
-            b.application_sql(&for_each_key("update by_$type set v = 'newer'", ";"))?;
-            b.application_sql("insert into marker values (1)")?;
-            await_rows(cluster, &[c], &[("marker", "(1)")])
-        })?;
+        cluster.net.cut(a.name(), c.name())?;
+        a.application_sql(&for_each_key(
+            "insert into by_$type values ('$key', 'older')",
+            ";",
+        ))?;
+        await_rows(cluster, &[b], &[("(select v from by_date)", "(older)")])?;
+        b.application_sql(&for_each_key("update by_$type set v = 'newer'", ";"))?;
+        b.application_sql("insert into marker values (1)")?;
+        await_rows(cluster, &[c], &[("marker", "(1)")])?;
+        cluster.net.heal()?;
         let newer = for_each_key("select '$type' from by_$type where v = 'newer'", " union ");
         let right = "(bytea) (date) (float8) (interval) (timestamptz) (tstzrange)";
         await_rows(cluster, &all, &[(&format!("({newer})"), right)])?;
