@@ -12,6 +12,7 @@ mod programs;
 pub mod proof;
 pub mod scratch;
 mod side;
+mod workers;
 
 pub use bring::{RestoreRequest, bring};
 pub use scratch::{RestorePurpose, Scratch};

@@ -5,6 +5,7 @@
 //! here are removed. A lock that the kernel lets go with the process tells one that is in use from
 //! one that was left behind.
 
+use super::workers;
 use crate::durable::{self, DurableError};
 use pgaa_core::backup::Stanza;
 use pgaa_core::restore::Target;
@@ -187,10 +188,14 @@ impl Scratch {
         if !seen.is_dir() || (seen.dev(), seen.ino()) != (manifest.device, manifest.inode) {
             return Err(ScratchError::Stranger(directory.to_owned()));
         }
+        let lock = lock(directory)?;
+        if !workers::kill_orphans(&directory.join("data")) {
+            return Err(ScratchError::Busy(directory.to_owned()));
+        }
         Ok(Some(Scratch {
             directory: directory.to_owned(),
             manifest,
-            lock: lock(directory)?,
+            lock,
         }))
     }
 

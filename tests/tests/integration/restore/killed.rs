@@ -12,11 +12,12 @@ use nix::unistd::Pid;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{output, run, server_directory};
 use pgaa_tests::node::{Node, NodeConfig};
-use pgaa_tests::process::Daemon;
+use pgaa_tests::process::{Daemon, descendants};
 use pgaa_tests::scenario::play_unstarted;
 use pgaa_tests::workload::token;
 use std::fs::{self, File};
 use std::path::Path;
+use std::time::Duration;
 
 /// The rows of the moment that is restored.
 const ROWS: &str = "1,2,3,4,5,6,7,8,9,10";
@@ -52,28 +53,60 @@ fn configure(cluster: &Cluster, node: &Node, secret: u8) -> Result<()> {
     ))
 }
 
-/// Begins a command, and kills it, and nothing else, once it has come so far.
-fn killed(
-    cluster: &Cluster,
-    node: &Node,
-    arguments: &[&str],
-    (what, so_far): (&str, &dyn Fn() -> bool),
-) -> Result<()> {
+/// Starts a command, and kills it, and nothing else, at a failpoint.
+fn killed_at(cluster: &Cluster, node: &Node, arguments: &[&str], point: &str) -> Result<()> {
     let log = node.file("killed.log");
     let _ = fs::remove_file(&log);
+    node.hold(point)?;
     let command = Daemon::spawn("the command", &mut node.agent_command(arguments), &log)?;
-    cluster.eventually(seconds(180), &format!("it has come to: {what}"), |_| {
+    cluster.eventually(seconds(180), &format!("it has come to: {point}"), |_| {
         let said = fs::read_to_string(&log).unwrap_or_default();
-        ensure!(so_far(), "it is not there: {said}");
+        ensure!(node.is_held(point), "it is not there: {said}");
         Ok(())
     })?;
-    command.kill9_alone()
+    command.kill9_alone()?;
+    node.let_go(point)
 }
 
-fn killed_at(cluster: &Cluster, node: &Node, arguments: &[&str], point: &str) -> Result<()> {
-    node.hold(point)?;
-    killed(cluster, node, arguments, (point, &|| node.is_held(point)))?;
-    node.let_go(point)
+fn is_worker(pid: Pid) -> bool {
+    let line = fs::read_to_string(format!("/proc/{pid}/cmdline"));
+    line.is_ok_and(|line| line.contains("restore:local"))
+}
+
+/// Kills the command and pgBackRest. Returns pgBackRest's worker, which is stopped in the middle of its files.
+fn killed_while_copying(node: &Node, arguments: &[&str], copy: &Path) -> Result<Pid> {
+    let log = node.file("killed.log");
+    let command = Daemon::spawn("the command", &mut node.agent_command(arguments), &log)?;
+    let has_files = || {
+        let databases = fs::read_dir(copy.join("data/base"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        databases
+            .flat_map(|one| fs::read_dir(one.path()))
+            .flatten()
+            .next()
+            .is_some()
+    };
+    // The copy takes less than a second, so `eventually` would miss it.
+    for _ in 0..60_000 {
+        if has_files() {
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    let pids = descendants(command.pid())?.into_iter();
+    let (workers, parents): (Vec<_>, Vec<_>) = pids
+        .map(|pid| Pid::from_raw(pid.cast_signed()))
+        .partition(|pid| is_worker(*pid));
+    let worker = *workers.first().context("pgBackRest has no worker")?;
+    for parent in parents {
+        kill(parent, Signal::SIGKILL)?;
+    }
+    command.kill9_alone()?;
+    // Only now: the kernel sends SIGHUP to a stopped process when its group is orphaned.
+    let _ = kill(worker, Signal::SIGSTOP);
+    Ok(worker)
 }
 
 /// `backup restore`, killed again and again in one directory.
@@ -90,8 +123,7 @@ fn a_copy(cluster: &Cluster, node: &Node, before: &str) -> Result<()> {
     unfinished()?;
     // What pgBackRest leaves if it is killed before it has written its list of files.
     server_directory(&copy.join("data/base"), 0o700)?;
-    let copying = || copy.join("data/global").exists();
-    killed(cluster, node, &restore, ("copying", &copying))?;
+    let orphan = killed_while_copying(node, &restore, &copy)?;
     unfinished()?;
     // What pgBackRest was doing may go on: then nobody else may write there.
     cluster.eventually(seconds(60), "nobody is at work there", |_| {
@@ -106,6 +138,10 @@ fn a_copy(cluster: &Cluster, node: &Node, before: &str) -> Result<()> {
     run(&mut node.agent_command(&restore))?;
     let rows = || sql_at(&copy.join("sock"), QUERY);
     ensure!(rows()? == ROWS, "other rows: {}", rows()?);
+    ensure!(
+        !is_worker(orphan),
+        "an orphaned worker can still overwrite the recovered files"
+    );
 
     // The machine fails: the server is gone, and has left its files.
     let pid = fs::read_to_string(copy.join("data/postmaster.pid"))?;
