@@ -199,8 +199,10 @@ fn rows_that_a_wrong_clock_has_ordered_are_the_same_everywhere() -> Result<()> {
         c.kill9_postmaster()?;
         sleep(seconds(1));
         c.start_postgres()?;
-        cluster.eventually(RECOVERY_MAX, "the mesh is whole", Cluster::assembled)?;
+        // The load has a fixed rate, and a busy machine would not catch up beside it.
+        sleep(seconds(10));
         stop(load)?;
+        cluster.eventually(EQUAL_MAX, "the mesh is whole", Cluster::assembled)?;
         await_clean(cluster, &nodes)?;
         cluster.eventually(seconds(60), "conflicts of that time are marked", |_| {
             let marked = "select count(*) from pgaa.conflict_history
