@@ -365,11 +365,14 @@ impl LeaseClaim {
             let answer = asking.answers.get(member);
             answer.is_none_or(|answer| answer.denial.is_none())
         };
-        if late < ROUND && circle.counted().filter(open).count() >= circle.majority() {
+        // A rival's attempts raise the term. After a round's wait for a dead member, the next one would be outdated again.
+        let outdated = |answer: &Answer| answer.denial == Some(Denial::Outdated);
+        let is_outdated = asking.answers.values().any(outdated);
+        let may_win = circle.counted().filter(open).count() >= circle.majority();
+        if late < ROUND && may_win && !is_outdated {
             return Vec::new();
         }
-        let outdated = |answer: &Answer| answer.denial == Some(Denial::Outdated);
-        let retry = match asking.answers.values().any(outdated) {
+        let retry = match is_outdated {
             true => now,
             false => now.plus(self.pause),
         };

@@ -65,7 +65,10 @@ impl Mesh {
         for member in who.iter().map(|number| id(*number)) {
             let voter = self.voters.get_mut(&member).unwrap();
             let answer = voter.answer(me, ask, &around, self.now);
-            claim.answered(member, (ask.term, self.now), answer);
+            // The agent doesn't pass on the answers to a return either.
+            if !matches!(ask.kind, AskKind::Return { .. }) {
+                claim.answered(member, (ask.term, self.now), answer);
+            }
         }
     }
 }
@@ -162,5 +165,28 @@ fn a_lease_that_ran_out_is_awaited_unless_its_node_never_held_it() {
         let marks = BTreeMap::from([(Ordinal(1), Term(100_001))]);
         mesh.step(3, &mut next, &LeaseObservation { marks, ..WAITING }, who);
         assert!(next.held().is_some());
+    }
+}
+
+#[test]
+fn of_two_rivals_the_first_in_turn_wins_while_the_third_member_is_dead() {
+    let last = Term(500_001);
+    let mut mesh = Mesh::new();
+    let granted = Granted {
+        term: last,
+        ..Granted::default()
+    };
+    mesh.voters.insert(id(1), Voter::start(granted, mesh.now));
+    let mut former = LeaseClaim::start(last, None, mesh.now);
+    let mut next = LeaseClaim::start(Term(0), None, mesh.now);
+    let look = LeaseObservation {
+        marks: BTreeMap::from([(Ordinal(1), last)]),
+        ..WAITING
+    };
+    while next.held().is_none() {
+        assert!(mesh.now < Mono(5_000), "{:?}", next.obstacle());
+        mesh.step(2, &mut next, &look, &[1, 2]);
+        assert!(!opened(&mesh.step(1, &mut former, &look, &[1, 2])));
+        mesh.now = Mono(mesh.now.0 + 10);
     }
 }
