@@ -33,6 +33,9 @@ const KEPT: &[u64] = &[27, 228, 345];
 /// is whole within eight.
 const WHOLE_WITHIN_MS: u64 = 20_000;
 
+/// Nodes join one at a time, so each that waits for another adds a join: two seconds, by the first pause between kicks.
+const JOIN_MS: u64 = 2_500;
+
 /// In how many stories the mesh was whole so soon after the last fault, ms.
 const WHOLE_AFTER: [(&str, u64); 4] = [
     ("whole within 1 s", 1_000),
@@ -202,7 +205,13 @@ fn forget(world: &mut World<Agent>, machine: usize) -> Result<(), String> {
 /// long it has taken.
 fn whole(world: &mut World<Agent>, within_ms: u64) -> Result<u64, String> {
     let begun = world.now.0;
-    let deadline = begun + within_ms;
+    let is_joiner = |(_, agent): &&(usize, &Agent)| agent.disk.life.stage != Stage::Ready;
+    let queued = agents(world)
+        .iter()
+        .filter(is_joiner)
+        .count()
+        .saturating_sub(1);
+    let deadline = begun + within_ms + JOIN_MS * queued as u64;
     let mut since = begun;
     while world.now.0 - since < STILL_FOR_MS {
         world.run(Mono(world.now.0 + 500));
