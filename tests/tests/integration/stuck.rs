@@ -1,5 +1,6 @@
 //! An apply worker that can't apply a transaction is named, and led past it.
 
+mod apply_delay;
 mod causes;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};

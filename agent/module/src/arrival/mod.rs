@@ -1,7 +1,7 @@
 //! Adapts how pglogical reads a row in the mesh's apply workers: see `docs/design/server-module.md`.
 //!
 //! A row that was written before a schema change can meet a relation that pglogical doesn't expect. It has no hook there,
-//! so four of its calls into libpq and PostgreSQL lead here instead.
+//! so some of its calls into libpq and PostgreSQL lead here instead.
 
 mod domains;
 pub mod late;
@@ -13,7 +13,7 @@ use crate::pg::Relation;
 use crate::sender::wire::PAYLOAD;
 use pgrx::pg_sys::{self, Datum, Oid, RangeVar};
 use pgrx::{PgSqlErrorCode, pg_guard};
-use std::ffi::{c_char, c_int, c_void};
+use std::ffi::{c_char, c_int, c_long, c_void};
 use std::ptr::null_mut;
 
 // Not pgrx's wrappers, which have other addresses and would raise errors again without their context.
@@ -21,6 +21,7 @@ unsafe extern "C-unwind" {
     fn table_openrv(name: *const RangeVar, lock: pg_sys::LOCKMODE) -> pg_sys::Relation;
     fn build_column_default(table: &Relation, column: c_int) -> *mut pg_sys::Node;
     fn OidInputFunctionCall(function: Oid, text: *mut c_char, kind: Oid, modifier: i32) -> Datum;
+    fn pg_usleep(microseconds: c_long);
 }
 
 type GetCopyData = unsafe extern "C" fn(*mut c_void, *mut *mut u8, c_int) -> c_int;
@@ -36,11 +37,12 @@ pub fn install() {
         GET_COPY_DATA = std::mem::transmute::<*mut c_void, Option<GetCopyData>>(address);
         address
     };
-    let calls: [(*const (), *const ()); 4] = [
+    let calls: [(*const (), *const ()); 5] = [
         (get_copy_data as _, next_message as _),
         (table_openrv as _, open_table as _),
         (build_column_default as _, column_default as _),
         (OidInputFunctionCall as _, read_value as _),
+        (pg_usleep as _, skip_apply_delay as _),
     ];
     for (function, replacement) in calls {
         // SAFETY: each replacement has the signature of its function.
@@ -81,6 +83,10 @@ unsafe extern "C-unwind" fn is_taken(message: *const u8, length: usize) -> bool 
     }
     unreadable::take(message) || late::take(message)
 }
+
+/// pglogical sleeps only for a subscription's `apply_delay`, which the mesh never sets. But it reads that value from an unpinned
+/// buffer, so it gets garbage once the page has been pruned, and stores the garbage when it alters the subscription.
+extern "C-unwind" fn skip_apply_delay(_microseconds: c_long) {}
 
 /// pglogical looks a name up again after each change of its relation.
 unsafe extern "C-unwind" fn open_table(
