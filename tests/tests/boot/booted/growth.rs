@@ -45,7 +45,10 @@ fn a_fourth_machine_joins_one_leaves_one_is_destroyed() -> Result<()> {
             Ok(())
         })?;
         visit(yard, &[a, d], "without the destroyed one")?;
-        a.run("pgaa-agent", &["node", "remove", "c"])?;
+        // It is refused until every voter has noticed the failure.
+        yard.eventually(seconds(30), "the dead node is removed", || {
+            a.run("pgaa-agent", &["node", "remove", "c"]).map(drop)
+        })?;
         yard.await_mesh(seconds(60), &[a, d])?;
         visit(yard, &[a, d], "after forgetting it")?;
         ensure!(a.status()?.node.state == NodeState::Ready);

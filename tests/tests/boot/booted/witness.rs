@@ -57,7 +57,10 @@ fn a_witness_boots_without_postgres_and_gives_the_survivor_a_majority() -> Resul
             );
             Ok(())
         })?;
-        a.run("pgaa-agent", &["node", "remove", "b"])?;
+        // It is refused until every voter has noticed the failure.
+        yard.eventually(seconds(30), "the dead node is removed", || {
+            a.run("pgaa-agent", &["node", "remove", "b"]).map(drop)
+        })?;
         yard.await_mesh(seconds(60), &[a]).map(drop)
     })
 }

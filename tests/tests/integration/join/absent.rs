@@ -68,7 +68,9 @@ fn the_absent_member_is_removed_instead() -> Result<()> {
         let [a, b, absent, new] = lose_a_member(cluster)?;
         join(cluster, new)?;
         new.application_sql("insert into note values ('3 new')")?;
-        new.order(&["node", "remove", absent.name()])?;
+        cluster.eventually(RECOVERY_MAX, "the absent member is removed", |_| {
+            new.order(&["node", "remove", absent.name()]).map(drop)
+        })?;
         cluster.eventually(RECOVERY_MAX, "three nodes are a mesh", |it| {
             it.assembled_among(&[a, b, new])
         })?;

@@ -21,10 +21,11 @@ fn all_nodes_continue_above_a_start_and_keep_their_ranges_through_new_limits() -
         cluster.await_assembly(ASSEMBLY_MAX)?;
         for (number, author) in cluster.nodes().iter().enumerate() {
             let next = format!("select nextval('s{number}')");
-            author.application_sql(&format!("create sequence s{number} start with 50000000"))?;
+            // Early in the second node's range: near its end, that node would move on to a new one.
+            author.application_sql(&format!("create sequence s{number} start with 34000000"))?;
             cluster.await_schema(author)?;
             let first = ask_all(cluster, &next)?;
-            ensure!(first.iter().min() == Some(&50_000_000), "{first:?}");
+            ensure!(first.iter().min() == Some(&34_000_000), "{first:?}");
             for options in ["no maxvalue", "minvalue 0", "as int maxvalue 2147483647"] {
                 author.application_sql(&format!("alter sequence s{number} {options}"))?;
             }
