@@ -66,8 +66,9 @@ BEGIN
         last := (pgaa.own_position(own, 0, false)).given;
         size := own.seqmax::numeric - own.seqmin + 1;
         IF gap THEN
+            -- The last position of a lost node can be from before the sequence was narrowed.
             one.values := one.values || ARRAY(SELECT p.given FROM pgaa.sequence_position AS p
-                                               WHERE p.sequence = own.seqrelid AND p.is_current
+                                               WHERE p.sequence = own.seqrelid AND p.is_current AND p.given BETWEEN own.seqmin AND own.seqmax
                                                  AND (p.first IS NOT NULL OR NOT pgaa.is_range(p.low, p.high)));
             -- A server with an older module sends no positions.
             IF pgaa.has_older_module() AND own.seqincrement > 0 AND NOT own.seqcycle THEN
