@@ -268,7 +268,8 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        (ask, keys): (&MembershipAsk, Option<&SentKeys>),
+        ask: &MembershipAsk,
+        keys: Option<&SentKeys>,
     ) -> Result<MembershipAnswer, PeerError> {
         let mut request = convert::membership_ask_out(ask);
         request.keys = keys.map(convert::sent_keys_out);
@@ -364,7 +365,8 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        (table, ask): (&str, CompareAsk),
+        table: &str,
+        ask: CompareAsk,
     ) -> Result<CompareAnswer, PeerError> {
         let request = convert::compare_ask_out(table, &ask);
         self.compare_by((node, address), request).await

@@ -152,12 +152,12 @@ async fn begin(
     }
     let size = size_in_words(backup.size_bytes);
     told(&format!("backup {} of {stanza}, {size}", backup.label));
-    let from = (stanza, backup.label.as_str());
     Ok(Scratch::create(
         &wish.directory,
         wish.purpose,
         wish.target,
-        from,
+        stanza,
+        &backup.label,
     )?)
 }
 

@@ -141,7 +141,8 @@ impl Scratch {
         directory: &Path,
         purpose: RestorePurpose,
         target: Target,
-        (stanza, backup): (&Stanza, &str),
+        stanza: &Stanza,
+        backup: &str,
     ) -> Result<Scratch, ScratchError> {
         check_name(directory)?;
         if let Some(parent) = directory.parent().filter(|parent| !parent.exists()) {
@@ -353,7 +354,8 @@ mod tests {
             directory,
             RestorePurpose::Passing,
             Target::Latest,
-            (&stanza, "x"),
+            &stanza,
+            "x",
         )
     }
 

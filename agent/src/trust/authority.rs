@@ -242,7 +242,8 @@ impl Authority {
     pub fn issue_own(
         &self,
         csr_der: &[u8],
-        (cluster, node): (ClusterId, NodeId),
+        cluster: ClusterId,
+        node: NodeId,
         now: Wall,
         reached_by: &BTreeSet<String>,
     ) -> Result<CertificateDer<'static>, AuthorityError> {
@@ -501,7 +502,7 @@ mod tests {
             .into();
         let authority = authority();
         let own = authority
-            .issue_own(&request, (CLUSTER, NODE), NOW, &names)
+            .issue_own(&request, CLUSTER, NODE, NOW, &names)
             .unwrap();
         assert_eq!(names::reached_by(&own), names);
         assert!(names::peer_name(&names::parse(&own).unwrap()).is_ok());

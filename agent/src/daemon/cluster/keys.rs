@@ -97,8 +97,8 @@ pub fn issue(node: &AgentState, authority: &Authority) -> anyhow::Result<Vec<u8>
     let cluster = node.credentials.cluster();
     let cluster = cluster.context("this node has no certificate yet")?;
     let csr = node.credentials.csr()?;
-    let (name, now) = ((cluster, node.id()), node.clocks.wall());
-    let issued = authority.issue_own(&csr, name, now, &node.settings.network.names)?;
+    let (now, names) = (node.clocks.wall(), &node.settings.network.names);
+    let issued = authority.issue_own(&csr, cluster, node.id(), now, names)?;
     Ok(issued.to_vec())
 }
 

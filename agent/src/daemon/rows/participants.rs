@@ -196,7 +196,7 @@ impl<'a> Participants<'a> {
             }
             let address = self.address(of)?;
             let _slot = self.node.rows.call_slot(of).await;
-            Ok(self.node.peers.compare(of, address, (table, ask)).await?)
+            Ok(self.node.peers.compare(of, address, table, ask).await?)
         };
         asked.await.map_err(|error| self.failed(of, &error))
     }

@@ -82,7 +82,7 @@ async fn members_exchange_everything_there_is() {
         }),
         about: None,
     };
-    let answer = peers.membership(node, at, (&ask, None)).await.unwrap();
+    let answer = peers.membership(node, at, &ask, None).await.unwrap();
     assert_eq!(answer.verdict, MemberVerdict::Yes(Some((ballot, change))));
 
     let token = two
@@ -200,7 +200,7 @@ async fn questions_about_rows_keep_every_field() {
         Agent::member(2, &ca, 0).await,
     );
     let peers = two.peers();
-    let asked = async |ask| peers.compare(one.node, one.address, ("t", ask)).await;
+    let asked = async |ask| peers.compare(one.node, one.address, "t", ask).await;
     let key = |text: &str| vec![text.to_owned(), "\u{1}\u{7f}\u{e9}".to_owned()];
     let range = Range {
         after: Some(key("a")),
@@ -254,7 +254,7 @@ async fn questions_about_structure_keep_every_field_and_unknown_ones_are_told_ap
         Agent::member(2, &ca, 0).await,
     );
     let peers = two.peers();
-    let asked = async |ask| peers.compare(one.node, one.address, ("", ask)).await;
+    let asked = async |ask| peers.compare(one.node, one.address, "", ask).await;
     let piece = PieceName {
         kind: "index".to_owned(),
         name: "public.\"a\u{1}\"".to_owned(),

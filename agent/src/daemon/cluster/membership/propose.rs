@@ -172,8 +172,8 @@ async fn call_all(
         let (node, question) = (Arc::clone(node), question.clone());
         let address = record.endpoints.grpc;
         running.spawn(async move {
-            let question = (&question.0, question.1.as_ref());
-            let answer = node.peers.membership(member, address, question).await;
+            let (ask, keys) = (&question.0, question.1.as_ref());
+            let answer = node.peers.membership(member, address, ask, keys).await;
             (member, answer)
         });
     }

@@ -89,13 +89,13 @@ pub async fn answer(
     }
     if verdict == LeaseVerdict::Granted {
         let next = lease.after(from, &ask, now);
-        let holders = (lease.holder, next.holder);
+        let (before, after) = (lease.holder, next.holder);
         // On disk before it is acted on, and the schema guarded before the joiner hears of it.
         node.join_lease
             .store(&mut lease, next)
             .map_err(|error| refusal(&error))?;
         guard(node, &lease).await.map_err(|error| refusal(&error))?;
-        tell(node, from, holders);
+        tell(node, from, before, after);
     }
     Ok(LeaseAnswer {
         verdict,
@@ -132,7 +132,7 @@ async fn guard(node: &JoinContext, lease: &Lease) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn tell(node: &AgentState, from: NodeId, (before, after): (Option<NodeId>, Option<NodeId>)) {
+fn tell(node: &AgentState, from: NodeId, before: Option<NodeId>, after: Option<NodeId>) {
     if before == after {
         return;
     }
