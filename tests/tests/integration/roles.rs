@@ -1,7 +1,7 @@
 //! Roles are created, changed, renamed and dropped on one node, and are then the same on all.
 
 use crate::{ASSEMBLY_MAX, seconds};
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use pgaa_core::state::NodeState;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::run;
@@ -484,5 +484,42 @@ fn a_change_that_is_committed_while_a_role_is_applied_travels() -> Result<()> {
         )?;
         equal(cluster, "the change has arrived", &[a, b])?;
         has(b, "r.rolname = 'clerk' and r.rolcanlogin")
+    })
+}
+
+/// A node that took an arriving grant for its own would publish it again, and so undo a later revoke.
+#[test]
+fn a_change_that_arrives_while_the_agent_applies_its_role_is_not_sent_back() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        b.sql("create role clerk; create role staff")?;
+        equal(cluster, "the roles have arrived", &[a, b])?;
+        // The agent's work, without its pauses.
+        let apply = "do $$ begin
+            while not exists (select from pg_roles where rolname = 'done') loop
+                perform pgaa.apply_role('clerk'); commit;
+                perform pgaa.publish_roles(); commit;
+            end loop; end $$";
+        let change = "do $$ begin
+            for round in 1..100 loop
+                grant staff to clerk; perform pgaa.publish_roles(); commit; perform pg_sleep(0.02);
+                revoke staff from clerk; perform pgaa.publish_roles(); commit; perform pg_sleep(0.02);
+            end loop; end $$";
+        std::thread::scope(|scope| {
+            let applying = scope.spawn(|| a.sql_patiently(apply));
+            let changed = b.sql_patiently(change).and(b.sql("create role done"));
+            let applied = applying.join().map_err(|_| anyhow!("the thread panicked"));
+            changed.and(applied.flatten())
+        })?;
+        let sent = a.sql(
+            "select r.items from pgaa.role r join pgaa.local l using (node) where r.name = 'clerk'",
+        )?;
+        ensure!(sent.is_empty(), "a has published {sent}");
+        equal(cluster, "the last change has arrived", &[a, b])?;
+        has(
+            a,
+            "r.rolname = 'clerk' and not pg_has_role(r.oid, 'staff', 'member')",
+        )
     })
 }

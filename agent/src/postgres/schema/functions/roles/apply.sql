@@ -21,15 +21,17 @@ $function$;
 -- agent tries again. Returns whether the role was created.
 CREATE OR REPLACE FUNCTION pgaa.apply_role(wanted text) RETURNS boolean LANGUAGE plpgsql AS $function$
 DECLARE
-    id oid := CASE WHEN wanted = '' THEN 0
-                   ELSE (SELECT r.oid FROM pg_catalog.pg_authid AS r WHERE r.rolname = wanted) END;
-    known pgaa.role_here := (SELECT h FROM pgaa.role_here AS h WHERE h.name = wanted);
-    here jsonb := pgaa.role_items(id);
+    id oid;
+    known pgaa.role_here;
+    here jsonb;
     change record;
     problem text;
     problems text;
     applied text[] := '{}';
 BEGIN
+    known := pgaa.lock_role_base(wanted);
+    id := CASE WHEN wanted = '' THEN 0 ELSE (SELECT r.oid FROM pg_catalog.pg_authid AS r WHERE r.rolname = wanted) END;
+    here := pgaa.role_items(id);
     DELETE FROM pgaa.role_problem AS p WHERE p.name = wanted;
     IF id BETWEEN 1 AND 16383 OR EXISTS (SELECT FROM pgaa.role_kept AS k WHERE k.name = wanted)
         -- It was created, dropped or renamed here, which is not published yet.

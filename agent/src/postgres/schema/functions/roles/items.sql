@@ -7,6 +7,21 @@ BEGIN
 END
 $function$;
 
+-- Locks and returns a role's base. Call it before reading the catalogs: against an older base, a change that has arrived
+-- meanwhile would look like a local one. Writers replace the row, so a wait ends without it.
+CREATE OR REPLACE FUNCTION pgaa.lock_role_base(wanted text) RETURNS pgaa.role_here LANGUAGE plpgsql AS $function$
+DECLARE
+    base pgaa.role_here;
+BEGIN
+    LOOP
+        SELECT h.* INTO base FROM pgaa.role_here AS h WHERE h.name = wanted FOR UPDATE;
+        IF FOUND OR NOT EXISTS (SELECT FROM pgaa.role_here AS h WHERE h.name = wanted) THEN
+            RETURN base;
+        END IF;
+    END LOOP;
+END
+$function$;
+
 -- NULL for the bootstrap superuser, and before PostgreSQL 16, where it doesn't matter who has granted a membership.
 CREATE OR REPLACE FUNCTION pgaa.grantor_name(grantor oid) RETURNS text LANGUAGE sql STABLE AS $function$
 SELECT CASE WHEN grantor <> 10 AND pg_catalog.current_setting('server_version_num')::int4 >= 160000

@@ -54,7 +54,7 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.publish_role(wanted text, id oid, first boolean) RETURNS void
     LANGUAGE plpgsql AS $function$
 DECLARE
-    known pgaa.role_here := (SELECT h FROM pgaa.role_here AS h WHERE h.name = wanted);
+    known pgaa.role_here := pgaa.lock_role_base(wanted);
     here jsonb;
     noted text;
     base jsonb := coalesce(known.items, '{}');
