@@ -64,6 +64,7 @@ mod sequences;
 mod settings;
 mod setval;
 mod slots;
+mod slow_repairs;
 mod sql;
 mod statements;
 mod strategies;

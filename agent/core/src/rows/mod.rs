@@ -11,6 +11,7 @@ mod check;
 mod collision;
 mod decoded;
 pub mod incident;
+mod overdue;
 mod races;
 mod referrers;
 mod repair;
@@ -28,6 +29,7 @@ pub use check::{
     RowValues, Rows, ValuePart, check,
 };
 pub use decoded::{DecodedChange, DecodedRow, decode, written};
+pub use overdue::OverdueRepairs;
 pub use races::{DeleteWatch, MeshProgress, WalStep};
 pub use referrers::Referrers;
 pub use replay::{Replay, ReplayedRow};
@@ -186,6 +188,12 @@ impl RowsView {
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.checked && self.waiting == 0 && self.unverified.is_empty()
+    }
+
+    /// Why queued rows can't be compared, if there are any.
+    #[must_use]
+    pub fn blocked_by(&self) -> Option<&str> {
+        self.blocked.as_deref().filter(|_| self.waiting > 0)
     }
 
     /// Takes why nothing can be checked. Has anything changed?

@@ -146,7 +146,7 @@ fn rows_findings(node: &DaemonContext) -> Vec<Finding> {
         command: command.to_owned(),
     };
     let mut findings = view.incidents.findings();
-    if let (Some(why), true) = (&view.blocked, view.waiting > 0) {
+    if let Some(why) = view.blocked_by() {
         let text = format!(
             "{} rows or tables wait to be compared with the other nodes: {why}",
             view.waiting

@@ -149,6 +149,13 @@ impl Rows {
         column(sql.name, &row, 0)
     }
 
+    /// A table whose rows have waited longer than this for a comparison.
+    pub async fn overdue_table(&self, wait_max: Duration) -> Result<Option<String>, SqlError> {
+        let (session, sql) = (self.pool.pooled(Purpose::Queue), sql!("suspects_overdue"));
+        let rows = session.rows(&sql, &[&wait_max.as_secs_f64()]).await?;
+        rows.first().map(|row| column(sql.name, row, 0)).transpose()
+    }
+
     /// How many rows are in the list, counted up to `count_max`.
     pub async fn suspects_count(&self, count_max: i64) -> Result<u64, SqlError> {
         let sql = sql!("suspects_count");

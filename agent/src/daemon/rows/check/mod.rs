@@ -1,9 +1,9 @@
-//! The row check: names what may differ, compares it on all members, repairs what does.
+//! The row check: queues rows that may differ, compares them on all members, and repairs them.
 //!
-//! The choices are made in `pgaa_core::rows`. Each node sees to the rows that it has named itself;
-//! two that see to the same row do the same.
+//! `pgaa_core::rows` decides. Each node works on its own queue; two that compare the same row reach the same result.
 
 mod absence;
+mod backlog;
 mod large;
 mod manual;
 mod mesh;
@@ -30,7 +30,8 @@ use pgaa_core::plan::follower_of_the_gone;
 use pgaa_core::record::EdgeState;
 use pgaa_core::roster::Roster;
 use pgaa_core::rows::{
-    CheckedTable, Fate, MeshProgress, Moment, NamedBy, ORDERED_FOR, Suspect, check, fate,
+    CheckedTable, Fate, MeshProgress, Moment, NamedBy, ORDERED_FOR, OverdueRepairs, Suspect, check,
+    fate,
 };
 use pgaa_core::status::EdgeRow;
 use pgaa_core::time::Mono;
@@ -41,14 +42,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two looks at whether something was named.
+/// How often an empty queue is polled.
 const REST: Duration = Duration::from_secs(2);
 
 /// The same while relations are created and dropped all the time.
 const CHURN: Duration = Duration::from_millis(500);
 
-/// Between two looks at whether the database is prepared: its deletes are remembered before the
-/// first of them.
+/// How often the database is polled until it is prepared: the slot for deletes must exist before the first delete.
 const BEFORE: Duration = Duration::from_millis(50);
 
 /// Between two rounds while rows are open.
@@ -60,8 +60,7 @@ const FOR_PEOPLE: Duration = Duration::from_secs(5);
 /// After a failure.
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 
-/// A check that fails for no longer than this is nobody's business: a node restarts, a line is
-/// cut for a moment.
+/// Shorter failures, such as those of a restart, are not reported.
 const FAILING_MAX: Duration = Duration::from_secs(10);
 
 /// Rows of one round.
@@ -123,17 +122,22 @@ fn moment(node: &AgentState) -> Moment {
 
 /// Checks for as long as this node is a member.
 pub async fn run(node: Arc<RowsContext>) {
+    tokio::join!(repeat_turns(&node), backlog::watch(&node));
+}
+
+async fn repeat_turns(node: &Arc<RowsContext>) {
     let mut state = CheckState {
         remembered: false,
         look: true,
         schema_changes: 0,
         set_aside: None,
         failing: FailingTables::default(),
+        overdue: OverdueRepairs::default(),
         absences: absence::Absences::default(),
     };
     let mut failing = None;
     loop {
-        let pause = match turn(&node, &mut state).await {
+        let pause = match turn(node, &mut state).await {
             Ok(pause) => {
                 failing = None;
                 node.rows.update_view(|view| view.set_blocked(None));
@@ -169,6 +173,7 @@ struct CheckState {
     set_aside: Option<i64>,
     absences: absence::Absences,
     failing: FailingTables,
+    overdue: OverdueRepairs,
 }
 
 /// Since when the comparisons of these tables have failed. That is usual for a moment while one is dropped or changed.
@@ -265,6 +270,7 @@ async fn check_queue(
     if named.is_empty() {
         state.look = false;
         state.failing.clear();
+        state.overdue = OverdueRepairs::default();
         return Ok(idle);
     }
     if !absence::can_decide(participants) {
@@ -288,7 +294,7 @@ async fn check_queue(
         named.into_iter().partition(QueuedRow::is_whole);
     let left = match rows.is_empty() {
         true => Remaining::ForPeople,
-        false => round(node, participants, rows, &mut state.failing).await?,
+        false => round(node, participants, rows, state).await?,
     };
     if left != Remaining::Open && !tables.is_empty() {
         whole_tables::compare(participants, tables).await?;
@@ -399,20 +405,23 @@ async fn round(
     node: &Arc<RowsContext>,
     participants: &Participants<'_>,
     named: Vec<QueuedRow>,
-    failing: &mut FailingTables,
+    state: &mut CheckState,
 ) -> anyhow::Result<Remaining> {
     let named = with_present_keys(node, named).await?;
     let (cut, exact): (Vec<QueuedRow>, Vec<QueuedRow>) = named.into_iter().partition(|one| one.cut);
     name_beginnings(node, participants, &cut).await?;
     let exact = canonical(node, exact).await?;
     let (suspects, began) = (by_table(&exact), node.clocks.mono());
-    let rounds = check(&MemberRows(participants), &suspects, true)
+    let mut rounds = check(&MemberRows(participants), &suspects, true)
         .await
         .map_err(told)?;
     let took = node.clocks.mono().since(began);
     debug!("{} queued rows were compared in {took:?}", exact.len());
     super::incidents::find(participants, &exact, &rounds).await?;
-    conclude(participants, exact, &rounds, failing).await?;
+    for (table, round) in &mut rounds {
+        state.overdue.report(table, round, node.clocks.mono());
+    }
+    conclude(participants, exact, &rounds, &mut state.failing).await?;
     Ok(match rounds.values().all(CheckedTable::stands) {
         false => Remaining::Open,
         true if rounds.values().any(CheckedTable::has_problems) => Remaining::ForPeople,
