@@ -73,6 +73,14 @@ pub enum AskKind {
     },
 }
 
+impl AskKind {
+    /// Should waiting nodes retry at once? Not after a failed attempt: two of them would wake each other without a pause.
+    #[must_use]
+    pub fn ends_lease(self) -> bool {
+        self == AskKind::Return { ended: true }
+    }
+}
+
 /// A question to a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ask {
@@ -109,7 +117,7 @@ pub enum Denial {
 pub struct Answer {
     /// Why not, if it was denied.
     pub denial: Option<Denial>,
-    /// The newest lease that this member has granted.
+    /// The newest lease that this member has granted, or that the asking node has returned.
     pub newest: Term,
     /// The last lease that the member has held itself.
     pub last: Term,

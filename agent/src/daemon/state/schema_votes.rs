@@ -199,7 +199,7 @@ pub async fn answer(node: &Arc<SchemaContext>, from: NodeId, ask: &Ask) -> Resul
     let now = node.clocks.mono();
     let answer = node.schema.votes.vote(cluster, from, ask, &around, now)?;
     if from != node.id() {
-        if matches!(ask.kind, AskKind::Return { .. }) {
+        if ask.kind.ends_lease() {
             node.schema.votes.freed.notify_one();
         } else if answer.denial == Some(Denial::Held(node.id())) {
             node.schema.votes.awaited.notify_one();

@@ -483,11 +483,10 @@ impl Program for Machine {
         match message {
             Message::Ask(ask, asked) if agent => {
                 let answer = self.vote(turn, id(sender), &ask);
-                let given_back = matches!(ask.kind, AskKind::Return { .. });
-                if given_back {
+                if ask.kind.ends_lease() {
                     self.claim.freed();
                 }
-                if !given_back {
+                if !matches!(ask.kind, AskKind::Return { .. }) {
                     turn.send(from, Message::Answer((ask.term, asked), answer));
                 }
             }

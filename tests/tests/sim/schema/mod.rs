@@ -206,3 +206,27 @@ fn at_most_one_node_changes_the_schema() {
         }
     }
 }
+
+/// All machines need the lease at once. Their links are slow and steady, so that chance breaks no tie.
+fn compete(seed: u64, traced: bool) -> Run {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let mut world = new_world(seed, traced, &mut rng);
+    let delay_ms = rng.random_range(10..300);
+    let slow = Weather {
+        delay_ms: (delay_ms, delay_ms + 5),
+        ..FINE
+    };
+    world.schedule(Mono(0), Fault::Weather(slow));
+    world.run(Mono(1_000));
+    Run {
+        verdict: calm_at_last(&mut world).and_then(|()| calm_at_last(&mut world)),
+        trace: world.trace.take().unwrap_or_default(),
+        tally: Tally::from([("leases", world.shared.leases)]),
+    }
+}
+
+#[test]
+fn competing_nodes_take_turns_over_slow_links() {
+    let test = "competing_nodes_take_turns_over_slow_links";
+    try_all(test, &[], 1_000, compete);
+}

@@ -49,6 +49,8 @@ pub struct Voter {
     until: Mono,
     /// Who waits: its last lease, and when it asked.
     waiting: BTreeMap<NodeId, (Term, Mono)>,
+    /// The newest term that each node has returned. A request that its return has overtaken is outdated.
+    returned: BTreeMap<NodeId, Term>,
     /// The joiner that was denied because of the lease, and when.
     joiner: Option<(NodeId, Mono)>,
     /// The last lease that this member has held itself.
@@ -64,6 +66,7 @@ impl Voter {
             since: now,
             until: now.plus(GRANT),
             waiting: BTreeMap::new(),
+            returned: BTreeMap::new(),
             joiner: None,
             last: Term(0),
         }
@@ -148,11 +151,17 @@ impl Voter {
         };
         Answer {
             denial,
-            newest: self.granted.term,
+            newest: self.newest_for(from),
             last: self.last,
             leases: self.granted.leases.values().copied().collect(),
             awaited: self.awaited(from, now),
         }
+    }
+
+    /// The term that a request of this node must exceed.
+    fn newest_for(&self, node: NodeId) -> Term {
+        let returned = self.returned.get(&node).copied();
+        self.granted.term.max(returned.unwrap_or_default())
     }
 
     fn judge(
@@ -178,7 +187,7 @@ impl Voter {
         if ask.kind == AskKind::Take {
             self.in_turn(from, ask.last, now)?;
         }
-        if !own && ask.term <= self.granted.term {
+        if !own && ask.term <= self.newest_for(from) {
             return Err(Denial::Outdated);
         }
         if !own {
@@ -218,10 +227,13 @@ impl Voter {
         if ended {
             self.waiting.remove(&from);
         }
-        let own = self.granted.term == term && self.granted.holder == Some(from);
-        // What was asked before may arrive after this: it is outdated then.
-        let unseen = self.granted.term < term && self.holder(now).is_none_or(|h| h == from);
-        if own || unseen {
+        let returned = self.returned.entry(from).or_default();
+        *returned = term.max(*returned);
+        if self.granted.term <= term && self.granted.holder == Some(from) {
+            self.granted.holder = None;
+        }
+        // If failed attempts raised the term too, they would outdate every request of the node whose turn it is.
+        if ended && self.granted.term < term && self.holder(now).is_none() {
             self.granted.term = term;
             self.granted.holder = None;
         }
