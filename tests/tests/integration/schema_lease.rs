@@ -162,3 +162,45 @@ fn of_two_nodes_one_alone_needs_its_operators_word() -> Result<()> {
         change(a, 0.0).map(drop)
     })
 }
+
+/// A denial by the node's own vote is quicker than any request of its rival.
+#[test]
+fn two_sites_that_change_the_schema_at_once_take_turns() -> Result<()> {
+    pgaa_tests::sites::across(&[0, 1], || {
+        play(2, |cluster| {
+            let nodes = cluster.each::<2>()?;
+            cluster.await_assembly(ASSEMBLY_MAX)?;
+            let create = |node: &Node, number: usize| {
+                let table = format!("{}{number}", node.name());
+                node.application_sql(&format!("create table {table} (id int primary key)"))
+            };
+            // The last holder goes second, so each node is first in turn once.
+            for (number, last_holder) in nodes.into_iter().enumerate() {
+                create(last_holder, 2)?;
+                cluster.eventually(seconds(30), "the lease is free", |_| {
+                    ensure!(
+                        last_holder
+                            .sql("select pgaa.schema_lease_held()")?
+                            .is_empty()
+                    );
+                    Ok(())
+                })?;
+                cluster.await_schema(last_holder)?;
+                thread::scope(|scope| {
+                    let other = scope.spawn(|| create(nodes[1], number));
+                    create(nodes[0], number).and(other.join().ok().context("the thread panicked")?)
+                })?;
+            }
+            for node in nodes {
+                cluster.await_schema(node)?;
+            }
+            for node in nodes {
+                let tables = node.application_sql(
+                    "select string_agg(tablename, ' ' order by tablename) from pg_tables where schemaname = 'public'",
+                )?;
+                ensure!(tables == "a0 a1 a2 b0 b1 b2", "{tables}");
+            }
+            Ok(())
+        })
+    })
+}
