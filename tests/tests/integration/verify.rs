@@ -34,6 +34,34 @@ fn table<'a>(report: &'a ComparisonReport, name: &str) -> Result<&'a TableReport
 }
 
 #[test]
+fn a_table_is_compared_as_soon_as_it_is_created_or_renamed() -> Result<()> {
+    play(2, |cluster| {
+        let [a, _] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        let compares = |arguments: &[&str], expected: &[&str]| {
+            let report = verify(a, arguments)?;
+            let compared: Vec<&str> = report.tables.iter().map(|t| t.table.as_str()).collect();
+            let is_right = |t: &TableReport| t.rows == 2 && t.finding() == ComparisonResult::Equal;
+            ensure!(compared == expected, "{report:?}");
+            ensure!(report.tables.iter().all(is_right), "{report:?}");
+            Ok(())
+        };
+        // Repeated, since the agent may happen to read the catalog just before a command.
+        for _ in 0..3 {
+            a.application_sql(
+                "create table draft (id int primary key); insert into draft values (1), (2)",
+            )?;
+            compares(&[], &["public.draft"])?;
+            a.application_sql("alter table draft rename to letter")?;
+            compares(&["letter"], &["public.letter"])?;
+            a.application_sql("drop table letter")?;
+            compares(&[], &[])?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
 fn rows_that_differ_are_found_and_rows_on_their_way_are_not() -> Result<()> {
     play(3, |cluster| {
         let nodes: [&Node; 3] = cluster.each()?;

@@ -8,6 +8,7 @@ mod member_tables;
 pub mod orphans;
 pub mod participants;
 pub mod pressure;
+mod scope;
 pub mod set_aside;
 pub mod structure;
 mod survey;

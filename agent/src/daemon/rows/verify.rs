@@ -4,8 +4,7 @@
 use super::checkpoint::{BackgroundComparison, Checkpointer, interrupted};
 use super::member_tables::{MemberTables, Overflow, Progress};
 use super::participants::Participants;
-use super::survey;
-use crate::daemon::state::agent::AgentState;
+use super::{scope, survey};
 use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::progress::VerifyCheckpoint;
 use crate::events::EventKind;
@@ -134,7 +133,7 @@ async fn compare_all(
     before: Option<VerifyCheckpoint>,
     news: &mpsc::Sender<News>,
 ) {
-    let (mut participants, left_out) = Participants::gather(node);
+    let (mut participants, mut left_out) = Participants::gather(node);
     let wish = before.as_ref().map_or(wish, |before| before.wish.clone());
     if let Some(name) = &wish.from {
         participants.choose(name);
@@ -144,6 +143,12 @@ async fn compare_all(
         None => Checkpointer::begin(node, wish.clone(), participants.nodes()),
     };
     let names = participants.names();
+    let replicated = scope::replicated(&participants)
+        .await
+        .unwrap_or_else(|error| {
+            left_out.push(format!("this node can't list its newest tables: {error}"));
+            node.status().tables.replicated.clone()
+        });
     let comparison = Comparison {
         participants: &participants,
         left_out: &left_out,
@@ -153,15 +158,15 @@ async fn compare_all(
     };
     let (structure, tables) = tokio::join!(
         super::structure::compare(&participants, &wish.tables),
-        each_table(comparison)
+        each_table(comparison, &replicated)
     );
     // Behind what was repaired.
     let compared: Vec<String> = tables.iter().map(|table| table.table.clone()).collect();
-    let known = BTreeSet::from_iter(participants.node().status().tables.replicated.clone());
+    let known = BTreeSet::from_iter(replicated);
     let compared: Vec<String> = compared.into_iter().filter(|t| known.contains(t)).collect();
     let orphans = super::orphans::look(&participants, &compared, wish.eager).await;
     let uncompared = match wish.tables.is_empty() {
-        true => Some(uncompared(&participants).await),
+        true => Some(uncompared(&participants, &known).await),
         false => None,
     };
     let report = ComparisonReport {
@@ -186,7 +191,10 @@ async fn compare_all(
 }
 
 /// What a comparison of everything leaves out, because it isn't replicated.
-async fn uncompared(participants: &Participants<'_>) -> UncomparedReport {
+async fn uncompared(
+    participants: &Participants<'_>,
+    compared: &BTreeSet<String>,
+) -> UncomparedReport {
     let asked = participants.nodes().into_iter().map(async |of| {
         let answer = participants.compare(of, "", CompareAsk::Unreplicated).await;
         let answer = answer.map_err(|failure| failure.to_string())?;
@@ -198,10 +206,11 @@ async fn uncompared(participants: &Participants<'_>) -> UncomparedReport {
     let mut report = UncomparedReport::of(join_all(asked).await);
     let status = participants.node().status().clone();
     report.waiting.clone_from(&status.tables.waiting);
+    report.waiting.retain(|one| !compared.contains(&one.table));
     report
 }
 
-async fn each_table(comparison: Comparison<'_>) -> Vec<TableReport> {
+async fn each_table(comparison: Comparison<'_>, replicated: &[String]) -> Vec<TableReport> {
     let Comparison {
         participants,
         wish,
@@ -209,7 +218,7 @@ async fn each_table(comparison: Comparison<'_>) -> Vec<TableReport> {
         ..
     } = comparison;
     let node = participants.node();
-    let mut chosen = choose(node, &wish.tables);
+    let mut chosen = scope::choose(replicated, &wish.tables);
     // If that is unknown, the comparison shows why.
     let has_large_objects = node.postgres.rows.has_large_objects().await.unwrap_or(true);
     if wish.tables.is_empty()
@@ -431,36 +440,4 @@ pub async fn in_background(
         (Err(_), None) => {}
     }
     compared
-}
-
-/// The tables by the names that an operator gave: with or without the schema.
-fn choose(node: &AgentState, wanted: &[String]) -> Vec<Result<String, (String, String)>> {
-    let mut replicated = node.status().tables.replicated.clone();
-    if wanted.is_empty() {
-        return replicated.into_iter().map(Ok).collect();
-    }
-    replicated.push(LARGE_OBJECTS.to_owned());
-    let named = |name: &String| {
-        let bare = |table: &&String| {
-            let table = table
-                .rsplit_once('.')
-                .map_or(table.as_str(), |(_, bare)| bare);
-            table == name.as_str()
-        };
-        let exact = replicated.iter().find(|table| *table == name);
-        let mut bares = replicated.iter().filter(bare);
-        match (exact, bares.next(), bares.next()) {
-            (Some(table), _, _) | (None, Some(table), None) => Ok(table.clone()),
-            (None, Some(_), Some(_)) => {
-                let why = "several schemas have a table of that name: name it with its schema";
-                Err((name.clone(), why.to_owned()))
-            }
-            (None, None, _) => {
-                let why = "is not replicated; which tables are, and why others are not: \
-                           pgaa-agent status";
-                Err((name.clone(), why.to_owned()))
-            }
-        }
-    };
-    wanted.iter().map(named).collect()
 }

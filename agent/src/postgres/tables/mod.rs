@@ -222,6 +222,27 @@ pub struct Tables {
 }
 
 impl Tables {
+    /// The tables whose inserts, updates and deletes are all replicated, sorted by name.
+    pub async fn replicated_in_full(&self) -> Result<Vec<String>, SqlError> {
+        let session = self.pool.take(Purpose::Compare).await?;
+        let (sql, excluded) = (sql!("tables"), &self.pool.excluded_schemas);
+        let sent = sent(&session).await?;
+        let rows = session
+            .rows(&sql, &[excluded, &sent.row_changes, &sent.whole_database])
+            .await?;
+        let replicated = members(&session).await?;
+        self.pool.give_back(session);
+        let mut names = Vec::new();
+        for row in &rows {
+            let sends_changes: bool = column(sql.name, row, 3)?;
+            let replicable: bool = column(sql.name, row, 4)?;
+            if sends_changes && replicable && replicated.contains(&column(sql.name, row, 0)?) {
+                names.push(column(sql.name, row, 1)?);
+            }
+        }
+        Ok(names)
+    }
+
     /// What the database holds and pglogical doesn't replicate, by kind.
     pub async fn unreplicated(&self) -> Result<Vec<Unreplicated>, SqlError> {
         let session = self.pool.take(Purpose::Look).await?;
