@@ -1,4 +1,4 @@
-//! The conflicts that a node has met.
+//! The conflicts that a node has detected.
 
 use super::{Align, Page, Table, Tint, words};
 use pgaa_core::conflicts::report::{ConflictReport, ConflictsReport, Counts, Hot, ShownConflict};
@@ -10,7 +10,7 @@ const HOT_SHOWN: usize = 5;
 pub fn write(page: &mut Page, report: &ConflictReport) {
     let since = words::age_of(report.since, report.at);
     let remark = format!(
-        "that {} met in the last {since}; every node meets those of the changes that come to it",
+        "on {} in the last {since}; each node records conflicts in the changes it receives",
         report.node
     );
     page.heading("CONFLICTS", &remark);
@@ -30,14 +30,17 @@ pub fn write(page: &mut Page, report: &ConflictReport) {
 
 fn sum(counts: &Counts) -> String {
     let mut text = format!(
-        "{} conflicts; {} ordinary updates of a row that another node had written last",
+        "conflicts: {}; routine updates of other nodes' rows: {}",
         counts.conflicts, counts.ordinary
     );
     if counts.unsure > 0 {
-        text += &format!("; {} unknown", counts.unsure);
+        text += &format!("; unknown: {}", counts.unsure);
     }
     if counts.untrusted_clock > 0 {
-        text += &format!("; {} decided by an untrusted clock", counts.untrusted_clock);
+        text += &format!(
+            "; decided by an untrusted clock: {}",
+            counts.untrusted_clock
+        );
     }
     text
 }
@@ -46,7 +49,7 @@ fn hot(page: &mut Page, what: &str, list: &[Hot]) {
     if list.is_empty() {
         return;
     }
-    page.heading(what, "with the most");
+    page.heading(what, "with the most conflicts");
     let mut table = Table::new(&[("CONFLICTS", Align::Right), ("", Align::Left)]);
     for hot in list.iter().take(HOT_SHOWN) {
         table.row(vec![
@@ -63,7 +66,7 @@ fn single(page: &mut Page, conflicts: &[ShownConflict]) {
     }
     page.heading(
         "NEWEST",
-        "rows and all that is known: -o json, or pgaa.conflict_history",
+        "-o json and pgaa.conflict_history have the rows and other details",
     );
     let mut table = Table::new(&[
         ("TIME", Align::Left),
@@ -114,7 +117,7 @@ pub fn brief(page: &mut Page, report: &ConflictsReport) {
         report.hour.conflicts, report.day.conflicts
     );
     page.heading("CONFLICTS", &remark);
-    page.paragraph("  last day: ", Tint::Plain, &sum(&report.day));
+    page.paragraph("  in the last day, ", Tint::Plain, &sum(&report.day));
     if report.day.conflicts > 0 {
         page.paragraph("  -> ", Tint::Plain, "pgaa-agent conflict list");
     }
