@@ -194,7 +194,7 @@ fn note_missing_here(
 fn parted(waiting: &TableWaiting) -> Finding {
     Finding {
         severity: Health::Critical,
-        code: FindingCode::TableParted.into(),
+        code: FindingCode::TableMismatch.into(),
         text: format!(
             "table {} is replicated, and {}: its rows can't be applied there",
             waiting.table,

@@ -174,8 +174,8 @@ fn note(node: &ClockContext, jump: ClockJump) {
             EventKind::MachineSuspended,
             format!("this machine was suspended for {:.1} s", time.as_secs_f64()),
         ),
-        ClockJump::StoodStill(time) => (
-            EventKind::StoodStill,
+        ClockJump::Stalled(time) => (
+            EventKind::Stalled,
             format!(
                 "this machine, or the agent, stood still for {:.1} s",
                 time.as_secs_f64()
@@ -186,7 +186,7 @@ fn note(node: &ClockContext, jump: ClockJump) {
     match jump {
         // The raw clock goes on through a step.
         ClockJump::Stepped(_) => {}
-        ClockJump::Suspended(_) | ClockJump::StoodStill(_) => node.skew.pairs.clear(),
+        ClockJump::Suspended(_) | ClockJump::Stalled(_) => node.skew.pairs.clear(),
     }
     node.skew.request_measurement();
     node.cluster.changed.notify_one();

@@ -126,7 +126,7 @@ pub enum EventKind {
     /// `pgaa.repairs` has them as they were.
     RowsSetAside,
     /// Another node's statement fails here: see the status code of the same name.
-    IndexFailed,
+    StatementFailed,
     /// Another node's refresh fails here: see the status code of the same name.
     RefreshFailed,
     /// `CREATE UNIQUE INDEX CONCURRENTLY` failed on this node. The agent dropped the invalid index, because pglogical
@@ -147,7 +147,7 @@ pub enum EventKind {
     /// The machine was suspended.
     MachineSuspended,
     /// The machine or the agent stalled.
-    StoodStill,
+    Stalled,
     /// A join token was created.
     TokenCreated,
     /// A join token was revoked.
@@ -232,13 +232,13 @@ impl EventKind {
             | Self::SchemaWithout
             | Self::TransactionEnded
             | Self::RowsSetAside
-            | Self::IndexFailed
+            | Self::StatementFailed
             | Self::RefreshFailed
             | Self::IndexDropped
             | Self::StructureDiffers
             | Self::ClockStepped
             | Self::MachineSuspended
-            | Self::StoodStill
+            | Self::Stalled
             | Self::TokenRevoked
             | Self::BackupFailed
             | Self::ArchiveFailing => Severity::Warning,

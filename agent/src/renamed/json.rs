@@ -15,14 +15,24 @@ pub fn status(text: &str) -> String {
         let groups =
             Vec::<Unreplicated>::deserialize(&report["tables"]["unreplicated"]).unwrap_or_default();
         if let Some(Value::Array(findings)) = report.get_mut("findings") {
-            let aliases: Vec<Value> = findings
-                .iter()
-                .filter_map(|one| alias(one, "code"))
-                .collect();
-            findings.extend(aliases);
+            add_old_codes(findings);
             findings.extend(groups.iter().flat_map(table_findings));
         }
+        if let Some(Value::Array(members)) = report.get_mut("members") {
+            members
+                .iter_mut()
+                .filter_map(|member| member.get_mut("findings")?.as_array_mut())
+                .for_each(add_old_codes);
+        }
     })
+}
+
+fn add_old_codes(findings: &mut Vec<Value>) {
+    let aliases: Vec<Value> = findings
+        .iter()
+        .filter_map(|one| alias(one, "code"))
+        .collect();
+    findings.extend(aliases);
 }
 
 /// The line of an event, and a second line if its kind has two names.
@@ -166,6 +176,15 @@ mod tests {
                 "not_replicable"
             ]
         );
+    }
+
+    #[test]
+    fn findings_of_members_appear_under_both_codes() {
+        let report = json!({"members": [{}, {"findings": [{"code": "cluster_split"}]}]});
+        let both =
+            json!([{"code": "cluster_split"}, {"code": "parted", "alias_of": "cluster_split"}]);
+        let read: Value = status(&report.to_string()).parse().unwrap();
+        assert_eq!(read, json!({"members": [{}, {"findings": both}]}));
     }
 
     #[test]

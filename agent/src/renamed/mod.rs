@@ -54,12 +54,29 @@ pub const RENAMED: &[(NameKind, &str, &str)] = &[
     (Code, "backup_proven", "backup_verified"),
     (Code, "buried", "node_removed"),
     (Code, "found_only_me", "single_node"),
+    (Code, "index_failed", "statement_failed"),
+    (Code, "parted", "cluster_split"),
     (Code, "promise_released", "vote_released"),
     (Code, "rejoining", "reinitialising"),
+    (Code, "row_not_mended", "row_not_repaired"),
     (Code, "rows_mended", "rows_repaired"),
     (Code, "slot_given_up", "slot_dropped"),
+    (Code, "slot_made_anew", "slot_recreated"),
+    (Code, "stood_still", "stalled"),
+    (Code, "table_parted", "table_mismatch"),
     (Code, "wal_let_go", "wal_discarded"),
 ];
+
+/// A finding's code in a metric's label and in messages to peers, where a rename must not show: a second series
+/// would alert twice, and an older agent doesn't know the current name.
+#[must_use]
+pub fn stable_code(code: &str) -> &str {
+    match Code.old(code) {
+        // No release has this old name in either place.
+        Some("wal_let_go") | None => code,
+        Some(old) => old,
+    }
+}
 
 impl NameKind {
     /// The old and the current name of each row of this kind, in the order of the table.

@@ -6,6 +6,7 @@
 mod backup;
 mod registry;
 
+use crate::renamed::stable_code;
 use pgaa_core::clock::ClockVerdict;
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Reach;
@@ -329,8 +330,9 @@ fn own_findings(text: &mut Scrape, report: &StatusReport) {
             Health::Degraded => "degraded",
             Health::Critical => "critical",
         };
+        let code = stable_code(&finding.code);
         *counts
-            .entry(labels(&[("code", &finding.code), ("severity", severity)]))
+            .entry(labels(&[("code", code), ("severity", severity)]))
             .or_default() += 1.0;
     }
     text.metric(
@@ -379,6 +381,22 @@ mod tests {
     use super::*;
     use crate::cli::render::fixture;
     use pgaa_core::observed::DiskFacts;
+
+    #[test]
+    fn a_renamed_code_keeps_its_one_series() {
+        let mut report = fixture::odd_clock();
+        report.findings.truncate(1);
+        for (code, label) in [
+            (FindingCode::RowNotRepaired, "row_not_mended"),
+            (FindingCode::WalDiscarded, "wal_discarded"),
+        ] {
+            report.findings[0].code = code.into();
+            let text = render(&report, 0);
+            let series = text.lines().filter(|it| it.starts_with("pgaa_problems"));
+            let expected = format!("pgaa_problems{{code=\"{label}\",severity=\"critical\"}} 1");
+            assert_eq!(Vec::from_iter(series), [expected]);
+        }
+    }
 
     #[test]
     fn the_alerts_and_the_dashboard_use_only_metrics_that_exist() {

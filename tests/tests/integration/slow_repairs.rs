@@ -61,6 +61,7 @@ fn a_repair_that_a_transaction_blocks_is_reported() -> Result<()> {
         open.query("begin; insert into item values (1, 'uncommitted')")?;
         a.let_go("repair_requested")?;
         cluster.eventually(WARNING_MAX, "status names the row", |_| {
+            a.tells("row_not_repaired", "public.item 1")?;
             a.tells("row_not_mended", "public.item 1")
         })?;
         open.query("rollback")?;

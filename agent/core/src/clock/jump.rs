@@ -35,7 +35,7 @@ pub enum ClockJump {
     /// The machine was suspended for so long.
     Suspended(Duration),
     /// The machine, or this process, stood still for so long, while the clocks went on.
-    StoodStill(Duration),
+    Stalled(Duration),
 }
 
 /// Remembers the last look.
@@ -60,7 +60,7 @@ impl Looks {
         }
         let late = positive(monotonic).saturating_sub(period);
         if late > LATE_MAX {
-            jumps.push(ClockJump::StoodStill(late));
+            jumps.push(ClockJump::Stalled(late));
         }
         let step = wall.saturating_sub(boot);
         if step.unsigned_abs() > STEP_MIN_US {
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(seen(ticks(-4_000, 1_000, 1_000)), [step]);
         let asleep = ClockJump::Suspended(Duration::from_secs(60));
         assert_eq!(seen(ticks(61_000, 1_000, 61_000)), [asleep]);
-        let still = ClockJump::StoodStill(Duration::from_secs(9));
+        let still = ClockJump::Stalled(Duration::from_secs(9));
         assert_eq!(seen(ticks(10_000, 10_000, 10_000)), [still]);
         // Clocks that stopped with the machine, until NTP set the time right.
         let step = ClockJump::Stepped(60_000_000);

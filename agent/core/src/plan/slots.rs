@@ -112,7 +112,7 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
             let name = view.roster.name_of(subscriber);
             plan.findings.push(Finding {
                 severity: Health::Critical,
-                code: FindingCode::SlotMadeAnew.into(),
+                code: FindingCode::SlotRecreated.into(),
                 text: format!(
                     "someone dropped and recreated the slot of {name}: {name} lacks the changes in \
                      between"

@@ -30,7 +30,7 @@ const MESH_WIDE: [FindingCode; 10] = [
     FindingCode::RowsOrphaned,
     FindingCode::RowsRemoved,
     FindingCode::RowsSplit,
-    FindingCode::TableParted,
+    FindingCode::TableMismatch,
 ];
 
 /// A problem of other members.

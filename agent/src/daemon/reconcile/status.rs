@@ -109,7 +109,7 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
     if let Some(reason) = node.cluster.parted().filter(|_| !left) {
         findings.push(Finding {
             severity: Health::Critical,
-            code: FindingCode::Parted.into(),
+            code: FindingCode::ClusterSplit.into(),
             text: reason,
             command: "pgaa-agent node list, on both sides".to_owned(),
         });
@@ -178,7 +178,7 @@ fn rows_findings(node: &DaemonContext) -> Vec<Finding> {
     findings.extend(problems.map(|why| {
         let text = format!("a row is not the same on all nodes and can't be repaired: {why}");
         finding(
-            FindingCode::RowNotMended,
+            FindingCode::RowNotRepaired,
             text,
             "pgaa-agent verify --repair --dry-run",
         )

@@ -69,7 +69,7 @@ fn tell(node: &SchemaContext, problems: Vec<String>) {
         .replace_index_work(IndexWork { problems, progress });
     let now = node.schema.index_work().problems.clone();
     for problem in now.iter().filter(|one| !before.problems.contains(one)) {
-        node.event(EventKind::IndexFailed, in_words(problem));
+        node.event(EventKind::StatementFailed, in_words(problem));
     }
 }
 

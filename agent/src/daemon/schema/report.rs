@@ -86,7 +86,7 @@ pub fn findings(node: &SchemaContext) -> Vec<Finding> {
              pgaa-agent node reinit {}",
             node.settings.node.name.as_str()
         );
-        finding(Health::Degraded, FindingCode::IndexFailed, text, &help)
+        finding(Health::Degraded, FindingCode::StatementFailed, text, &help)
     });
     let progress = indexes.progress.iter().map(|progress| {
         let text = format!("creating an index that another node has created: {progress}");

@@ -5,6 +5,7 @@ use super::{
     SHORT_BYTES_MAX, TEXT_BYTES_MAX, Taken, bad, counted, endpoints, endpoints_out, name, node,
     node_out, optional_ordinal, text, text_out, uuid, uuid_out, word,
 };
+use crate::renamed::{NameKind, stable_code};
 use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerWish};
 use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::ids::{DataEpoch, KeyPrint, Lsn, NodeId};
@@ -185,13 +186,14 @@ pub(super) fn record_out(record: &NodeRecord) -> wire::NodeRecord {
 }
 
 fn finding(finding: wire::SharedFinding) -> Taken<Finding> {
+    let code = text("finding.code", finding.code, SHORT_BYTES_MAX)?;
     Ok(Finding {
         severity: if finding.critical {
             Health::Critical
         } else {
             Health::Degraded
         },
-        code: ReportedCode::new(text("finding.code", finding.code, SHORT_BYTES_MAX)?),
+        code: ReportedCode::new(NameKind::Code.current(&code).map_or(code, str::to_owned)),
         text: text("finding.text", finding.text, TEXT_BYTES_MAX)?,
         command: text("finding.command", finding.command, TEXT_BYTES_MAX)?,
     })
@@ -200,7 +202,7 @@ fn finding(finding: wire::SharedFinding) -> Taken<Finding> {
 fn finding_out(finding: &Finding) -> wire::SharedFinding {
     wire::SharedFinding {
         critical: finding.severity == Health::Critical,
-        code: text_out(&finding.code, SHORT_BYTES_MAX),
+        code: text_out(stable_code(&finding.code), SHORT_BYTES_MAX),
         text: text_out(&finding.text, TEXT_BYTES_MAX),
         command: text_out(&finding.command, TEXT_BYTES_MAX),
     }
@@ -286,5 +288,21 @@ fn edge_out(provider: NodeId, edge: &EdgeReport) -> wire::Edge {
         position: edge.position.0,
         refused: edge.refused,
         relayed_by: edge.relayed_by.map(node_out).unwrap_or_default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renamed_code_travels_under_its_old_name() {
+        let sent = wire::SharedFinding {
+            code: "table_parted".to_owned(),
+            ..Default::default()
+        };
+        let received = finding(sent.clone()).unwrap();
+        assert_eq!(received.code, "table_mismatch");
+        assert_eq!(finding_out(&received), sent);
     }
 }

@@ -36,14 +36,14 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         Code::EdgeWaiting => "changes wait for those of another node",
         Code::ConflictUndecided => "an edge has stopped until you decide a conflict",
         Code::HbaError => "PostgreSQL can't read a line of its access rules or settings",
-        Code::IndexFailed => "a statement of another node fails here",
+        Code::StatementFailed => "a statement of another node fails here",
         Code::IndexProgress => "an index of another node is being created",
         Code::JobFailing => "a periodic job of the agent keeps failing",
         Code::JoinProblem => "this node can't join",
         Code::MemberProblem => "another member has a problem",
         Code::RefreshFailed => "a materialized view can't be refreshed",
         Code::RolePending => "a change of a role can't be applied",
-        Code::RowNotMended => "a row differs and can't be repaired",
+        Code::RowNotRepaired => "a row differs and can't be repaired",
         Code::RowsUnchecked => "rows wait to be compared",
         Code::SchemaDiffers => "the nodes have different definitions",
         Code::SchemaLease => "one node has been changing the schema for long",
@@ -79,7 +79,7 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         | Code::NeedsResync
         | Code::NoHome
         | Code::NotReady
-        | Code::Parted
+        | Code::ClusterSplit
         | Code::PeerUnreachable
         | Code::PlainSequence
         | Code::ProviderUnreachable
@@ -95,11 +95,11 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         | Code::SenderBlocked
         | Code::SequenceEnds
         | Code::SlotAlarm
-        | Code::SlotMadeAnew
+        | Code::SlotRecreated
         | Code::SlotRetains
         | Code::Standby
         | Code::TableDiverged
-        | Code::TableParted
+        | Code::TableMismatch
         | Code::UpdatesUndone
         | Code::UpgradePending
         | Code::WalDiscarded

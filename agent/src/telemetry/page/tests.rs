@@ -104,7 +104,7 @@ fn names_stay_text() {
 fn texts_that_can_quote_rows_are_not_shown() {
     let secret = "Key (mail)=(b@example.org)";
     let mut report = fixture::mesh();
-    report.findings = vec![finding(FindingCode::RowNotMended.into(), secret)];
+    report.findings = vec![finding(FindingCode::RowNotRepaired.into(), secret)];
     report.members[1].findings = vec![
         finding(FindingCode::ApplyStuck.into(), secret),
         finding(ReportedCode::new("of_a_later_version".to_owned()), secret),
@@ -128,7 +128,7 @@ fn texts_that_can_quote_rows_are_not_shown() {
     );
     assert!(!html.contains("example.org"), "{html}");
     for shown in [
-        "row_not_mended on",
+        "row_not_repaired on",
         "apply_stuck on <bdi>node-2",
         "of_a_later_version",
         "pgaa-agent verify",

@@ -49,7 +49,7 @@ fn a_slot_that_somebody_made_anew_is_no_slot() {
     let mut world = World::converged();
     let slots = &mut world.postgres_mut().slots;
     slots.get_mut(&World::slot_name(2)).unwrap().made_anew = true;
-    assert_eq!(world.text(), "Critical slot_made_anew\n");
+    assert_eq!(world.text(), "Critical slot_recreated\n");
     let holders = world.with_inputs(crate::plan::slots_for).unwrap();
     assert!(!holders.contains(&node(2)) && holders.contains(&node(3)));
 }
