@@ -229,8 +229,8 @@ fn settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
         plan.findings.push(Finding {
             severity: Health::Critical,
             code: FindingCode::HbaError.into(),
-            text: format!("PostgreSQL can't read its access rules: {error}"),
-            command: "SELECT * FROM pg_hba_file_rules WHERE error IS NOT NULL".to_owned(),
+            text: format!("PostgreSQL can't read its access rules or settings: {error}"),
+            command: "correct the file, then SELECT pg_reload_conf()".to_owned(),
         });
     }
 }

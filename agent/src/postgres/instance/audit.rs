@@ -132,11 +132,13 @@ pub fn backstop_bytes(settings: &[SettingRow]) -> Option<u64> {
 fn refused(line: &FileRow, restart_pending: &[String]) -> Option<String> {
     let error = line.error.as_deref()?;
     let name = line.name.as_deref().unwrap_or_default();
-    // PostgreSQL calls a value that waits for a restart an error as well.
-    if restart_pending
+    // PostgreSQL reports a change that needs a restart as an error too. A removed line has no name, only this
+    // untranslated message.
+    let is_removed = error.ends_with("cannot be changed without restarting the server");
+    let is_pending = restart_pending
         .iter()
-        .any(|pending| pending.eq_ignore_ascii_case(name))
-    {
+        .any(|pending| pending.eq_ignore_ascii_case(name));
+    if is_removed || is_pending {
         return None;
     }
     let name = if name.is_empty() {
@@ -280,6 +282,27 @@ mod tests {
         let with = |version| audit(&[row("pgaa.module_version", version)], &files, &needed);
         assert_eq!(with(module::VERSION), Audit::default());
         assert_eq!(with("0").restart_pending, [LIBRARIES]);
+    }
+
+    #[test]
+    fn a_removed_line_that_needs_a_restart_is_no_error() {
+        let settings = [SettingRow {
+            pending_restart: true,
+            ..row("port", "5433")
+        }];
+        let error = "parameter \"port\" cannot be changed without restarting the server";
+        let files = [FileRow {
+            error: Some(error.to_owned()),
+            ..FileRow::default()
+        }];
+        let expected = Audit {
+            restart_pending: vec!["port".to_owned()],
+            ..Audit::default()
+        };
+        assert_eq!(
+            audit(&settings, &files, &RequiredSettings::default()),
+            expected
+        );
     }
 
     #[test]

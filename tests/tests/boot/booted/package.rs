@@ -68,7 +68,13 @@ fn an_upgrade_under_load_breaks_no_edge() -> Result<()> {
 
 /// The upgrade asks for one restart, which brings the server module and its triggers.
 fn loads_the_module(yard: &Yard, machine: &Machine) -> Result<()> {
-    let mut pending = machine.status()?.node.restart_pending;
+    let report = machine.status()?;
+    let findings = report.findings;
+    ensure!(
+        findings.iter().all(|f| f.code != "hba_error"),
+        "{findings:?}"
+    );
+    let mut pending = report.node.restart_pending;
     // Releases before 0.2.0 had a log of their own.
     pending.retain(|setting| setting != "logging_collector");
     ensure!(pending == ["shared_preload_libraries"], "{pending:?}");
