@@ -76,17 +76,7 @@ impl Clocks {
     /// The raw clock, which nobody sets or slews, and how far the wall clock is ahead of it.
     #[must_use]
     pub fn instants(&self) -> Instants {
-        let mut best = self.bracket();
-        for _ in 1..BRACKETS_MAX {
-            if best.error_us <= BRACKET_GOOD_US {
-                break;
-            }
-            let next = self.bracket();
-            if next.error_us < best.error_us {
-                best = next;
-            }
-        }
-        best
+        narrowest(|| self.bracket(), |instants| instants.error_us.into())
     }
 
     /// The wall clock between two looks at the raw one.
@@ -106,11 +96,7 @@ impl Clocks {
     /// The clocks between which a step or a pause shows.
     #[must_use]
     pub fn ticks(&self) -> Ticks {
-        Ticks {
-            wall_us: self.wall_us(),
-            monotonic_us: read_us(ClockId::CLOCK_MONOTONIC),
-            boot_us: read_us(ClockId::CLOCK_BOOTTIME),
-        }
+        bracketed_ticks(|| self.wall_us(), read_us)
     }
 
     /// Microseconds since 1970 UTC.
@@ -125,10 +111,36 @@ impl Clocks {
 }
 
 /// So good a bracket is not tried again.
-const BRACKET_GOOD_US: u32 = 10;
+const BRACKET_GOOD_US: i64 = 10;
 
 /// A process is seldom interrupted twice within microseconds.
 const BRACKETS_MAX: usize = 3;
+
+/// Retries a reading of several clocks that was preempted, and returns the one with the smallest error.
+fn narrowest<T>(read: impl Fn() -> T, error_us: impl Fn(&T) -> i64) -> T {
+    let mut best = read();
+    for _ in 1..BRACKETS_MAX {
+        if error_us(&best) <= BRACKET_GOOD_US {
+            break;
+        }
+        best = std::cmp::min_by_key(best, read(), &error_us);
+    }
+    best
+}
+
+/// Without the bracket, preemption between two readings would look like a step or a suspension.
+fn bracketed_ticks(wall_us: impl Fn() -> i64, read_us: impl Fn(ClockId) -> i64) -> Ticks {
+    let read = || {
+        let before_us = read_us(ClockId::CLOCK_BOOTTIME);
+        let ticks = Ticks {
+            wall_us: wall_us(),
+            monotonic_us: read_us(ClockId::CLOCK_MONOTONIC),
+            boot_us: read_us(ClockId::CLOCK_BOOTTIME),
+        };
+        (ticks, ticks.boot_us.saturating_sub(before_us))
+    };
+    narrowest(read, |(_, width_us)| *width_us).0
+}
 
 /// Microseconds of one of the kernel's clocks; those that are asked for here exist on every Linux
 /// since 2.6.39.
@@ -181,6 +193,23 @@ async fn ask(settings: &ClockSettings, now: Wall) -> io::Result<SourceReport> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn preemption_between_readings_moves_no_clock_against_another() {
+        const PAUSE_US: i64 = 82_000;
+        for preempted_after in 1..=3 {
+            let readings = std::cell::Cell::new(0);
+            let now = || {
+                readings.set(readings.get() + 1);
+                PAUSE_US * i64::from(readings.get() > preempted_after)
+            };
+            let ticks = bracketed_ticks(now, |_| now());
+            assert_eq!(
+                [ticks.wall_us, ticks.monotonic_us, ticks.boot_us],
+                [PAUSE_US; 3]
+            );
+        }
+    }
 
     #[test]
     fn periods_meet_at_their_common_multiples() {
