@@ -26,6 +26,9 @@ pub const APPLICATION: &str = "games";
 /// The longest any question to a machine may take, seconds.
 const ASK_MAX: &str = "30";
 
+/// The same for dpkg, which writes and syncs an unstripped agent on a disk that other scenarios share.
+const DPKG_MAX: &str = "120";
+
 /// What a machine is, whether it runs or not.
 #[derive(Debug)]
 pub struct Machine {
@@ -264,11 +267,12 @@ impl Machine {
 
     /// A command inside, as root.
     pub fn command(&self, program: &str, arguments: &[&str]) -> Result<Command> {
+        let limit = if program == "dpkg" { DPKG_MAX } else { ASK_MAX };
         let mut command = clean("nsenter");
         command
             .arg(format!("--target={}", self.leader()?))
             .args(["--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup"])
-            .args(["--root", "--wdns=/", "timeout", ASK_MAX, program])
+            .args(["--root", "--wdns=/", "timeout", limit, program])
             .args(arguments);
         Ok(command)
     }
