@@ -230,7 +230,8 @@ fn settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
             severity: Health::Critical,
             code: FindingCode::HbaError.into(),
             text: format!("PostgreSQL can't read its access rules or settings: {error}"),
-            command: "correct the file, then SELECT pg_reload_conf()".to_owned(),
+            command: "correct the errors in pg_hba_file_rules and pg_file_settings, and reload"
+                .to_owned(),
         });
     }
 }
