@@ -36,14 +36,17 @@ pub fn install() {
 
 /// Adds one of pglogical's messages to the stream.
 ///
+/// It is never marked as the callback's last write, so it has no position. In the commit callback that would be the
+/// transaction's end, and the subscriber could confirm it before it has committed.
+///
 /// # Safety
 ///
 /// Call it from a callback of the output plug-in.
 unsafe fn emit(context: *mut pg_sys::LogicalDecodingContext, message: &[u8]) {
     // SAFETY: PostgreSQL copies the message.
     unsafe {
-        pg_sys::OutputPluginPrepareWrite(context, true);
+        pg_sys::OutputPluginPrepareWrite(context, false);
         pg_sys::appendBinaryStringInfo((*context).out, message.as_ptr().cast(), message.len() as _);
-        pg_sys::OutputPluginWrite(context, true);
+        pg_sys::OutputPluginWrite(context, false);
     }
 }

@@ -4,6 +4,7 @@
 mod broken_link;
 mod catch_up;
 mod dead_node;
+mod feedback;
 mod positions;
 mod waiting;
 
