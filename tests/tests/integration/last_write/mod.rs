@@ -169,10 +169,13 @@ fn a_row_of_unknown_age_is_recorded_only_if_it_may_be_newer() -> Result<()> {
         apart(cluster, all, || {
             a.application_sql("update t set v = 'older' where id = 1")?;
             b.application_sql("update t set v = 'newer' where id = 1")?;
-            discard_commit_times(cluster, b)
+            b.stop_agent()?;
+            discard_commit_times(cluster, b)?;
+            // The first local commit bounds the age of the rows. Any change before it may be older than they are.
+            b.sql("select pg_current_xact_id()")?;
+            a.application_sql("update t set v = 'routine' where id = 2")?;
+            b.start_agent()
         })?;
-        await_rows(cluster, &all, &[("t", "(1,newer) (2,)")])?;
-        a.application_sql("update t set v = 'routine' where id = 2")?;
         await_rows(cluster, &all, &[("t", "(1,newer) (2,routine)")])?;
         let recorded =
             b.sql("select distinct object_key from pgaa.conflict_history where object_name = 't'")?;
@@ -183,7 +186,6 @@ fn a_row_of_unknown_age_is_recorded_only_if_it_may_be_newer() -> Result<()> {
 
 /// A start without commit times discards them. Vacuum does so only behind all replication slots.
 fn discard_commit_times(cluster: &Cluster, node: &Node) -> Result<()> {
-    node.stop_agent()?;
     for tracked in ["off", "on"] {
         node.sql(&format!(
             "alter system set track_commit_timestamp = {tracked}"
@@ -196,5 +198,5 @@ fn discard_commit_times(cluster: &Cluster, node: &Node) -> Result<()> {
             node.sql("select").map(drop)
         })?;
     }
-    node.start_agent()
+    Ok(())
 }
