@@ -37,6 +37,24 @@ fn copies(node: &Node, wanted: u16) -> Result<()> {
 }
 
 #[test]
+fn missing_copies_are_reported_as_soon_as_writes_are_open() -> Result<()> {
+    play_unstarted(3, |cluster| {
+        let nodes: [&Node; 3] = cluster.each()?;
+        for node in nodes {
+            node.configure_agent(&cluster.config(1))?;
+            node.amend_agent("[durability]\ncopies = 4\n")?;
+            cluster.boot(&[node])?;
+            cluster.eventually(ASSEMBLY_MAX, "writes are open", |_| {
+                ensure!(node.status()?.node.gate_open);
+                Ok(())
+            })?;
+            node.tells("copies_missing", "of 4 nodes")?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
 fn two_nodes_that_change_one_row_at_once_go_on() -> Result<()> {
     play_unstarted(3, |cluster| {
         let nodes: [&Node; 3] = cluster.each()?;

@@ -62,16 +62,21 @@ pub async fn run(node: Arc<FailoverContext>) {
     }
 }
 
-/// Sets whom commits wait for before the first application may write.
-pub async fn begin(node: &Arc<AgentState>) -> anyhow::Result<()> {
+/// Sets and reports whom commits wait for, before the first application may write.
+pub async fn begin(node: &Arc<FailoverContext>) -> anyhow::Result<()> {
     let policy = node.settings.policy.durability;
     let subscribers = subscribers_of(node);
     let all = subscribers.keys().copied().collect();
     let standbys = standbys(node, &policy, &subscribers, &all);
-    match written(node)? == standbys {
-        true => Ok(()),
-        false => write(node, &standbys).await,
+    if written(node)? != standbys {
+        write(&node.agent, &standbys).await?;
     }
+    if policy.copies > 1 && node.failover.durability().is_none() {
+        let keeper = DurabilityKeeper::new(Arc::clone(node), policy);
+        let report = keeper.observed(&subscribers, &all, None);
+        node.failover.replace_durability(Some(report));
+    }
+    Ok(())
 }
 
 struct DurabilityKeeper {
@@ -110,7 +115,7 @@ impl DurabilityKeeper {
         }
     }
 
-    /// Returns when the next check is due, which is soon when a commit waits for long.
+    /// Returns when the next check is due, which is soon when a commit waits for long or the server is reloading.
     ///
     /// Subscribers confirm what isn't replicated (temporary tables, other databases) only together with the
     /// next row that is. So a commit that still waits at the second look gets a heartbeat.
@@ -119,7 +124,9 @@ impl DurabilityKeeper {
         let mut before = None;
         // An election waits for the next turn.
         let votes = self.node.home_lease.watch_vote();
-        while self.node.clocks.mono().since(since) < REST
+        let is_reloading = self.differs_since.is_some_and(|at| since.since(at) < REST);
+        let pause = if is_reloading { TICK } else { REST };
+        while self.node.clocks.mono().since(since) < pause
             && !votes.has_changed().unwrap_or_default()
         {
             self.node.clocks.pulse(TICK).await;
@@ -217,8 +224,16 @@ impl DurabilityKeeper {
             self.node.failover.replace_durability(None);
             return;
         }
-        let mut report = self.observed(subscribers, waits, now);
+        let overridden = self
+            .differs_since
+            .filter(|since| now.since(*since) > RELOAD_MAX)
+            .map(|_| waits.standbys.clone());
+        let mut report = self.observed(subscribers, &self.confirmations.confirming(), overridden);
         self.tell(&report, now);
+        // Copies count only once the server waits for them.
+        if self.differs_since.is_some() && !report.is_short() {
+            return;
+        }
         report.short_since = self.short.map(|(since, _)| {
             let ago_ms = i64::try_from(now.since(since).as_millis()).unwrap_or(i64::MAX);
             Wall(self.node.clocks.wall().0.saturating_sub(ago_ms))
@@ -234,28 +249,24 @@ impl DurabilityKeeper {
     fn observed(
         &self,
         subscribers: &Subscribers,
-        waits: &CommitWaits,
-        now: Mono,
+        confirming: &BTreeSet<NodeId>,
+        overridden: Option<String>,
     ) -> DurabilityReport {
-        let confirming = self.confirmations.confirming();
         let silent = subscribers.keys().filter(|node| !confirming.contains(node));
         let names = self.node.cluster.with_roster(|roster| {
             silent
                 .map(|node| roster.name_of(*node))
                 .collect::<BTreeSet<_>>()
         });
-        let overridden = self
-            .differs_since
-            .is_some_and(|since| now.since(since) > RELOAD_MAX);
         let others = match overridden {
-            true => 0,
-            false => confirming.len().min(self.policy.others()),
+            Some(_) => 0,
+            None => confirming.len().min(self.policy.others()),
         };
         DurabilityReport {
             copies_wanted: self.policy.copies,
             copies: u16::try_from(others + 1).unwrap_or(u16::MAX),
             lacks_other_site: self.policy.sites > 1
-                && (overridden || !reaches_other_site(subscribers, &confirming)),
+                && (overridden.is_some() || !reaches_other_site(subscribers, confirming)),
             // Under a floor only the home's commits can wait, and only until a majority has stored it.
             strict: self.policy.strict
                 && !(self.policy.trusts_witness
@@ -263,7 +274,7 @@ impl DurabilityKeeper {
                     && self.node.home_lease.standing().0.home != Some(self.node.id())),
             short_since: None,
             silent: names.into_iter().flatten().collect(),
-            overridden: overridden.then(|| waits.standbys.clone()),
+            overridden,
             released: self.released,
         }
     }

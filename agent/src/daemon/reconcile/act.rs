@@ -234,7 +234,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             let life = node.cluster.life();
             let replicated = lease::replicates(life.stage);
             sql.ddl.replicate_schema(replicated, life.ordinal).await?;
-            durability::begin(&node.agent).await?;
+            durability::begin(&node.for_failover).await?;
             set_gate(node, Gate::Open).await
         }
         Action::ShutGate => set_gate(node, Gate::Shut).await,
