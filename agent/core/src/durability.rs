@@ -272,7 +272,7 @@ pub struct DurabilityReport {
     pub short_since: Option<Wall>,
     /// The names of the members that confirm nothing.
     pub silent: Vec<String>,
-    /// What `synchronous_standby_names` is, where somebody else has set it.
+    /// What `synchronous_standby_names` is, where somebody else has set it or the agent can't update it.
     pub overridden: Option<String>,
     /// How many commits had to return early since the agent started, because another node needed their
     /// locks to go on.
@@ -297,7 +297,7 @@ impl DurabilityReport {
     pub fn in_words(&self) -> String {
         if let Some(standbys) = &self.overridden {
             return format!(
-                "synchronous_standby_names is '{standbys}', which the agent has not set"
+                "synchronous_standby_names is '{standbys}', which the agent has not set or cannot update (is a disk full?)"
             );
         }
         let silent = match self.silent.as_slice() {

@@ -55,6 +55,31 @@ fn missing_copies_are_reported_as_soon_as_writes_are_open() -> Result<()> {
 }
 
 #[test]
+fn standbys_that_cannot_be_saved_are_reported() -> Result<()> {
+    play_unstarted(3, |cluster| {
+        let nodes: [&Node; 3] = cluster.each()?;
+        let [a, _, c] = nodes;
+        start(cluster, &nodes, "copies = 2")?;
+        cluster.eventually(seconds(10), "a waits for b", |_| copies(a, 2))?;
+        // A directory in place of the temporary file fails this write alone.
+        let temporary = format!("state/synchronous-standbys.{}.new", a.agent_pid()?);
+        std::fs::create_dir(a.file(&temporary))?;
+        cluster.boot(&[c])?;
+        cluster.eventually(ASSEMBLY_MAX, "a reports its stale standbys", |_| {
+            a.tells("copies_missing", "synchronous_standby_names")
+        })?;
+        std::fs::remove_dir(a.file(&temporary))?;
+        cluster.eventually(RECOVERY_MAX, "a recovers", |_| copies(a, 2))?;
+        let standbys = "select count(*) from pg_stat_replication where sync_priority > 0";
+        cluster.eventually(seconds(10), "b and c are standbys", |_| {
+            ensure!(a.sql(standbys)? == "2");
+            Ok(())
+        })?;
+        Ok(())
+    })
+}
+
+#[test]
 fn two_nodes_that_change_one_row_at_once_go_on() -> Result<()> {
     play_unstarted(3, |cluster| {
         let nodes: [&Node; 3] = cluster.each()?;

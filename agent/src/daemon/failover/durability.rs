@@ -89,7 +89,7 @@ struct DurabilityKeeper {
     confirmations: Confirmations,
     /// Commits that block an apply worker, and since when.
     in_the_way: BTreeMap<WaitingCommit, Mono>,
-    /// Since when the server has had other standbys than were written.
+    /// Since when the server has had other standbys than it should.
     differs_since: Option<Mono>,
     written_at: Option<Mono>,
     /// Since when there are too few copies, and whether that was told.
@@ -209,13 +209,18 @@ impl DurabilityKeeper {
             return Ok(());
         }
         let is_written = written(&self.node)? == standbys;
-        self.differs_since = self.differs_since.filter(|_| is_written).or(Some(now));
+        self.differs_since.get_or_insert(now);
         let lately = self.written_at.is_some_and(|at| now.since(at) < REWRITE);
         if lately && is_written {
             return Ok(());
         }
         self.written_at = Some(now);
-        write(&self.node.agent, standbys).await
+        write(&self.node.agent, standbys).await?;
+        if !is_written {
+            // The server gets time to reload each new value.
+            self.differs_since = Some(now);
+        }
+        Ok(())
     }
 
     fn report(&mut self, subscribers: &Subscribers, waits: &CommitWaits, now: Mono) {
