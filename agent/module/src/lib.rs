@@ -34,7 +34,7 @@ mod own_table;
 mod parameters;
 mod patch;
 mod pg;
-
+mod restored_copy;
 mod routine;
 mod row;
 mod row_time;
@@ -79,6 +79,7 @@ pub extern "C-unwind" fn _PG_init() {
         GucFlags::default(),
     );
     order::install();
+    restored_copy::install();
     mesh_settings::install();
     supervisor::install();
     worker::install();

@@ -70,8 +70,11 @@ pub async fn bring(
         RestorePurpose::Side | RestorePurpose::Anew => Lasting::Yes,
         RestorePurpose::Passing => Lasting::No,
     };
-    side.configure(&restore_command(&program, &side, &stanza), lasting)?;
+    let restore_command = restore_command(&program, &side, &stanza);
+    side.configure(&restore_command, lasting)?;
     side.start().await?;
+    // Its next start needs no recovery.
+    side.configure(&restore_command, lasting)?;
     Ok(side)
 }
 

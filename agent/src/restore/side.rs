@@ -113,7 +113,7 @@ impl RestoredInstance {
         let data = self.scratch.path("data");
         durable::write(&data.join("postgresql.auto.conf"), b"", 0o600)?;
         let prepared = self.prepared_transactions()?;
-        let mut text = self.conf(restore_command, lasting, prepared);
+        let mut text = self.conf(restore_command, lasting, prepared)?;
         if self.major()? >= 18 {
             text += "max_active_replication_origins = 1000\n";
         }
@@ -132,7 +132,12 @@ impl RestoredInstance {
         )?)
     }
 
-    fn conf(&self, restore_command: &str, lasting: Lasting, prepared: u32) -> String {
+    fn conf(
+        &self,
+        restore_command: &str,
+        lasting: Lasting,
+        prepared: u32,
+    ) -> anyhow::Result<String> {
         let at = |part: &str| self.scratch.path(part).display().to_string();
         let quoted = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"));
         let anew = self.scratch.manifest().purpose == RestorePurpose::Anew;
@@ -155,8 +160,9 @@ impl RestoredInstance {
             "# Nothing in it may reach out, or act by itself.".to_owned(),
             format!(
                 "shared_preload_libraries = {}",
-                quoted(&self.libraries(lasting))
+                quoted(&self.libraries(lasting)?)
             ),
+            format!("pgaa.restored_tablespaces = '{}'", at("tablespaces")),
             "max_logical_replication_workers = 0".to_owned(),
             "archive_mode = off".to_owned(),
             "autovacuum = off".to_owned(),
@@ -172,13 +178,25 @@ impl RestoredInstance {
             "recovery_target_action = promote".to_owned(),
         ];
         lines.extend(recovery_lines(self.scratch.manifest().target));
-        lines.join("\n") + "\n"
+        Ok(lines.join("\n") + "\n")
     }
 
-    /// The agent reads a temporary copy, so users' functions need the module there. One that is kept depends on no library.
-    fn libraries(&self, lasting: Lasting) -> String {
-        let module = (lasting == Lasting::No).then(|| self.module()).flatten();
-        module.map(|path| format!("\"{path}\"")).unwrap_or_default()
+    /// The module keeps recovery out of the live tablespaces, and confines users' functions while the agent reads a temporary copy.
+    /// One that is kept depends on no library afterwards.
+    fn libraries(&self, lasting: Lasting) -> anyhow::Result<String> {
+        let recovers = self.scratch.manifest().stage != RestoreStage::Ready;
+        let module = (recovers || lasting == Lasting::No)
+            .then(|| self.module())
+            .flatten();
+        let live = fs::read_dir(self.settings.postgres.data_dir.join("pg_tblspc"));
+        if recovers && module.is_none() && live.is_ok_and(|mut links| links.next().is_some()) {
+            bail!(
+                "the copy could write into this server's tablespaces, because there is no server module for \
+                 PostgreSQL {}: restore on another machine, or install a package that has the module",
+                self.major()?
+            );
+        }
+        Ok(module.map(|path| format!("\"{path}\"")).unwrap_or_default())
     }
 
     /// Installs the module for the backup's major version, if the agent has one.

@@ -60,7 +60,13 @@ pub fn on_locks_released(callback: fn(is_commit: bool)) {
 ///
 /// The manager must exist, and `decode` must accept its records.
 pub unsafe fn replace_decoder(manager: pg_sys::RmgrIds::Type, decode: Decode) -> Option<Decode> {
-    let table = (&raw mut pg_sys::RmgrTable).cast::<pg_sys::RmgrData>();
-    // SAFETY: this process has its own copy of the table, with an entry for each resource manager.
-    unsafe { (*table.add(manager as usize)).rm_decode.replace(decode) }
+    // SAFETY: the caller's promise.
+    unsafe { (*resource_manager(manager)).rm_decode.replace(decode) }
+}
+
+/// An entry of this process's own copy of `RmgrTable`.
+pub fn resource_manager(manager: pg_sys::RmgrIds::Type) -> *mut pg_sys::RmgrData {
+    (&raw mut pg_sys::RmgrTable)
+        .cast::<pg_sys::RmgrData>()
+        .wrapping_add(manager as usize)
 }
