@@ -144,29 +144,12 @@ fn may_be_foreign(origin: u16, xid: u32) -> bool {
     };
     let known = OWNERS.with_borrow(|owners| owners.get(&origin).copied());
     let owner = known.filter(is_current).unwrap_or_else(|| {
-        let owner = in_transaction(|| look_up(origin));
+        let owner = pg::in_transaction(|| look_up(origin));
         OWNERS.with_borrow_mut(|owners| owners.insert(origin, owner));
         owner
     });
     match owner {
         Owner::Mesh(since) => since.is_some_and(|since| xid.wrapping_sub(since).cast_signed() < 0),
         Owner::Other { .. } => true,
-    }
-}
-
-/// A WAL sender has none between the transactions that it sends.
-fn in_transaction<T>(work: impl FnOnce() -> T) -> T {
-    // SAFETY: restores what the end of a transaction resets. An error ends a sender.
-    unsafe {
-        if pg_sys::IsTransactionOrTransactionBlock() {
-            pg_sys::AcceptInvalidationMessages();
-            return work();
-        }
-        let (memory, resources) = (pg_sys::CurrentMemoryContext, pg_sys::CurrentResourceOwner);
-        pg_sys::StartTransactionCommand();
-        let result = work();
-        pg_sys::AbortCurrentTransaction();
-        (pg_sys::CurrentMemoryContext, pg_sys::CurrentResourceOwner) = (memory, resources);
-        result
     }
 }

@@ -15,7 +15,6 @@ fn named(name: &[u8]) -> Option<Function> {
         b"send_row_change" => changes::send_row_change,
         b"replace_trigger" => internal_trigger::replace_trigger,
         b"keep_newer_v1" if worker::applies_for_mesh() => trigger::keep_newer,
-        b"receive_mark" if worker::applies_for_mesh() => crate::order::receive_mark,
         b"applied_by_author" if worker::applies_for_mesh() => crate::order::applied_by_author,
         b"route_in_stream" if worker::applies_for_mesh() => crate::arrival::late::route_in_stream,
         b"hold_truncate" if worker::applies_for_mesh() => crate::arrival::late::hold_truncate,

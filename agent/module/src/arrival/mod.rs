@@ -9,8 +9,9 @@ pub mod late_commit;
 pub mod protocol;
 mod unreadable;
 
+use crate::order::{self, mark::Mark};
 use crate::pg::Relation;
-use crate::sender::wire::PAYLOAD;
+use crate::sender::wire::{MARK, PAYLOAD};
 use pgrx::pg_sys::{self, Datum, Oid, RangeVar};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::ffi::{c_char, c_int, c_long, c_void};
@@ -81,7 +82,22 @@ unsafe extern "C-unwind" fn is_taken(message: *const u8, length: usize) -> bool 
     } else if message.starts_with(b"C") {
         late_commit::finish();
     }
-    unreadable::take(message) || late::take(message)
+    take_mark(message) || unreadable::take(message) || late::take(message)
+}
+
+/// Returns whether the message was a mark.
+fn take_mark(message: &[u8]) -> bool {
+    let Some(mut values) = message.strip_prefix(MARK).map(protocol::Reader) else {
+        return false;
+    };
+    let Some(mark) = values
+        .value()
+        .and_then(|text| Mark::parse(text.to_str().ok()?))
+    else {
+        pgrx::error!("the provider has sent a mark that this server module can't read");
+    };
+    order::receive_mark(mark, values.value().as_deref());
+    true
 }
 
 /// pglogical sleeps only for a subscription's `apply_delay`, which the mesh never sets. But it reads that value from an unpinned

@@ -41,6 +41,11 @@ impl Reader<'_> {
         )
     }
 
+    /// The next value of a row, unless it is null.
+    pub fn value(&mut self) -> Option<CString> {
+        (self.byte()? == b't').then(|| self.text(4))?
+    }
+
     /// The kind of the message, and the provider's number of the table if it is about one.
     pub fn header(&mut self) -> Option<(u8, usize)> {
         let (kind, _flags) = (self.byte()?, self.byte()?);

@@ -78,8 +78,7 @@ pub fn note(error: &pg_sys::ErrorData) {
     }
     // SAFETY: the text is null or terminated.
     let context = unsafe { bytes(error.context) };
-    // A mark precedes the changes of its transaction, which is not at fault.
-    let context = message::context(&context).filter(|it| it.table != Some(b"pgaa.stream_mark"));
+    let context = message::context(&context);
     let source = (database.into(), subscription, context.is_some());
     // Escapes can make a text six times as long.
     let texts = [TEXT_BYTES_MAX, TEXT_BYTES_MAX / 8].into_iter();

@@ -1,4 +1,4 @@
-//! Which node each replication origin stands for. Needs a transaction.
+//! Which node each replication origin stands for.
 
 use super::mark::Node;
 use crate::own_function::find_own_function;
@@ -28,7 +28,8 @@ thread_local! {
 /// The result of `pgaa.stream_origins()`; none before the agent has installed that.
 pub fn read() -> Vec<Origin> {
     // SAFETY: the function takes no argument and returns an int8[] without nulls.
-    let numbers = find_own_function(c"stream_origins", &[]).and_then(|function| unsafe {
+    let numbers = pg::in_transaction(|| unsafe {
+        let function = find_own_function(c"stream_origins", &[])?;
         let array =
             pg::with_latest_snapshot(|| pg_sys::OidFunctionCall0Coll(function, pg_sys::InvalidOid));
         Vec::<i64>::from_datum(array, false)

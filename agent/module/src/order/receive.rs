@@ -1,13 +1,14 @@
-//! The trigger that takes a mark: it waits for the transaction's causes, and switches to its author's origin.
+//! Receives a mark: waits for the transaction's causes, begins it, and switches to its author's origin.
 
 use super::mark::{Mark, Relayed};
 use super::{Authorship, Knowledge, origins, progress, wait};
-use crate::own_function::own_function;
-use crate::pg::{self, Call, RowTrigger};
+use crate::own_function::{call_with, own_function};
+use crate::pg::Call;
 use crate::rule::Commit;
 use crate::worker;
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
 use std::cell::{Cell, RefCell};
+use std::ffi::CStr;
 
 thread_local! {
     /// The origin of this worker's subscription, once its stream has brought a mark.
@@ -82,43 +83,35 @@ pub fn await_dependant(time_ms: i64) -> bool {
     end.is_none_or(|end| progress::await_waiter(worker::remote_commit().origin, end, time_ms))
 }
 
-/// The trigger of `pgaa.stream_mark`. It stores nothing.
-#[pg_guard]
-pub extern "C-unwind" fn receive_mark(call: Call) -> pg_sys::Datum {
-    let RowTrigger { table, row, .. } = call.row_trigger();
-    if table.schema() != worker::own_schema() {
-        pgrx::error!("this function is a trigger of pgaa.stream_mark");
+/// Call it in place of pglogical's insert into `pgaa.stream_mark`. pglogical commits the transaction that it begins.
+pub fn receive_mark(mark: Mark, skipped: Option<&CStr>) {
+    let provider = PROVIDER.get().unwrap_or(worker::remote_commit().origin);
+    PROVIDER.set(Some(provider));
+    // The provider may have applied earlier transactions of a relayed author before it could relay them.
+    let earlier = mark.relayed.map(|it| (it.author, it.previous));
+    for (node, position) in mark.after.iter().chain(&earlier) {
+        wait::until_applied(*node, *position);
     }
-    // SAFETY: the table is ours, so both columns are texts.
-    let text = row.datum(1).map(|text| unsafe { pg::c_string(text) });
-    let skipped = row.datum(2);
-    let Some(mark) = text.and_then(|text| Mark::parse(text.to_str().ok()?)) else {
-        pgrx::error!("the provider has sent a mark that this server module can't read");
-    };
-    prepare(&mark);
+    // SAFETY: as pglogical's ensure_transaction().
+    unsafe {
+        let memory = pg_sys::CurrentMemoryContext;
+        pg_sys::SetCurrentStatementStartTimestamp();
+        pg_sys::StartTransactionCommand();
+        pg_sys::CurrentMemoryContext = memory;
+    }
+    adopt_author(&mark, provider);
     CURRENT.set(Some(mark));
     if let Some(rows) = skipped {
         let queue = own_function(c"queue_rows", &[pg_sys::TEXTOID]);
-        // SAFETY: the function takes one text, and returns void.
-        unsafe { pg_sys::OidFunctionCall1Coll(queue, pg_sys::DEFAULT_COLLATION_OID, rows) };
+        // SAFETY: the function takes one text.
+        unsafe { call_with(queue, &[crate::changes::text(rows)]) };
+        crate::pg::next_command();
     }
-    0.into()
 }
 
-fn prepare(mark: &Mark) {
-    let provider = PROVIDER.get().unwrap_or(worker::remote_commit().origin);
-    PROVIDER.set(Some(provider));
-    for (node, position) in &mark.after {
-        wait::until_applied(*node, *position);
-    }
+fn adopt_author(mark: &Mark, provider: u16) {
     match mark.relayed {
-        Some(Relayed {
-            author,
-            previous,
-            end,
-        }) => {
-            // The provider may have applied earlier ones before it could relay them.
-            wait::until_applied(author, previous);
+        Some(Relayed { author, end, .. }) => {
             match origins::by_node(author).filter(|origin| origin.number != 0) {
                 Some(origin) => claim(origin.number, end),
                 None => refuse("this node no longer subscribes to its author"),

@@ -1,4 +1,5 @@
-//! An apply worker's wait for another node's transactions. It holds no snapshot and no row lock meanwhile, and nothing waits for it.
+//! An apply worker's wait for another node's transactions. The deadlock detector can't see it, so the worker waits outside of any
+//! transaction, without a lock or a snapshot.
 
 use super::mark::Node;
 use super::origins::{self, Origin};
@@ -45,19 +46,15 @@ fn awaitable(node: Node) -> Option<Origin> {
     origins::by_node(node).filter(|origin| origin.number != 0 && !origin.is_waived)
 }
 
-/// Returns when a position of a node is visible here, or is no longer expected. Call it from the trigger of a mark.
+/// Returns when a position of a node is visible here, or is no longer expected. Call it between two transactions.
 pub fn until_applied(node: Node, position: u64) {
     let is_missing = |origin: &Origin| progress::visible(origin.number) < position;
     let Some(mut origin) = awaitable(node).filter(is_missing) else {
         return;
     };
     progress::announce_wait(origin.number, position);
-    // SAFETY: pglogical has pushed one snapshot for this row, and doesn't use it. It gets another one back.
-    unsafe { pg_sys::PopActiveSnapshot() };
-    // CREATE INDEX CONCURRENTLY waits for the end of each transaction that it has seen with a snapshot, and the awaited
-    // stream may wait for that index.
-    // SAFETY: the transaction has used no table of users yet. An abort releases the lock only if it is held.
-    unsafe { pg_sys::VirtualXactLockTableCleanup() };
+    // SAFETY: sets a variable of this process. The agent reads it as the start of the wait.
+    unsafe { pg_sys::SetCurrentStatementStartTimestamp() };
     let mut is_reported = false;
     while !sleep(origin, position) {
         if !std::mem::replace(&mut is_reported, true) {
@@ -75,38 +72,13 @@ pub fn until_applied(node: Node, position: u64) {
     if is_reported {
         report(String::new());
     }
-    // SAFETY: replaces the lock and the snapshot. The awaited transactions may have changed the schema.
-    unsafe {
-        pg_sys::VirtualXactLockTableInsert(virtual_id(&*pg_sys::MyProc));
-        pg_sys::AcceptInvalidationMessages();
-        pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
-    }
-}
-
-#[cfg(any(feature = "pg15", feature = "pg16"))]
-fn virtual_id(process: &pg_sys::PGPROC) -> pg_sys::VirtualTransactionId {
-    pg_sys::VirtualTransactionId {
-        backendId: process.backendId,
-        localTransactionId: process.lxid,
-    }
-}
-
-#[cfg(not(any(feature = "pg15", feature = "pg16")))]
-fn virtual_id(process: &pg_sys::PGPROC) -> pg_sys::VirtualTransactionId {
-    pg_sys::VirtualTransactionId {
-        procNumber: process.vxid.procNumber,
-        localTransactionId: process.vxid.lxid,
-    }
 }
 
 /// Returns whether the position is visible.
 fn sleep(origin: Origin, position: u64) -> bool {
-    // SAFETY: no scan is open. The exit aborts the transaction, which has written nothing.
-    unsafe {
-        pg_sys::InvalidateCatalogSnapshot();
-        if is_terminated() {
-            pg_sys::proc_exit(0);
-        }
+    if is_terminated() {
+        // SAFETY: no transaction is open.
+        unsafe { pg_sys::proc_exit(0) };
     }
     progress::await_visible(origin.number, position, CHECK_MS)
 }

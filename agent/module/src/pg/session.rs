@@ -82,3 +82,22 @@ pub fn set(name: &CStr, value: &CStr, action: GucAction::Type) {
     // SAFETY: PostgreSQL copies the strings.
     unsafe { pg_sys::set_config_option(name, value, context, source, action, true, 0, false) };
 }
+
+/// Runs reads in the current transaction, or else in one of their own. For processes that an error ends.
+pub fn in_transaction<T>(work: impl FnOnce() -> T) -> T {
+    // SAFETY: restores what the end of a transaction resets.
+    unsafe {
+        if pg_sys::IsTransactionOrTransactionBlock() {
+            pg_sys::AcceptInvalidationMessages();
+            return work();
+        }
+        let (memory, resources) = (pg_sys::CurrentMemoryContext, pg_sys::CurrentResourceOwner);
+        let position = pg_sys::replorigin_session_origin_lsn;
+        pg_sys::StartTransactionCommand();
+        let result = work();
+        pg_sys::AbortCurrentTransaction();
+        (pg_sys::CurrentMemoryContext, pg_sys::CurrentResourceOwner) = (memory, resources);
+        pg_sys::replorigin_session_origin_lsn = position;
+        result
+    }
+}

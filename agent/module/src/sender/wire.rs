@@ -47,8 +47,11 @@ pub fn mark_table() -> Vec<u8> {
     data(&[b"R\0", &MARK_TABLE, b"\x05pgaa\0\x0cstream_mark\0", columns])
 }
 
+/// How the insert of a mark begins. Its two values follow.
+pub const MARK: &[u8] = b"I\0\0\0\0\x01NT\0\x02";
+
 pub fn insert_mark(mark: &Mark, skipped: Option<&[u8]>) -> Vec<u8> {
-    let mut message = data(&[b"I\0", &MARK_TABLE, b"NT\0\x02"]);
+    let mut message = data(&[MARK]);
     push_value(&mut message, Some(mark.text().as_bytes()));
     push_value(&mut message, skipped);
     message

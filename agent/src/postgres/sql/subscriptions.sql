@@ -1,7 +1,9 @@
 -- Subscriptions of the local node, and whether their apply workers run. Reads only.
 -- pglogical names a worker's process "pglogical apply <database>:<subscription>".
 WITH activity AS MATERIALIZED (
-    SELECT v.backend_type, v.query, v.xact_start, v.backend_start
+    SELECT v.backend_type, v.query, v.backend_start,
+           -- It waits for causal order before it begins the transaction.
+           coalesce(v.xact_start, CASE WHEN pg_catalog.starts_with(v.query, 'waiting for ') THEN v.query_start END) AS xact_start
       FROM pg_catalog.pg_stat_activity AS v
      WHERE v.backend_type LIKE 'pglogical apply %'
 )

@@ -1,6 +1,6 @@
 -- What the server module needs for causal order and relays. docs/design/causal-order.md
 
--- In apply workers the module replaces this body (agent/module/src/order/receive.rs). Without the module there is no order,
+-- The module takes marks out of the stream (agent/module/src/order/receive.rs). Without the module there is no order,
 -- and a relayed transaction would get the wrong author.
 CREATE OR REPLACE FUNCTION pgaa.receive_mark() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
