@@ -23,6 +23,7 @@ mod index_builds;
 mod internal_trigger;
 mod jobs;
 mod large_objects;
+mod lock_policy;
 mod merge;
 mod mesh_settings;
 mod native;

@@ -1,7 +1,7 @@
 //! The hook around all utility statements.
 
 use crate::pg::tree::Tree;
-use crate::{confine, home, large_objects, notify, statement};
+use crate::{confine, home, large_objects, lock_policy, notify, statement};
 use pgrx::pg_sys;
 use pgrx::pg_sys::NodeTag::{
     T_AlterOwnerStmt, T_CommentStmt, T_GrantStmt, T_NotifyStmt, T_ReassignOwnedStmt,
@@ -51,7 +51,7 @@ unsafe extern "C-unwind" fn run(
     let entered = unsafe { statement::stack::enter(planned, text, context) };
     let tag = tree.tag();
     // SAFETY: passes the call on, with the statement or a copy of it. This frame owns nothing, so an error may jump over it.
-    home::explaining(|| unsafe {
+    let next = || unsafe {
         NEXT.unwrap_or(standard_ProcessUtility)(
             entered.planned,
             text,
@@ -62,7 +62,8 @@ unsafe extern "C-unwind" fn run(
             destination,
             completion,
         )
-    });
+    };
+    lock_policy::limit(tag, || home::explaining(next));
     statement::stack::leave(entered);
     match tag {
         T_NotifyStmt => notify::note_statement(tree),

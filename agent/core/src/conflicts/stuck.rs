@@ -43,7 +43,7 @@ pub struct Stuck {
     pub lock_holders: Vec<String>,
 }
 
-/// Only schema changes have a limit to how long they wait for a lock.
+/// Only statements have a lock timeout; rows wait without one.
 const LOCK_TIMEOUT: &str = "55P03";
 
 /// In the detail of an error it precedes the statement of a schema change (`pgaa.fail_change()`).
@@ -240,7 +240,7 @@ impl StuckEdges {
         let one = |stuck: &Stuck| {
             let provider = stuck.provider?;
             let reason = match stuck.waits() {
-                true => format!("a schema change waits for {}", awaited(stuck)),
+                true => format!("{} waits for {}", waiter(stuck), awaited(stuck)),
                 false => format!("{} fails: {}", change(&stuck.failure), message(stuck)),
             };
             let failure = ApplyFailure {
@@ -292,6 +292,13 @@ fn message(stuck: &Stuck) -> String {
     text
 }
 
+fn waiter(stuck: &Stuck) -> &'static str {
+    match stuck.failure.relation.as_deref() {
+        Some("pgaa.stream_truncate") => "a TRUNCATE",
+        _ => "a schema change",
+    }
+}
+
 /// "a lock of shop (process 4711, active: SELECT 1)"
 fn awaited(stuck: &Stuck) -> String {
     match stuck.lock_holders.is_empty() {
@@ -305,8 +312,9 @@ fn text(stuck: &Stuck, name: Option<&str>, held: Option<&str>, now: Mono) -> Str
     let whose = name.unwrap_or("another node");
     if stuck.waits() {
         return format!(
-            "a schema change of {whose} has been waiting for {} s, and all later changes of {whose} with it: \
+            "{} of {whose} has been waiting for {} s, and all later changes of {whose} with it: \
              for {}",
+            waiter(stuck),
             now.since(stuck.since).as_secs(),
             awaited(stuck)
         );

@@ -6,7 +6,7 @@
 use crate::policy::ConflictResolution;
 use crate::schema::order::{ChangeOrder, Diverged};
 
-/// How often a transaction is tried that met others, or a lock: that may pass by itself.
+/// Attempts at a transaction that deadlocks or is cancelled.
 const TRIES_MAX: u32 = 4;
 
 /// The SQLSTATE of a schema change that waits for earlier ones, which have not come from their author.
@@ -119,12 +119,12 @@ fn meets_another(sqlstate: &str) -> bool {
     ["23505", "23P01"].contains(&sqlstate)
 }
 
-/// May the same transaction succeed later? Resources (class 53), a server that stops (57P) and the disk (58)
-/// have nothing to do with it. Transactions that met one another (40), locks and cancelled statements pass soon. Whoever
+/// May the same transaction succeed later? Resources (class 53), another session's lock (55P03), a server that stops (57P) and the disk (58)
+/// have nothing to do with it. Transactions that met one another (40) and cancelled statements pass soon. Whoever
 /// waited for a table that was dropped (XX000) finds the one that has its name now, or it is missing then, too.
 pub(super) fn passes(sqlstate: &str, times: u32) -> bool {
-    const SOON: [&str; 4] = ["40", "55006", "55P03", "57014"];
-    const LATER: [&str; 3] = ["53", "57P", "58"];
+    const SOON: [&str; 3] = ["40", "55006", "57014"];
+    const LATER: [&str; 4] = ["53", "55P03", "57P", "58"];
     let is_in = |states: &[&str]| states.iter().any(|state| sqlstate.starts_with(state));
     is_in(&LATER) || (is_in(&SOON) && times < TRIES_MAX) || (sqlstate == "XX000" && times == 1)
 }

@@ -53,9 +53,11 @@ async fn end_holders(node: &SchemaContext, edge: &Stuck, holders: &[&LockHolder]
         return Ok(());
     }
     for holder in holders.iter().filter(|holder| holder.can_end) {
-        node.postgres.ddl.end_lock_holder(holder).await?;
+        if !node.postgres.ddl.end_lock_holder(holder).await? {
+            continue;
+        }
         let text = format!(
-            "a transaction was ended because it had held up a schema change of another node for {} s: {}",
+            "a transaction was ended because it had held up a schema change or TRUNCATE of another node for {} s: {}",
             limit.as_secs(),
             holder.in_words()
         );

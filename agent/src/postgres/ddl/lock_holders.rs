@@ -51,13 +51,13 @@ impl Ddl {
         rows.iter().map(one).collect()
     }
 
-    /// Has it give its locks back.
-    pub async fn end_lock_holder(&self, holder: &LockHolder) -> Result<(), SqlError> {
-        self.pool
-            .pooled(Purpose::Change)
-            .rows(&sql!("lock_holder_end"), &[&holder.pid])
+    /// Ends its transaction if that still blocks a worker, and returns whether it did.
+    pub async fn end_lock_holder(&self, holder: &LockHolder) -> Result<bool, SqlError> {
+        let session = self.pool.pooled(Purpose::Change);
+        let ended = session
+            .maybe(&sql!("lock_holder_end"), &[&holder.pid])
             .await?;
-        Ok(())
+        Ok(ended.is_some())
     }
 }
 

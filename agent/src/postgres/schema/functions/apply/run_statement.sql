@@ -25,7 +25,6 @@ BEGIN
             RETURN;
         END IF;
     END IF;
-    PERFORM pg_catalog.set_config('lock_timeout', '3s', true);
     IF change.tag = 'CREATE MATERIALIZED VIEW' AND NOT facts ? 'no_data' THEN
         PERFORM pgaa.fill_named_views(facts);
     END IF;
@@ -42,9 +41,6 @@ BEGIN
     PERFORM pgaa.adopt_settings(change.author, change.settings);
     -- Its author had them checked, perhaps against his temporary tables.
     PERFORM pg_catalog.set_config('check_function_bodies', 'off', true);
-    -- Behind a session that holds the table for long all others would queue. The apply worker tries again, and
-    -- lets them through in between.
-    PERFORM pg_catalog.set_config('lock_timeout', '3s', true);
     PERFORM pg_catalog.set_config('pgaa.author', change.ordinal::text, true),
             pg_catalog.set_config('pgaa.keeps_range', CASE WHEN keeps_range THEN 'on' ELSE '' END, true);
     IF facts ? 'assume_immutable' THEN
@@ -62,12 +58,10 @@ BEGIN
         PERFORM pgaa.rename_suspects();
     END IF;
     IF change.seen ? 'steps' OR change.tag = 'ALTER SCHEMA' THEN
-        PERFORM pg_catalog.set_config('lock_timeout', '3s', true);
         -- An older author sends no steps.
         PERFORM pgaa.pause_writers(change.tag, coalesce(change.seen -> 'steps', (
             SELECT pg_catalog.jsonb_agg(pg_catalog.jsonb_build_object('table', pgaa.name_of(c.oid))) FROM pg_catalog.pg_class AS c
              WHERE c.relkind = 'r' AND c.relnamespace = pg_catalog.to_regnamespace(pg_catalog.quote_ident(pgaa.fact(facts, 'new_name'))))));
-        PERFORM pg_catalog.set_config('lock_timeout', '0', true);
     END IF;
     IF change.tag = 'CREATE SCHEMA' OR facts ? 'sets_owner' THEN
         PERFORM pgaa.note_owners(ARRAY(SELECT c.object FROM pgaa.changed_owners() AS c
