@@ -15,9 +15,6 @@ use std::ffi::CStr;
 /// The prefix of the logical message that precedes such a commit. Its origin may be dropped before it is read.
 const IS_FOREIGN: &CStr = c"pgaa.foreign_origin";
 
-/// pglogical's names, and the agent's.
-const OWN_PREFIXES: [&[u8]; 2] = [b"pgl_", b"pgaa_"];
-
 /// `DoNotReplicateId`
 const NOT_REPLICATED: u16 = u16::MAX;
 
@@ -75,6 +72,11 @@ fn on_transaction(event: XactEvent::Type) {
     order::log(IS_FOREIGN, "");
 }
 
+/// pglogical names an origin after its provider, which may be a server outside the mesh. The agent's own have a prefix.
+fn is_of_mesh(name: &str) -> bool {
+    name.starts_with("pgaa_") || name.starts_with("pgl_") && name.contains("_pgaa_")
+}
+
 /// Needs a transaction.
 fn look_up(origin: u16) -> Owner {
     let cache = pg_sys::SysCacheIdentifier::REPLORIGIDENT;
@@ -85,8 +87,7 @@ fn look_up(origin: u16) -> Owner {
     };
     // SAFETY: the second column is the name, a text.
     let name = unsafe { entry.datum(2).map(|name| pg::c_string(name)) }.unwrap_or_default();
-    let name = name.to_bytes();
-    match OWN_PREFIXES.iter().any(|own| name.starts_with(own)) {
+    match is_of_mesh(&name.to_string_lossy()) {
         true => Owner::Mesh(entry.xmin()),
         false => other,
     }

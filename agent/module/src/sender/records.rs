@@ -157,12 +157,14 @@ impl<'a> Record<'a> {
             pg_sys::ParseCommitRecord(record.header.xl_info, record.main_data.cast(), &mut parsed)
         };
         let prepared: u32 = parsed.twophase_xid.into();
+        // An origin that another database has used and dropped may have the number of a later member.
+        let is_here = parsed.dbId == pg::database();
         Some(CommitRecord {
             origin: record.record_origin,
             xid: if prepared == 0 { self.xid() } else { prepared },
             start: self.0.ReadRecPtr,
             end: self.0.EndRecPtr,
-            origin_end: parsed.origin_lsn,
+            origin_end: if is_here { parsed.origin_lsn } else { 0 },
             origin_at: parsed.origin_timestamp,
         })
     }
