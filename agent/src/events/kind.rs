@@ -129,8 +129,8 @@ pub enum EventKind {
     StatementFailed,
     /// Another node's refresh fails here: see the status code of the same name.
     RefreshFailed,
-    /// `CREATE UNIQUE INDEX CONCURRENTLY` failed on this node. The agent dropped the invalid index, because pglogical
-    /// can't apply rows to a table that has one. Correct the rows and create the index again.
+    /// `CREATE UNIQUE INDEX CONCURRENTLY` failed on this node. The agent dropped the invalid index, because it
+    /// could refuse other nodes' rows. Correct the rows and create the index again.
     IndexDropped,
     /// The nodes' structures differ. `pgaa-agent verify` shows how.
     StructureDiffers,

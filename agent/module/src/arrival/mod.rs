@@ -23,6 +23,7 @@ unsafe extern "C-unwind" {
     fn build_column_default(table: &Relation, column: c_int) -> *mut pg_sys::Node;
     fn OidInputFunctionCall(function: Oid, text: *mut c_char, kind: Oid, modifier: i32) -> Datum;
     fn pg_usleep(microseconds: c_long);
+    fn ExecOpenIndices(target: *mut pg_sys::ResultRelInfo, is_speculative: bool);
 }
 
 type GetCopyData = unsafe extern "C" fn(*mut c_void, *mut *mut u8, c_int) -> c_int;
@@ -38,11 +39,12 @@ pub fn install() {
         GET_COPY_DATA = std::mem::transmute::<*mut c_void, Option<GetCopyData>>(address);
         address
     };
-    let calls: [(*const (), *const ()); 5] = [
+    let calls: [(*const (), *const ()); 6] = [
         (get_copy_data as _, next_message as _),
         (table_openrv as _, open_table as _),
         (build_column_default as _, column_default as _),
         (OidInputFunctionCall as _, read_value as _),
+        (ExecOpenIndices as _, open_indexes as _),
         (pg_usleep as _, skip_apply_delay as _),
     ];
     for (function, replacement) in calls {
@@ -103,6 +105,18 @@ fn take_mark(message: &[u8]) -> bool {
 /// pglogical sleeps only for a subscription's `apply_delay`, which the mesh never sets. But it reads that value from an unpinned
 /// buffer, so it gets garbage once the page has been pruned, and stores the garbage when it alters the subscription.
 extern "C-unwind" fn skip_apply_delay(_microseconds: c_long) {}
+
+/// pglogical searches every unique index for a conflict. One that is being built or dropped concurrently is empty or stale.
+unsafe extern "C-unwind" fn open_indexes(target: *mut pg_sys::ResultRelInfo, is_speculative: bool) {
+    // SAFETY: passes the call on, which describes each index. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        ExecOpenIndices(target, is_speculative);
+        for place in 0..(*target).ri_NumIndices as usize {
+            let index = *(*target).ri_IndexRelationInfo.add(place);
+            (*index).ii_Unique &= (*index).ii_ReadyForInserts;
+        }
+    }
+}
 
 /// pglogical looks a name up again after each change of its relation.
 unsafe extern "C-unwind" fn open_table(

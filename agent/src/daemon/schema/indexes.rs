@@ -40,8 +40,8 @@ pub(super) async fn run(node: &SchemaContext) {
 async fn drop_abandoned(node: &SchemaContext) -> Result<(), SqlError> {
     for statement in node.postgres.ddl.drop_abandoned_indexes().await? {
         let text = format!(
-            "a CREATE INDEX CONCURRENTLY has failed and left an invalid unique index, which stops replication into \
-             its table: {statement}"
+            "a CREATE INDEX CONCURRENTLY has failed and left an invalid unique index, which could refuse \
+             other nodes' rows: {statement}"
         );
         node.event(EventKind::IndexDropped, text);
     }

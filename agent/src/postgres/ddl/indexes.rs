@@ -2,7 +2,7 @@
 
 use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, chain, column, sql};
+use crate::postgres::client::session::{Params, Session, Sql, SqlError, chain, column, sql};
 use tokio_postgres::error::SqlState;
 use uuid::Uuid;
 
@@ -34,16 +34,18 @@ impl Ddl {
         };
         let awaited: Vec<AwaitedIndex> = rows.iter().map(one).collect::<Result<_, SqlError>>()?;
         for index in awaited {
-            clean_up(&session, &index).await?;
+            if !clean_up(&session, &index).await? {
+                continue;
+            }
             let problem = match self.create_index(&index).await {
+                Err(error) if is_interrupted(&error) => return Err(error),
                 Err(error) if !is_settled(&error) => Some(chain(&error)),
                 Ok(()) | Err(_) => None,
             };
             if problem.is_some() {
                 clean_up(&session, &index).await?;
             }
-            let values: crate::postgres::client::session::Params<'_> =
-                &[&index.node, &index.number, &problem];
+            let values: Params<'_> = &[&index.node, &index.number, &problem];
             session.rows(&sql!("index_done"), values).await?;
         }
         let problems = sql!("index_problems");
@@ -54,15 +56,12 @@ impl Ddl {
             .collect()
     }
 
-    /// Drops what failed attempts at unique indexes have left, of the agent and of users: rows of other nodes can't
-    /// be applied to their tables. Returns the statements.
+    /// Drops what failed attempts at unique indexes have left, of the agent and of users. Returns the statements.
     pub async fn drop_abandoned_indexes(&self) -> Result<Vec<String>, SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
-        let dropped = session
-            .execute_generated(&sql!("index_abandoned"), &[])
-            .await?;
+        let dropped = drop_invalid(&session, &sql!("index_abandoned"), &[]).await?;
         self.pool.give_back(session);
-        Ok(dropped)
+        Ok(dropped.into_iter().flatten().collect())
     }
 
     /// Is a unique index being created concurrently?
@@ -98,14 +97,34 @@ impl Ddl {
     }
 }
 
-/// Drops what an attempt has left that was interrupted.
-async fn clean_up(session: &Session, index: &AwaitedIndex) -> Result<(), SqlError> {
-    let values: crate::postgres::client::session::Params<'_> = &[&index.node, &index.number];
+/// Drops what an interrupted attempt has left. Returns whether all of it is gone.
+async fn clean_up(session: &Session, index: &AwaitedIndex) -> Result<bool, SqlError> {
+    let values: Params<'_> = &[&index.node, &index.number];
     session.rows(&sql!("index_begun"), values).await?;
-    session
-        .execute_generated(&sql!("index_invalid"), values)
-        .await?;
-    Ok(())
+    let dropped = drop_invalid(session, &sql!("index_invalid"), values).await?;
+    Ok(dropped.iter().all(Option::is_some))
+}
+
+/// Returns the statement for each candidate, or `None` if it stays.
+async fn drop_invalid(
+    session: &Session,
+    candidates: &Sql,
+    values: Params<'_>,
+) -> Result<Vec<Option<String>>, SqlError> {
+    let (sql, mut statements) = (sql!("index_drop"), Vec::new());
+    for row in session.rows(candidates, values).await? {
+        let index: u32 = column(candidates.name, &row, 0)?;
+        statements.push(column(sql.name, &session.row(&sql, &[&index]).await?, 0)?);
+    }
+    Ok(statements)
+}
+
+/// Was the session terminated or cancelled, or has it lost a deadlock? Then the index stays queued.
+fn is_interrupted(error: &SqlError) -> bool {
+    if let SqlError::Refused { sqlstate, .. } = error {
+        return sqlstate.starts_with("57") || sqlstate.starts_with("40");
+    }
+    error.retry()
 }
 
 /// It is there already, or its table isn't any more.

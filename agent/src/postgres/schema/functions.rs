@@ -77,6 +77,7 @@ const FILES: &[Sql] = files![
     "upgrade/whole_database",
     "views/requests",
     "views/queue",
+    "upkeep/invalid_indexes",
 ];
 
 /// These need the server module. Until the server has loaded this version of it, a database keeps what it has.

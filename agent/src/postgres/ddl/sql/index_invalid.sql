@@ -1,9 +1,7 @@
--- Writes what drops the remains of earlier attempts at an index ($1 and $2 name the change), but for those that
--- somebody creates now.
-SELECT pg_catalog.format('DROP INDEX CONCURRENTLY IF EXISTS %I.%I', n.nspname, c.relname)
+-- What the agent's earlier attempts at an index have left ($1 and $2 name the change). Reads only.
+SELECT x.indexrelid
   FROM pgaa.schema_index AS i
+  JOIN pgaa.schema_change AS s ON s.node = i.node AND s.number = i.number
   JOIN pg_catalog.pg_index AS x ON NOT x.indisvalid AND x.indexrelid <> ALL (i.known)
   JOIN pg_catalog.pg_class AS c ON c.oid = x.indexrelid AND c.relkind = 'i'
-  JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
- WHERE i.node = $1 AND i.number = $2
-   AND NOT EXISTS (SELECT FROM pg_catalog.pg_stat_progress_create_index AS p WHERE p.index_relid = x.indexrelid)
+ WHERE i.node = $1 AND i.number = $2 AND pgaa.is_created_by(x.indexrelid, s)
