@@ -28,6 +28,8 @@ pub struct Memory {
     pub kicked: BTreeMap<String, (Mono, u32)>,
     /// When each subscription's position last rose, or it was enabled or disabled.
     pub advanced: BTreeMap<String, Advance>,
+    /// The subscriptions with a gap: their positions, and since when no relay has advanced those.
+    pub gaps: BTreeMap<String, (Lsn, Mono)>,
     /// The subscriptions whose providers were relayed since their own streams last delivered anything.
     pub relayed: BTreeMap<String, RelaySpell>,
     /// The newest heartbeat of each node, and when it arrived.
@@ -100,6 +102,7 @@ impl Memory {
         };
         self.note_workers(postgres, now);
         self.note_progress(postgres, now);
+        self.note_gaps(postgres, now);
         self.down_since.retain(|name, _| {
             postgres
                 .subscriptions
@@ -183,6 +186,18 @@ impl Memory {
                 spell.before += u32::from(spell.since.take().is_some());
             }
         }
+    }
+
+    fn note_gaps(&mut self, postgres: &PostgresFacts, now: Mono) {
+        let open = postgres
+            .subscriptions
+            .iter()
+            .filter(|(_, it)| it.order.has_gap);
+        note_positions(
+            &mut self.gaps,
+            open.map(|(name, it)| (name.clone(), it.position)),
+            now,
+        );
     }
 
     fn note_slots(&mut self, postgres: &PostgresFacts, now: Mono) {
@@ -313,4 +328,17 @@ impl Memory {
             .get(&node)
             .is_some_and(|(seen, _, at)| *seen == epoch && now.since(*at) <= window)
     }
+}
+
+/// Keeps only these entries, each with the time since when it has had its position.
+fn note_positions<K: Ord>(
+    known: &mut BTreeMap<K, (Lsn, Mono)>,
+    positions: impl Iterator<Item = (K, Lsn)>,
+    now: Mono,
+) {
+    let stamped = positions.map(|(key, position)| {
+        let unchanged = known.get(&key).filter(|(before, _)| *before == position);
+        (key, unchanged.copied().unwrap_or((position, now)))
+    });
+    *known = stamped.collect();
 }

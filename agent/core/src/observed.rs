@@ -256,6 +256,8 @@ pub struct AwaitedPosition {
 pub struct OrderFacts {
     /// As stored.
     pub route: Route,
+    /// Has another reader consumed changes from its slot that this node still lacks?
+    pub has_gap: bool,
     /// The pglogical nodes that its last worker has asked the provider to relay; `None` if it has asked for no marks.
     pub requested: Option<BTreeSet<String>>,
     /// What its worker waits for.

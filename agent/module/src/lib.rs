@@ -12,6 +12,7 @@ mod changes;
 mod commits;
 mod confine;
 mod conflicts;
+mod continuity;
 mod copies;
 mod deferred;
 mod executor;

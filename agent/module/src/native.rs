@@ -21,6 +21,7 @@ fn named(name: &[u8]) -> Option<Function> {
         b"read_row" => changes::read_row,
         b"write_late_row" => changes::write_late_row,
         b"unblock_index_builds" => crate::index_builds::unblock_index_builds,
+        b"has_gap" => crate::continuity::has_gap,
         b"flush_wal" => crate::order::position::flush_wal,
         b"await_origin" => crate::order::position::await_origin,
         b"apply_errors" => crate::conflicts::failure::apply_errors,

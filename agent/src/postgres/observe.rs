@@ -230,7 +230,7 @@ impl Observer {
         facts.is_ordered &= routes.is_some();
         for (name, route) in routes.unwrap_or_default() {
             if let Some(subscription) = facts.subscriptions.get_mut(&name) {
-                subscription.order.route = route;
+                (subscription.order.route, subscription.order.has_gap) = route;
             }
         }
         facts.heartbeats = heard(&mut watch.heard, heartbeats, glance.now);

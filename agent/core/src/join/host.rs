@@ -380,7 +380,7 @@ pub trait Host: Sync {
         None
     }
 
-    /// Has this node found that its schema has diverged from that of a member?
+    /// Has this node found a gap in a stream, or that its schema has diverged from that of a member?
     fn has_diverged(&self) -> bool;
     /// Becomes, durably, a member that is synchronised anew: its gate stays shut.
     fn resync(&self) -> Done<()>;

@@ -342,7 +342,8 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
             .memory
             .heartbeat_fresh(record.node, record.epoch, inputs.now, HEARTBEAT_FRESH);
     let provider = (record.node, record.epoch);
-    let facts = subscription_to(postgres, (inputs.me, epoch), provider).map(|(_, facts)| facts);
+    let subscription = subscription_to(postgres, (inputs.me, epoch), provider);
+    let facts = subscription.map(|(_, facts)| facts);
     let slot_there = record.slots_for.contains(&inputs.me);
     // Else the provider's word of its slots is another by now.
     let vouched =
@@ -356,7 +357,10 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
         false if facts.is_some() && is_pending(inputs, record.node) => {
             (EdgeState::Down, "it was down when this node joined")
         }
-        false => judge(facts, slot_there, record.state, beats),
+        false => subscription
+            .filter(|_| slot_there)
+            .and_then(|(name, _)| super::gaps::judge(inputs, postgres, name))
+            .unwrap_or_else(|| judge(facts, slot_there, record.state, beats)),
     };
     // Whatever arrives, and while it is still enabled: there is a gap behind it.
     let distrusted = distrusted(inputs, record).filter(|_| state != EdgeState::Missing);

@@ -5,6 +5,7 @@
 
 pub mod clock;
 mod edges;
+mod gaps;
 mod guard;
 mod history;
 mod late;

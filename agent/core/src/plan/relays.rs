@@ -175,7 +175,7 @@ fn supply(
     {
         return Supply::Held;
     }
-    if !serves || link == Some(&Link::Broken) {
+    if !serves || facts.order.has_gap || link == Some(&Link::Broken) {
         return Supply::Unavailable;
     }
     let lasts = |since: Option<&crate::time::Mono>, least| {

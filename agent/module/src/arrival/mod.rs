@@ -6,15 +6,16 @@
 mod domains;
 pub mod late;
 pub mod late_commit;
+mod libpq;
 pub mod protocol;
 mod unreadable;
 
 use crate::order::{self, mark::Mark};
 use crate::pg::Relation;
-use crate::sender::wire::{MARK, PAYLOAD};
+use crate::sender::wire::MARK;
 use pgrx::pg_sys::{self, Datum, Oid, RangeVar};
 use pgrx::{PgSqlErrorCode, pg_guard};
-use std::ffi::{c_char, c_int, c_long, c_void};
+use std::ffi::{c_char, c_int, c_long};
 use std::ptr::null_mut;
 
 // Not pgrx's wrappers, which have other addresses and would raise errors again without their context.
@@ -26,28 +27,18 @@ unsafe extern "C-unwind" {
     fn ExecOpenIndices(target: *mut pg_sys::ResultRelInfo, is_speculative: bool);
 }
 
-type GetCopyData = unsafe extern "C" fn(*mut c_void, *mut *mut u8, c_int) -> c_int;
-
-static mut GET_COPY_DATA: Option<GetCopyData> = None;
-
 /// Call it once, before the worker's first change.
 pub fn install() {
     domains::install();
-    // SAFETY: pglogical has loaded libpq, whose function has this signature. The variable is this process's.
-    let get_copy_data = unsafe {
-        let address = libc::dlsym(libc::RTLD_DEFAULT, c"PQgetCopyData".as_ptr());
-        GET_COPY_DATA = std::mem::transmute::<*mut c_void, Option<GetCopyData>>(address);
-        address
-    };
-    let calls: [(*const (), *const ()); 6] = [
-        (get_copy_data as _, next_message as _),
+    crate::continuity::install();
+    let calls: [(*const (), *const ()); 5] = [
         (table_openrv as _, open_table as _),
         (build_column_default as _, column_default as _),
         (OidInputFunctionCall as _, read_value as _),
         (ExecOpenIndices as _, open_indexes as _),
         (pg_usleep as _, skip_apply_delay as _),
     ];
-    for (function, replacement) in calls {
+    for (function, replacement) in calls.into_iter().chain(libpq::replacements()) {
         // SAFETY: each replacement has the signature of its function.
         if let Err(error) = unsafe { crate::patch::redirect(function, replacement) } {
             pgrx::error!("pgaa's server module doesn't support this build of pglogical: {error}");
@@ -55,29 +46,8 @@ pub fn install() {
     }
 }
 
-unsafe extern "C-unwind" fn next_message(
-    connection: *mut c_void,
-    message: *mut *mut u8,
-    is_async: c_int,
-) -> c_int {
-    // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
-    unsafe {
-        let length = GET_COPY_DATA.map_or(-2, |next| next(connection, message, is_async));
-        if length > PAYLOAD as c_int && **message == b'w' && is_taken(*message, length as usize) {
-            // pglogical ignores messages of unknown kinds.
-            **message = 0;
-        }
-        length
-    }
-}
-
-/// # Safety
-///
-/// The message must have this length.
-#[pg_guard]
-unsafe extern "C-unwind" fn is_taken(message: *const u8, length: usize) -> bool {
-    // SAFETY: libpq has returned so many bytes.
-    let message = unsafe { &std::slice::from_raw_parts(message, length)[PAYLOAD..] };
+/// Returns whether the module has applied one of pglogical's messages itself.
+fn take(message: &[u8]) -> bool {
     if message.starts_with(b"B") {
         crate::mesh_settings::reload_if_asked();
         late_commit::begin();

@@ -74,6 +74,8 @@ fn write_receipt(origin: u16) {
         // SAFETY: a variable of this process, which the commit record takes.
         unsafe { pg_sys::replorigin_session_origin_lsn = end };
     }
+    // SAFETY: copies a variable of this process.
+    crate::continuity::note_commit(origin, unsafe { pg_sys::replorigin_session_origin_lsn });
     COMMITTING.set(Some(origin));
     progress::begin_commit(origin, receipt.previous);
 }

@@ -6,7 +6,7 @@ mod commit;
 pub mod mark;
 pub mod origins;
 pub mod position;
-mod progress;
+pub mod progress;
 mod receive;
 mod wait;
 

@@ -19,6 +19,8 @@ struct OriginProgress {
     reached: AtomicU64,
     /// The furthest position that another stream has waited for.
     awaited: AtomicU64,
+    /// Where its slot starts, if its last worker has found a gap before that; else 0.
+    gap_end: AtomicU64,
 }
 
 #[repr(C)]
@@ -124,6 +126,15 @@ pub fn end_commit(origin: u16, local_end: u64) {
 pub fn reach(origin: u16, position: u64) {
     of(origin).reached.fetch_max(position, SeqCst);
     wake(origin);
+}
+
+pub fn set_gap_end(origin: u16, position: u64) {
+    of(origin).gap_end.store(position, SeqCst);
+}
+
+/// A relay closes a gap by advancing the origin beyond it.
+pub fn has_gap(origin: u16) -> bool {
+    committed(origin) < of(origin).gap_end.load(SeqCst)
 }
 
 fn wake(origin: u16) {

@@ -27,6 +27,7 @@ thread_local! {
     pub static STREAM: RefCell<Stream> = RefCell::default();
     /// Between a mark and its commit, when all messages pass unchanged.
     static IS_IN_TRANSACTION: Cell<bool> = const { Cell::new(false) };
+    static HAS_STARTED: Cell<bool> = const { Cell::new(false) };
 }
 
 pub fn install(ledger: Ledger) {
@@ -73,7 +74,7 @@ unsafe extern "C-unwind" fn precede(message: *const c_char, length: usize) -> bo
     // SAFETY: the caller passes `length` bytes.
     let message = unsafe { std::slice::from_raw_parts(message.cast(), length) };
     let (added, passes) = STREAM.with_borrow_mut(|stream| stream.precede(message));
-    for message in &added {
+    for message in start().iter().chain(&added) {
         let (start, length) = (message.as_ptr().cast(), message.len());
         // SAFETY: PostgreSQL copies the message. The closure owns nothing that an error would have to drop.
         unsafe {
@@ -83,6 +84,15 @@ unsafe extern "C-unwind" fn precede(message: *const c_char, length: usize) -> bo
         }
     }
     passes
+}
+
+/// The message that precedes all others, once.
+fn start() -> Option<Vec<u8>> {
+    // SAFETY: only the process that has acquired a slot changes its position.
+    let confirmed = unsafe { pg_sys::MyReplicationSlot.as_ref() }?
+        .data
+        .confirmed_flush;
+    (!HAS_STARTED.replace(true)).then(|| wire::start(confirmed))
 }
 
 impl Stream {

@@ -114,3 +114,14 @@ pub fn keepalive(message: &[u8]) -> Option<(u64, i64)> {
         i64::from_be_bytes(*rest.first_chunk()?),
     ))
 }
+
+/// The first message of a stream: how far its slot was confirmed. pglogical ignores this kind.
+pub fn start(confirmed: u64) -> Vec<u8> {
+    [&b"g"[..], &confirmed.to_be_bytes()].concat()
+}
+
+pub fn read_start(message: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(
+        message.strip_prefix(b"g")?.try_into().ok()?,
+    ))
+}

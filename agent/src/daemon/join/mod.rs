@@ -491,7 +491,9 @@ impl Host for Joiner<'_> {
     }
 
     fn has_diverged(&self) -> bool {
+        let facts = self.0.server.last_facts();
         order::has_diverged(&self.0.for_schema)
+            || facts.is_some_and(|facts| facts.subscriptions.values().any(|it| it.order.has_gap))
     }
 
     fn resync(&self) -> Done<()> {

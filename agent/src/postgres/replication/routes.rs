@@ -10,16 +10,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio_postgres::Row;
 
-/// The routes that aren't direct, by subscription.
+/// The route of each subscription, and whether its stream has a gap.
 pub(in crate::postgres) async fn read(
     session: &Session,
-) -> Result<BTreeMap<String, Route>, SqlError> {
+) -> Result<BTreeMap<String, (Route, bool)>, SqlError> {
     let sql = sql!("routes");
     let route = |row: &Row| {
-        let relay: Option<String> = column(sql.name, row, 1)?;
+        let route = match (column(sql.name, row, 1)?, column(sql.name, row, 2)?) {
+            (_, Some(relay)) => Route::Relayed(relay),
+            (true, None) => Route::Refused,
+            (false, None) => Route::Direct,
+        };
         Ok((
             column(sql.name, row, 0)?,
-            relay.map_or(Route::Refused, Route::Relayed),
+            (route, column(sql.name, row, 3)?),
         ))
     };
     session.rows(&sql, &[]).await?.iter().map(route).collect()
@@ -41,6 +45,7 @@ pub(in crate::postgres) fn order_facts(
     let author = |entry: &str| Some(format!("pgaa_{}", entry.split_once('.')?.0));
     Ok(OrderFacts {
         route: Route::Direct,
+        has_gap: false,
         requested: request.map(|request| request.split(',').filter_map(author).collect()),
         awaited: activity
             .and_then(|activity| awaited(&activity, transaction_age.unwrap_or_default())),

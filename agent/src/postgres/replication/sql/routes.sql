@@ -1,2 +1,5 @@
--- The subscriptions whose providers are relayed or refused. Reads only.
-SELECT r.subscription::text, r.relay::text FROM pgaa.stream_route AS r
+-- For each subscription: is its provider relayed or refused, by which subscription, and has its stream a gap? Reads only.
+SELECT n.subscription::text, r.subscription IS NOT NULL, r.relay::text, pgaa.has_gap(n.origin)
+  FROM pgaa.stream_nodes() AS n
+  LEFT JOIN pgaa.stream_route AS r ON r.subscription = n.subscription
+ WHERE n.subscription IS NOT NULL

@@ -37,6 +37,9 @@ BEGIN
 END
 $function$;
 
+-- Has another reader consumed a part of this origin's stream? The module replaces this body (agent/module/src/continuity/).
+CREATE OR REPLACE FUNCTION pgaa.has_gap(origin oid) RETURNS boolean LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';
+
 -- A subscription's connection string without what request_stream() has added.
 CREATE OR REPLACE FUNCTION pgaa.without_request(dsn text) RETURNS text LANGUAGE sql IMMUTABLE AS $function$
 SELECT pg_catalog.regexp_replace(dsn, ' -c pgaa[.]stream=[0-9a-f,.]*''$', '''')

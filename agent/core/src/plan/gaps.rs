@@ -1,0 +1,28 @@
+//! Edges whose slots another reader has advanced. A peer relays what is missing, or else this node is resynchronised.
+
+use super::Inputs;
+use crate::observed::PostgresFacts;
+use crate::record::EdgeState;
+use std::time::Duration;
+
+/// How long a relay may fail to advance before the gap counts as lost.
+const RELAY_MAX: Duration = Duration::from_secs(30);
+
+/// The state of a subscription's edge, if its stream has a gap.
+pub(super) fn judge(
+    inputs: &Inputs<'_>,
+    postgres: &PostgresFacts,
+    subscription: &str,
+) -> Option<(EdgeState, &'static str)> {
+    let (_, since) = inputs.memory.gaps.get(subscription)?;
+    let has_peer = postgres.subscriptions.values().any(|it| !it.order.has_gap);
+    let state = if has_peer && inputs.now.since(*since) < RELAY_MAX {
+        EdgeState::Down
+    } else {
+        EdgeState::NeedsResync
+    };
+    Some((
+        state,
+        "another reader has consumed changes from this node's slot",
+    ))
+}
