@@ -1,8 +1,10 @@
 //! Wraps built-in functions whose effects don't reach logical decoding: `setval()`, `pg_notify()` and those of large objects.
+//! Also the one that lists a publication's tables.
 //!
 //! No hook sees their arguments, and libpq calls some without a query. So this changes their entries in the function manager's table.
 
 use crate::pg::{self, Call};
+use crate::scaffolding::publications;
 use crate::{large_objects, notify, patch, setval};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Datum, Oid};
@@ -28,7 +30,7 @@ unsafe extern "C" {
 }
 
 /// These OIDs are the same in all versions.
-const WRAPPERS: [(u32, Function); 13] = [
+const WRAPPERS: [(u32, Function); 14] = [
     (715, large_objects::create),
     (764, large_objects::import),
     (767, large_objects::import),
@@ -42,6 +44,7 @@ const WRAPPERS: [(u32, Function); 13] = [
     (3172, large_objects::truncate64),
     (3457, large_objects::from_bytea),
     (3460, large_objects::put),
+    (6119, publications::list_tables),
 ];
 
 thread_local! {

@@ -42,6 +42,7 @@ mod row;
 mod row_time;
 mod rule;
 mod run_as;
+mod scaffolding;
 mod schema_version;
 mod scratch;
 mod sender;
@@ -95,6 +96,7 @@ pub extern "C-unwind" fn _PG_init() {
 
     utility::install();
     builtins::install();
+    scaffolding::decoding::install();
 
     home::install();
     foreign_origin::install();

@@ -61,6 +61,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0034_whole_database",
     "0035_copy_steps",
     "0036_merge",
+    "0037_upkeep",
 ];
 
 #[cfg(test)]

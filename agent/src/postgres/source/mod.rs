@@ -199,12 +199,7 @@ impl Source {
     pub async fn dump_structure(&self, snapshot: Option<&str>) -> Result<Vec<u8>, SourceError> {
         let mut command = self.command("pg_dump");
         command
-            .args([
-                "--format=custom",
-                "--schema-only",
-                "--no-publications",
-                "--no-subscriptions",
-            ])
+            .args(["--format=custom", "--schema-only", "--no-subscriptions"])
             .args(["--exclude-schema=pgaa", "--exclude-schema=pglogical"])
             .args(snapshot.map(|name| format!("--snapshot={name}")))
             .arg(format!("--dbname={}", self.remote()))

@@ -1,6 +1,8 @@
 -- user_objects_drop_ddl
--- Writes the statements that empty this database of the user's extensions, schemas and large objects before a copy begins anew.
+-- Writes the statements that empty this database of the user's publications, extensions, schemas and large objects before a copy begins anew.
 -- Only for a node that never took a write as a member. Our own and pglogical's schema stay.
+SELECT pg_catalog.format('DROP PUBLICATION %I', p.pubname) FROM pg_catalog.pg_publication AS p
+ UNION ALL
 SELECT pg_catalog.format('DROP EXTENSION IF EXISTS %I CASCADE', e.extname)
   FROM pg_catalog.pg_extension AS e WHERE e.extname NOT IN ('plpgsql', 'pglogical', 'pg_walinspect')
  UNION ALL
