@@ -66,11 +66,7 @@ pub unsafe fn read(snapshot: Snapshot) -> String {
         return String::new();
     }
     let log = OpenRelation::table(log, pg_sys::AccessShareLock);
-    // SAFETY: the table is open.
-    let options = unsafe { (*log.as_ptr()).rd_options }.cast::<pg_sys::StdRdOptions>();
-    // Only a catalog table can be read as of an earlier time.
-    // SAFETY: the options of a table are null or have this type.
-    if !unsafe { options.as_ref() }.is_some_and(|options| options.user_catalog_table) {
+    if !log.is_user_catalog() {
         return String::new();
     }
     if let Some(key) =

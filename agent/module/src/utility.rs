@@ -1,7 +1,7 @@
 //! The hook around all utility statements.
 
 use crate::pg::tree::Tree;
-use crate::{confine, home, large_objects, lock_policy, notify, statement};
+use crate::{confine, home, large_objects, lock_policy, notify, scaffolding, statement};
 use pgrx::pg_sys;
 use pgrx::pg_sys::NodeTag::{
     T_AlterOwnerStmt, T_CommentStmt, T_GrantStmt, T_NotifyStmt, T_ReassignOwnedStmt,
@@ -47,6 +47,7 @@ unsafe extern "C-unwind" fn run(
     home::fence_utility(tree);
     crate::copies::note_statement(tree);
     confine::statements::check(tree);
+    scaffolding::guard::check_statement(tree);
     // SAFETY: the same. After an error the rollback removes the statement from the stack.
     let entered = unsafe { statement::stack::enter(planned, text, context) };
     let tag = tree.tag();
@@ -63,7 +64,10 @@ unsafe extern "C-unwind" fn run(
             completion,
         )
     };
-    lock_policy::limit(tag, || home::explaining(next));
+    // SAFETY: the statement or its copy outlives this call.
+    if !scaffolding::tablespaces::replace(unsafe { Tree::new((*entered.planned).utilityStmt) }) {
+        lock_policy::limit(tag, || home::explaining(next));
+    }
     statement::stack::leave(entered);
     match tag {
         T_NotifyStmt => notify::note_statement(tree),

@@ -132,6 +132,8 @@ pub enum EventKind {
     /// `CREATE UNIQUE INDEX CONCURRENTLY` failed on this node. The agent dropped the invalid index, because it
     /// could refuse other nodes' rows. Correct the rows and create the index again.
     IndexDropped,
+    /// Triggers or indexes of pgaa were dropped or disabled, and the agent restored them.
+    ObjectsRestored,
     /// The nodes' structures differ. `pgaa-agent verify` shows how.
     StructureDiffers,
     /// This node has used most of its range of a sequence, and took a spare one.
@@ -235,6 +237,7 @@ impl EventKind {
             | Self::StatementFailed
             | Self::RefreshFailed
             | Self::IndexDropped
+            | Self::ObjectsRestored
             | Self::StructureDiffers
             | Self::ClockStepped
             | Self::MachineSuspended

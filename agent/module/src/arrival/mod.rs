@@ -11,6 +11,7 @@ pub mod protocol;
 mod unreadable;
 
 use crate::order::{self, mark::Mark};
+use crate::own_function::{call_with, find_own_function};
 use crate::pg::Relation;
 use crate::sender::wire::MARK;
 use pgrx::pg_sys::{self, Datum, Oid, RangeVar};
@@ -98,7 +99,19 @@ unsafe extern "C-unwind" fn open_table(
     if !relation.is_ordinary_table() {
         refuse(relation);
     }
+    require_triggers(relation);
     relation.as_ptr()
+}
+
+/// Without its triggers a table of ours would store a message instead of applying it.
+#[pg_guard]
+extern "C-unwind" fn require_triggers(table: &Relation) {
+    if table.schema() == crate::worker::own_schema()
+        && let Some(function) = find_own_function(c"require_objects", &[pg_sys::OIDOID])
+    {
+        // SAFETY: the function takes an OID.
+        unsafe { call_with(function, &[table.oid().into()]) };
+    }
 }
 
 #[pg_guard]

@@ -64,6 +64,18 @@ impl Relation {
         self.class().relkind.to_ne_bytes() == [pg_sys::RELKIND_RELATION]
     }
 
+    /// Only such a table of users can be read as of an earlier time.
+    pub fn is_user_catalog(&self) -> bool {
+        // SAFETY: the options of a table are null or have this type.
+        let options = || unsafe {
+            (*self.as_ptr())
+                .rd_options
+                .cast::<pg_sys::StdRdOptions>()
+                .as_ref()
+        };
+        self.is_ordinary_table() && options().is_some_and(|options| options.user_catalog_table)
+    }
+
     pub fn is_heap(&self) -> bool {
         // SAFETY: the relation is open.
         unsafe { (*self.as_ptr()).rd_tableam == pg_sys::GetHeapamTableAmRoutine() }

@@ -95,6 +95,7 @@ nodes! {
     Into(IntoClause) = T_IntoClause, nodes(rel);
     Like(TableLikeClause) = T_TableLikeClause, nodes(relation);
     List(List) = T_List;
+    Lock(LockStmt) = T_LockStmt, nodes(relations);
     MoveAll(AlterTableMoveAllStmt) = T_AlterTableMoveAllStmt, nodes(roles);
     Notify(NotifyStmt) = T_NotifyStmt, strings(conditionname, payload);
     Option(DefElem) = T_DefElem, nodes(arg), strings(defname);

@@ -2,7 +2,9 @@
 //! `docs/design/maintenance.md`.
 
 pub mod decoding;
+pub mod guard;
 pub mod publications;
+pub mod tablespaces;
 
 use crate::pg::{self, CacheEntry};
 use crate::worker;

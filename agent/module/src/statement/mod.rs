@@ -14,6 +14,6 @@ mod session;
 pub mod snapshot;
 pub mod stack;
 mod tablespaces;
-mod temporary;
+pub mod temporary;
 
 pub mod volatility;

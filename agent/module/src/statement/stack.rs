@@ -364,6 +364,7 @@ unsafe extern "C-unwind" fn on_access(
         if let Some(next) = NEXT_ACCESS_HOOK {
             next(access, class, object, part, argument);
         }
+        crate::scaffolding::guard::check_access(access, class, object, argument);
     }
     if access == pg_sys::ObjectAccessType::OAT_FUNCTION_EXECUTE
         && session::may_read_settings(object)

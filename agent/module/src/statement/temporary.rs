@@ -67,7 +67,7 @@ pub fn is_declared_temporary(relation: Typed<pg_sys::RangeVar>) -> bool {
 }
 
 /// Raises no error, so that the statement raises its own.
-fn find(relation: RelationName) -> Option<Oid> {
+pub fn find(relation: RelationName) -> Option<Oid> {
     let found = match relation.schema {
         // SAFETY: a catalog lookup, which only reads the name.
         None => unsafe { pg_sys::RelnameGetRelid(relation.name.as_ptr()) },

@@ -112,6 +112,8 @@ const MODULE_FILES: &[Sql] = files![
     "apply/run_statement",
     "apply/run_change",
     "apply/order",
+    "upkeep/expected_objects",
+    "upkeep/own_objects",
 ];
 
 /// Installs the functions unless the database has exactly these. Must run in a transaction.

@@ -34,6 +34,15 @@ impl Tables {
         Ok(())
     }
 
+    /// Restores the triggers and indexes of our own schema. Returns those that were missing or disabled.
+    pub async fn restore_own_objects(&self) -> Result<Vec<String>, SqlError> {
+        let session = || self.pool.pooled(Purpose::Change);
+        match session().maybe(&sql!("objects_known"), &[]).await? {
+            Some(_) => session().written(&sql!("objects_restore"), &[]).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
     /// Creates or enables the trigger where that is needed, one transaction for each table. A table that stays locked
     /// is left for the next call.
     pub async fn protect_tables(&self) -> Result<(), SqlError> {

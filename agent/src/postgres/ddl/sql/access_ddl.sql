@@ -67,6 +67,14 @@ SELECT pg_catalog.format('SELECT pg_catalog.setval(%L::pg_catalog.regclass, %s)'
   FROM pg_catalog.to_regclass('pgaa.trust_table_owners') AS s(trust)
  WHERE s.trust IS NOT NULL AND coalesce(pg_catalog.pg_sequence_last_value(s.trust), 0) <> $1::boolean::int4
 UNION ALL
+-- pg_repack leaves out the tables that this view doesn't list. The module refuses to let it copy ours.
+SELECT pg_catalog.format('CREATE OR REPLACE VIEW %s AS SELECT pgaa_keys.* FROM (%s) AS pgaa_keys '
+           'JOIN pg_catalog.pg_class AS c ON c.oid = pgaa_keys.indrelid JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace '
+           'WHERE n.nspname NOT IN (''pgaa'', ''pglogical'')', c.oid::regclass, pg_catalog.rtrim(pg_catalog.pg_get_viewdef(c.oid), ';'))
+  FROM pg_catalog.pg_class AS c
+  JOIN pg_catalog.pg_extension AS e ON e.extname = 'pg_repack' AND e.extowner = c.relowner
+ WHERE c.oid = pg_catalog.to_regclass('repack.primary_keys') AND pg_catalog.pg_get_viewdef(pg_catalog.to_regclass('repack.primary_keys')) !~ 'pgaa_keys'
+UNION ALL
 SELECT pg_catalog.format('ALTER EXTENSION pglogical ADD %s %s', m.kind, m.name)
   FROM (SELECT 'pg_catalog.pg_class'::regclass AS class, c.oid, c.oid::regclass::text AS name,
                CASE c.relkind WHEN 'v' THEN 'VIEW' WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END AS kind

@@ -1,0 +1,2 @@
+-- Restores our missing triggers and indexes, and returns their names. Idempotent.
+SELECT pgaa.restore_objects()
