@@ -227,6 +227,9 @@ impl Observer {
         facts.slots = slots;
         self.replication.mark_made_anew(&mut facts.slots).await;
         (facts.subscriptions, facts.anomalies) = subscriptions;
+        if !facts.is_ordered {
+            self.replication.forget_stream_positions().await;
+        }
         facts.is_ordered &= routes.is_some();
         for (name, route) in routes.unwrap_or_default() {
             if let Some(subscription) = facts.subscriptions.get_mut(&name) {

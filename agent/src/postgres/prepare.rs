@@ -54,6 +54,7 @@ impl Setup {
         let row = session.row(&sql, &[&node.0]).await?;
         let (holder, epoch): (Uuid, Uuid) =
             (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+        session.rows(&sql!("server_adopt"), &[&false]).await?;
         self.pool.give_back(session);
         self.pool.note_change();
         if holder != node.0 {

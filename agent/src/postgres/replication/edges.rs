@@ -17,6 +17,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use pgaa_core::ids::Lsn;
 use pgaa_core::join::Forward;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio_postgres::types::PgLsn;
 
@@ -199,8 +200,15 @@ impl Replication {
         Ok(subscription)
     }
 
-    /// Enables subscriptions, all in one transaction, so that the manager sees them together.
+    /// Enables subscriptions, all in one transaction, so that the manager sees them together. The data directory may have moved
+    /// since they last ran.
     pub async fn enable(&self, names: &[&str]) -> Result<(), SqlError> {
+        if self.pool.migrated.load(Ordering::Relaxed) {
+            self.pool
+                .pooled(Purpose::Long)
+                .rows(&sql!(shared "server_adopt"), &[&true])
+                .await?;
+        }
         self.each(sql!(shared "subscription_enable"), names).await
     }
 

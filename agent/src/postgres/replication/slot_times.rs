@@ -84,6 +84,17 @@ impl Replication {
         }
     }
 
+    /// A server without the module confirms positions that it doesn't store, so the stored ones would later suggest a gap
+    /// (`agent/module/src/continuity/store.rs`).
+    pub(in crate::postgres) async fn forget_stream_positions(&self) {
+        let directory = self.slot_times.lock().await.data_dir.join("pgaa_streams");
+        if directory.exists()
+            && let Err(error) = std::fs::remove_dir_all(&directory)
+        {
+            warn!("{} can't be removed: {error}", directory.display());
+        }
+    }
+
     /// Was this slot dropped and made anew by somebody else?
     pub(in crate::postgres) async fn is_made_anew(&self, slot: &str) -> bool {
         let name = slot.to_owned();

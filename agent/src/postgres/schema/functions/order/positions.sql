@@ -33,12 +33,30 @@ BEGIN
 END
 $function$;
 
+-- The same as await_origin() on a physical replica, where no worker wakes the session. Origin 0 is its primary.
+CREATE OR REPLACE FUNCTION pgaa.await_replay(origin oid, target pg_lsn, time_ms int8) RETURNS boolean LANGUAGE plpgsql AS $function$
+DECLARE
+    deadline timestamptz := pg_catalog.clock_timestamp() + time_ms * interval '1 ms';
+BEGIN
+    LOOP
+        IF pgaa.await_origin(origin, target, 0) OR origin = 0 AND pg_catalog.pg_last_wal_replay_lsn() >= target THEN
+            RETURN true;
+        ELSIF pg_catalog.clock_timestamp() >= deadline THEN
+            RETURN false;
+        END IF;
+        PERFORM pg_catalog.pg_sleep(0.005);
+    END LOOP;
+END
+$function$;
+
 -- Returns when later statements see all that the position stands for.
 CREATE OR REPLACE FUNCTION pgaa.wait_for("position" text, timeout interval DEFAULT '30 s') RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     parts text[] := pg_catalog.regexp_match("position", '^([0-9a-f]{8}):([0-9A-F]{1,8}/[0-9A-F]{1,8})$');
     author oid := (SELECT n.origin FROM pgaa.stream_nodes() AS n WHERE n.digits = parts[1]);
+    time_ms int8 := extract(epoch FROM least(greatest(timeout, interval '0'), interval '1 year')) * 1000;
+    is_replica boolean := pg_catalog.pg_is_in_recovery();
     hint text := 'Pass the text that pgaa.current_position() has returned on a node of this mesh.';
 BEGIN
     IF parts IS NULL THEN
@@ -47,13 +65,14 @@ BEGIN
     ELSIF author IS NULL THEN
         RAISE EXCEPTION 'the position % is of another mesh, or of a node that was removed or resynchronised since', "position"
             USING ERRCODE = 'invalid_parameter_value', HINT = hint;
-    ELSIF author = 0 AND parts[2]::pg_lsn > pg_catalog.pg_current_wal_insert_lsn() THEN
+    ELSIF author = 0 AND NOT is_replica AND parts[2]::pg_lsn > pg_catalog.pg_current_wal_insert_lsn() THEN
         RAISE EXCEPTION 'the position % is of this node, and lies in the future', "position"
             USING ERRCODE = 'invalid_parameter_value', HINT = hint;
     ELSIF timeout IS NULL OR timeout < interval '0' THEN
         RAISE EXCEPTION 'the timeout must not be null or negative' USING ERRCODE = 'invalid_parameter_value';
     END IF;
-    IF author <> 0 AND NOT pgaa.await_origin(author, parts[2]::pg_lsn, (extract(epoch FROM least(timeout, interval '1 year')) * 1000)::int8) THEN
+    IF NOT (CASE WHEN is_replica THEN pgaa.await_replay(author, parts[2]::pg_lsn, time_ms)
+                 ELSE author = 0 OR pgaa.await_origin(author, parts[2]::pg_lsn, time_ms) END) THEN
         RAISE EXCEPTION 'the position % has not arrived on this node within %', "position", timeout
             USING ERRCODE = 'query_canceled', HINT = 'Wait again, or read on the node that wrote. pgaa-agent status shows late edges.';
     END IF;

@@ -45,6 +45,13 @@ CREATE OR REPLACE FUNCTION pgaa.without_request(dsn text) RETURNS text LANGUAGE 
 SELECT pg_catalog.regexp_replace(dsn, ' -c pgaa[.]stream=[0-9a-f,.]*''$', '''')
 $function$;
 
+-- Differs in a physical copy of this server: a promotion changes the timeline, and a base backup the times of the files.
+CREATE OR REPLACE FUNCTION pgaa.server_identity() RETURNS text LANGUAGE sql AS $function$
+SELECT pg_catalog.concat_ws(' ', pg_catalog.left(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_lsn()), 8),
+                            extract(epoch FROM (pg_catalog.pg_stat_file('PG_VERSION')).modification)::int8,
+                            pg_catalog.current_setting('data_directory'))
+$function$;
+
 -- An apply worker calls it before it reads its subscription. It asks the provider for marks, and for the transactions of
 -- other nodes behind the positions that are here now. A joining node gets those of all nodes from its source.
 CREATE OR REPLACE FUNCTION pgaa.request_stream() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -54,6 +61,10 @@ DECLARE
 BEGIN
     own := (SELECT s FROM pglogical.subscription AS s JOIN pgaa.stream_nodes() AS n ON n.subscription = s.sub_name
              WHERE s.sub_id::text = pg_catalog.split_part(pg_catalog.current_setting('application_name'), ':', 2));
+    IF own.sub_id IS NOT NULL AND EXISTS (SELECT FROM pgaa.local AS l WHERE l.server <> pgaa.server_identity()) THEN
+        RAISE EXCEPTION 'this server is a copy of a node, and takes no changes from the mesh'
+            USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'If it is the node itself, start pgaa-agent beside it.';
+    END IF;
     SELECT pg_catalog.format(' -c pgaa.stream=1%s''', pg_catalog.string_agg(
                pg_catalog.format(',%s.%s', n.digits, pg_catalog.to_hex((coalesce(t.remote_lsn, '0/0') - '0/0'::pg_lsn)::int8)),
                '' ORDER BY n.digits))
