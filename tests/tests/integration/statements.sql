@@ -24,7 +24,8 @@ create rule r as on insert to mine do instead nothing;
 create policy p on mine using (true);
 create statistics st on a, b from mine;
 create function g() returns void language sql as 'insert into mine values (1)';
-create domain d as mine[];
+create domain pg_temp.d as mine[];
+drop statistics st;
 
 create temp table mine (a int);
 create function tf() returns trigger language plpgsql as 'begin return new; end';

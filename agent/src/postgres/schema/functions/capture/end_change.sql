@@ -20,6 +20,9 @@ BEGIN
               WHERE c.schema_name IS DISTINCT FROM 'pgaa' HAVING pg_catalog.count(*) > 0;
         END IF;
         RETURN;
+    ELSIF NOT applied AND pg_catalog.pg_my_temp_schema() <> 0 THEN
+        PERFORM pgaa.refuse_temporary_dependency()
+          WHERE EXISTS (SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() AS c WHERE coalesce(c.schema_name, '') !~ '^(pg_temp|pgaa$)');
     END IF;
     SELECT pg_catalog.count(*) FILTER (WHERE NOT t.temporary) AS permanent,
            pg_catalog.count(*) FILTER (WHERE t.temporary) AS temporary,
@@ -126,7 +129,8 @@ BEGIN
                      WHERE tag = 'DROP TABLE' AND o.object_type = 'table' AND NOT o.original
                        AND pg_catalog.strpos(o.object_identity, pg_catalog.chr(10)) = 0));
         PERFORM pgaa.publish_change(tag, CASE
-                    -- The other nodes don't have the temporary ones.
+                    -- The other nodes don't have the temporary ones, nor statistics on those.
+                    WHEN tag = 'DROP STATISTICS' THEN 'DROP STATISTICS IF EXISTS ' || found.permanent
                     WHEN found.temporary THEN pg_catalog.concat_ws(' ', tag, found.permanent,
                                                   CASE WHEN pgaa.statement_facts() ? 'cascade' THEN 'CASCADE' END)
                     ELSE pgaa.statement_text() END, NULL, NULL, false);

@@ -56,3 +56,25 @@ BEGIN
     END IF;
 END
 $function$;
+
+-- A permanent object that uses a temporary one can't be created on the other nodes, and vanishes with this session.
+CREATE OR REPLACE FUNCTION pgaa.refuse_temporary_dependency() RETURNS void LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+    wrong pg_catalog.pg_depend;
+BEGIN
+    WITH RECURSIVE passing(class, object) AS (
+        SELECT 'pg_catalog.pg_namespace'::regclass::oid, pg_catalog.pg_my_temp_schema()
+         UNION
+        SELECT d.classid, d.objid FROM passing AS p JOIN pg_catalog.pg_depend AS d ON (d.refclassid, d.refobjid) = (p.class, p.object)
+         WHERE d.deptype <> 'n' OR p.class = 'pg_catalog.pg_namespace'::regclass
+    )
+    SELECT d.* INTO wrong FROM passing AS p JOIN pg_catalog.pg_depend AS d ON (d.refclassid, d.refobjid) = (p.class, p.object)
+     WHERE pg_catalog.age(d.xmin) <= 0 AND (d.classid, d.objid) NOT IN (SELECT q.class, q.object FROM passing AS q)
+     LIMIT 1;
+    IF FOUND THEN
+        RAISE EXCEPTION '% is permanent, and depends on the temporary %', pg_catalog.pg_describe_object(wrong.classid, wrong.objid, wrong.objsubid),
+                        pg_catalog.pg_describe_object(wrong.refclassid, wrong.refobjid, 0)
+            USING ERRCODE = 'feature_not_supported', HINT = 'The other nodes don''t have that. Create both in pg_temp, or neither.';
+    END IF;
+END
+$function$;
