@@ -50,6 +50,7 @@ const FILES: &[Sql] = files![
     "sequences/next_range",
     "sequences/stepped",
     "sequences/spread",
+    "sequences/restored",
     "sequences/setval",
     "capture/classify",
     "capture/refusals",

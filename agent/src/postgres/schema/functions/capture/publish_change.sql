@@ -89,6 +89,8 @@ BEGIN
     END IF;
     IF queried THEN
         PERFORM pgaa.put_rows_back(objects[1]);
+    ELSIF tag IN ('ALTER TABLE', 'CREATE INDEX') THEN
+        PERFORM pgaa.follow_restored_keys(objects);
     END IF;
 END
 $function$;

@@ -64,10 +64,15 @@ DECLARE
     lifted oid[] := coalesce(nullif(pgaa.remembered('lifted'), ''), '{}');
     restarted oid[] := ARRAY(SELECT DISTINCT l.oid FROM pg_catalog.unnest(created || lifted) AS l(oid) WHERE facts ? 'starts');
     requested int8[] := ARRAY(SELECT pgaa.given_value(l.oid) FROM pg_catalog.unnest(restarted) AS l(oid));
+    dumped oid[] := ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence AS s
+                           WHERE s.seqrelid = ANY (created) AND tag = 'CREATE SEQUENCE' AND pgaa.is_range(s.seqmin, s.seqmax));
     one record;
     refused regclass;
 BEGIN
     PERFORM pgaa.remember('lifted', ''), pgaa.follow_change(tag, relations, created || lifted, (SELECT l.ordinal FROM pgaa.local AS l));
+    UPDATE pgaa.sequence_range AS r SET is_restored = r.sequence = ANY (dumped)
+     WHERE r.sequence = ANY (created)
+       AND CASE WHEN r.is_restored THEN EXISTS (SELECT FROM pgaa.fed_columns(r.sequence)) ELSE r.sequence = ANY (dumped) END;
     refused := (SELECT s.seqrelid FROM pg_catalog.pg_sequence AS s
                   JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
                  WHERE s.seqrelid = ANY (created || lifted) AND tag LIKE 'ALTER %' AND NOT pgaa.shares_sequences()

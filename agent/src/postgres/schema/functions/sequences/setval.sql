@@ -103,6 +103,10 @@ BEGIN
     IF own IS NULL OR value < 1 OR (SELECT u.last_value < 0 FROM pgaa.schema_lease_until AS u) THEN
         RETURN false;
     END IF;
+    -- pg_restore --data-only finds the keys in place. Reading the sequence must leave no lock: see hides_loaded_keys().
+    IF (pgaa.own_position(own, 0, false)).first IS NULL AND NOT EXISTS (SELECT FROM pgaa.fed_columns(sequence)) THEN
+        PERFORM pgaa.skip_restored_keys(ARRAY[sequence::oid], ARRAY(SELECT pgaa.replicable_tables()), value);
+    END IF;
     PERFORM pgaa.advance_everywhere(sequence, value - CASE WHEN is_called THEN 0 ELSE 1 END);
     own := pgaa.ranged_sequence(sequence);
     RETURN value NOT BETWEEN own.seqmin AND own.seqmax;
