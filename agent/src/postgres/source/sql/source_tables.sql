@@ -69,7 +69,9 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
                                  JOIN carries ON carries.oid = a.atttypid
                                 WHERE a.attrelid = c.oid AND a.attnum > 0
                                   AND NOT a.attisdropped AND a.attgenerated = '')
-                  THEN 'text' ELSE 'binary' END AS format
+                       -- Not every byte of another encoding can be converted, and binary values always are.
+                       OR pg_catalog.getdatabaseencoding() <> 'UTF8'
+                  THEN pg_catalog.format('text, ENCODING %L', pg_catalog.getdatabaseencoding()) ELSE 'binary' END AS format
       ) AS f
      -- The schema changes come as rows that were run already. Whoever lacks an end mark of the schema lease
      -- must not change the schema.
