@@ -52,6 +52,8 @@ pub struct Memory {
     pub senders: BTreeMap<String, (i32, Mono)>,
     /// Subscribers that say that no worker reads what this node sends them.
     pub unread: BTreeMap<NodeId, Unread>,
+    /// The members that answer, and whose edges from this node don't replicate: their positions, and since when they have had them.
+    pub unreached: BTreeMap<NodeId, (Lsn, Mono)>,
     /// What each slot has held back lately.
     pub growth: BTreeMap<String, Growth>,
     /// When a slot was last given up.
@@ -221,6 +223,7 @@ impl Memory {
     pub fn note_roster(&mut self, me: NodeId, roster: &Roster, now: Mono) {
         self.note_addresses(me, roster, now);
         self.note_servers(roster, now);
+        self.note_unreached(me, roster, now);
         let state = |node: &NodeId| {
             let record = roster.records.get(node)?;
             record.edges.get(&me).map(|edge| edge.state)
@@ -237,6 +240,20 @@ impl Memory {
                 self.unread.entry(*node).or_insert(unread);
             }
         }
+    }
+
+    fn note_unreached(&mut self, me: NodeId, roster: &Roster, now: Mono) {
+        let is_away = |node: &NodeId| {
+            self.unreachable_since.contains_key(node) || self.serverless_since.contains_key(node)
+        };
+        let stalled = roster.records.values().filter_map(|record| {
+            let edge = record
+                .edges
+                .get(&me)
+                .filter(|edge| edge.state != EdgeState::Replicating)?;
+            (!is_away(&me) && !is_away(&record.node)).then_some((record.node, edge.position))
+        });
+        note_positions(&mut self.unreached, stalled, now);
     }
 
     /// A server that was away comes back as its machine would: no connection has survived, and

@@ -242,6 +242,10 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
         ("rotation", with(for_cluster, rotation::run)),
         ("membership", with(for_cluster, membership::finish)),
         ("home", with(&node.for_failover, failover::lease::run)),
+        (
+            "admission",
+            with(&node.for_failover, failover::admission::run),
+        ),
         ("jobs", with(&node.for_failover, failover::jobs::run)),
         ("join", with(&node.for_join, join::run)),
         ("rows", with(for_rows, check::run)),

@@ -9,6 +9,7 @@ mod gaps;
 mod guard;
 mod history;
 mod late;
+mod outbound;
 mod readers;
 mod readiness;
 mod relays;
@@ -282,6 +283,7 @@ fn member(view: &View<'_>, plan: &mut Plan) {
     relays::findings(&inbound, plan);
     edges::findings(view, &inbound, plan);
     readers::findings(view, plan);
+    outbound::findings(view, plan);
     slots::findings(view, plan);
     resync::findings(view, plan);
 }

@@ -101,11 +101,12 @@ fn leased(
     announcement: HomeAnnouncement,
 ) -> (HomeAnnouncement, HomeReport) {
     // Missing copies are no reason to hand over: a successor would have to confirm the same commits.
-    node.home_lease
-        .set_readiness(match takes_writes(inputs) && !is_disk_full(node) {
+    node.home_lease.set_readiness(
+        match takes_writes(inputs) && !is_disk_full(node) && !admits_nobody(node) {
             true => Readiness::Able,
             false => Readiness::Unable,
-        });
+        },
+    );
     let mesh = node.home_lease.standing().0.home;
     let record = |home: &NodeId| inputs.roster?.records.get(home);
     let site =
@@ -122,7 +123,12 @@ pub fn withheld(node: &FailoverContext) -> Option<String> {
         let blocked = durability.as_ref().filter(|report| report.blocks())?;
         Some(format!("durability.strict: {}", blocked.in_words()))
     };
-    draining.or_else(blocked)
+    let closed = || admits_nobody(node).then(|| "PostgreSQL accepts no new connections".to_owned());
+    draining.or_else(blocked).or_else(closed)
+}
+
+fn admits_nobody(node: &FailoverContext) -> bool {
+    node.failover.refusal().is_some_and(|it| it.gives_way())
 }
 
 /// Heartbeats still commit then, because they fit into existing pages, but no table can grow.

@@ -1,5 +1,6 @@
 //! Where applications write, and whom their commits wait for.
 
+pub mod admission;
 pub mod drain;
 pub mod durability;
 pub mod home;

@@ -116,6 +116,7 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
     }
     findings.extend(long_lived_token(node));
     findings.extend(unproven(node));
+    findings.extend(node.for_failover.failover.refusal().map(|it| it.finding()));
     findings.extend(lease::findings(&node.for_failover));
     findings.extend(node.for_backup.backups.findings());
     findings.extend(unread_conflicts(node));

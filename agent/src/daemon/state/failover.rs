@@ -2,6 +2,7 @@
 
 use super::last_answers::LastAnswers;
 use crate::telemetry::Balancers;
+use pgaa_core::admission::ConnectionRefusal;
 use pgaa_core::durability::DurabilityReport;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -16,6 +17,7 @@ pub struct FailoverState {
     /// Held while applications are moved to other nodes.
     drain: tokio::sync::Mutex<()>,
     durability: watch::Sender<Option<DurabilityReport>>,
+    refusal: watch::Sender<Option<ConnectionRefusal>>,
     draining: watch::Sender<Option<&'static str>>,
 }
 
@@ -34,6 +36,15 @@ impl FailoverState {
         durability: Option<DurabilityReport>,
     ) -> Option<DurabilityReport> {
         self.durability.send_replace(durability)
+    }
+
+    /// Why the running server admits no applications.
+    pub fn refusal(&self) -> Option<ConnectionRefusal> {
+        *self.refusal.borrow()
+    }
+
+    pub fn set_refusal(&self, refusal: Option<ConnectionRefusal>) {
+        self.refusal.send_replace(refusal);
     }
 
     /// Why load balancers are told to avoid this node, while it is about to refuse connections.

@@ -5,6 +5,7 @@ use super::client::session::{APPLICATION_NAME, SqlError, column, sql};
 use super::client::wire::Wire;
 use super::source::{Source, SourceError};
 use crate::postgres::client::pool::Pool;
+use pgaa_core::admission::ConnectionRefusal;
 use pgaa_core::home_lease::{Phase, Renewal, ServerLease};
 use pgaa_core::ids::{Lsn, NodeId};
 use std::collections::BTreeMap;
@@ -32,6 +33,27 @@ pub struct Home {
 }
 
 impl Home {
+    /// Opens a new connection, and returns why an application couldn't.
+    pub async fn probe_admission(&self) -> Option<ConnectionRefusal> {
+        let session = match self.pool.open(Purpose::Look).await {
+            Ok(session) => session,
+            Err(SqlError::Rejected { sqlstate, .. }) => {
+                return match sqlstate.as_str() {
+                    "53300" => Some(ConnectionRefusal::Full),
+                    "55000" | "57P03" => Some(ConnectionRefusal::Closed),
+                    // Such as a rule in pg_hba.conf, which says nothing about other roles.
+                    _ => None,
+                };
+            }
+            Err(_) => return Some(ConnectionRefusal::Silent),
+        };
+        let row = session.row(&sql!("admission"), &[]).await.ok()?;
+        match (row.try_get(0).ok()?, row.try_get(1).ok()?) {
+            (true, _) => Some(ConnectionRefusal::Closed),
+            (false, is_full) => bool::then_some(is_full, ConnectionRefusal::Full),
+        }
+    }
+
     /// Has the server loaded the module and the settings with which it refuses writes, of all roles or of some?
     pub async fn enforces_home(&self, for_all_roles: bool) -> Result<bool, SqlError> {
         let sql = sql!("enforced");

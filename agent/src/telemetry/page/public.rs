@@ -65,6 +65,8 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         | Code::ClockOdd
         | Code::ClockSource
         | Code::ConflictLogOff
+        | Code::CommitsUnsent
+        | Code::ConnectionsRefused
         | Code::CopiesMissing
         | Code::DiskFull
         | Code::EdgeDown
