@@ -414,6 +414,9 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
         text: format!("this node is {}: {}", row.state.word(), row.because),
         command: match row.state {
             NodeState::Quarantined => way_back(inputs, around),
+            NodeState::Booting if row.postgres_error.is_some_and(|why| why.contains("pg_stat_activity")) => {
+                "SELECT pid, pg_blocking_pids(pid), query FROM pg_stat_activity -- or restart a server that doesn't answer".to_owned()
+            }
             NodeState::Booting if severity == Health::Critical => {
                 "systemctl start postgresql, unless it is starting; /var/log/postgresql shows why it has stopped".to_owned()
             }

@@ -46,6 +46,11 @@ const REREAD_IDLE: Duration = Duration::from_secs(60);
 /// How old the list of untrusted code may be: it takes all constraints, defaults and indexes.
 const REREAD_CODE: Duration = Duration::from_secs(60);
 
+/// A query also fails on a healthy server: it meets maintenance or a dropped table, or its session is terminated. It is retried
+/// for this long before the server counts as down.
+const RETRIES_MAX: Duration = Duration::from_secs(4);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
 /// What is kept between two looks.
 #[derive(Default)]
 pub(super) struct ObservationCache {
@@ -150,6 +155,21 @@ impl Observer {
 
     /// Looks at the server. Never fails: what can't be seen is unknown, with the reason.
     pub async fn observe(&self, clocks: Clocks) -> Fact<PostgresFacts> {
+        let begun = clocks.mono();
+        loop {
+            match self.attempt(clocks).await {
+                Ok(facts) => return Fact::Known(facts),
+                Err(
+                    SqlError::TimedOut { .. } | SqlError::Refused { .. } | SqlError::Lost { .. },
+                ) if clocks.mono().since(begun) < RETRIES_MAX => {
+                    tokio::time::sleep(RETRY_PAUSE).await
+                }
+                Err(error) => return Fact::Unknown(chain(&error)),
+            }
+        }
+    }
+
+    async fn attempt(&self, clocks: Clocks) -> Result<PostgresFacts, SqlError> {
         let now = clocks.mono();
         self.pool.close_idle(now);
         let mut watch = self.watch.lock().await;
@@ -165,19 +185,11 @@ impl Observer {
             now,
             prepared: false,
         };
-        let seen = match looking {
-            Ok(mut looking) => {
-                let seen = self.look(&mut watch, &mut looking, glance).await;
-                // After an error the session is dropped: what state it is in isn't known.
-                watch.session = seen.is_ok().then_some(looking);
-                seen
-            }
-            Err(error) => Err(error),
-        };
-        match seen {
-            Ok(facts) => Fact::Known(facts),
-            Err(error) => Fact::Unknown(chain(&error)),
-        }
+        let mut looking = looking?;
+        // After an error the session is dropped: what state it is in isn't known.
+        let facts = self.look(&mut watch, &mut looking, glance).await?;
+        watch.session = Some(looking);
+        Ok(facts)
     }
 
     async fn look(
