@@ -154,6 +154,8 @@ pub struct PostgresFacts {
     pub catalog: u64,
     /// See [`crate::record::NodeRecord::schema_changes`].
     pub schema_changes: u64,
+    /// Indexes of other nodes that are still to be built. Read after `schema_changes`.
+    pub queued_indexes: u32,
     /// Has a table got another owner here, which the other nodes have not been told of?
     pub new_owners: bool,
     /// What there is to do about roles.

@@ -159,6 +159,7 @@ fn make(
         backup: seen.backup.clone(),
         home: seen.home,
         joined: inputs.life.joined || inputs.life.stage.took_writes(),
+        queued_indexes: postgres.map_or(0, |p| p.queued_indexes),
         compares_lost: seen.compares_lost,
         copied_percent: seen.copied_percent,
         anomalies: postgres.and_then(|p| p.anomalies),

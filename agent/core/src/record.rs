@@ -228,6 +228,9 @@ pub struct NodeRecord {
     /// Does it still compare rows that a removed member may have written last?
     #[serde(default)]
     pub compares_lost: bool,
+    /// How many indexes of other nodes it has yet to build.
+    #[serde(default)]
+    pub queued_indexes: u32,
     /// See [`crate::observed::PostgresFacts::anomalies`].
     #[serde(default)]
     pub anomalies: Option<u64>,

@@ -249,6 +249,10 @@ fn member_row(
             true => around.rows.lost,
             false => record.is_some_and(|r| r.compares_lost),
         },
+        queued_indexes: match inputs.observed.postgres.known().filter(|_| local) {
+            Some(postgres) => postgres.queued_indexes,
+            None => record.map_or(0, |r| r.queued_indexes),
+        },
         copied_percent: record.and_then(|r| r.copied_percent),
         findings: match record.filter(|_| !local && reach == Reach::Up) {
             Some(record) => record.findings.clone(),

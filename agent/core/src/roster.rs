@@ -456,6 +456,7 @@ mod tests {
             home: Default::default(),
             joined: true,
             compares_lost: false,
+            queued_indexes: 0,
             anomalies: None,
             is_ordered: false,
             findings: Vec::new(),

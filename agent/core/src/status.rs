@@ -280,6 +280,9 @@ pub struct MemberReport {
     /// Does it still compare rows that a removed member may have written last?
     #[serde(default)]
     pub compares_lost: bool,
+    /// How many indexes of other nodes it has yet to build.
+    #[serde(default)]
+    pub queued_indexes: u32,
     /// How much of the data it has copied, while it joins.
     #[serde(default)]
     pub copied_percent: Option<u32>,

@@ -179,6 +179,12 @@ fn converged(report: &StatusReport) -> Result<(), String> {
     if replicating < expected {
         return Err(format!("{replicating} of {expected} edges replicate"));
     }
+    if let Some(member) = report.members.iter().find(|it| it.queued_indexes > 0) {
+        return Err(format!(
+            "{} still builds indexes of other nodes",
+            member.name
+        ));
+    }
     if let Some(action) = report.doing.first() {
         return Err(format!("still to be done: {action}"));
     }

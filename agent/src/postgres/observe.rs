@@ -256,6 +256,7 @@ impl Observer {
         watch.committed = Some(committed);
         self.structure(watch, session, fingerprint, glance, &mut facts)
             .await?;
+        facts.queued_indexes = self.ddl.queued_indexes(session).await?;
         Ok(facts)
     }
 

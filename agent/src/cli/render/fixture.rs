@@ -65,6 +65,7 @@ fn member(n: u8, state: NodeState, reach: Reach, age_ms: u64) -> MemberReport {
         },
         gate_open: state == NodeState::Ready,
         compares_lost: false,
+        queued_indexes: 0,
         copied_percent: None,
         findings: Vec::new(),
         wal: Lsn(0x1_016B_3748),

@@ -215,6 +215,7 @@ impl Maker {
                 .collect(),
             joined: self.0.random(),
             compares_lost: self.0.random(),
+            queued_indexes: self.0.random(),
             copied_percent: Some(45),
             anomalies: Some(7),
             is_ordered: false,

@@ -3,6 +3,7 @@
 use super::Ddl;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, Session, Sql, SqlError, chain, column, sql};
+use std::sync::atomic::Ordering;
 use tokio_postgres::error::SqlState;
 use uuid::Uuid;
 
@@ -62,6 +63,18 @@ impl Ddl {
         let dropped = drop_invalid(&session, &sql!("index_abandoned"), &[]).await?;
         self.pool.give_back(session);
         Ok(dropped.into_iter().flatten().collect())
+    }
+
+    /// How many are still to be built.
+    pub(in crate::postgres) async fn queued_indexes(
+        &self,
+        session: &Session,
+    ) -> Result<u32, SqlError> {
+        if !self.pool.migrated.load(Ordering::Relaxed) {
+            return Ok(0);
+        }
+        let sql = sql!("index_count");
+        column(sql.name, &session.row(&sql, &[]).await?, 0).map(i32::unsigned_abs)
     }
 
     /// Is a unique index being created concurrently?

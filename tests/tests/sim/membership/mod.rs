@@ -76,6 +76,7 @@ fn record(machine: usize, version: u64, joined: bool) -> NodeRecord {
         home: Default::default(),
         joined,
         compares_lost: false,
+        queued_indexes: 0,
         anomalies: None,
         is_ordered: false,
         findings: Vec::new(),

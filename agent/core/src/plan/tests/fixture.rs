@@ -72,6 +72,7 @@ pub(super) fn record(n: u128) -> NodeRecord {
         home: Default::default(),
         joined: true,
         compares_lost: false,
+        queued_indexes: 0,
         anomalies: None,
         is_ordered: false,
         findings: Vec::new(),
