@@ -211,7 +211,7 @@ impl BackupKeeper {
                 .await
                 .map_err(words)?;
             let contents = tool.contents().await.map_err(words)?;
-            let former = former(&contents, &own, &archiving_nodes(&node));
+            let former = former(&contents, &own, &idle_nodes(&node));
             let keep = node.settings.backup.keep;
             let from = kept_from(&contents, &own, keep, node.clocks.wall());
             expire(&tool, &contents, &former, from).await;
@@ -396,13 +396,15 @@ async fn list(tool: PgBackRest) -> JobOutcome {
     })
 }
 
-/// Members that may be archiving.
-fn archiving_nodes(node: &AgentState) -> Vec<NodeId> {
+/// Removed nodes, and members that don't archive.
+fn idle_nodes(node: &AgentState) -> Vec<NodeId> {
     let said = |roster: &Roster| {
         let records = roster.records.values();
-        let archive =
-            records.filter(|r| r.backup.claim.is_some() || r.backup.archived_until.is_some());
-        archive.map(|record| record.node).collect()
+        let idle =
+            records.filter(|r| r.backup.claim.is_none() && r.backup.archived_until.is_none());
+        idle.map(|record| record.node)
+            .chain(roster.tombstones.keys().copied())
+            .collect()
     };
     node.cluster.with_roster(said).unwrap_or_default()
 }

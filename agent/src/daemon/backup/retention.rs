@@ -9,18 +9,14 @@ use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Wall;
 
-/// Stanzas of nodes that have owned the backups and archive no more.
-pub(super) fn former(
-    contents: &[StanzaContents],
-    own: &Stanza,
-    archiving: &[NodeId],
-) -> Vec<Stanza> {
+/// The stanzas of `idle`, this mesh's nodes that don't archive. One of an unknown node may be another mesh's.
+pub(super) fn former(contents: &[StanzaContents], own: &Stanza, idle: &[NodeId]) -> Vec<Stanza> {
     let others = contents.iter().map(|contents| &contents.stanza);
-    let idle = others.filter(|stanza| {
+    let former = others.filter(|stanza| {
         let owner = stanza.parts().map(|(node, _)| node);
-        *stanza != own && owner.is_some_and(|owner| !archiving.contains(&owner))
+        *stanza != own && owner.is_some_and(|owner| idle.contains(&owner))
     });
-    idle.cloned().collect()
+    former.cloned().collect()
 }
 
 /// The first moment that has to stay possible to restore, where what this node has alone reaches
@@ -59,7 +55,11 @@ pub(super) async fn expire(
             .filter(|w| w.stanza == *stanza)
             .map(|w| w.until)
             .max();
-        let outlived = from.is_some_and(|from| until.is_some_and(|until| until < from));
+        // If its WAL could not be listed, its window only seems to end with its last backup.
+        let is_listed = of(contents, stanza)
+            .is_some_and(|it| it.archived_at.is_some() || it.wal_last.is_none());
+        let outlived =
+            is_listed && from.is_some_and(|from| until.is_some_and(|until| until < from));
         let gone = match outlived {
             true => tool.remove_stanza(stanza).await,
             false => tool.expire(stanza).await,
@@ -135,9 +135,9 @@ mod tests {
     }
 
     #[test]
-    fn only_stanzas_of_others_that_archive_no_more_are_former_ones() {
+    fn only_stanzas_of_known_nodes_that_archive_no_more_are_former_ones() {
         let all = [contents(1, &[1]), contents(2, &[1]), contents(3, &[1])];
-        let archiving = [NodeId(Uuid::from_u128(2))];
-        assert_eq!(former(&all, &stanza(1), &archiving), [stanza(3)]);
+        let idle = [1, 3].map(|node| NodeId(Uuid::from_u128(node)));
+        assert_eq!(former(&all, &stanza(1), &idle), [stanza(3)]);
     }
 }
