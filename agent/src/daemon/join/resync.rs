@@ -126,7 +126,7 @@ pub fn exports(node: &AgentState) -> Vec<String> {
 }
 
 /// Writes everything this database holds to a file that stays until somebody removes it.
-pub(super) async fn export(node: &Arc<JoinContext>) -> anyhow::Result<()> {
+pub(super) async fn export(node: &JoinContext) -> anyhow::Result<()> {
     let directory = export_directory(node)?;
     let file = directory.join(format!("{}.dump", node.clocks.wall().0));
     let needed = node.postgres.copier.join_facts(true).await?.database_bytes;

@@ -275,7 +275,7 @@ impl Copier {
         Ok(heartbeats)
     }
 
-    /// Drops every subscription of this node and every slot that others read here. The numbers
+    /// Drops the mesh's subscriptions of this node, and the slots that members read here. The numbers
     /// of their origins are held, so that nobody gets them.
     pub async fn drop_all_edges(&self) -> Result<(), SqlError> {
         let sql = sql!("own_edges");
@@ -299,6 +299,14 @@ impl Copier {
         let _nobody_reads = self.rows.delete_counters.lock().await;
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
+        if let Some(slot) = session.written(&sql!("slots_left"), &[]).await?.first() {
+            return Err(SqlError::Unexpected {
+                what: "replacing this node's data",
+                found: format!(
+                    "slot {slot} isn't the mesh's, and would be lost; end its subscription, or SELECT pg_drop_replication_slot('{slot}')"
+                ),
+            });
+        }
         session.rows(&sql!("node_drop"), &[]).await?;
         let sql = sql!("epoch_renew");
         let renewed = session.row(&sql, &[]).await?;
@@ -326,6 +334,16 @@ impl Copier {
             .rows(&sql!("repack_drop"), &[])
             .await?;
         Ok(())
+    }
+
+    /// Does this database hold rows or large objects, although no copy has begun in it?
+    pub async fn holds_foreign_data(&self) -> Result<bool, SqlError> {
+        let sql = sql!("foreign_data");
+        column(
+            sql.name,
+            &self.pool.pooled(Purpose::Long).row(&sql, &[]).await?,
+            0,
+        )
     }
 
     /// Empties the database of the user's schemas, before a copy begins anew.

@@ -133,6 +133,10 @@ pub async fn plan(node: &JoinContext, source: &OtherMember) -> anyhow::Result<Co
     let server = providers::server(node, source.node)?;
     refuse_unconfined_code(node, &server).await?;
     node.postgres.copier.end_copy_sessions().await?;
+    // Enrolment has counted only replicated tables, and may be long ago. A member has exported its data already.
+    if !node.cluster.life().joined && node.postgres.copier.holds_foreign_data().await? {
+        super::resync::export(node).await?;
+    }
     node.postgres.copier.drop_user_objects().await?;
     if node
         .cluster

@@ -5,6 +5,6 @@ SELECT 'schema ' || nspname FROM pg_catalog.pg_namespace WHERE nspname IN ('pgaa
 UNION ALL
 SELECT 'slot ' || slot_name FROM pg_catalog.pg_replication_slots
 UNION ALL
-SELECT 'origin ' || roname FROM pg_catalog.pg_replication_origin
+SELECT 'origin ' || roname FROM pg_catalog.pg_replication_origin WHERE roname ~ '^(pgl_.*_)?pgaa_'
 UNION ALL
 SELECT 'commit times' WHERE pg_catalog.current_setting('track_commit_timestamp') = 'on'

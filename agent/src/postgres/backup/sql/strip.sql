@@ -36,5 +36,5 @@ DROP EXTENSION IF EXISTS pglogical CASCADE;
 DROP SCHEMA IF EXISTS pglogical CASCADE;
 DROP SCHEMA IF EXISTS pgaa CASCADE;
 SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots;
-SELECT pg_catalog.pg_replication_origin_drop(roname) FROM pg_catalog.pg_replication_origin;
+SELECT pg_catalog.pg_replication_origin_drop(roname) FROM pg_catalog.pg_replication_origin WHERE roname ~ '^(pgl_.*_)?pgaa_';
 COMMIT

@@ -5,11 +5,11 @@ UNION ALL
 SELECT pg_catalog.format('ALTER EXTENSION pglogical DROP EVENT TRIGGER %I', t.evtname)
   FROM pg_catalog.pg_event_trigger AS t
   JOIN pg_catalog.pg_depend AS d ON d.classid = 'pg_catalog.pg_event_trigger'::regclass AND d.objid = t.oid
- WHERE t.evtname ~ '^pgaa_(caller|schema)' AND d.deptype = 'e'
+ WHERE t.evtname ~ '^pgaa_(caller|schema_[0-9])$' AND d.deptype = 'e'
 UNION ALL
 SELECT pg_catalog.format('DROP EVENT TRIGGER %I', t.evtname)
   FROM pg_catalog.pg_event_trigger AS t
- WHERE t.evtname ~ '^pgaa_(caller|schema)'
+ WHERE t.evtname ~ '^pgaa_(caller|schema_[0-9])$'
 UNION ALL
 SELECT 'CREATE EVENT TRIGGER pgaa_drop ON ddl_command_start EXECUTE FUNCTION pgaa.begin_drop(); '
        'ALTER EXTENSION pglogical ADD EVENT TRIGGER pgaa_drop'

@@ -44,7 +44,7 @@ BEGIN
          UNION ALL
         SELECT pg_catalog.format('DROP %s %s CASCADE', CASE c.relkind WHEN 'r' THEN 'TABLE' ELSE 'TYPE' END, c.oid::regclass)
           FROM pg_catalog.pg_class AS c
-         WHERE c.relnamespace = pgaa.repack_schema() AND c.relkind IN ('r', 'c'))
+         WHERE c.relnamespace = pgaa.repack_schema() AND c.relkind IN ('r', 'c') AND c.relname ~ '^(log|table|pk)_[0-9]+$')
     LOOP
         EXECUTE statement;
     END LOOP;
