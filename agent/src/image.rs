@@ -9,8 +9,9 @@ use anyhow::{Context, bail};
 use std::fmt;
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The file system of a machine that is about to be copied.
 #[derive(Debug, Clone)]
@@ -73,7 +74,7 @@ impl Image {
     /// Everything that copies must not have in common.
     pub fn check(&self) -> anyhow::Result<Vec<Leftover>> {
         let mut found = Vec::new();
-        if !self.state()?.is_empty() {
+        if !self.state()?.iter().all(|path| self.holds_data(path)) {
             found.push(Leftover::Identity(self.state_dir.clone()));
         }
         let machine_id = self.machine_id();
@@ -103,6 +104,10 @@ impl Image {
         }
         let mut done = Vec::new();
         for path in self.state()? {
+            if self.holds_data(&path) {
+                done.push(format!("kept {}: it may hold data that is nowhere else; remove it from an image yourself", path.display()));
+                continue;
+            }
             let removed = match path.is_dir() && !path.is_symlink() {
                 true => fs::remove_dir_all(&path),
                 false => fs::remove_file(&path),
@@ -118,6 +123,20 @@ impl Image {
             done.push(format!("emptied {}", machine_id.display()));
         }
         Ok(done)
+    }
+
+    /// Is it a directory with exported rows, a database or backups, or a mount point?
+    fn holds_data(&self, path: &Path) -> bool {
+        let device = |path: &Path| fs::symlink_metadata(path).map(|it| it.dev()).ok();
+        let is_filled = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some());
+        is_filled
+            && (["exports", "skipped"]
+                .iter()
+                .any(|name| path.ends_with(name))
+                || ["PG_VERSION", "archive"]
+                    .iter()
+                    .any(|name| path.join(name).exists())
+                || device(path) != device(&self.state_dir.join(".")))
     }
 
     fn machine_id(&self) -> PathBuf {
@@ -182,6 +201,16 @@ mod tests {
         );
         assert!(conf.exists());
         assert_eq!(image.seal().unwrap(), Vec::<String>::new());
+    }
+
+    #[test]
+    fn sealing_keeps_exported_rows() {
+        let (_root, image) = image();
+        let unsent = image.state_dir.join("exports/1.unsent");
+        fs::create_dir(unsent.parent().unwrap()).unwrap();
+        fs::write(&unsent, "rows").unwrap();
+        assert!(image.seal().unwrap()[0].starts_with("kept"));
+        assert!(unsent.exists() && !image.state_dir.join("node.json").exists());
     }
 
     #[test]

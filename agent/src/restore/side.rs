@@ -18,6 +18,8 @@ use anyhow::{Context, bail};
 use jiff::Timestamp;
 use pgaa_core::restore::Target;
 use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -311,18 +313,27 @@ impl RestoredInstance {
 
     /// Stops its server, if it runs.
     pub fn stop(&self) -> anyhow::Result<()> {
-        if !self.pid_file().exists() {
+        if !self.runs() {
             return Ok(());
         }
-        // A pid file that a crash has left doesn't stop anything: pg_ctl says that none runs.
         match self.control(&["stop", "--wait", "--mode", "fast", "--silent"]) {
             Err(error) if self.runs() => Err(error),
             Ok(()) | Err(_) => Ok(()),
         }
     }
 
+    /// After a crash the pid file may name another process, even the live server. A server works in its data directory.
     fn runs(&self) -> bool {
-        self.control(&["status"]).is_ok()
+        let text = fs::read_to_string(self.pid_file()).unwrap_or_default();
+        let pid = text.lines().next().unwrap_or_default();
+        let identity = |path: &Path| fs::metadata(path).map(|it| (it.dev(), it.ino()));
+        match identity(Path::new(&format!("/proc/{pid}/cwd"))) {
+            Ok(working) => identity(&self.scratch.path("data")).is_ok_and(|data| data == working),
+            // The kernel hides it if the server was started with another group.
+            Err(error) => {
+                error.kind() == ErrorKind::PermissionDenied && self.control(&["status"]).is_ok()
+            }
+        }
     }
 
     /// Stops its server and removes everything that was made for it. Returns what is left.

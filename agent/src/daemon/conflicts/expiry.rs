@@ -101,7 +101,16 @@ pub async fn purge(
             .iter()
             .any(is_unsent);
     if !keeps_exports {
-        files.extend(old_files(&paths.exports_dir(), before_s)?);
+        // An administrator may have put other files beside them.
+        let is_export = |file: &PathBuf| {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            [".dump", "unfinished"].contains(&name.trim_start_matches(|c: char| c.is_ascii_digit()))
+        };
+        files.extend(
+            old_files(&paths.exports_dir(), before_s)?
+                .into_iter()
+                .filter(is_export),
+        );
     }
     let verb = if dry_run { "would remove" } else { "removed" };
     let Expired {
