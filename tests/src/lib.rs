@@ -3,6 +3,7 @@
 //!
 //! Must not touch the host's own network, and must not end a process that it did not start.
 
+pub mod administrator;
 pub mod attack;
 pub mod cluster;
 pub mod command;

@@ -8,6 +8,7 @@ mod faults;
 mod journal;
 mod merges;
 mod model;
+mod one_writer;
 mod reads;
 mod records;
 pub mod session;
@@ -18,8 +19,9 @@ mod workload;
 use crate::ASSEMBLY_MAX;
 use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
+use pgaa_tests::administrator::set_epoch;
 use pgaa_tests::cluster::Cluster;
-use pgaa_tests::scenario::play;
+use pgaa_tests::scenario::play_unstarted;
 use pgaa_tests::sites::across;
 use std::env;
 use std::ops::Range;
@@ -36,13 +38,31 @@ fn size_of(seed: u64) -> usize {
     SIZES[usize::from(seed % 7 == 6)]
 }
 
+/// Do the servers of this seed start beyond 2^32 transactions?
+pub fn is_wrapped(seed: u64) -> bool {
+    seed % 8 < 3
+}
+
+/// Gives each server another epoch of transaction IDs.
+pub fn wrap_around(cluster: &Cluster) -> Result<()> {
+    cluster
+        .nodes()
+        .iter()
+        .zip(1..)
+        .try_for_each(|(node, epoch)| set_epoch(node, epoch))
+}
+
 #[test]
 fn every_row_is_right_after_random_writes_and_faults() -> Result<()> {
     let seeds = seeds(DEFAULT_SEEDS)?;
     let mut failed = Vec::new();
     for size in SIZES {
-        let group = seeds.clone().filter(|seed| size_of(*seed) == size);
-        failed.extend(run_group(size, group)?);
+        for wrapped in [false, true] {
+            let group = seeds
+                .clone()
+                .filter(|seed| (size_of(*seed), is_wrapped(*seed)) == (size, wrapped));
+            failed.extend(run_group(size, wrapped, group)?);
+        }
     }
     ensure!(failed.is_empty(), "these seeds failed: {failed:?}");
     Ok(())
@@ -57,12 +77,16 @@ fn rows_are_right_across_two_sites() -> Result<()> {
 }
 
 /// Runs seeds on one mesh, and on a new one after each failure. Returns those that failed.
-fn run_group(size: usize, seeds: impl Iterator<Item = u64>) -> Result<Vec<u64>> {
+fn run_group(size: usize, wrapped: bool, seeds: impl Iterator<Item = u64>) -> Result<Vec<u64>> {
     let mut seeds = seeds.peekable();
     let mut failed = Vec::new();
     while seeds.peek().is_some() {
         let mut current = None;
-        let outcome = play(size, |cluster| {
+        let outcome = play_unstarted(size, |cluster| {
+            if wrapped {
+                wrap_around(cluster)?;
+            }
+            cluster.boot(&cluster.nodes().iter().collect::<Vec<_>>())?;
             cluster.await_assembly(ASSEMBLY_MAX)?;
             seeds.try_for_each(|seed| {
                 current = Some(seed);

@@ -14,6 +14,7 @@ use super::workload::{Transaction, Workload};
 use crate::RECOVERY_MAX;
 use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
+use pgaa_tests::administrator::{self, Task};
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::{DATABASE, Node};
 use rand::rngs::StdRng;
@@ -55,6 +56,7 @@ pub struct Trial<'a> {
     pub odd_settings: bool,
     /// The node whose disk was destroyed, and its last commit time.
     pub destroyed: Option<(usize, i64)>,
+    seed: u64,
     workload: Workload,
     journal: Journal,
     last_marker: usize,
@@ -67,6 +69,7 @@ impl<'a> Trial<'a> {
         let tables = Tables::new(seed);
         Trial {
             cluster,
+            seed,
             workload: Workload::new(StdRng::seed_from_u64(random.random())),
             odd_settings: random.random_bool(0.2),
             random,
@@ -90,8 +93,14 @@ impl<'a> Trial<'a> {
         self.set_up(faults.len())?;
         for (number, fault) in faults.iter().enumerate() {
             self.workload.use_keys_of(number);
-            faults::inject(self, *fault)?;
+            let turn = self.seed * faults.len() as u64 + number as u64;
+            let nodes: Vec<&Node> = self.cluster.nodes().iter().collect();
+            let (outcome, tasks) =
+                administrator::during(&nodes, turn, || faults::inject(self, *fault));
+            self.events.extend(tasks);
+            outcome?;
             self.await_streams()?;
+            self.maintain(Task::nth(turn as usize))?;
             reads::check(self)?;
         }
         checks::await_verdict(self)?;
@@ -105,7 +114,39 @@ impl<'a> Trial<'a> {
         self.query(0, &self.tables.drop_all()).map(drop)
     }
 
+    /// Runs a task to its end on a random node, beside an open transaction there and writes on all nodes.
+    fn maintain(&mut self, task: Task) -> Result<()> {
+        let place = self.random.random_range(0..self.size());
+        let node = self.node(place);
+        if task.is_replicated() {
+            poll(RECOVERY_MAX, || self.cluster.assembled())?;
+        }
+        administrator::prepare(node)?;
+        self.note(place, &format!("runs {task:?}"));
+        self.last_marker += 1;
+        let (open, id) = (Session::open(node)?, self.last_marker);
+        open.query(&format!(
+            "begin; insert into {} values ({id})",
+            self.tables.marker()
+        ))?;
+        std::thread::scope(|scope| {
+            let committed =
+                scope.spawn(move || open.query("select pg_sleep(1.5); commit").map(drop));
+            let completed = scope.spawn(|| task.complete(node));
+            self.write(15)?;
+            [committed, completed]
+                .into_iter()
+                .try_for_each(|it| it.join().ok().context("a thread has panicked")?)
+        })?;
+        self.await_streams()?;
+        self.have_markers(&self.running(), &[(place, id)])
+    }
+
     fn set_up(&mut self, faults: usize) -> Result<()> {
+        self.cluster
+            .nodes()
+            .iter()
+            .try_for_each(administrator::prepare)?;
         (0..self.size()).try_for_each(|node| self.connect(node))?;
         if self.odd_settings {
             self.note(0, "sets odd database settings");
@@ -175,7 +216,11 @@ impl<'a> Trial<'a> {
     }
 
     pub fn query(&self, node: usize, statements: &str) -> Result<Vec<String>> {
-        let answer = self.sessions[&node].query(statements);
+        let mut answer = self.sessions[&node].query(statements);
+        // As on one server, maintenance can deadlock with a statement.
+        while answer.as_ref().is_err_and(administrator::is_deadlock) {
+            answer = self.sessions[&node].query(statements);
+        }
         answer.with_context(|| format!("on {}", self.node(node).name()))
     }
 

@@ -1,8 +1,9 @@
 //! Random migrations with data do on every node what they do on a plain server: see `docs/design/judge.md`.
 
-use crate::judge::seeds;
+use crate::judge::{is_wrapped, seeds, wrap_around};
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
+use pgaa_tests::administrator;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{output, run};
 use pgaa_tests::node::{APPLICATION, DATABASE, Node};
@@ -38,10 +39,18 @@ fn random_migrations_do_what_they_do_on_a_plain_server() -> Result<()> {
     while !rest.is_empty() {
         let mut begun = 0;
         let outcome = play_unstarted(5, |cluster| {
+            if is_wrapped(rest[0]) {
+                wrap_around(cluster)?;
+            }
             start(cluster)?;
             for seed in rest.iter().take(SEEDS_PER_MESH) {
                 begun += 1;
-                run_seed(cluster, *seed)?;
+                let members = &cluster.each::<5>()?[..3];
+                let (outcome, tasks) =
+                    administrator::during(members, *seed, || run_seed(cluster, *seed));
+                eprintln!("{}", tasks.join("\n"));
+                outcome?;
+                ensure_same(cluster, members)?;
                 println!("seed {seed}: ok");
             }
             join(cluster)
@@ -79,6 +88,7 @@ fn start(cluster: &Cluster) -> Result<()> {
     )?;
     plain.sql(PREPARE)?;
     plain.sql(include_str!("generator.sql"))?;
+    [a, b, c].into_iter().try_for_each(administrator::prepare)?;
     a.sql(PREPARE).map(drop)
 }
 
@@ -107,7 +117,7 @@ fn run_seed(cluster: &Cluster, seed: u64) -> Result<()> {
         }
         previous = node;
     }
-    ensure_same(cluster, &[a, b, c])
+    Ok(())
 }
 
 /// The SQLSTATE of a transaction, with its message.
@@ -123,6 +133,10 @@ fn outcome(node: &Node, statement: &str) -> Result<(String, String)> {
             .and_then(|(_, rest)| rest.get(..5)),
     };
     let state = state.with_context(|| message.clone())?.to_owned();
+    // As on one server, maintenance can deadlock with a statement.
+    if state == "40P01" {
+        return outcome(node, statement);
+    }
     Ok((state, message))
 }
 
