@@ -74,6 +74,7 @@ mod stuck;
 mod tables;
 mod trespass;
 mod upgrade;
+mod upkeep;
 mod verify;
 mod views;
 mod whole;

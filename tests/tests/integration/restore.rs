@@ -6,6 +6,7 @@ pub(crate) mod backups;
 mod keyless;
 mod killed;
 mod proof;
+mod tablespaces;
 mod versions;
 
 use crate::{ASSEMBLY_MAX, seconds};

@@ -1,6 +1,7 @@
 //! A mesh that a released agent has made is upgraded node by node, while applications write.
 
 mod formats;
+mod reindexed;
 mod shop;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
