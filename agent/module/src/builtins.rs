@@ -53,12 +53,17 @@ thread_local! {
 }
 
 pub fn install() {
-    // SAFETY: runs once, in the postmaster's only thread. The table has so many entries, and all functions one signature.
+    replace(&WRAPPERS);
+}
+
+/// Replaces the functions with these OIDs, in this process and its children.
+pub fn replace(wrappers: &[(u32, Function)]) {
+    // SAFETY: a process has one thread. The table has so many entries, and all functions one signature.
     unsafe {
         let entries =
             (0..fmgr_nbuiltins as usize).map(|place| (&raw const fmgr_builtins).add(place));
         for entry in entries {
-            if let Some((_, wrapper)) = WRAPPERS.iter().find(|(oid, _)| *oid == (*entry).oid)
+            if let Some((_, wrapper)) = wrappers.iter().find(|(oid, _)| *oid == (*entry).oid)
                 && let Err(error) = patch::overwrite(&raw const (*entry).function, *wrapper as _)
             {
                 pgrx::error!(

@@ -36,6 +36,7 @@ mod own_table;
 mod parameters;
 mod patch;
 mod pg;
+mod raw_text;
 mod restored_copy;
 mod routine;
 mod row;

@@ -77,6 +77,9 @@ fn on_transaction(event: pg_sys::XactEvent::Type) {
     if !is_worker && (is_sender || scope::is_mesh_process()) {
         crate::foreign_origin::adopt_transactions();
     }
+    if !is_worker && !is_sender && scope::is_mesh_process() {
+        crate::raw_text::install();
+    }
     if is_worker || is_sender || scope::is_mesh_process() {
         origin::guard();
         restore_server_values();

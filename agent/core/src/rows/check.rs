@@ -50,6 +50,12 @@ pub struct ValuePart {
     pub more: bool,
 }
 
+impl ValuePart {
+    /// Characters of a large value that travel at once. Each part makes the server read the whole value.
+    /// All releases have the same.
+    pub const CHARACTERS: usize = 16 * 1024 * 1024;
+}
+
 /// A version to be made everybody's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RightVersion {

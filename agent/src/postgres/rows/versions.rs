@@ -24,9 +24,6 @@ const BATCH_MIN: usize = 100;
 /// itself.
 const VALUES_BYTES: usize = 2 * 1024 * 1024;
 
-/// Characters of a large value that travel at once. Each part makes the server read the whole value.
-const PART_CHARACTERS: usize = 16 * 1024 * 1024;
-
 /// Commit times of rows that a join has copied, and of rows whose time nobody knows: older than
 /// all others (see `postgres/sql/copy_stamp.sql`). Microseconds; 2000-01-02.
 pub(in crate::postgres) const OLD_US: i64 = 946_771_200_000_000;
@@ -211,7 +208,7 @@ impl Rows {
         let place = vec![
             name.to_owned(),
             (from + 1).to_string(),
-            PART_CHARACTERS.to_string(),
+            ValuePart::CHARACTERS.to_string(),
         ];
         let rows = session.rows_by(WHAT, &queries.part, &[key, &place]).await?;
         self.pool.give_back(session);
@@ -222,8 +219,10 @@ impl Rows {
             return Ok(None);
         }
         let text: Option<String> = column(WHAT, row, 1)?;
-        let characters = text.as_ref().map_or(0, |text| text.chars().count());
-        let more = characters == PART_CHARACTERS;
+        // The server may count bytes as characters. At worst an empty part follows.
+        let more = text
+            .as_ref()
+            .is_some_and(|text| text.len() >= ValuePart::CHARACTERS);
         Ok(Some(ValuePart { text, more }))
     }
 }

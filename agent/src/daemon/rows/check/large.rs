@@ -9,6 +9,7 @@ use crate::daemon::state::rows::LargeRow;
 use crate::peer::{CheckAnswer, CheckAsk};
 use anyhow::{Context, bail};
 use pgaa_core::ids::NodeId;
+use pgaa_core::rows::ValuePart;
 use pgaa_core::rows::{Content, LARGE_ORDER_MAX, ORDER_MAX, Repair, RepairOutcome, RowValues};
 use pgaa_core::time::Mono;
 use pgaa_core::verify::Key;
@@ -241,7 +242,7 @@ async fn fetch(
                 return Ok(None);
             };
             if let Some(text) = part.text {
-                from += text.chars().count() as u64;
+                from += ValuePart::CHARACTERS as u64;
                 value.get_or_insert_default().push_str(&text);
             }
             if !part.more {
