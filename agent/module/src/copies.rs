@@ -8,7 +8,7 @@ use crate::confine::scope;
 use crate::home;
 use crate::pg::tree::{Node, Tree};
 use crate::pg::{self, bytes};
-use pgrx::pg_sys::{self, SyncCommitLevel, XactEvent};
+use pgrx::pg_sys::{self, NodeTag, SyncCommitLevel, XactEvent};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting};
 use std::cell::Cell;
 use std::ffi::c_int;
@@ -24,6 +24,7 @@ thread_local! {
     static SUSPENDED: Cell<Option<c_int>> = const { Cell::new(None) };
     /// Has the transaction committed without its wait?
     static OWES_WAIT: Cell<bool> = const { Cell::new(false) };
+    static IS_MAINTAINING: Cell<bool> = const { Cell::new(false) };
 }
 
 pub fn install() {
@@ -49,6 +50,18 @@ pub fn note_statement(statement: Tree) {
     {
         postpone_wait();
     }
+}
+
+/// Call it before a client's utility statement, and with `None` after it. The commits within maintenance wait for nobody: they send
+/// nothing, and `VACUUM FULL` keeps its lock beyond them, also on a catalog that the senders need.
+pub fn note_top_level(statement: Option<NodeTag>) {
+    let maintenance = [
+        NodeTag::T_ClusterStmt,
+        NodeTag::T_ReindexStmt,
+        NodeTag::T_VacuumStmt,
+    ];
+    IS_MAINTAINING
+        .set(statement.is_some_and(|tag| maintenance.contains(&tag)) && !pg::has_written());
 }
 
 fn postpone_wait() {
@@ -88,7 +101,7 @@ fn on_transaction(event: XactEvent::Type) {
                 log_warnings();
             }
             // SAFETY: copies a variable of this process.
-            if unsafe { pg_sys::MyXactFlags } & EXCLUSIVE != 0 {
+            if unsafe { pg_sys::MyXactFlags } & EXCLUSIVE != 0 || IS_MAINTAINING.get() {
                 postpone_wait();
             }
         }
@@ -96,7 +109,10 @@ fn on_transaction(event: XactEvent::Type) {
             if let Some(level) = SUSPENDED.take() {
                 // SAFETY: a variable of this process. It is restored before the transaction's settings are.
                 unsafe { pg_sys::synchronous_commit = level };
-                OWES_WAIT.set(event == XactEvent::XACT_EVENT_COMMIT);
+                OWES_WAIT.set(event == XactEvent::XACT_EVENT_COMMIT && !IS_MAINTAINING.get());
+            }
+            if event == XactEvent::XACT_EVENT_ABORT {
+                IS_MAINTAINING.set(false);
             }
         }
         _ => {}

@@ -46,6 +46,10 @@ unsafe extern "C-unwind" fn run(
     let tree = unsafe { Tree::new((*planned).utilityStmt) };
     home::fence_utility(tree);
     crate::copies::note_statement(tree);
+    let is_top_level = context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
+    if is_top_level {
+        crate::copies::note_top_level(Some(tree.tag()));
+    }
     confine::statements::check(tree);
     scaffolding::guard::check_statement(tree);
     // SAFETY: the same. After an error the rollback removes the statement from the stack.
@@ -69,6 +73,9 @@ unsafe extern "C-unwind" fn run(
         lock_policy::limit(tag, || home::explaining(next));
     }
     statement::stack::leave(entered);
+    if is_top_level {
+        crate::copies::note_top_level(None);
+    }
     match tag {
         T_NotifyStmt => notify::note_statement(tree),
         T_AlterOwnerStmt | T_CommentStmt | T_GrantStmt | T_ReassignOwnedStmt => {
