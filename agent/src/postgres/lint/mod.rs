@@ -81,6 +81,21 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "a trigger's events",
     ),
     (
+        "expected_objects.sql",
+        "names ON without its schema",
+        "a trigger's events",
+    ),
+    (
+        "expected_objects.sql",
+        "casts to bigint",
+        "an index of our own table, as PostgreSQL prints it",
+    ),
+    (
+        "expected_objects.sql",
+        "calls cardinality without its schema",
+        "an index of our own table, as PostgreSQL prints it",
+    ),
+    (
         "way_out.sql",
         "casts a value of any type",
         "runs as the role that owns the table",

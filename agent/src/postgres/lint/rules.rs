@@ -239,6 +239,7 @@ fn relation(pieces: &[Piece], at: usize, word: &str, known: &BTreeSet<String>) -
         "set",
         "of",
         "skip",
+        "nowait",
         "select",
         "current",
         "stdin",

@@ -60,7 +60,7 @@ $function$;
 -- A permanent object that uses a temporary one can't be created on the other nodes, and vanishes with this session.
 CREATE OR REPLACE FUNCTION pgaa.refuse_temporary_dependency() RETURNS void LANGUAGE plpgsql STABLE AS $function$
 DECLARE
-    wrong pg_catalog.pg_depend;
+    wrong record;
 BEGIN
     WITH RECURSIVE passing(class, object) AS (
         SELECT 'pg_catalog.pg_namespace'::regclass::oid, pg_catalog.pg_my_temp_schema()

@@ -62,7 +62,7 @@ BEGIN
     own := (SELECT s FROM pglogical.subscription AS s JOIN pgaa.stream_nodes() AS n ON n.subscription = s.sub_name
              WHERE s.sub_id::text = pg_catalog.split_part(pg_catalog.current_setting('application_name'), ':', 2));
     IF own.sub_id IS NOT NULL AND EXISTS (SELECT FROM pgaa.local AS l WHERE l.server <> pgaa.server_identity()) THEN
-        RAISE EXCEPTION 'this server is a copy of a node, and takes no changes from the mesh'
+        RAISE EXCEPTION 'this server is a copy of a node, and must not subscribe to the mesh'
             USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'If it is the node itself, start pgaa-agent beside it.';
     END IF;
     SELECT pg_catalog.format(' -c pgaa.stream=1%s''', pg_catalog.string_agg(

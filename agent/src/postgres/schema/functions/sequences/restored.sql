@@ -27,7 +27,7 @@ BEGIN
         keys := '{}';
         key := 128 * width;
         WHILE pg_catalog.cardinality(keys) <= 64 LOOP
-            EXECUTE pg_catalog.format('SELECT pg_catalog.max(%1$s)::int8 FROM ONLY %2$s AS t WHERE %1$s BETWEEN 1 AND $1', value, relation::regclass)
+            EXECUTE pg_catalog.format('SELECT pg_catalog.max(%1$s) FROM ONLY %2$s AS t WHERE %1$s BETWEEN 1 AND $1', value, relation::regclass)
                INTO key USING (key / width * width - 1);
             EXIT WHEN key IS NULL;
             keys := keys || key;
