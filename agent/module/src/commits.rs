@@ -39,6 +39,11 @@ pub fn age(row: Row) -> Age {
     }
 }
 
+/// The commit of the last transaction with the ID of the row's writer. After 2³² transactions a frozen row may be older than that.
+pub fn last_with_xmin(row: Row) -> Option<Commit> {
+    commit_of(row.raw_xmin())
+}
+
 fn commit_of(xid: u32) -> Option<Commit> {
     let (mut at, mut origin) = (0, 0);
     // SAFETY: the function checks that the ID is within the range that it keeps.

@@ -199,7 +199,7 @@ impl<'a> Merger<'a> {
 
     /// The later write of a column wins. Returns whether this one has.
     fn set(&mut self, action: Action, column: &'a Column, given: Option<Datum>) -> bool {
-        let age = age_of(self.state.version_of(column.number));
+        let age = age_of(action, self.state.version_of(column.number));
         let verdict = trigger::decide(action, age);
         if (verdict.is_recorded || verdict.is_queued)
             && self.conflict.is_none_or(|(earlier, _)| earlier.applies)
@@ -240,10 +240,13 @@ impl<'a> Merger<'a> {
     }
 }
 
-fn age_of(version: Version) -> Age {
+fn age_of(action: Action, version: Version) -> Age {
     match version {
         Version::Own => Age::Exact(worker::remote_commit()),
         Version::At(commit) => Age::Exact(commit),
+        // An author who inserts a key doesn't have the row, and all nodes have an ancient one.
+        Version::AtOrAncient(commit) if action == Action::Insert => Age::Exact(commit),
+        Version::AtOrAncient(commit) => Age::NotAfter(commit.at),
         Version::Settled => Age::NotAfter(i64::MIN),
     }
 }
@@ -255,6 +258,10 @@ fn knowledge(version: Version) -> Knowledge {
         Version::At(commit) => match order::knowledge(commit) {
             Knowledge::Unseen if commits::changed_schema(commit.at) => Knowledge::Unknown,
             knowledge => knowledge,
+        },
+        Version::AtOrAncient(commit) => match order::knowledge(commit) {
+            Knowledge::Seen => Knowledge::Seen,
+            Knowledge::Unseen | Knowledge::Unknown => Knowledge::Unknown,
         },
     }
 }

@@ -10,6 +10,8 @@ pub enum Version {
     /// The transaction that stores the state. Its commit time isn't known yet.
     Own,
     At(Commit),
+    /// This commit, or one so old that its transaction ID has been reused.
+    AtOrAncient(Commit),
     /// Every node has seen it.
     Settled,
 }
@@ -57,13 +59,23 @@ impl State {
 
     /// Reads what [`Display`] has written in the transaction `author`.
     pub fn parse(text: &str, author: Version) -> Option<State> {
-        let version = |word: &str| match (word, word.split_once('/')) {
-            ("own", _) => Some(author),
-            (_, Some((at, origin))) => Some(Version::At(Commit {
+        let version = |word: &str| {
+            let Some((at, origin)) = word.trim_end_matches('?').split_once('/') else {
+                return Some(if word == "own" {
+                    author
+                } else {
+                    Version::Settled
+                });
+            };
+            let commit = Commit {
                 at: at.parse().ok()?,
                 origin: origin.parse().ok()?,
-            })),
-            (_, None) => Some(Version::Settled),
+            };
+            Some(if word.ends_with('?') {
+                Version::AtOrAncient(commit)
+            } else {
+                Version::At(commit)
+            })
         };
         let mut state = State {
             inserts: Vec::new(),
@@ -97,6 +109,7 @@ impl Display for Version {
         match self {
             Version::Own => out.write_str("own"),
             Version::At(Commit { at, origin }) => write!(out, "{at}/{origin}"),
+            Version::AtOrAncient(Commit { at, origin }) => write!(out, "{at}/{origin}?"),
             Version::Settled => out.write_str("-"),
         }
     }
@@ -144,5 +157,7 @@ mod tests {
             }
         );
         assert_eq!(State::parse(&read.to_string(), at(11)), Some(read));
+        let frozen = State::new(Version::AtOrAncient(Commit { at: 7, origin: 1 }), true);
+        assert_eq!(State::parse(&frozen.to_string(), at(9)), Some(frozen));
     }
 }

@@ -44,9 +44,14 @@ impl Entry {
             .stored()
             .filter(|it| it.raw_xmin() == row.raw_xmin())
             .and_then(|it| it.datum(2));
+        // States expire, so a row that still has one is not ancient.
+        let author = match version {
+            Version::AtOrAncient(commit) => Version::At(commit),
+            Version::Own | Version::At(_) | Version::Settled => version,
+        };
         // SAFETY: the column is a text.
         let text = stored.map(|text| unsafe { pg::c_string(text) });
-        let parsed = text.and_then(|text| State::parse(text.to_str().ok()?, version));
+        let parsed = text.and_then(|text| State::parse(text.to_str().ok()?, author));
         parsed.unwrap_or_else(|| State::new(version, !row.is_updated()))
     }
 
@@ -71,7 +76,9 @@ fn version_of(row: Row) -> Version {
     }
     match commits::age(row) {
         Age::Exact(commit) => Version::At(commit),
-        Age::NotAfter(_) | Age::Unknown => Version::Settled,
+        Age::NotAfter(_) | Age::Unknown => {
+            commits::last_with_xmin(row).map_or(Version::Settled, Version::AtOrAncient)
+        }
     }
 }
 

@@ -8,6 +8,7 @@ mod locks;
 mod own_objects;
 mod replicas;
 mod status;
+mod wraparound;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Result, ensure};

@@ -1,0 +1,38 @@
+//! Servers that have used more than 2³² transaction IDs.
+
+use crate::ASSEMBLY_MAX;
+use crate::judge::wrap_around;
+use crate::writes::await_answer;
+use anyhow::Result;
+use pgaa_tests::scenario::play_unstarted;
+
+const SCHEMA: &str = "create table profile (id int primary key, town text, mood text);
+    comment on table profile is '@merge(columns)'; insert into profile values (1, 'first', 'first');
+    create table hits (id int primary key, n int not null, last text); comment on column hits.n is '@merge(add)'";
+
+#[test]
+fn rows_that_vacuum_has_frozen_during_a_partition_are_merged() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        wrap_around(cluster)?;
+        cluster.boot(&all)?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(SCHEMA)?;
+        cluster.net.cut("a", "b")?;
+        b.application_sql("update profile set town = 'earlier', mood = 'earlier'; insert into hits values (1, 1, 'earlier')")?;
+        a.application_sql(
+            "update profile set town = 'later'; insert into hits values (1, 10, 'later')",
+        )?;
+        for node in all {
+            node.application_sql("vacuum (full, freeze) profile, hits")?;
+        }
+        cluster.net.heal()?;
+        await_answer(
+            cluster,
+            &all,
+            "select town, mood, n, last from profile, hits",
+            "later|earlier|11|later",
+        )?;
+        await_answer(cluster, &all, "select count(*) from pgaa.repairs", "0")
+    })
+}
