@@ -44,6 +44,9 @@ pub struct Decree {
     pub founder_holds_data: bool,
     /// The founding members, ordinals 1, 2, 3, ... in this order; the founder among them.
     pub members: Vec<FoundingMember>,
+    /// The meshes whose backups it was restored from, the nearest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<ClusterId>,
 }
 
 impl Decree {
@@ -487,6 +490,7 @@ mod tests {
             cluster_name: Name::new("shop").unwrap(),
             founder: node(1),
             founder_holds_data: false,
+            ancestors: Vec::new(),
             members: (1..=3).map(member).collect(),
         });
         for (n, version) in records {

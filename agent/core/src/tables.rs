@@ -283,6 +283,7 @@ mod tests {
             cluster_name: Name::new("shop").unwrap(),
             founder: NodeId(Uuid::from_u128(2)),
             founder_holds_data: false,
+            ancestors: Vec::new(),
             members: Vec::new(),
         })
     }

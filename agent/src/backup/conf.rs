@@ -72,6 +72,14 @@ pub fn write(
     Ok(true)
 }
 
+/// Can this process read every secret that the file of an agent has?
+pub fn has_all_secrets(settings: &Settings, file: &Path) -> bool {
+    const CIPHER: &str = "\nrepo1-cipher-pass=";
+    let written = Zeroizing::new(std::fs::read_to_string(file).unwrap_or_default());
+    render(settings, None, Path::new("/"))
+        .is_ok_and(|text| text.contains(CIPHER) || !written.contains(CIPHER))
+}
+
 /// The lines of the file, as they are added.
 struct Lines(Zeroizing<String>);
 

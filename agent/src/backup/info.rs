@@ -3,6 +3,7 @@
 //! Fields that are missing, or of another type than documented, are an error and never a guess.
 
 use super::error::{BackupError, Cause};
+use pgaa_core::backup::meshes::MeshLabel;
 use pgaa_core::backup::repository::{BackupSet, StanzaContents};
 use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::ids::Lsn;
@@ -15,6 +16,54 @@ pub const NOTE_NODE: &str = "node";
 
 /// The note on a backup that follows a gap: since when, Unix milliseconds.
 pub const NOTE_GAP: &str = "gap-since-ms";
+
+/// The notes with the ID of a backup's mesh, and those of its ancestors.
+const NOTE_MESH: &str = "mesh";
+const NOTE_ANCESTORS: &str = "ancestors";
+
+/// What a backup is annotated with.
+#[derive(Debug, Clone)]
+pub struct BackupNotes {
+    /// The node's name.
+    pub node: String,
+    /// Its mesh.
+    pub mesh: MeshLabel,
+    /// The start of the gap that it ends.
+    pub gap_since: Option<Wall>,
+}
+
+impl BackupNotes {
+    pub(super) fn options(&self) -> impl Iterator<Item = String> {
+        let gap = self
+            .gap_since
+            .map(|since| option(NOTE_GAP, &since.0.to_string()));
+        mesh_options(&self.mesh)
+            .chain([option(NOTE_NODE, &self.node)])
+            .chain(gap)
+    }
+}
+
+pub(super) fn mesh_options(mesh: &MeshLabel) -> impl Iterator<Item = String> {
+    let ancestors: Vec<String> = mesh.ancestors.iter().map(ToString::to_string).collect();
+    let ancestors = (!ancestors.is_empty()).then(|| option(NOTE_ANCESTORS, &ancestors.join(",")));
+    std::iter::once(option(NOTE_MESH, &mesh.id.to_string())).chain(ancestors)
+}
+
+fn option(note: &str, value: &str) -> String {
+    format!("--annotation={note}={value}")
+}
+
+fn mesh_of(backup: &WireBackup) -> Option<MeshLabel> {
+    let ancestors = backup
+        .annotation
+        .get(NOTE_ANCESTORS)
+        .into_iter()
+        .flat_map(|it| it.split(','));
+    Some(MeshLabel {
+        id: backup.annotation.get(NOTE_MESH)?.parse().ok()?,
+        ancestors: ancestors.filter_map(|id| id.parse().ok()).collect(),
+    })
+}
 
 #[derive(Deserialize)]
 struct WireStanza {
@@ -154,6 +203,7 @@ pub fn read(text: &str) -> Result<Vec<StanzaContents>, BackupError> {
 }
 
 fn contents(name: Stanza, wire: WireStanza) -> Result<StanzaContents, BackupError> {
+    let mesh = wire.backup.iter().rev().find_map(mesh_of);
     let backups: Result<Vec<BackupSet>, BackupError> =
         wire.backup.into_iter().map(backup).collect();
     let mut backups = backups?;
@@ -168,6 +218,8 @@ fn contents(name: Stanza, wire: WireStanza) -> Result<StanzaContents, BackupErro
         major: wire.db.last().and_then(|db| db.version.parse().ok()),
         problem: problem.then_some(wire.status.message),
         running: wire.status.lock.is_some_and(|lock| lock.backup.held),
+        mesh,
+        coverage: None,
     })
 }
 

@@ -4,18 +4,23 @@
 //! know who owns the backups, nor when one is due.
 
 mod conf;
+mod coverage;
 mod error;
 mod info;
+mod listing;
 mod run;
 mod version;
 
 pub use conf::BackupConfError;
 pub use error::{BackupError, Cause};
+pub use info::BackupNotes;
+pub use listing::{ListedMesh, Listing};
 pub use run::Priority;
 pub use version::{PgBackRestVersion, Unfit};
 
 use crate::config::Settings;
 use log::debug;
+use pgaa_core::backup::meshes::MeshLabel;
 use pgaa_core::backup::repository::StanzaContents;
 use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::time::Wall;
@@ -42,6 +47,7 @@ const BACKUP_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 pub struct PgBackRest {
     program: PathBuf,
     directory: PathBuf,
+    config: PathBuf,
     settings: Settings,
 }
 
@@ -54,9 +60,11 @@ impl PgBackRest {
     #[must_use]
     pub fn new(settings: &Settings) -> Option<PgBackRest> {
         settings.backup.repository.as_ref()?;
+        let directory = settings.paths.state_dir.join("backup");
         Some(PgBackRest {
             program: settings.backup.program.clone(),
-            directory: settings.paths.state_dir.join("backup"),
+            config: directory.join("pgbackrest.conf"),
+            directory,
             settings: settings.clone(),
         })
     }
@@ -65,7 +73,23 @@ impl PgBackRest {
     /// it can be asked for and restored; this node's own stanza has its section.
     #[must_use]
     pub fn config_file(&self) -> PathBuf {
-        self.directory.join("pgbackrest.conf")
+        self.config.clone()
+    }
+
+    /// For restores. They follow the present settings, without changing the file that the live server archives with. Only a
+    /// service sees systemd's credentials, so a command that lacks a secret uses the agent's file instead.
+    pub fn for_restores(self) -> Result<PgBackRest, BackupConfError> {
+        if !self.config.exists() {
+            return self.write_config(None).map(|_| self);
+        }
+        if !conf::has_all_secrets(&self.settings, &self.config) {
+            return Ok(self);
+        }
+        let own = PgBackRest {
+            config: self.directory.join("restore.conf"),
+            ..self
+        };
+        own.write_config(None).map(|_| own)
     }
 
     /// Writes the configuration file, for this node's stanza where it is known. Says whether it
@@ -96,7 +120,7 @@ impl PgBackRest {
         info::read(&answer.stdout)
     }
 
-    /// The same, with the moment up to which the WAL of each stanza was archived.
+    /// The same, with the moment up to which the WAL of each stanza was archived, and its coverage.
     pub async fn contents(&self) -> Result<Vec<StanzaContents>, BackupError> {
         let mut all = self.info(None).await?;
         for contents in &mut all {
@@ -108,6 +132,7 @@ impl PgBackRest {
                     None
                 }
             };
+            contents.coverage = self.coverage(&contents.stanza).await.ok();
         }
         Ok(all)
     }
@@ -156,7 +181,7 @@ impl PgBackRest {
         &self,
         own: &Stanza,
         kind: BackupKind,
-        notes: &[(&str, String)],
+        notes: &BackupNotes,
         progress: OnProgress<'_>,
     ) -> Result<(), BackupError> {
         let mut options = vec![
@@ -166,11 +191,24 @@ impl PgBackRest {
             // Of the files, each with its share of the whole, when it has been copied.
             "--log-level-stderr=detail".to_owned(),
         ];
-        let noted = notes.iter();
-        options.extend(noted.map(|(name, value)| format!("--annotation={name}={value}")));
+        options.extend(notes.options());
         let config = self.config_file();
         let invocation = self.invocation(&config, &["backup"], &options, Priority::Low);
         run::run(invocation, BACKUP_MAX, progress).await.map(drop)
+    }
+
+    /// Labels a backup of an earlier release with its mesh.
+    pub async fn label(
+        &self,
+        stanza: &Stanza,
+        backup: &str,
+        mesh: &MeshLabel,
+    ) -> Result<(), BackupError> {
+        let mut options = vec![stanza_option(stanza), format!("--set={backup}")];
+        options.extend(info::mesh_options(mesh));
+        self.run(&["annotate"], &options, ASK_MAX, Priority::Usual)
+            .await
+            .map(drop)
     }
 
     /// Archives one segment of this node's WAL, as the server would: the proof that the
@@ -206,8 +244,8 @@ impl PgBackRest {
         let nowhere = self.directory.join("no-cluster");
         let options = [stanza, format!("--pg1-path={}", nowhere.display())];
         self.run(&["stanza-delete"], &options, MAKE_MAX, Priority::Low)
-            .await
-            .map(drop)
+            .await?;
+        self.remove_coverage(former).await
     }
 
     /// What `archive_command` is on the owner.
@@ -223,13 +261,13 @@ impl PgBackRest {
     }
 
     /// Restores a stanza's backup into `directory`, with these further options ("--type=time",
-    /// "--target=..."), at low priority. pgBackRest refuses a directory that isn't empty. It has
+    /// "--target=..."). pgBackRest refuses a directory that isn't empty. It has
     /// `held` open for as long as it runs, even when it outlives this process.
     pub async fn restore(
         &self,
         stanza: &Stanza,
         directory: &Path,
-        further: &[String],
+        (further, priority): (&[String], Priority),
         held: File,
         progress: OnProgress<'_>,
     ) -> Result<(), BackupError> {
@@ -242,7 +280,7 @@ impl PgBackRest {
         let config = self.config_file();
         let invocation = Invocation {
             held: Some(held),
-            ..self.invocation(&config, &["restore"], &options, Priority::Low)
+            ..self.invocation(&config, &["restore"], &options, priority)
         };
         run::run(invocation, BACKUP_MAX, progress).await.map(drop)
     }

@@ -4,6 +4,7 @@
 //! and never trusted to be complete.
 
 use super::error::{BackupError, Cause};
+use crate::postgres::client::pinned;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::File;
@@ -50,7 +51,7 @@ pub struct Invocation<'a> {
     pub options: &'a [String],
     /// What it gets of the machine.
     pub priority: Priority,
-    /// What it keeps open, as its standard input, which it doesn't read.
+    /// Its standard input, which it keeps open. Only `repo-put` reads it.
     pub held: Option<File>,
 }
 
@@ -84,6 +85,8 @@ impl Invocation<'_> {
         let kept = std::env::vars_os()
             .filter(|(name, _)| !name.to_string_lossy().starts_with("PGBACKREST_"));
         command.envs(kept).env("LC_ALL", "C");
+        // Its sessions must not get the timeouts and defaults that are meant for applications.
+        pinned::environment(command.as_std_mut(), &[]);
         command
             .current_dir("/")
             .stdin(held)

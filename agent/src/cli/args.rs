@@ -339,13 +339,17 @@ pub enum ClusterCommand {
     /// Restore the whole mesh: run it on one node, and with --join on all others
     ///
     /// Stop all agents and PostgreSQL servers first. This node gets the rows of the backup, and forms a new cluster.
-    /// The others are emptied and join it. The old data directories are kept beside the new ones.
+    /// The others are emptied and join it. The old data directories are kept beside the new ones. An unfinished
+    /// restore continues when the command is repeated, and starts over when its arguments differ.
     Restore {
         #[command(flatten)]
         past: PastArgs,
         /// Join the cluster that another node restores, with an empty database
-        #[arg(long, conflicts_with_all = ["target_time", "stanza"])]
+        #[arg(long, conflicts_with_all = ["target_time", "stanza", "mesh"])]
         join: bool,
+        /// Undo the last restore on this node, finished or not: the old database and identity return
+        #[arg(long, conflicts_with_all = ["target_time", "stanza", "mesh", "join"])]
+        abandon: bool,
         /// Do it; otherwise only the steps are listed
         #[arg(long)]
         yes: bool,
@@ -415,7 +419,7 @@ pub enum KeepCommand {
         #[command(flatten)]
         output: OutputArg,
     },
-    /// List the backups of all nodes, and what can be restored
+    /// List the backups by mesh, and what can be restored; works without an agent too
     List(OutputArg),
     /// Show the owner, the running, last and next backup, and WAL that is not archived yet
     Status(OutputArg),
@@ -544,7 +548,7 @@ pub enum UpgradeCommand {
 #[derive(Debug, Clone, Subcommand)]
 pub enum CloudInitCommand {
     /// Print user-data with a new join token: the same for every machine
-    Render(RenderArgs),
+    Render(Box<RenderArgs>),
 }
 
 /// `cloud-init render`
@@ -577,12 +581,41 @@ pub struct RenderArgs {
     /// The package's SHA-256
     #[arg(long, value_name = "HEX", requires = "package_url")]
     pub package_sha256: Option<String>,
-    /// Write the token to this file instead of the user-data, for the systemd credential pgaa.token
-    #[arg(long, value_name = "FILE", conflicts_with = "package_url")]
+    /// Write the token to this file instead of the user-data, for the systemd credential pgaa.token. The backups' secrets
+    /// stay out of it too, for pgaa.backup-key and pgaa.backup-cipher
+    #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// Also write the user-data of a witness to this file. Count it in --bootstrap-expect and --seeds
     #[arg(long, value_name = "FILE")]
     pub witness_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub backups: RenderBackupArgs,
+}
+
+/// The backups in `cloud-init render`.
+#[derive(Debug, Clone, Default, Args)]
+pub struct RenderBackupArgs {
+    /// A file with the section [backup]: the mesh takes backups from its first boot
+    #[arg(long, value_name = "FILE")]
+    pub backup_config: Option<PathBuf>,
+    /// A file with the repository's secret key
+    #[arg(long, value_name = "FILE", requires = "backup_config")]
+    pub backup_key_file: Option<PathBuf>,
+    /// A file with the pass phrase that encrypts the repository
+    #[arg(long, value_name = "FILE", requires = "backup_config")]
+    pub backup_cipher_file: Option<PathBuf>,
+    /// A file with the certificate of the CA that has signed the endpoint's
+    #[arg(long, value_name = "FILE", requires = "backup_config")]
+    pub backup_ca_file: Option<PathBuf>,
+    /// The machines form the mesh from its backups, as of this time or "latest"
+    #[arg(long, value_name = "TIME", requires = "backup_config")]
+    pub restore: Option<String>,
+    /// Which mesh to restore if the repository has several: its ID or the first digits
+    #[arg(long, value_name = "ID", requires = "restore")]
+    pub restore_mesh: Option<String>,
+    /// The restored mesh takes no backups, and only reads the repository
+    #[arg(long, requires = "restore")]
+    pub drill: bool,
 }
 
 /// `image`

@@ -5,9 +5,11 @@ use super::args::{BackupKindArg, Global, KeepCommand, Output, OutputArg};
 use super::exit::{CommandFailure, Exit};
 use super::reading::read;
 use super::render::backup as render;
-use super::session::connect;
+use super::session::{connect, sockets};
 use super::terminal::{page, print};
+use crate::backup::Listing;
 use crate::control::Act;
+use crate::control::client::{Client, ClientError};
 use pgaa_core::backup::BackupKind;
 use pgaa_core::status::{BackupReport, StatusReport};
 
@@ -31,10 +33,17 @@ pub async fn backup(global: &Global, command: KeepCommand) -> Result<Exit, Comma
 }
 
 async fn list(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
-    let outcome = connect(global).await?.act(Act::BackupList).await?;
-    let listing = serde_json::from_value::<render::Listing>(outcome.json.clone());
+    let outcome = match Client::connect(&sockets(global)).await {
+        Err(ClientError::NotRunning { .. })
+            if global.socket.is_none() || global.config.is_some() =>
+        {
+            super::restore::list(global).await?
+        }
+        client => client?.act(Act::BackupList).await?,
+    };
+    let listing = serde_json::from_value::<Listing>(outcome.json.clone());
     match (listing, output) {
-        (Ok(listing), Output::Text) if outcome.done && !listing.is_empty() => {
+        (Ok(listing), Output::Text) if outcome.done && listing.count() > 0 => {
             let mut page = page();
             render::list(&mut page, &listing);
             print(&page.into_text())?;

@@ -8,7 +8,9 @@ use crate::clock;
 use crate::config::{self, Loaded};
 use crate::image::Image;
 use crate::postgres;
+use crate::postgres::instance::owner::Owner;
 use crate::postgres::instance::owner_password::Verifier;
+use crate::restore::found::{self, MeshRestore, RestoreRecord};
 use anyhow::Context;
 use clap::CommandFactory;
 use clap_complete::Shell;
@@ -118,6 +120,22 @@ pub fn provision(global: &Global) -> Result<Exit, CommandFailure> {
         print("a witness needs no PostgreSQL\n")?;
         return Ok(Exit::Ok);
     }
+    let owner = Owner::of(&settings.postgres.data_dir).map_err(anyhow::Error::from)?;
+    let state_dir = &settings.paths.state_dir;
+    let restore = owner.act(|| -> anyhow::Result<_> {
+        if let Some(command) = found::unfinished_command(state_dir)? {
+            anyhow::bail!(command);
+        }
+        Ok((
+            MeshRestore::interrupted(&settings)?.is_some(),
+            RestoreRecord::read(state_dir)?.is_some(),
+        ))
+    });
+    let (is_interrupted, is_restored) = restore.map_err(anyhow::Error::from)??;
+    if is_interrupted {
+        print("the agent finishes the restore of the database\n")?;
+        return Ok(Exit::Ok);
+    }
     let report = postgres::provision(&settings).context("PostgreSQL can't be made ready")?;
     for done in &report.done {
         print(&format!("{done}\n"))?;
@@ -134,7 +152,8 @@ pub fn provision(global: &Global) -> Result<Exit, CommandFailure> {
     if report.done.is_empty() {
         print("everything was ready\n")?;
     }
-    if report.created && postgres::start_by_systemd(&settings).context("PostgreSQL")? {
+    let is_due = report.created || report.is_new_node && is_restored;
+    if is_due && postgres::start_by_systemd(&settings).context("PostgreSQL")? {
         print("asked systemd to start it\n")?;
     }
     Ok(Exit::Ok)

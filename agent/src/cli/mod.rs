@@ -145,8 +145,16 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
             let act = Act::RotateKeys { force, routine, ca };
             drive(acting::act(g, act, Output::Text))
         }
-        Command::Cluster(ClusterCommand::Restore { past, join, yes }) => {
+        Command::Cluster(ClusterCommand::Restore {
+            past,
+            join,
+            abandon,
+            yes,
+        }) => {
             log_to_stderr(g)?;
+            if abandon {
+                return restore::abandon(g, yes);
+            }
             restore::cluster(g, &past, join, yes)
         }
         Command::Dump => restore::dump(g),

@@ -4,6 +4,7 @@
 //! says what type a key has, never what a value means: `validate` does.
 
 mod backup;
+mod restore;
 mod writes;
 
 pub use backup::REPOSITORIES;
@@ -130,6 +131,9 @@ const fn key(
 
 /// Every key there is, in the order of the sample file.
 pub const KEYS: &[ConfigKey] =
+    &joined::<{ WITH_BACKUP.len() + restore::KEYS.len() }>(WITH_BACKUP, restore::KEYS);
+
+const WITH_BACKUP: &[ConfigKey] =
     &joined::<{ WITH_WRITES.len() + backup::KEYS.len() }>(WITH_WRITES, backup::KEYS);
 
 const WITH_WRITES: &[ConfigKey] =

@@ -2,7 +2,7 @@
 
 mod backup;
 
-pub use backup::{BackupSettings, Keep, Repository, Schedules};
+pub use backup::{BackupSettings, Keep, Repository, RestoreSettings, Schedules};
 
 use pgaa_core::ids::Name;
 use pgaa_core::policy::Policy;
@@ -48,6 +48,8 @@ pub struct Settings {
     pub rotate_keys: Option<Duration>,
     /// The backups.
     pub backup: BackupSettings,
+    /// What new machines restore.
+    pub restore: RestoreSettings,
     /// Where files are kept.
     pub paths: PathSettings,
     /// The log.

@@ -171,6 +171,7 @@ impl Check<'_> {
             compare_every: Duration::from_secs(3_600 * self.number::<u64>("rows.compare_every_h")),
             history: Duration::from_secs(86_400 * self.number::<u64>("rows.history_days")),
             backup: self.backup(),
+            restore: self.restore(),
             schema_wait: Some(Duration::from_secs(self.number("postgres.schema_wait_s")))
                 .filter(|wait| !wait.is_zero()),
             late_joins: Duration::from_secs(3_600 * self.number::<u64>("cluster.late_joins_h")),

@@ -257,6 +257,7 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
         ("schema locks", with(for_schema, schema::locks::run)),
         ("backup", with(&node.for_backup, backup::run)),
         ("founding", with(for_cluster, founding::run)),
+        ("restore", with(for_cluster, cluster::restore::run)),
     ] {
         let vouched = clones::while_vouched(Arc::clone(for_cluster), task);
         if runs(node, name) {

@@ -184,6 +184,10 @@ pub enum EventKind {
     WalDiscarded,
     /// The repository accepts WAL again, and a full backup follows.
     RepositoryBack,
+    /// This new machine restored the backup that `restore.target_time` names.
+    MeshRestored,
+    /// That restore failed, and is retried. No mesh forms meanwhile.
+    RestoreFailed,
 }
 
 impl EventKind {
@@ -199,6 +203,7 @@ impl EventKind {
             | Self::RowsDiffer
             | Self::ClocksApart
             | Self::BackupUnproven
+            | Self::RestoreFailed
             | Self::WalDiscarded => Severity::Critical,
             Self::FoundingFailed
             | Self::SingleNode
@@ -276,6 +281,7 @@ impl EventKind {
             | Self::Archiving
             | Self::BackupTaken
             | Self::BackupVerified
+            | Self::MeshRestored
             | Self::RepositoryBack => Severity::Info,
         }
     }

@@ -1,24 +1,24 @@
 //! From a wish to a database that runs: the backup is chosen, the disk is looked at, the backup is
 //! copied, WAL is replayed. Each step is noted, so that a second attempt goes on from there.
 
+use super::choice::{ChosenBackup, RestoreSource, choose_backup};
 use super::programs;
 use super::scratch::{RestorePurpose, RestoreStage, Scratch, ScratchError};
 use super::side::{Lasting, RestoredInstance};
-use crate::backup::PgBackRest;
+use crate::backup::{CopyProgress, PgBackRest, Priority};
 use crate::cli::render::words;
 use crate::clock::Clocks;
 use crate::config::Settings;
 use crate::failpoint;
 use crate::postgres::Postgres;
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use jiff::tz::TimeZone;
 use nix::sys::statvfs::statvfs;
 use pgaa_core::backup::Stanza;
 use pgaa_core::backup::reach::is_archived;
-use pgaa_core::backup::repository::StanzaContents;
 use pgaa_core::guard::in_words as size_in_words;
-use pgaa_core::restore::{RestoreSpace, Target, Unreachable, choose};
-use pgaa_core::time::{Mono, Wall};
+use pgaa_core::restore::{RestoreSpace, Target};
+use pgaa_core::time::Mono;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -30,6 +30,9 @@ const ARCHIVE_MAX: Duration = Duration::from_secs(60);
 /// Between two looks at that.
 const ARCHIVE_LOOK: Duration = Duration::from_millis(100);
 
+/// More processes than this gain nothing on one disk.
+const PROCESSES_MAX: usize = 16;
+
 /// What is wanted.
 #[derive(Debug, Clone)]
 pub struct RestoreRequest {
@@ -37,10 +40,8 @@ pub struct RestoreRequest {
     pub directory: PathBuf,
     /// What for.
     pub purpose: RestorePurpose,
-    /// To where.
-    pub target: Target,
-    /// From whose backups; whoever's fit best when `None`.
-    pub stanza: Option<String>,
+    /// What.
+    pub source: RestoreSource,
 }
 
 /// Brings it about, and says what is being done. What an earlier attempt has done in the same
@@ -83,10 +84,7 @@ pub fn program_of(settings: &Settings) -> anyhow::Result<PgBackRest> {
     let program = PgBackRest::new(settings).context(
         "there is no repository: set backup.repository, and see pgaa-agent config sample",
     )?;
-    if !program.config_file().exists() {
-        program.write_config(None)?;
-    }
-    Ok(program)
+    Ok(program.for_restores()?)
 }
 
 /// pgBackRest knows where this node's own cluster lies, and no other; and it must not fetch WAL
@@ -103,8 +101,10 @@ fn restore_command(program: &PgBackRest, side: &RestoredInstance, stanza: &Stanz
 /// Is what lies there what is wanted?
 fn same(scratch: Scratch, wish: &RestoreRequest) -> Result<Scratch, ScratchError> {
     let has = scratch.manifest();
-    let stanza = wish.stanza.as_deref().unwrap_or(has.stanza.as_str());
-    if has.target == wish.target && has.stanza.as_str() == stanza {
+    let stanza = wish.source.stanza.as_deref().unwrap_or(has.stanza.as_str());
+    if (has.target, &has.mesh) == (wish.source.target, &wish.source.mesh)
+        && has.stanza.as_str() == stanza
+    {
         return Ok(scratch);
     }
     Err(ScratchError::Other {
@@ -117,10 +117,36 @@ fn same(scratch: Scratch, wish: &RestoreRequest) -> Result<Scratch, ScratchError
 #[must_use]
 pub fn in_words(target: Target) -> String {
     match target {
-        Target::Latest => "as late as can be".to_owned(),
+        Target::Latest => "the end of the archived WAL".to_owned(),
         Target::Time(us) => words::time(pgaa_core::time::Wall(us / 1_000), &TimeZone::system()),
         Target::Lsn(lsn) => format!("position {lsn}"),
     }
+}
+
+/// Fails if the request can't be restored on this machine. Creates no copy.
+pub async fn check(
+    settings: &Settings,
+    wish: &RestoreRequest,
+    told: &mut (dyn FnMut(&str) + Send),
+) -> anyhow::Result<()> {
+    let chosen = choose_startable(settings, &program_of(settings)?, wish).await?;
+    chosen
+        .warning(wish.source.target)
+        .iter()
+        .for_each(|text| told(text));
+    Ok(())
+}
+
+async fn choose_startable(
+    settings: &Settings,
+    program: &PgBackRest,
+    wish: &RestoreRequest,
+) -> anyhow::Result<ChosenBackup> {
+    let chosen = choose_backup(settings, program, &wish.source).await?;
+    if let Some(major) = chosen.contents.major {
+        can_start(settings, major, wish.purpose)?;
+    }
+    Ok(chosen)
 }
 
 /// Chooses the backup and makes the directory.
@@ -131,37 +157,29 @@ async fn begin(
     told: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<Scratch> {
     told("asking the repository");
-    let mut contents = program.contents().await?;
-    let live = Postgres::new(settings);
-    let own = archived_here(&live, &contents).await;
-    for of in contents
-        .iter_mut()
-        .filter(|of| Some(&of.stanza) == own.as_ref())
-    {
-        // As far as is wanted: what it is writing is archived before it is looked for.
-        of.archived_at = Some(Wall(i64::MAX));
-    }
-    let chosen = choose(&contents, wish.stanza.as_deref(), wish.target);
-    let (stanza, backup) = chosen.map_err(explained)?;
-    let chosen = contents.iter().find(|of| of.stanza == *stanza);
-    if let Some(major) = chosen.and_then(|of| of.major) {
-        can_start(settings, major, wish.purpose)?;
-    }
+    let chosen = choose_startable(settings, program, wish).await?;
+    let (stanza, backup) = (&chosen.contents.stanza, &chosen.backup);
     room(settings, &wish.directory, backup.size_bytes)?;
-    if own.as_ref() == Some(stanza)
-        && let Err(error) = archive_now(&live).await
+    if chosen.is_archived_here
+        && let Err(error) = archive_now(&Postgres::new(settings)).await
     {
         told(&format!("{error:#}"));
     }
     let size = size_in_words(backup.size_bytes);
     told(&format!("backup {} of {stanza}, {size}", backup.label));
-    Ok(Scratch::create(
+    chosen
+        .warning(wish.source.target)
+        .iter()
+        .for_each(|text| told(text));
+    let mut scratch = Scratch::create(
         &wish.directory,
         wish.purpose,
-        wish.target,
+        wish.source.target,
         stanza,
         &backup.label,
-    )?)
+    )?;
+    scratch.set_mesh(wish.source.mesh.clone(), chosen.ancestors)?;
+    Ok(scratch)
 }
 
 /// A database that replaces this node's own must have its major version. A copy needs only the programs.
@@ -174,32 +192,6 @@ fn can_start(settings: &Settings, major: u32, purpose: RestorePurpose) -> anyhow
         );
     }
     programs::bin_dir(settings, major).map(drop)
-}
-
-fn explained(error: Unreachable) -> anyhow::Error {
-    let words = |at| words::time(at, &TimeZone::system());
-    match error {
-        Unreachable::NotCovered { until, again } => {
-            let end = match again {
-                Some(again) => format!(
-                    "between {} and {} there is a gap",
-                    words(until),
-                    words(again)
-                ),
-                None => format!(
-                    "the repository has WAL up to {}. A change is there after a minute at most: repeat the \
-                     command then, or run it on the node that keeps the backups, which archives at once",
-                    words(until)
-                ),
-            };
-            anyhow!("{error}: {end}; or name another time: pgaa-agent backup list")
-        }
-        Unreachable::TooEarly { first } => {
-            let first = words(first);
-            anyhow!("{error}: the first one ended at {first}; name a later time")
-        }
-        Unreachable::Empty | Unreachable::NoStanza { .. } => error.into(),
-    }
 }
 
 /// Refuses what doesn't fit. On the disk of the live database the reserve stays free that slots
@@ -231,17 +223,6 @@ fn room(settings: &Settings, directory: &Path, database_bytes: u64) -> anyhow::R
         size_in_words(missing),
         size_in_words(database_bytes)
     )
-}
-
-/// The stanza that this machine's server archives to, if it does.
-async fn archived_here(live: &Postgres, contents: &[StanzaContents]) -> Option<Stanza> {
-    // A server that doesn't run has nothing to add.
-    let facts = live.archive.archiver().await.ok()?;
-    let counts = facts.enabled && facts.library.is_empty();
-    let mut stanzas = contents.iter().map(|of| &of.stanza).filter(|_| counts);
-    stanzas
-        .find(|stanza| facts.command.contains(stanza.as_str()))
-        .cloned()
 }
 
 /// Has the live server archive what it is writing: what happened a minute ago may lie in a segment
@@ -281,7 +262,19 @@ async fn copy(
         "--type=default".to_owned(),
         "--archive-mode=off".to_owned(),
         format!("--tablespace-map-all={}", tablespaces.display()),
+        // Whatever `backup.options` says, nothing is restored to the original's paths.
+        "--no-link-all".to_owned(),
+        "--reset-link-map".to_owned(),
+        "--reset-tablespace-map".to_owned(),
     ];
+    // No application runs on a node that replaces its database.
+    let priority = if manifest.purpose == RestorePurpose::Anew {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        options.push(format!("--process-max={}", cores.min(PROCESSES_MAX)));
+        Priority::Usual
+    } else {
+        Priority::Low
+    };
     // The first is pgBackRest's own, until all is copied.
     let begun = ["backup.manifest", "PG_VERSION"];
     if begun.iter().any(|file| data.join(file).exists()) {
@@ -291,8 +284,21 @@ async fn copy(
         side.scratch().clear()?;
     }
     told(&format!("copying to {}", data.display()));
+    let mut tenths = 0;
+    let mut progress = |step: CopyProgress| {
+        if step.done / 1_000 > tenths && manifest.purpose == RestorePurpose::Anew {
+            tenths = step.done / 1_000;
+            told(&format!("copied {tenths}0 %"));
+        }
+    };
     program
-        .restore(stanza, &data, &options, side.scratch().hold()?, &mut |_| {})
+        .restore(
+            stanza,
+            &data,
+            (&options, priority),
+            side.scratch().hold()?,
+            &mut progress,
+        )
         .await
         .context("the backup can't be restored")
 }

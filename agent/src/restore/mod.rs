@@ -6,6 +6,7 @@
 //! removes a directory that it didn't make.
 
 mod bring;
+mod choice;
 pub mod diff;
 pub mod found;
 mod programs;
@@ -14,7 +15,8 @@ pub mod scratch;
 mod side;
 mod workers;
 
-pub use bring::{RestoreRequest, bring};
+pub use bring::{RestoreRequest, bring, in_words, program_of};
+pub use choice::{RestoreSource, mesh_in_words, own_mesh};
 pub use scratch::{RestorePurpose, Scratch};
 pub use side::RestoredInstance;
 

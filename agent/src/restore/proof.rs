@@ -7,6 +7,7 @@
 //! waits for a lock.
 
 use super::bring::{RestoreRequest, bring, program_of};
+use super::choice::RestoreSource;
 use super::discard_left;
 use super::scratch::RestorePurpose;
 use super::side::RestoredInstance;
@@ -119,8 +120,11 @@ async fn attempt(
     let wish = RestoreRequest {
         directory: above.join(format!("proof-{}", std::process::id())),
         purpose: RestorePurpose::Passing,
-        target: Target::Lsn(marked.position),
-        stanza: Some(stanza.as_str().to_owned()),
+        source: RestoreSource {
+            target: Target::Lsn(marked.position),
+            stanza: Some(stanza.as_str().to_owned()),
+            mesh: None,
+        },
     };
     let side = bring(settings, &wish, told).await?;
     told("comparing every row");

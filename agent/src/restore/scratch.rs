@@ -8,6 +8,7 @@
 use super::workers;
 use crate::durable::{self, DurableError};
 use pgaa_core::backup::Stanza;
+use pgaa_core::ids::ClusterId;
 use pgaa_core::restore::Target;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, TryLockError};
@@ -125,6 +126,12 @@ pub struct Manifest {
     pub backup: String,
     /// The last commit it holds, in PostgreSQL's words.
     pub recovered_to: Option<String>,
+    /// The mesh that was named, if one was.
+    #[serde(default)]
+    pub mesh: Option<String>,
+    /// The ancestors of a mesh that is founded from it.
+    #[serde(default)]
+    pub ancestors: Vec<ClusterId>,
 }
 
 /// The directory, locked.
@@ -172,6 +179,8 @@ impl Scratch {
                 stanza: stanza.clone(),
                 backup: backup.to_owned(),
                 recovered_to: None,
+                mesh: None,
+                ancestors: Vec::new(),
             },
             lock,
         };
@@ -233,6 +242,16 @@ impl Scratch {
     #[must_use]
     pub fn path(&self, part: &str) -> PathBuf {
         self.directory.join(part)
+    }
+
+    /// Notes which mesh it comes from.
+    pub fn set_mesh(
+        &mut self,
+        named: Option<String>,
+        ancestors: Vec<ClusterId>,
+    ) -> Result<(), ScratchError> {
+        (self.manifest.mesh, self.manifest.ancestors) = (named, ancestors);
+        self.save()
     }
 
     /// Notes how far it has come.

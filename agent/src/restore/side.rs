@@ -190,11 +190,10 @@ impl RestoredInstance {
         let module = (recovers || lasting == Lasting::No)
             .then(|| self.module())
             .flatten();
-        let live = fs::read_dir(self.settings.postgres.data_dir.join("pg_tblspc"));
-        if recovers && module.is_none() && live.is_ok_and(|mut links| links.next().is_some()) {
+        if recovers && module.is_none() {
             bail!(
-                "the copy could write into this server's tablespaces, because there is no server module for \
-                 PostgreSQL {}: restore on another machine, or install a package that has the module",
+                "the WAL could make the copy write outside its directory, because there is no server module for \
+                 PostgreSQL {}: install a package that has it (make deb MAJORS=...)",
                 self.major()?
             );
         }
@@ -273,7 +272,9 @@ impl RestoredInstance {
         self.replay_ms = clocks.mono().0;
         failpoint::reached("restore_replayed").await;
         let completed = self.postgres().archive.complete_schema().await;
-        completed.context("the restored database can't be prepared for comparisons")?;
+        completed.context(
+            "the restored database can't be prepared; is postgres.database that of the backup?",
+        )?;
         // Known only until the first restart.
         let known = self.scratch.manifest().recovered_to.clone();
         self.scratch
@@ -296,8 +297,7 @@ impl RestoredInstance {
             let last = last.map_or("before that", |(_, time)| time.trim());
             return format!(
                 "the WAL in the repository doesn't reach that far: its last commit is of {last}. \
-                 Name an earlier time, or wait until more of it is archived; how far it is: \
-                 pgaa-agent status"
+                 Name an earlier time or \"latest\", or wait until more is archived: pgaa-agent backup list"
             );
         }
         let lines: Vec<&str> = text.lines().collect();

@@ -6,7 +6,7 @@ use crate::Surface;
 use crate::source::Files;
 
 /// Each document, with the type at its root.
-const ROOTS: [(&str, &str); 10] = [
+const ROOTS: [(&str, &str); 11] = [
     ("status", "StatusReport"),
     ("events", "Event"),
     ("verify", "ComparisonReport"),
@@ -14,6 +14,7 @@ const ROOTS: [(&str, &str); 10] = [
     ("tokens", "TokenListing"),
     ("vote", "Promise"),
     ("backup-list", "StanzaContents"),
+    ("backup-listing", "Listing"),
     ("backup-diff", "LostReport"),
     ("backup-verify", "Proof"),
     ("upgrade-check", "Trial"),
@@ -112,6 +113,7 @@ fn walk(all: &[Definition<'_>], of: &Definition<'_>, path: &str, surface: &mut S
             .and_then(|(_, rest)| rest.split('"').next());
         let path = match name.starts_with(char::is_uppercase) {
             true => format!("{path}={}", renamed.unwrap_or(&of.variant(name))),
+            false if attributes.contains("flatten") => path.to_owned(),
             false => format!("{path}.{}", renamed.unwrap_or(name)),
         };
         for inner in words.filter_map(|word| find(all, word, of.file)) {

@@ -45,7 +45,11 @@ fn is_old_name(line: &str, program: &Program, current: &Surface) -> bool {
         "setting" => renamed(NameKind::Setting, first_word),
         "metric" => renamed(NameKind::Metric, first_word),
         "code" => renamed(NameKind::Code, name),
-        "field" => renamed(NameKind::Field, name),
+        // `json!` used to build what is now the type `Listing`.
+        "field" => {
+            renamed(NameKind::Field, name)
+                || current.contains(&format!("json backup-listing .{name}"))
+        }
         "json" => {
             first_word == "verify" && renamed(NameKind::Field, name.rsplit('.').next().unwrap())
         }

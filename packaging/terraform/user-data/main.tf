@@ -121,10 +121,59 @@ variable "package" {
   }
 }
 
+variable "backup" {
+  description = "The settings of [backup], such as { repository = \"s3\", bucket = \"shop-backups\", ... }; no backups when not given."
+  type        = any
+  default     = null
+
+  validation {
+    condition     = var.backup == null ? true : contains(["posix", "s3", "azure", "gcs", "sftp"], try(var.backup.repository, ""))
+    error_message = "`backup.repository` is one of posix, s3, azure, gcs and sftp."
+  }
+}
+
+variable "backup_key" {
+  description = "The repository's secret key."
+  type        = string
+  default     = null
+  sensitive   = true
+}
+
+variable "backup_cipher" {
+  description = "The pass phrase that encrypts the repository. Keep a copy elsewhere: nothing can be restored without it."
+  type        = string
+  default     = null
+  sensitive   = true
+}
+
+variable "restore" {
+  description = "New machines form the mesh from the backups: the settings of [restore]; an empty mesh when not given."
+  type = object({
+    target_time = string
+    mesh        = optional(string)
+    drill       = optional(bool)
+  })
+  default = null
+
+  validation {
+    condition     = var.restore == null ? true : var.restore.target_time == "latest" || can(timeadd(var.restore.target_time, "0s"))
+    error_message = "`restore.target_time` is \"latest\", or a time such as 2026-11-21T20:10:00Z."
+  }
+}
+
 locals {
   # The setting is named like the variable: an old image's agent knows only one of the two names.
   expect_setting = var.bootstrap_expect == null ? "expect" : "bootstrap_expect"
   expect_values  = distinct(compact([var.bootstrap_expect, var.expect]))
+
+  # JSON's strings, numbers and lists are TOML's too. Naming the pass phrase's file makes the agent insist on encryption.
+  backup_lines  = try([for key, value in var.backup : "${key} = ${jsonencode(value)}\n" if value != null], [])
+  restore_lines = try([for key, value in var.restore : "${key} = ${jsonencode(value)}\n" if value != null], [])
+  backup_sections = join("", concat(
+    var.backup == null ? [] : ["\n[backup]\n"], local.backup_lines,
+    var.backup_cipher == null ? [] : ["cipher_file = \"/etc/pgaa/backup-cipher\"\n"],
+    var.restore == null ? [] : ["\n[restore]\n"], local.restore_lines,
+  ))
 
   # Only what was asked for is written: an old image's agent refuses settings that it doesn't know.
   configuration = { for site in distinct(concat([""], var.sites, compact([var.witness_site]))) : site => join("", [
@@ -141,6 +190,7 @@ locals {
     site == "" ? "" : "\n[node]\nsite = ${jsonencode(site)}\n",
     site == var.witness_site ? "role = \"witness\"\n" : "",
     length(distinct(concat(var.sites, compact([var.witness_site])))) < 2 ? "" : "\n[network]\nprofile = \"wan\"\n",
+    site == var.witness_site ? "" : local.backup_sections,
   ]) }
 
   baked = var.package == null
@@ -149,7 +199,7 @@ locals {
   # secrets that are there.
   secret_file = local.baked ? { owner = "root:postgres", permissions = "0640" } : { owner = "root:root", permissions = "0600" }
   secrets = [
-    for name, text in { token = var.token, owner-password = var.owner_password } :
+    for name, text in { token = var.token, owner-password = var.owner_password, backup-key = var.backup_key, backup-cipher = var.backup_cipher } :
     merge({ path = "/etc/pgaa/${name}", content = "${text}\n" }, local.secret_file) if text != null
   ]
 
@@ -163,6 +213,8 @@ locals {
   download = local.baked ? null : [
     "/usr/lib/apt/apt-helper", "download-file", var.package.url, "/var/cache/pgaa-agent.deb", "SHA256:${var.package.sha256}",
   ]
+  # The package recommends it, but an older image may lack it.
+  pgbackrest = ["sh", "-c", "command -v pgbackrest || { apt-get update; apt-get install --yes pgbackrest; }"]
   install = [
     # Some clouds' images come with a firewall that admits only ssh.
     ["sh", "-c", "! command -v ufw || { ufw allow 7432 && ufw allow 5432/tcp; }"],
@@ -176,7 +228,7 @@ locals {
     )
     package_update = local.baked ? null : true
     packages       = local.baked ? null : ["chrony"]
-    runcmd = local.baked ? null : concat(local.install, [[
+    runcmd = local.baked ? (var.backup == null || site == var.witness_site ? null : [local.pgbackrest]) : concat(local.install, [[
       "apt-get", "install", "--yes", site == var.witness_site ? "--no-install-recommends" : "--install-recommends", "/var/cache/pgaa-agent.deb",
     ]])
   } }
@@ -187,7 +239,7 @@ locals {
 }
 
 output "user_data" {
-  description = "For machines without a site. The join token and the password in it are secret."
+  description = "For machines without a site. The join token, the password and the backups' keys in it are secret."
   value       = local.user_data[""]
   sensitive   = true
 
@@ -199,6 +251,16 @@ output "user_data" {
   precondition {
     condition     = var.owner_password == null || var.owner != null
     error_message = "`owner_password` needs `owner`."
+  }
+
+  precondition {
+    condition     = var.backup != null || var.backup_key == null && var.backup_cipher == null && var.restore == null
+    error_message = "`backup_key`, `backup_cipher` and `restore` need `backup`."
+  }
+
+  precondition {
+    condition     = var.backup_key != null || try(var.backup.repository, "posix") == "posix" || can(var.backup.key_type) || can(var.backup.key_file)
+    error_message = "The repository needs its secret key: set `backup_key`."
   }
 }
 

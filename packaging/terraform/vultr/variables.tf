@@ -134,3 +134,43 @@ variable "clients_from" {
     error_message = "Networks are written as 203.0.113.0/24."
   }
 }
+
+variable "backup" {
+  description = "The settings of [backup], such as { repository = \"s3\", bucket = \"shop-backups\", ... }; no backups when not given."
+  type        = any
+  default     = null
+
+  validation {
+    condition     = var.backup == null ? true : contains(["posix", "s3", "azure", "gcs", "sftp"], try(var.backup.repository, ""))
+    error_message = "`backup.repository` is one of posix, s3, azure, gcs and sftp."
+  }
+}
+
+variable "backup_key" {
+  description = "The repository's secret key."
+  type        = string
+  default     = null
+  sensitive   = true
+}
+
+variable "backup_cipher" {
+  description = "The pass phrase that encrypts the repository. Keep a copy elsewhere: nothing can be restored without it."
+  type        = string
+  default     = null
+  sensitive   = true
+}
+
+variable "restore" {
+  description = "New machines form the mesh from the backups: the settings of [restore]; an empty mesh when not given."
+  type = object({
+    target_time = string
+    mesh        = optional(string)
+    drill       = optional(bool)
+  })
+  default = null
+
+  validation {
+    condition     = var.restore == null ? true : var.restore.target_time == "latest" || can(timeadd(var.restore.target_time, "0s"))
+    error_message = "`restore.target_time` is \"latest\", or a time such as 2026-11-21T20:10:00Z."
+  }
+}

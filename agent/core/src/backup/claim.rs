@@ -8,6 +8,8 @@
 //! later, changes nothing: a move costs a full backup.
 
 use super::BackupPolicy;
+use super::coverage::Coverage;
+use super::repository::Gap;
 use crate::ids::{ClusterId, NodeId};
 use crate::time::{Mono, Wall};
 use serde::{Deserialize, Serialize};
@@ -59,6 +61,23 @@ pub struct BackupAnnouncement {
     pub gap_since: Option<Wall>,
     /// Why its archiving or its backups fail, where they do, with what helps.
     pub problem: String,
+    /// When it has lacked changes of other nodes while it archived.
+    #[serde(default)]
+    pub partial: Vec<Gap>,
+    /// Has it ever heard of an owner in this mesh?
+    #[serde(default)]
+    pub had_owner: bool,
+}
+
+impl BackupAnnouncement {
+    /// What it guarantees for its stanza.
+    #[must_use]
+    pub fn coverage(&self) -> Option<Coverage> {
+        Some(Coverage {
+            until: self.gap_since.or(self.archived_until)?,
+            partial: self.partial.clone(),
+        })
+    }
 }
 
 /// One member, as the deciding node sees it.

@@ -5,7 +5,9 @@
 
 pub mod archiving;
 pub mod claim;
+pub mod coverage;
 pub mod due;
+pub mod meshes;
 pub mod reach;
 pub mod repository;
 
@@ -31,6 +33,8 @@ pub struct BackupPolicy {
     pub hand_over: Duration,
     /// How much WAL may wait for the repository, bytes; `None`: half of what slots may hold back.
     pub waiting_bytes_max: Option<u64>,
+    /// Is the mesh to be founded from a backup? Then it never forms empty.
+    pub restores: bool,
 }
 
 impl Default for BackupPolicy {
@@ -43,6 +47,7 @@ impl Default for BackupPolicy {
             exclude_sites: Vec::new(),
             hand_over: Duration::from_secs(600),
             waiting_bytes_max: None,
+            restores: false,
         }
     }
 }

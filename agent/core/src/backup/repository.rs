@@ -4,8 +4,10 @@
 //! same, whoever owned the backups and whether it still lives.
 
 use super::claim::BackupAnnouncement;
+use super::coverage::Coverage;
+use super::meshes::MeshLabel;
 use super::{BackupKind, Stanza};
-use crate::ids::{Lsn, NodeId};
+use crate::ids::Lsn;
 use crate::time::Wall;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +30,12 @@ pub struct StanzaContents {
     pub problem: Option<String>,
     /// Does a backup of it run on the machine that was asked?
     pub running: bool,
+    /// The mesh that its backups are labelled with.
+    #[serde(default)]
+    pub mesh: Option<MeshLabel>,
+    /// What its owner guarantees, if that is known.
+    #[serde(default)]
+    pub coverage: Option<Coverage>,
 }
 
 /// One backup.
@@ -85,16 +93,18 @@ pub struct Gap {
 #[must_use]
 pub fn as_said(
     mut contents: Vec<StanzaContents>,
-    word_of: &dyn Fn(NodeId) -> Option<BackupAnnouncement>,
+    word_of: &dyn Fn(&Stanza) -> Option<BackupAnnouncement>,
 ) -> Vec<StanzaContents> {
     for contents in &mut contents {
-        let word = contents.stanza.parts().and_then(|(node, _)| word_of(node));
-        let Some(word) = word else {
+        let Some(said) = word_of(&contents.stanza).and_then(|word| word.coverage()) else {
             continue;
         };
+        // The record of a node that has failed may be older than what it has stored.
+        let stored = contents.coverage.take().filter(|it| it.until > said.until);
+        let coverage = stored.unwrap_or(said);
         // When the last segment was archived is later than the last commit in it.
-        let said = word.gap_since.or(word.archived_until);
-        contents.archived_at = said.or(contents.archived_at);
+        contents.archived_at = Some(coverage.until);
+        contents.coverage = Some(coverage);
     }
     contents
 }
@@ -173,11 +183,12 @@ pub fn window_at(windows: &[RestoreWindow], at: Wall) -> Option<&RestoreWindow> 
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+    use crate::ids::NodeId;
     use uuid::Uuid;
 
-    fn backup(started: i64, stopped: i64, gap_since: Option<i64>) -> BackupSet {
+    pub fn backup(started: i64, stopped: i64, gap_since: Option<i64>) -> BackupSet {
         BackupSet {
             label: format!("{started}F"),
             kind: BackupKind::Full,
@@ -193,7 +204,7 @@ mod tests {
         }
     }
 
-    fn stanza(node: u128, backups: Vec<BackupSet>, archived: Option<i64>) -> StanzaContents {
+    pub fn stanza(node: u128, backups: Vec<BackupSet>, archived: Option<i64>) -> StanzaContents {
         StanzaContents {
             stanza: Stanza::new(NodeId(Uuid::from_u128(node)), 1),
             backups,
@@ -202,10 +213,12 @@ mod tests {
             major: None,
             problem: None,
             running: false,
+            mesh: None,
+            coverage: None,
         }
     }
 
-    fn spans(windows: &[RestoreWindow]) -> Vec<(i64, i64)> {
+    pub fn spans(windows: &[RestoreWindow]) -> Vec<(i64, i64)> {
         windows.iter().map(|w| (w.from.0, w.until.0)).collect()
     }
 
@@ -244,7 +257,6 @@ mod tests {
 
     #[test]
     fn wal_behind_a_gap_that_no_backup_notes_yet_is_no_part_of_a_window() {
-        let node = NodeId(Uuid::from_u128(1));
         let said = |gap_since: Option<i64>| {
             let own = stanza(1, vec![backup(10, 20, None)], Some(100));
             let word = BackupAnnouncement {
@@ -252,10 +264,10 @@ mod tests {
                 gap_since: gap_since.map(Wall),
                 ..BackupAnnouncement::default()
             };
-            let said = as_said(vec![own], &|of| (of == node).then(|| word.clone()));
+            let said = as_said(vec![own], &|_| Some(word.clone()));
             spans(&windows(&said))
         };
-        assert_eq!(said(None), [(20, 90)], "it is promised by the file's time");
+        assert_eq!(said(None), [(20, 90)], "the file's time stands in");
         assert_eq!(said(Some(40)), [(20, 40)]);
     }
 

@@ -351,7 +351,8 @@ impl MeshFacts<'_> {
             );
             return check.problems;
         };
-        let Some(from) = backup.windows.iter().map(|window| window.from).min() else {
+        let windows = backup.windows.iter().chain(&backup.partial);
+        let Some(from) = windows.map(|window| window.from).min() else {
             check.warn("nothing can be restored yet", "pgaa-agent backup run full");
             return check.problems;
         };

@@ -77,6 +77,12 @@ impl Founding {
                 "the asking node is none of the founding set as configured here".to_owned(),
             );
         }
+        if self.lacks_backup(asker) {
+            return mine(
+                "votes only for a node that has restored the backup (restore.target_time)"
+                    .to_owned(),
+            );
+        }
         let obstacles = self.obstacles(now);
         if let Some(obstacle) = obstacles.iter().find(|obstacle| obstacle.forbids_promise()) {
             return mine(obstacle.text());

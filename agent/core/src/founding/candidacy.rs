@@ -51,7 +51,7 @@ impl Founding {
     }
 
     pub(super) fn mint(&mut self, uuids: &mut dyn FnMut() -> Uuid) {
-        let candidacy = self.candidacy.as_ref();
+        let candidacy = self.candidacy.as_ref().filter(|_| !self.has_to_restore());
         if let Some(members) = candidacy.and_then(|c| self.founders(&c.granted)) {
             self.found_with(&members, uuids);
         }
@@ -105,6 +105,7 @@ impl Founding {
             founder: self.me.node,
             founder_holds_data: self.me.data == DataHeld::Rows,
             members: members.collect(),
+            ancestors: self.ancestors.clone(),
         });
         self.candidacy = None;
         self.durable.promise = None;

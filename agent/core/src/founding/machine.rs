@@ -6,7 +6,7 @@
 use super::book::FoundingBook;
 use super::candidacy::Candidacy;
 use super::outbox::Posted;
-use super::{Ballot, Hello, Request, Response};
+use super::{Ballot, DataHeld, Hello, Request, Response};
 use crate::ids::{ClusterId, Name, NodeId};
 use crate::policy::{FoundingSet, Policy};
 use crate::roster::Decree;
@@ -74,6 +74,9 @@ pub struct FoundingStep {
 pub struct Founding {
     pub(super) me: Hello,
     pub(super) set: FoundingSet,
+    /// May only a node with a restored database found the cluster?
+    pub(super) restores: bool,
+    pub(super) ancestors: Vec<ClusterId>,
     pub(super) durable: Durable,
     pub(super) book: FoundingBook,
     pub(super) resolved: Option<Vec<SocketAddr>>,
@@ -103,6 +106,8 @@ impl Founding {
                 ..me
             },
             set: policy.founding_set.clone(),
+            restores: policy.backup.restores,
+            ancestors: Vec::new(),
             durable,
             book: FoundingBook::default(),
             resolved,
@@ -127,6 +132,22 @@ impl Founding {
             expect: self.me.expect,
             ..hello
         };
+    }
+
+    /// Tells which meshes this node's database was restored from.
+    pub fn set_ancestors(&mut self, ancestors: Vec<ClusterId>) {
+        self.ancestors = ancestors;
+    }
+
+    /// Is this node the candidate, and has to restore the backup first?
+    #[must_use]
+    pub fn has_to_restore(&self) -> bool {
+        self.candidacy.is_some() && self.lacks_backup(&self.me)
+    }
+
+    /// Would the cluster be empty with this founder, although it is to be restored?
+    pub(super) fn lacks_backup(&self, founder: &Hello) -> bool {
+        self.restores && founder.data != DataHeld::Rows
     }
 
     /// Tells what the seeds resolve to now. A static founding set is what it is.

@@ -30,6 +30,12 @@ pub enum OnlyMeRefused {
     /// PostgreSQL is unknown.
     #[error("PostgreSQL has not been checked yet; `pgaa-agent status` shows why")]
     DataUnknown,
+    /// The cluster would be empty.
+    #[error(
+        "the backup has not been restored yet: set cluster.bootstrap_expect = 1 and only this node in \
+         cluster.seeds, and restart the agent"
+    )]
+    NotRestored,
     /// This node is promised, and the candidate's UUID was not given.
     #[error(
         "this node has voted for {name} ({candidate}), which may have formed the cluster with it; if \
@@ -96,6 +102,9 @@ impl Founding {
         }
         if self.me.data == DataHeld::Unknown {
             return Err(OnlyMeRefused::DataUnknown);
+        }
+        if self.lacks_backup(&self.me) {
+            return Err(OnlyMeRefused::NotRestored);
         }
         if let Some((cluster, _, at)) = self.book.clusters_heard().next() {
             return Err(OnlyMeRefused::ClusterExists(format!(

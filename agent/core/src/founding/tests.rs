@@ -159,6 +159,38 @@ fn the_node_with_data_founds() {
 }
 
 #[test]
+fn a_mesh_that_is_to_be_restored_forms_only_from_the_restored_node() {
+    let mut nodes = [1, 2, 3].map(|n| node(n, DataHeld::Empty));
+    // One machine with the setting is enough to prevent an empty mesh.
+    nodes[2].restores = true;
+    run(&mut nodes, 10);
+    assert!(nodes.iter().all(|it| it.durable().decree.is_none()));
+    nodes.iter_mut().for_each(|it| it.restores = true);
+    run(&mut nodes, 10);
+    assert_eq!(
+        nodes.each_ref().map(Founding::has_to_restore),
+        [true, false, false]
+    );
+    assert!(nodes.iter().all(|it| it.durable().decree.is_none()));
+
+    let ancestors = vec![ClusterId(Uuid::from_u128(7))];
+    nodes[0].set_me(hello(1, DataHeld::Rows));
+    nodes[0].set_ancestors(ancestors.clone());
+    run(&mut nodes, 60);
+    let decree = nodes[2].durable().decree.clone().unwrap();
+    assert_eq!((decree.founder, decree.ancestors), (id(1), ancestors));
+
+    let mut alone = Founding::restore(
+        hello(1, DataHeld::Empty),
+        &policy(1, FoundingSet::Addresses(vec![address(1)])),
+        Durable::default(),
+    );
+    alone.restores = true;
+    run(std::slice::from_mut(&mut alone), 3);
+    assert!(alone.has_to_restore() && alone.durable().decree.is_none());
+}
+
+#[test]
 fn two_nodes_with_data_found_nothing_and_are_named() {
     let mut nodes = [
         node(1, DataHeld::Empty),

@@ -23,6 +23,7 @@ fn roster(count: u128) -> Roster {
         cluster_name: Name::new("shop").unwrap(),
         founder: id(1),
         founder_holds_data: false,
+        ancestors: Vec::new(),
         members: (1..=count).map(member).collect(),
     })
 }

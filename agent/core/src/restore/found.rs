@@ -22,6 +22,10 @@ pub enum RestoreStep {
     SetDatabaseAside,
     /// The restored one takes its place.
     PutInPlace,
+    /// The empty server of a new machine is about to be stopped. From here on the restore is always finished.
+    StopServer,
+    /// PostgreSQL is started on it.
+    StartServer,
 }
 
 /// What becomes of this node.
@@ -32,6 +36,8 @@ pub enum Role {
     Founder,
     /// It joins it, empty.
     Joiner,
+    /// It is a new machine that founds the mesh by its configuration. Its agent does the steps, and keeps its identity.
+    NewMachine,
 }
 
 impl Role {
@@ -47,12 +53,19 @@ impl Role {
                 RestoreStep::PutInPlace,
             ],
             Role::Joiner => &[RestoreStep::SetIdentityAside, RestoreStep::SetDatabaseAside],
+            Role::NewMachine => &[
+                RestoreStep::Restore,
+                RestoreStep::Strip,
+                RestoreStep::StopServer,
+                RestoreStep::SetDatabaseAside,
+                RestoreStep::PutInPlace,
+                RestoreStep::StartServer,
+            ],
         }
     }
 }
 
-/// How far it has come on this node; kept in a file until it is done. While it is there no agent
-/// starts.
+/// How far it has come on this node; kept in a file until it is done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshRestoreState {
     /// What becomes of this node.
@@ -61,9 +74,15 @@ pub struct MeshRestoreState {
     pub stamp: String,
     /// The steps that are done.
     pub done: Vec<RestoreStep>,
-    /// To which moment, and from whose backups: what was said when it began counts until it is done.
+    /// To which moment, and from which stanza.
     #[serde(default)]
     pub past: Option<(Target, Option<String>)>,
+    /// From which mesh's backups.
+    #[serde(default)]
+    pub mesh: Option<String>,
+    /// The moment as it was typed. "20m ago" means the same moment when the command is repeated.
+    #[serde(default)]
+    pub typed: Option<String>,
 }
 
 impl MeshRestoreState {
@@ -96,6 +115,8 @@ mod tests {
             stamp: "x".to_owned(),
             done: Vec::new(),
             past: None,
+            mesh: None,
+            typed: None,
         };
         assert_eq!(journey.left(), Role::Founder.steps());
         journey.finish(RestoreStep::Restore);

@@ -9,6 +9,7 @@ pub mod order;
 pub mod proof;
 
 use crate::backup::Stanza;
+use crate::backup::coverage::Coverage;
 use crate::backup::repository::{BackupSet, StanzaContents, reach_of};
 use crate::ids::Lsn;
 use crate::time::Wall;
@@ -87,7 +88,13 @@ pub fn choose<'a>(
     };
     let rank = |of: &&Candidate<'_>| {
         let furthest = (target == Target::Latest).then(|| of.until.max(Some(of.backup.stopped_at)));
-        (!of.backup.damaged_pages, furthest, of.backup.stopped_at)
+        let is_certain = of.is_certain(target);
+        (
+            !of.backup.damaged_pages,
+            is_certain,
+            furthest,
+            of.backup.stopped_at,
+        )
     };
     let found = all.iter().filter(fits).filter(leads).max_by_key(rank);
     if let Some(found) = found {
@@ -112,6 +119,22 @@ struct Candidate<'a> {
     stanza: &'a Stanza,
     backup: &'a BackupSet,
     until: Option<Wall>,
+    coverage: Option<&'a Coverage>,
+}
+
+impl Candidate<'_> {
+    /// Is it sure to have ended by then, and did its owner have the commits of all nodes?
+    fn is_certain(&self, target: Target) -> (bool, bool) {
+        let Target::Time(us) = target else {
+            return (true, true);
+        };
+        let has_ended =
+            self.backup.stopped_at.0.saturating_mul(1_000) <= us.saturating_sub(SECOND_US);
+        let is_partial = self
+            .coverage
+            .is_some_and(|it| it.is_partial(Wall(us / 1_000)));
+        (has_ended, !is_partial)
+    }
 }
 
 fn candidates<'a>(
@@ -133,6 +156,7 @@ fn candidates<'a>(
             stanza: &of.stanza,
             backup,
             until: reach_of(of, backup),
+            coverage: of.coverage.as_ref(),
         })
     });
     Ok(all.collect())
@@ -197,6 +221,8 @@ mod tests {
             major: None,
             problem: None,
             running: false,
+            mesh: None,
+            coverage: None,
         }
     }
 
@@ -216,7 +242,12 @@ mod tests {
         let at = |s: i64| Target::Time(s * 1_000_000);
         let [a, _] = stanzas();
         let a = Some(a.stanza.as_str());
-        assert_eq!(chosen(None, at(20)).unwrap(), "a2");
+        assert_eq!(chosen(None, at(21)).unwrap(), "a2");
+        assert_eq!(
+            chosen(None, at(20)).unwrap(),
+            "a1",
+            "its end is rounded down"
+        );
         assert_eq!(chosen(None, Target::Time(19_999_999)).unwrap(), "a1");
         assert_eq!(chosen(None, at(35)).unwrap(), "b1");
         assert_eq!(chosen(a, at(35)).unwrap(), "a2");
@@ -246,6 +277,20 @@ mod tests {
             chosen(at(95)),
             Err(Unreachable::NotCovered { until, again: None })
         );
+    }
+
+    #[test]
+    fn an_owner_that_had_the_commits_of_all_nodes_goes_first() {
+        let [a, mut b] = stanzas();
+        let (from, until) = (Wall(32_000), Wall(38_000));
+        b.coverage = Some(Coverage {
+            until: Wall(90_000),
+            partial: vec![crate::backup::repository::Gap { from, until }],
+        });
+        let both = [a, b];
+        let at = |s: i64| choose(&both, None, Target::Time(s * 1_000_000));
+        assert_eq!(at(35).unwrap().1.label, "a2");
+        assert_eq!(at(39).unwrap().1.label, "b1");
     }
 
     #[test]

@@ -28,8 +28,11 @@ pub struct BackupReport {
     pub last: Option<LastBackup>,
     /// The next that the schedules want, where the answering node is the owner.
     pub next: Option<(BackupKind, Wall)>,
-    /// What can be restored, over all owners.
+    /// What can be restored with the commits of all nodes, over all owners.
     pub windows: Vec<RestoreWindow>,
+    /// What can be restored, but may lack the commits of some node.
+    #[serde(default)]
+    pub partial: Vec<RestoreWindow>,
     /// What lies between and can't.
     pub gaps: Vec<Gap>,
     /// Why the answering node can't own the backups, where it can't.

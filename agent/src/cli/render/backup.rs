@@ -1,39 +1,12 @@
 //! The backups: who owns them, from when to when can be restored, what the repository holds.
 
 use super::{Align, Page, Table, Tint, words};
-use pgaa_core::backup::repository::{Gap, RestoreWindow, StanzaContents};
+use crate::backup::{ListedMesh, Listing};
+use pgaa_core::backup::coverage::Restorable;
+use pgaa_core::backup::meshes::MeshRelation;
+use pgaa_core::backup::repository::{RestoreWindow, StanzaContents};
 use pgaa_core::ids::NodeId;
 use pgaa_core::status::{BackupOwner, BackupReport, StatusReport};
-use serde::Deserialize;
-
-/// What `backup list` was answered.
-#[derive(Debug, Deserialize)]
-pub struct Listing {
-    stanzas: Vec<StanzaContents>,
-    windows: Vec<RestoreWindow>,
-    gaps: Vec<Gap>,
-}
-
-impl Listing {
-    /// What such an answer says of these.
-    #[cfg(test)]
-    pub(super) fn of(stanzas: Vec<StanzaContents>) -> Listing {
-        let windows = pgaa_core::backup::repository::windows(&stanzas);
-        Listing {
-            gaps: pgaa_core::backup::repository::gaps(&windows),
-            windows,
-            stanzas,
-        }
-    }
-
-    /// Is there no backup at all?
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.stanzas
-            .iter()
-            .all(|contents| contents.backups.is_empty())
-    }
-}
 
 /// Writes the section of the status.
 pub fn write(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
@@ -80,7 +53,12 @@ pub fn write(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
     }
     // What isn't read is not known: that says "unread".
     if backup.unread.is_none() || !backup.windows.is_empty() {
-        spans(page, &backup.windows, &backup.gaps);
+        let restorable = Restorable {
+            windows: backup.windows.clone(),
+            partial: backup.partial.clone(),
+            gaps: backup.gaps.clone(),
+        };
+        spans(page, &restorable, backup.last.is_some());
     }
     waiting(page, backup, report);
     if let Some(why) = &backup.unread {
@@ -127,12 +105,22 @@ fn waiting(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
     page.paragraph("  WAL       ", Tint::Plain, &text);
 }
 
-fn spans(page: &mut Page, windows: &[RestoreWindow], gaps: &[Gap]) {
-    if windows.is_empty() {
-        page.paragraph("  restore   ", Tint::Odd, "nothing can be restored yet");
+fn spans(page: &mut Page, restorable: &Restorable, has_backup: bool) {
+    let Restorable {
+        windows,
+        partial,
+        gaps,
+    } = restorable;
+    if windows.is_empty() && partial.is_empty() {
+        let text = if has_backup {
+            "no time is confirmed, but \"latest\" can be restored"
+        } else {
+            "nothing can be restored yet"
+        };
+        page.paragraph("  restore   ", Tint::Odd, text);
     }
-    for window in windows {
-        let text = format!(
+    let span = |page: &Page, window: &RestoreWindow| {
+        format!(
             "{} to {}, from {}",
             words::time(window.from, &page.zone),
             words::time(window.until, &page.zone),
@@ -140,8 +128,15 @@ fn spans(page: &mut Page, windows: &[RestoreWindow], gaps: &[Gap]) {
                 &window.node_name,
                 window.stanza.parts().map(|(node, _)| node)
             )
-        );
+        )
+    };
+    for window in windows {
+        let text = span(page, window);
         page.paragraph("  restore   ", Tint::Plain, &text);
+    }
+    for window in partial {
+        let text = format!("{}: may lack the commits of some node", span(page, window));
+        page.paragraph("  partial   ", Tint::Odd, &text);
     }
     for gap in gaps {
         let text = format!(
@@ -161,9 +156,46 @@ fn named(name: &str, node: Option<NodeId>) -> String {
     }
 }
 
-/// Writes what the repository holds.
+/// Writes what the repository holds, mesh by mesh.
 pub fn list(page: &mut Page, listing: &Listing) {
-    page.heading("BACKUPS", "the oldest first");
+    if listing.meshes.is_empty() {
+        page.heading("BACKUPS", "the oldest first");
+        backups(
+            page,
+            &listing.stanzas.iter().collect::<Vec<_>>(),
+            &listing.restorable,
+        );
+    }
+    for mesh in &listing.meshes {
+        page.heading("BACKUPS", &mesh_heading(mesh));
+        let stanzas = listing
+            .stanzas
+            .iter()
+            .filter(|it| mesh.stanzas.contains(&it.stanza));
+        backups(page, &stanzas.collect::<Vec<_>>(), &mesh.restorable);
+    }
+    for contents in &listing.stanzas {
+        if let Some(problem) = &contents.problem {
+            page.paragraph(
+                "  problem   ",
+                Tint::Odd,
+                &format!("{}: {problem}", contents.stanza),
+            );
+        }
+    }
+}
+
+fn mesh_heading(mesh: &ListedMesh) -> String {
+    let id = mesh.id;
+    match mesh.relation {
+        MeshRelation::Own => format!("of this mesh, {id}"),
+        MeshRelation::Ancestor => format!("of its ancestor, mesh {id}"),
+        MeshRelation::Descendant => format!("of its descendant, mesh {id}"),
+        MeshRelation::Other => format!("of the mesh {id}"),
+    }
+}
+
+fn backups(page: &mut Page, stanzas: &[&StanzaContents], restorable: &Restorable) {
     let mut table = Table::new(&[
         ("NODE", Align::Left),
         ("BACKUP", Align::Left),
@@ -172,8 +204,8 @@ pub fn list(page: &mut Page, listing: &Listing) {
         ("DATABASE", Align::Right),
         ("STORED", Align::Right),
     ]);
-    let stanzas = listing.stanzas.iter();
     let mut all: Vec<_> = stanzas
+        .iter()
         .flat_map(|contents| {
             contents
                 .backups
@@ -182,6 +214,7 @@ pub fn list(page: &mut Page, listing: &Listing) {
         })
         .collect();
     all.sort_by_key(|(_, backup)| backup.stopped_at);
+    let has_backup = !all.is_empty();
     for (contents, backup) in all {
         let tint = if backup.damaged_pages {
             Tint::Bad
@@ -200,14 +233,12 @@ pub fn list(page: &mut Page, listing: &Listing) {
     }
     table.write(page);
     page.gap();
-    spans(page, &listing.windows, &listing.gaps);
-    for contents in &listing.stanzas {
-        if let Some(problem) = &contents.problem {
-            page.paragraph(
-                "  problem   ",
-                Tint::Odd,
-                &format!("{}: {problem}", contents.stanza),
-            );
-        }
+    spans(page, restorable, has_backup);
+    for contents in stanzas {
+        let wal = contents
+            .archived_at
+            .map(|at| format!(", WAL until {}", words::time(at, &page.zone)));
+        let text = format!("{}{}", contents.stanza, wal.unwrap_or_default());
+        page.paragraph("  stanza    ", Tint::Plain, &text);
     }
 }

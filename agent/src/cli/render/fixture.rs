@@ -1,6 +1,8 @@
 //! One report with a bit of everything, and one of a node that waits to found a cluster.
 
-use pgaa_core::backup::repository::{BackupSet, StanzaContents, gaps, windows};
+use pgaa_core::backup::coverage::Coverage;
+use pgaa_core::backup::meshes::{MeshLabel, OwnMesh};
+use pgaa_core::backup::repository::{BackupSet, Gap, StanzaContents, gaps, windows};
 use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict};
 use pgaa_core::conflicts::report::ConflictsReport;
@@ -394,6 +396,8 @@ pub fn stanza(n: u8, backups: &[(BackupKind, i64)]) -> StanzaContents {
         major: None,
         problem: None,
         running: false,
+        mesh: None,
+        coverage: None,
     }
 }
 
@@ -406,13 +410,34 @@ pub fn repository() -> Vec<StanzaContents> {
     let mut own = stanza(1, &[(Full, 48), (Differential, 24)]);
     own.archived_at = Some(Wall(NOW.0 - 30_000));
     own.backups[1].damaged_pages = true;
-    vec![former, own]
+    for contents in [&mut former, &mut own] {
+        contents.coverage = contents.archived_at.map(|until| Coverage {
+            until,
+            partial: vec![Gap {
+                from: Wall(NOW.0 - 7_200_000),
+                until: Wall(NOW.0 - 3_600_000),
+            }],
+        });
+    }
+    vec![former, own, stanza(9, &[(Full, 200)])]
+}
+
+/// The mesh of those two nodes. The third stanza is a stranger's.
+#[must_use]
+pub fn own_mesh() -> OwnMesh {
+    OwnMesh {
+        label: MeshLabel {
+            id: ClusterId(Uuid::from_u128(0xC1 << 120)),
+            ancestors: Vec::new(),
+        },
+        nodes: [node(1), node(2)].into(),
+    }
 }
 
 /// A mesh whose first node owns the backups, and archives.
 #[must_use]
 pub fn backed_up() -> StatusReport {
-    let windows = windows(&repository());
+    let windows = windows(&repository()[..2]);
     let backup = BackupReport {
         repository: "s3 shop-backups at s3.example.com, /pgaa/shop".into(),
         owners: vec![BackupOwner {
@@ -443,6 +468,7 @@ pub fn backed_up() -> StatusReport {
         }),
         next: Some((BackupKind::Full, Wall(NOW.0 + 24 * 3_600_000))),
         gaps: gaps(&windows),
+        partial: Vec::new(),
         windows,
         unable: None,
         unread: None,

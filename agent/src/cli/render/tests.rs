@@ -75,7 +75,8 @@ fn the_backups() {
             });
             assert_golden(name, columns, &text);
         }
-        let listing = backup::Listing::of(fixture::repository());
+        let listing =
+            crate::backup::Listing::new(fixture::repository(), Some(&fixture::own_mesh()));
         let text = page(columns, |page| backup::list(page, &listing));
         assert_golden("backup-list", columns, &text);
     }

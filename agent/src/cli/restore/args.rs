@@ -23,6 +23,15 @@ pub enum RestoreCommand {
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
+    /// Delete all backups of another mesh from the repository
+    RemoveMesh {
+        /// Its ID or the first digits, as `pgaa-agent backup list` shows it
+        #[arg(value_name = "ID")]
+        mesh: String,
+        /// Do it; otherwise the mesh is only described
+        #[arg(long)]
+        yes: bool,
+    },
     /// Restore this node's newest backup, and compare every row with the live ones
     Verify {
         /// Restore below this directory, and remove it afterwards [default: the state directory]
@@ -50,12 +59,15 @@ pub enum RestoreCommand {
 #[derive(Debug, Clone, Args)]
 pub struct PastArgs {
     /// When: "2026-11-21 20:10:00" (this machine's time zone), "2026-11-21T20:10:00Z", "20m ago";
-    /// the newest possible if not given
+    /// "latest" if not given
     #[arg(long, value_name = "TIME")]
     pub target_time: Option<String>,
     /// Whose backups, as `pgaa-agent backup list` names them; the most suitable if not given
     #[arg(long, value_name = "STANZA")]
     pub stanza: Option<String>,
+    /// Use the backups of another mesh: its ID or the first digits, as `pgaa-agent backup list` shows it
+    #[arg(long, value_name = "ID", conflicts_with = "stanza")]
+    pub mesh: Option<String>,
 }
 
 /// `backup diff` and `backup recover-rows`
@@ -66,7 +78,7 @@ pub struct DiffArgs {
     #[command(flatten)]
     pub past: PastArgs,
     /// Compare with this copy, which `backup restore --to DIR` made, instead of restoring one
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["target_time", "stanza", "scratch"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["target_time", "stanza", "mesh", "scratch"])]
     pub from: Option<PathBuf>,
     /// Restore below this directory, and remove it afterwards [default: the state directory]
     #[arg(long, value_name = "DIR")]

@@ -5,10 +5,12 @@ mod anew;
 mod args;
 mod dump;
 mod prove;
+mod repository;
 mod time;
 
 pub use args::{PastArgs, RestoreCommand};
 pub use dump::dump;
+pub use repository::list;
 
 use super::args::{Global, Output};
 use super::exit::{CommandFailure, Exit};
@@ -19,8 +21,10 @@ use crate::config::Settings;
 use crate::postgres::Postgres;
 use crate::postgres::instance::owner::Owner;
 use crate::restore::diff::{Sides, TableDifferences};
+use crate::restore::found::MeshRestoreRequest;
 use crate::restore::{
-    RestorePurpose, RestoreRequest, RestoredInstance, Scratch, bring, discard_left, scratch_root,
+    RestorePurpose, RestoreRequest, RestoreSource, RestoredInstance, Scratch, bring, discard_left,
+    scratch_root,
 };
 use anyhow::{Context, anyhow};
 use args::DiffArgs;
@@ -34,6 +38,7 @@ use pgaa_core::restore::order::parents_first;
 use pgaa_core::status::SCHEMA_VERSION;
 use serde_json::json;
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
@@ -48,6 +53,10 @@ pub fn restore(global: &Global, command: RestoreCommand) -> Result<Exit, Command
         RestoreCommand::RemoveCopy { directory } => {
             become_owner(&settings, None)?;
             remove_copy(&settings, &directory)
+        }
+        RestoreCommand::RemoveMesh { mesh, yes } => {
+            become_owner(&settings, None)?;
+            drive(repository::remove_mesh(&settings, &mesh, yes))
         }
         RestoreCommand::Verify { scratch, output } => {
             become_owner(&settings, scratch.as_deref())?;
@@ -77,9 +86,19 @@ pub fn cluster(
 ) -> Result<Exit, CommandFailure> {
     let settings = session::load(global)?.settings;
     become_owner(&settings, None)?;
-    let role = if join { Role::Joiner } else { Role::Founder };
-    let past = (target(past)?, past.stanza.clone());
-    drive(anew::anew(&settings, role, past, yes))
+    let request = MeshRestoreRequest {
+        role: if join { Role::Joiner } else { Role::Founder },
+        source: source(past)?,
+        typed: past.target_time.clone(),
+    };
+    drive(anew::anew(&settings, request, yes))
+}
+
+/// `cluster restore --abandon`
+pub fn abandon(global: &Global, yes: bool) -> Result<Exit, CommandFailure> {
+    let settings = session::load(global)?.settings;
+    become_owner(&settings, None)?;
+    anew::abandon(&settings, yes)
 }
 
 /// How `backup recover-rows` writes rows.
@@ -116,7 +135,15 @@ fn become_owner(settings: &Settings, directory: Option<&Path>) -> Result<(), Com
 
 /// mkdir follows no link and takes nothing that is there.
 fn make_for(owner: &Owner, directory: &Path) -> anyhow::Result<()> {
-    if std::fs::symlink_metadata(directory).is_ok() {
+    if let Ok(found) = std::fs::symlink_metadata(directory) {
+        // An empty directory that root has made for it, in a place where nobody else could swap it for another.
+        let is_roots = |path: &Path| {
+            std::fs::symlink_metadata(path).is_ok_and(|it| it.uid() == 0 && it.mode() & 0o022 == 0)
+        };
+        let is_empty = found.is_dir() && std::fs::read_dir(directory)?.next().is_none();
+        if is_empty && directory.ancestors().all(is_roots) {
+            owner.take_over(directory)?;
+        }
         return Ok(());
     }
     // Whom it belongs to can make it itself, and will.
@@ -133,15 +160,26 @@ fn make_for(owner: &Owner, directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn target(past: &PastArgs) -> Result<Target, CommandFailure> {
-    let Some(text) = &past.target_time else {
+fn source(past: &PastArgs) -> Result<RestoreSource, CommandFailure> {
+    Ok(RestoreSource {
+        target: target(
+            "--target-time",
+            past.target_time.as_deref().unwrap_or("latest"),
+        )?,
+        stanza: past.stanza.clone(),
+        mesh: past.mesh.clone(),
+    })
+}
+
+/// Reads the value of an option.
+pub fn target(option: &str, text: &str) -> Result<Target, CommandFailure> {
+    if text == "latest" {
         return Ok(Target::Latest);
-    };
+    }
     let now = crate::clock::Clocks::start().wall().0;
     let now = Timestamp::from_millisecond(now).context("this machine's clock")?;
     let read = time::read(text, now, &TimeZone::system());
-    let us =
-        read.map_err(|why| CommandFailure::new(Exit::Usage, format!("--target-time: {why}")))?;
+    let us = read.map_err(|why| CommandFailure::new(Exit::Usage, format!("{option}: {why}")))?;
     Ok(Target::Time(us))
 }
 
@@ -159,8 +197,7 @@ async fn side(
     let wish = RestoreRequest {
         directory: to,
         purpose: RestorePurpose::Side,
-        target: target(past)?,
-        stanza: past.stanza.clone(),
+        source: source(past)?,
     };
     let side = bring(settings, &wish, &mut tell).await?;
     let manifest = side.scratch().manifest();
@@ -242,8 +279,7 @@ async fn diff(
     let wish = RestoreRequest {
         directory: above.join(format!("diff-{}", std::process::id())),
         purpose: RestorePurpose::Passing,
-        target: target(&arguments.past)?,
-        stanza: arguments.past.stanza.clone(),
+        source: source(&arguments.past)?,
     };
     let work = async {
         let side = bring(settings, &wish, &mut tell).await?;

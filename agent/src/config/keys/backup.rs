@@ -16,7 +16,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Default::Text("off"),
         "\"s3\"",
         "Where backups are kept. The same on every node: one of them takes the backups, and another \
-         takes over if it fails. posix is a directory that all nodes share, for example by NFS.",
+         takes over if it fails. posix is a directory that all nodes share, for example by NFS. A mesh that had backups \
+         warns of their end unless this is set to off.",
     ),
     key(
         "backup.path",
@@ -200,7 +201,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(600),
         "600",
-        "How long the owner of the backups may be unreachable before another node takes over, seconds.",
+        "How long the owner of the backups may be unreachable or behind before another node takes over, seconds.",
     ),
     key(
         "backup.prefer_sites",

@@ -1,7 +1,8 @@
-//! `[backup]`, checked.
+//! `[backup]` and `[restore]`, checked.
 
 use croner::Cron;
 use pgaa_core::backup::BackupKind;
+use pgaa_core::restore::Target;
 use std::path::PathBuf;
 
 /// Where backups are kept, and how.
@@ -9,6 +10,8 @@ use std::path::PathBuf;
 pub struct BackupSettings {
     /// `backup.repository`; `None` when backups are off.
     pub repository: Option<Repository>,
+    /// Does the configuration say `"off"`, rather than nothing?
+    pub is_off_on_purpose: bool,
     /// `backup.path`: the directory in the repository.
     pub path: PathBuf,
     /// `backup.ca_file`
@@ -35,6 +38,17 @@ pub struct BackupSettings {
     pub options: Vec<(String, String)>,
     /// `backup.pgbackrest`
     pub program: PathBuf,
+}
+
+/// `[restore]`
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RestoreSettings {
+    /// `restore.target_time`; `None` for a mesh that begins empty.
+    pub target: Option<Target>,
+    /// `restore.mesh`
+    pub mesh: Option<String>,
+    /// `restore.drill`
+    pub is_drill: bool,
 }
 
 /// The kinds of repositories, each with what only it has.
@@ -170,6 +184,7 @@ impl Default for BackupSettings {
     fn default() -> BackupSettings {
         BackupSettings {
             repository: None,
+            is_off_on_purpose: false,
             path: PathBuf::from("/pgaa"),
             ca_file: None,
             port: None,

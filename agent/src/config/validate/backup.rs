@@ -1,9 +1,10 @@
-//! `[backup]`: what it means, and what doesn't fit together.
+//! `[backup]` and `[restore]`: what they mean, and what doesn't fit together.
 
 use super::Check;
-use crate::config::settings::{BackupSettings, Keep, Repository, Schedules};
+use crate::config::settings::{BackupSettings, Keep, Repository, RestoreSettings, Schedules};
 use croner::Cron;
 use pgaa_core::backup::BackupPolicy;
+use pgaa_core::restore::Target;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -50,6 +51,7 @@ impl Check<'_> {
             exclude_sites: self.list("backup.exclude_sites"),
             hand_over: Duration::from_secs(self.number("backup.failover_after_s")),
             waiting_bytes_max: most.map(|_| self.number::<u64>("backup.waiting_max_mb") << 20),
+            restores: self.text("restore.target_time").is_some(),
         }
     }
 
@@ -57,6 +59,8 @@ impl Check<'_> {
         let repository = self.repository();
         let path = self.repository_path(repository.as_ref());
         BackupSettings {
+            is_off_on_purpose: repository.is_none()
+                && self.merged.set("backup.repository").is_some(),
             path,
             ca_file: self.path("backup.ca_file"),
             port: self
@@ -83,6 +87,51 @@ impl Check<'_> {
             options: self.options(),
             program: self.path("backup.pgbackrest").unwrap_or_default(),
             repository,
+        }
+    }
+
+    pub(super) fn restore(&mut self) -> RestoreSettings {
+        let key = "restore.target_time";
+        let (time, mesh, is_drill) = (
+            self.text(key),
+            self.text("restore.mesh"),
+            self.flag("restore.drill"),
+        );
+        let target = time.as_deref().and_then(|text| match text {
+            "latest" => Some(Target::Latest),
+            _ => text
+                .parse::<jiff::Timestamp>()
+                .ok()
+                .map(|at| Target::Time(at.as_microsecond())),
+        });
+        if let (Some(text), None) = (&time, target) {
+            self.problem(
+                key,
+                format!(
+                    "{text:?} is no time with a zone: write \"2026-11-21T20:10:00Z\", or \"latest\""
+                ),
+            );
+        } else if time.is_none() && (mesh.is_some() || is_drill) {
+            self.problem(
+                key,
+                "must be set with the other keys of [restore]: a time, or \"latest\"",
+            );
+        } else if time.is_some() && self.text("backup.repository").as_deref() == Some("off") {
+            self.problem(key, "needs a repository: set backup.repository");
+        }
+        let is_id = |text: &str| {
+            !text.is_empty() && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
+        };
+        if mesh.as_deref().is_some_and(|text| !is_id(text)) {
+            self.problem(
+                "restore.mesh",
+                "must be a mesh's ID or its first digits: pgaa-agent backup list shows them",
+            );
+        }
+        RestoreSettings {
+            target,
+            mesh,
+            is_drill,
         }
     }
 

@@ -62,7 +62,7 @@ impl BackupKeeper {
         let facts = self.node.postgres.archive.archiver().await;
         let facts = facts.map_err(|error| format!("{:#}", anyhow::Error::from(error)));
         if let Ok(facts) = &facts {
-            self.reach(facts).await;
+            self.reach(facts, now.mono).await;
             self.end_what_hangs(facts, now).await;
         }
         let policy = &self.node.settings.policy;
@@ -76,7 +76,7 @@ impl BackupKeeper {
     }
 
     /// Notes up to which moment the archived WAL leads, and a later one for when more is.
-    async fn reach(&mut self, facts: &ArchiverFacts) {
+    async fn reach(&mut self, facts: &ArchiverFacts, now: Mono) {
         let own = self.own.as_ref().map(|own| self.tool.archive_command(own));
         if self.held.archiving.since.is_none() || own.as_deref() != Some(facts.command.as_str()) {
             return;
@@ -86,9 +86,38 @@ impl BackupKeeper {
             self.until = self.until.max(reached);
         }
         match self.node.postgres.archive.mark_segment().await {
-            Ok((at, segment)) => self.marks.note(at, segment),
+            Ok((at, segment)) => {
+                self.marks.note(at, segment.clone());
+                self.enforce_timeout(segment, now).await;
+            }
             Err(error) => debug!("how far the WAL leads can't be noted: {error}"),
         }
+    }
+
+    /// Ends a segment that is overdue. After a start, PostgreSQL ignores `archive_timeout` until its first checkpoint.
+    async fn enforce_timeout(&mut self, segment: String, now: Mono) {
+        let timeout = Duration::from_secs(self.node.settings.backup.archive_timeout_s.into());
+        let known = self
+            .open_segment
+            .take()
+            .filter(|(open, _)| *open == segment);
+        self.open_segment = known.or((!timeout.is_zero()).then(|| (segment, now.plus(timeout))));
+        if self
+            .open_segment
+            .as_ref()
+            .is_some_and(|(_, due)| now >= *due)
+            || self.is_window_due(now)
+        {
+            match self.node.postgres.archive.end_segment().await {
+                Ok((at, segment)) => self.marks.note(at, segment),
+                Err(error) => debug!("the overdue segment can't be ended: {error}"),
+            }
+        }
+    }
+
+    /// A backup's window opens with the first commit that is archived after it.
+    fn is_window_due(&mut self, now: Mono) -> bool {
+        self.pace.window_due.take_if(|due| now >= *due).is_some()
     }
 
     /// The server is told to let its WAL go, and waits for a command of before: one that hangs would

@@ -19,6 +19,8 @@ pub(super) struct Backoff {
     pub asked: Option<BackupKind>,
     /// When the server was told once more what its command is.
     pub repeated_at: Option<Mono>,
+    /// When the segment after a backup is to be archived.
+    pub window_due: Option<Mono>,
     meet: Attempt,
     prepare: Attempt,
     push: Attempt,

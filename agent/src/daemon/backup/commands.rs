@@ -1,6 +1,7 @@
 //! What operators ask for: who owns the backups, what there is, one now.
 
-use crate::backup::PgBackRest;
+use super::report::announcement;
+use crate::backup::{Listing, PgBackRest};
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::state::agent::AgentState;
@@ -9,12 +10,12 @@ use crate::events::EventKind;
 use anyhow::{Context, bail};
 use pgaa_core::backup::BackupKind;
 use pgaa_core::backup::claim::OwnerWish;
-use pgaa_core::backup::repository::{StanzaContents, as_said, gaps, windows};
+use pgaa_core::backup::meshes::OwnMesh;
+use pgaa_core::backup::repository::{StanzaContents, as_said};
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Reach;
 use pgaa_core::roster::Roster;
 use pgaa_core::state::NodeState;
-use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -147,36 +148,27 @@ fn fit(node: &BackupContext, roster: &Roster, target: NodeId) -> anyhow::Result<
 
 /// What all nodes have in the repository, looked up now, and what they say of it.
 pub async fn contents(node: &BackupContext) -> anyhow::Result<Vec<StanzaContents>> {
-    let contents = tool(node)?.contents().await?;
+    let contents = tool(node)?.clone().for_restores()?.contents().await?;
     let roster = node.cluster.roster();
-    let word_of = |of: NodeId| {
-        if of == node.id() {
-            return Some(node.backups.word.borrow().clone());
-        }
-        Some(roster.as_ref()?.records.get(&of)?.backup.clone())
-    };
-    Ok(as_said(contents, &word_of))
+    Ok(as_said(contents, &|stanza| {
+        announcement(node, roster.as_ref(), stanza)
+    }))
 }
 
 /// What the repository holds, looked up now.
 pub async fn list(node: &Arc<BackupContext>) -> anyhow::Result<ActOutcome> {
-    let contents = contents(node).await?;
-    let windows = windows(&contents);
-    let text = match contents
-        .iter()
-        .map(|contents| contents.backups.len())
-        .sum::<usize>()
-    {
-        0 => "there is no backup yet: pgaa-agent backup status".to_owned(),
-        count => format!("{count} backups"),
-    };
-    let document = json!({ "stanzas": contents, "windows": windows, "gaps": gaps(&windows) });
-    Ok(ActOutcome::done(text).with_json(document))
+    let own = node.cluster.with_roster(OwnMesh::of);
+    Listing::new(contents(node).await?, own.as_ref()).into_outcome()
 }
 
 /// A backup outside the schedule.
 pub fn run_now(node: &Arc<BackupContext>, kind: BackupKind) -> anyhow::Result<ActOutcome> {
     tool(node)?;
+    if node.settings.restore.is_drill {
+        bail!(
+            "this mesh is a drill, and takes no backups: remove restore.drill on all nodes, and restart the agents"
+        );
+    }
     let report = node.backups.report().unwrap_or_default();
     let own = report.owners.first();
     if own.is_none_or(|owner| owner.node != node.id()) {

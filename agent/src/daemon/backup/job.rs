@@ -3,8 +3,10 @@
 use super::BackupKeeper;
 use super::archive::of;
 use super::backoff::AGAIN_MAX;
-use super::retention::{expire, former, kept_from};
-use crate::backup::{BackupError, CopyProgress as Copied, PgBackRest, PgBackRestVersion};
+use super::retention::{expire, former, kept_from, label};
+use crate::backup::{
+    BackupError, BackupNotes, CopyProgress as Copied, PgBackRest, PgBackRestVersion,
+};
 use crate::config::Schedules;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::backups::BackupMemory;
@@ -14,10 +16,12 @@ use jiff::tz::TimeZone;
 use log::{debug, info, warn};
 use pgaa_core::backup::archiving::{ArchiverFacts, ArchivingStep};
 use pgaa_core::backup::due::{covered, due};
+use pgaa_core::backup::meshes::OwnMesh;
 use pgaa_core::backup::repository::StanzaContents;
 use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::ids::NodeId;
 use pgaa_core::roster::Roster;
+use pgaa_core::status::Health;
 use pgaa_core::time::{Mono, Now, Wall};
 use std::future::Future;
 use std::path::PathBuf;
@@ -33,6 +37,10 @@ const PROBE: Duration = Duration::from_secs(20);
 /// show what there is.
 const LIST_OWNER: Duration = Duration::from_secs(600);
 const LIST: Duration = Duration::from_secs(3_600);
+const LIST_STRANGERS: Duration = Duration::from_secs(60);
+
+/// A window begins a second after its backup, whose end pgBackRest rounds down.
+const WINDOW_DELAY: Duration = Duration::from_secs(2);
 
 /// Something that is asked of the repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,7 +85,12 @@ impl BackupKeeper {
         let Some(job) = self.next(now) else {
             return;
         };
-        let (config, tool) = (self.tool.write_config(self.own.as_ref()), self.tool.clone());
+        let tool = self.tool.clone();
+        let config = match self.own.as_ref().or(self.held.stanza.as_ref()) {
+            // The server that doesn't answer yet may archive by the stanza in that file.
+            None if tool.config_file().exists() => Ok(false),
+            own => tool.write_config(own),
+        };
         if let Err(error) = config {
             let text = format!("{:#}", anyhow::Error::from(error));
             self.fitness = Some(Err(text.clone()));
@@ -104,10 +117,12 @@ impl BackupKeeper {
     }
 
     fn next(&mut self, now: Now) -> Option<BackupJob> {
-        let own = self.own.clone()?;
         if !matches!(self.fitness, Some(Ok(_))) {
             return self.may(BackupJob::Meet, now);
         }
+        let Some(own) = self.own.clone() else {
+            return self.look_up(now);
+        };
         self.take_wish();
         let step = self.step();
         let stuck = |facts: &ArchiverFacts| facts.failing() || facts.hanging(now.wall);
@@ -156,7 +171,16 @@ impl BackupKeeper {
     }
 
     fn look_up(&mut self, now: Now) -> Option<BackupJob> {
-        let period = if self.held.standing.claim.is_some() {
+        // Another mesh's backups may be deleted from any node, and the finding has to end then.
+        let has_strangers = self
+            .node
+            .backups
+            .findings()
+            .iter()
+            .any(|it| it.code == "backup_other_mesh" && it.severity > Health::Ok);
+        let period = if has_strangers {
+            LIST_STRANGERS
+        } else if self.held.standing.claim.is_some() {
             LIST_OWNER
         } else {
             LIST
@@ -196,16 +220,23 @@ impl BackupKeeper {
         done: Arc<AtomicU32>,
     ) -> impl Future<Output = JobOutcome> + Send + 'static {
         let own = self.own.clone();
-        let mut notes = vec![("node", self.node.settings.node.name.to_string())];
-        let gap = self
+        let gap_since = self
             .held
             .archiving
             .gap_since
             .filter(|_| kind == BackupKind::Full);
-        notes.extend(gap.map(|gap| ("gap-since-ms", gap.0.to_string())));
         let node = Arc::clone(&self.node);
         async move {
             let own = own.ok_or("PostgreSQL has not answered yet")?;
+            let mesh = node
+                .cluster
+                .with_roster(OwnMesh::of)
+                .ok_or("this node is in no cluster")?;
+            let notes = BackupNotes {
+                node: node.settings.node.name.to_string(),
+                mesh: mesh.label.clone(),
+                gap_since,
+            };
             let mut progress = |step: Copied| done.store(step.done, Ordering::Relaxed);
             tool.backup(&own, kind, &notes, &mut progress)
                 .await
@@ -214,6 +245,7 @@ impl BackupKeeper {
             let former = former(&contents, &own, &idle_nodes(&node));
             let keep = node.settings.backup.keep;
             let from = kept_from(&contents, &own, keep, node.clocks.wall());
+            label(&tool, &contents, &former, &mesh.label).await;
             expire(&tool, &contents, &former, from).await;
             Ok(JobResult {
                 contents: Some(tool.contents().await.map_err(words)?),
@@ -294,6 +326,7 @@ impl BackupKeeper {
                 }
             }
             BackupJob::Backup(kind) => {
+                self.pace.window_due = Some(now.mono.plus(WINDOW_DELAY));
                 self.pace.asked = self.pace.asked.filter(|asked| asked > kind);
                 let text = format!("a {} backup was taken", kind.word());
                 self.node.event(EventKind::BackupTaken, text);
@@ -402,7 +435,9 @@ fn idle_nodes(node: &AgentState) -> Vec<NodeId> {
         let records = roster.records.values();
         let idle =
             records.filter(|r| r.backup.claim.is_none() && r.backup.archived_until.is_none());
+        // Its own earlier stanzas are of data directories that it has lost.
         idle.map(|record| record.node)
+            .chain([node.id()])
             .chain(roster.tombstones.keys().copied())
             .collect()
     };

@@ -7,10 +7,12 @@
 mod archive;
 mod backoff;
 mod commands;
+mod coverage;
 mod job;
 pub mod proof;
 mod report;
 mod retention;
+mod unconfigured;
 
 pub use commands::{list, move_to, owner, run_now};
 
@@ -52,6 +54,10 @@ struct BackupKeeper {
     /// Moments that can be restored once more is archived, and the last that can.
     marks: Marks,
     until: Option<Wall>,
+    /// The segment that is being written, and when it has to be archived at the latest.
+    open_segment: Option<(String, Mono)>,
+    /// A member that answers, and whose changes don't arrive here.
+    behind: Option<String>,
     /// Since when a command of the server's is told to end.
     ending_since: Option<Mono>,
     contents: Vec<StanzaContents>,
@@ -68,8 +74,18 @@ struct BackupKeeper {
 /// Keeps the backups for as long as the task lives.
 pub async fn run(node: Arc<BackupContext>) {
     let Some(tool) = node.backups.tool.clone() else {
-        return std::future::pending().await;
+        return unconfigured::run(&node).await;
     };
+    if node.settings.restore.is_drill {
+        return std::future::pending().await;
+    }
+    tokio::join!(
+        keep(Arc::clone(&node), tool.clone()),
+        coverage::store(&node, &tool)
+    );
+}
+
+async fn keep(node: Arc<BackupContext>, tool: PgBackRest) {
     let held = node.store.backup().unwrap_or_else(|error| {
         warn!("who owned the backups is not known any more: {error}");
         BackupMemory::default()
@@ -83,6 +99,8 @@ pub async fn run(node: Arc<BackupContext>) {
         looked: None,
         marks: Marks::default(),
         until: None,
+        open_segment: None,
+        behind: None,
         ending_since: None,
         contents: Vec::new(),
         contents_at: None,
@@ -124,9 +142,11 @@ impl BackupKeeper {
     async fn turn(&mut self) {
         let now = self.node.clocks.now();
         self.own = self.stanza().or(self.own.take());
+        self.note_stanza();
         self.look(now).await;
         let roster = self.node.cluster.roster();
         if let Some(roster) = &roster {
+            self.note_lag(roster, now);
             self.members = self.members_of(roster, now);
             if self.claim(roster, now) {
                 self.members = self.members_of(roster, now);
@@ -143,6 +163,28 @@ impl BackupKeeper {
         (system != 0).then(|| Stanza::new(self.node.id(), system))
     }
 
+    /// A node that has lost its data directory has a new stanza, in which it starts over.
+    fn note_stanza(&mut self) {
+        if self.own.is_none() || self.own == self.held.stanza {
+            return;
+        }
+        let mut held = self.held.clone();
+        if held.stanza.is_some() {
+            held = BackupMemory {
+                standing: held.standing,
+                ..BackupMemory::default()
+            };
+            held.standing
+                .claim
+                .iter_mut()
+                .for_each(|claim| claim.covered = false);
+            self.marks.clear();
+            (self.until, self.pace.prepared) = (None, false);
+        }
+        held.stanza.clone_from(&self.own);
+        self.hold(held);
+    }
+
     /// Why this node can't own the backups; `None` when it could.
     fn unable(&self) -> Option<String> {
         let life = self.node.cluster.life();
@@ -157,8 +199,16 @@ impl BackupKeeper {
         let (Some(own), Some(looked)) = (&self.own, &self.looked) else {
             return Some("PostgreSQL has not answered yet".to_owned());
         };
+        let behind = || {
+            Some(format!(
+                "it lacks recent changes of {}",
+                self.behind.as_ref()?
+            ))
+        };
         match &looked.facts {
-            Ok(facts) => facts.foreign(&self.tool.archive_command(own)),
+            Ok(facts) => facts
+                .foreign(&self.tool.archive_command(own))
+                .or_else(behind),
             Err(why) => Some(why.clone()),
         }
     }
@@ -230,6 +280,7 @@ impl BackupKeeper {
         let held = BackupMemory {
             standing,
             archiving: self.held.archiving.closing(closing),
+            ..self.held.clone()
         };
         // What others are told has to be on disk before.
         let held = self.hold(held);

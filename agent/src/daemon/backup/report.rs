@@ -4,9 +4,14 @@ use super::BackupKeeper;
 use super::archive::of;
 use super::job::{BackupJob, RunningJob};
 use crate::backup::Cause;
+use crate::daemon::state::context::BackupContext;
+use crate::restore::mesh_in_words;
+use pgaa_core::backup::Stanza;
 use pgaa_core::backup::archiving::ArchiverFacts;
 use pgaa_core::backup::claim::{self, BackupAnnouncement, BackupCandidate};
-use pgaa_core::backup::repository::{StanzaContents, as_said, gaps, windows};
+use pgaa_core::backup::coverage::Restorable;
+use pgaa_core::backup::meshes::{MeshRelation, Meshes, OwnMesh};
+use pgaa_core::backup::repository::{StanzaContents, as_said};
 use pgaa_core::ids::NodeId;
 use pgaa_core::roster::Roster;
 use pgaa_core::status::{
@@ -36,14 +41,21 @@ impl BackupKeeper {
             archived_until: self.archived_until(),
             gap_since: self.held.archiving.gap_since,
             problem: problem.as_ref().map(|p| p.text.clone()).unwrap_or_default(),
+            partial: self.held.lag.spans(),
+            had_owner: self.held.standing.highest > 0,
         };
         self.node.backups.word.send_if_modified(|said| {
             let changed = *said != word;
             said.clone_from(&word);
             changed
         });
-        let report = self.report(roster, now);
-        let findings = self.findings(roster, &report, problem, now);
+        let contents = as_said(self.contents.clone(), &|stanza| {
+            announcement(&self.node, roster, stanza)
+        });
+        let meshes = Meshes::new(contents, roster.map(OwnMesh::of).as_ref());
+        let report = self.report(roster, &meshes.history(None).unwrap_or_default(), now);
+        let mut findings = self.findings(roster, &report, problem, now);
+        findings.extend(roster.and_then(|roster| other_mesh(&meshes, roster)));
         let mut shown = self.node.backups.shown();
         shown.report = Some(report);
         shown.findings = findings;
@@ -144,13 +156,21 @@ impl BackupKeeper {
         (asks && late).then(|| format!("it does not answer; {}", Cause::Unreachable.remedy()))
     }
 
-    fn report(&self, roster: Option<&Roster>, now: Now) -> BackupReport {
+    fn report(
+        &self,
+        roster: Option<&Roster>,
+        contents: &[StanzaContents],
+        now: Now,
+    ) -> BackupReport {
         let settings = &self.node.settings.backup;
         let kind = settings.repository.as_ref();
         let repository = kind
             .map(|repository| format!("{}, {}", repository.describe(), settings.path.display()));
-        let contents = as_said(self.contents.clone(), &|node| self.word_of(roster, node));
-        let windows = windows(&contents);
+        let Restorable {
+            windows,
+            partial,
+            gaps,
+        } = Restorable::of(contents);
         let mut owners = owners(&self.members);
         owners.sort_by_key(|(rank, _)| std::cmp::Reverse(*rank));
         let named = |node: NodeId| roster.map_or_else(|| node.short(), |r| r.name_of(node));
@@ -184,9 +204,10 @@ impl BackupKeeper {
             waiting_since: facts.and_then(|facts| facts.waiting_since),
             waiting_bytes_max: self.looked.as_ref().and_then(|looked| looked.bytes_max),
             running: self.doing.as_ref().and_then(running),
-            last: last(&contents),
+            last: last(contents),
             next: self.held.standing.claim.and(self.next_scheduled(now.wall)),
-            gaps: gaps(&windows),
+            gaps,
+            partial,
             windows,
             unable: self.unable(),
             unread: self.pace.list_problem().map(str::to_owned),
@@ -275,9 +296,13 @@ impl BackupKeeper {
         let hand_over = self.node.settings.policy.backup.hand_over;
         let age = now.mono.since(since);
         if let Some(owner) = report.owners.first() {
+            let trouble = if owner.reachable {
+                "has been behind or unable to take them"
+            } else {
+                "has not answered"
+            };
             let text = format!(
-                "{}, which owns the backups, has not answered for {} s; another node takes over after {} \
-                 s",
+                "{}, which owns the backups, {trouble} for {} s; another node takes over after {} s",
                 owner.name,
                 age.as_secs(),
                 hand_over.as_secs()
@@ -301,6 +326,53 @@ impl BackupKeeper {
             )
         })
     }
+}
+
+/// What the node of a stanza says about it. A node's earlier stanzas are of data directories that it has lost.
+pub(super) fn announcement(
+    node: &BackupContext,
+    roster: Option<&Roster>,
+    stanza: &Stanza,
+) -> Option<BackupAnnouncement> {
+    let (owner, system) = stanza.parts()?;
+    let record = roster?.records.get(&owner)?;
+    if ![0, system].contains(&record.system_identifier) {
+        return None;
+    }
+    if owner == node.id() {
+        return Some(node.backups.word.borrow().clone());
+    }
+    Some(record.backup.clone())
+}
+
+/// Backups of an unrelated mesh. An empty mesh that is younger than they are was probably meant to be restored from them.
+fn other_mesh(meshes: &Meshes, roster: &Roster) -> Option<Finding> {
+    let others = meshes
+        .all()
+        .iter()
+        .filter(|it| it.relation == MeshRelation::Other);
+    let other = others.max_by_key(|it| it.last())?;
+    let own_first = meshes.own().and_then(|own| own.first());
+    let is_older = own_first.is_none_or(|own| other.first() < Some(own));
+    let severity = if is_older && !roster.decree.founder_holds_data {
+        Health::Degraded
+    } else {
+        Health::Ok
+    };
+    let id = other.label.id;
+    let text = format!(
+        "the repository has the backups of another mesh, {}, which this mesh neither uses nor expires",
+        mesh_in_words(other)
+    );
+    let command = format!(
+        "to restore them: pgaa-agent cluster restore --mesh {id}; else change backup.path, or delete them: pgaa-agent backup remove-mesh {id}"
+    );
+    Some(finding(
+        severity,
+        FindingCode::BackupOtherMesh,
+        text,
+        &command,
+    ))
 }
 
 const SHOW: &str = "pgaa-agent backup status";

@@ -4,6 +4,7 @@ use super::archive::of;
 use crate::backup::PgBackRest;
 use crate::config::Keep;
 use log::{info, warn};
+use pgaa_core::backup::meshes::MeshLabel;
 use pgaa_core::backup::repository::{StanzaContents, windows};
 use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::ids::NodeId;
@@ -17,6 +18,23 @@ pub(super) fn former(contents: &[StanzaContents], own: &Stanza, idle: &[NodeId])
         *stanza != own && owner.is_some_and(|owner| idle.contains(&owner))
     });
     former.cloned().collect()
+}
+
+/// Labels former owners' stanzas of earlier releases, so that a machine without this roster knows their mesh.
+pub(super) async fn label(
+    tool: &PgBackRest,
+    contents: &[StanzaContents],
+    former: &[Stanza],
+    mesh: &MeshLabel,
+) {
+    let unlabelled = contents
+        .iter()
+        .filter(|it| it.mesh.is_none() && former.contains(&it.stanza));
+    for (stanza, backup) in unlabelled.filter_map(|it| Some((&it.stanza, it.backups.last()?))) {
+        if let Err(error) = tool.label(stanza, &backup.label, mesh).await {
+            warn!("{stanza} can't be labelled with its mesh: {error}");
+        }
+    }
 }
 
 /// The first moment that has to stay possible to restore, where what this node has alone reaches
@@ -108,6 +126,8 @@ mod tests {
             major: None,
             problem: None,
             running: false,
+            mesh: None,
+            coverage: None,
         }
     }
 

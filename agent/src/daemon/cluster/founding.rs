@@ -8,12 +8,13 @@ use crate::daemon::state::context::ClusterContext;
 use crate::discovery::{Resolver, own_address};
 use crate::events::EventKind;
 use crate::peer::{Enrolled, PairingAnswer, PairingQuestion};
+use crate::restore::found::RestoreRecord;
 use crate::trust::Authority;
 use crate::trust::keyring::Keyring;
 use crate::trust::tokens::{Expected, OUTLIVES_FOUNDING};
 use anyhow::{Context, bail};
 use log::{info, warn};
-use pgaa_core::founding::{self, FoundingStage, Hello};
+use pgaa_core::founding::{self, DataHeld, FoundingStage, Hello};
 use pgaa_core::ids::{ClusterId, NodeId};
 use pgaa_core::life::Stage;
 use pgaa_core::roster::{Decree, Roster};
@@ -108,14 +109,20 @@ async fn resolve(node: &ClusterContext, resolver: &mut Resolver) {
 
 /// One tick. True when there is nothing left to do.
 async fn tick(node: &Arc<ClusterContext>, asking: &mut JoinSet<Reply>) -> anyhow::Result<bool> {
-    let Some(hello) = node.hello() else {
+    let Some(mut hello) = node.hello() else {
         return Ok(false);
     };
+    let ancestors = ancestors(node, &hello)?;
+    // The others have to copy a restored schema, even if it has no rows.
+    if ancestors.is_some() && hello.data == DataHeld::Empty {
+        hello.data = DataHeld::Rows;
+    }
     let now = node.clocks.mono();
     let (step, standing) = {
         let answering = node.cluster.answering(now);
         let mut machine = node.formation.founding();
         machine.set_me(hello.clone());
+        machine.set_ancestors(ancestors.unwrap_or_default());
         machine.set_answering(answering);
         let step = machine.tick(now, &mut Uuid::new_v4);
         if step.persist {
@@ -129,6 +136,16 @@ async fn tick(node: &Arc<ClusterContext>, asking: &mut JoinSet<Reply>) -> anyhow
         asking.spawn(carry(Arc::clone(node), ask));
     }
     settle(node, standing).await
+}
+
+/// The ancestors of a restored database that is yet to found its mesh.
+fn ancestors(node: &ClusterContext, hello: &Hello) -> anyhow::Result<Option<Vec<ClusterId>>> {
+    if hello.cluster.is_some() {
+        return Ok(None);
+    }
+    let record = RestoreRecord::read(&node.settings.paths.state_dir)?;
+    let restored = record.filter(|it| it.system_identifier == Some(hello.system_identifier));
+    Ok(restored.map(|it| it.ancestors))
 }
 
 /// Turns a standing into membership. True when the founding is over for this node.

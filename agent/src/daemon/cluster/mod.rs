@@ -9,5 +9,6 @@ pub mod gossip;
 pub mod heartbeat;
 pub mod keys;
 pub mod membership;
+pub mod restore;
 pub mod roster;
 pub mod rotation;

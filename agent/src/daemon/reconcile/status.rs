@@ -4,6 +4,7 @@ use crate::daemon::failover::{home, lease};
 use crate::daemon::local::providers;
 use crate::daemon::rows::keyless;
 use crate::daemon::state::context::DaemonContext;
+use crate::daemon::state::formation::RestoreProgress;
 use crate::daemon::{join, schema};
 use pgaa_core::conflicts::undecided::Undecided;
 use pgaa_core::founding::FoundingStage;
@@ -34,6 +35,12 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
     let problem = node.for_cluster.formation.problem().clone();
     let problem = problem.map(|problem| WaitingOn::new("founding", problem));
     founding_waiting.extend(problem.filter(|_| !member));
+    if let Some(RestoreProgress::Running(step)) = node.for_cluster.formation.restore() {
+        founding_waiting = vec![WaitingOn::new(
+            "restore",
+            format!("restoring the backup: {step}"),
+        )];
+    }
     StatusInputs {
         answered_by: AnsweredBy {
             node: node.id(),
@@ -112,6 +119,16 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
             code: FindingCode::ClusterSplit.into(),
             text: reason,
             command: "pgaa-agent node list, on both sides".to_owned(),
+        });
+    }
+    if let Some(RestoreProgress::Failed(text)) = node.for_cluster.formation.restore() {
+        findings.push(Finding {
+            severity: Health::Critical,
+            code: FindingCode::RestoreFailed.into(),
+            text,
+            command:
+                "correct [restore] or [backup] on all machines, then: systemctl restart pgaa-agent"
+                    .to_owned(),
         });
     }
     findings.extend(long_lived_token(node));

@@ -2,9 +2,10 @@
 
 use crate::backup::PgBackRest;
 use parking_lot::{Mutex, MutexGuard};
-use pgaa_core::backup::BackupKind;
 use pgaa_core::backup::archiving::Archiving;
 use pgaa_core::backup::claim::{BackupAnnouncement, BackupRecord, OwnerWish};
+use pgaa_core::backup::coverage::LagSpans;
+use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::restore::proof::Proofs;
 use pgaa_core::status::{BackupReport, Finding};
 use serde::{Deserialize, Serialize};
@@ -99,4 +100,10 @@ pub struct BackupMemory {
     pub standing: BackupRecord,
     /// What its server does with WAL.
     pub archiving: Archiving,
+    /// The stanza that `archiving` and `lag` are about.
+    #[serde(default)]
+    pub stanza: Option<Stanza>,
+    /// When it has lacked changes of others while it archived.
+    #[serde(default)]
+    pub lag: LagSpans,
 }

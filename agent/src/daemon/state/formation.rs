@@ -9,6 +9,15 @@ use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
 use tokio::sync::{Notify, watch};
 
+/// How the restore of a new machine goes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RestoreProgress {
+    /// Its present step.
+    Running(String),
+    /// Why the last attempt has failed.
+    Failed(String),
+}
+
 pub struct Formation {
     /// Questions to nodes that share no CA with this one yet.
     pub pairing: PairingClient,
@@ -17,6 +26,7 @@ pub struct Formation {
     /// Removed nodes that have called since the last exchange period.
     removed_callers: Mutex<BTreeSet<NodeId>>,
     problem: watch::Sender<Option<String>>,
+    restore: watch::Sender<Option<RestoreProgress>>,
     /// Notified when a question or an answer has come in.
     woken: Notify,
     /// Notified once, when this node becomes a member.
@@ -30,6 +40,7 @@ impl Formation {
             founding: Mutex::new(founding),
             removed_callers: Default::default(),
             problem: Default::default(),
+            restore: Default::default(),
             woken: Default::default(),
             enrolled: Default::default(),
         }
@@ -55,6 +66,14 @@ impl Formation {
 
     pub fn update_problem(&self, update: impl FnOnce(&mut Option<String>) -> bool) -> bool {
         self.problem.send_if_modified(update)
+    }
+
+    pub fn restore(&self) -> Option<RestoreProgress> {
+        self.restore.borrow().clone()
+    }
+
+    pub fn set_restore(&self, progress: Option<RestoreProgress>) {
+        self.restore.send_replace(progress);
     }
 
     pub fn wake(&self) {

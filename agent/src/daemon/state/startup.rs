@@ -20,7 +20,6 @@ use pgaa_core::observed::{Fact, Observed};
 use pgaa_core::plan::{Inputs, Plan};
 use pgaa_core::record::Endpoints;
 use pgaa_core::report::{StatusInputs, report};
-use pgaa_core::restore::found::Role;
 use pgaa_core::rows::RowsView;
 use pgaa_core::status::{AnsweredBy, HomeReport, StatusReport};
 use pgaa_core::time::Now;
@@ -32,15 +31,10 @@ use uuid::Uuid;
 
 /// Fails while `cluster restore` is unfinished.
 pub(super) fn ensure_no_pending_restore(state_dir: &Path) -> anyhow::Result<()> {
-    let Some(journey) = found::under_way(state_dir)? else {
-        return Ok(());
-    };
-    let command = match journey.role {
-        Role::Founder => "pgaa-agent cluster restore --yes",
-        Role::Joiner => "pgaa-agent cluster restore --join --yes",
-    };
-    let text = format!("this node is on its way into a new mesh; end that first: {command}");
-    Err(Misconfigured(anyhow::anyhow!(text)).into())
+    match found::unfinished_command(state_dir)? {
+        Some(text) => Err(Misconfigured(anyhow::anyhow!(text)).into()),
+        None => Ok(()),
+    }
 }
 
 /// Fails if `node.role` has changed since this node became a member.
@@ -79,7 +73,10 @@ pub(super) fn join_token(
 
 /// The join token from the first of the configured files that exists, and that file.
 fn configured_token(settings: &Settings) -> anyhow::Result<(JoinToken, PathBuf)> {
-    for path in &settings.token_files {
+    let restored =
+        found::RestoreRecord::read(&settings.paths.state_dir)?.and_then(|it| it.token_file);
+    let preferred = restored.filter(|path| settings.token_files.contains(path));
+    for path in preferred.iter().chain(&settings.token_files) {
         if let Some(bytes) = durable::read(path)? {
             let text = zeroize::Zeroizing::new(String::from_utf8_lossy(&bytes).into_owned());
             let token = JoinToken::parse(text.trim())

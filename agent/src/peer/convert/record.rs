@@ -7,6 +7,7 @@ use super::{
 };
 use crate::renamed::{NameKind, stable_code};
 use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerWish};
+use pgaa_core::backup::repository::Gap;
 use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::ids::{DataEpoch, KeyPrint, Lsn, NodeId};
 use pgaa_core::record::{EdgeReport, LateEdges, NodeRecord, Versions};
@@ -242,6 +243,14 @@ fn backup(word: Option<wire::BackupWord>) -> Taken<BackupAnnouncement> {
         archived_until: word.archived_until_ms.map(Wall),
         gap_since: word.gap_since_ms.map(Wall),
         problem: text("record.backup.problem", word.problem, TEXT_BYTES_MAX)?,
+        partial: counted("record.backup.partial", word.partial)?
+            .into_iter()
+            .map(|span| Gap {
+                from: Wall(span.from_ms),
+                until: Wall(span.until_ms),
+            })
+            .collect(),
+        had_owner: word.had_owner,
     })
 }
 
@@ -257,6 +266,11 @@ fn backup_out(word: &BackupAnnouncement) -> wire::BackupWord {
             target: node_out(wish.target),
             epoch: wish.epoch,
         }),
+        partial: Vec::from_iter(word.partial.iter().map(|span| wire::BackupSpan {
+            from_ms: span.from.0,
+            until_ms: span.until.0,
+        })),
+        had_owner: word.had_owner,
         archived_until_ms: word.archived_until.map(|at| at.0),
         gap_since_ms: word.gap_since.map(|at| at.0),
         problem: text_out(&word.problem, TEXT_BYTES_MAX),

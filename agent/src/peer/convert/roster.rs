@@ -67,6 +67,10 @@ pub(super) fn decree(decree: Option<wire::Decree>) -> Taken<Decree> {
         founder: node("decree.founder", &decree.founder)?,
         founder_holds_data: decree.founder_holds_data,
         members: members.into_iter().map(member).collect::<Taken<_>>()?,
+        ancestors: counted("decree.ancestors", decree.ancestors)?
+            .iter()
+            .map(|id| uuid("decree.ancestors", id).map(ClusterId))
+            .collect::<Taken<_>>()?,
     })
 }
 
@@ -83,6 +87,7 @@ pub(super) fn decree_out(decree: &Decree) -> wire::Decree {
         founder: node_out(decree.founder),
         founder_holds_data: decree.founder_holds_data,
         members: decree.members.iter().map(member_out).collect(),
+        ancestors: decree.ancestors.iter().map(|id| uuid_out(id.0)).collect(),
     }
 }
 

@@ -196,6 +196,11 @@ impl Maker {
                 archived_until: self.maybe(|make| Wall(make.0.random())),
                 gap_since: self.maybe(|make| Wall(make.0.random())),
                 problem: self.of(&["", "the repository is full"]).to_owned(),
+                partial: self.many(|make| pgaa_core::backup::repository::Gap {
+                    from: Wall(make.0.random()),
+                    until: Wall(make.0.random()),
+                }),
+                had_owner: self.0.random(),
             },
             home: HomeAnnouncement {
                 able: self.0.random(),
@@ -246,6 +251,7 @@ impl Maker {
             cluster_name: self.name(),
             founder: self.node(),
             founder_holds_data: self.0.random(),
+            ancestors: self.many(|make| ClusterId(make.uuid())),
             members,
         }
     }

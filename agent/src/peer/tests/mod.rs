@@ -82,6 +82,7 @@ fn roster() -> Roster {
         cluster_name: shop(),
         founder: id(1),
         founder_holds_data: false,
+        ancestors: Vec::new(),
         members: vec![member],
     })
 }

@@ -37,12 +37,13 @@ pub async fn recovery(place: &ServerPlace) -> RecoveryProgress {
 
 impl Archive {
     /// Creates the functions that a restored database lacks because its backup is older: its rows can't be
-    /// read without them. Takes back what the mesh's apply workers needed.
+    /// read without them. Takes back what the mesh's apply workers needed, and detaches subscriptions from their slots.
     pub async fn complete_schema(&self) -> Result<(), SqlError> {
         let session = self.pool.open(Purpose::Change).await?;
         session
             .execute_generated(&sql!("workers_undo_ddl"), &[])
             .await?;
+        session.rows(&sql!("subscriptions_detach"), &[]).await?;
         let missing = sql!("function_missing");
         for file in crate::postgres::schema::ROW_FUNCTIONS {
             if column(
@@ -107,11 +108,27 @@ impl Archive {
         Ok(answer)
     }
 
+    /// Has a mesh replicated this database?
+    pub async fn is_of_a_mesh(&self) -> Result<bool, SqlError> {
+        let sql = sql!("is_of_a_mesh");
+        column(
+            sql.name,
+            &self.pool.pooled(Purpose::Look).row(&sql, &[]).await?,
+            0,
+        )
+    }
+
     /// Takes everything of a mesh out of a restored database; says what could not be.
     pub async fn strip(&self) -> Result<Vec<String>, SqlError> {
         let session = self.pool.open(Purpose::Long).await?;
         let sql = sql!("strip");
         session.script(sql.name, sql.text).await?;
+        for database in session.written(&sql!("other_databases"), &[]).await? {
+            let other = Session::open(&self.pool.place, &database, Purpose::Change).await?;
+            other
+                .execute_generated(&sql!("pglogical_detach_ddl"), &[])
+                .await?;
+        }
         let sql = sql!("mesh_left");
         let rows = session.rows(&sql, &[]).await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()

@@ -41,7 +41,7 @@ pub enum ProvisionError {
     #[error("PostgreSQL's files can't be used")]
     Owner(#[from] OwnerError),
     /// One of PostgreSQL's programs failed.
-    #[error("PostgreSQL can't be made ready")]
+    #[error(transparent)]
     Server(#[from] ServerError),
     /// The configuration can't be read.
     #[error("PostgreSQL's configuration can't be read")]
@@ -122,6 +122,8 @@ fn major(bin_dir: &Path) -> String {
 pub struct ProvisionReport {
     /// Was the cluster made by this run?
     pub created: bool,
+    /// Was the node's identity made by this run?
+    pub is_new_node: bool,
     /// The gate now.
     pub gate: Gate,
     /// What was changed, a sentence each; empty when all was as it should be.
@@ -141,15 +143,16 @@ pub fn provision(settings: &Settings) -> Result<ProvisionReport, ProvisionError>
             settings.postgres.bin_dir.clone(),
         ));
     }
-    ensure_certificate(server.owner(), &settings.paths.state_dir)?;
+    let is_new_node = ensure_certificate(server.owner(), &settings.paths.state_dir)?;
     let mut done = Vec::new();
     let created = ensure_cluster(settings, &server, &mut done)?;
     done.extend(install_module(settings, server.owner())?);
     let (needed, written) = write_conf(settings)?;
     done.extend(written);
-    let gate = write_gate(settings, &server, &mut done)?;
+    let gate = write_gate(settings, &server, created, &mut done)?;
     Ok(ProvisionReport {
         created,
+        is_new_node,
         gate,
         done,
         notes: needed.notes,
@@ -359,17 +362,18 @@ fn wal_bytes(pg_wal: &Path) -> io::Result<u64> {
     Ok(count.saturating_mul(size))
 }
 
-/// Mints identity and certificate where there is none, and sees that PostgreSQL will take it.
-fn ensure_certificate(owner: &Owner, state_dir: &Path) -> Result<(), ProvisionError> {
+/// Mints identity and certificate where there is none, and sees that PostgreSQL will take it. Says whether it has minted them.
+fn ensure_certificate(owner: &Owner, state_dir: &Path) -> Result<bool, ProvisionError> {
     let tls = TlsFiles::below(state_dir);
     make_directory(owner, state_dir, 0o700)?;
-    owner.act(|| {
+    let is_new = owner.act(|| {
+        let is_new = !tls.certificate.exists();
         // Opening the identity counts a start of the agent: never beside one that runs.
-        if !tls.certificate.exists() {
+        if is_new {
             let identity = Identity::open(state_dir)?;
             Credentials::open(state_dir, identity.node(), Clocks::start())?;
         }
-        Ok::<_, ProvisionError>(())
+        Ok::<_, ProvisionError>(is_new)
     })??;
     let readable = |path: &Path| owner.act(|| fs::File::open(path).is_ok());
     for path in [&tls.certificate, &tls.key, &tls.ca] {
@@ -385,7 +389,7 @@ fn ensure_certificate(owner: &Owner, state_dir: &Path) -> Result<(), ProvisionEr
     if mode & 0o077 != 0 {
         return Err(ProvisionError::OpenKey(tls.key));
     }
-    Ok(())
+    Ok(is_new)
 }
 
 /// Makes the cluster if there is none; says whether it did.
@@ -412,6 +416,8 @@ fn ensure_cluster(
         return Err(ProvisionError::NotEmpty(data_dir.clone()));
     }
     make_directory(owner, data_dir.parent().unwrap_or(data_dir), 0o755)?;
+    // The stanza in it is that of the lost cluster.
+    owner.act(|| durable::remove(&archive_file(settings)))??;
     owner.act(|| durable::write(&intent, b"", 0o600))??;
     let made = server.create(InitFlush::Now);
     // A program that failed has cleaned up after itself; one that was killed has not.
@@ -458,10 +464,12 @@ fn make_directory(owner: &Owner, path: &Path, mode: u32) -> Result<(), Provision
 fn write_gate(
     settings: &Settings,
     server: &Server,
+    is_created: bool,
     done: &mut Vec<String>,
 ) -> Result<Gate, ProvisionError> {
     let access = gate::access(settings)?;
     let gate = match access.gate {
+        _ if is_created => Gate::Shut,
         Some(gate) => gate,
         None if server.is_pristine()? => Gate::Shut,
         None => Gate::Open,

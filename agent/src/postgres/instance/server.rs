@@ -203,8 +203,11 @@ impl Server {
             "--auth-host=scram-sha-256",
             superuser.as_str(),
         ];
+        let config_file = self.postgres.config_dir.join("postgresql.conf");
+        let is_configured = self.owner.act(|| config_file.exists())?;
         let mut command = match &self.kind {
-            LayoutKind::Debian { version, name } => {
+            // pg_createcluster refuses if only the data directory is missing.
+            LayoutKind::Debian { version, name } if !is_configured => {
                 let mut command = self.owner.command(Path::new("pg_createcluster"));
                 command
                     .args(["--locale=C.UTF-8", "--encoding=UTF8", "--datadir"])
@@ -215,7 +218,7 @@ impl Server {
                     .args([version, name, "--"]);
                 command
             }
-            LayoutKind::Bare => {
+            LayoutKind::Debian { .. } | LayoutKind::Bare => {
                 let mut command = self.program("initdb");
                 command.args(["--locale=C.UTF-8", "--encoding=UTF8", "--pgdata"]);
                 command.arg(&self.postgres.data_dir);
@@ -227,6 +230,12 @@ impl Server {
             command.arg("--no-sync");
         }
         run(&mut command, CREATE_MAX)?;
+        if is_configured && self.kind != LayoutKind::Bare {
+            // The server doesn't read these, and an administrator might edit them.
+            let unused = ["postgresql.conf", "pg_hba.conf", "pg_ident.conf"];
+            let remove = |name: &&str| durable::remove(&self.postgres.data_dir.join(name));
+            self.owner.act(|| unused.iter().try_for_each(remove))??;
+        }
         Ok(())
     }
 
@@ -288,6 +297,16 @@ impl Server {
             }
         };
         self.control("stop", &options, time_max)
+    }
+
+    /// Stops it if it runs, by a signal: that needs no privilege, even where systemd has started it.
+    pub fn shut_down(&self) -> Result<(), ServerError> {
+        if self.status()? == Status::Running {
+            let mut command = self.program("pg_ctl");
+            command.args(["stop", "--wait", "--mode", "fast", "--pgdata"]);
+            run(command.arg(&self.postgres.data_dir), RESTART_MAX)?;
+        }
+        Ok(())
     }
 
     /// Stops it if it runs, and starts it.

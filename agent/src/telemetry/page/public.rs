@@ -29,6 +29,8 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         Code::ApplyStuck => "a transaction of another node can't be applied",
         Code::ArchiveFailing => "the backup repository accepts no WAL",
         Code::BackupFailed => "a backup has failed",
+        Code::BackupOtherMesh => "the repository has the backups of another mesh",
+        Code::RestoreFailed => "the backup can't be restored, so no mesh forms",
         Code::BackupProblem => "the owner of the backups has a problem",
         Code::BackupUnable => "this node can't keep the backups",
         Code::BackupUnproven => "the verification of a backup has failed",

@@ -185,8 +185,9 @@ pub(super) fn backups(report: &StatusReport) -> Markup {
             h2 { "What can be restored" }
             @if let Some(backup) = &report.backup {
                 @for window in &backup.windows { p { (Tone::Good.badge("from")) " " (time(window.from)) " to " (time(window.until)) } }
+                @for span in &backup.partial { p { (Tone::Odd.badge("without some node")) " " (time(span.from)) " to " (time(span.until)) } }
                 @for gap in &backup.gaps { p { (Tone::Odd.badge("not from")) " " (time(gap.from)) " to " (time(gap.until)) } }
-                @if backup.windows.is_empty() { p { "Nothing yet." } }
+                @if backup.windows.is_empty() && backup.partial.is_empty() { p { "Nothing yet." } }
                 @if let Some(running) = &backup.running {
                     p { (running.kind.word()) " backup " progress max="100" value=(running.percent) {} " " (running.percent) " %" }
                 }

@@ -1,6 +1,8 @@
 //! Backups by the real pgBackRest: one node owns them, another takes over, and a repository that
 //! fails in whatever way stops no database.
 
+mod loss;
+mod meshes;
 mod owners;
 mod s3;
 mod trouble;
@@ -183,12 +185,17 @@ fn taken_over<'a>(cluster: &Cluster, first: &Node, others: &[&'a Node]) -> Resul
     cluster.eventually(BACKUP_MAX, "it has taken a full backup", |_| {
         covered(second)
     })?;
-    let report = report(second)?;
-    ensure!(
-        from(&report.windows, first).is_some() && from(&report.windows, second).is_some(),
-        "both can be restored from: {report:?}"
-    );
-    ensure!(report.gaps.len() == 1, "the hand-over is a gap: {report:?}");
+    cluster.eventually(seconds(30), "both can be restored from", |_| {
+        let report = report(second)?;
+        ensure!(from(&report.windows, first).is_some(), "{report:?}");
+        // Nobody knows whether the first still takes writes.
+        ensure!(
+            from(&report.partial, second).is_some() && from(&report.windows, second).is_none(),
+            "{report:?}"
+        );
+        ensure!(report.gaps.len() == 1, "the hand-over is a gap: {report:?}");
+        Ok(())
+    })?;
     Ok(second)
 }
 

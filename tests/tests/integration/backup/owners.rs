@@ -55,7 +55,9 @@ pub(super) fn tell(cluster: &Cluster, owner: &Node, others: &[&Node]) -> Result<
         .sql("select (extract(epoch from clock_timestamp()) * 1000)::bigint + 1")?
         .parse()?;
     let window = || -> Result<RestoreWindow> {
-        let windows = report(owner)?.windows;
+        let report = report(owner)?;
+        let mut windows = [report.windows, report.partial].concat();
+        windows.sort_by_key(|window| std::cmp::Reverse(window.until));
         Ok(from(&windows, owner)
             .context("nothing of it can be restored")?
             .clone())

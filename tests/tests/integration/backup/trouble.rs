@@ -221,6 +221,10 @@ fn lost_for_good(scene: &Scene<'_>) -> Result<()> {
         ensure!(report(owner)?.waiting_bytes == 0, "WAL waits");
         scene.nodes.iter().try_for_each(|node| well(node))
     })?;
+    cluster.eventually(seconds(30), "the new backup has a window", |_| {
+        ensure!(!report(owner)?.windows.is_empty());
+        Ok(())
+    })?;
     let windows = report(owner)?.windows;
     ensure!(
         matches!(windows.as_slice(), [only] if only.from > lost_at),

@@ -169,12 +169,13 @@ fn the_mesh(cluster: &Cluster, node: &Node, before: &str) -> Result<()> {
     node.stop_agent()?;
     node.stop_postgres()?;
     configure(cluster, node, 2)?;
-    let begin = ["cluster", "restore", "--target-time", before, "--yes"];
-    // What was said when it began counts.
-    let go_on = ["cluster", "restore", "--target-time", "1s ago", "--yes"];
-    killed_at(cluster, node, &begin, "found_restored")?;
+    // Another time starts over, even when the old database has been moved.
+    let wrong = ["cluster", "restore", "--target-time", "latest", "--yes"];
+    let go_on = ["cluster", "restore", "--target-time", before, "--yes"];
+    killed_at(cluster, node, &wrong, "found_in_place")?;
     refuses_to_start(node)?;
     for point in [
+        "found_restored",
         "found_stripped",
         "found_identity_aside",
         "found_database_aside",

@@ -287,6 +287,7 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
         profile: NetworkProfile::Lan,
     };
     Ok(Settings {
+        restore: Default::default(),
         policy,
         node: NodeSettings {
             name: Name::new("n")?,

@@ -30,6 +30,7 @@ impl World {
             cluster_name: name(0),
             founder: self.nodes[0].id,
             founder_holds_data: false,
+            ancestors: Vec::new(),
             members: (0..members).map(founding).collect(),
         };
         for node in 0..members {

@@ -97,6 +97,7 @@ fn founded(count: usize) -> Roster {
         cluster_name: Name::new("shop").unwrap(),
         founder: id(0),
         founder_holds_data: false,
+        ancestors: Vec::new(),
         members: (0..count).map(member).collect(),
     });
     for machine in 0..count {

@@ -97,6 +97,7 @@ impl World {
             cluster_name: Name::new("shop").unwrap(),
             founder: node(1),
             founder_holds_data: false,
+            ancestors: Vec::new(),
             members,
         });
         for n in 1..=3 {

@@ -2,7 +2,9 @@
 //!
 //! Works without an agent, a configuration and root: on the laptop of whoever makes the machines.
 
-use super::args::RenderArgs;
+mod backups;
+
+use super::args::{RenderArgs, RenderBackupArgs};
 use super::exit::{CommandFailure, Exit};
 use super::terminal::print;
 use crate::config;
@@ -14,13 +16,13 @@ use std::io::Write;
 use toml_edit::{Array, DocumentMut};
 
 /// What we ship, and what `make boot-test` boots machines with: for an image that has the package,
-const BAKED: &str = include_str!("../../../cloud-init/user-data");
+const BAKED: &str = include_str!("../../../../cloud-init/user-data");
 
 /// for one that has not,
-const INSTALL: &str = include_str!("../../../cloud-init/user-data-install");
+const INSTALL: &str = include_str!("../../../../cloud-init/user-data-install");
 
 /// and for machines that are handed the token by themselves.
-const CREDENTIAL: &str = include_str!("../../../cloud-init/user-data-credential");
+const CREDENTIAL: &str = include_str!("../../../../cloud-init/user-data-credential");
 
 /// What stands in a template for the package, and for its hash.
 const NO_PACKAGE: [&str; 2] = ["https://example.org/pgaa-agent.deb", "REPLACE-SHA256"];
@@ -58,13 +60,27 @@ pub fn render(arguments: &RenderArgs) -> Result<Exit, CommandFailure> {
         "pgaa-agent: {holder} can join the mesh until all expected machines have. Keep it out of logs \
          and repositories; later machines get one of their own from `pgaa-agent token create`"
     );
+    for (name, file) in backups::secrets(arguments) {
+        let file = file.display();
+        let _ = match arguments.token_file {
+            Some(_) => writeln!(
+                std::io::stderr(),
+                "pgaa-agent: hand {file} to each server as the credential pgaa.{name}"
+            ),
+            None => writeln!(
+                std::io::stderr(),
+                "pgaa-agent: the secret of {file} is in it too, and doesn't expire"
+            ),
+        };
+    }
     Ok(Exit::Ok)
 }
 
-/// The same configuration with another role. A witness gets neither PostgreSQL nor the owner's password.
+/// The same configuration with another role. A witness gets neither PostgreSQL, nor the owner's password, nor the backups' secrets.
 fn of_witness(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailure> {
     let arguments = RenderArgs {
         owner_password_file: None,
+        backups: RenderBackupArgs::default(),
         ..arguments.clone()
     };
     let text = user_data(&arguments, token)?;
@@ -99,21 +115,34 @@ fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailu
         let clients: Array = arguments.clients.iter().collect();
         document["postgres"]["clients"] = toml_edit::value(clients);
     }
-    let configuration = document.to_string();
-    config::check_text(&configuration)?;
-    let indented: String = configuration
-        .lines()
-        .map(|line| match line {
-            "" => "\n".to_owned(),
-            line => format!("{INDENT}{line}\n"),
-        })
-        .collect();
-    let password = password_entry(arguments)?;
-    let text = format!("{before}{indented}{password}{after}").replace(NO_TOKEN, token);
-    match (&arguments.package_url, &arguments.package_sha256) {
-        (Some(url), Some(sha256)) => with_package(&text, url, sha256),
-        (Some(_) | None, Some(_) | None) => Ok(text),
-    }
+    backups::configure(&mut document, arguments)?;
+    let configuration = format!("{}\n\n", document.to_string().trim_end());
+    let settings = config::check_text(&configuration)?;
+    let entries = password_entry(arguments)? + &backups::entries(arguments, &settings)?;
+    // Placeholders are replaced only in the template, not in what the user has given.
+    let after = match (&arguments.package_url, &arguments.package_sha256) {
+        (Some(url), Some(sha256)) if arguments.token_file.is_some() => {
+            with_package(&without_token(after), url, sha256)?
+        }
+        (Some(url), Some(sha256)) => with_package(after, url, sha256)?,
+        (Some(_) | None, Some(_) | None) => after.to_owned(),
+    };
+    let install = settings.backup.repository.map_or("", |_| backups::INSTALL);
+    let (configuration, after) = (indented(&configuration), after.replace(NO_TOKEN, token));
+    Ok(format!("{before}{configuration}{entries}{after}{install}"))
+}
+
+fn indented(text: &str) -> String {
+    let lines = text.lines().map(|line| match line {
+        "" => "\n".to_owned(),
+        line => format!("{INDENT}{line}\n"),
+    });
+    lines.collect()
+}
+
+fn without_token(template: &str) -> String {
+    let paragraphs = template.split_inclusive("\n\n");
+    paragraphs.filter(|it| !it.contains(NO_TOKEN)).collect()
 }
 
 /// The entry of `write_files` with the owner's verifier, or nothing.
@@ -123,16 +152,23 @@ fn password_entry(arguments: &RenderArgs) -> Result<String, CommandFailure> {
     };
     let verifier = Verifier::read(file)
         .map_err(|error| CommandFailure::new(Exit::Configuration, error.to_string()))?;
+    Ok(secret_entry(arguments, "owner-password", verifier.reveal()))
+}
+
+fn secret_entry(arguments: &RenderArgs, name: &str, secret: &str) -> String {
     // Before the package is installed there is no such group. The package then gives the file to it.
-    let group = match arguments.package_url {
-        Some(_) => "root",
-        None => "postgres",
+    let owner = match arguments.package_url {
+        Some(_) => "root:root",
+        None => "root:postgres",
     };
-    Ok(format!(
-        "  - path: /etc/pgaa/owner-password\n    owner: root:{group}\n    permissions: \"0640\"\n    \
-         content: |\n{INDENT}{}\n\n",
-        verifier.reveal()
-    ))
+    text_entry(&format!("/etc/pgaa/{name}"), owner, "0640", secret)
+}
+
+fn text_entry(path: &str, owner: &str, mode: &str, text: &str) -> String {
+    let content = indented(text);
+    format!(
+        "  - path: {path}\n    owner: {owner}\n    permissions: \"{mode}\"\n    content: |\n{content}\n"
+    )
 }
 
 /// Fills in where the package is. Both stand in quotes in YAML, and neither has any.
@@ -190,6 +226,7 @@ mod tests {
             package_sha256: None,
             token_file: None,
             witness_file: None,
+            backups: RenderBackupArgs::default(),
         }
     }
 
@@ -246,6 +283,61 @@ mod tests {
             text.contains("\"books\"") && !text.contains("pgaa1.1"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn the_secrets_of_the_backups_go_where_the_token_goes() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = |name: &str, text: &str| {
+            std::fs::write(directory.path().join(name), text).unwrap();
+            Some(directory.path().join(name))
+        };
+        let section = "\u{feff}[backup]\r\nrepository = \"s3\"\r\nbucket = \"b\"\r\nendpoint = \"e\"\r\nkey_id = \"i\"";
+        let backups = RenderBackupArgs {
+            backup_config: file("backup.toml", section),
+            backup_key_file: file("key", "the key\r\n"),
+            backup_cipher_file: file("cipher", "the: phrase #"),
+            restore: Some("2026-01-02T04:05:06+01".to_owned()),
+            drill: true,
+            ..RenderBackupArgs::default()
+        };
+        let mut arguments = RenderArgs {
+            backups,
+            ..arguments()
+        };
+        let text = user_data(&arguments, "pgaa1.1.2").unwrap();
+        let settings = config::check_text(&parts(&text).unwrap().1).unwrap();
+        let at = pgaa_core::restore::Target::Time(1_767_323_106_000_000);
+        assert_eq!(
+            (settings.restore.target, settings.restore.is_drill),
+            (Some(at), true)
+        );
+        assert!(settings.backup.cipher_required && text.ends_with(backups::INSTALL));
+        assert!(
+            text.contains("|\n      the key\n") && text.contains("|\n      the: phrase #\n"),
+            "{text}"
+        );
+        let witness = of_witness(&arguments, "pgaa1.1.2").unwrap();
+        assert!(!witness.contains("backup"), "{witness}");
+
+        arguments.token_file = Some("token".into());
+        arguments.package_url = Some("https://books.example.org/p.deb".to_owned());
+        arguments.package_sha256 = Some("5e".repeat(32));
+        let text = user_data(&arguments, "pgaa1.1.2").unwrap();
+        assert!(
+            !["the key", "phrase #", "pgaa1.1.2"]
+                .iter()
+                .any(|it| text.contains(it)),
+            "{text}"
+        );
+        assert!(
+            text.contains("/pgaa.backup-cipher") && text.contains("create_main_cluster"),
+            "{text}"
+        );
+
+        (arguments.token_file, arguments.backups.backup_key_file) = (None, None);
+        let refused = user_data(&arguments, "pgaa1.1.2").unwrap_err();
+        assert!(refused.text.contains("--backup-key-file"), "{refused}");
     }
 
     #[test]

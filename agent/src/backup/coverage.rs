@@ -1,0 +1,73 @@
+//! Each stanza's [`Coverage`], in a file of the repository.
+//!
+//! The file lies outside the stanza, because pgBackRest creates no stanza in a directory that has files. It holds only times, and
+//! isn't encrypted: pgBackRest decrypts nothing outside of stanzas.
+
+use super::error::BackupError;
+use super::run::{self, Invocation, Priority};
+use super::{ASK_MAX, PgBackRest};
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use pgaa_core::backup::Stanza;
+use pgaa_core::backup::coverage::Coverage;
+use std::fs::File;
+use std::io::{self, Seek};
+
+fn path(stanza: &Stanza) -> String {
+    format!("coverage/{stanza}.json")
+}
+
+fn raw() -> [String; 1] {
+    ["--raw".to_owned()]
+}
+
+fn in_memory(coverage: &Coverage) -> io::Result<File> {
+    let mut file = File::from(memfd_create("coverage", MFdFlags::MFD_CLOEXEC)?);
+    serde_json::to_writer(&mut file, coverage)?;
+    file.rewind()?;
+    Ok(file)
+}
+
+impl PgBackRest {
+    /// Stores the coverage of this node's stanza.
+    pub async fn store_coverage(
+        &self,
+        own: &Stanza,
+        coverage: &Coverage,
+    ) -> Result<(), BackupError> {
+        // Else it would create the path, on a file system that isn't mounted, for example.
+        if super::info::directories(&self.list(&format!("archive/{own}")).await?)?.is_empty() {
+            return Err(BackupError::Nonsense(format!("nothing of {own}")));
+        }
+        let input = in_memory(coverage).map_err(|source| BackupError::Program {
+            program: self.program.clone(),
+            source,
+        })?;
+        let (config, path, options) = (self.config_file(), path(own), raw());
+        let arguments = ["repo-put", &path];
+        let invocation = Invocation {
+            held: Some(input),
+            ..self.invocation(&config, &arguments, &options, Priority::Usual)
+        };
+        run::run(invocation, ASK_MAX, &mut |_| {}).await.map(drop)
+    }
+
+    /// Fails where there is none, as for releases up to 0.2.0.
+    pub(super) async fn coverage(&self, stanza: &Stanza) -> Result<Coverage, BackupError> {
+        let stored = self
+            .run(
+                &["repo-get", &path(stanza)],
+                &raw(),
+                ASK_MAX,
+                Priority::Usual,
+            )
+            .await?;
+        serde_json::from_str(&stored.stdout)
+            .map_err(|error| BackupError::Nonsense(error.to_string()))
+    }
+
+    pub(super) async fn remove_coverage(&self, stanza: &Stanza) -> Result<(), BackupError> {
+        self.run(&["repo-rm", &path(stanza)], &[], ASK_MAX, Priority::Usual)
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,151 @@
+//! The part of the user-data that configures backups, and restores from them.
+
+use super::{secret_entry, text_entry};
+use crate::cli::args::RenderArgs;
+use crate::cli::exit::{CommandFailure, Exit};
+use crate::cli::restore::target;
+use crate::config::Settings;
+use anyhow::Context;
+use jiff::Timestamp;
+use pgaa_core::restore::Target;
+use std::path::Path;
+use toml_edit::{DocumentMut, Item, table, value};
+
+const CA_FILE: &str = "/etc/pgaa/backup-ca.crt";
+const CIPHER_FILE: &str = "/etc/pgaa/backup-cipher";
+/// Where systemd puts the credential. Naming it makes the agent insist on encryption.
+const CIPHER_CREDENTIAL: &str = "/run/credentials/pgaa-agent.service/pgaa.backup-cipher";
+
+/// An item of `runcmd`, for an image without pgBackRest.
+pub(super) const INSTALL: &str = "  - \"command -v pgbackrest >/dev/null || { apt-get update; apt-get install --yes pgbackrest; }\"\n";
+
+/// Adds `[backup]` and `[restore]` to the configuration.
+pub(super) fn configure(
+    document: &mut DocumentMut,
+    arguments: &RenderArgs,
+) -> Result<(), CommandFailure> {
+    let Some(file) = &arguments.backups.backup_config else {
+        return Ok(());
+    };
+    let wrong = |why: String| {
+        CommandFailure::new(Exit::Configuration, format!("{}: {why}", file.display()))
+    };
+    let given: DocumentMut = read(file)?
+        .parse()
+        .map_err(|error| wrong(format!("{error}")))?;
+    let section = given
+        .get("backup")
+        .and_then(Item::as_table_like)
+        .filter(|_| given.len() == 1);
+    let section = section
+        .ok_or_else(|| wrong("it must hold the section [backup], and nothing else".to_owned()))?;
+    document["backup"] = table();
+    for (key, item) in section.iter() {
+        document["backup"][key] = item.clone();
+    }
+    if arguments.backups.backup_ca_file.is_some() {
+        document["backup"]["ca_file"] = value(CA_FILE);
+    }
+    if arguments.backups.backup_cipher_file.is_some() {
+        let is_handed_over = arguments.token_file.is_some();
+        document["backup"]["cipher_file"] = value(if is_handed_over {
+            CIPHER_CREDENTIAL
+        } else {
+            CIPHER_FILE
+        });
+    }
+    restore(document, arguments)
+}
+
+fn restore(document: &mut DocumentMut, arguments: &RenderArgs) -> Result<(), CommandFailure> {
+    let given = &arguments.backups;
+    let Some(text) = &given.restore else {
+        return Ok(());
+    };
+    // The machines may have another time zone, and boot later.
+    let time = match target("--restore", text)? {
+        Target::Time(us) => Timestamp::from_microsecond(us)
+            .context("--restore")?
+            .to_string(),
+        Target::Latest | Target::Lsn(_) => "latest".to_owned(),
+    };
+    document["restore"] = table();
+    document["restore"]["target_time"] = value(time);
+    if let Some(mesh) = &given.restore_mesh {
+        document["restore"]["mesh"] = value(mesh);
+    }
+    if given.drill {
+        document["restore"]["drill"] = value(true);
+    }
+    Ok(())
+}
+
+/// The entries of `write_files`. Secrets that are handed over as credentials are only checked.
+pub(super) fn entries(
+    arguments: &RenderArgs,
+    settings: &Settings,
+) -> Result<String, CommandFailure> {
+    let given = &arguments.backups;
+    let Some(config) = &given.backup_config else {
+        return Ok(String::new());
+    };
+    let wrong = |text: String| Err(CommandFailure::new(Exit::Configuration, text));
+    let Some(repository) = &settings.backup.repository else {
+        return wrong(format!("{}: set backup.repository", config.display()));
+    };
+    let is_usual = settings.backup.key_files == [Path::new("/etc/pgaa/backup-key")];
+    if repository.has_key()
+        && is_usual
+        && given.backup_key_file.is_none()
+        && arguments.token_file.is_none()
+    {
+        return wrong("the repository needs its secret key: add --backup-key-file".to_owned());
+    } else if !is_usual && given.backup_key_file.is_some() {
+        return wrong(format!(
+            "{}: remove backup.key_file, which --backup-key-file replaces",
+            config.display()
+        ));
+    }
+    let mut text = String::new();
+    for (name, file) in secrets(arguments) {
+        let secret = zeroize::Zeroizing::new(read(file)?);
+        if arguments.token_file.is_none() {
+            text += &secret_entry(arguments, name, &secret);
+        }
+    }
+    if let Some(file) = &given.backup_ca_file {
+        text += &text_entry(CA_FILE, "root:root", "0644", &read(file)?);
+    }
+    Ok(text)
+}
+
+/// The name of each secret, and its file.
+pub(super) fn secrets(arguments: &RenderArgs) -> impl Iterator<Item = (&'static str, &Path)> {
+    let given = &arguments.backups;
+    let files = [
+        ("backup-key", &given.backup_key_file),
+        ("backup-cipher", &given.backup_cipher_file),
+    ];
+    files
+        .into_iter()
+        .filter_map(|(name, file)| Some((name, file.as_deref()?)))
+}
+
+/// A text that YAML can hold as it is, without a byte order mark and with Unix line ends.
+fn read(file: &Path) -> Result<String, CommandFailure> {
+    let wrong =
+        |why: String| CommandFailure::new(Exit::Configuration, format!("{} {why}", file.display()));
+    let text =
+        std::fs::read_to_string(file).map_err(|error| wrong(format!("can't be read: {error}")))?;
+    let text = text
+        .trim_start_matches('\u{feff}')
+        .trim()
+        .replace("\r\n", "\n");
+    let is_odd = |c: char| {
+        c.is_control() && !matches!(c, '\n' | '\t') || matches!(c, '\u{2028}' | '\u{2029}')
+    };
+    if text.is_empty() || text.contains(is_odd) {
+        return Err(wrong("is empty, or no plain text".to_owned()));
+    }
+    Ok(text)
+}

@@ -1,0 +1,65 @@
+//! `backup list` without an agent, and `backup remove-mesh`.
+
+use super::become_owner;
+use crate::backup::Listing;
+use crate::cli::args::Global;
+use crate::cli::exit::{CommandFailure, Exit};
+use crate::cli::session;
+use crate::cli::terminal::print;
+use crate::config::Settings;
+use crate::control::ActOutcome;
+use crate::restore::{mesh_in_words, own_mesh, program_of};
+use anyhow::{Context, bail};
+use pgaa_core::backup::meshes::{MeshRelation, Meshes};
+
+/// What an agent would answer.
+pub async fn list(global: &Global) -> Result<ActOutcome, CommandFailure> {
+    let settings = session::load(global)?.settings;
+    become_owner(&settings, None)?;
+    let contents = program_of(&settings)?
+        .contents()
+        .await
+        .map_err(anyhow::Error::from)?;
+    Ok(Listing::new(contents, own_mesh(&settings)?.as_ref()).into_outcome()?)
+}
+
+/// Deletes all backups and WAL of another mesh.
+pub async fn remove_mesh(
+    settings: &Settings,
+    name: &str,
+    yes: bool,
+) -> Result<Exit, CommandFailure> {
+    print(&removed(settings, name, yes).await?)?;
+    Ok(Exit::Ok)
+}
+
+async fn removed(settings: &Settings, name: &str, yes: bool) -> anyhow::Result<String> {
+    let own = own_mesh(settings)?
+        .context("this node is in no mesh: run it on a member of the mesh that stays")?;
+    if settings.restore.is_drill {
+        bail!("this mesh is a drill (restore.drill), and changes nothing in the repository");
+    }
+    let program = program_of(settings)?;
+    let meshes = Meshes::new(program.contents().await?, Some(&own));
+    let mesh = meshes
+        .named(name)
+        .context("nothing was deleted; pgaa-agent backup list shows the IDs")?;
+    if mesh.relation == MeshRelation::Own {
+        bail!(
+            "that is this node's mesh, whose backups expire by backup.keep_full or backup.keep_days"
+        );
+    }
+    if meshes.own().and_then(|own| own.first()).is_none() {
+        bail!("this mesh has no backup of its own yet: wait for it with pgaa-agent backup status");
+    }
+    let which = mesh_in_words(mesh);
+    if !yes {
+        return Ok(format!(
+            "This deletes all backups of the mesh {which}. Make sure that it no longer runs.\nNothing was done. Add --yes to do it.\n"
+        ));
+    }
+    for contents in &mesh.stanzas {
+        program.remove_stanza(&contents.stanza).await?;
+    }
+    Ok(format!("the backups of the mesh {which} are deleted\n"))
+}

@@ -1,0 +1,65 @@
+//! A node without `[backup]`, in a mesh that has or had backups.
+
+use crate::daemon::state::context::BackupContext;
+use log::warn;
+use pgaa_core::roster::Roster;
+use pgaa_core::status::{Finding, FindingCode, Health};
+use std::time::Duration;
+
+const PERIOD: Duration = Duration::from_secs(2);
+
+const REMEDY: &str = "copy [backup] and its secrets to this node, and restart the agent; or set backup.repository = \"off\"";
+
+/// For as long as the agent runs.
+pub(super) async fn run(node: &BackupContext) {
+    if node.settings.backup.is_off_on_purpose {
+        return std::future::pending().await;
+    }
+    let mut held = node.store.backup().unwrap_or_default();
+    loop {
+        let (had_owner, has_owner) = node.cluster.with_roster(owners).unwrap_or_default();
+        if had_owner && held.standing.highest == 0 {
+            held.standing.highest = 1;
+            if let Err(error) = node.store.set_backup(&held) {
+                warn!("that this mesh has backups can't be stored: {error}");
+            }
+        }
+        let had_owner = held.standing.highest > 0;
+        node.backups
+            .word
+            .send_modify(|word| word.had_owner = had_owner);
+        node.backups.shown().findings = Vec::from_iter(had_owner.then(|| finding(has_owner)));
+        node.clocks.pulse(PERIOD).await;
+    }
+}
+
+/// Has any member heard of an owner, and is there a member that is or could be one?
+fn owners(roster: &Roster) -> (bool, bool) {
+    let words = || roster.records.values().map(|record| &record.backup);
+    (
+        words().any(|word| word.had_owner || word.claim.is_some()),
+        words().any(|word| word.able || word.claim.is_some()),
+    )
+}
+
+fn finding(has_owner: bool) -> Finding {
+    let (severity, code, text) = if has_owner {
+        (
+            Health::Ok,
+            FindingCode::BackupUnable,
+            "this node has no [backup], so it can't take over the backups",
+        )
+    } else {
+        (
+            Health::Degraded,
+            FindingCode::BackupNoOwner,
+            "this mesh had backups, and now no node can take them",
+        )
+    };
+    Finding {
+        severity,
+        code: code.into(),
+        text: text.to_owned(),
+        command: REMEDY.to_owned(),
+    }
+}

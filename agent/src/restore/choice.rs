@@ -1,0 +1,191 @@
+//! Which backup a restore starts from. Reads the repository, and changes nothing.
+
+use crate::backup::PgBackRest;
+use crate::config::Settings;
+use crate::durable;
+use crate::postgres::Postgres;
+use crate::words;
+use anyhow::anyhow;
+use jiff::tz::TimeZone;
+use pgaa_core::backup::Stanza;
+use pgaa_core::backup::meshes::{MeshBackups, MeshRelation, Meshes, OwnMesh, UnclearMesh};
+use pgaa_core::backup::repository::{BackupSet, StanzaContents};
+use pgaa_core::ids::ClusterId;
+use pgaa_core::restore::{Target, Unreachable, choose};
+use pgaa_core::roster::Roster;
+use pgaa_core::time::Wall;
+
+/// What is to be restored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreSource {
+    /// Which moment.
+    pub target: Target,
+    /// From this stanza, whichever mesh it belongs to.
+    pub stanza: Option<String>,
+    /// From the mesh whose ID begins like this; by default from this node's.
+    pub mesh: Option<String>,
+}
+
+/// The backup that leads to the target.
+#[derive(Debug)]
+pub struct ChosenBackup {
+    /// Its stanza.
+    pub contents: StanzaContents,
+    /// Which one.
+    pub backup: BackupSet,
+    /// The ancestors of a mesh that is founded from it.
+    pub ancestors: Vec<ClusterId>,
+    /// Does the server on this machine archive to that stanza?
+    pub is_archived_here: bool,
+}
+
+impl ChosenBackup {
+    /// What the restored database may lack.
+    #[must_use]
+    pub fn warning(&self, target: Target) -> Option<String> {
+        let coverage = self.contents.coverage.as_ref()?;
+        let at = match target {
+            Target::Time(us) => Wall(us / 1_000),
+            Target::Latest => coverage.until,
+            Target::Lsn(_) => return None,
+        };
+        coverage.is_partial(at).then(|| {
+            "warning: at that time the owner of the backups received nothing from some node, whose commits may be \
+             missing: pgaa-agent backup list"
+                .to_owned()
+        })
+    }
+}
+
+/// The mesh that this machine is a member of.
+pub fn own_mesh(settings: &Settings) -> anyhow::Result<Option<OwnMesh>> {
+    let roster: Option<Roster> = durable::read_json(&settings.paths.state_dir.join("roster.json"))?;
+    Ok(roster.as_ref().map(OwnMesh::of))
+}
+
+/// Fails with the next step if no backup leads there, or if it isn't clear which mesh is meant.
+pub async fn choose_backup(
+    settings: &Settings,
+    program: &PgBackRest,
+    source: &RestoreSource,
+) -> anyhow::Result<ChosenBackup> {
+    let mut contents = program.contents().await?;
+    let here = archived_here(&Postgres::new(settings), &contents).await;
+    for own in contents
+        .iter_mut()
+        .filter(|it| Some(&it.stanza) == here.as_ref())
+    {
+        // What the server is writing is archived before recovery needs it.
+        own.archived_at = Some(Wall(i64::MAX));
+    }
+    let meshes = Meshes::new(contents.clone(), own_mesh(settings)?.as_ref());
+    let candidates = match source.stanza {
+        Some(_) => contents,
+        None => history(&meshes, source)?,
+    };
+    let chosen = choose(&candidates, source.stanza.as_deref(), source.target);
+    let (stanza, backup) = chosen.map_err(|error| explained(error, &meshes, &candidates))?;
+    let holds = |it: &&StanzaContents| it.stanza == *stanza;
+    let found = meshes
+        .all()
+        .iter()
+        .find_map(|mesh| Some((mesh, mesh.stanzas.iter().find(holds)?)));
+    let (mesh, contents) = found.ok_or(Unreachable::Empty)?;
+    Ok(ChosenBackup {
+        contents: contents.clone(),
+        backup: backup.clone(),
+        ancestors: mesh.ancestry(),
+        is_archived_here: here.as_ref() == Some(stanza),
+    })
+}
+
+fn history(meshes: &Meshes, source: &RestoreSource) -> anyhow::Result<Vec<StanzaContents>> {
+    let unclear = match meshes.history(source.mesh.as_deref()) {
+        Ok(history) => return Ok(history),
+        Err(unclear) => unclear,
+    };
+    // Without labels each former owner looks like a mesh. A time may still leave only one.
+    let leads = |mesh: &&MeshBackups| choose(&mesh.stanzas, None, source.target).is_ok();
+    if unclear == UnclearMesh::Several
+        && meshes.all().iter().all(MeshBackups::is_unlabelled)
+        && let [one] = meshes.all().iter().filter(leads).collect::<Vec<_>>()[..]
+    {
+        return Ok(one.stanzas.clone());
+    }
+    Err(anyhow!("{unclear}. {}", naming(meshes.all().iter())))
+}
+
+/// How to name one of these meshes.
+fn naming<'a>(meshes: impl Iterator<Item = &'a MeshBackups>) -> String {
+    let listed: Vec<String> = meshes.map(mesh_in_words).collect();
+    if listed.is_empty() {
+        return "It holds no backup: check backup.path".to_owned();
+    }
+    format!(
+        "Name one with --mesh, or with restore.mesh in the configuration: {}",
+        listed.join("; ")
+    )
+}
+
+/// A mesh's ID, and the times of its backups.
+#[must_use]
+pub fn mesh_in_words(mesh: &MeshBackups) -> String {
+    let time = |at: Option<Wall>| words::time(at.unwrap_or_default(), &TimeZone::system());
+    format!(
+        "{} ({} to {})",
+        mesh.label.id,
+        time(mesh.first()),
+        time(mesh.last())
+    )
+}
+
+fn explained(error: Unreachable, meshes: &Meshes, candidates: &[StanzaContents]) -> anyhow::Error {
+    let time = |at| words::time(at, &TimeZone::system());
+    let is_unused = |mesh: &&MeshBackups| {
+        let is_candidate =
+            |it: &StanzaContents| candidates.iter().any(|one| one.stanza == it.stanza);
+        mesh.relation != MeshRelation::Own && !mesh.stanzas.iter().any(is_candidate)
+    };
+    let mut others = meshes.all().iter().filter(is_unused).peekable();
+    let text = match error {
+        Unreachable::NotCovered {
+            until,
+            again: Some(again),
+        } => format!(
+            "{error}: between {} and {} there is a gap; or name another time: pgaa-agent backup list",
+            time(until),
+            time(again)
+        ),
+        Unreachable::NotCovered { until, again: None } => format!(
+            "{error}: the repository has WAL up to {}. A running mesh archives a change within a minute, and a \
+             command on the owner of the backups does so at once; or name another time: pgaa-agent backup list",
+            time(until)
+        ),
+        Unreachable::TooEarly { first } => {
+            format!(
+                "{error}: the first one ended at {}; name a later time",
+                time(first)
+            )
+        }
+        Unreachable::Empty if others.peek().is_some() => "this mesh has no backup yet".to_owned(),
+        Unreachable::Empty | Unreachable::NoStanza { .. } => error.to_string(),
+    };
+    match others.peek() {
+        Some(_) => anyhow!(
+            "{text}. Other meshes have backups there. {}",
+            naming(others)
+        ),
+        None => anyhow!(text),
+    }
+}
+
+/// The stanza that this machine's server archives to, if it does.
+async fn archived_here(live: &Postgres, contents: &[StanzaContents]) -> Option<Stanza> {
+    // A server that doesn't run has nothing to add.
+    let facts = live.archive.archiver().await.ok()?;
+    let counts = facts.enabled && facts.library.is_empty();
+    let mut stanzas = contents.iter().map(|of| &of.stanza).filter(|_| counts);
+    stanzas
+        .find(|stanza| facts.command.contains(stanza.as_str()))
+        .cloned()
+}

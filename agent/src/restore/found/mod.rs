@@ -1,0 +1,349 @@
+//! A restore of the whole mesh on this node: the steps of `pgaa_core::restore::found`, done one by one.
+//!
+//! Nothing is removed: database and identity of the old mesh are set aside under names with the time
+//! at which it began. While `cluster restore` is unfinished, its file keeps the agent from starting.
+
+mod checks;
+mod places;
+mod records;
+mod undo;
+
+pub use records::RestoreRecord;
+
+use super::bring::{RestoreRequest, bring, check, in_words};
+use super::choice::RestoreSource;
+use super::scratch::{RestorePurpose, Scratch};
+use super::side::RestoredInstance;
+use crate::config::Settings;
+use crate::durable;
+use crate::failpoint;
+use crate::postgres::instance::server::{self, Server};
+use anyhow::{Context, bail};
+use jiff::Timestamp;
+use pgaa_core::restore::Target;
+use pgaa_core::restore::found::{MeshRestoreState, RestoreStep, Role};
+use pgaa_core::time::Wall;
+use places::{Places, move_identity, rename};
+use std::path::Path;
+
+/// How far it has come, in the state directory.
+const FILE: &str = "going-back.json";
+
+type Told<'a> = &'a mut (dyn FnMut(&str) + Send);
+
+/// The unfinished restore in this state directory.
+pub fn under_way(state_dir: &Path) -> anyhow::Result<Option<MeshRestoreState>> {
+    Ok(durable::read_json(&state_dir.join(FILE))?)
+}
+
+/// What to do about an unfinished `cluster restore`. Nothing may start meanwhile: it would have half of each mesh.
+pub fn unfinished_command(state_dir: &Path) -> anyhow::Result<Option<String>> {
+    let option = match under_way(state_dir)?.map(|journey| journey.role) {
+        None | Some(Role::NewMachine) => return Ok(None),
+        Some(Role::Founder) => "",
+        Some(Role::Joiner) => " --join",
+    };
+    Ok(Some(format!(
+        "a restore of the mesh is unfinished on this node. Finish it: pgaa-agent cluster restore{option} --yes; or \
+         return to the old mesh: pgaa-agent cluster restore --abandon --yes"
+    )))
+}
+
+/// What is wanted of this node.
+#[derive(Debug, Clone)]
+pub struct MeshRestoreRequest {
+    /// What becomes of it.
+    pub role: Role,
+    /// What the founder restores.
+    pub source: RestoreSource,
+    /// The time as it was typed, if one was.
+    pub typed: Option<String>,
+}
+
+impl MeshRestoreRequest {
+    /// Does it repeat that restore? A command without arguments continues any.
+    fn repeats(&self, journey: &MeshRestoreState) -> bool {
+        let (target, stanza) = journey.past.clone().unwrap_or((Target::Latest, None));
+        let source = &self.source;
+        let is_bare = self.typed.is_none() && source.stanza.is_none() && source.mesh.is_none();
+        let same_time = self.typed == journey.typed || source.target == target;
+        let same_source = (&source.stanza, &source.mesh) == (&stanza, &journey.mesh);
+        self.role == journey.role && (is_bare || same_time && same_source)
+    }
+}
+
+/// One restore on this node.
+#[derive(Debug, Clone)]
+pub struct MeshRestore {
+    settings: Settings,
+    places: Places,
+    journey: MeshRestoreState,
+    /// An unfinished one with other arguments, which is abandoned first.
+    replaces: Option<Box<MeshRestore>>,
+}
+
+impl MeshRestore {
+    /// Continues the unfinished restore if the request repeats it, and else begins one. Fails before anything has moved if
+    /// the time can't be restored.
+    pub async fn plan(
+        settings: &Settings,
+        request: MeshRestoreRequest,
+        now: Wall,
+        told: Told<'_>,
+    ) -> anyhow::Result<MeshRestore> {
+        let is_command = request.role != Role::NewMachine;
+        if is_command {
+            checks::ensure_stopped(settings)?;
+        }
+        let earlier = under_way(&settings.paths.state_dir)?.map(|it| MeshRestore::of(settings, it));
+        if let Some(earlier) = earlier.as_ref().filter(|it| request.repeats(&it.journey)) {
+            return Ok(earlier.clone());
+        }
+        let journey = MeshRestoreState {
+            role: request.role,
+            stamp: free_stamp(settings, now)?,
+            done: Vec::new(),
+            past: Some((request.source.target, request.source.stanza)),
+            mesh: request.source.mesh,
+            typed: request.typed,
+        };
+        let restore = MeshRestore {
+            replaces: earlier.map(Box::new),
+            ..MeshRestore::of(settings, journey)
+        };
+        if is_command {
+            checks::ensure_new_token(settings)?;
+        }
+        restore.places.ensure_movable()?;
+        if request.role != Role::Joiner {
+            check(settings, &restore.request(), told).await?;
+        }
+        Ok(restore)
+    }
+
+    /// A new machine's restore that has begun to replace the database, and has to be finished whatever else has changed.
+    pub fn interrupted(settings: &Settings) -> anyhow::Result<Option<MeshRestore>> {
+        let found = under_way(&settings.paths.state_dir)?.filter(|it| it.role == Role::NewMachine);
+        let restore = found.map(|journey| MeshRestore::of(settings, journey));
+        Ok(restore.filter(|it| it.has_done(RestoreStep::StopServer)))
+    }
+
+    /// Removes the copy of a new machine that has joined another node's mesh instead.
+    pub async fn discard_unused(settings: &Settings) -> anyhow::Result<()> {
+        let found = under_way(&settings.paths.state_dir)?.filter(|it| it.role == Role::NewMachine);
+        match found.map(|journey| MeshRestore::of(settings, journey)) {
+            Some(unused) if !unused.has_done(RestoreStep::StopServer) => {
+                blocking(move || unused.abandon()).await
+            }
+            Some(_) => Ok(durable::remove(&settings.paths.state_dir.join(FILE))?),
+            None => Ok(()),
+        }
+    }
+
+    fn of(settings: &Settings, journey: MeshRestoreState) -> MeshRestore {
+        MeshRestore {
+            settings: settings.clone(),
+            places: Places::new(settings, &journey.stamp),
+            journey,
+            replaces: None,
+        }
+    }
+
+    fn has_done(&self, step: RestoreStep) -> bool {
+        self.journey.done.contains(&step)
+    }
+
+    /// Its steps in words, and whether each is done.
+    #[must_use]
+    pub fn in_words(&self) -> Vec<(String, bool)> {
+        let abandon = self
+            .replaces
+            .as_ref()
+            .map(|_| ("abandon the unfinished restore".to_owned(), false));
+        let steps = self.journey.role.steps().iter();
+        let own = steps.map(|step| (self.step_in_words(*step), self.has_done(*step)));
+        abandon.into_iter().chain(own).collect()
+    }
+
+    fn step_in_words(&self, step: RestoreStep) -> String {
+        let places = &self.places;
+        let data = places.data.display();
+        match step {
+            RestoreStep::Restore => format!(
+                "restore a backup to {}, and recover it: {}",
+                places.restored().display(),
+                in_words(self.request().source.target)
+            ),
+            RestoreStep::Strip => {
+                "take slots, origins, pglogical and the agent's schema out of it".to_owned()
+            }
+            RestoreStep::SetIdentityAside => format!(
+                "set identity, certificates, CA, keyring and roster aside: {}",
+                places.old_identity().display()
+            ),
+            RestoreStep::SetDatabaseAside => {
+                format!(
+                    "set the old database aside: {data} -> {}",
+                    places.old_data().display()
+                )
+            }
+            RestoreStep::PutInPlace => format!("put the restored one in its place: {data}"),
+            RestoreStep::StopServer => "stop PostgreSQL".to_owned(),
+            RestoreStep::StartServer => "start PostgreSQL".to_owned(),
+        }
+    }
+
+    /// Does the steps that are left and touch only the copy.
+    pub async fn prepare(&mut self, told: Told<'_>) -> anyhow::Result<()> {
+        if let Some(earlier) = self.replaces.take() {
+            told("abandon the unfinished restore");
+            blocking(move || earlier.abandon()).await?;
+        }
+        self.save()?;
+        for step in self.journey.left() {
+            if [RestoreStep::Restore, RestoreStep::Strip].contains(&step) {
+                self.perform(step, told).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Does all steps that are left.
+    pub async fn finish(mut self, told: Told<'_>) -> anyhow::Result<()> {
+        self.prepare(told).await?;
+        for step in self.journey.left() {
+            self.perform(step, told).await?;
+        }
+        let file = self.places.state.join(FILE);
+        match self.journey.role {
+            Role::NewMachine => Ok(durable::remove(&file)?),
+            Role::Founder | Role::Joiner => rename(&file, &self.places.old_identity().join(FILE)),
+        }
+    }
+
+    async fn perform(&mut self, step: RestoreStep, told: Told<'_>) -> anyhow::Result<()> {
+        told(&self.step_in_words(step));
+        let this = self.clone();
+        match step {
+            RestoreStep::Restore => self.restore(told).await?,
+            RestoreStep::Strip => self.strip(told).await?,
+            RestoreStep::SetIdentityAside => blocking(move || this.set_identity_aside()).await?,
+            RestoreStep::SetDatabaseAside => blocking(move || this.set_database_aside()).await?,
+            RestoreStep::PutInPlace => blocking(move || this.put_in_place()).await?,
+            // Noted first: an agent that finds the server down is no candidate, and has to know that it must go on.
+            RestoreStep::StopServer => {}
+            RestoreStep::StartServer => {
+                blocking(move || Ok(server::restart(&this.settings).map(drop)?)).await?
+            }
+        }
+        failpoint::reached(point(step)).await;
+        self.journey.finish(step);
+        self.save()
+    }
+
+    fn save(&self) -> anyhow::Result<()> {
+        Ok(durable::write_json(
+            &self.places.state.join(FILE),
+            &self.journey,
+        )?)
+    }
+
+    fn request(&self) -> RestoreRequest {
+        let (target, stanza) = self.journey.past.clone().unwrap_or((Target::Latest, None));
+        RestoreRequest {
+            directory: self.places.restored(),
+            purpose: RestorePurpose::Anew,
+            source: RestoreSource {
+                target,
+                stanza,
+                mesh: self.journey.mesh.clone(),
+            },
+        }
+    }
+
+    async fn restore(&self, told: Told<'_>) -> anyhow::Result<()> {
+        let side = bring(&self.settings, &self.request(), told).await?;
+        if !side.postgres().archive.is_of_a_mesh().await? {
+            bail!(
+                "{:?} is not the database that the backup's mesh has replicated: correct postgres.database",
+                self.settings.policy.database
+            );
+        }
+        Ok(())
+    }
+
+    async fn strip(&self, told: Told<'_>) -> anyhow::Result<()> {
+        // It runs still, unless this is another attempt.
+        let side = bring(&self.settings, &self.request(), told).await?;
+        let left = side.postgres().archive.strip().await?;
+        if !left.is_empty() {
+            bail!(
+                "this is still in the restored database: {}",
+                left.join(", ")
+            );
+        }
+        blocking(move || side.stop()).await
+    }
+
+    fn set_identity_aside(&self) -> anyhow::Result<()> {
+        move_identity(&self.places.state, &self.places.old_identity())
+    }
+
+    fn set_database_aside(&self) -> anyhow::Result<()> {
+        if self.journey.role == Role::NewMachine {
+            Server::new(&self.settings.postgres)?.shut_down()?;
+        } else {
+            let token_file = checks::token_file(&self.settings);
+            RestoreRecord::update(&self.places.state, |record| record.token_file = token_file)?;
+        }
+        rename(&self.places.data, &self.places.old_data())
+    }
+
+    fn put_in_place(&self) -> anyhow::Result<()> {
+        if let Some(scratch) = Scratch::open(&self.places.restored())? {
+            let manifest = scratch.manifest();
+            RestoreRecord::update(&self.places.state, |record| {
+                record.system_identifier = manifest.stanza.parts().map(|(_, system)| system);
+                record.ancestors.clone_from(&manifest.ancestors);
+            })?;
+            self.places.install_restored()?;
+        }
+        self.discard_copy()
+    }
+
+    fn discard_copy(&self) -> anyhow::Result<()> {
+        let scratch = Scratch::open(&self.places.restored())?;
+        if let Some(scratch) = scratch.filter(|it| it.manifest().purpose == RestorePurpose::Anew) {
+            RestoredInstance::new(scratch, &self.settings).discard()?;
+        }
+        Ok(())
+    }
+}
+
+/// The time as a part of names, or the next second that no earlier restore has used.
+fn free_stamp(settings: &Settings, now: Wall) -> anyhow::Result<String> {
+    let times = (now.0 / 1_000..).map_while(|second| Timestamp::from_second(second).ok());
+    let mut stamps = times.map(|time| time.strftime("%Y%m%dT%H%M%SZ").to_string());
+    let free = stamps.find(|stamp| !Places::new(settings, stamp).is_taken());
+    free.context("this machine's clock is wrong")
+}
+
+/// A shutdown waits for a checkpoint, and the agent's loop must not.
+async fn blocking(
+    work: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
+) -> anyhow::Result<()> {
+    tokio::task::spawn_blocking(work).await?
+}
+
+/// Where tests end it: the step is done, and not noted yet.
+fn point(step: RestoreStep) -> &'static str {
+    match step {
+        RestoreStep::Restore => "found_restored",
+        RestoreStep::Strip => "found_stripped",
+        RestoreStep::SetIdentityAside => "found_identity_aside",
+        RestoreStep::SetDatabaseAside => "found_database_aside",
+        RestoreStep::PutInPlace => "found_in_place",
+        RestoreStep::StopServer => "found_stopping",
+        RestoreStep::StartServer => "found_started",
+    }
+}

@@ -1,0 +1,91 @@
+//! Abandons a restore of the mesh on this node: the old database and identity return, and the new ones are set aside.
+
+use super::places::{BEFORE, move_identity, rename};
+use super::{FILE, MeshRestore, checks, under_way};
+use crate::config::Settings;
+use crate::durable;
+use anyhow::Context;
+use pgaa_core::restore::found::{MeshRestoreState, RestoreStep, Role};
+use std::fs;
+
+impl MeshRestore {
+    /// The unfinished restore, else the last one that has finished.
+    pub fn to_abandon(settings: &Settings) -> anyhow::Result<MeshRestore> {
+        let journey = match under_way(&settings.paths.state_dir)? {
+            Some(journey) => Some(journey),
+            None => last_finished(settings)?,
+        };
+        let journey = journey.context("this node has no restore to abandon")?;
+        checks::ensure_stopped(settings)?;
+        Ok(MeshRestore::of(settings, journey))
+    }
+
+    /// What [`MeshRestore::abandon`] does.
+    #[must_use]
+    pub fn abandon_in_words(&self) -> Vec<String> {
+        let places = &self.places;
+        let put_back = |what: &str, old: std::path::PathBuf, new: std::path::PathBuf| {
+            let (from, to) = (old.display(), new.display());
+            old.exists().then(|| {
+                format!("put the old {what} back from {from}, and keep a newer one as {to}")
+            })
+        };
+        let copy = places.restored();
+        let steps = [
+            copy.exists()
+                .then(|| format!("remove the unfinished copy {}", copy.display())),
+            put_back("database", places.old_data(), places.abandoned_data()),
+            put_back(
+                "identity",
+                places.old_identity(),
+                places.abandoned_identity(),
+            ),
+            Some("let the agent start again".to_owned()),
+        ];
+        steps.into_iter().flatten().collect()
+    }
+
+    /// Takes back the steps that are done. Each is forgotten before its files move, so that a crash repeats nothing.
+    pub fn abandon(mut self) -> anyhow::Result<()> {
+        let places = self.places.clone();
+        rename(&places.old_identity().join(FILE), &places.state.join(FILE))?;
+        self.forget(&[
+            RestoreStep::Restore,
+            RestoreStep::Strip,
+            RestoreStep::StopServer,
+            RestoreStep::PutInPlace,
+        ])?;
+        self.discard_copy()?;
+        if self.has_done(RestoreStep::SetDatabaseAside) {
+            rename(&places.data, &places.abandoned_data())?;
+            self.forget(&[RestoreStep::SetDatabaseAside])?;
+        }
+        rename(&places.old_data(), &places.data)?;
+        if self.has_done(RestoreStep::SetIdentityAside) {
+            move_identity(&places.state, &places.abandoned_identity())?;
+            self.forget(&[RestoreStep::SetIdentityAside])?;
+        }
+        if self.journey.role != Role::NewMachine && places.old_identity().exists() {
+            move_identity(&places.old_identity(), &places.state)?;
+            fs::remove_dir(places.old_identity())?;
+        }
+        Ok(durable::remove(&places.state.join(FILE))?)
+    }
+
+    fn forget(&mut self, steps: &[RestoreStep]) -> anyhow::Result<()> {
+        self.journey.done.retain(|step| !steps.contains(step));
+        self.save()
+    }
+}
+
+fn last_finished(settings: &Settings) -> anyhow::Result<Option<MeshRestoreState>> {
+    let entries = fs::read_dir(&settings.paths.state_dir)
+        .into_iter()
+        .flatten()
+        .flatten();
+    let kept = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(BEFORE));
+    match kept.map(|entry| entry.path()).max() {
+        Some(last) => under_way(&last),
+        None => Ok(None),
+    }
+}
