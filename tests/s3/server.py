@@ -1,6 +1,6 @@
 """A server of S3 over TLS, for scenarios: moto, with every signature checked.
 
-Usage: server.py PORT BUCKET CA-FILE KEY-FILE. It listens on this machine alone, as localhost, keeps
+Usage: server.py PORT BUCKET CA-FILE KEY-FILE [ADDRESS NAME]. It listens as localhost by default, keeps
 what it is given in memory, and writes who has signed its certificate to CA-FILE, the access key's id
 and secret to KEY-FILE, one line each, when it is about to listen.
 """
@@ -12,6 +12,8 @@ import tempfile
 
 # Read when moto is loaded: no request may go by without a signature.
 os.environ["INITIAL_NO_AUTH_ACTION_COUNT"] = "0"
+# The first label of the host name is no bucket.
+os.environ["S3_IGNORE_SUBDOMAIN_BUCKETNAME"] = "true"
 
 import trustme
 from cheroot.ssl.builtin import BuiltinSSLAdapter
@@ -34,16 +36,16 @@ def access_key(bucket):
     return iam.create_access_key(USER)
 
 
-def main(port, bucket, ca_file, key_file):
+def main(port, bucket, ca_file, key_file, address="127.0.0.1", name="localhost"):
     key = access_key(bucket)
     ca = trustme.CA()
     server = Server(
-        ("127.0.0.1", int(port)),
+        (address, int(port)),
         DomainDispatcherApplication(create_backend_app),
         numthreads=8,
     )
     with tempfile.NamedTemporaryFile() as own:
-        own.write(ca.issue_cert("localhost").private_key_and_cert_chain_pem.bytes())
+        own.write(ca.issue_cert(name).private_key_and_cert_chain_pem.bytes())
         own.flush()
         server.ssl_adapter = BuiltinSSLAdapter(own.name, own.name)
     server.prepare()

@@ -29,6 +29,9 @@ const ASK_MAX: &str = "30";
 /// The same for dpkg, which writes and syncs an unstripped agent on a disk that other scenarios share.
 const DPKG_MAX: &str = "120";
 
+/// The same for a block of the manual's commands, which may restore a database or wait for a join.
+const BLOCK_MAX: &str = "240";
+
 /// What a machine is, whether it runs or not.
 #[derive(Debug)]
 pub struct Machine {
@@ -267,7 +270,11 @@ impl Machine {
 
     /// A command inside, as root.
     pub fn command(&self, program: &str, arguments: &[&str]) -> Result<Command> {
-        let limit = if program == "dpkg" { DPKG_MAX } else { ASK_MAX };
+        let limit = match program {
+            "dpkg" => DPKG_MAX,
+            "bash" => BLOCK_MAX,
+            _ => ASK_MAX,
+        };
         let mut command = clean("nsenter");
         command
             .arg(format!("--target={}", self.leader()?))

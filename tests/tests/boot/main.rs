@@ -7,6 +7,7 @@ mod booted;
 mod group;
 mod image;
 mod machine;
+mod manual;
 mod yard;
 
 use std::time::Duration;

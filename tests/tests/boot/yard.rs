@@ -41,6 +41,8 @@ pub struct Yard {
     directory: Directory,
     clocks: Clocks,
     user_data: String,
+    /// What every further machine has on its disk: path and text.
+    files: Vec<(String, String)>,
     _lock: RunLock,
 }
 
@@ -86,6 +88,10 @@ pub fn filled(template: &str) -> Result<String> {
     Ok(filled)
 }
 
+fn address_of(number: usize) -> Result<Ipv4Addr> {
+    Ok(Ipv4Addr::new(10, 77, 0, u8::try_from(number + 11)?))
+}
+
 impl Yard {
     /// Makes `count` machines that have this user-data, and switches none on.
     pub fn prepare(count: usize, user_data: String) -> Result<Yard> {
@@ -107,6 +113,7 @@ impl Yard {
             directory,
             clocks: Clocks::start(),
             user_data,
+            files: Vec::new(),
             _lock: run_lock,
         };
         for _ in 0..count {
@@ -140,11 +147,14 @@ impl Yard {
 
     /// Makes one more machine, with all that another has on its disk now.
     pub fn clone_machine(&mut self, name: &str) -> Result<()> {
+        self.clone_with(name, &self.user_data.clone()).map(drop)
+    }
+
+    /// The same with another user-data.
+    pub fn clone_with(&mut self, name: &str, user_data: &str) -> Result<&Machine> {
         let found = self.machines.iter().find(|machine| machine.name() == name);
-        let copied = found.context("no such machine")?.snapshot()?;
-        let (image, disk) = copied;
-        let user_data = self.user_data.clone();
-        self.make((image, Some(disk)), &user_data).map(drop)
+        let (image, disk) = found.context("no such machine")?.snapshot()?;
+        self.make((image, Some(disk)), user_data)
     }
 
     /// Gives a machine a way out of its network, though nobody is there.
@@ -157,16 +167,43 @@ impl Yard {
     fn make(&mut self, made_of: (Image, Option<PathBuf>), user_data: &str) -> Result<&Machine> {
         let number = self.machines.len();
         let name = NAMES.get(number).context("no name for another machine")?;
-        let address = Ipv4Addr::new(10, 77, 0, u8::try_from(number + 11)?);
+        self.net.plug(name, address_of(number)?)?;
+        self.insert(number, made_of, user_data)
+    }
+
+    fn insert(
+        &mut self,
+        number: usize,
+        made_of: (Image, Option<PathBuf>),
+        user_data: &str,
+    ) -> Result<&Machine> {
+        let name = NAMES[number];
+        let cable = (self.net.namespace(name), address_of(number)?);
+        let machine = Machine::create(name, cable, made_of, &self.directory.0, user_data)?;
+        for (path, text) in &self.files {
+            machine.write(path, text)?;
+        }
+        self.machines.insert(number, machine);
+        Ok(&self.machines[number])
+    }
+
+    /// Destroys a machine with its disk, and makes a new one with its name and address, which is off.
+    pub fn replace(&mut self, number: usize, user_data: &str) -> Result<&Machine> {
+        // Its file system is mounted only in a namespace that ends with it.
+        drop(self.machines.remove(number));
+        fs::remove_dir_all(self.directory.0.join(NAMES[number]))?;
+        self.insert(number, (self.image.clone(), None), user_data)
+    }
+
+    /// Machines that are added from now on have this file.
+    pub fn provide(&mut self, path: &str, text: &str) {
+        self.files.push((path.to_owned(), text.to_owned()));
+    }
+
+    /// Connects a server that is no machine. Returns its namespace.
+    pub fn plug(&mut self, name: &str, address: Ipv4Addr) -> Result<String> {
         self.net.plug(name, address)?;
-        self.machines.push(Machine::create(
-            name,
-            (self.net.namespace(name), address),
-            made_of,
-            &self.directory.0,
-            user_data,
-        )?);
-        self.machines.last().context("it is gone")
+        Ok(self.net.namespace(name))
     }
 
     /// All machines.

@@ -1,7 +1,7 @@
 //! What we ship and document works as it is: only addresses are replaced.
 
 use super::is_sound;
-use crate::image::{MAJOR, in_checkout, script};
+use crate::image::script;
 use crate::machine::Machine;
 use crate::seconds;
 use crate::yard::{Yard, play_with};
@@ -178,69 +178,6 @@ fn install_proxies(yard: &Yard, proxy: &Machine, node: &Machine) -> Result<()> {
     proxy
         .shell("systemctl reload haproxy; systemctl restart pgbouncer")
         .map(drop)
-}
-
-#[test]
-fn the_uninstall_guide_leaves_a_plain_server_with_the_data() -> Result<()> {
-    // With this strategy a node has all kinds of slots.
-    let user_data = rendered(2)?.replace(
-        "[cluster]\n",
-        "[cluster]\n      conflict_resolution = \"apply_remote\"\n",
-    );
-    play_with(2, user_data, |yard| {
-        yard.switch_on()?;
-        let [a, b] = yard.each()?;
-        yard.await_mesh(seconds(120), &[a, b])?;
-        let url = format!(
-            "postgresql://shop:{PASSWORD_IN_URL}@{}/shop?sslmode=require",
-            NODES[0]
-        );
-        psql(
-            b,
-            &url,
-            &format!("{SCHEMA}; {ORDER}; insert into notes values ('old')"),
-        )?;
-        yard.await_answer(&[b], "table notes", "old")?;
-        let guide =
-            fs::read_to_string(in_checkout("docs/uninstall.md"))?.replace("10.0.1.", "10.77.0.");
-        let steps = console_blocks(&guide);
-        let (leave, others) = steps.split_first().context("the guide has no commands")?;
-        // Somebody answers apt's question.
-        let follow = |machine: &Machine, step: &str| {
-            machine.run("bash", &["-euc", "yes | bash -euc \"$1\"", "follow", step])
-        };
-        follow(b, leave)?;
-        for machine in [a, b] {
-            others
-                .iter()
-                .try_for_each(|step| follow(machine, step).map(drop))?;
-            machine.shell(&format!(
-                "test ! -e /var/lib/pgaa; systemctl restart postgresql@{MAJOR}-main"
-            ))?;
-            is_sound(machine)?;
-            let left = machine.shell(
-                "cd /; runuser -u postgres -- pg_dumpall | grep -i 'pgaa\\|pglogical' || true",
-            )?;
-            ensure!(left.is_empty(), "{left}");
-            ensure!(machine.sql("select count(*) from pg_replication_slots")? == "0");
-        }
-        let used = format!(
-            "alter table orders add note text; update notes set body = 'new'; {ORDER};
-             select count(*), min(body) from orders, notes where negated = -id"
-        );
-        let found = psql(b, &url, &used)?;
-        ensure!(found == format!("{}\n2|new", NODES[0]), "{found}");
-        Ok(())
-    })
-}
-
-/// The commands of each block, without their prompts.
-fn console_blocks(page: &str) -> Vec<String> {
-    let blocks = page.split("```console\n").skip(1);
-    let commands = blocks.filter_map(|rest| Some(rest.split_once("```")?.0));
-    commands
-        .map(|block| format!("\n{block}").replace("\n# ", "\n"))
-        .collect()
 }
 
 /// User-data by `cloud-init render`, with the application's password.

@@ -98,7 +98,7 @@ fn all_hold_the_load(yard: &Yard, among: &[&Machine]) -> Result<()> {
 }
 
 /// No unit of the machine has failed, and everything that belongs to a boot is done.
-fn is_sound(machine: &Machine) -> Result<()> {
+pub fn is_sound(machine: &Machine) -> Result<()> {
     let state = machine.try_run("systemctl", &["is-system-running"])?;
     let state = crate::machine::words(&state.stdout);
     let failed = machine.run("systemctl", &["--no-legend", "--plain", "--failed"])?;
