@@ -5,6 +5,7 @@ use super::{Inputs, Plan, View, guard};
 use crate::action::Action;
 use crate::history::RolledBack;
 use crate::ids::Lsn;
+use crate::life::Stage;
 use crate::record::{EdgeState, NodeRecord};
 use crate::state::NodeState;
 use crate::status::WaitingOn;
@@ -13,7 +14,9 @@ use crate::status::WaitingOn;
 /// of its database than it shows.
 #[must_use]
 pub fn rolled_back(inputs: &Inputs<'_>) -> Option<String> {
-    let view = View::of(inputs)?;
+    let Some(view) = View::of(inputs) else {
+        return lost_database(inputs);
+    };
     let history = &view.roster.history;
     let record = view.roster.records.get(&inputs.me);
     let earlier = record.filter(|record| record.epoch == view.epoch);
@@ -24,6 +27,16 @@ pub fn rolled_back(inputs: &Inputs<'_>) -> Option<String> {
     let seen = || own().or_else(|| applied(&view)).filter(|_| shows);
     let rolled_back = noticed.or_else(seen)?;
     Some(rolled_back.text())
+}
+
+/// Why a ready node must be quarantined before its database is prepared: it would pass for the one that it had.
+pub(super) fn lost_database(inputs: &Inputs<'_>) -> Option<String> {
+    let (life, postgres) = (inputs.life, inputs.observed.postgres.known()?);
+    let is_serving = life.stage == Stage::Ready && life.quarantined.is_none() && !life.renew;
+    (is_serving && postgres.epoch.is_none()).then(|| {
+        "its database is not the one that was in the mesh: it is new, or lacks the schema pgaa"
+            .to_owned()
+    })
 }
 
 /// Has a member applied more of this node's WAL than there is? What it has applied was flushed

@@ -134,6 +134,9 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
         return plan;
     }
     if postgres.pglogical.is_none() || postgres.epoch.is_none() {
+        let lost = history::lost_database(inputs);
+        plan.actions
+            .extend(lost.map(|because| Action::Quarantine { because }));
         if plan.actions.is_empty() {
             plan.actions.push(Action::Prepare);
         }

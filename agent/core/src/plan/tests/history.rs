@@ -87,6 +87,17 @@ fn a_server_in_recovery_proves_nothing() {
 }
 
 #[test]
+fn a_ready_node_with_a_new_database_is_quarantined_before_it_is_prepared() {
+    let mut world = World::converged();
+    world.postgres_mut().epoch = None;
+    let text = world.text();
+    assert!(text.contains("its database is not the one"), "{text}");
+    assert!(!text.contains("do prepare"), "{text}");
+    world.life.quarantined = Some("it is new".to_owned());
+    assert!(world.text().starts_with("do prepare"));
+}
+
+#[test]
 fn a_quarantined_member_is_not_followed() {
     let mut world = World::converged();
     world.record_mut(2).state = NodeState::Quarantined;
