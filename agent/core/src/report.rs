@@ -446,14 +446,14 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
 fn way_back(inputs: &Inputs<'_>, around: &StatusInputs) -> String {
     // The member itself is well, and must not be forgotten.
     if inputs.life.copied {
-        return "systemctl stop pgaa-agent && pgaa-agent image prepare && pg_dropcluster --stop $(ls /etc/postgresql) main && \
+        return "systemctl stop pgaa-agent && pg_dropcluster --stop $(ls /etc/postgresql) main && pgaa-agent image prepare && \
                 reboot: the machine then joins as a node of its own"
             .to_owned();
     }
     // Nobody knows whose rows these are, so that no cluster could be joined again.
     if inputs.life.quarantined.is_none() || inputs.life.replaced {
         return "pg_dump what this database holds, if somebody misses it; then systemctl stop pgaa-agent && \
-                pgaa-agent image prepare && pg_dropcluster --stop $(ls /etc/postgresql) main && reboot: the machine then \
+                pg_dropcluster --stop $(ls /etc/postgresql) main && pgaa-agent image prepare && reboot: the machine then \
                 joins empty"
             .to_owned();
     }

@@ -164,7 +164,7 @@ impl FoundingObstacle {
             ),
             FoundingObstacle::Twin { name, at: [a, b] } => format!(
                 "{name} answers at {a} and at {b}: one is a clone; there: systemctl stop pgaa-agent && \
-                 pgaa-agent image prepare, pg_dropcluster --stop $(ls /etc/postgresql) main, reboot"
+                 pg_dropcluster --stop $(ls /etc/postgresql) main, pgaa-agent image prepare, reboot"
             ),
             FoundingObstacle::SameSystem([a, b]) => format!(
                 "{a} and {b} run copies of one PostgreSQL cluster (equal system identifiers): recreate \

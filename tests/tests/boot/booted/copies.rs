@@ -10,8 +10,8 @@ use pgaa_core::state::NodeState;
 use pgaa_core::status::StatusReport;
 
 /// What a copy tells its operator to do, as far as it can be typed here.
-const BECOME_ANOTHER: &str = "systemctl stop pgaa-agent && pgaa-agent image prepare || \
-                              pg_dropcluster --stop $(ls /etc/postgresql) main && pgaa-agent image check";
+const BECOME_ANOTHER: &str = "systemctl stop pgaa-agent && pg_dropcluster --stop $(ls /etc/postgresql) main && \
+                              pgaa-agent image prepare";
 
 #[test]
 fn a_clone_of_a_running_member_is_refused() -> Result<()> {
@@ -67,10 +67,7 @@ fn stays_apart(yard: &Yard, clone: &Machine) -> Result<()> {
             .find(|finding| finding.code == "not_ready");
         let finding = finding.context("nothing is found")?;
         ensure!(finding.text.contains(names), "{finding:?}");
-        ensure!(
-            finding.command.contains("pgaa-agent image prepare"),
-            "{finding:?}"
-        );
+        ensure!(finding.command.starts_with(BECOME_ANOTHER), "{finding:?}");
         ensure!(!report.node.gate_open, "its gate is open");
         let enabled = "select count(*) from pglogical.subscription where sub_enabled";
         ensure!(clone.sql(enabled)? == "0", "it still subscribes");
