@@ -20,9 +20,9 @@ const TABLES: u32 = 20;
 /// With its two indexes a row takes 1,200 bytes.
 const ROWS_IN_A_GB: u32 = 830_000;
 
-const JOIN_MAX: Duration = Duration::from_secs(3_600);
+pub const JOIN_MAX: Duration = Duration::from_secs(3_600);
 
-fn await_ready(cluster: &Cluster, node: &Node) -> Result<()> {
+pub fn await_ready(cluster: &Cluster, node: &Node) -> Result<()> {
     cluster
         .eventually(JOIN_MAX, "the node is ready", |_| {
             ensure!(node.status()?.node.state == NodeState::Ready);
@@ -88,18 +88,7 @@ pub fn large() -> Result<()> {
     let [_, joiner, plain] = cluster.each()?;
     let source = start(&cluster)?;
     create_tables(&cluster, &[source])?;
-    for n in 0..TABLES {
-        source.sql_patiently(&format!(
-            "create table big{n} as select i as id, i % 1000 as kind, repeat(md5(i::text), 33) as body from generate_series(1, {}) as i",
-            ROWS_IN_A_GB * gigabytes / TABLES
-        ))?;
-        source.sql_patiently(&format!(
-            "alter table big{n} add primary key (id); create index on big{n} (kind)"
-        ))?;
-    }
-    source.sql_patiently("vacuum")?;
-    source.sql_patiently("checkpoint")?;
-    let size = source.sql("select pg_size_pretty(pg_database_size(current_database()))")?;
+    let size = fill(source, gigabytes)?;
     let load = Load::start(&[source], Workload::Own, Rate::PerSecond(20))?;
     let (dumped, cloned) = (
         by_dump(&cluster, source, plain)?,
@@ -133,7 +122,23 @@ pub fn large() -> Result<()> {
     Ok(())
 }
 
-fn timed(script: &str) -> Result<f64> {
+/// Creates the tables `big0` and so on, and returns the database's size.
+pub fn fill(source: &Node, gigabytes: u32) -> Result<String> {
+    for n in 0..TABLES {
+        source.sql_patiently(&format!(
+            "create table big{n} as select i as id, i % 1000 as kind, repeat(md5(i::text), 33) as body from generate_series(1, {}) as i",
+            ROWS_IN_A_GB * gigabytes / TABLES
+        ))?;
+        source.sql_patiently(&format!(
+            "alter table big{n} add primary key (id); create index on big{n} (kind)"
+        ))?;
+    }
+    source.sql_patiently("vacuum")?;
+    source.sql_patiently("checkpoint")?;
+    source.sql("select pg_size_pretty(pg_database_size(current_database()))")
+}
+
+pub fn timed(script: &str) -> Result<f64> {
     let clocks = Clocks::start();
     run(as_server("bash").args(["-ec", &format!("PATH={SERVER_BIN}:$PATH; {script}")]))?;
     Ok(clocks.mono().0 as f64 / 1000.0)

@@ -2,7 +2,7 @@
 //!
 //! Formation and overhead are ratios of two things that were measured side by side; absolute
 //! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `repair`, `keyless`,
-//! `copies`, `migration`, `merge`, `far`, `large`, `rates`, `stream`, `order`, `tables`, `sixteen`,
+//! `copies`, `migration`, `merge`, `far`, `large`, `restore`, `rates`, `stream`, `order`, `tables`, `sixteen`,
 //! `rest` and `overhead` measure a part alone; `admission`, `copy`, `pause` and `crossed` those
 //! of `join`. Must not decide whether anything passed: machines differ.
 
@@ -20,6 +20,7 @@ mod pause;
 mod rates;
 mod repair;
 mod rest;
+mod restore;
 mod script;
 mod sixteen;
 mod stream;
@@ -40,7 +41,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone.
-const PARTS: [&str; 21] = [
+const PARTS: [&str; 22] = [
     "formation",
     "join",
     "admission",
@@ -49,6 +50,7 @@ const PARTS: [&str; 21] = [
     "crossed",
     "far",
     "large",
+    "restore",
     "merge",
     "verify",
     "repair",
@@ -81,9 +83,10 @@ fn measure() -> Result<()> {
     }
     be_alone()?;
     let wanted = |part: &str| asked.is_empty() || asked.iter().any(|name| name == part);
-    let parts: [(&str, Measure); 3] = [
+    let parts: [(&str, Measure); 4] = [
         ("far", large_join::far),
         ("large", large_join::large),
+        ("restore", restore::measure),
         ("merge", merge::compare),
     ];
     parts
