@@ -175,7 +175,9 @@ fn seconds(seconds: i64) -> Wall {
 
 /// Reads the answer of `info`. Stanzas that aren't ours are left out.
 pub fn read(text: &str) -> Result<Vec<StanzaContents>, BackupError> {
-    let stanzas: Vec<WireStanza> = serde_json::from_str(text).map_err(|e| nonsense(&e))?;
+    // An error quotes what a wrong pass phrase has decrypted, and doesn't escape it.
+    let text = text.replace(char::is_control, " ");
+    let stanzas: Vec<WireStanza> = serde_json::from_str(&text).map_err(|e| nonsense(&e))?;
     let mut repositories = stanzas.iter().flat_map(|stanza| &stanza.repo);
     if let Some(unread) = repositories.find(|repo| repo.status.code == UNREAD) {
         let text = &unread.status.message;
@@ -329,6 +331,23 @@ mod tests {
         let error = read(printed).unwrap_err();
         assert_eq!(error.cause(), Some(Cause::Certificate));
         assert!(!error.to_string().contains("HINT"), "{error}");
+    }
+
+    #[test]
+    fn noise_in_an_error_points_to_the_pass_phrase() {
+        let status = "{\"code\":99,\"message\":\"[FormatError] key/value found outside of section: \u{1}\u{1b}\"}";
+        let text = format!(r#"[{{"name":"x","repo":[{{"status":{status}}}],"status":{status}}}]"#);
+        let error = read(&text).unwrap_err();
+        assert!(
+            matches!(
+                error,
+                BackupError::Refused {
+                    cause: Cause::Cipher,
+                    ..
+                }
+            ),
+            "{error}"
+        );
     }
 
     #[test]

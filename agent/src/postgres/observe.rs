@@ -204,6 +204,10 @@ impl Observer {
             let mut facts = PostgresFacts::default();
             let ours = server(session, &mut facts).await?;
             looking.prepared = looking.in_mesh && ours && facts.pglogical.is_some();
+            if !ours {
+                // A restore or an operator may have replaced the database.
+                self.pool.migrated.store(false, Ordering::Relaxed);
+            }
             if !looking.prepared {
                 // The tables of the database "postgres" are nobody's business.
                 if looking.in_mesh {

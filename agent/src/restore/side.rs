@@ -237,7 +237,8 @@ impl RestoredInstance {
                 command.env_remove(name);
             }
         }
-        command.current_dir("/");
+        // It isn't the agent's service that starts and stops.
+        command.env_remove("NOTIFY_SOCKET").current_dir("/");
         Ok(command)
     }
 

@@ -340,7 +340,16 @@ fn refusals(a: &Node, to: &str, before: &str) -> Result<()> {
 fn apart(there: &dyn Fn(&str) -> Result<String>) -> Result<()> {
     let setting = |name: &str| there(&format!("select current_setting('{name}')"));
     ensure!(setting("listen_addresses")?.is_empty());
-    ensure!(setting("shared_preload_libraries")?.is_empty());
+    // Recovery has needed the module. The next start loads nothing.
+    let loaded = setting("shared_preload_libraries")?;
+    ensure!(
+        loaded.ends_with("/pgaa.so\"") && !loaded.contains(','),
+        "{loaded}"
+    );
+    ensure!(
+        there("select setting = '' from pg_file_settings where name = 'shared_preload_libraries'")?
+            == "t"
+    );
     ensure!(setting("archive_mode")? == "off");
     ensure!(
         there("insert into public.audit (what) values ('x')").is_err(),

@@ -83,8 +83,16 @@ pub(super) async fn store(node: &BackupContext, tool: &PgBackRest) {
             let _ = word.changed().await;
             continue;
         };
-        let own = Stanza::new(node.id(), node.server.summary().system_identifier);
-        match tool.store_coverage(&own, new).await {
+        let system = node.server.summary().system_identifier;
+        if system == 0 {
+            // The server hasn't answered yet.
+            tokio::time::sleep(STORE_PAUSE).await;
+            continue;
+        }
+        match tool
+            .store_coverage(&Stanza::new(node.id(), system), new)
+            .await
+        {
             Ok(()) => (stored, has_failed) = (coverage, false),
             Err(error) if !std::mem::replace(&mut has_failed, true) => {
                 warn!("backups: the end of the restore window can't be stored: {error}");

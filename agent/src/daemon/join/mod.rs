@@ -77,6 +77,10 @@ pub async fn run(node: Arc<JoinContext>) {
         node.join.requested().await;
         if node.join.take_reinit_request() {
             node.join.set_problems(Vec::new());
+            // The database of a new data directory is still being prepared.
+            while node.server.summary().epoch.is_none() {
+                sleep(PAUSE).await;
+            }
             if let Err(error) = resync::give_up(&node).await {
                 let failure = failed(error);
                 note(&node, "this node stays quarantined", &failure, &mut last);

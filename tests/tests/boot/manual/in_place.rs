@@ -9,7 +9,7 @@ use crate::machine::Machine;
 use crate::yard::Yard;
 use anyhow::{Context, Result, ensure};
 
-fn steps(laptop: &Laptop, time: &str) -> Result<[String; 5]> {
+fn steps(laptop: &Laptop, time: &str) -> Result<[String; 6]> {
     let section = Section::of("backup", "In place")?.with(EXAMPLE_TOKEN, &laptop.new_token()?)?;
     section.with(EXAMPLE_TIME, time)?.commands()
 }
@@ -22,7 +22,7 @@ fn on_all(among: &[&Machine], block: &str) -> Result<()> {
 
 /// The first machine restores.
 fn restore(yard: &Yard, laptop: &Laptop, among: &[&Machine], time: &str) -> Result<()> {
-    let [stop, found, join, start, _] = steps(laptop, time)?;
+    let [stop, found, join, start, ..] = steps(laptop, time)?;
     on_all(among, &stop)?;
     follow(among[0], &found)?;
     on_all(&among[1..], &join)?;
@@ -57,7 +57,7 @@ fn an_impossible_time_moves_nothing_and_a_restore_is_abandoned() -> Result<()> {
         let moment = await_restorable(yard, a)?;
         order(yard, &all, 2, "1a 1b 1c 2a 2b 2c")?;
         let old = a.status()?.cluster.context("no cluster")?.id;
-        let [stop, found, join, start, abandon] = steps(laptop, &moment)?;
+        let [stop, found, join, start, halt, abandon] = steps(laptop, &moment)?;
         on_all(&all, &stop)?;
         let [list] = Section::of("backup", "What can be restored")?.commands()?;
         ensure!(follow(a, &list)?.contains(&format!("of this mesh, {old}")));
@@ -76,6 +76,7 @@ fn an_impossible_time_moves_nothing_and_a_restore_is_abandoned() -> Result<()> {
         on_all(&[b, c], &join)?;
         on_all(&[a, b], &start)?;
         yard.await_answer(&[a], super::NOTES, "1a 1b 1c")?;
+        on_all(&all, &halt)?;
         on_all(&all, &abandon)?;
         yard.await_mesh(MESH_MAX, &all)?;
         order(yard, &all, 3, "1a 1b 1c 2a 2b 2c 3a 3b 3c")?;

@@ -3,7 +3,7 @@
 use crate::ASSEMBLY_MAX;
 use crate::judge::wrap_around;
 use crate::writes::await_answer;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use pgaa_tests::scenario::play_unstarted;
 
 const SCHEMA: &str = "create table profile (id int primary key, town text, mood text);
@@ -33,6 +33,9 @@ fn rows_that_vacuum_has_frozen_during_a_partition_are_merged() -> Result<()> {
             "select town, mood, n, last from profile, hits",
             "later|earlier|11|later",
         )?;
-        await_answer(cluster, &all, "select count(*) from pgaa.repairs", "0")
+        for node in all {
+            ensure!(node.sql("select count(*) from pgaa.repairs")? == "0");
+        }
+        Ok(())
     })
 }
