@@ -58,7 +58,8 @@ pub const REPLICATED: [Task; 4] = [
     Task::Superuser(&["drop publication if exists everything", "create publication everything for all tables with (publish = 'insert, truncate')",
         "select pg_create_logical_replication_slot('capture', 'pgoutput', true)", "select pg_sleep(1.2)",
         "select encode(data, 'escape') from pg_logical_slot_get_binary_changes('capture', null, null,
-            'proto_version', '1', 'publication_names', 'everything', 'messages', 'on')"]),
+            'proto_version', '1', 'publication_names', 'everything', 'messages', 'on')
+          where get_byte(data, 0) <> ascii('O') -- A transaction's origin has a name of ours."]),
     Task::Superuser(&["alter table all in tablespace spare set tablespace pg_default", "alter index all in tablespace spare set tablespace pg_default"]),
 ];
 

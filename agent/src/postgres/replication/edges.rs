@@ -216,6 +216,7 @@ impl Replication {
     pub async fn enable_at(&self, name: &str, start: Lsn) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
+        session.rows(&sql!(shared "server_adopt"), &[&true]).await?;
         let advance = sql!(shared "subscription_advance");
         session
             .row(&advance, &[&name, &PgLsn::from(start.0)])
