@@ -152,7 +152,7 @@ fn lose_and_heal(cluster: &Cluster, (provider, subscriber): (&Node, &Node)) -> R
 }
 
 /// Makes the slot by which c reads a anew, as somebody would by hand, while the agents of b and of
-/// `unaware` are down. c, which had ten rows, lacks ten then, and has another.
+/// `unaware` are down. c, which had ten rows, lacks ten then, and must not apply the next.
 fn make_slot_anew(cluster: &Cluster, unaware: &Node) -> Result<()> {
     let [a, b, c] = cluster.each()?;
     cluster.await_assembly(ASSEMBLY_MAX)?;
@@ -170,11 +170,11 @@ fn make_slot_anew(cluster: &Cluster, unaware: &Node) -> Result<()> {
         "select pg_create_logical_replication_slot('{slot}', 'pglogical_output')"
     ))?;
     write_orders(a, 1)?;
-    cluster.eventually(RECOVERY_MAX, "c reads again, and lacks rows", |_| {
-        let rows = c.sql("select count(*) from public.orders")?;
-        ensure!(rows == "11", "{rows} rows");
+    cluster.eventually(RECOVERY_MAX, "c has noticed the gap", |_| {
+        ensure!(c.sql("select bool_or(pgaa.has_gap(origin)) from pgaa.stream_nodes()")? == "t");
         Ok(())
     })?;
+    ensure!(c.sql("select count(*) from public.orders")? == "10");
     cluster.net.heal()
 }
 

@@ -68,6 +68,8 @@ impl Section {
 
 /// Types a block at root's terminal, and answers every question with yes. Returns what it has printed.
 pub fn follow(machine: &Machine, block: &str) -> Result<String> {
+    // Since Debian 13, apt discards what was typed before its question.
+    machine.shell("echo 'APT::Get::Assume-Yes \"true\";' >/etc/apt/apt.conf.d/yes")?;
     let terminal = "cd /root; export HOME=/root PAGER=cat; yes yes | head | script --quiet --return --echo=never --command 'bash -eu /root/block' /dev/null";
     machine.run(
         "bash",

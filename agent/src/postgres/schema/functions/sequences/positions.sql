@@ -131,7 +131,10 @@ CREATE OR REPLACE FUNCTION pgaa.overlapping_ranges() RETURNS TABLE (sequence oid
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 SELECT h.sequence, (pg_catalog.array_agg(h.node ORDER BY h.node))[2:]
   FROM (SELECT p.sequence, p.node, p.low, p.high FROM pgaa.sequence_position AS p
-         WHERE p.is_current AND p.given < p.high AND p.node IN (SELECT pgaa.member_numbers() EXCEPT SELECT pgaa.own_number())
+         WHERE p.is_current AND p.given < p.high AND p.node IN (
+               -- The subscription to a member's former database stays, disabled, and the new one has its range.
+               SELECT ('x' || n.digits)::bit(32)::int8 FROM pgaa.stream_nodes() AS n JOIN pglogical.subscription AS s ON s.sub_name = n.subscription
+                WHERE s.sub_enabled OR s.sub_name IN (SELECT r.subscription FROM pgaa.stream_route AS r WHERE r.relay IS NOT NULL))
          UNION ALL
         SELECT s.seqrelid, (SELECT pgaa.own_number()), s.seqmin, s.seqmax FROM pgaa.user_sequences() AS s) AS h
   JOIN pg_catalog.pg_sequence AS q ON q.seqrelid = h.sequence
