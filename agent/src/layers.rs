@@ -4,9 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// From the top: a layer imports only those below it.
-const DAEMON: [&str; 13] = [
+const DAEMON: [&str; 15] = [
+    "process",
     "api",
     "reconcile",
+    "config",
     "health",
     "join",
     "conflicts",

@@ -156,6 +156,10 @@ spec:
         - name: provision
           image: &image ghcr.io/OWNER/pgaa-agent:0.3.0     # yours
           command: [sh, -c, "rm -f /var/lib/postgresql/data/postmaster.pid && exec pgaa-agent provision"]
+          # A new server is sized for this container's limit, so it has the server's.
+          resources: &server-resources                     # yours
+            requests: {cpu: 500m, memory: 1Gi}
+            limits: {memory: 2Gi}
           securityContext: &unprivileged
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
@@ -175,8 +179,7 @@ spec:
             preStop:
               # Until no new client is sent here. The image's stop signal then ends the sessions.
               exec: {command: [sleep, "5"]}
-          resources:                                       # yours
-            requests: {cpu: 500m, memory: 1Gi}
+          resources: *server-resources
           securityContext: *unprivileged
           volumeMounts:
             - {name: data, mountPath: /var/lib/postgresql}

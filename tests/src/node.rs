@@ -205,7 +205,7 @@ impl Node {
     pub fn configure(&self, config: &NodeConfig) -> Result<()> {
         // `fsync = off` loses nothing here: kill -9 leaves the kernel's page cache alone.
         let settings = format!(
-            "unix_socket_directories = '{}'\nport = 5432\nfsync = off\nshared_buffers = 32MB\n",
+            "unix_socket_directories = '{}'\nport = 5432\nfsync = off\nshared_buffers = 32MB\nmax_wal_size = 1GB\n",
             self.socket_directory().display()
         );
         self.amend("postgresql.conf", &settings)?;

@@ -131,6 +131,14 @@ pub struct PostgresFacts {
     pub restart_pending: Vec<String>,
     /// Why the server module is not loaded, unless only a restart is missing.
     pub module_problem: Option<ModuleProblem>,
+    /// Has the server loaded any version of the module? `None` while its settings are not audited.
+    pub has_module: Option<bool>,
+    /// Has this member had the module, so that applications are admitted only with it?
+    pub requires_module: bool,
+    /// Why a restart would fail, or break replication.
+    pub start_obstacles: Vec<StartObstacle>,
+    /// Has the mesh settings that this node is about to apply?
+    pub awaits_config: bool,
     /// Has the server a module that applies transactions in causal order, and the schema that this needs?
     pub is_ordered: bool,
     /// The local pglogical node: name and DSN.
@@ -170,7 +178,24 @@ pub struct PostgresFacts {
     pub hba_errors: Vec<String>,
 }
 
+/// A reason not to restart the server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StartObstacle {
+    /// The parameter; empty if the server refuses its files as a whole.
+    pub name: String,
+    /// What is wrong, and where.
+    pub text: String,
+    /// How to correct it.
+    pub remedy: String,
+}
+
 impl PostgresFacts {
+    /// Does the server run without a module that it needs to admit applications?
+    #[must_use]
+    pub fn lacks_required_module(&self) -> bool {
+        self.requires_module && self.has_module == Some(false)
+    }
+
     /// Does this server hold rows, and load pglogical only when an operator restarts it?
     #[must_use]
     pub fn awaits_first_restart(&self) -> bool {

@@ -14,7 +14,7 @@ use crate::state::NodeState;
 use crate::status::{
     AnsweredBy, BackupReport, ClockRow, ClocksReport, ClusterReport, EdgeRow, Finding, FindingCode,
     FoundingReport, Health, HomeReport, LocalReport, MemberReport, Progress, SCHEMA_VERSION,
-    StatusReport, WaitingOn, health_of, shared,
+    StatusReport, WaitingOn, causes, health_of, shared,
 };
 use crate::time::Wall;
 use std::collections::BTreeMap;
@@ -85,13 +85,11 @@ pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> Sta
     findings.extend(shared::of_members(&findings, &everyone));
     let is_witness = |row: &MemberReport| inputs.roster.is_some_and(|it| it.is_witness(row.node));
     let (witnesses, members): (Vec<_>, Vec<_>) = everyone.into_iter().partition(is_witness);
-    // `edge_down` is a symptom: its cause comes first.
-    findings.sort_by_key(|finding| {
-        (
-            std::cmp::Reverse(finding.severity),
-            finding.code.known() == Some(FindingCode::EdgeDown),
-        )
-    });
+    let nodes = members.iter().chain(&witnesses);
+    let nodes: Vec<&str> = nodes.map(|it| it.name.as_str()).collect();
+    let causes = causes::fold(&findings, &around.answered_by.name, &nodes).into_iter();
+    let ordered = causes.flat_map(|it| [it.finding].into_iter().chain(it.consequences));
+    let findings: Vec<Finding> = ordered.cloned().collect();
     let mut waiting_on = around.founding_waiting.clone();
     waiting_on.extend(plan.waiting.iter().cloned());
     StatusReport {

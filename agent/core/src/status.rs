@@ -9,6 +9,7 @@ mod code;
 pub use code::{FindingCode, ReportedCode};
 
 mod backup;
+pub mod causes;
 pub mod shared;
 
 pub use backup::{BackupOwner, BackupReport, LastBackup, RunningBackup};
@@ -81,7 +82,7 @@ pub struct StatusReport {
     pub conflicts: ConflictsReport,
     /// What is waited for, most important first.
     pub waiting_on: Vec<WaitingOn>,
-    /// What somebody should know, most important first.
+    /// What somebody should know: the worst cause first, and its consequences after it.
     pub findings: Vec<Finding>,
     /// What the agent is doing about it: the last plan's actions, in words.
     pub doing: Vec<String>,

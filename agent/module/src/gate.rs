@@ -1,10 +1,11 @@
-//! Lets libpq pass over a node that isn't ready.
+//! Keeps applications away from a node that isn't ready.
 //!
 //! Such a node rejects clients in `pg_hba.conf`, which also holds without this library. But libpq tries the next host only
 //! after the error code `cannot_connect_now`.
 
-use crate::pg::bytes;
-use pgrx::{PgSqlErrorCode, pg_sys};
+use crate::pg::{self, bytes};
+use crate::worker;
+use pgrx::{PgLogLevel, PgSqlErrorCode, ereport, pg_sys};
 use std::ffi::{OsStr, c_int};
 use std::os::unix::ffi::OsStrExt;
 
@@ -23,6 +24,26 @@ pub fn amend(error: &mut pg_sys::ErrorData) {
     if is_rejected {
         error.sqlerrcode = PgSqlErrorCode::ERRCODE_CANNOT_CONNECT_NOW as c_int;
     }
+}
+
+/// Ends an application's session in a server that has not preloaded the module. A member that has had it also names the
+/// library in `session_preload_libraries`, so this holds from the server's start, and without an agent.
+pub fn refuse_session() {
+    // SAFETY: copies variables of this process, and looks a parameter up by a constant name.
+    let is_exempt = unsafe {
+        !pg_sys::IsUnderPostmaster
+            || !pg_sys::IsTransactionState()
+            || !pg_sys::GetConfigOption(c"pgaa.module_version".as_ptr(), true, false).is_null()
+    };
+    if is_exempt || pg::runs_as_superuser() || worker::own_schema() == pg_sys::InvalidOid {
+        return;
+    }
+    ereport!(
+        PgLogLevel::FATAL,
+        PgSqlErrorCode::ERRCODE_CANNOT_CONNECT_NOW,
+        "this node runs without pgaa's server module, and admits no applications",
+        "Use another node. \"pgaa-agent status\" on this one shows the remedy."
+    );
 }
 
 fn is_shut(path: &[u8]) -> bool {

@@ -65,11 +65,12 @@ const VERSION: i32 = include!("../VERSION");
 
 static SHOWN_VERSION: GucSetting<i32> = GucSetting::<i32>::new(VERSION);
 
-/// Installs the hooks. `LOAD` in a running server does nothing.
+/// Installs the hooks, if the server preloads the library.
 #[pg_guard]
 pub extern "C-unwind" fn _PG_init() {
     // SAFETY: a process of the server has one thread.
     if !unsafe { pg_sys::process_shared_preload_libraries_in_progress } {
+        gate::refuse_session();
         return;
     }
     GucRegistry::define_int_guc(

@@ -55,7 +55,7 @@ pub(super) fn tell(outcome: &ActOutcome, output: Output) -> Result<Exit, Command
 }
 
 /// The agent's lines stay lines; anything else that steers a terminal goes.
-fn lines(text: &str) -> String {
+pub(super) fn lines(text: &str) -> String {
     text.trim_end()
         .lines()
         .map(clean)

@@ -1,6 +1,8 @@
 //! The arguments, as clap reads them. Only names and types; what they do is in the modules
 //! beside this one.
 
+use super::cloud_init::RenderArgs;
+use super::config::ConfigCommand;
 use super::duration::read_duration;
 use super::restore::{PastArgs, RestoreCommand};
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -163,7 +165,12 @@ pub enum Command {
     /// The dump goes to standard output. It has the application's extensions, its roles without passwords, and sequences without
     /// ranges. Restore it with psql, as a superuser, into an empty database.
     Dump,
-    /// Restore the whole mesh from a backup
+    /// Print the connection string for applications, and the root certificate for sslmode=verify-full
+    ///
+    /// Save the whole output under the name that the string has in sslrootcert. The certificate stays valid until a compromise
+    /// or a restore replaces it.
+    Connection(OutputArg),
+    /// Restart the servers, change the keys, or restore the whole mesh
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// List, remove or reinitialise nodes; restart PostgreSQL
@@ -180,7 +187,7 @@ pub enum Command {
     /// Check whether a database works on another version of PostgreSQL
     #[command(subcommand)]
     Upgrade(UpgradeCommand),
-    /// Check and show the configuration
+    /// Change the settings of all nodes; check and show them
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Prepare PostgreSQL before its first start (for systemd)
@@ -247,8 +254,19 @@ pub enum NodeCommand {
         /// The name of this node, to confirm that its database is replaced
         node: String,
     },
-    /// Restart PostgreSQL on this node
-    Restart,
+    /// Restart PostgreSQL on this node, and wait until it is back
+    ///
+    /// It refuses if the server would not start, or would not replicate. A server that doesn't come back returns to its last
+    /// working configuration.
+    Restart {
+        /// Even if that breaks replication
+        #[arg(long)]
+        force: bool,
+    },
+    /// Admit applications although PostgreSQL runs without the server module
+    ///
+    /// Concurrent writes on other nodes can be lost meanwhile. It lasts until the server next starts with the module.
+    AllowWithoutModule,
     /// Move applications to other nodes before PostgreSQL stops
     ///
     /// For a server that something else than systemd stops. Load balancers are told to use other nodes, and the
@@ -319,6 +337,15 @@ pub enum BootstrapCommand {
 /// `cluster`
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
+    /// Restart the servers that need it, one at a time
+    ///
+    /// Applications move away from each first, and the home is the last. It stops at the first server that doesn't come back,
+    /// which returns to its last working configuration. If it is interrupted, repeat it.
+    Restart {
+        /// Also those that need no restart
+        #[arg(long)]
+        all: bool,
+    },
     /// Give all nodes new keys: CA, certificates, gossip keys
     ///
     /// Whoever has the old ones can't use them any more. All join tokens are revoked. Replication is interrupted
@@ -327,7 +354,7 @@ pub enum ClusterCommand {
         /// Even if most of the other nodes can't be reached
         #[arg(long)]
         force: bool,
-        /// Keep join tokens and connections: only if nobody else can know the old keys
+        /// Keep join tokens, connections and the root certificate: only if nobody else can know the old keys
         ///
         /// The agents do this on a schedule, see security.rotate_keys_d.
         #[arg(long)]
@@ -442,21 +469,6 @@ pub enum BackupKindArg {
     Incremental,
 }
 
-/// `config`
-#[derive(Debug, Subcommand)]
-pub enum ConfigCommand {
-    /// Report all errors in the configuration
-    Check,
-    /// Print the settings in force
-    Show {
-        /// Also print the file and line, or the variable, that each value comes from
-        #[arg(long)]
-        origin: bool,
-    },
-    /// Print a documented sample file
-    Sample,
-}
-
 /// `token`
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
@@ -549,73 +561,6 @@ pub enum UpgradeCommand {
 pub enum CloudInitCommand {
     /// Print user-data with a new join token: the same for every machine
     Render(Box<RenderArgs>),
-}
-
-/// `cloud-init render`
-#[derive(Debug, Clone, Args)]
-pub struct RenderArgs {
-    /// The cluster's name: 1 to 32 characters of a-z, 0-9 and '-'
-    #[arg(long)]
-    pub name: String,
-    /// How many machines form the cluster; later ones join it
-    #[arg(long)]
-    pub bootstrap_expect: u16,
-    /// Where the machines find each other: addresses, DNS names, exec:/path/to/program
-    #[arg(long, value_delimiter = ',', required = true, value_name = "SEED,...")]
-    pub seeds: Vec<String>,
-    /// The database that is replicated [default: the cluster's name]
-    #[arg(long)]
-    pub database: Option<String>,
-    /// The role of the application, which owns the database
-    #[arg(long, value_name = "ROLE")]
-    pub owner: Option<String>,
-    /// A file with that role's password; the user-data gets only its SCRAM verifier
-    #[arg(long, value_name = "FILE", requires = "owner")]
-    pub owner_password_file: Option<PathBuf>,
-    /// Networks from which the application connects, for example 10.0.1.0/24
-    #[arg(long, value_delimiter = ',', value_name = "NETWORK,...")]
-    pub clients: Vec<String>,
-    /// The machines install PostgreSQL and this package: http:// or https://
-    #[arg(long, value_name = "URL", requires = "package_sha256")]
-    pub package_url: Option<String>,
-    /// The package's SHA-256
-    #[arg(long, value_name = "HEX", requires = "package_url")]
-    pub package_sha256: Option<String>,
-    /// Write the token to this file instead of the user-data, for the systemd credential pgaa.token. The backups' secrets
-    /// stay out of it too, for pgaa.backup-key and pgaa.backup-cipher
-    #[arg(long, value_name = "FILE")]
-    pub token_file: Option<PathBuf>,
-    /// Also write the user-data of a witness to this file. Count it in --bootstrap-expect and --seeds
-    #[arg(long, value_name = "FILE")]
-    pub witness_file: Option<PathBuf>,
-    #[command(flatten)]
-    pub backups: RenderBackupArgs,
-}
-
-/// The backups in `cloud-init render`.
-#[derive(Debug, Clone, Default, Args)]
-pub struct RenderBackupArgs {
-    /// A file with the section [backup]: the mesh takes backups from its first boot
-    #[arg(long, value_name = "FILE")]
-    pub backup_config: Option<PathBuf>,
-    /// A file with the repository's secret key
-    #[arg(long, value_name = "FILE", requires = "backup_config")]
-    pub backup_key_file: Option<PathBuf>,
-    /// A file with the pass phrase that encrypts the repository
-    #[arg(long, value_name = "FILE", requires = "backup_config")]
-    pub backup_cipher_file: Option<PathBuf>,
-    /// A file with the certificate of the CA that has signed the endpoint's
-    #[arg(long, value_name = "FILE", requires = "backup_config")]
-    pub backup_ca_file: Option<PathBuf>,
-    /// The machines form the mesh from its backups, as of this time or "latest"
-    #[arg(long, value_name = "TIME", requires = "backup_config")]
-    pub restore: Option<String>,
-    /// Which mesh to restore if the repository has several: its ID or the first digits
-    #[arg(long, value_name = "ID", requires = "restore")]
-    pub restore_mesh: Option<String>,
-    /// The restored mesh takes no backups, and only reads the repository
-    #[arg(long, requires = "restore")]
-    pub drill: bool,
 }
 
 /// `image`

@@ -25,7 +25,15 @@ const GROUPS: [(&str, &[&str]); 4] = [
     ("Nodes", &["node", "home", "token", "bootstrap"]),
     (
         "Set up",
-        &["config", "cloud-init", "image", "demo", "completion", "man"],
+        &[
+            "config",
+            "connection",
+            "cloud-init",
+            "image",
+            "demo",
+            "completion",
+            "man",
+        ],
     ),
 ];
 

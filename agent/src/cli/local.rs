@@ -1,6 +1,6 @@
-//! The commands that need no running agent: config, completion, man, provision.
+//! The commands that need no running agent: completion, man, image, provision.
 
-use super::args::{Cli, ConfigCommand, Global, ImageCommand};
+use super::args::{Cli, Global, ImageCommand};
 use super::exit::{CommandFailure, Exit};
 use super::session;
 use super::terminal::print;
@@ -9,7 +9,6 @@ use crate::config::{self, Loaded};
 use crate::image::Image;
 use crate::postgres;
 use crate::postgres::instance::owner::Owner;
-use crate::postgres::instance::owner_password::Verifier;
 use crate::restore::found::{self, MeshRestore, RestoreRecord};
 use anyhow::Context;
 use clap::CommandFactory;
@@ -17,46 +16,6 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use std::fs;
 use std::path::Path;
-
-/// `config`
-pub fn config(global: &Global, command: ConfigCommand) -> Result<Exit, CommandFailure> {
-    match command {
-        ConfigCommand::Check => check(global),
-        ConfigCommand::Show { origin } => show(global, origin),
-        ConfigCommand::Sample => {
-            print(&config::sample())?;
-            Ok(Exit::Ok)
-        }
-    }
-}
-
-fn check(global: &Global) -> Result<Exit, CommandFailure> {
-    let Loaded {
-        settings,
-        mut warnings,
-        ..
-    } = session::load(global)?;
-    warnings.extend(config::token_warning(&settings));
-    for warning in &warnings {
-        print(&format!("warning: {warning}\n"))?;
-    }
-    if let Err(error) = Verifier::configured(&settings.postgres) {
-        print(&format!("warning: postgres.owner_password_file: {error}\n"))?;
-    }
-    let cluster = &settings.policy.cluster_name;
-    print(&format!(
-        "the configuration is right: node {} of cluster {cluster}, database {}\n",
-        settings.node.name, settings.policy.database
-    ))?;
-    Ok(Exit::Ok)
-}
-
-/// Shows what counts even where it is wrong, and says on standard error what is wrong.
-fn show(global: &Global, origin: bool) -> Result<Exit, CommandFailure> {
-    let (merged, _) = config::Merged::read_all(&session::sources(global));
-    print(&config::show(&merged, origin))?;
-    session::load(global).map(|_| Exit::Ok)
-}
 
 /// `completion`
 pub fn completion(shell: Shell) -> Result<Exit, CommandFailure> {

@@ -6,6 +6,7 @@ mod acting;
 mod args;
 mod backup;
 mod cloud_init;
+mod config;
 mod conflicts;
 mod doctor;
 mod duration;
@@ -27,8 +28,7 @@ mod wait;
 
 pub use exit::Exit;
 
-use crate::config::Loaded;
-use crate::control::Act;
+use crate::control::{Act, ConfigAct};
 use crate::telemetry::Systemd;
 use crate::{daemon, demo, telemetry};
 use anyhow::Context;
@@ -140,6 +140,9 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
             restore::restore(g, command)
         }
         Command::Backup(BackupCommand::Keep(command)) => drive(backup::backup(g, command)),
+        Command::Cluster(ClusterCommand::Restart { all }) => {
+            drive(config::restart::restart(g, all))
+        }
         Command::Cluster(ClusterCommand::RotateKeys { force, routine, ca }) => {
             let ca = ca.as_deref().map(acting::ca_text).transpose()?;
             let act = Act::RotateKeys { force, routine, ca };
@@ -164,7 +167,10 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
             drive(acting::act(g, Act::HomeMove { node }, Output::Text))
         }
         Command::Bootstrap(arguments) => drive(bootstrap(g, arguments)),
-        Command::Config(command) => local::config(g, command),
+        Command::Config(command) => config::config(g, command),
+        Command::Connection(OutputArg { output }) => {
+            drive(acting::act(g, Act::Config(ConfigAct::Connection), output))
+        }
         Command::Token(command) => drive(acting::token(g, command)),
         Command::Sequences(command) => drive(acting::sequences(g, command)),
         Command::Schema(SchemaCommand::Log { limit, output }) => {
@@ -216,7 +222,9 @@ fn node(global: &Global, command: NodeCommand) -> Result<Exit, CommandFailure> {
             compromised,
         },
         NodeCommand::Reinit { node } => Act::Rejoin { node },
-        NodeCommand::Restart => Act::RestartPostgres,
+        NodeCommand::Restart { force: false } => Act::RestartPostgres,
+        NodeCommand::Restart { force: true } => Act::Config(ConfigAct::ForceRestart),
+        NodeCommand::AllowWithoutModule => Act::Config(ConfigAct::AllowWithoutModule),
         NodeCommand::Drain { before_stop } => {
             if let Some(instance) = before_stop
                 && !local::is_ours(global, &instance)?
@@ -278,29 +286,29 @@ async fn bootstrap(global: &Global, arguments: BootstrapArgs) -> Result<Exit, Co
 
 /// `run`
 fn run(global: &Global) -> Result<Exit, CommandFailure> {
-    let Loaded {
-        settings, warnings, ..
-    } = session::load(global)?;
+    let loaded = session::load(global)?;
     let level = match global.verbose {
-        0 => settings.log.level,
-        1 => LevelFilter::Debug,
-        _ => LevelFilter::Trace,
+        0 => None,
+        1 => Some(LevelFilter::Debug),
+        _ => Some(LevelFilter::Trace),
     };
-    telemetry::init_log(level, settings.node.name.as_str())?;
-    for warning in &warnings {
+    let settings = &loaded.settings;
+    telemetry::init_log(
+        level.unwrap_or(settings.log.level),
+        settings.node.name.as_str(),
+    )?;
+    for warning in &loaded.warnings {
         log::warn!("{warning}");
     }
-    drive(async {
-        match daemon::run(settings, Systemd::new()).await {
-            Ok(()) => Ok(Exit::Ok),
-            // systemd does not start it again then: see RestartPreventExitStatus= in the unit.
-            Err(error) if error.is::<daemon::Misconfigured>() => Err(CommandFailure::new(
-                Exit::Configuration,
-                format!("{error:#}"),
-            )),
-            Err(error) => Err(error.into()),
-        }
-    })
+    match daemon::run(&session::sources(global), loaded, level, &Systemd::new()) {
+        Ok(()) => Ok(Exit::Ok),
+        // systemd does not start it again then: see RestartPreventExitStatus= in the unit.
+        Err(error) if error.is::<daemon::Misconfigured>() => Err(CommandFailure::new(
+            Exit::Configuration,
+            format!("{error:#}"),
+        )),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// `demo`

@@ -2,11 +2,11 @@
 //!
 //! Checks names and types, not meaning: a value may yet be overridden by a later layer.
 
-use super::keys::{self, ConfigKey, KeyKind};
+use super::keys::{self, ConfigKey, KeyKind, PARAMETERS};
 use super::problem::{ConfigProblem, SettingOrigin};
 use crate::renamed::NameKind;
 use std::path::Path;
-use toml_edit::{Document, Item, Key, TableLike};
+use toml_edit::{Document, Item, Key, TableLike, Value};
 
 /// A typed value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,11 +32,22 @@ pub struct Entry {
     pub origin: SettingOrigin,
 }
 
+/// One of PostgreSQL's parameters that a fragment sets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Parameter {
+    /// As PostgreSQL reads it.
+    pub value: String,
+    /// Where it is set.
+    pub origin: SettingOrigin,
+}
+
 /// What a fragment sets, and what is wrong with it.
 #[derive(Debug, Default)]
 pub struct Fragment {
     /// Keys that are set well.
     pub entries: Vec<Entry>,
+    /// `[parameters]`, by their names in lower case.
+    pub parameters: Vec<(String, Parameter)>,
     /// Everything else.
     pub problems: Vec<ConfigProblem>,
     /// One notice for each key that is set by an old name.
@@ -44,6 +55,29 @@ pub struct Fragment {
 }
 
 impl Fragment {
+    /// Sets one setting by its full name.
+    pub fn set_item(&mut self, name: &str, item: &Item, origin: SettingOrigin) {
+        match (parameter_name(name), find_key(name)) {
+            (Some(parameter), _) => match item.as_value().and_then(parameter_text) {
+                Some(value) => self.set_parameter(parameter, value, origin),
+                None => {
+                    let text = format!(
+                        "must be a string, a number, true or false, not {}",
+                        found(item)
+                    );
+                    self.problems.push(ConfigProblem::new(origin, name, text));
+                }
+            },
+            (None, Some(key)) => self.set(key, name, from_item(key.kind, item), origin),
+            (None, None) => self.problems.push(unknown_key(origin, name)),
+        }
+    }
+
+    fn set_parameter(&mut self, name: &str, value: String, origin: SettingOrigin) {
+        self.parameters
+            .push((name.to_ascii_lowercase(), Parameter { value, origin }));
+    }
+
     /// Sets `key`, which the user wrote as `written`.
     fn set(
         &mut self,
@@ -70,7 +104,9 @@ impl Fragment {
         }
         let current = match entry.origin {
             SettingOrigin::Environment(_) => key.variable(),
-            SettingOrigin::File { .. } | SettingOrigin::Default => key.name.to_owned(),
+            SettingOrigin::File { .. } | SettingOrigin::Mesh | SettingOrigin::Default => {
+                key.name.to_owned()
+            }
         };
         let text = format!("renamed to {current}; the old name still works");
         self.old_names
@@ -80,8 +116,28 @@ impl Fragment {
     }
 }
 
+/// PostgreSQL's name for "parameters.NAME".
+#[must_use]
+pub fn parameter_name(name: &str) -> Option<&str> {
+    name.strip_prefix(PARAMETERS)?.strip_prefix('.')
+}
+
+fn parameter_text(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.value().clone()),
+        Value::Integer(number) => Some(number.value().to_string()),
+        Value::Float(number) => Some(number.value().to_string()),
+        Value::Boolean(flag) => Some(if *flag.value() { "on" } else { "off" }.to_owned()),
+        Value::Array(items) => {
+            let texts: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
+            Some(texts?.join(", "))
+        }
+        Value::Datetime(_) | Value::InlineTable(_) => None,
+    }
+}
+
 /// The key with this current or old name.
-fn find_key(name: &str) -> Option<&'static ConfigKey> {
+pub fn find_key(name: &str) -> Option<&'static ConfigKey> {
     keys::find(NameKind::Setting.current(name).unwrap_or(name))
 }
 
@@ -145,7 +201,7 @@ pub fn from_toml(path: &Path, text: &str) -> Fragment {
 fn read_root(file: &File<'_>, root: &dyn TableLike, fragment: &mut Fragment) {
     for (name, item) in root.iter() {
         let origin = file.origin(root.key(name).and_then(Key::span));
-        let known = keys::sections().contains(&name);
+        let known = name == PARAMETERS || keys::sections().contains(&name);
         match item.as_table_like() {
             Some(table) if known => read_section(file, name, table, fragment),
             Some(_) => fragment.problems.push(unknown_section(origin, name)),
@@ -165,16 +221,16 @@ fn read_section(file: &File<'_>, section: &str, table: &dyn TableLike, fragment:
         let name = format!("{section}.{leaf}");
         let span = table.key(leaf).and_then(Key::span).or_else(|| item.span());
         let origin = file.origin(span);
-        let Some(key) = find_key(&name) else {
-            fragment.problems.push(unknown_key(origin, &name));
-            continue;
-        };
-        fragment.set(key, &name, from_item(key.kind, item), origin);
+        match item.as_table_like().filter(|_| section == PARAMETERS) {
+            // TOML reads the dot in an extension's parameter as a table.
+            Some(inner) => read_section(file, &name, inner, fragment),
+            None => fragment.set_item(&name, item, origin),
+        }
     }
 }
 
 fn unknown_section(origin: SettingOrigin, name: &str) -> ConfigProblem {
-    let known = keys::sections();
+    let known = [keys::sections(), vec![PARAMETERS]].concat();
     let text = match keys::similar(name, known.iter().copied()) {
         Some(near) => format!("unknown section; did you mean [{near}]?"),
         None => format!("unknown section; there are {}", known.join(", ")),
@@ -182,7 +238,7 @@ fn unknown_section(origin: SettingOrigin, name: &str) -> ConfigProblem {
     ConfigProblem::new(origin, &format!("[{name}]"), text)
 }
 
-fn unknown_key(origin: SettingOrigin, name: &str) -> ConfigProblem {
+pub fn unknown_key(origin: SettingOrigin, name: &str) -> ConfigProblem {
     let text = match keys::nearest(name) {
         Some(near) => format!("unknown key; did you mean {near}?"),
         None => "unknown key; \"pgaa-agent config show\" lists all there are".to_owned(),
@@ -273,6 +329,9 @@ pub fn from_environment(variables: &[(String, String)]) -> Fragment {
         let origin = SettingOrigin::Environment(variable.clone());
         let name = format!("{}.{}", section.to_lowercase(), leaf.to_lowercase());
         match find_key(&name) {
+            None if parameter_name(&name).is_some() => {
+                fragment.set_parameter(&leaf.replace("__", "."), text.clone(), origin);
+            }
             None => fragment.problems.push(unknown_variable(origin, &name)),
             Some(key) => fragment.set(key, &name, from_text(key.kind, text), origin),
         }
@@ -289,7 +348,8 @@ fn unknown_variable(origin: SettingOrigin, name: &str) -> ConfigProblem {
     ConfigProblem::new(origin, name, text)
 }
 
-fn from_text(kind: KeyKind, text: &str) -> Result<SettingValue, String> {
+/// Reads a value that was typed without TOML's quotes.
+pub fn from_text(kind: KeyKind, text: &str) -> Result<SettingValue, String> {
     let value = match kind {
         KeyKind::Text | KeyKind::Path | KeyKind::Word(_) => SettingValue::Text(text.to_owned()),
         KeyKind::Integer { .. } => {

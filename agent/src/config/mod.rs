@@ -1,11 +1,12 @@
 //! Layered configuration: fragments, merged inputs, validated settings.
 //!
-//! Reads files and the variables it is handed; it never writes, and knows nothing of what the
-//! settings are used for.
+//! Reads files and the variables it is handed; it writes only the mesh's layer, and knows nothing of
+//! what the settings are used for.
 
 mod debian;
 mod fragment;
 pub mod keys;
+pub mod mesh;
 mod problem;
 mod seeds;
 mod settings;
@@ -22,7 +23,9 @@ pub use show::{man_section, sample, show};
 pub use sources::{Merged, Sources};
 pub use validate::MachineFacts;
 
-use std::fs::File;
+use pgaa_core::mesh_config::MeshConfig;
+use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::path::Path;
 
 /// A configuration that holds.
@@ -34,17 +37,73 @@ pub struct Loaded {
     pub warnings: Vec<ConfigProblem>,
     /// What the settings were made from.
     pub merged: Merged,
+    /// The mesh's layer in it.
+    pub mesh: MeshConfig,
+    /// The other layers.
+    pub files: Merged,
+    machine: MachineFacts,
+}
+
+impl Loaded {
+    /// The same files, with another version of the mesh's settings.
+    pub fn with_mesh(&self, mesh: &MeshConfig) -> Result<Loaded, ConfigError> {
+        Loaded::of(self.files.clone(), mesh.clone(), &self.machine, Vec::new())
+    }
+
+    fn of(
+        files: Merged,
+        mesh: MeshConfig,
+        machine: &MachineFacts,
+        mut problems: Vec<ConfigProblem>,
+    ) -> Result<Loaded, ConfigError> {
+        let merged = files.with_mesh(&mesh, &mut problems);
+        let (settings, warnings) = validate::validate(&merged, machine, problems)?;
+        Ok(Loaded {
+            settings,
+            warnings,
+            merged,
+            mesh,
+            files,
+            machine: machine.clone(),
+        })
+    }
 }
 
 /// Reads, merges and checks. On failure there is everything that is wrong with any layer.
 pub fn load(sources: &Sources, surroundings: &MachineFacts) -> Result<Loaded, ConfigError> {
-    let (merged, problems) = Merged::read_all(sources);
-    let (settings, warnings) = validate::validate(&merged, surroundings, problems)?;
-    Ok(Loaded {
-        settings,
-        warnings,
-        merged,
-    })
+    let (files, mut problems) = Merged::read_all(sources);
+    let mut warnings = Vec::new();
+    let mesh = applied_mesh(&files, &mut problems, &mut warnings);
+    let mut loaded = Loaded::of(files, mesh, surroundings, problems)?;
+    loaded.warnings.extend(warnings);
+    Ok(loaded)
+}
+
+/// The mesh's settings, as this node has applied them. Only root and the agent's user can read them.
+pub fn applied_mesh(
+    files: &Merged,
+    problems: &mut Vec<ConfigProblem>,
+    warnings: &mut Vec<ConfigProblem>,
+) -> MeshConfig {
+    let state_dir = files.path("paths.state_dir").unwrap_or_default();
+    let path = state_dir.join(mesh::DIRECTORY);
+    let found = fs::metadata(&path).map_err(|error| error.kind());
+    let origin = SettingOrigin::File { path, line: 0 };
+    match found {
+        Err(ErrorKind::PermissionDenied) => {
+            let text = "what config set has changed is left out: run this as root";
+            warnings.push(ConfigProblem::new(origin, "", text));
+        }
+        Err(_) => {}
+        Ok(_) => match mesh::read(&state_dir) {
+            Ok(mesh) => return mesh,
+            Err(error) => {
+                let text = format!("{error}: remove this directory, and the agent writes it again");
+                problems.push(ConfigProblem::new(origin, "", text));
+            }
+        },
+    }
+    MeshConfig::default()
 }
 
 /// Checks a configuration that is no file yet, for a machine that isn't this one.

@@ -18,6 +18,8 @@ pub enum SettingOrigin {
     },
     /// An environment variable.
     Environment(String),
+    /// `config set`, for all nodes.
+    Mesh,
     /// Nobody set it.
     Default,
 }
@@ -28,6 +30,7 @@ impl fmt::Display for SettingOrigin {
             SettingOrigin::File { path, line: 0 } => write!(f, "{}", path.display()),
             SettingOrigin::File { path, line } => write!(f, "{}:{line}", path.display()),
             SettingOrigin::Environment(variable) => write!(f, "environment {variable}"),
+            SettingOrigin::Mesh => f.write_str("config set"),
             SettingOrigin::Default => f.write_str("default"),
         }
     }

@@ -6,7 +6,7 @@ pub use backup::{BackupSettings, Keep, Repository, RestoreSettings, Schedules};
 
 use pgaa_core::ids::Name;
 use pgaa_core::policy::Policy;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -55,6 +55,25 @@ pub struct Settings {
     /// The log.
     pub log: LogSettings,
 }
+
+impl Settings {
+    /// Do the two differ at most in what the agent only writes into PostgreSQL's files?
+    #[must_use]
+    pub fn is_same_for_agent(&self, other: &Settings) -> bool {
+        let mut same = other.clone();
+        same.postgres
+            .parameters
+            .clone_from(&self.postgres.parameters);
+        same.postgres
+            .access_rules
+            .clone_from(&self.postgres.access_rules);
+        same.postgres.clients.clone_from(&self.postgres.clients);
+        *self == same
+    }
+}
+
+/// Values of PostgreSQL's parameters, by their names in lower case.
+pub type Parameters = BTreeMap<String, String>;
 
 /// `[node]`
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,6 +126,10 @@ pub struct PostgresSettings {
     pub owner_password_files: Vec<PathBuf>,
     /// `postgres.clients`: networks from which roles may log in to the database, "10.0.1.0/24".
     pub clients: Vec<String>,
+    /// `postgres.access_rules`: lines for pg_hba.conf.
+    pub access_rules: Vec<String>,
+    /// `[parameters]`
+    pub parameters: Parameters,
     /// `postgres.restart_command`: how this cluster is restarted, for `pgaa-agent node restart` and
     /// before the node ever took writes. Empty: through the path unit.
     pub restart_command: Vec<String>,
@@ -132,6 +155,8 @@ pub struct NetworkSettings {
     pub probes: Option<SocketAddr>,
     /// `network.names`: DNS names and addresses that this node's certificate has for applications.
     pub names: BTreeSet<String>,
+    /// The host's name, if a certificate can have it.
+    pub host_name: Option<String>,
     /// `network.drain_s`: how long load balancers are told to avoid this node before it refuses connections.
     pub drain: Duration,
     /// `network.profile`

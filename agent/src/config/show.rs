@@ -1,12 +1,13 @@
 //! The table of keys as text: `config show`, the documented sample file, the manual page.
 
 use super::fragment::SettingValue;
-use super::keys::{ConfigKey, Default, KEYS};
+use super::keys::{ConfigKey, Default, KEYS, PARAMETERS, PARAMETERS_DOC};
+use super::problem::SettingOrigin;
 use super::sources::Merged;
 use std::fmt::Write;
 
-/// Every key with the value that counts, as TOML; with `origins`, each line says where its value
-/// comes from.
+/// Every key with the value that counts, as TOML. A comment names the source of each value that somebody has set: above
+/// it, or with `origins` beside every value.
 #[must_use]
 pub fn show(merged: &Merged, origins: bool) -> String {
     let mut text = String::new();
@@ -22,13 +23,34 @@ pub fn show(merged: &Merged, origins: bool) -> String {
             Some(value) => format!("{leaf} = {}", toml(&value)),
             None => format!("# {leaf}: {}", unset(key)),
         };
-        if origins {
-            let _ = writeln!(text, "{line:<44} # {}", merged.origin(key.name));
-        } else {
-            let _ = writeln!(text, "{line}");
-        }
+        write_line(&mut text, &line, &merged.origin(key.name), origins);
+    }
+    let _ = writeln!(text, "\n[{PARAMETERS}]");
+    for (name, parameter) in merged.parameters() {
+        let value = toml(&SettingValue::Text(parameter.value.clone()));
+        write_line(
+            &mut text,
+            &format!("{} = {value}", toml_key(name)),
+            &parameter.origin,
+            origins,
+        );
     }
     text
+}
+
+fn write_line(text: &mut String, line: &str, origin: &SettingOrigin, is_beside: bool) {
+    let _ = match origin {
+        _ if is_beside => writeln!(text, "{line:<44} # {origin}"),
+        SettingOrigin::Default => writeln!(text, "{line}"),
+        SettingOrigin::File { .. } | SettingOrigin::Environment(_) | SettingOrigin::Mesh => {
+            writeln!(text, "# from {origin}\n{line}")
+        }
+    };
+}
+
+/// With quotes where it needs them.
+pub(super) fn toml_key(name: &str) -> String {
+    toml_edit::Key::new(name).to_string()
 }
 
 fn unset(key: &ConfigKey) -> String {
@@ -43,7 +65,7 @@ fn unset(key: &ConfigKey) -> String {
     }
 }
 
-fn toml(value: &SettingValue) -> String {
+pub(super) fn toml(value: &SettingValue) -> String {
     let quoted = |text: &str| toml_edit::Value::from(text).to_string().trim().to_owned();
     match value {
         SettingValue::Text(text) => quoted(text),
@@ -100,7 +122,11 @@ pub fn sample() -> String {
         let comment = if set { "" } else { "# " };
         let _ = writeln!(text, "{comment}{leaf} = {}", key.example);
     }
-    text
+    let _ = writeln!(text, "\n[{PARAMETERS}]");
+    for line in wrapped(PARAMETERS_DOC, 76) {
+        let _ = writeln!(text, "# {line}");
+    }
+    text + "# shared_preload_libraries = \"pg_stat_statements\"\n"
 }
 
 fn wrapped(text: &str, columns: usize) -> Vec<String> {
@@ -125,7 +151,8 @@ pub fn man_section() -> String {
         ".SH CONFIGURATION\n\
          Read in this order, each overriding the one before, key by key: \
          /usr/lib/pgaa/agent.d/*.toml, /etc/pgaa/agent.toml, /etc/pgaa/agent.d/*.toml, and \
-         environment variables PGAA_SECTION__KEY (lists separated by commas).\n",
+         environment variables PGAA_SECTION__KEY (lists separated by commas). \
+         What pgaa\\-agent config set has given to all nodes overrides them all.\n",
     );
     for key in KEYS {
         let doc = format!("{} {}", key.doc, default_words(key));
@@ -137,6 +164,11 @@ pub fn man_section() -> String {
             roff(&doc)
         );
     }
+    let _ = writeln!(
+        text,
+        ".TP\n\\fB{PARAMETERS}.NAME\\fR\n{}",
+        roff(PARAMETERS_DOC)
+    );
     text
 }
 

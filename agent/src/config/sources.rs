@@ -2,7 +2,7 @@
 //!
 //! Later layers win, key by key; a list replaces a list.
 
-use super::fragment::{self, Fragment, SettingValue};
+use super::fragment::{self, Fragment, Parameter, SettingValue};
 use super::keys::{self, Default};
 use super::problem::{ConfigError, ConfigProblem, SettingOrigin};
 use std::collections::BTreeMap;
@@ -159,6 +159,7 @@ fn drop_ins(directory: &Path) -> io::Result<Vec<PathBuf>> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Merged {
     values: BTreeMap<&'static str, (SettingValue, SettingOrigin)>,
+    parameters: BTreeMap<String, Parameter>,
     main_file: PathBuf,
     old_names: Vec<ConfigProblem>,
 }
@@ -180,6 +181,7 @@ impl Merged {
         let main_file = sources.main_file().to_owned();
         let mut merged = Merged {
             values: BTreeMap::new(),
+            parameters: BTreeMap::new(),
             main_file,
             old_names: Vec::new(),
         };
@@ -206,6 +208,7 @@ impl Merged {
     pub fn of_text(path: &Path, text: &str) -> (Merged, Vec<ConfigProblem>) {
         let mut merged = Merged {
             values: BTreeMap::new(),
+            parameters: BTreeMap::new(),
             main_file: path.to_owned(),
             old_names: Vec::new(),
         };
@@ -214,10 +217,12 @@ impl Merged {
         (merged, problems)
     }
 
-    fn overlay(&mut self, fragment: Fragment, problems: &mut Vec<ConfigProblem>) {
+    /// Adds a layer on top.
+    pub(super) fn overlay(&mut self, fragment: Fragment, problems: &mut Vec<ConfigProblem>) {
         for entry in fragment.entries {
             self.values.insert(entry.key, (entry.value, entry.origin));
         }
+        self.parameters.extend(fragment.parameters);
         problems.extend(fragment.problems);
         self.old_names.extend(fragment.old_names);
     }
@@ -226,6 +231,12 @@ impl Merged {
     #[must_use]
     pub fn old_names(&self) -> &[ConfigProblem] {
         &self.old_names
+    }
+
+    /// `[parameters]`
+    #[must_use]
+    pub fn parameters(&self) -> &BTreeMap<String, Parameter> {
+        &self.parameters
     }
 
     /// The value somebody set.
@@ -245,11 +256,13 @@ impl Merged {
                 Default::Integer(number) => Some(SettingValue::Integer(number)),
                 Default::EmptyList => Some(SettingValue::List(Vec::new())),
                 Default::False => Some(SettingValue::Flag(false)),
-                Default::TrueIf(other, word) => Some(SettingValue::Flag(matches!(
-                    self.set(other),
-                    Some(SettingValue::Text(text)) if text == word
-                ))),
+                Default::TrueIf(other, word) => Some(SettingValue::Flag(self.is(other, word))),
             })
+    }
+
+    /// Has somebody set the key to this word?
+    pub(super) fn is(&self, key: &str, word: &str) -> bool {
+        matches!(self.set(key), Some(SettingValue::Text(text)) if text == word)
     }
 
     /// The value that counts, of a key that is a path.

@@ -2,7 +2,9 @@
 //!
 //! Every check looks at all keys, also after a failure, so that one run names all problems.
 
+mod access_rules;
 mod backup;
+mod parameters;
 mod postgres;
 
 use super::fragment::SettingValue;
@@ -82,7 +84,9 @@ impl Check<'_> {
                 path: self.merged.main_file().to_owned(),
                 line: 0,
             },
-            set @ (SettingOrigin::File { .. } | SettingOrigin::Environment(_)) => set,
+            set @ (SettingOrigin::File { .. }
+            | SettingOrigin::Environment(_)
+            | SettingOrigin::Mesh) => set,
         };
         self.problems.push(ConfigProblem::new(origin, key, text));
     }
@@ -411,6 +415,8 @@ impl Check<'_> {
             http_status: self.flag("network.http_status"),
             probes: self.probes(),
             names: self.names(),
+            host_name: Some(self.surroundings.host_name.to_ascii_lowercase())
+                .filter(|it| is_dns_name(it) && it != "localhost"),
             drain: Duration::from_secs(self.number("network.drain_s")),
             profile: if wan {
                 NetworkProfile::Wan
@@ -428,11 +434,7 @@ impl Check<'_> {
             Err(_) => name,
         };
         let names: BTreeSet<String> = self.list(KEY).into_iter().map(plain).collect();
-        let fits = |c: char| c.is_ascii_alphanumeric() || "-_.*".contains(c);
-        let wrong = |name: &&String| {
-            let dns = (1..=253).contains(&name.len()) && name.chars().all(fits);
-            !dns && name.parse::<IpAddr>().is_err()
-        };
+        let wrong = |name: &&String| !is_dns_name(name) && name.parse::<IpAddr>().is_err();
         if let Some(name) = names.iter().find(wrong) {
             self.problem(KEY, format!("{name:?} is no DNS name and no IP address"));
         }
@@ -523,6 +525,11 @@ impl Check<'_> {
             level: level.unwrap_or(log::LevelFilter::Info),
         }
     }
+}
+
+fn is_dns_name(name: &str) -> bool {
+    let fits = |c: char| c.is_ascii_alphanumeric() || "-_.*".contains(c);
+    (1..=253).contains(&name.len()) && name.chars().all(fits)
 }
 
 /// A valid name as near to `text` as can be: the first label, in small letters.

@@ -5,10 +5,12 @@
 //! [`ControlHost`].
 
 pub mod client;
+mod config;
 mod incident;
 mod listener;
 mod server;
 
+pub use config::{ConfigAct, MemberConfig};
 pub use incident::IncidentAct;
 pub use listener::SocketError;
 pub use server::serve;
@@ -128,6 +130,8 @@ pub enum Act {
         /// The CA that an organisation has made; otherwise the agents make one.
         ca: Option<CaText>,
     },
+    /// Change settings, or restart servers for them.
+    Config(ConfigAct),
     /// Restart PostgreSQL.
     RestartPostgres,
     /// Move applications to other nodes, because PostgreSQL stops.
@@ -265,6 +269,9 @@ impl From<Act> for wire::ActRequest {
                 routine,
                 ca: ca.map(|ca| ca.0.to_string()).unwrap_or_default(),
             }),
+            Act::Config(act) => Wire::Config(wire::Document {
+                json: serde_json::json!(act).to_string(),
+            }),
             Act::RestartPostgres => Wire::Restart(wire::RestartPostgres {}),
             Act::HomeMove { node } => Wire::HomeMove(wire::HomeMove { node }),
             Act::Drain => Wire::Drain(wire::Drain {}),
@@ -347,6 +354,9 @@ fn read_act(request: wire::ActRequest) -> Result<Option<Act>, BadId> {
             routine,
             ca: (!ca.is_empty()).then(|| CaText(ca.into())),
         },
+        Wire::Config(document) => {
+            return Ok(serde_json::from_str(&document.json).ok().map(Act::Config));
+        }
         Wire::Restart(_) => Act::RestartPostgres,
         Wire::HomeMove(wire::HomeMove { node }) => Act::HomeMove { node },
         Wire::Drain(_) => Act::Drain,

@@ -7,50 +7,109 @@ mod api;
 mod backup;
 mod clock;
 mod cluster;
+mod config;
 mod conflicts;
 mod failover;
 mod health;
 mod join;
 mod local;
+mod process;
 mod reconcile;
 mod rows;
 mod schema;
 mod state;
 
 use crate::clock::Clocks;
-use crate::config::Settings;
+use crate::config::{Loaded, Sources};
 use crate::events::EventKind;
-use crate::telemetry::{Systemd, http, probes};
+use crate::telemetry::{Systemd, http};
 use crate::{control, peer};
 use anyhow::{Context, bail};
 use cluster::{
     address, certificates, clones, exchange, founding, gossip, keys, membership, roster, rotation,
 };
 use failover::{durability, pings};
-use log::{info, warn};
+use log::{LevelFilter, info, warn};
 use pgaa_core::ids::NodeId;
+use process::Process;
 use reconcile::main_loop::Reconciler;
 use reconcile::upgrade;
 use rows::{check, incidents, keyless};
+use state::config::{LiveConfig, RefusedConfig};
 use state::context::DaemonContext;
 pub use state::misconfigured::Misconfigured;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 /// How many nodes may wait to be asked for their records.
 const HINTS_MAX: usize = 1024;
 
-/// Runs the agent until it is told to stop. A restart of the agent is no leave: nothing is
-/// removed, and PostgreSQL goes on.
-pub async fn run(settings: Settings, systemd: Systemd) -> anyhow::Result<()> {
+/// Before a restart for new settings, so that the command that has caused it gets its answer.
+const ANSWER_TIME: Duration = Duration::from_millis(200);
+
+/// Runs the agent until it is told to stop, and restarts it within this process when its settings change. If it can't start
+/// with them, it returns to the earlier ones. `level` overrides `log.level`.
+pub fn run(
+    sources: &Sources,
+    loaded: Loaded,
+    level: Option<LevelFilter>,
+    systemd: &Systemd,
+) -> anyhow::Result<()> {
+    let process = Arc::new(Process::start()?);
+    let (mut current, mut earlier, mut refused) = (Arc::new(loaded), None, None);
+    loop {
+        log::set_max_level(level.unwrap_or(current.settings.log.level));
+        let runtime = runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let config = LiveConfig::new(sources.clone(), Arc::clone(&current), refused.take());
+        let agent = match (
+            runtime.block_on(start(config, &process, systemd)),
+            earlier.take(),
+        ) {
+            (Ok(agent), _) => agent,
+            (Err(error), None) => return Err(error),
+            (Err(error), Some(earlier)) => {
+                warn!("the agent can't start with its new settings: {error:#}");
+                let text = format!("{error:#}");
+                refused = Some(RefusedConfig {
+                    version: current.mesh.version,
+                    text,
+                    is_transient: false,
+                });
+                current = earlier;
+                continue;
+            }
+        };
+        let node = Arc::clone(&agent.node);
+        let Some(next) = runtime.block_on(agent.run(&process, systemd))? else {
+            return Ok(());
+        };
+        (earlier, current) = (Some(node.config.loaded()), next);
+    }
+}
+
+/// One run of the agent. Its end is no leave: nothing is removed, and PostgreSQL goes on.
+struct Agent {
+    node: Arc<DaemonContext>,
+    tasks: Tasks,
+    stop: watch::Sender<bool>,
+}
+
+async fn start(
+    config: LiveConfig,
+    process: &Arc<Process>,
+    systemd: &Systemd,
+) -> anyhow::Result<Agent> {
     let clocks = Clocks::start();
-    upgrade::refuse_downgrade(&settings).await?;
-    let node = Arc::new(DaemonContext::open(settings, clocks)?);
+    upgrade::refuse_downgrade(&config.loaded().settings).await?;
+    let node = Arc::new(DaemonContext::open(config, clocks)?);
     let start = format!(
         "agent {} of node {} ({}) started, generation {}",
         env!("CARGO_PKG_VERSION"),
@@ -60,42 +119,54 @@ pub async fn run(settings: Settings, systemd: Systemd) -> anyhow::Result<()> {
     );
     node.event(EventKind::Started, start);
     let (stop, stopped) = watch::channel(false);
-    let mut tasks = spawn(&node, &systemd, &stopped).await?;
-    let ended = tokio::select! {
-        () = told_to_stop() => None,
-        ended = tasks.join_next() => ended,
-    };
-    systemd.stopping();
-    stop.send_replace(true);
-    tasks.abort_all();
-    failover::lease::cover_restart(&node.for_failover).await;
-    if let Err(error) = node.cluster.store_roster() {
-        warn!("the roster could not be stored: {error}");
-    }
-    match ended {
-        None => {
-            info!("stopping; PostgreSQL keeps running");
-            Ok(())
-        }
-        Some(Ok((task, Ok(())))) => bail!("the task {task:?} ended, which it never should"),
-        Some(Ok((task, Err(error)))) => Err(error.context(format!("the task {task:?} failed"))),
-        Some(Err(error)) => Err(error).context("a task ended early"),
-    }
+    let tasks = spawn(&node, process, systemd, &stopped).await?;
+    Ok(Agent { node, tasks, stop })
 }
 
-async fn told_to_stop() {
-    let terminate = signal(SignalKind::terminate());
-    let interrupt = signal(SignalKind::interrupt());
-    match (terminate, interrupt) {
-        (Ok(mut terminate), Ok(mut interrupt)) => {
-            tokio::select! {
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-            }
+impl Agent {
+    /// Returns the settings to restart with, or `None` when the process is to end.
+    async fn run(
+        mut self,
+        process: &Process,
+        systemd: &Systemd,
+    ) -> anyhow::Result<Option<Arc<Loaded>>> {
+        let node = &self.node;
+        let mut wanted = node.config.watch_next();
+        let restart = async {
+            let _ = wanted.wait_for(Option::is_some).await;
+            tokio::time::sleep(ANSWER_TIME).await;
+            node.config.busy.lock().await
+        };
+        let (ended, busy) = tokio::select! {
+            () = stop_rings(process.stop.clone()) => (None, None),
+            busy = restart => (None, Some(busy)),
+            ended = self.tasks.join_next() => (ended, None),
+        };
+        let next = busy
+            .as_ref()
+            .and_then(|_| node.config.watch_next().borrow().clone());
+        if next.is_none() {
+            systemd.stopping();
         }
-        (Err(error), _) | (_, Err(error)) => {
-            warn!("signals can't be received: {error}");
-            std::future::pending().await
+        self.stop.send_replace(true);
+        self.tasks.abort_all();
+        failover::lease::cover_restart(&node.for_failover).await;
+        if let Err(error) = node.cluster.store_roster() {
+            warn!("the roster could not be stored: {error}");
+        }
+        match ended {
+            None => {
+                let what = if next.is_some() {
+                    "restarting with new settings"
+                } else {
+                    "stopping"
+                };
+                info!("{what}; PostgreSQL keeps running");
+                Ok(next)
+            }
+            Some(Ok((task, Ok(())))) => bail!("the task {task:?} ended, which it never should"),
+            Some(Ok((task, Err(error)))) => Err(error.context(format!("the task {task:?} failed"))),
+            Some(Err(error)) => Err(error).context("a task ended early"),
         }
     }
 }
@@ -105,6 +176,7 @@ type Tasks = JoinSet<(&'static str, anyhow::Result<()>)>;
 /// Starts every task.
 async fn spawn(
     node: &Arc<DaemonContext>,
+    process: &Arc<Process>,
     systemd: &Systemd,
     stopped: &watch::Receiver<bool>,
 ) -> anyhow::Result<Tasks> {
@@ -152,18 +224,21 @@ async fn spawn(
         let served = http::run(listener, status, site);
         tasks.spawn(async move { ("http", served.await) });
     }
-    if let Some(address) = network.probes {
-        let listener = TcpListener::bind(address)
-            .await
-            .with_context(|| format!("network.probes: {address} can't be bound"))?;
-        let status = node.watch_status();
-        let (clocks, balancers) = (
-            node.clocks,
-            Arc::clone(&node.for_failover.failover.balancers),
-        );
-        let served = probes::run(listener, status, clocks, balancers);
-        tasks.spawn(async move { ("probes", served.await) });
+    if let Some((address, listener)) = network.probes.zip(process.bind_probes(network.probes)?) {
+        let (node, process) = (Arc::clone(node), Arc::clone(process));
+        tasks.spawn(async move {
+            (
+                "probes",
+                process.serve_probes(&node, address, listener).await,
+            )
+        });
     }
+    let hangup = Arc::clone(&process.hangup);
+    endless(
+        &mut tasks,
+        "config",
+        config::run(Arc::clone(&node.for_config), hangup),
+    );
     let reconciler = Reconciler::new(Arc::clone(node), systemd.clone());
     endless(&mut tasks, "loop", reconciler.run());
     spawn_workers(&mut tasks, node);

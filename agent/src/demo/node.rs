@@ -6,7 +6,7 @@ use super::interrupt::Interrupt;
 use super::place::{DemoDirectory, NodePlace};
 use super::ports::Reserved;
 use super::processes::Mark;
-use super::render::{SMALL_SERVER, agent_config};
+use super::render::agent_config;
 use super::state::{DemoNode, DemoState, Password};
 use crate::config::{self, MachineFacts, Settings, Sources};
 use crate::postgres::client::pinned;
@@ -74,15 +74,7 @@ impl DemoNodePlan {
         let mut command = self.owner.command(&self.program);
         self.complete(&mut command, "provision");
         owner::run(&mut command, PROVISION_MAX)?;
-        let file = self.at.data().join("postgresql.conf");
-        self.owner
-            .act(|| {
-                OpenOptions::new()
-                    .append(true)
-                    .open(&file)?
-                    .write_all(SMALL_SERVER.as_bytes())
-            })?
-            .with_context(|| format!("{} can't be written", file.display()))
+        Ok(())
     }
 
     /// Starts the server, and the agent, which waits for the server by itself.

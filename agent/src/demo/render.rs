@@ -1,4 +1,4 @@
-//! The files of one node: the agent's configuration, and what a small server needs.
+//! The configuration of one node.
 //!
 //! Pure text; must not write it.
 
@@ -7,11 +7,6 @@ use super::ports::DemoPorts;
 use super::state::{CLUSTER, DATABASE, DemoNode, DemoState, ROLE};
 use std::path::Path;
 use toml_edit::{Array, DocumentMut, Item, Table, value};
-
-/// Added to a server's postgresql.conf: several of them share one machine. Data stays as safe as
-/// with the defaults.
-pub const SMALL_SERVER: &str = "\n# For the demo: several servers share this machine.\n\
-    shared_buffers = 16MB\nmax_wal_size = 256MB\nmin_wal_size = 32MB\n";
 
 /// The agent's configuration.
 #[must_use]
@@ -25,6 +20,12 @@ pub fn agent_config(state: &DemoState, node: &DemoNode, place: &DemoDirectory) -
     file["paths"] = Item::Table(section([
         ("state_dir", path(&at.state())),
         ("run_dir", path(&at.run())),
+    ]));
+    // Several servers share one machine. Data stays as safe as with the defaults.
+    file["parameters"] = Item::Table(section([
+        ("shared_buffers", value("16MB")),
+        ("max_wal_size", value("256MB")),
+        ("min_wal_size", value("32MB")),
     ]));
     file.to_string()
 }

@@ -164,6 +164,16 @@ pub enum EventKind {
     KeysChanged,
     /// This node gave the new keys to a member.
     KeysGiven,
+    /// This node applied a new version of the mesh's settings. The text has the difference.
+    ConfigChanged,
+    /// This node read its configuration files again.
+    ConfigReloaded,
+    /// This node can't apply a change of its settings.
+    ConfigRefused,
+    /// PostgreSQL did not start, and the agent returned to its last working configuration.
+    StartFailed,
+    /// An operator let this node admit applications without the server module.
+    ModuleWaived,
     /// This node's ownership of the backups changed.
     BackupOwner,
     /// An operator moved the ownership of the backups.
@@ -248,6 +258,9 @@ impl EventKind {
             | Self::MachineSuspended
             | Self::Stalled
             | Self::TokenRevoked
+            | Self::ConfigRefused
+            | Self::StartFailed
+            | Self::ModuleWaived
             | Self::BackupFailed
             | Self::ArchiveFailing => Severity::Warning,
             Self::Started
@@ -276,6 +289,8 @@ impl EventKind {
             | Self::AuthorityGiven
             | Self::KeysChanged
             | Self::KeysGiven
+            | Self::ConfigChanged
+            | Self::ConfigReloaded
             | Self::BackupOwner
             | Self::BackupMove
             | Self::Archiving

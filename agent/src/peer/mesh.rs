@@ -288,6 +288,24 @@ impl wire::mesh_server::Mesh for MeshService {
         Ok(Response::new(wire::MoveHomeReply {}))
     }
 
+    async fn configure(
+        &self,
+        request: Request<wire::ConfigureRequest>,
+    ) -> Reply<wire::ConfigureReply> {
+        caller(&request)?;
+        let ask = convert::configure_ask(request.into_inner()).map_err(|bad| malformed(&bad))?;
+        let applied = self.host.configure(ask).await;
+        let cut = |it: Refusal| {
+            refused(&Refusal::new(
+                &it.code,
+                &convert::text_of_refusal(&it.message),
+            ))
+        };
+        Ok(Response::new(convert::applied_config_out(
+            &applied.map_err(cut)?,
+        )))
+    }
+
     async fn silence(&self, request: Request<wire::SilenceRequest>) -> Reply<wire::SilenceReply> {
         caller(&request)?;
         let member =

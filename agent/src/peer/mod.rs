@@ -23,7 +23,7 @@ pub use peers::{PeerError, Peers};
 pub use server::{ServeError, serve};
 pub use types::{
     AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CheckAsk, CompareAnswer, CompareAsk,
-    Enrolled, KeylessAnswer, KeylessAsk, KeysAnswer, MembershipAnswer, MembershipAsk,
+    ConfigureAsk, Enrolled, KeylessAnswer, KeylessAsk, KeysAnswer, MembershipAnswer, MembershipAsk,
     MembershipQuestion, MeshHost, PairingAnswer, PairingHost, PairingQuestion, ProcessClaim,
     Refusal, SentKeys,
 };

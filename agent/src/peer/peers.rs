@@ -8,8 +8,8 @@ use super::connect::{ConnectError, connect};
 use super::convert::{self, BadMessage};
 use super::mesh::refusal_of;
 use super::types::{
-    AuthorityAnswer, CatalogAnswer, CheckAnswer, CheckAsk, CompareAnswer, CompareAsk, KeysAnswer,
-    MembershipAnswer, MembershipAsk, ProcessClaim, Refusal, SentKeys,
+    AuthorityAnswer, CatalogAnswer, CheckAnswer, CheckAsk, CompareAnswer, CompareAsk, ConfigureAsk,
+    KeysAnswer, MembershipAnswer, MembershipAsk, ProcessClaim, Refusal, SentKeys,
 };
 use crate::config::WriteMode;
 use crate::trust::names::DER_BYTES_MAX;
@@ -21,6 +21,7 @@ use pgaa_core::clock::pair::{Exchange, Instants};
 use pgaa_core::home_lease;
 use pgaa_core::ids::NodeId;
 use pgaa_core::join::{LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
+use pgaa_core::mesh_config::AppliedConfig;
 use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease;
 use pgaa_proto::v1 as wire;
@@ -46,6 +47,8 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// For a look at rows: a range that is not in memory is read from disk.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(65);
+/// For a restart of a member's server; a little less than the command line waits.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(590);
 /// An idle connection is asked so often whether it still lives, and given up after so long: what
 /// cut it (a pulled cable, a frozen machine) says nothing by itself.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -457,6 +460,25 @@ impl Peers {
         };
         let call = async |mut stub: Stub| stub.move_home(request).await;
         self.call((node, address), patience, call).await.map(drop)
+    }
+
+    /// See [`super::MeshHost::configure`].
+    pub async fn configure(
+        &self,
+        node: NodeId,
+        address: SocketAddr,
+        ask: &ConfigureAsk,
+    ) -> Result<AppliedConfig, PeerError> {
+        let patience = match ask {
+            ConfigureAsk::State => LEASE_TIMEOUT,
+            ConfigureAsk::Check(_) => STEP_TIMEOUT,
+            ConfigureAsk::Restart => RESTART_TIMEOUT,
+        };
+        let request = convert::configure_ask_out(ask);
+        let call = async |mut stub: Stub| stub.configure(request).await;
+        Ok(convert::applied_config(
+            self.call((node, address), patience, call).await?,
+        )?)
     }
 
     /// See [`super::MeshHost::is_silent`].

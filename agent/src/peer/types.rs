@@ -12,6 +12,7 @@ use pgaa_core::ids::{KeyPrint, LineageId, Name, NodeId};
 use pgaa_core::join::{LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair};
 use pgaa_core::membership::{MemberAsk, MemberChange, MemberVerdict};
+use pgaa_core::mesh_config::{AppliedConfig, MeshConfig};
 use pgaa_core::roster::Roster;
 use pgaa_core::rows::{
     Content, Moment, Referrers, Repair, RepairOutcome, RowValues, Seen, ValuePart,
@@ -415,9 +416,23 @@ pub trait MeshHost: Send + Sync + 'static {
     /// Hands the lease of the home over to another member.
     async fn move_home(&self, to: NodeId) -> Result<(), Refusal>;
 
+    /// Does what is asked about the settings, and returns how far they are applied.
+    async fn configure(&self, ask: ConfigureAsk) -> Result<AppliedConfig, Refusal>;
+
     /// Has this node not heard `member` for so long that a new machine may replace it?
     async fn is_silent(&self, member: NodeId) -> bool;
 
     /// `from` is alive and started its agent so often; answers with the same of this node.
     async fn ping(&self, from: NodeId, generation: u64) -> u64;
+}
+
+/// A question about the mesh's settings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ConfigureAsk {
+    /// How far are they applied?
+    State,
+    /// Could this version be applied? Changes nothing.
+    Check(MeshConfig),
+    /// Restart the server, as `node restart` does.
+    Restart,
 }

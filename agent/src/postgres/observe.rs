@@ -7,8 +7,9 @@
 use super::client::purpose::Purpose;
 use super::client::session::ServerPlace;
 use super::client::session::{Session, SqlError, chain, column, sql};
-use super::instance::audit::{self, Audit, FileRow, SettingRow};
+use super::instance::audit::{self, Audit};
 use super::instance::required::RequiredSettings;
+use super::instance::setting_rows;
 use super::replication::routes;
 use super::schema;
 use super::tables::{self, Structure};
@@ -178,7 +179,11 @@ impl Observer {
         }
         let looking = match watch.session.take().filter(|l| !l.session.is_closed()) {
             Some(looking) => Ok(looking),
-            None => connect(&self.pool.place, &self.pool.database).await,
+            None => {
+                // The server may have restarted, with other settings.
+                watch.forget();
+                connect(&self.pool.place, &self.pool.database).await
+            }
         };
         let glance = ObservationContext {
             clocks,
@@ -339,6 +344,7 @@ impl Observer {
             facts.has_rows = structure.has_rows;
             facts.backstop_bytes = slow.backstop_bytes;
             facts.access_wrong.clone_from(&slow.catalog.access_wrong);
+            facts.has_module = slow.audit.has_module;
             facts.drifts.clone_from(&slow.audit.drifts);
             facts.module_problem.clone_from(&slow.audit.module_problem);
             facts
@@ -562,43 +568,11 @@ async fn audited(
     let Some(needed) = needed else {
         return Ok((Audit::default(), None));
     };
-    let settings = sql!("settings");
-    let files = sql!("file_settings");
-    let (setting_rows, file_rows) =
-        tokio::try_join!(session.rows(&settings, &[]), session.rows(&files, &[]))?;
-    let setting_rows: Vec<SettingRow> = setting_rows
-        .iter()
-        .map(|row| setting(settings.name, row))
-        .collect::<Result<_, _>>()?;
-    let file_rows: Vec<FileRow> = file_rows
-        .iter()
-        .map(|row| file_line(files.name, row))
-        .collect::<Result<_, _>>()?;
-    let audit = audit::audit(&setting_rows, &file_rows, needed);
-    Ok((audit, audit::backstop_bytes(&setting_rows)))
-}
-
-fn setting(what: &'static str, row: &Row) -> Result<SettingRow, SqlError> {
-    Ok(SettingRow {
-        name: column(what, row, 0)?,
-        setting: column(what, row, 1)?,
-        unit: column(what, row, 2)?,
-        context: column(what, row, 3)?,
-        source: column(what, row, 4)?,
-        sourcefile: column(what, row, 5)?,
-        sourceline: column(what, row, 6)?,
-        pending_restart: column(what, row, 7)?,
-    })
-}
-
-fn file_line(what: &'static str, row: &Row) -> Result<FileRow, SqlError> {
-    Ok(FileRow {
-        sourcefile: column(what, row, 0)?,
-        sourceline: column(what, row, 1)?,
-        name: column(what, row, 2)?,
-        setting: column(what, row, 3)?,
-        error: column(what, row, 4)?,
-    })
+    let (settings, files) = setting_rows(session).await?;
+    Ok((
+        audit::audit(&settings, &files, needed),
+        audit::backstop_bytes(&settings),
+    ))
 }
 
 async fn hba_errors(session: &Session, version_num: u32) -> Result<Vec<String>, SqlError> {

@@ -21,14 +21,21 @@ pub fn init(level: LevelFilter, node: &str) -> anyhow::Result<()> {
             clocks: Clocks::start(),
         })
     };
-    log::set_boxed_logger(Box::new(Filtered { sink, level }))?;
+    log::set_boxed_logger(Box::new(Filtered { sink }))?;
     log::set_max_level(level);
     Ok(())
 }
 
 struct Filtered {
     sink: Box<dyn Log>,
-    level: LevelFilter,
+}
+
+/// Libraries log only warnings, unless everything is asked for.
+fn most(level: LevelFilter, is_own: bool) -> LevelFilter {
+    match is_own || level == LevelFilter::Trace {
+        true => level,
+        false => level.min(LevelFilter::Warn),
+    }
 }
 
 impl Log for Filtered {
@@ -36,11 +43,7 @@ impl Log for Filtered {
         let own = OWN_TARGETS
             .iter()
             .any(|own| metadata.target().starts_with(own));
-        let most = match own || self.level == LevelFilter::Trace {
-            true => self.level,
-            false => self.level.min(LevelFilter::Warn),
-        };
-        metadata.level() <= most
+        metadata.level() <= most(log::max_level(), own)
     }
 
     fn log(&self, record: &Record<'_>) {
@@ -127,8 +130,8 @@ mod tests {
             sink: Box::new(StandardError {
                 clocks: Clocks::start(),
             }),
-            level: LevelFilter::Debug,
         };
+        log::set_max_level(LevelFilter::Debug);
         let enabled = |target: &str, level: Level| {
             filtered.enabled(&Metadata::builder().target(target).level(level).build())
         };

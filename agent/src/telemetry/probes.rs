@@ -77,6 +77,19 @@ pub async fn run(
     }
 }
 
+/// Would load balancers get the same answers from both reports?
+#[must_use]
+pub fn answers_alike(one: &StatusReport, other: &StatusReport) -> bool {
+    let answers = |it: &StatusReport| {
+        (
+            refusal(it, Duration::ZERO, None).is_none(),
+            it.home,
+            it.node.behind_ms.is_some(),
+        )
+    };
+    answers(one) == answers(other)
+}
+
 /// The open connections, the oldest first.
 #[derive(Default)]
 struct Connections(VecDeque<(IpAddr, AbortHandle)>);
@@ -94,12 +107,6 @@ impl Connections {
             open.abort();
         }
         self.0.push_back((from, connection));
-    }
-}
-
-impl Drop for Connections {
-    fn drop(&mut self) {
-        self.0.iter().for_each(|(_, open)| open.abort());
     }
 }
 

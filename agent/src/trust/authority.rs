@@ -3,6 +3,8 @@
 //! Signs what it was asked to sign for a node whose membership the caller has established; must
 //! not decide who is a member. The time is a parameter.
 
+mod root;
+
 use super::names::{self, BadCertificate, PeerName};
 use crate::durable::{self, DurableError};
 use pgaa_core::ids::{ClusterId, NodeId};
@@ -81,7 +83,7 @@ impl Authority {
         subject.push(DnType::CommonName, "pgaa");
         let mut params = CertificateParams::default();
         params.distinguished_name = subject;
-        Authority::self_signed(params, KeyPair::generate()?, now)
+        Authority::self_signed(as_ca(params, root::BELOW_ROOT, now)?, KeyPair::generate()?)
     }
 
     /// The CA that an organisation has made for this cluster. `text` has its key and certificate, and those between
@@ -135,33 +137,19 @@ impl Authority {
         let others = others.filter(|(one, _)| !of_key(one) && one.subject() != one.issuer());
         let chain = [ca.as_raw()].into_iter().chain(others.map(|(_, der)| *der));
         let chain: Vec<u8> = chain.collect::<Vec<_>>().concat();
-        let mut params = CertificateParams::default();
-        params.distinguished_name = same_name(ca.subject())?;
-        for extension in ca.extensions() {
-            if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
-                params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
-            }
-        }
+        let mut params = as_ca(same_identity(ca)?, 0, now)?;
         let extension = CustomExtension::from_oid_content(&names::CHAIN_OID, chain);
         params.custom_extensions = vec![extension];
-        Authority::self_signed(params, key, now)
+        Authority::self_signed(params, key)
     }
 
     /// Have the agents made it themselves?
     #[must_use]
     pub fn is_own(&self) -> bool {
-        names::chain_of(&self.certificate).is_none()
+        names::chain_of(&self.certificate).is_none() || self.has_root_above()
     }
 
-    fn self_signed(
-        mut params: CertificateParams,
-        key: KeyPair,
-        now: Wall,
-    ) -> Result<Authority, AuthorityError> {
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.serial_number = Some(random_serial()?);
-        set_life(&mut params, now, CA_LIFE);
+    fn self_signed(params: CertificateParams, key: KeyPair) -> Result<Authority, AuthorityError> {
         let certificate = params.self_signed(&key)?.der().clone();
         // What members can't read back would be a CA that only this node has.
         names::parse(&certificate)?;
@@ -237,9 +225,8 @@ impl Authority {
         Zeroizing::new(self.issuer.key().serialize_der())
     }
 
-    /// The same as [`Authority::issue`] for the node that holds this CA, with the names and addresses by which
-    /// applications reach it.
-    pub fn issue_own(
+    /// The same as [`Authority::issue`], with the names and addresses by which applications reach the node.
+    pub fn issue_named(
         &self,
         csr_der: &[u8],
         cluster: ClusterId,
@@ -302,6 +289,31 @@ pub fn node_params(node: NodeId) -> Result<CertificateParams, rcgen::Error> {
         .push(DnType::CommonName, node.to_string());
     params.subject_alt_names = vec![SanType::DnsName(names::host_name(node).try_into()?)];
     params.is_ca = IsCa::ExplicitNoCa;
+    Ok(params)
+}
+
+/// Completes the certificate of a CA that may have so many others below it.
+fn as_ca(
+    mut params: CertificateParams,
+    below: u8,
+    now: Wall,
+) -> Result<CertificateParams, AuthorityError> {
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(below));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params.serial_number = Some(random_serial()?);
+    set_life(&mut params, now, CA_LIFE);
+    Ok(params)
+}
+
+/// The name and the key's identifier of a CA, for another certificate of it.
+fn same_identity(ca: &X509Certificate<'_>) -> Result<CertificateParams, AuthorityError> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = same_name(ca.subject())?;
+    for extension in ca.extensions() {
+        if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
+            params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
+        }
+    }
     Ok(params)
 }
 
@@ -502,7 +514,7 @@ mod tests {
             .into();
         let authority = authority();
         let own = authority
-            .issue_own(&request, CLUSTER, NODE, NOW, &names)
+            .issue_named(&request, CLUSTER, NODE, NOW, &names)
             .unwrap();
         assert_eq!(names::reached_by(&own), names);
         assert!(names::peer_name(&names::parse(&own).unwrap()).is_ok());

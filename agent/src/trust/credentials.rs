@@ -389,7 +389,7 @@ impl CertificateFiles {
         let encode = |der: &CertificateDer<'_>| pem::encode(&pem::Pem::new("CERTIFICATE", &**der));
         let ca: String = self.ca.iter().map(encode).collect();
         durable::write(&files.ca, ca.as_bytes(), 0o644)?;
-        // Applications may know an organisation's root alone.
+        // Applications may know only the root.
         let chain = self.ca.first().and_then(|ca| names::chain_of(ca));
         let chain: String = chain.unwrap_or_default().iter().map(encode).collect();
         let text = encode(&self.certificate) + &chain;

@@ -3,7 +3,7 @@
 //! Reading a name proves nothing: `verify` checks the signature first.
 
 use super::key_print;
-use pgaa_core::ids::{ClusterId, KeyPrint, NodeId};
+use pgaa_core::ids::{ClusterId, KeyPrint, Name, NodeId};
 use rustls_pki_types::CertificateDer;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -84,19 +84,37 @@ pub fn certified_key(certificate_der: &[u8]) -> Option<KeyPrint> {
     Some(key_print(&certificate.public_key().subject_public_key.data))
 }
 
-/// The extension by which a CA that an organisation has made carries its own certificates: those that lead to the
-/// organisation's root. Below 2.25 everybody may use random numbers.
+/// The extension by which a CA carries the certificates that lead to the root above it: an organisation's, or the mesh's
+/// own. Below 2.25 everybody may use random numbers.
 pub const CHAIN_OID: [u64; 3] = [2, 25, 7_784_628_172_054_619_320];
 
-/// The certificates behind which a node's own one is proven to somebody who only knows the organisation's root;
-/// `None` for a CA that the agents have made.
+/// The content of a certificate's extension.
+#[must_use]
+pub fn extension(certificate_der: &[u8], oid: [u64; 3]) -> Option<&[u8]> {
+    let certificate = parse(certificate_der).ok()?;
+    let mut extensions = certificate.extensions().iter();
+    let found = extensions.find(|it| it.oid.iter().is_some_and(|arcs| arcs.eq(oid)))?;
+    Some(found.value)
+}
+
+/// What a node's certificate has by default: the node's name and address.
+#[must_use]
+pub fn default_names(name: &Name, address: Option<IpAddr>) -> BTreeSet<String> {
+    let address = address
+        .map(|it| it.to_canonical())
+        .filter(|it| !it.is_unspecified());
+    address
+        .map(|it| it.to_string())
+        .into_iter()
+        .chain([name.to_string()])
+        .collect()
+}
+
+/// The certificates behind which a node's own one is proven to somebody who only knows the root; `None` for a CA that is
+/// its own root.
 #[must_use]
 pub fn chain_of(ca_der: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
-    let ca = parse(ca_der).ok()?;
-    let is_chain =
-        |oid: &x509_parser::der_parser::Oid<'_>| oid.iter().is_some_and(|arcs| arcs.eq(CHAIN_OID));
-    let extension = ca.extensions().iter().find(|one| is_chain(&one.oid))?;
-    let (mut rest, mut chain) = (extension.value, Vec::new());
+    let (mut rest, mut chain) = (extension(ca_der, CHAIN_OID)?, Vec::new());
     while let Ok((behind, _)) = X509Certificate::from_der(rest) {
         let length = rest.len().saturating_sub(behind.len());
         chain.extend(rest.get(..length).map(|der| der.to_vec().into()));

@@ -56,7 +56,7 @@ pub enum TokenRefused {
     #[error("the token was revoked")]
     Revoked,
     /// It was for so many machines, and they have joined.
-    #[error("the token is used up: it was for other machines")]
+    #[error("the token is used up: all the machines that it was for have joined")]
     UsedUp,
 }
 

@@ -121,6 +121,18 @@ variable "package" {
   }
 }
 
+variable "settings" {
+  description = "Further settings by section, such as { writes = { mode = \"home\" }, parameters = { work_mem = \"16MB\" } }."
+  type        = any
+  default     = {}
+}
+
+variable "status_users" {
+  description = "Login users who may run `pgaa-agent status` without sudo."
+  type        = list(string)
+  default     = []
+}
+
 variable "backup" {
   description = "The settings of [backup], such as { repository = \"s3\", bucket = \"shop-backups\", ... }; no backups when not given."
   type        = any
@@ -193,6 +205,15 @@ locals {
     site == var.witness_site ? "" : local.backup_sections,
   ]) }
 
+  settings_file = {
+    path        = "/etc/pgaa/agent.d/settings.toml"
+    permissions = "0644"
+    owner       = "root:root"
+    content = join("", flatten([
+      for section, values in var.settings : [for key, value in values : "${section}.${key} = ${jsonencode(value)}\n"]
+    ]))
+  }
+
   baked = var.package == null
 
   # Before PostgreSQL is installed there is no group of that name; the package then gives it the
@@ -220,17 +241,22 @@ locals {
     ["sh", "-c", "! command -v ufw || { ufw allow 7432 && ufw allow 5432/tcp; }"],
     local.download,
   ]
+  commands = { for site in keys(local.configuration) : site => concat(
+    local.baked ? (var.backup == null || site == var.witness_site ? [] : [local.pgbackrest]) : concat(local.install, [[
+      "apt-get", "install", "--yes", site == var.witness_site ? "--no-install-recommends" : "--install-recommends", "/var/cache/pgaa-agent.deb",
+    ]]),
+    [for user in var.status_users : ["usermod", "--append", "--groups", "pgaa", "--", user]],
+  ) }
   cloud_config = { for site, configuration in local.configuration : site => {
     write_files = concat(
       [{ path = "/etc/pgaa/agent.toml", permissions = "0644", owner = "root:root", content = configuration }],
       [for file in local.secrets : file if site != var.witness_site || file.path == "/etc/pgaa/token"],
       local.baked ? [] : [local.no_cluster],
+      length(var.settings) == 0 ? [] : [local.settings_file],
     )
     package_update = local.baked ? null : true
     packages       = local.baked ? null : ["chrony"]
-    runcmd = local.baked ? (var.backup == null || site == var.witness_site ? null : [local.pgbackrest]) : concat(local.install, [[
-      "apt-get", "install", "--yes", site == var.witness_site ? "--no-install-recommends" : "--install-recommends", "/var/cache/pgaa-agent.deb",
-    ]])
+    runcmd         = length(local.commands[site]) == 0 ? null : local.commands[site]
   } }
   user_data = {
     for site, config in local.cloud_config :

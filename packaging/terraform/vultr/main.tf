@@ -65,6 +65,8 @@ module "user_data" {
   clients          = local.uses_expect ? [] : var.clients_from
   sites            = local.uses_expect ? [] : local.sites
   witness_site     = var.witness_region
+  settings         = var.settings
+  status_users     = var.status_users
   backup           = var.backup
   backup_key       = var.backup_key
   backup_cipher    = var.backup_cipher

@@ -135,6 +135,18 @@ variable "clients_from" {
   }
 }
 
+variable "settings" {
+  description = "Further settings by section, such as { writes = { mode = \"home\" }, parameters = { work_mem = \"16MB\" } }."
+  type        = any
+  default     = {}
+}
+
+variable "status_users" {
+  description = "Login users who may run `pgaa-agent status` without sudo."
+  type        = list(string)
+  default     = []
+}
+
 variable "backup" {
   description = "The settings of [backup], such as { repository = \"s3\", bucket = \"shop-backups\", ... }; no backups when not given."
   type        = any

@@ -8,6 +8,7 @@ mod anew;
 mod assembly;
 mod backup;
 mod clocks;
+mod config;
 mod conflicts;
 mod crashes;
 mod deferrable;

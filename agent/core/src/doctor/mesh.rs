@@ -9,6 +9,7 @@ use crate::conflicts::report::{Hot, Suggestion};
 use crate::durability::DurabilityPolicy;
 use crate::guard::in_words;
 use crate::record::EdgeState;
+use crate::sizing::Resources;
 use crate::state::NodeState;
 use crate::status::{Finding, FindingCode, Health, StatusReport};
 use crate::unreplicated::UnreplicatedKind;
@@ -38,6 +39,8 @@ pub struct MeshFacts<'a> {
     pub others: Vec<(String, Result<ServerFacts, String>)>,
     /// The machine's memory.
     pub memory_bytes: u64,
+    /// What the server may use of this machine.
+    pub machine: Resources,
     /// The tables with the most conflicts in the last day.
     pub hot_tables: Vec<Hot>,
     /// Comments that would end such conflicts.
@@ -78,6 +81,7 @@ pub fn of_mesh(facts: &MeshFacts<'_>) -> Checkup {
         server.sender_timeout(round_trips.max()),
         server.decoding_memory(*memory_bytes, senders),
         server.memory(*memory_bytes, senders, database.size_bytes),
+        server.sizing(facts.machine),
         facts.settings(),
         facts.clocks(),
         facts.slots(),
@@ -114,9 +118,15 @@ fn check_of(finding: &Finding) -> &'static str {
     use FindingCode as Code;
     match finding.code.known() {
         Some(Code::PlainSequence | Code::SequenceEnds) => "sequences",
-        Some(Code::SettingDrift | Code::RestartPending | Code::HbaError | Code::ModuleMissing) => {
-            "settings"
-        }
+        Some(
+            Code::SettingDrift
+            | Code::RestartPending
+            | Code::HbaError
+            | Code::ModuleMissing
+            | Code::RestartUnsafe
+            | Code::StartFailed
+            | Code::ConfigRefused,
+        ) => "settings",
         Some(Code::DiskFull | Code::WalDiskUnknown) => "disk",
         Some(Code::ArchiveFailing | Code::WalDiscarded) => "backups",
         _ if finding.code.starts_with("backup_") => "backups",
@@ -347,7 +357,7 @@ impl MeshFacts<'_> {
         let Some(backup) = &self.report.backup else {
             check.warn(
                 "there are none, and replication spreads a wrong DELETE to all nodes",
-                "set [backup] on all nodes",
+                "pgaa-agent config set backup.repository=..., as the manual describes",
             );
             return check.problems;
         };
@@ -356,11 +366,19 @@ impl MeshFacts<'_> {
             check.warn("nothing can be restored yet", "pgaa-agent backup run full");
             return check.problems;
         };
-        let hours = self.report.answered_by.at.0.saturating_sub(from.0) * 24 / DAY_MS;
-        check.or_ok(format!(
-            "they reach back {hours} h, with {} gaps",
-            backup.gaps.len()
-        ))
+        let minutes = self.report.answered_by.at.0.saturating_sub(from.0) / 60_000;
+        let reach = match minutes {
+            ..2 => "minute".to_owned(),
+            2..120 => format!("{minutes} min"),
+            120..2880 => format!("{} h", minutes / 60),
+            _ => format!("{} days", minutes / 1440),
+        };
+        let gaps = match backup.gaps.len() {
+            0 => "without a gap".to_owned(),
+            1 => "with one gap".to_owned(),
+            count => format!("with {count} gaps"),
+        };
+        check.or_ok(format!("they cover the last {reach}, {gaps}"))
     }
 
     fn monitoring(&self) -> Vec<CheckLine> {

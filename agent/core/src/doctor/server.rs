@@ -2,6 +2,7 @@
 
 use super::{Check, CheckLine};
 use crate::guard::in_words;
+use crate::sizing::{Resources, SizedParameter, sized};
 use crate::status::Health;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -46,7 +47,7 @@ pub struct ServerFacts {
 }
 
 fn set(name: &str, value: &str) -> String {
-    format!("ALTER SYSTEM SET {name} = '{value}'; SELECT pg_reload_conf()")
+    format!("pgaa-agent config set {name}={value}")
 }
 
 fn megabytes(bytes: u64) -> String {
@@ -103,6 +104,44 @@ impl ServerFacts {
         check.or_ok(state)
     }
 
+    /// Parameters that still have the values of `initdb`. It warns if that leaves most of the memory unused.
+    pub(super) fn sizing(&self, machine: Resources) -> Vec<CheckLine> {
+        let mut check = Check::new("sizing");
+        let is_stock = |it: &SizedParameter| {
+            self.settings
+                .get(it.name)
+                .is_some_and(|(value, _)| *value == it.stock)
+        };
+        let stock: Vec<SizedParameter> = sized(machine).into_iter().filter(is_stock).collect();
+        if !stock.is_empty() {
+            let is_wasteful = stock.iter().any(|it| it.name == "shared_buffers")
+                && self.shared_buffers_bytes < machine.memory_bytes / 16;
+            let names: Vec<&str> = stock.iter().map(|it| it.name).collect();
+            let values: Vec<String> = stock
+                .iter()
+                .map(|it| format!("{}={}", it.name, it.value))
+                .collect();
+            check.add(
+                if is_wasteful {
+                    Health::Degraded
+                } else {
+                    Health::Ok
+                },
+                format!(
+                    "not sized for {} of memory and {} processors: {}",
+                    in_words(machine.memory_bytes),
+                    machine.processors,
+                    names.join(", ")
+                ),
+                format!(
+                    "pgaa-agent config set {}; then pgaa-agent cluster restart",
+                    values.join(" ")
+                ),
+            );
+        }
+        check.or_ok("memory, WAL and workers are sized for this machine, or set by you")
+    }
+
     pub(super) fn memory(
         &self,
         memory_bytes: u64,
@@ -112,7 +151,7 @@ impl ServerFacts {
         let mut check = Check::new("memory");
         let (buffers, machine) = (self.shared_buffers_bytes, in_words(memory_bytes));
         let usual = format!(
-            "ALTER SYSTEM SET shared_buffers = '{}'; then pgaa-agent node restart",
+            "pgaa-agent config set shared_buffers={}; then pgaa-agent cluster restart",
             megabytes(memory_bytes / 4)
         );
         let peak = buffers
@@ -162,7 +201,7 @@ pub(super) fn compare_settings(check: &mut Check, servers: &[(&str, &ServerFacts
             .collect();
         check.warn(
             format!("{name} is {}", each.join(" and ")),
-            format!("give {name} one value on all nodes"),
+            format!("remove it from the nodes' files, and: pgaa-agent config set {name}=VALUE"),
         );
     }
 }

@@ -27,7 +27,7 @@ fn the_timeout_of_senders_grows_with_the_round_trip() {
         only(&server().sender_timeout(Some(300_000))),
         (Health::Ok, "")
     );
-    let remedy = "ALTER SYSTEM SET wal_sender_timeout = '77s'; SELECT pg_reload_conf()";
+    let remedy = "pgaa-agent config set wal_sender_timeout=77s";
     assert_eq!(
         only(&server().sender_timeout(Some(600_000))),
         (Health::Degraded, remedy)
@@ -45,7 +45,7 @@ fn spilling_asks_for_memory_only_if_the_machine_has_it() {
     assert!(
         only(&spilled(2 * GB).decoding_memory(8 * GB, 3))
             .1
-            .contains("= '256MB'")
+            .contains("=256MB")
     );
     assert!(
         only(&spilled(2 * GB).decoding_memory(2 * GB, 3))

@@ -1,4 +1,4 @@
-//! Changing who belongs to the cluster: at most one change follows each link of the lineage, wherever
+//! Changing who belongs to the cluster, its keys or its settings: at most one change follows each link of the lineage, wherever
 //! and however often it is proposed.
 //!
 //! For each link this is Paxos (Lamport, "Paxos Made Simple", 2001): a proposer asks all members that have
@@ -12,6 +12,7 @@ pub mod voter;
 mod tests;
 
 use crate::ids::{KeyPrint, LineageId, NodeId};
+use crate::mesh_config::MeshConfig;
 use crate::record::NodeRecord;
 use crate::roster::{Roster, Tombstone};
 use crate::state::NodeState;
@@ -28,6 +29,9 @@ pub struct MemberChange {
     /// The new keys, where the old ones end with it.
     #[serde(default)]
     pub keys: Option<KeyChange>,
+    /// The next version of the mesh's settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config: Option<MeshConfig>,
 }
 
 impl MemberChange {
@@ -38,6 +42,18 @@ impl MemberChange {
             link,
             removed: Some((node, tombstone)),
             keys: None,
+            config: None,
+        }
+    }
+
+    /// Changes the mesh's settings, and nothing else.
+    #[must_use]
+    pub fn of_config(config: MeshConfig, link: LineageId) -> MemberChange {
+        MemberChange {
+            link,
+            removed: None,
+            keys: None,
+            config: Some(config),
         }
     }
 }

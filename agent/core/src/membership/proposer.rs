@@ -74,6 +74,12 @@ impl Proposer {
         })
     }
 
+    /// Have other settings been decided since the wish was derived? It would undo them.
+    fn is_outdated(&self, roster: &Roster) -> bool {
+        let wished = self.wish.as_ref().and_then(|wish| wish.config.as_ref());
+        wished.is_some_and(|config| config.version <= roster.config.version)
+    }
+
     /// Begins an attempt. `members`: those that this node has confirmed as joined, see [`voters`];
     /// `supported`: the latest ballot that it supports as a member.
     pub fn begin(
@@ -82,7 +88,7 @@ impl Proposer {
         members: &BTreeSet<NodeId>,
         supported: Option<MemberBallot>,
     ) -> Step {
-        if self.fulfilled(roster) {
+        if self.fulfilled(roster) || self.is_outdated(roster) {
             return Step::Settled;
         }
         let heard = supported.map_or(0, |ballot| ballot.round);

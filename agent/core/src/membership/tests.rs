@@ -40,6 +40,7 @@ fn removal(target: u128, link: u128) -> MemberChange {
         link: LineageId(Uuid::from_u128(link)),
         removed: Some((id(target), tombstone)),
         keys: None,
+        config: None,
     }
 }
 
@@ -138,5 +139,31 @@ fn a_member_answers_for_its_own_link_and_members() {
     assert_eq!(
         answer(&mut vote, 2, &old, &ask),
         MemberVerdict::Outbid(ask.ballot)
+    );
+}
+
+#[test]
+fn settings_that_were_overtaken_are_not_proposed_and_the_newest_spread() {
+    let change = |name: &str, link| {
+        let config = MeshConfig {
+            version: 1,
+            values: [(name.to_owned(), "1".to_owned())].into(),
+            files: [].into(),
+        };
+        MemberChange::of_config(config, LineageId(Uuid::from_u128(link)))
+    };
+    let (mut informed, absent) = (roster(3), roster(3));
+    informed.apply(&change("first", 1));
+    let mut late = Proposer::new(id(2), Some(change("second", 2)), false);
+    assert_eq!(late.begin(&informed, &BTreeSet::new(), None), Step::Settled);
+
+    let update = absent.merge_from_peer(id(3), &informed, &BTreeMap::new());
+    let update = update
+        .unwrap()
+        .expect("a decision is news without any record");
+    assert!(update.persist && update.roster.config.values.contains_key("first"));
+    assert_eq!(
+        informed.merge_from_peer(id(1), &absent, &BTreeMap::new()),
+        Ok(None)
     );
 }

@@ -15,6 +15,7 @@ mod readiness;
 mod relays;
 mod removed;
 mod resync;
+mod settings;
 mod slots;
 #[cfg(test)]
 mod tests;
@@ -126,7 +127,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
             return plan;
         }
     };
-    settings(inputs, postgres, &mut plan);
+    settings::check(inputs, postgres, &mut plan);
     if postgres.awaits_first_restart() {
         // Nothing can be prepared, and an attempt each second would fill the server's log.
         let text = "PostgreSQL loads pglogical when it is restarted";
@@ -176,78 +177,13 @@ fn no_answer(why: &str) -> String {
     }
 }
 
-/// Settings that are wrong, and restarts that wait.
-fn settings(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
-    if postgres.in_recovery {
-        plan.findings.push(Finding {
-            severity: Health::Critical,
-            code: FindingCode::Standby.into(),
-            text: "this server is a standby: a mesh node must take writes".to_owned(),
-            command: "SELECT pg_promote()".to_owned(),
-        });
-    }
-    for drift in &postgres.drifts {
-        plan.findings.push(Finding {
-            severity: if drift.needs_restart {
-                Health::Critical
-            } else {
-                Health::Degraded
-            },
-            code: FindingCode::SettingDrift.into(),
-            text: format!(
-                "{} is {} and should be {} (set in {})",
-                drift.name, drift.value, drift.needed, drift.source
-            ),
-            command: if drift.source.starts_with("ALTER SYSTEM") && !drift.needs_restart {
-                format!("ALTER SYSTEM RESET {}; SELECT pg_reload_conf()", drift.name)
-            } else if drift.needs_restart {
-                "pgaa-agent node restart, after correcting it there".to_owned()
-            } else {
-                format!(
-                    "correct it in {}, then SELECT pg_reload_conf()",
-                    drift.source
-                )
-            },
-        });
-    }
-    if !postgres.restart_pending.is_empty() {
-        if inputs.life.stage.took_writes() || postgres.has_rows {
-            plan.findings.push(Finding {
-                severity: Health::Degraded,
-                code: FindingCode::RestartPending.into(),
-                text: format!(
-                    "PostgreSQL must be restarted once, for {}",
-                    postgres.restart_pending.join(", ")
-                ),
-                command: "pgaa-agent node restart, in a quiet moment: it ends all connections"
-                    .to_owned(),
-            });
-        } else {
-            let settings = postgres.restart_pending.clone();
-            plan.actions.push(Action::RestartPostgres { settings });
-        }
-    }
-    if let Some(problem) = &postgres.module_problem {
-        plan.findings.push(problem.finding());
-    }
-    for error in &postgres.hba_errors {
-        plan.findings.push(Finding {
-            severity: Health::Critical,
-            code: FindingCode::HbaError.into(),
-            text: format!("PostgreSQL can't read its access rules or settings: {error}"),
-            command: "correct the errors in pg_hba_file_rules and pg_file_settings, and reload"
-                .to_owned(),
-        });
-    }
-}
-
 /// Until this node is ready its gate is shut; but never on a server that holds rows of its own,
 /// which may become the founder and keeps serving.
 fn shut(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
     let serves = match inputs.life.stage {
         Stage::Single => postgres.has_rows,
         Stage::Founding | Stage::Joining(_) | Stage::Resyncing | Stage::Leaving => false,
-        Stage::Ready => inputs.life.quarantined.is_none(),
+        Stage::Ready => inputs.life.quarantined.is_none() && !postgres.lacks_required_module(),
         Stage::Left => true,
     };
     if postgres.gate_open && !serves {

@@ -74,6 +74,10 @@ fn unready_server(inputs: &Inputs<'_>) -> Option<(NodeState, Option<JoinPhase>, 
         let why = "role, database and extension are being prepared";
         return Some((NodeState::Configuring, None, why.to_owned()));
     }
+    if inputs.life.stage == Stage::Ready && postgres.lacks_required_module() {
+        let why = "PostgreSQL runs without the server module";
+        return Some((NodeState::Configuring, None, why.to_owned()));
+    }
     match clock::gate(inputs)? {
         ClockBlock::Apart(why) => {
             let phase = inputs.life.stage.phase();
@@ -96,7 +100,10 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
     match view.inputs.life.stage {
         Stage::Founding => founding(view, plan, gate.is_none()),
         Stage::Joining(JoinPhase::Leasing) => {
-            if gate.is_none() {
+            if super::settings::is_unsettled(view.postgres, plan) {
+                let text = "the mesh's settings are being applied";
+                plan.waiting.push(WaitingOn::new("settings", text));
+            } else if gate.is_none() {
                 plan.actions.push(Action::StartJoin);
             }
         }
@@ -114,7 +121,7 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
             plan.actions.push(Action::StartJoin);
         }
         Stage::Ready => {
-            if !view.postgres.gate_open {
+            if !view.postgres.gate_open && !view.postgres.lacks_required_module() {
                 plan.actions.push(Action::OpenGate);
             }
             if loss(view) == Loss::Curable {

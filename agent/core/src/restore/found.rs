@@ -6,6 +6,7 @@
 //! mesh by accident.
 
 use super::Target;
+use crate::mesh_config::MeshConfig;
 use serde::{Deserialize, Serialize};
 
 /// One step. Each can be repeated, and is skipped when it was done.
@@ -83,6 +84,9 @@ pub struct MeshRestoreState {
     /// The moment as it was typed. "20m ago" means the same moment when the command is repeated.
     #[serde(default)]
     pub typed: Option<String>,
+    /// The mesh's settings that the backup has.
+    #[serde(default, skip_serializing_if = "MeshConfig::is_initial")]
+    pub config: MeshConfig,
 }
 
 impl MeshRestoreState {
@@ -117,6 +121,7 @@ mod tests {
             past: None,
             mesh: None,
             typed: None,
+            config: MeshConfig::default(),
         };
         assert_eq!(journey.left(), Role::Founder.steps());
         journey.finish(RestoreStep::Restore);

@@ -27,7 +27,7 @@ pub struct RosterUpdate {
 
 impl Roster {
     /// Merges the roster of a peer into that of node `me`. `catalogs` holds the cached tables of
-    /// other members. Returns `None` if the peer has no newer record, no new tombstone and no new
+    /// other members. Returns `None` if the peer has no newer record, no new decision and no new
     /// evidence about `me`.
     ///
     /// Only `me` writes its own record. The peer's copy of it counts only as evidence of how far
@@ -43,11 +43,12 @@ impl Roster {
         let own = theirs.remove_record(me);
         let vouched = own.is_some_and(|record| roster.history.vouch(&record));
         let outcome = roster.merge(&theirs)?;
-        if outcome.is_empty() && !vouched {
+        let is_decided = roster.lineage != self.lineage || roster.config != self.config;
+        if outcome.is_empty() && !vouched && !is_decided {
             return Ok(None);
         }
         let rollbacks_changed = roster.history.rolled_back.len() != self.history.rolled_back.len();
-        let irreversible = vouched || rollbacks_changed || !outcome.removed.is_empty();
+        let irreversible = vouched || rollbacks_changed || is_decided;
         let own_catalog = roster.records.get(&me).map(|record| record.catalog);
         let (mut persist, mut replan, mut fetch_catalogs) = (irreversible, irreversible, false);
         for new in outcome.updated.iter().filter_map(|n| roster.record(*n)) {

@@ -71,6 +71,15 @@ pub fn news<'a>(own: &[Finding], members: &'a [MemberReport]) -> Vec<MemberFindi
     news
 }
 
+/// The code and the members of a finding that [`of_members`] has made, and the members' own text.
+#[must_use]
+pub fn unwrap(finding: &Finding) -> Option<(FindingCode, Vec<&str>, &str)> {
+    (finding.code.known() == Some(FindingCode::MemberProblem)).then_some(())?;
+    let (code, rest) = finding.text.split_once(" on ")?;
+    let (names, text) = rest.split_once(": ")?;
+    Some((code.parse().ok()?, names.split(", ").collect(), text))
+}
+
 /// The same as findings of this node. They have a code of their own, because scripts act locally on the others.
 #[must_use]
 pub fn of_members(own: &[Finding], members: &[MemberReport]) -> Vec<Finding> {

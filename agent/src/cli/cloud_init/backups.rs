@@ -1,7 +1,7 @@
 //! The part of the user-data that configures backups, and restores from them.
 
+use super::args::RenderArgs;
 use super::{secret_entry, text_entry};
-use crate::cli::args::RenderArgs;
 use crate::cli::exit::{CommandFailure, Exit};
 use crate::cli::restore::target;
 use crate::config::Settings;

@@ -2,16 +2,20 @@
 //!
 //! Works without an agent, a configuration and root: on the laptop of whoever makes the machines.
 
+mod args;
 mod backups;
 
-use super::args::{RenderArgs, RenderBackupArgs};
+pub use args::RenderArgs;
+
 use super::exit::{CommandFailure, Exit};
 use super::terminal::print;
 use crate::config;
+use crate::control::READERS_GROUP;
 use crate::durable;
 use crate::postgres::instance::owner_password::Verifier;
 use crate::trust::JoinToken;
 use anyhow::Context;
+use args::RenderBackupArgs;
 use std::io::Write;
 use toml_edit::{Array, DocumentMut};
 
@@ -81,6 +85,12 @@ fn of_witness(arguments: &RenderArgs, token: &str) -> Result<String, CommandFail
     let arguments = RenderArgs {
         owner_password_file: None,
         backups: RenderBackupArgs::default(),
+        set: arguments
+            .set
+            .iter()
+            .filter(|it| !it.starts_with("backup."))
+            .cloned()
+            .collect(),
         ..arguments.clone()
     };
     let text = user_data(&arguments, token)?;
@@ -116,6 +126,10 @@ fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailu
         document["postgres"]["clients"] = toml_edit::value(clients);
     }
     backups::configure(&mut document, arguments)?;
+    for assignment in &arguments.set {
+        config::mesh::assign(&mut document, assignment)
+            .map_err(|why| CommandFailure::new(Exit::Configuration, why))?;
+    }
     let configuration = format!("{}\n\n", document.to_string().trim_end());
     let settings = config::check_text(&configuration)?;
     let entries = password_entry(arguments)? + &backups::entries(arguments, &settings)?;
@@ -129,7 +143,28 @@ fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailu
     };
     let install = settings.backup.repository.map_or("", |_| backups::INSTALL);
     let (configuration, after) = (indented(&configuration), after.replace(NO_TOKEN, token));
-    Ok(format!("{before}{configuration}{entries}{after}{install}"))
+    let users = status_users(&arguments.status_users)?;
+    Ok(format!(
+        "{before}{configuration}{entries}{after}{install}{users}"
+    ))
+}
+
+/// Items of `runcmd`, which come after the package has created the group.
+fn status_users(users: &[String]) -> Result<String, CommandFailure> {
+    let fits = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let item = |user: &String| match !user.is_empty()
+        && !user.starts_with('-')
+        && user.chars().all(fits)
+    {
+        true => Ok(format!(
+            "  - [usermod, --append, --groups, {READERS_GROUP}, \"{user}\"]\n"
+        )),
+        false => Err(CommandFailure::new(
+            Exit::Configuration,
+            format!("--status-users: {user:?} is no user's name"),
+        )),
+    };
+    users.iter().map(item).collect()
 }
 
 fn indented(text: &str) -> String {
@@ -226,6 +261,8 @@ mod tests {
             package_sha256: None,
             token_file: None,
             witness_file: None,
+            set: Vec::new(),
+            status_users: Vec::new(),
             backups: RenderBackupArgs::default(),
         }
     }

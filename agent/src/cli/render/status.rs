@@ -1,7 +1,8 @@
 //! The whole status on a page.
 
 use super::{Page, Tint, backup, conflicts, members, proof, topology, unreplicated, words};
-use pgaa_core::status::{Finding, Health, LocalReport, Progress, StatusReport};
+use pgaa_core::status::causes::{self, Cause};
+use pgaa_core::status::{Finding, Health, LocalReport, Progress, StatusReport, shared};
 
 /// With more nodes than this the matrix would crowd out everything else; `topology` has it.
 const MATRIX_NODES_MAX: usize = 7;
@@ -13,6 +14,7 @@ const TABLES_SHOWN_MAX: usize = 10;
 pub fn write(page: &mut Page, report: &StatusReport) {
     head(page, report);
     local(page, report);
+    write_causes(page, &causes::of_report(report));
     founding(page, report);
     waiting(page, report);
     if !report.members.is_empty() {
@@ -32,7 +34,6 @@ pub fn write(page: &mut Page, report: &StatusReport) {
     unreplicated::write(page, &report.tables.unreplicated);
     conflicts::brief(page, &report.conflicts);
     differences(page, report);
-    findings(page, report);
 }
 
 fn health(health: Health) -> (&'static str, Tint) {
@@ -227,8 +228,13 @@ fn founding(page: &mut Page, report: &StatusReport) {
         return;
     };
     let since = words::age_of(founding.since, report.answered_by.at);
+    let since = if since == "now" {
+        "just started".to_owned()
+    } else {
+        format!("tried for {since}")
+    };
     let remark = format!(
-        "{} of {} nodes are there; tried for {since}",
+        "{} of {} nodes are there; {since}",
         founding.present.len(),
         founding.expect
     );
@@ -356,26 +362,50 @@ fn differences(page: &mut Page, report: &StatusReport) {
     }
 }
 
-fn findings(page: &mut Page, report: &StatusReport) {
-    write_findings(page, &report.findings.iter().collect::<Vec<_>>());
-}
-
 /// Writes findings, the worst first, each with the command that helps.
 pub fn write_findings(page: &mut Page, findings: &[&Finding]) {
-    if findings.is_empty() {
+    let alone = |finding| Cause {
+        finding,
+        consequences: Vec::new(),
+    };
+    let mut causes: Vec<Cause<'_>> = findings.iter().copied().map(alone).collect();
+    causes.sort_by_key(|cause| std::cmp::Reverse(cause.severity()));
+    write_causes(page, &causes);
+}
+
+fn write_causes(page: &mut Page, causes: &[Cause<'_>]) {
+    if causes.is_empty() {
         return;
     }
     page.heading("WARNINGS", "");
-    let mut sorted: Vec<&Finding> = findings.to_vec();
-    sorted.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
-    for finding in sorted {
-        let (word, tint) = match finding.severity {
+    for cause in causes {
+        let (word, tint) = match cause.severity() {
             Health::Ok => ("remark", Tint::Faint),
             Health::Degraded => ("warning", Tint::Odd),
             Health::Critical => ("CRITICAL", Tint::Bad),
         };
+        let finding = cause.finding;
         let text = format!("{} ({})", finding.text, finding.code);
         page.paragraph(&format!("  {word:<9} "), tint, &text);
         page.paragraph("         -> ", Tint::Plain, &finding.command);
+        if !cause.consequences.is_empty() {
+            let text = format!("consequences: {}", consequences(cause));
+            page.paragraph("            ", Tint::Faint, &text);
+        }
     }
+}
+
+/// Their codes, each once: "not_ready, edge_down, edge_down on db2".
+fn consequences(cause: &Cause<'_>) -> String {
+    let mut names: Vec<String> = Vec::new();
+    for finding in &cause.consequences {
+        let name = match shared::unwrap(finding) {
+            Some((code, members, _)) => format!("{code} on {}", members.join(" and ")),
+            None => finding.code.to_string(),
+        };
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    names.join(", ")
 }

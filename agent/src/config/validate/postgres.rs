@@ -45,6 +45,8 @@ impl Check<'_> {
                 true,
             ),
             clients: self.clients(),
+            access_rules: self.access_rules(),
+            parameters: self.parameters(),
             restart_command,
         }
     }
@@ -107,7 +109,7 @@ impl Check<'_> {
 }
 
 /// An address and how many of its bits count: "10.0.1.0/24".
-fn is_network(text: &str) -> bool {
+pub(super) fn is_network(text: &str) -> bool {
     let Some((address, bits)) = text.split_once('/') else {
         return false;
     };

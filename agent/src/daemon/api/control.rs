@@ -1,10 +1,9 @@
 //! Does what an operator asks for over the control socket.
 
 use crate::config::WriteMode;
-use crate::control::{Act, ActOutcome, ControlHost};
+use crate::control::{Act, ActOutcome, ConfigAct, ControlHost};
 use crate::daemon::cluster::membership::{self, Removal, Rotation};
-use crate::daemon::conflicts;
-use crate::daemon::failover::drain::{self, drain, until_restarted};
+use crate::daemon::failover::drain::{self, drain};
 use crate::daemon::failover::lease;
 use crate::daemon::health::doctor;
 use crate::daemon::local::server_conf;
@@ -13,12 +12,12 @@ use crate::daemon::schema::{self, failed_statement, history};
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::DaemonContext;
 use crate::daemon::{backup, join};
+use crate::daemon::{config, conflicts};
 use crate::events::{EventKind, Events};
-use crate::postgres::{self, Flush, Gate, Restart, SequenceFix};
+use crate::postgres::{Flush, Gate, SequenceFix};
 use crate::trust::TokenId;
-use crate::trust::tokens::TokenListing;
+use crate::trust::tokens::{TokenListing, TokenRefused};
 use anyhow::{Context, bail};
-use log::debug;
 use pgaa_core::conflicts::report::{ConflictReport, Query};
 use pgaa_core::founding::Released;
 use pgaa_core::ids::NodeId;
@@ -95,6 +94,7 @@ fn speaks(act: &Act) -> bool {
         | Act::Purge { .. }
         | Act::Rejoin { .. } => true,
         Act::Incident(act) => !matches!(act, crate::control::IncidentAct::Show(_)),
+        Act::Config(act) => matches!(act, ConfigAct::Change { .. } | ConfigAct::Restart(_)),
         Act::BackupOwner { move_to } => move_to.is_some(),
         Act::TokenList
         | Act::BackupList
@@ -123,7 +123,7 @@ fn needs_no_server(act: &Act) -> bool {
             | Act::PromiseShow
             | Act::PromiseRelease { .. }
             | Act::Doctor
-    )
+    ) || matches!(act, Act::Config(act) if !matches!(act, ConfigAct::ForceRestart | ConfigAct::AllowWithoutModule))
 }
 
 fn ensure_server(node: &AgentState) -> anyhow::Result<()> {
@@ -184,7 +184,10 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
             rotated.map(ActOutcome::done)
         }
         Act::HomeMove { node: wanted } => lease::move_to(&node.for_failover, &wanted).await,
-        Act::RestartPostgres => restart(node).await,
+        Act::RestartPostgres => config::restart::on_request(&node.for_config, false)
+            .await
+            .map(ActOutcome::done),
+        Act::Config(act) => config::perform(&node.for_config, act).await,
         Act::Drain => Ok(drain::before_stop(&node.for_failover).await),
         Act::FoundOnlyMe { promise_holder } => found_only_me(node, promise_holder),
         Act::PromiseShow => promise_show(node),
@@ -257,6 +260,10 @@ fn token_line(token: &TokenListing, now: Wall) -> String {
         (None, None) => "valid until the cluster has formed".to_owned(),
     };
     let machines = match token.machines_max {
+        // The founder counts without having used it.
+        Some(max) if token.refused == Some(TokenRefused::UsedUp) => {
+            format!("{max} of {max} machines")
+        }
         Some(max) => format!("{} of {max} machines", token.uses),
         None => format!("{} machines, any number", token.uses),
     };
@@ -436,31 +443,6 @@ fn lacking(node: &AgentState) -> Vec<String> {
         lacking.map(|record| record.name.to_string()).collect()
     });
     names.unwrap_or_default()
-}
-
-async fn restart(node: &Arc<DaemonContext>) -> anyhow::Result<ActOutcome> {
-    // The server writes one while it ends, too, and refuses connections meanwhile: it has less to write then.
-    if let Err(error) = node.postgres.instance.checkpoint().await {
-        debug!("no checkpoint before the restart: {error}");
-    }
-    let drained = drain(&node.for_failover, "PostgreSQL restarts").await;
-    let settings = node.settings.clone();
-    let restarted = tokio::task::spawn_blocking(move || postgres::restart(&settings));
-    let (event, text) = match restarted.await.context("the restart was interrupted")?? {
-        Restart::Done => (
-            EventKind::PostgresRestarted,
-            "PostgreSQL was restarted by command",
-        ),
-        Restart::AskedFor => {
-            until_restarted(&node.for_failover, drained);
-            (
-                EventKind::PostgresRestartAsked,
-                "systemd was asked to restart PostgreSQL: pgaa-agent status shows when it is back",
-            )
-        }
-    };
-    node.event(event, text);
-    Ok(ActOutcome::done(text))
 }
 
 fn found_only_me(node: &DaemonContext, holder: Option<NodeId>) -> anyhow::Result<ActOutcome> {

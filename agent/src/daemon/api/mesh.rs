@@ -10,13 +10,15 @@ use crate::daemon::state::schema_votes;
 use crate::events::EventKind;
 use crate::peer::{
     AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CheckAsk, CompareAnswer, CompareAsk,
-    KeysAnswer, MembershipAnswer, MembershipAsk, MeshHost, ProcessClaim, Refusal, SentKeys,
+    ConfigureAsk, KeysAnswer, MembershipAnswer, MembershipAsk, MeshHost, ProcessClaim, Refusal,
+    SentKeys,
 };
 use crate::trust::{TokenEntry, TokenId};
 use pgaa_core::clock::pair::Instants;
 use pgaa_core::home_lease;
 use pgaa_core::ids::{KeyPrint, NodeId};
 use pgaa_core::join::{LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
+use pgaa_core::mesh_config::AppliedConfig;
 use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease;
 use std::collections::BTreeMap;
@@ -217,6 +219,10 @@ impl MeshHost for MeshService {
     async fn move_home(&self, to: NodeId) -> Result<(), Refusal> {
         let moved = failover::lease::hand_over(&self.0.for_failover, to).await;
         moved.map_err(|error| Refusal::new("not_moved", &format!("{error:#}")))
+    }
+
+    async fn configure(&self, ask: ConfigureAsk) -> Result<AppliedConfig, Refusal> {
+        crate::daemon::config::answer(&self.0.for_config, ask).await
     }
 
     async fn is_silent(&self, member: NodeId) -> bool {

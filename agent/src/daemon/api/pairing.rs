@@ -68,7 +68,12 @@ impl PairingHost for PairingService {
         acceptable(&roster, from, &hello)?;
         let now = node.clocks.wall();
         let issued = node.for_cluster.trust.with_authority(|authority| {
-            let certificate = authority.issue(csr_der, roster.decree.cluster, from, now)?;
+            let names = crate::trust::names::default_names(
+                &hello.name,
+                Some(hello.endpoints.postgres.ip()),
+            );
+            let certificate =
+                authority.issue_named(csr_der, roster.decree.cluster, from, now, &names)?;
             Ok::<_, crate::trust::AuthorityError>((certificate, authority.ca_der().clone()))
         });
         let (certificate, ca) = match issued {

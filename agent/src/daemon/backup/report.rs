@@ -210,7 +210,14 @@ impl BackupKeeper {
             partial,
             windows,
             unable: self.unable(),
-            unread: self.pace.list_problem().map(str::to_owned),
+            unread: self
+                .pace
+                .list_problem()
+                .or(self
+                    .contents_at
+                    .is_none()
+                    .then_some("it has not been listed yet"))
+                .map(str::to_owned),
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_secs(2);
 
-const REMEDY: &str = "copy [backup] and its secrets to this node, and restart the agent; or set backup.repository = \"off\"";
+const REMEDY: &str = "give [backup] and its secrets to all nodes with pgaa-agent config set; or: pgaa-agent config set backup.repository=off";
 
 /// For as long as the agent runs.
 pub(super) async fn run(node: &BackupContext) {

@@ -50,7 +50,9 @@ pub async fn keep_trust(node: Arc<ClusterContext>) {
         }
         let renamed = || {
             let names = names::reached_by(&node.credentials.current().certificate);
-            node.trust.holds_authority() && names != node.settings.network.names
+            node.trust.holds_authority()
+                && node.address().is_some()
+                && names != super::keys::own_names(&node)
         };
         if (node.credentials.needs_renewal(node.clocks.wall()) || renamed())
             && let Err(error) = renew(&node).await

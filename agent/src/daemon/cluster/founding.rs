@@ -200,6 +200,8 @@ async fn carry(node: Arc<ClusterContext>, ask: founding::FoundingQuestion) -> Re
         .pairing
         .ask(ask.to, PairingQuestion::Founding(ask.request.clone()))
         .await;
+    node.formation
+        .note_pairing(answer.as_ref().err(), node.clocks.mono());
     let result = match answer {
         Ok((from, PairingAnswer::Founding(response))) => Ok((from, response)),
         Ok((_, PairingAnswer::Enrolled(_))) => Err("it answered something else".to_owned()),
@@ -238,7 +240,13 @@ fn found(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
         }
     };
     let csr = node.credentials.csr()?;
-    let certificate = authority.issue(&csr, decree.cluster, node.id(), now.wall)?;
+    let certificate = authority.issue_named(
+        &csr,
+        decree.cluster,
+        node.id(),
+        now.wall,
+        &super::keys::own_names(node),
+    )?;
     let ca = vec![authority.ca_der().clone()];
     node.credentials.install(decree.cluster, certificate, ca)?;
     node.trust.set_authority(authority);
@@ -256,9 +264,14 @@ fn found(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
         decree.cluster,
         decree.members.len()
     );
+    // A restored mesh inherits settings.
+    let roster = Roster {
+        config: crate::config::mesh::read(directory)?,
+        ..Roster::founded(decree)
+    };
     // The stage first: a roster without a stage would look like a member that is ready.
     node.cluster.enter(stage)?;
-    node.cluster.adopt(Roster::founded(decree), now)?;
+    node.cluster.adopt(roster, now)?;
     node.event(EventKind::Founded, text);
     node.formation.notify_enrolled();
     Ok(())

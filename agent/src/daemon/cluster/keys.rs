@@ -16,6 +16,7 @@ use pgaa_core::ids::{KeyPrint, NodeId};
 use pgaa_core::observed::Reach;
 use pgaa_core::roster::Roster;
 use pgaa_core::state::NodeState;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -92,13 +93,26 @@ async fn take_decided(node: &Arc<ClusterContext>) -> anyhow::Result<()> {
     KeySet::discard(state_dir, ca).context("the kept keys can't be removed")
 }
 
+/// The names and addresses by which applications reach this node.
+pub fn own_names(node: &AgentState) -> BTreeSet<String> {
+    let network = &node.settings.network;
+    let mut all = names::default_names(&node.settings.node.name, *node.address());
+    all.extend(network.names.iter().chain(&network.host_name).cloned());
+    all
+}
+
 /// This node's certificate by a CA that it holds.
 pub fn issue(node: &AgentState, authority: &Authority) -> anyhow::Result<Vec<u8>> {
     let cluster = node.credentials.cluster();
     let cluster = cluster.context("this node has no certificate yet")?;
     let csr = node.credentials.csr()?;
-    let (now, names) = (node.clocks.wall(), &node.settings.network.names);
-    let issued = authority.issue_own(&csr, cluster, node.id(), now, names)?;
+    let issued = authority.issue_named(
+        &csr,
+        cluster,
+        node.id(),
+        node.clocks.wall(),
+        &own_names(node),
+    )?;
     Ok(issued.to_vec())
 }
 
@@ -199,7 +213,11 @@ pub fn answer(node: &ClusterContext, from: NodeId, csr_der: &[u8]) -> Result<Key
     let cluster = roster.decree.cluster;
     let now = node.clocks.wall();
     let issued = node.trust.with_authority(|authority| {
-        let certificate = authority.issue(csr_der, cluster, from, now)?;
+        let names = roster
+            .record(from)
+            .map(|it| names::default_names(&it.name, Some(it.endpoints.postgres.ip())));
+        let certificate =
+            authority.issue_named(csr_der, cluster, from, now, &names.unwrap_or_default())?;
         let key = authority.key_pkcs8();
         Ok::<_, crate::trust::AuthorityError>((certificate, authority.ca_der().to_vec(), key))
     });

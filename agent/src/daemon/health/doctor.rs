@@ -65,6 +65,7 @@ pub async fn check(node: &HealthContext) -> anyhow::Result<ActOutcome> {
         database,
         server,
         memory_bytes: nix::sys::sysinfo::sysinfo()?.ram_total(),
+        machine: crate::postgres::instance::sizing::resources(&node.settings.postgres.data_dir)?,
         hot_tables,
         suggestions,
         has_one_writer: node.settings.writes.mode == WriteMode::Home,

@@ -1,24 +1,39 @@
 //! Changes the local server's settings and client access.
 
+use crate::config::Settings;
 use crate::daemon::state::agent::AgentState;
 use crate::postgres::{self, Gate};
 use anyhow::Context;
 use std::sync::Arc;
 
-/// Writes our file anew, and has it read: what only a restart changes waits for one.
-pub async fn write_settings(node: &Arc<AgentState>) -> anyhow::Result<()> {
-    let settings = node.settings.clone();
-    let written = tokio::task::spawn_blocking(move || postgres::write_conf(&settings));
-    let (needed, _) = written
-        .await
-        .context("writing the settings was interrupted")??;
+/// Runs work on the server's files or programs beside the loop, with the settings in force.
+pub async fn blocking<T: Send + 'static, E: Into<anyhow::Error>>(
+    node: &AgentState,
+    work: impl FnOnce(&Settings) -> Result<T, E> + Send + 'static,
+) -> anyhow::Result<T> {
+    let loaded = node.config.loaded();
+    let done = tokio::task::spawn_blocking(move || work(&loaded.settings).map_err(Into::into));
+    done.await
+        .context("the work on PostgreSQL's files was interrupted")?
+}
+
+/// Writes our file, and returns whether it has changed.
+pub async fn write_file(node: &AgentState) -> anyhow::Result<bool> {
+    let _alone = node.config.writing.lock().await;
+    let (needed, done) = blocking(node, postgres::write_conf).await?;
     node.postgres.observer.compare_settings_with(needed).await;
+    Ok(!done.is_empty())
+}
+
+/// Writes our file, and has it read: what only a restart changes waits for one.
+pub async fn write_settings(node: &Arc<AgentState>) -> anyhow::Result<()> {
+    write_file(node).await?;
     Ok(node.postgres.instance.reload_conf().await?)
 }
 
 /// Writes the block, reloads, and, when it was shut, ends the sessions that came in before.
 pub async fn set_gate(node: &AgentState, gate: Gate) -> anyhow::Result<()> {
-    postgres::set_gate(&node.settings, gate)?;
+    postgres::set_gate(&node.config.loaded().settings, gate)?;
     node.postgres.instance.reload_conf().await?;
     if gate == Gate::Shut {
         node.postgres.instance.end_application_sessions().await?;

@@ -2,10 +2,11 @@
 //! and left to the next look.
 
 use crate::daemon::cluster::membership;
+use crate::daemon::config;
 use crate::daemon::failover::durability;
 use crate::daemon::join;
 use crate::daemon::local::origins;
-use crate::daemon::local::server_conf::{set_gate, write_settings};
+use crate::daemon::local::server_conf::{blocking, set_gate, write_settings};
 use crate::daemon::rows::check;
 use crate::daemon::schema::lease;
 use crate::daemon::state::agent::AgentState;
@@ -119,9 +120,9 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
     match action {
         Action::Prepare => done(sql.setup.prepare(node.id()).await),
         Action::WriteSettings => write_settings(&node.agent).await,
-        Action::RestartPostgres { .. } => restart(&node.agent).await,
+        Action::RestartPostgres { .. } => config::restart::of_new_node(&node.for_config).await,
         Action::AdmitMembers { members } => {
-            postgres::admit(&node.settings, members)?;
+            postgres::admit(&node.config.loaded().settings, members)?;
             done(sql.instance.reload_conf().await)
         }
         Action::DropSubscription {
@@ -284,13 +285,6 @@ fn done<T, E: Into<anyhow::Error>>(result: Result<T, E>) -> anyhow::Result<()> {
     result.map(|_| ()).map_err(Into::into)
 }
 
-/// pg_ctl waits for the server; the loop must not.
-async fn restart(node: &Arc<AgentState>) -> anyhow::Result<()> {
-    let settings = node.settings.clone();
-    let restarted = tokio::task::spawn_blocking(move || postgres::restart(&settings));
-    done(restarted.await.context("the restart was interrupted")?)
-}
-
 fn quarantine(node: &AgentState, because: &str) -> anyhow::Result<()> {
     node.cluster
         .update_lifecycle(|life| life.quarantined = Some(because.to_owned()))?;
@@ -303,11 +297,7 @@ fn quarantine(node: &AgentState, because: &str) -> anyhow::Result<()> {
 
 /// Has the server load this agent's module at its next start.
 pub async fn upgrade_module(node: &AgentState) -> anyhow::Result<()> {
-    let settings = node.settings.clone();
-    let changed = tokio::task::spawn_blocking(move || {
-        postgres::instance::provision::upgrade_module(&settings)
-    });
-    if changed.await?? {
+    if blocking(node, postgres::instance::provision::upgrade_module).await? {
         // A server that is down reads the settings when it starts.
         let _ = node.postgres.instance.reload_conf().await;
     }

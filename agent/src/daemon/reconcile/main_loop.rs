@@ -3,8 +3,10 @@
 use super::act::{self, Dsns};
 use super::upgrade;
 use crate::daemon::cluster::heartbeat;
+use crate::daemon::config::next_start::StartJudge;
 use crate::daemon::failover::home::HomeElection;
 use crate::daemon::local::providers::dsn;
+use crate::daemon::local::server_conf::blocking;
 use crate::daemon::schema::order;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::DaemonContext;
@@ -54,6 +56,7 @@ pub struct Reconciler {
     systemd: Systemd,
     memory: Memory,
     inspector: Inspector,
+    judge: StartJudge,
     publisher: Publisher,
     state: Option<NodeState>,
     since: Wall,
@@ -122,6 +125,7 @@ impl Reconciler {
             systemd,
             memory: Memory::default(),
             inspector: Inspector::default(),
+            judge: StartJudge::default(),
             publisher,
             state: None,
             since,
@@ -287,6 +291,7 @@ impl Reconciler {
             true => Fact::Unknown("a witness has none".to_owned()),
             false => node.postgres.observer.observe(node.clocks).await,
         };
+        self.judge.inspect(node, &mut postgres).await;
         if let Fact::Known(facts) = &mut postgres {
             self.inspector.inspect(&node.settings, now.mono, facts);
             if node.server.remember(facts) {
@@ -441,13 +446,10 @@ async fn prepare_settings(node: &AgentState) {
     if let Err(error) = act::upgrade_module(node).await {
         warn!("the server module can't be installed: {error:#}");
     }
-    let settings = node.settings.clone();
-    // It runs the server's program once, which takes a moment.
-    let needed = tokio::task::spawn_blocking(move || needed_now(&settings)).await;
-    match needed {
-        Ok(Ok(needed)) => node.postgres.observer.compare_settings_with(needed).await,
-        Ok(Err(error)) => warn!("the settings can't be checked: {error}"),
-        Err(error) => warn!("the settings can't be checked: {error}"),
+    let _alone = node.config.writing.lock().await;
+    match blocking(node, needed_now).await {
+        Ok(needed) => node.postgres.observer.compare_settings_with(needed).await,
+        Err(error) => warn!("the settings can't be checked: {error:#}"),
     }
 }
 

@@ -41,6 +41,9 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
             format!("restoring the backup: {step}"),
         )];
     }
+    if refused_token(node).is_some() {
+        founding_waiting.retain(|it| it.kind != "expect");
+    }
     StatusInputs {
         answered_by: AnsweredBy {
             node: node.id(),
@@ -131,6 +134,8 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
                     .to_owned(),
         });
     }
+    findings.extend(refused_token(node));
+    findings.extend(crate::daemon::config::findings(node));
     findings.extend(long_lived_token(node));
     findings.extend(unproven(node));
     findings.extend(node.for_failover.failover.refusal().map(|it| it.finding()));
@@ -271,6 +276,30 @@ const LONG_MS: i64 = 48 * 3600 * 1000;
 
 /// Where credentials are that systemd hands over: no other program can read them (systemd.exec).
 const CREDENTIALS: &str = "/run/credentials";
+
+/// The members refuse the token with which this node is to join.
+fn refused_token(node: &DaemonContext) -> Option<Finding> {
+    let why = node
+        .for_cluster
+        .formation
+        .token_refusal(node.clocks.mono())?;
+    let (_, path) = node.for_cluster.trust.token_file.as_ref()?;
+    let install = match path.starts_with(CREDENTIALS) {
+        true => "write it to /etc/pgaa/token here, and set cluster.token_file to that, because the credential wins otherwise".to_owned(),
+        false => format!("write it to {} here", path.display()),
+    };
+    node.cluster.with_roster(|_| ()).is_none().then(|| Finding {
+        severity: Health::Critical,
+        code: FindingCode::TokenRefused.into(),
+        text: format!(
+            "this node can't join with its {}",
+            why.split(';').next().unwrap_or(&why)
+        ),
+        command: format!(
+            "pgaa-agent token create, on a member; {install}; then systemctl restart pgaa-agent"
+        ),
+    })
+}
 
 /// A remark on a token that lies readable, here and in the user-data, and stays valid for long.
 fn long_lived_token(node: &DaemonContext) -> Option<Finding> {

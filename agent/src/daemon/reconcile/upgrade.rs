@@ -38,7 +38,7 @@ pub async fn migrate(node: &DaemonContext) -> anyhow::Result<()> {
         // Migrations create event triggers.
         node.postgres.ddl.drop_code_guard().await?;
     }
-    if postgres::refresh_access(&node.settings)?.any() {
+    if postgres::refresh_access(&node.config.loaded().settings)?.any() {
         node.postgres.instance.reload_conf().await?;
     }
     Ok(())

@@ -4,6 +4,7 @@
 //! `set_x()`, `replace_x()` and `modify_x()` notify the subscribers; `update_x()` does so if its closure returns true.
 
 use super::cluster::ClusterState;
+use super::config::LiveConfig;
 use super::context::CommonHandles;
 use super::periodic::FailingJobs;
 use super::server::ServerState;
@@ -30,8 +31,10 @@ const IDLE_POLL: Duration = Duration::from_secs(10);
 
 /// One agent.
 pub struct AgentState {
-    /// The configuration.
+    /// The configuration with which the agent has started.
     pub settings: Settings,
+    /// The one for PostgreSQL's files, which may be newer.
+    pub config: LiveConfig,
     /// The time.
     pub clocks: Clocks,
     /// What happened.
@@ -143,6 +146,11 @@ impl AgentState {
 
     pub fn watch_status(&self) -> watch::Receiver<Arc<StatusReport>> {
         self.status.subscribe()
+    }
+
+    /// Keeps the last report readable after this agent has ended.
+    pub fn status_sender(&self) -> watch::Sender<Arc<StatusReport>> {
+        self.status.clone()
     }
 
     pub fn set_status(&self, status: Arc<StatusReport>) {

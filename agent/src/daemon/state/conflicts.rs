@@ -62,7 +62,15 @@ impl ConflictState {
     }
 
     pub fn note_error(&self, failure: &Failure) {
-        let words = format!("{} {}", failure.message, failure.detail);
+        // pglogical quotes the whole command, with all its options, before the sender's error.
+        let error = failure
+            .message
+            .split_once("\"START_REPLICATION ")
+            .and_then(|(_, rest)| rest.split_once(")\": "));
+        let message = error.map_or(failure.message.as_str(), |(_, error)| {
+            error.trim_start_matches("ERROR:")
+        });
+        let words = format!("{message} {}", failure.detail);
         let words: Vec<&str> = words.split_whitespace().collect();
         self.errors
             .lock()

@@ -82,6 +82,11 @@ context!(
     FailoverHandles { copier: Copier, home: Home, instance: Instance, replication: Replication }
 );
 
+context!(ConfigContext {
+    for_cluster: ClusterContext,
+    for_failover: FailoverContext
+});
+
 context!(
     BackupContext { backups: Backups }
     BackupHandles { archive: Archive }
@@ -123,6 +128,7 @@ context!(
         for_rows: RowsContext,
         for_schema: SchemaContext,
         for_conflicts: ConflictsContext,
+        for_config: ConfigContext,
         for_join: JoinContext,
         for_health: HealthContext,
     }

@@ -1,13 +1,21 @@
 //! How this node founds a cluster or enrols in one.
 
-use crate::peer::PairingClient;
+use crate::peer::{PairingClient, PairingError, Refusal};
 use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::founding::Founding;
 use pgaa_core::ids::NodeId;
+use pgaa_core::time::Mono;
 use std::collections::BTreeSet;
+use std::time::Duration;
 use tokio::sync::futures::Notified;
 use tokio::sync::watch::Ref;
 use tokio::sync::{Notify, watch};
+
+/// No waiting cures these.
+const FINAL_REFUSALS: [&str; 3] = ["expired_token", "revoked_token", "used_up_token"];
+
+/// A refused node asks again sooner.
+const REFUSAL_FRESH: Duration = Duration::from_secs(30);
 
 /// How the restore of a new machine goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +33,8 @@ pub struct Formation {
     founding: Mutex<Founding>,
     /// Removed nodes that have called since the last exchange period.
     removed_callers: Mutex<BTreeSet<NodeId>>,
+    /// When a member has last refused this node's token, and how.
+    token_refusal: Mutex<Option<(Mono, Refusal)>>,
     problem: watch::Sender<Option<String>>,
     restore: watch::Sender<Option<RestoreProgress>>,
     /// Notified when a question or an answer has come in.
@@ -39,6 +49,7 @@ impl Formation {
             pairing,
             founding: Mutex::new(founding),
             removed_callers: Default::default(),
+            token_refusal: Mutex::default(),
             problem: Default::default(),
             restore: Default::default(),
             woken: Default::default(),
@@ -78,6 +89,25 @@ impl Formation {
 
     pub fn wake(&self) {
         self.woken.notify_one();
+    }
+
+    /// Notes how a pairing has ended.
+    pub fn note_pairing(&self, error: Option<&PairingError>, now: Mono) {
+        match error {
+            None => *self.token_refusal.lock() = None,
+            Some(PairingError::Refused { refusal, .. })
+                if FINAL_REFUSALS.contains(&refusal.code.as_str()) =>
+            {
+                *self.token_refusal.lock() = Some((now, refusal.clone()));
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Why the members refuse this node's token.
+    pub fn token_refusal(&self, now: Mono) -> Option<String> {
+        let (at, refusal) = self.token_refusal.lock().clone()?;
+        (now.since(at) < REFUSAL_FRESH).then_some(refusal.message)
     }
 
     pub fn woken(&self) -> Notified<'_> {

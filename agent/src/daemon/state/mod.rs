@@ -4,6 +4,7 @@ pub mod agent;
 pub mod backups;
 pub mod clock_pairs;
 pub mod cluster;
+pub mod config;
 pub mod conflicts;
 pub mod context;
 pub mod failover;

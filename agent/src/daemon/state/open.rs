@@ -3,10 +3,11 @@
 use super::agent::AgentState;
 use super::backups::Backups;
 use super::cluster::ClusterState;
+use super::config::LiveConfig;
 use super::conflicts::ConflictState;
 use super::context::{
-    BackupContext, ClockContext, ClusterContext, ConflictsContext, DaemonContext, FailoverContext,
-    HealthContext, JoinContext, RowsContext, SchemaContext,
+    BackupContext, ClockContext, ClusterContext, ConfigContext, ConflictsContext, DaemonContext,
+    FailoverContext, HealthContext, JoinContext, RowsContext, SchemaContext,
 };
 use super::formation::Formation;
 use super::home_lease::HomeLeaseState;
@@ -22,7 +23,6 @@ use super::store::Store;
 use super::trust::{TrustState, known_keys};
 use crate::backup::PgBackRest;
 use crate::clock::Clocks;
-use crate::config::Settings;
 use crate::durable;
 use crate::events::Events;
 use crate::peer::{PairingClient, Peers};
@@ -36,9 +36,9 @@ use tokio::sync::watch;
 
 impl DaemonContext {
     /// The state that the tasks start from.
-    pub fn open(settings: Settings, clocks: Clocks) -> anyhow::Result<DaemonContext> {
-        let postgres = Postgres::new(&settings);
-        let agent = Arc::new(open_agent(settings, clocks, &postgres)?);
+    pub fn open(config: LiveConfig, clocks: Clocks) -> anyhow::Result<DaemonContext> {
+        let postgres = Postgres::new(&config.loaded().settings);
+        let agent = Arc::new(open_agent(config, clocks, &postgres)?);
         let directory = &agent.settings.paths.state_dir;
         let join_lease = Arc::new(JoinLease::open(directory)?);
         let skew = Arc::new(ClockState::new(agent.store.distrust().unwrap_or_default()));
@@ -67,17 +67,23 @@ impl DaemonContext {
             rows: Arc::clone(&rows),
             skew: Arc::clone(&skew),
         });
+        let for_failover = Arc::new(FailoverContext {
+            agent: Arc::clone(&agent),
+            postgres: (&postgres).into(),
+            failover: Arc::default(),
+            home_lease: Arc::new(HomeLeaseState::open(directory, agent.id(), clocks.mono())?),
+        });
         Ok(DaemonContext {
             for_clock: Arc::new(ClockContext {
                 agent: Arc::clone(&agent),
                 skew: Arc::clone(&skew),
             }),
-            for_failover: Arc::new(FailoverContext {
+            for_config: Arc::new(ConfigContext {
                 agent: Arc::clone(&agent),
-                postgres: (&postgres).into(),
-                failover: Arc::default(),
-                home_lease: Arc::new(HomeLeaseState::open(directory, agent.id(), clocks.mono())?),
+                for_cluster: Arc::clone(&for_cluster),
+                for_failover: Arc::clone(&for_failover),
             }),
+            for_failover,
             for_backup: Arc::new(BackupContext {
                 agent: Arc::clone(&agent),
                 postgres: (&postgres).into(),
@@ -108,10 +114,11 @@ impl DaemonContext {
 }
 
 fn open_agent(
-    settings: Settings,
+    config: LiveConfig,
     clocks: Clocks,
     postgres: &Postgres,
 ) -> anyhow::Result<AgentState> {
+    let settings = config.loaded().settings.clone();
     let directory = settings.paths.state_dir.clone();
     durable::make_directory(&directory, 0o700)?;
     startup::ensure_no_pending_restore(&directory)?;
@@ -136,6 +143,7 @@ fn open_agent(
         status: watch::Sender::new(Arc::new(report)),
         address: watch::Sender::new(settings.network.advertise),
         settings,
+        config,
         clocks,
         identity,
         store,

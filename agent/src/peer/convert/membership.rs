@@ -1,5 +1,6 @@
 //! What members say to one another of who belongs to the cluster.
 
+use super::config::{mesh_config, mesh_config_out};
 use super::record::{key, key_out};
 use super::roster::{tombstone, tombstone_out};
 use super::{Taken, bad, counted, node, node_out, optional_node, required, uuid, uuid_out};
@@ -77,6 +78,7 @@ fn change(change: wire::MemberChange) -> Taken<MemberChange> {
         link: LineageId(uuid("membership.link", &change.link)?),
         removed: removed.transpose()?,
         keys: change.keys.map(key_change).transpose()?,
+        config: change.config.map(mesh_config).transpose()?,
     })
 }
 
@@ -86,6 +88,7 @@ fn change_out(change: &MemberChange) -> wire::MemberChange {
         link: uuid_out(change.link.0),
         removed: removed.map(|(node, tombstone)| tombstone_out(*node, tombstone)),
         keys: change.keys.as_ref().map(key_change_out),
+        config: change.config.as_ref().map(mesh_config_out),
     }
 }
 

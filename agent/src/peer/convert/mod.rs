@@ -6,6 +6,7 @@
 mod check;
 mod clock;
 mod compare;
+mod config;
 mod home;
 mod join;
 mod keyless;
@@ -23,6 +24,7 @@ pub(super) use check::{check_answer, check_answer_out, check_ask, check_ask_out}
 pub(super) use compare::{
     asks_nothing, compare_answer, compare_answer_out, compare_ask, compare_ask_out,
 };
+pub(super) use config::{applied_config, applied_config_out, configure_ask, configure_ask_out};
 pub(super) use home::{home_answer, home_answer_out, home_ask, home_ask_out};
 pub(super) use join::{
     lease_answer, lease_answer_out, lease_ask, lease_ask_out, step_answer, step_answer_out,

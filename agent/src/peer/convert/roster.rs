@@ -1,5 +1,6 @@
 //! Rosters and what they consist of.
 
+use super::config::{mesh_config, mesh_config_out};
 use super::membership::{key_change, key_change_out};
 use super::record::{record, record_out};
 use super::{
@@ -16,7 +17,8 @@ pub(in crate::peer) fn roster(roster: Option<wire::Roster>) -> Taken<Roster> {
     let roster = required("roster", roster)?;
     let records = counted("roster.records", roster.records)?;
     let tombstones = counted("roster.tombstones", roster.tombstones)?;
-    let lineage = counted("roster.lineage", roster.lineage)?;
+    // It grows with every change of the settings, so only the size of a message bounds it.
+    let lineage = roster.lineage;
     let records: Vec<_> = records.into_iter().map(record).collect::<Taken<_>>()?;
     let (witnesses, records) = records
         .into_iter()
@@ -35,6 +37,11 @@ pub(in crate::peer) fn roster(roster: Option<wire::Roster>) -> Taken<Roster> {
             .map(|entry| Ok((node("tombstone.node", &entry.node)?, tombstone(entry)?)))
             .collect::<Taken<BTreeMap<_, _>>>()?,
         keys: roster.keys.map(key_change).transpose()?,
+        config: roster
+            .config
+            .map(mesh_config)
+            .transpose()?
+            .unwrap_or_default(),
         // Nobody takes another's word for what was seen.
         history: History::default(),
     })
@@ -52,6 +59,7 @@ pub(in crate::peer) fn roster_out(roster: &Roster) -> wire::Roster {
             .map(|(node, t)| tombstone_out(*node, t))
             .collect(),
         keys: roster.keys.as_ref().map(key_change_out),
+        config: (!roster.config.is_initial()).then(|| mesh_config_out(&roster.config)),
     }
 }
 

@@ -283,6 +283,7 @@ impl Maker {
             ..make.record()
         };
         Roster {
+            config: Default::default(),
             witnesses: self
                 .many(witness)
                 .into_iter()
@@ -312,6 +313,7 @@ impl Maker {
 
     fn change(&mut self) -> MemberChange {
         MemberChange {
+            config: None,
             link: LineageId(self.uuid()),
             removed: self.maybe(|make| (make.node(), make.tombstone())),
             keys: self.maybe(Maker::key_change),

@@ -65,6 +65,7 @@ async fn members_exchange_everything_there_is() {
     assert!(order.is_sorted(), "{order:?}");
 
     let change = MemberChange {
+        config: None,
         link: LineageId(Uuid::from_u128(2)),
         removed: None,
         keys: None,

@@ -389,6 +389,13 @@ impl MeshHost for Host {
         Ok(())
     }
 
+    async fn configure(
+        &self,
+        _ask: super::ConfigureAsk,
+    ) -> Result<pgaa_core::mesh_config::AppliedConfig, Refusal> {
+        Ok(Default::default())
+    }
+
     async fn is_silent(&self, _member: NodeId) -> bool {
         false
     }

@@ -5,12 +5,11 @@
 
 use super::conf::split_list;
 use super::provision::OUR_FILE;
-use super::required::{Item, RequiredSettings, Rule};
+use super::required::{Item, RequiredSettings};
+use crate::config::Parameters;
 use crate::postgres::module;
 use pgaa_core::observed::SettingDrift;
-use pgaa_core::server_module::ModuleProblem;
-
-const LIBRARIES: &str = "shared_preload_libraries";
+use pgaa_core::server_module::{LIBRARIES, ModuleProblem};
 
 /// One row of `pg_settings`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -59,6 +58,8 @@ pub struct Audit {
     pub errors: Vec<String>,
     /// Why a restart would not load the server module.
     pub module_problem: Option<ModuleProblem>,
+    /// Is any version of the module loaded? `None` if nothing was compared.
+    pub has_module: Option<bool>,
 }
 
 /// Compares. `files` may be left empty: sources are less exact then.
@@ -69,7 +70,7 @@ pub fn audit(settings: &[SettingRow], files: &[FileRow], needed: &RequiredSettin
             .iter()
             .find(|row| row.name.eq_ignore_ascii_case(name))
     };
-    let pending = settings.iter().filter(|row| row.pending_restart);
+    let pending = settings.iter().filter(|row| is_pending(row, files));
     let mut restart_pending: Vec<String> = pending.map(|row| row.name.clone()).collect();
     let module = module_awaits_restart(settings, files, needed);
     restart_pending.extend((module == Ok(true)).then(|| LIBRARIES.to_owned()));
@@ -91,7 +92,51 @@ pub fn audit(settings: &[SettingRow], files: &[FileRow], needed: &RequiredSettin
         restart_pending,
         errors,
         module_problem: module.err(),
+        has_module: Some(row("pgaa.module_version").is_some()),
     }
+}
+
+fn last_line<'a>(files: &'a [FileRow], name: &str) -> Option<&'a FileRow> {
+    files.iter().rfind(|line| {
+        line.name
+            .as_deref()
+            .is_some_and(|it| it.eq_ignore_ascii_case(name))
+    })
+}
+
+/// PostgreSQL keeps the flag if a line is added and removed again.
+fn is_pending(row: &SettingRow, files: &[FileRow]) -> bool {
+    let is_default_again = !files.is_empty()
+        && row.source != "configuration file"
+        && last_line(files, &row.name).is_none();
+    row.pending_restart && !is_default_again
+}
+
+/// The values of the files, but the running ones where those wait for a restart or are refused.
+#[must_use]
+pub fn working(settings: &[SettingRow], files: &[FileRow]) -> Parameters {
+    let is_applied = |line: &&FileRow| line.error.is_none();
+    let of_line = |line: &FileRow| {
+        Some((
+            line.name.as_ref()?.to_ascii_lowercase(),
+            line.setting.clone()?,
+        ))
+    };
+    let mut working: Parameters = files
+        .iter()
+        .filter(is_applied)
+        .filter_map(of_line)
+        .collect();
+    for row in settings {
+        if last_line(files, &row.name).is_none_or(|line| line.error.is_some()) {
+            let name = row.name.to_ascii_lowercase();
+            match row.source == "configuration file" {
+                true => working.insert(name, row.setting.clone()),
+                false => working.remove(&name),
+            };
+        }
+    }
+    working
 }
 
 /// Does the server have no module or another version of it, and load this agent's at its next start?
@@ -159,20 +204,13 @@ fn restart_corrects(item: &Item, files: &[FileRow]) -> bool {
         .iter()
         .rfind(|line| line.name.as_deref() == Some(item.name));
     let value = last.and_then(|line| line.setting.as_deref());
-    value.is_some_and(|value| item.value.as_deref() == Some(value) || holds(&item.rule, value))
+    value.is_some_and(|value| item.value.as_deref() == Some(value) || item.rule.holds(value))
 }
 
 fn drift(item: &Item, row: Option<&SettingRow>, files: &[FileRow]) -> Option<SettingDrift> {
-    let Some(row) = row else {
-        return Some(SettingDrift {
-            name: item.name.to_owned(),
-            value: String::new(),
-            needed: words(item),
-            source: "not known to the server (is pglogical loaded?)".to_owned(),
-            needs_restart: item.needs_restart,
-        });
-    };
-    if holds(&item.rule, &row.setting) {
+    // A library that isn't loaded is the cause, and is reported once.
+    let row = row?;
+    if item.rule.holds(&row.setting) {
         return None;
     }
     let unit = match row.unit.as_deref() {
@@ -183,35 +221,10 @@ fn drift(item: &Item, row: Option<&SettingRow>, files: &[FileRow]) -> Option<Set
     Some(SettingDrift {
         name: row.name.clone(),
         value: format!("{}{unit}", row.setting),
-        needed: words(item),
+        needed: item.in_words(),
         source: source(row, files),
         needs_restart: row.context == "postmaster",
     })
-}
-
-/// Is `setting` right?
-fn holds(rule: &Rule, setting: &str) -> bool {
-    let number = || setting.parse::<i64>().ok();
-    match rule {
-        Rule::OneOf(values) => values
-            .iter()
-            .any(|value| value.eq_ignore_ascii_case(setting)),
-        Rule::AtLeast(least) => number().is_some_and(|number| number >= *least),
-        Rule::AtLeastOrZero(least) => number().is_some_and(|n| n == 0 || n >= *least),
-        Rule::Includes(element) => {
-            let same = |entry: &String| entry.rsplit('/').next() == Some(element.as_str());
-            split_list(setting).iter().any(same)
-        }
-    }
-}
-
-fn words(item: &Item) -> String {
-    match (&item.rule, &item.value) {
-        (Rule::OneOf(_), Some(value)) => value.clone(),
-        (Rule::OneOf(values), None) => values.join(" or "),
-        (Rule::AtLeast(least) | Rule::AtLeastOrZero(least), _) => format!("at least {least}"),
-        (Rule::Includes(element), _) => format!("a list with {element}"),
-    }
 }
 
 /// Where the value comes from, for people.
@@ -248,6 +261,7 @@ fn place(file: &str, line: i32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::postgres::instance::required::Rule;
 
     fn item(name: &'static str, rule: Rule) -> Item {
         Item {
@@ -280,7 +294,11 @@ mod tests {
             ..FileRow::default()
         }];
         let with = |version| audit(&[row("pgaa.module_version", version)], &files, &needed);
-        assert_eq!(with(module::VERSION), Audit::default());
+        let current = Audit {
+            has_module: Some(true),
+            ..Audit::default()
+        };
+        assert_eq!(with(module::VERSION), current);
         assert_eq!(with("0").restart_pending, [LIBRARIES]);
     }
 
@@ -288,6 +306,7 @@ mod tests {
     fn a_removed_line_that_needs_a_restart_is_no_error() {
         let settings = [SettingRow {
             pending_restart: true,
+            source: "configuration file".to_owned(),
             ..row("port", "5433")
         }];
         let error = "parameter \"port\" cannot be changed without restarting the server";
@@ -297,6 +316,7 @@ mod tests {
         }];
         let expected = Audit {
             restart_pending: vec!["port".to_owned()],
+            has_module: Some(false),
             ..Audit::default()
         };
         assert_eq!(
@@ -307,6 +327,7 @@ mod tests {
 
     #[test]
     fn rules_hold_or_not() {
+        let holds = Rule::holds;
         let one = |words: &[&str]| Rule::OneOf(words.iter().map(|w| (*w).to_owned()).collect());
         let list = Rule::Includes("pglogical".to_owned());
         assert!(holds(&one(&["on", "always"]), "ON"));
@@ -326,9 +347,8 @@ mod tests {
         size.value = Some("900MB".to_owned());
         let rule = Rule::OneOf(vec!["error".to_owned()]);
         let needed = RequiredSettings {
-            module: None,
             items: vec![size, item("pglogical.conflict_resolution", rule)],
-            notes: Vec::new(),
+            ..RequiredSettings::default()
         };
         let line = |name: &str, setting: &str| FileRow {
             name: Some(name.to_owned()),
@@ -340,9 +360,11 @@ mod tests {
             line("pglogical.conflict_resolution", "error"),
         ];
         let mut libraries = row("shared_preload_libraries", "");
+        libraries.source = "configuration file".to_owned();
         let size = row("max_slot_wal_keep_size", "-1");
+        let resolution = row("pglogical.conflict_resolution", "apply_remote");
         let differences = |libraries: &SettingRow, files: &[FileRow]| {
-            let settings = [libraries.clone(), size.clone()];
+            let settings = [libraries.clone(), size.clone(), resolution.clone()];
             audit(&settings, files, &needed).drifts.len()
         };
         assert_eq!(differences(&libraries, &files), 2, "no restart is due");
@@ -355,7 +377,6 @@ mod tests {
     #[test]
     fn each_difference_names_its_source() {
         let needed = RequiredSettings {
-            module: None,
             items: vec![
                 item("wal_level", Rule::OneOf(vec!["logical".to_owned()])),
                 item("max_wal_senders", Rule::AtLeast(20)),
@@ -366,7 +387,7 @@ mod tests {
                 ),
                 item("archive_mode", Rule::OneOf(vec!["on".to_owned()])),
             ],
-            notes: Vec::new(),
+            ..RequiredSettings::default()
         };
         let mut auto = row("max_wal_senders", "7");
         auto.context = "postmaster".to_owned();
@@ -410,8 +431,6 @@ mod tests {
                 "max_replication_slots=10 needs at least 20: before the restart that '9' (/c/90-pgaa.conf:4) \
                  waits for",
                 "max_wal_senders=7 needs at least 20: ALTER SYSTEM (postgresql.auto.conf:3)",
-                "pglogical.conflict_resolution= needs error: not known to the server (is pglogical \
-                 loaded?)",
             ],
             "wal_level is missing: its restart corrects it"
         );

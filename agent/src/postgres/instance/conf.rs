@@ -28,6 +28,12 @@ impl Assigned {
     pub fn place(&self) -> String {
         format!("{}:{}", self.file.display(), self.line)
     }
+
+    /// Has `ALTER SYSTEM` written it?
+    #[must_use]
+    pub fn is_by_alter_system(&self) -> bool {
+        self.file.ends_with("postgresql.auto.conf")
+    }
 }
 
 /// The configuration files can't be read.
@@ -81,6 +87,24 @@ impl Files {
             .iter()
             .filter(|(_, assigned)| assigned.file != ours);
         others.cloned().collect()
+    }
+
+    /// What holds in the end for each setting.
+    #[must_use]
+    pub fn effective(&self) -> BTreeMap<String, Assigned> {
+        self.lines.iter().cloned().collect()
+    }
+
+    /// Every line that sets `name`.
+    pub fn assignments<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Assigned> {
+        let named = self.lines.iter().filter(move |(other, _)| other == name);
+        named.map(|(_, assigned)| assigned)
+    }
+
+    /// Every file that was read, in order.
+    #[must_use]
+    pub fn paths(&self) -> &[PathBuf] {
+        &self.read
     }
 
     fn read_file(&mut self, path: &Path, required: bool, depth: usize) -> Result<(), ConfError> {
@@ -209,6 +233,13 @@ pub fn quote(value: &str) -> String {
     }
     quoted.push('\'');
     quoted
+}
+
+/// Parameters as the lines of a configuration file.
+#[must_use]
+pub fn lines(parameters: &BTreeMap<String, String>) -> String {
+    let line = |(name, value): (&String, &String)| format!("{name} = {}\n", quote(value));
+    parameters.iter().map(line).collect()
 }
 
 /// The elements of a list setting: separated by commas, double quotes keep one together.

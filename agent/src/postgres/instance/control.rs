@@ -1,10 +1,14 @@
 //! What the running server is told to do as a whole.
 
+use super::audit::{self, Audit, FileRow, SettingRow};
+use super::required::RequiredSettings;
+use crate::config::Parameters;
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{self, SqlError, sql};
+use crate::postgres::client::session::{self, Session, SqlError, column, sql};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio_postgres::Row;
 
 /// The running server, and the sessions in it.
 pub struct Instance {
@@ -20,6 +24,53 @@ impl Instance {
             .await?;
         self.pool.note_change();
         Ok(())
+    }
+
+    /// The values with which the server runs, as its files would have to set them.
+    pub async fn working_parameters(&self) -> Result<Parameters, SqlError> {
+        let (settings, files) = setting_rows(&self.any_session().await?).await?;
+        Ok(audit::working(&settings, &files))
+    }
+
+    /// Compares the server with what is needed, now.
+    pub async fn audit(&self, needed: &RequiredSettings) -> Result<Audit, SqlError> {
+        let (settings, files) = setting_rows(&self.any_session().await?).await?;
+        Ok(audit::audit(&settings, &files, needed))
+    }
+
+    /// The lines of pg_hba.conf with which the server would not start. Until a reload, TLS may still be off.
+    pub async fn access_errors(&self) -> Result<Vec<String>, SqlError> {
+        let mut errors = self
+            .any_session()
+            .await?
+            .written(&sql!(shared "hba_errors"), &[])
+            .await?;
+        errors.retain(|error| !error.ends_with("SSL is disabled"));
+        Ok(errors)
+    }
+
+    /// The mesh's database may not exist yet.
+    async fn any_session(&self) -> Result<Session, SqlError> {
+        Session::open(&self.pool.place, "postgres", Purpose::Look).await
+    }
+
+    /// Keeps the settings that a restored mesh inherits in the database, and so in its backups.
+    pub async fn store_mesh_config(&self, json: &str) -> Result<(), SqlError> {
+        self.pool
+            .pooled(Purpose::Change)
+            .rows(&sql!("mesh_config_store"), &[&json])
+            .await
+            .map(drop)
+    }
+
+    /// What a restored database has of them.
+    pub async fn stored_mesh_config(&self) -> Result<Option<String>, SqlError> {
+        let sql = sql!("mesh_config");
+        column(
+            sql.name,
+            &self.pool.pooled(Purpose::Look).row(&sql, &[]).await?,
+            0,
+        )
     }
 
     /// Writes a checkpoint.
@@ -67,4 +118,45 @@ impl Instance {
         let ended: i64 = session::column(sql.name, &row, 0)?;
         Ok(ended.unsigned_abs())
     }
+}
+
+/// `pg_settings` and `pg_file_settings`. The files come first: reading them marks what waits for a restart, also before a reload.
+pub(in crate::postgres) async fn setting_rows(
+    session: &Session,
+) -> Result<(Vec<SettingRow>, Vec<FileRow>), SqlError> {
+    let (settings, files) = (sql!("settings"), sql!("file_settings"));
+    let lines = session.rows(&files, &[]).await?;
+    let rows = session.rows(&settings, &[]).await?;
+    Ok((
+        rows.iter()
+            .map(|row| setting(settings.name, row))
+            .collect::<Result<_, _>>()?,
+        lines
+            .iter()
+            .map(|row| file_line(files.name, row))
+            .collect::<Result<_, _>>()?,
+    ))
+}
+
+fn setting(what: &'static str, row: &Row) -> Result<SettingRow, SqlError> {
+    Ok(SettingRow {
+        name: column(what, row, 0)?,
+        setting: column(what, row, 1)?,
+        unit: column(what, row, 2)?,
+        context: column(what, row, 3)?,
+        source: column(what, row, 4)?,
+        sourcefile: column(what, row, 5)?,
+        sourceline: column(what, row, 6)?,
+        pending_restart: column(what, row, 7)?,
+    })
+}
+
+fn file_line(what: &'static str, row: &Row) -> Result<FileRow, SqlError> {
+    Ok(FileRow {
+        sourcefile: column(what, row, 0)?,
+        sourceline: column(what, row, 1)?,
+        name: column(what, row, 2)?,
+        setting: column(what, row, 3)?,
+        error: column(what, row, 4)?,
+    })
 }

@@ -75,7 +75,7 @@ impl AccessFiles {
     /// Finds them; an operator may have moved them (`hba_file`, `ident_file`).
     pub fn of(postgres: &PostgresSettings) -> Result<AccessFiles, ConfError> {
         let files = Files::read(&postgres.config_dir, &postgres.data_dir)?;
-        let set = files.foreign(Path::new(""));
+        let set = files.effective();
         let path = |setting: &str, name: &str| match set.get(setting) {
             Some(assigned) => postgres.data_dir.join(&assigned.value),
             None => postgres.config_dir.join(name),
@@ -155,6 +155,7 @@ fn set_files(
         mesh_role: &postgres.mesh_role,
         superuser: &postgres.superuser,
         clients: &postgres.clients,
+        rules: &postgres.access_rules,
     };
     let files = AccessFiles::of(postgres)?;
     if !files.hba.exists() {

@@ -34,6 +34,8 @@ pub struct Who<'a> {
     pub superuser: &'a str,
     /// Networks from which roles may log in to the database with a password.
     pub clients: &'a [String],
+    /// The operator's lines for all nodes.
+    pub rules: &'a [String],
 }
 
 /// pg_hba.conf can't be written.
@@ -75,7 +77,7 @@ pub fn gate_lines(gate: Gate, who: Who<'_>, local_login: bool) -> Result<String,
         Gate::Open => OPEN_SIGN,
     };
     let mut lines = vec![sign.to_owned()];
-    if local_login || gate == Gate::Shut {
+    if local_login || gate == Gate::Shut || !who.rules.is_empty() {
         lines.push(format!("local   all {superuser} peer map={LOCAL_MAP}"));
     }
     lines.push(format!("hostssl {database} {mesh} all cert map={MESH_MAP}"));
@@ -87,6 +89,7 @@ pub fn gate_lines(gate: Gate, who: Who<'_>, local_login: bool) -> Result<String,
             lines.push(format!("host    {database} all all reject"));
         }
         Gate::Open => {
+            lines.extend_from_slice(who.rules);
             let clients = who.clients.iter();
             lines.extend(
                 clients.map(|network| format!("hostssl {database} all {network} scram-sha-256")),
@@ -214,6 +217,7 @@ mod tests {
         mesh_role: "pgaa_mesh",
         superuser: "postgres",
         clients: &[],
+        rules: &[],
     };
 
     #[test]

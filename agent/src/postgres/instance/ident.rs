@@ -51,6 +51,7 @@ mod tests {
             mesh_role: "mesh",
             superuser: "postgres",
             clients: &[],
+            rules: &[],
         };
         let lines = ident_lines(&members, &users, who).unwrap();
         assert_eq!(

@@ -118,6 +118,7 @@ mod tests {
         mesh_role: "pgaa_mesh",
         superuser: "postgres",
         clients: &[],
+        rules: &[],
     };
 
     /// PostgreSQL never runs as root: there the files are somebody else's.

@@ -12,9 +12,9 @@ use super::layout::LayoutKind;
 use super::owner::{Owner, OwnerError};
 use super::required::{Note, RequiredSettings, SettingInputs, needed};
 use super::server::{InitFlush, Server, ServerError, is_instance};
+use super::{held, sizing};
 use crate::clock::Clocks;
-use crate::config::Settings;
-use crate::config::distribution_version;
+use crate::config::{Parameters, Settings, distribution_version};
 use crate::durable::{self, DurableError};
 use crate::postgres::instance::library::{self, Library};
 use crate::trust::credentials::{CredentialsError, TlsFiles};
@@ -97,6 +97,9 @@ pub enum ProvisionError {
     /// The data directory holds something else.
     #[error("{} is not empty and holds no PostgreSQL cluster: empty it, or set postgres.data_dir", .0.display())]
     NotEmpty(PathBuf),
+    /// PostgreSQL can't be asked about parameters.
+    #[error("a directory in which PostgreSQL checks its parameters can't be prepared")]
+    Trial(#[source] io::Error),
     /// The disk can't be looked at.
     #[error("cannot see how full the disk of {} is", path.display())]
     Disk {
@@ -147,6 +150,10 @@ pub fn provision(settings: &Settings) -> Result<ProvisionReport, ProvisionError>
     let mut done = Vec::new();
     let created = ensure_cluster(settings, &server, &mut done)?;
     done.extend(install_module(settings, server.owner())?);
+    if is_new_node {
+        done.extend(sizing::size_new_server(settings, server.owner())?);
+    }
+    done.extend(held::vet(settings)?);
     let (needed, written) = write_conf(settings)?;
     done.extend(written);
     let gate = write_gate(settings, &server, created, &mut done)?;
@@ -203,8 +210,11 @@ pub fn refresh(settings: &Settings, instance: &str) -> Result<Vec<String>, Provi
     }
     // The settings must be right even if the library can't be copied.
     let installed = install_module(settings, server.owner());
+    let vetted = held::vet(settings);
     let (_, mut done) = write_conf(settings)?;
+    held::note_attempt(settings)?;
     done.extend(installed?);
+    done.extend(vetted?);
     Ok(done)
 }
 
@@ -248,8 +258,28 @@ pub fn standbys_file(settings: &Settings) -> PathBuf {
     settings.paths.state_dir.join("synchronous-standbys")
 }
 
+/// The file that exists while this node admits applications only with the server module.
+#[must_use]
+pub fn module_required_file(settings: &Settings) -> PathBuf {
+    settings.paths.state_dir.join("module-required")
+}
+
+/// Has `provision` run?
+#[must_use]
+pub fn is_provisioned(settings: &Settings) -> bool {
+    settings.postgres.config_dir.join(OUR_FILE).exists()
+}
+
 /// What is needed on this server now; for the comparison with what it runs with.
 pub fn needed_now(settings: &Settings) -> Result<RequiredSettings, ProvisionError> {
+    needed_with(settings, &held::usable_parameters(settings)?)
+}
+
+/// The same with these `[parameters]`.
+pub fn needed_with(
+    settings: &Settings,
+    parameters: &Parameters,
+) -> Result<RequiredSettings, ProvisionError> {
     let server = Server::new(&settings.postgres)?;
     let defaults = server.defaults()?;
     let config_dir = &settings.postgres.config_dir;
@@ -273,6 +303,10 @@ pub fn needed_now(settings: &Settings) -> Result<RequiredSettings, ProvisionErro
         disk,
         defaults: &defaults,
         module: &Library::find(settings, server.owner())?.preload(server.owner())?,
+        requires_module: server
+            .owner()
+            .act(|| module_required_file(settings).exists())?,
+        parameters,
         foreign: &files.foreign(&ours),
         backstop_bytes: written_backstop(&String::from_utf8_lossy(&written)),
     }))
@@ -289,12 +323,12 @@ fn written_backstop(ours: &str) -> Option<u64> {
 }
 
 const DEBIAN_HEADER: &str = "\
-# Written by pgaa-agent; what is changed here is lost. A setting in a file of this directory
-# that sorts later (99-local.conf) overrides it; `pgaa-agent status` shows what is overridden.
+# Written by pgaa-agent; what is changed here is lost. `pgaa-agent config set` changes a parameter on all nodes.
+# A file of this directory that sorts later (99-local.conf) overrides this one; `pgaa-agent status` shows where that harms.
 ";
 const BARE_HEADER: &str = "\
-# Written by pgaa-agent; what is changed here is lost. A setting below the include line at the
-# end of postgresql.conf overrides it; `pgaa-agent status` shows what is overridden.
+# Written by pgaa-agent; what is changed here is lost. `pgaa-agent config set` changes a parameter on all nodes.
+# A setting below the include line in postgresql.conf overrides this file; `pgaa-agent status` shows where that harms.
 ";
 
 fn render(needed: &RequiredSettings, header: &str) -> String {
@@ -309,7 +343,10 @@ fn render(needed: &RequiredSettings, header: &str) -> String {
             );
         }
     }
-    text
+    if !needed.parameters.is_empty() {
+        text += "\n# [parameters]; `pgaa-agent config show` names their sources\n";
+    }
+    text + &conf::lines(&needed.parameters)
 }
 
 /// Makes PostgreSQL read our file where nothing includes it yet.

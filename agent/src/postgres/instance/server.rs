@@ -134,6 +134,28 @@ pub fn restart(settings: &Settings) -> Result<Restart, ServerError> {
     server.restart(RESTART_MAX).map(|()| Restart::Done)
 }
 
+/// One run of the server, as its lock file describes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Postmaster {
+    /// Its process ID and the time of its start.
+    pub identity: String,
+    /// Does it accept connections?
+    pub is_ready: bool,
+}
+
+impl Postmaster {
+    /// `None` if no server runs or starts. One that was killed leaves its file.
+    #[must_use]
+    pub fn of(postgres: &PostgresSettings) -> Option<Postmaster> {
+        let text = fs::read_to_string(postgres.data_dir.join("postmaster.pid")).ok()?;
+        let line = |number: usize| text.lines().nth(number).unwrap_or_default().trim();
+        Some(Postmaster {
+            identity: format!("{} {}", line(0), line(2)),
+            is_ready: line(7) == "ready",
+        })
+    }
+}
+
 /// Is this instance of systemd's template (15-main) the cluster of the mesh?
 #[must_use]
 pub fn is_instance(settings: &Settings, instance: &str) -> bool {
@@ -348,13 +370,43 @@ impl Server {
             Ok(_) => Ok(()),
             Err(source) => Err(ServerError::Program {
                 source,
-                log: self.log_tail(),
+                log: self.log_tails().join("\n"),
             }),
         }
     }
 
-    /// The end of the server's newest log file, as far as one can be found.
-    fn log_tail(&self) -> String {
+    /// Has it read its files again, by a signal: that needs no session.
+    pub fn reload(&self) -> Result<(), ServerError> {
+        if self.status()? == Status::Running {
+            let mut command = self.program("pg_ctl");
+            run(
+                command
+                    .args(["reload", "--pgdata"])
+                    .arg(&self.postgres.data_dir),
+                ASK_MAX,
+            )?;
+        }
+        Ok(())
+    }
+
+    /// The last error in its log that has ended a process.
+    #[must_use]
+    pub fn last_fatal_error(&self) -> String {
+        let log = self.log_tails().into_iter().next().unwrap_or_default();
+        let is_of_a_client = |text: &&str| {
+            text.starts_with("terminating") || text.starts_with("the database system is")
+        };
+        let mut errors = log
+            .lines()
+            .filter_map(|line| Some(line.split_once("FATAL:  ")?.1));
+        errors
+            .rfind(|text| !is_of_a_client(text))
+            .unwrap_or("its log has the reason")
+            .to_owned()
+    }
+
+    /// The ends of the log of the server's start and of its newest log, as far as they can be found.
+    fn log_tails(&self) -> Vec<String> {
         let data_dir = &self.postgres.data_dir;
         let read = self.owner.act(|| {
             // "stderr log/postgresql-Fri.log", written by the logging collector.
@@ -373,21 +425,27 @@ impl Server {
                 let bytes = fs::read(data_dir.join(file)).ok()?;
                 Some(tail(&String::from_utf8_lossy(&bytes)))
             });
-            texts
-                .filter(|text| !text.is_empty())
-                .collect::<Vec<_>>()
-                .join("\n")
+            texts.filter(|text| !text.is_empty()).collect::<Vec<_>>()
         });
         read.unwrap_or_default()
     }
 
     /// The parameters that this version knows, with their defaults. Any other is fatal in a configuration file.
     pub fn defaults(&self) -> Result<BTreeMap<String, String>, ServerError> {
+        self.describe(4)
+    }
+
+    /// The same with the context of each, such as "postmaster".
+    pub fn contexts(&self) -> Result<BTreeMap<String, String>, ServerError> {
+        self.describe(1)
+    }
+
+    fn describe(&self, column: usize) -> Result<BTreeMap<String, String>, ServerError> {
         // Needs no cluster, unlike `postgres -C`, and so works before there is one.
         let printed = run(self.program("postgres").arg("--describe-config"), ASK_MAX)?;
         let parameter = |line: &str| {
             let mut fields = line.split('\t').map(str::to_owned);
-            Some((fields.next()?, fields.nth(3)?))
+            Some((fields.next()?, fields.nth(column - 1)?))
         };
         Ok(printed.lines().filter_map(parameter).collect())
     }

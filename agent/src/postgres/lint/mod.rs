@@ -173,6 +173,10 @@ const UNPINNED: &[(&str, &str)] = &[
         "postgres/checkup/mod.rs",
         "any server, with the path set for one read-only transaction",
     ),
+    (
+        "daemon/config/connection.rs",
+        "only printed, for applications",
+    ),
     ("demo/rows.rs", "an application, as an ordinary role"),
     ("postgres/client/pinned.rs", "the settings themselves"),
 ];

@@ -62,6 +62,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0035_copy_steps",
     "0036_merge",
     "0037_upkeep",
+    "0038_mesh_config",
 ];
 
 #[cfg(test)]

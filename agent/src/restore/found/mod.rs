@@ -14,12 +14,13 @@ use super::bring::{RestoreRequest, bring, check, in_words};
 use super::choice::RestoreSource;
 use super::scratch::{RestorePurpose, Scratch};
 use super::side::RestoredInstance;
-use crate::config::Settings;
+use crate::config::{Settings, mesh};
 use crate::durable;
 use crate::failpoint;
 use crate::postgres::instance::server::{self, Server};
 use anyhow::{Context, bail};
 use jiff::Timestamp;
+use pgaa_core::mesh_config::MeshConfig;
 use pgaa_core::restore::Target;
 use pgaa_core::restore::found::{MeshRestoreState, RestoreStep, Role};
 use pgaa_core::time::Wall;
@@ -106,6 +107,7 @@ impl MeshRestore {
             past: Some((request.source.target, request.source.stanza)),
             mesh: request.source.mesh,
             typed: request.typed,
+            config: MeshConfig::default(),
         };
         let restore = MeshRestore {
             replaces: earlier.map(Box::new),
@@ -261,13 +263,17 @@ impl MeshRestore {
         }
     }
 
-    async fn restore(&self, told: Told<'_>) -> anyhow::Result<()> {
+    async fn restore(&mut self, told: Told<'_>) -> anyhow::Result<()> {
         let side = bring(&self.settings, &self.request(), told).await?;
         if !side.postgres().archive.is_of_a_mesh().await? {
             bail!(
                 "{:?} is not the database that the backup's mesh has replicated: correct postgres.database",
                 self.settings.policy.database
             );
+        }
+        if let Some(json) = side.postgres().instance.stored_mesh_config().await? {
+            self.journey.config =
+                serde_json::from_str(&json).context("the backup's settings can't be read")?;
         }
         Ok(())
     }
@@ -306,6 +312,10 @@ impl MeshRestore {
                 record.system_identifier = manifest.stanza.parts().map(|(_, system)| system);
                 record.ancestors.clone_from(&manifest.ancestors);
             })?;
+            // A node that has settings of the old mesh has newer ones, and those of the backups.
+            if !self.journey.config.is_initial() && mesh::read(&self.places.state)?.is_initial() {
+                mesh::store(&self.places.state, &self.journey.config)?;
+            }
             self.places.install_restored()?;
         }
         self.discard_copy()

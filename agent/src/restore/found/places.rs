@@ -141,14 +141,18 @@ impl Places {
     }
 }
 
-/// Moves an identity's files from one directory to another. Those of restores stay.
+/// Moves an identity's files from one directory to another. Those of restores stay, and so do the mesh's settings.
 pub(super) fn move_identity(from: &Path, to: &Path) -> anyhow::Result<()> {
     durable::make_directory(to, 0o700)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let name = entry.file_name();
         let text = name.to_string_lossy();
-        if text != FILE && !text.starts_with(BEFORE) && !text.starts_with(ABANDONED) {
+        if text != FILE
+            && text != crate::config::mesh::DIRECTORY
+            && !text.starts_with(BEFORE)
+            && !text.starts_with(ABANDONED)
+        {
             rename(&entry.path(), &to.join(&name))?;
         }
     }

@@ -84,9 +84,10 @@ fn haproxy_and_pgbouncer_follow_the_home_across_reloads() -> Result<()> {
         let [a, b, c, proxy] = yard.each()?;
         let nodes = [a, b, c];
         yard.await_mesh(seconds(120), &nodes)?;
-        for node in nodes {
-            node.shell("printf '[network]\\nprobes = \"0.0.0.0:7434\"\\n' >>/etc/pgaa/agent.toml; systemctl restart pgaa-agent")?;
-        }
+        a.run(
+            "pgaa-agent",
+            &["config", "set", "network.probes=0.0.0.0:7434"],
+        )?;
         yard.await_mesh(seconds(60), &nodes)?;
         install_proxies(yard, proxy, a)?;
         let [balanced, pooled] = [5432, 6432].map(|port| {
@@ -133,7 +134,7 @@ fn a_reload_admits_no_second_writer(proxy: &Machine, url: &str, home: &str) -> R
 }
 
 /// As docs/home.md says.
-fn install_proxies(yard: &Yard, proxy: &Machine, node: &Machine) -> Result<()> {
+pub fn install_proxies(yard: &Yard, proxy: &Machine, node: &Machine) -> Result<()> {
     yard.eventually(seconds(60), "the proxy has booted", || is_sound(proxy))?;
     proxy.run("mkdir", &["/root/packages"])?;
     for entry in fs::read_dir(script(

@@ -2,7 +2,7 @@
 
 mod assembly;
 mod copies;
-mod examples;
+pub mod examples;
 mod growth;
 mod minors;
 mod package;

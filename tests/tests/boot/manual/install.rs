@@ -61,13 +61,7 @@ fn three_machines_are_installed_by_hand_and_get_backups() -> Result<()> {
         open_shop(yard, &all)?;
         order(yard, &all, 1, "1a 1b 1c")?;
 
-        let [_, configure] = Section::of("backup", "Configure")?.commands()?;
-        for machine in all {
-            for name in ["backup.toml", "backup-key"] {
-                write(machine, &format!("/root/{name}"), &laptop.read(name)?)?;
-            }
-            follow(machine, &configure)?;
-        }
+        follow(a, &laptop.backup_command(a)?)?;
         await_restorable(yard, a)?;
         await_no_problems(yard, &all)
     })

@@ -1,6 +1,7 @@
 //! The manual's procedures, with the commands that its pages print.
 
 mod backups;
+mod configuration;
 mod in_place;
 mod install;
 mod new_machines;
@@ -34,7 +35,7 @@ const NOTES: &str = "select string_agg(note, ' ' order by note) from orders";
 /// The administrator's own computer.
 struct Laptop {
     directory: PathBuf,
-    _s3: S3,
+    s3: S3,
 }
 
 impl Laptop {
@@ -55,7 +56,7 @@ impl Laptop {
             "etc/pgaa/agent.d/disk.toml",
             "[slots]\nreserve_percent = 2\n",
         );
-        Ok(Laptop { directory, _s3: s3 })
+        Ok(Laptop { directory, s3 })
     }
 
     fn follow(&self, block: &str) -> Result<String> {
@@ -78,6 +79,31 @@ impl Laptop {
     fn user_data(&self, block: &str) -> Result<String> {
         self.follow(block)?;
         self.read("user-data")
+    }
+
+    /// Copies the backups' secrets to a machine, and returns the command that configures backups in a running mesh.
+    fn backup_command(&self, machine: &Machine) -> Result<String> {
+        self.follow("openssl rand -base64 32 >backup-cipher")?;
+        for name in ["backup-key", "backup-cipher"] {
+            machine.run(
+                "sh",
+                &[
+                    "-c",
+                    "printf %s \"$1\" >\"/root/$2\"",
+                    "write",
+                    &self.read(name)?,
+                    name,
+                ],
+            )?;
+        }
+        let endpoint = format!(
+            "{} backup.uri_style=path backup.archive_timeout_s=5",
+            s3::NAME
+        );
+        let section =
+            Section::of("backup", "Configure")?.with("s3.eu-central-1.amazonaws.com", &endpoint)?;
+        let [_, command] = section.with("AKIAEXAMPLE", &self.s3.key_id)?.commands()?;
+        Ok(command)
     }
 
     fn new_token(&self) -> Result<String> {

@@ -54,6 +54,11 @@ fn await_problem(yard: &Yard, words: &[&str]) -> Result<String> {
 #[test]
 fn after_a_total_loss_the_user_data_restores_the_mesh_once() -> Result<()> {
     play_backed_up(|yard, laptop| {
+        let rule = "postgres.access_rules=hostssl shop reports all scram-sha-256";
+        yard.machines()[1].run(
+            "pgaa-agent",
+            &["config", "set", "shared_buffers=200MB", rule],
+        )?;
         order(yard, &yard.each::<3>()?, 1, "1a 1b 1c")?;
         await_restorable(yard, &yard.machines()[0])?;
         let user_data = laptop.user_data(&restore_command()?)?;
@@ -62,6 +67,8 @@ fn after_a_total_loss_the_user_data_restores_the_mesh_once() -> Result<()> {
         let all @ [a, b, c] = yard.each()?;
         yard.await_mesh(MESH_MAX, &all)?;
         order(yard, &all, 2, "1a 1b 1c 2a 2b 2c")?;
+        let kept = "select current_setting('shared_buffers'), count(*) from pg_hba_file_rules where user_name = '{reports}'";
+        yard.await_answer(&all, kept, "200MB|1")?;
         await_restorable(yard, a)?;
         await_no_problems(yard, &all)?;
 

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use pgaa_core::state::NodeState;
 
 /// The token that a member creates.
-fn create_token(member: &Machine) -> Result<String> {
+pub(super) fn create_token(member: &Machine) -> Result<String> {
     let [create, _] = Section::of("nodes", "Add a node")?.commands()?;
     let printed = follow(member, &create)?;
     let token = printed
@@ -19,7 +19,7 @@ fn create_token(member: &Machine) -> Result<String> {
     token.map(str::to_owned).context(printed)
 }
 
-fn with_token(user_data: &str, token: &str) -> String {
+pub(super) fn with_token(user_data: &str, token: &str) -> String {
     let replaced = user_data
         .lines()
         .map(|line| match line.trim().starts_with("pgaa1.") {

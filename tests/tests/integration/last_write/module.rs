@@ -62,6 +62,10 @@ fn nodes_without_the_module_replicate_and_say_so() -> Result<()> {
         cluster.boot(&all)?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema(TABLE)?;
+        cluster.eventually(seconds(20), "b requires the module", |_| {
+            ensure!(b.sql("show session_preload_libraries")?.contains("pgaa.so"));
+            Ok(())
+        })?;
         b.sql("alter system set shared_preload_libraries = pglogical")?;
         b.stop_postgres()?;
         b.start_postgres()?;
@@ -69,7 +73,11 @@ fn nodes_without_the_module_replicate_and_say_so() -> Result<()> {
             all.iter()
                 .try_for_each(|node| node.tells("module_missing", "server module"))
         })?;
-        a.application_sql("delete from t where id = 1; update t set v = 3")?;
+        ensure!(b.application_sql("select").is_err());
+        b.order(&["node", "allow-without-module"])?;
+        cluster.await_assembly(RECOVERY_MAX)?;
+        a.application_sql("delete from t where id = 1")?;
+        b.application_sql("update t set v = 3 where id = 2")?;
         await_rows(cluster, &all, &[("t", "(2,3)")])
     })
 }

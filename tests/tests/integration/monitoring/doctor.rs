@@ -71,13 +71,9 @@ fn doctor_finds_what_status_does_not_and_its_remedies_work() -> Result<()> {
             // As an earlier release leaves a large object.
             b.sql("insert into pgaa.unsent_large_object select lo_create(0)")?;
             b.sql("select pg_create_physical_replication_slot('forgotten', true)")?;
-            for (node, setting) in [
-                (b, "logical_decoding_work_mem = '64kB'"),
-                (c, "timezone = 'Asia/Tokyo'"),
-            ] {
-                node.sql(&format!("alter system set {setting}"))?;
-                node.sql("select pg_reload_conf()")?;
-            }
+            a.order(&["config", "set", "logical_decoding_work_mem=64kB"])?;
+            c.sql("alter system set timezone = 'Asia/Tokyo'")?;
+            c.sql("select pg_reload_conf()")?;
             b.application_sql("select pg_sleep(1); insert into wide select i, repeat('x', 200) from generate_series(1, 20000) as i")?;
             let lasting = [
                 "keys",
@@ -101,9 +97,12 @@ fn doctor_finds_what_status_does_not_and_its_remedies_work() -> Result<()> {
             line(&found, "settings", "'Asia/Tokyo' on c")?;
             for check in ["unreplicated", "logical_decoding_work_mem", "slots"] {
                 let remedy = &line(&found, check, "")?.command;
-                remedy
-                    .split("; ")
-                    .try_for_each(|statement| b.sql(statement).map(drop))?;
+                for step in remedy.split("; ") {
+                    match step.strip_prefix("pgaa-agent ") {
+                        Some(command) => b.order(&command.split(' ').collect::<Vec<_>>())?,
+                        None => b.sql(step)?,
+                    };
+                }
             }
             await_failing(&["keys", "large_objects", "conflicts", "settings", "backups"])?;
 

@@ -167,7 +167,7 @@ fn load_module(cluster: &Cluster, node: &Node) -> Result<()> {
 }
 
 /// What the package does.
-fn upgrade(node: &Node) -> Result<()> {
+pub fn upgrade(node: &Node) -> Result<()> {
     release::install(node, &built_agent()?)?;
     node.stop_agent()?;
     node.start_agent()

@@ -262,6 +262,8 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
         durability: Default::default(),
     };
     let postgres = PostgresSettings {
+        access_rules: Vec::new(),
+        parameters: Default::default(),
         data_dir: directory.join("data"),
         config_dir: directory.join("data"),
         bin_dir: PathBuf::from(&*SERVER_BIN),
@@ -275,6 +277,7 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
         restart_command: Vec::new(),
     };
     let network = NetworkSettings {
+        host_name: None,
         listen: IpAddr::V4(Ipv4Addr::LOCALHOST),
         advertise: None,
         grpc_port: 7432,

@@ -118,6 +118,7 @@ fn removal(target: usize, left: bool, rng: &mut SmallRng) -> MemberChange {
         link: LineageId(Uuid::from_u128(rng.random())),
         removed: Some((id(target), tombstone)),
         keys: None,
+        config: None,
     }
 }
 

@@ -20,12 +20,16 @@ use pgaa_core::durability::last_received;
 use pgaa_core::ids::{LineageId, NodeId};
 use pgaa_core::membership::proposer::{Proposer, TooFew};
 use pgaa_core::membership::{KeyChange, MemberChange, MemberVerdict, voters};
+use pgaa_core::mesh_config::MeshConfig;
 use pgaa_core::observed::Reach;
 use pgaa_core::plan::unaware_of;
 use pgaa_core::roster::{Roster, Tombstone};
 use propose::{Outcome, RemovalTarget, propose};
 use std::sync::Arc;
 use uuid::Uuid;
+
+const NEW_ROOT: &str =
+    " Applications with sslmode=verify-full need the new root certificate: pgaa-agent connection.";
 
 /// Votes on a change of the membership, or takes over what was decided.
 pub fn answer(
@@ -222,7 +226,17 @@ pub async fn rotate_keys(node: &Arc<ClusterContext>, how: Rotation<'_>) -> anyho
     let ca = how
         .ca
         .map(|ca| Authority::of_organisation(ca, node.clocks.wall()));
-    let mut keys = new_keys(node, &roster, None, ca.transpose()?)?;
+    let successor = || {
+        let next = node
+            .trust
+            .with_authority(|it| it.successor(node.clocks.wall()));
+        anyhow::Ok(next.context("this node doesn't hold the CA yet: run this on a ready one")??)
+    };
+    let ca = match ca.transpose()? {
+        None if how.routine => successor()?,
+        given => given,
+    };
+    let mut keys = new_keys(node, &roster, None, ca)?;
     if Some(keys.ca) == node.credentials.authority() {
         bail!("the cluster uses this CA already; have one with a new key made");
     }
@@ -231,18 +245,51 @@ pub async fn rotate_keys(node: &Arc<ClusterContext>, how: Rotation<'_>) -> anyho
         link: LineageId(Uuid::new_v4()),
         removed: None,
         keys: Some(keys),
+        config: None,
     };
     let proposer = Proposer::new(node.id(), Some(wish), how.force);
     match propose(node, proposer, None).await? {
         Outcome::Done => Ok(format!(
-            "the cluster has new keys, and {}. Members: {}",
+            "the cluster has new keys, and {}.{} Members: {}",
             super::keys::fate_of_tokens(how.routine),
+            if how.routine || how.ca.is_some() {
+                ""
+            } else {
+                NEW_ROOT
+            },
             member_names(node)
         )),
         Outcome::TargetAnswers | Outcome::Removed => {
             bail!("the other members have removed this node: pgaa-agent status")
         }
         Outcome::Missing(too_few) => bail!(missing(&too_few)),
+    }
+}
+
+/// Has the members decide on the next version of their settings. False if another change has come first.
+pub async fn change_config(node: &Arc<ClusterContext>, config: MeshConfig) -> anyhow::Result<bool> {
+    let link = LineageId(Uuid::new_v4());
+    let proposer = Proposer::new(
+        node.id(),
+        Some(MemberChange::of_config(config, link)),
+        false,
+    );
+    match propose(node, proposer, None).await? {
+        Outcome::Done => {
+            Ok(node.cluster.with_roster(|it| it.lineage.contains(&link)) == Some(true))
+        }
+        Outcome::TargetAnswers | Outcome::Removed => {
+            bail!("the other members have removed this node: pgaa-agent status")
+        }
+        Outcome::Missing(TooFew { agreed, of, open }) => bail!(
+            "only {agreed} of {of} members answer, and a change needs a majority: start their agents, or remove those \
+             that are lost. {}",
+            if open {
+                "The change may still be made when they are back"
+            } else {
+                "Nothing was changed"
+            }
+        ),
     }
 }
 
@@ -288,7 +335,7 @@ fn expelled(node: &AgentState, name: &str) -> String {
     format!(
         "{name} is removed, the other members have new keys, and all join tokens are revoked. Members: {}. \
          Remove every one that you don't know in the same way. Change what {name} knew besides: passwords of \
-         roles, and the keys of the backups",
+         roles, and the keys of the backups.{NEW_ROOT}",
         member_names(node)
     )
 }
@@ -368,9 +415,9 @@ fn removal(roster: &Roster, target: NodeId, left: bool) -> anyhow::Result<Member
         left,
         unsettled: false,
     };
-    Ok(MemberChange {
-        link: LineageId(Uuid::new_v4()),
-        removed: Some((target, tombstone)),
-        keys: None,
-    })
+    Ok(MemberChange::removal(
+        target,
+        tombstone,
+        LineageId(Uuid::new_v4()),
+    ))
 }

@@ -7,6 +7,10 @@ WITH files AS (
      ORDER BY 1, f.seqno DESC
 ), settings AS (
     SELECT s.name, f.sourcefile,
+           -- What the agent has sized for the machine may differ between nodes.
+           f.sourcefile = pg_catalog.current_setting('config_file')
+               AND s.name ~ '^(shared_buffers|effective_cache_size|(maintenance_)?work_mem|max_wal_size|max_connections|max_parallel_.*|autovacuum_max_workers)$'
+               AS is_sized,
            CASE WHEN s.source IN ('default', 'configuration file', 'command line', 'environment variable', 'override')
                 THEN pg_catalog.current_setting(s.name) ELSE coalesce(f.setting, s.boot_val, '') END AS value
       FROM pg_catalog.pg_settings AS s
@@ -33,7 +37,7 @@ SELECT pg_catalog.jsonb_build_object(
                                           'retained_bytes', greatest(pg_catalog.pg_current_wal_lsn() - s.restart_lsn, 0)::int8)
                                  FROM pg_catalog.pg_replication_slots AS s
                                 WHERE NOT s.active AND s.slot_name !~ '^(pgl_.*_)?pgaa_'),
-           'settings', (SELECT pg_catalog.jsonb_object_agg(s.name, pg_catalog.jsonb_build_array(s.value, s.sourcefile IS NOT NULL))
+           'settings', (SELECT pg_catalog.jsonb_object_agg(s.name, pg_catalog.jsonb_build_array(s.value, s.sourcefile IS NOT NULL AND NOT s.is_sized))
                           FROM settings AS s
                          WHERE coalesce(s.sourcefile, '') !~ '90-pgaa[.]conf$'
                            AND s.name !~ '^(pgaa[.]|archive_|recovery_|primary_)|_(file|directory|directories|command|path|libraries)$'

@@ -34,6 +34,7 @@ impl<'a> List<'a> {
         self.wal();
         self.certificates();
         self.addresses();
+        self.parameters();
         self.needed
     }
 
@@ -41,8 +42,38 @@ impl<'a> List<'a> {
         self.inputs.foreign.get(name)
     }
 
+    /// The operator's value, from `[parameters]` or else from a file.
     fn foreign_value(&self, name: &str) -> Option<&'a str> {
-        self.foreign(name).map(|assigned| assigned.value.as_str())
+        let configured = self.inputs.parameters.get(name);
+        configured
+            .or_else(|| Some(&self.foreign(name)?.value))
+            .map(String::as_str)
+    }
+
+    /// A list of libraries: those of the operator's files, then those of `[parameters]`.
+    fn foreign_list(&self, name: &str, default: &str) -> String {
+        let in_files = self.foreign(name).map_or(default, |it| &it.value).trim();
+        let configured = self.inputs.parameters.get(name).map_or("", String::as_str);
+        split_list(configured)
+            .iter()
+            .fold(in_files.to_owned(), |list, it| with_library(&list, it))
+    }
+
+    fn parameters(&mut self) {
+        let is_written =
+            |name: &String| self.needed.item(name).is_some_and(|it| it.value.is_some());
+        let rest = self
+            .inputs
+            .parameters
+            .iter()
+            .filter(|(name, _)| !is_written(name));
+        let value = |name: &String, value: &String| match name.ends_with("_preload_libraries") {
+            true => self.foreign_list(name, ""),
+            false => value.clone(),
+        };
+        self.needed.parameters = rest
+            .map(|(name, it)| (name.clone(), value(name, it)))
+            .collect();
     }
 
     fn add(&mut self, name: &'static str, value: Option<String>, rule: Rule, reason: &str) {
@@ -82,14 +113,10 @@ impl<'a> List<'a> {
 
     /// A list that has to have `element`; the operator's elements stay, in their order.
     fn with_element(&mut self, name: &'static str, default: &str, element: &str, reason: &str) {
-        let theirs = self.foreign_value(name).unwrap_or(default).trim();
-        let plain = |entry: &String| entry.rsplit('/').next() == Some(element);
-        let value = if split_list(theirs).iter().any(plain) {
-            theirs.to_owned()
-        } else if theirs.is_empty() {
-            element.to_owned()
-        } else {
-            format!("{theirs}, {element}")
+        let theirs = self.foreign_list(name, default);
+        let value = match Rule::Includes(element.to_owned()).holds(&theirs) {
+            true => theirs,
+            false => with_library(&theirs, element),
         };
         self.add(
             name,
@@ -137,13 +164,17 @@ impl<'a> List<'a> {
     /// Appends the server module to the preloaded libraries. It is no part of their rule: a node works without it.
     fn module(&mut self) {
         self.needed.module = Some(self.inputs.module.clone());
+        let Ok(path) = self.inputs.module else { return };
         let mut items = self.needed.items.iter_mut();
         let item = items.find(|item| item.name == "shared_preload_libraries");
-        if let Some(libraries) = item.and_then(|item| item.value.as_mut())
-            && let Ok(path) = self.inputs.module
-            && !split_list(libraries).contains(path)
-        {
-            *libraries += &format!(", \"{}\"", path.replace('"', "\"\""));
+        if let Some(libraries) = item.and_then(|item| item.value.as_mut()) {
+            *libraries = with_library(libraries, path);
+        }
+        if self.inputs.requires_module {
+            let name = "session_preload_libraries";
+            let libraries = with_library(&self.foreign_list(name, ""), path);
+            let reason = "refuses applications if the server has started without the module; does nothing otherwise";
+            self.add(name, Some(libraries), Rule::Any, reason);
         }
     }
 
@@ -253,7 +284,9 @@ impl<'a> List<'a> {
 
     /// Debian rotates a server's log. Elsewhere it would grow without end, unless the operator has configured it.
     fn logging(&mut self) {
-        let is_by_hand = LOGGING.iter().any(|name| self.foreign(name).is_some());
+        let is_by_hand = LOGGING
+            .iter()
+            .any(|name| self.foreign_value(name).is_some());
         if is_by_hand || matches!(self.inputs.kind, LayoutKind::Debian { .. }) {
             return;
         }
@@ -271,7 +304,7 @@ impl<'a> List<'a> {
         let written = self.inputs.backstop_bytes;
         let near = written.filter(|written| !guard::misplaced(*written, wanted));
         let keep_mb = near.unwrap_or(wanted) / (1 << 20);
-        if self.foreign("max_slot_wal_keep_size").is_none() && keep_mb > 0 {
+        if self.foreign_value("max_slot_wal_keep_size").is_none() && keep_mb > 0 {
             self.add(
                 "max_slot_wal_keep_size",
                 Some(format!("{keep_mb}MB")),
@@ -336,7 +369,7 @@ impl<'a> List<'a> {
             "this node owns the backups, or hands them over",
         );
         let timeout_s = self.inputs.settings.backup.archive_timeout_s;
-        if timeout_s > 0 && self.foreign("archive_timeout").is_none() {
+        if timeout_s > 0 && self.foreign_value("archive_timeout").is_none() {
             self.exactly(
                 "archive_timeout",
                 &timeout_s.to_string(),
@@ -504,8 +537,23 @@ const RESTART: [&str; 12] = [
     "unix_socket_directories",
 ];
 
+/// The list with this library at its end, unless it has it.
+fn with_library(list: &str, library: &str) -> String {
+    if split_list(list).iter().any(|it| it == library) {
+        return list.to_owned();
+    }
+    let comma = if list.is_empty() { "" } else { ", " };
+    match library
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || c == '_')
+    {
+        true => format!("{list}{comma}{library}"),
+        false => format!("{list}{comma}\"{}\"", library.replace('"', "\"\"")),
+    }
+}
+
 /// PostgreSQL's spellings of true (`parse_bool`), as far as people use them.
-fn is_on(value: &str) -> bool {
+pub(super) fn is_on(value: &str) -> bool {
     matches!(
         value.to_ascii_lowercase().as_str(),
         "on" | "true" | "yes" | "1"
@@ -513,7 +561,7 @@ fn is_on(value: &str) -> bool {
 }
 
 /// A time setting whose plain unit is the millisecond.
-fn milliseconds(value: &str) -> Option<i64> {
+pub(super) fn milliseconds(value: &str) -> Option<i64> {
     let value = value.trim();
     let digits = value
         .find(|c: char| !c.is_ascii_digit())

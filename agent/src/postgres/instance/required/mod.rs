@@ -4,9 +4,9 @@
 //! in, a list comes out. What an operator configured is merged with or left alone, never
 //! replaced; the feature that would need it replaced is named instead.
 
-use super::conf::Assigned;
+use super::conf::{Assigned, split_list};
 use super::layout::LayoutKind;
-use crate::config::Settings;
+use crate::config::{Parameters, Settings};
 use crate::postgres::instance::library::Preload;
 use crate::trust::credentials::TlsFiles;
 use pgaa_core::observed::DiskFacts;
@@ -27,6 +27,39 @@ pub enum Rule {
     AtLeastOrZero(i64),
     /// A list with this element.
     Includes(String),
+    /// The operator may override it.
+    Any,
+}
+
+impl Rule {
+    /// Is `setting` right?
+    #[must_use]
+    pub fn holds(&self, setting: &str) -> bool {
+        let number = || setting.parse::<i64>().ok();
+        match self {
+            Rule::OneOf(values) => values
+                .iter()
+                .any(|value| value.eq_ignore_ascii_case(setting)),
+            Rule::AtLeast(least) => number().is_some_and(|number| number >= *least),
+            Rule::AtLeastOrZero(least) => number().is_some_and(|n| n == 0 || n >= *least),
+            Rule::Includes(element) => {
+                let same = |entry: &String| entry.rsplit('/').next() == Some(element.as_str());
+                split_list(setting).iter().any(same)
+            }
+            Rule::Any => true,
+        }
+    }
+
+    /// The same for a value as a file has it.
+    #[must_use]
+    pub fn allows(&self, written: &str) -> bool {
+        let number = || list::milliseconds(written).map(|it| it.to_string());
+        match self {
+            Rule::OneOf(_) => self.holds(written) || list::is_on(written) && self.holds("on"),
+            Rule::AtLeast(_) | Rule::AtLeastOrZero(_) => number().is_none_or(|it| self.holds(&it)),
+            Rule::Includes(_) | Rule::Any => self.holds(written),
+        }
+    }
 }
 
 /// One setting that the mesh needs.
@@ -42,6 +75,20 @@ pub struct Item {
     pub needs_restart: bool,
     /// Why, for people.
     pub reason: String,
+}
+
+impl Item {
+    /// What is needed, for people.
+    #[must_use]
+    pub fn in_words(&self) -> String {
+        match (&self.rule, &self.value) {
+            (Rule::OneOf(_) | Rule::Any, Some(value)) => value.clone(),
+            (Rule::OneOf(values), None) => values.join(" or "),
+            (Rule::AtLeast(least) | Rule::AtLeastOrZero(least), _) => format!("at least {least}"),
+            (Rule::Includes(element), _) => format!("a list with {element}"),
+            (Rule::Any, None) => "anything".to_owned(),
+        }
+    }
 }
 
 /// What is off because the operator configured something else.
@@ -60,6 +107,8 @@ pub struct Note {
 pub struct RequiredSettings {
     /// What is needed.
     pub items: Vec<Item>,
+    /// The operator's `[parameters]`, unless an item has taken them in.
+    pub parameters: Parameters,
     /// What is off.
     pub notes: Vec<Note>,
     /// The server module; `None` where it is not checked.
@@ -89,6 +138,10 @@ pub struct SettingInputs<'a> {
     pub defaults: &'a BTreeMap<String, String>,
     /// The server module.
     pub module: &'a Preload,
+    /// Are applications admitted only with it?
+    pub requires_module: bool,
+    /// `[parameters]`, without those that this server refuses.
+    pub parameters: &'a Parameters,
     /// What archives the WAL, where this node owns the backups.
     pub archive: Option<&'a str>,
     /// Whom commits wait for; empty: nobody.

@@ -58,6 +58,8 @@ fn with_all(
             )
         });
     needed(SettingInputs {
+        requires_module: false,
+        parameters: &Default::default(),
         module: &Err(ModuleProblem::NotShipped("15".to_owned())),
         settings: &settings(CONFIGURATION),
         tls: &TlsFiles::below(Path::new("/var/lib/pgaa")),

@@ -1,0 +1,77 @@
+//! The arguments of `cloud-init render`.
+
+use clap::Args;
+use std::path::PathBuf;
+
+/// `cloud-init render`
+#[derive(Debug, Clone, Args)]
+pub struct RenderArgs {
+    /// The cluster's name: 1 to 32 characters of a-z, 0-9 and '-'
+    #[arg(long)]
+    pub name: String,
+    /// How many machines form the cluster; later ones join it
+    #[arg(long)]
+    pub bootstrap_expect: u16,
+    /// Where the machines find each other: addresses, DNS names, exec:/path/to/program
+    #[arg(long, value_delimiter = ',', required = true, value_name = "SEED,...")]
+    pub seeds: Vec<String>,
+    /// The database that is replicated [default: the cluster's name]
+    #[arg(long)]
+    pub database: Option<String>,
+    /// The role of the application, which owns the database
+    #[arg(long, value_name = "ROLE")]
+    pub owner: Option<String>,
+    /// A file with that role's password; the user-data gets only its SCRAM verifier
+    #[arg(long, value_name = "FILE", requires = "owner")]
+    pub owner_password_file: Option<PathBuf>,
+    /// Networks from which the application connects, for example 10.0.1.0/24
+    #[arg(long, value_delimiter = ',', value_name = "NETWORK,...")]
+    pub clients: Vec<String>,
+    /// The machines install PostgreSQL and this package: http:// or https://
+    #[arg(long, value_name = "URL", requires = "package_sha256")]
+    pub package_url: Option<String>,
+    /// The package's SHA-256
+    #[arg(long, value_name = "HEX", requires = "package_url")]
+    pub package_sha256: Option<String>,
+    /// Write the token to this file instead of the user-data, for the systemd credential pgaa.token. The backups' secrets
+    /// stay out of it too, for pgaa.backup-key and pgaa.backup-cipher
+    #[arg(long, value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
+    /// Also write the user-data of a witness to this file. Count it in --bootstrap-expect and --seeds
+    #[arg(long, value_name = "FILE")]
+    pub witness_file: Option<PathBuf>,
+    /// Any further setting or PostgreSQL parameter, for example writes.mode=home or shared_preload_libraries=pg_stat_statements
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub set: Vec<String>,
+    /// Login users who may run `pgaa-agent status` without sudo
+    #[arg(long, value_delimiter = ',', value_name = "USER,...")]
+    pub status_users: Vec<String>,
+    #[command(flatten)]
+    pub backups: RenderBackupArgs,
+}
+
+/// The backups in `cloud-init render`.
+#[derive(Debug, Clone, Default, Args)]
+pub struct RenderBackupArgs {
+    /// A file with the section [backup]: the mesh takes backups from its first boot
+    #[arg(long, value_name = "FILE")]
+    pub backup_config: Option<PathBuf>,
+    /// A file with the repository's secret key
+    #[arg(long, value_name = "FILE", requires = "backup_config")]
+    pub backup_key_file: Option<PathBuf>,
+    /// A file with the pass phrase that encrypts the repository
+    #[arg(long, value_name = "FILE", requires = "backup_config")]
+    pub backup_cipher_file: Option<PathBuf>,
+    /// A file with the certificate of the CA that has signed the endpoint's
+    #[arg(long, value_name = "FILE", requires = "backup_config")]
+    pub backup_ca_file: Option<PathBuf>,
+    /// The machines form the mesh from its backups, as of this time or "latest"
+    #[arg(long, value_name = "TIME", requires = "backup_config")]
+    pub restore: Option<String>,
+    /// Which mesh to restore if the repository has several: its ID or the first digits
+    #[arg(long, value_name = "ID", requires = "restore")]
+    pub restore_mesh: Option<String>,
+    /// The restored mesh takes no backups, and only reads the repository
+    #[arg(long, requires = "restore")]
+    pub drill: bool,
+}

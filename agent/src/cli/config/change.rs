@@ -1,0 +1,202 @@
+//! `config set`, `unset`, `edit` and `reload`. Each returns when the nodes have applied the change.
+
+use super::{ask, say, states};
+use crate::cli::args::Global;
+use crate::cli::exit::{CommandFailure, Exit};
+use crate::cli::reading::read;
+use crate::cli::session::connect;
+use crate::cli::terminal::print;
+use crate::config::mesh::{self, Edit};
+use crate::control::{ConfigAct, MemberConfig};
+use anyhow::Context;
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, IsTerminal};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The agents restart one after the other for some settings.
+const APPLIED_MAX: Duration = Duration::from_secs(90);
+const POLL: Duration = Duration::from_millis(300);
+
+fn wrong(text: String) -> CommandFailure {
+    CommandFailure::new(Exit::Configuration, text)
+}
+
+pub(super) async fn set(
+    global: &Global,
+    mut assignments: Vec<String>,
+    dry_run: bool,
+) -> Result<Exit, CommandFailure> {
+    if let [name, value] = &assignments[..]
+        && !name.contains('=')
+    {
+        assignments = vec![format!("{name}={value}")];
+    }
+    let edits: Result<_, _> = assignments
+        .iter()
+        .map(|it| mesh::parse_assignment(it))
+        .collect();
+    change(global, edits.map_err(wrong)?, dry_run).await
+}
+
+pub(super) async fn unset(
+    global: &Global,
+    names: &[String],
+    dry_run: bool,
+) -> Result<Exit, CommandFailure> {
+    let edits: Result<_, _> = names
+        .iter()
+        .map(|it| mesh::parse_name(it).map(Edit::Unset))
+        .collect();
+    change(global, edits.map_err(wrong)?, dry_run).await
+}
+
+pub(super) async fn edit(global: &Global, yes: bool) -> Result<Exit, CommandFailure> {
+    let original = ask(global, ConfigAct::Document).await?.text;
+    let file = tempfile::Builder::new()
+        .prefix("pgaa-config-")
+        .suffix(".toml")
+        .tempfile();
+    let path = file
+        .context("no temporary file can be created")?
+        .into_temp_path();
+    fs::write(&path, &original)?;
+    run_editor(&path)?;
+    let changed = async {
+        let edits = mesh::edits_of_document(&path, &original, &fs::read_to_string(&path)?)?;
+        if !yes && !edits.is_empty() && io::stdin().is_terminal() {
+            change(global, edits.clone(), true).await?;
+            confirm()?;
+        }
+        change(global, edits, false).await
+    };
+    changed
+        .await
+        .map_err(|failure: CommandFailure| match path.keep() {
+            Ok(kept) => CommandFailure::new(
+                failure.exit,
+                format!("{}\nYour text is in {}", failure.text, kept.display()),
+            ),
+            Err(_) => failure,
+        })
+}
+
+fn run_editor(path: &Path) -> anyhow::Result<()> {
+    let named = ["VISUAL", "EDITOR"]
+        .into_iter()
+        .find_map(|name| std::env::var(name).ok().filter(|it| !it.is_empty()));
+    let editor = named.unwrap_or_else(|| "editor".to_owned());
+    // As in git, the variable is a command for the shell.
+    let status = Command::new("sh")
+        .args(["-c", &format!("{editor} \"$1\""), "sh"])
+        .arg(path)
+        .status()?;
+    anyhow::ensure!(
+        status.success(),
+        "nothing was changed: {editor} ended with {status}; EDITOR names another one"
+    );
+    Ok(())
+}
+
+fn confirm() -> Result<(), CommandFailure> {
+    print("Apply this on all nodes? [y/N] ")?;
+    io::Write::flush(&mut io::stdout())?;
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    match line.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(CommandFailure::new(Exit::Degraded, "nothing was changed")),
+    }
+}
+
+async fn change(global: &Global, edits: Vec<Edit>, dry_run: bool) -> Result<Exit, CommandFailure> {
+    let outcome = ask(global, ConfigAct::Change { edits, dry_run }).await?;
+    say(&outcome.text)?;
+    let Some(version) = outcome.json.as_u64() else {
+        return Ok(Exit::Ok);
+    };
+    let has = |it: &MemberConfig| {
+        it.applied
+            .as_ref()
+            .is_ok_and(|applied| applied.version >= version)
+    };
+    let mut members = Vec::new();
+    let applied = async {
+        while members.is_empty() || members.iter().any(|it: &MemberConfig| it.is_up && !has(it)) {
+            sleep(POLL).await;
+            // This node's agent may be restarting.
+            members = states(global).await.unwrap_or_default();
+        }
+    };
+    let _ = timeout(APPLIED_MAX, applied).await;
+    let (done, absent): (Vec<MemberConfig>, _) = members.into_iter().partition(has);
+    let names = |all: &[MemberConfig]| {
+        all.iter()
+            .map(|it| it.name.clone())
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    say(&format!(
+        "version {version} of the mesh's settings has reached {}",
+        names(&done)
+    ))?;
+    if !absent.is_empty() {
+        say(&format!("{} will get it later", names(&absent)))?;
+    }
+    conclude(&done, "cluster")
+}
+
+/// Names the restart that is due, and fails if a setting has no effect somewhere.
+fn conclude(members: &[MemberConfig], scope: &str) -> Result<Exit, CommandFailure> {
+    let applied = || {
+        members
+            .iter()
+            .filter_map(|it| Some((&it.name, it.applied.as_ref().ok()?)))
+    };
+    let pending: BTreeSet<&str> = applied()
+        .flat_map(|(_, it)| &it.restart_pending)
+        .map(String::as_str)
+        .collect();
+    if !pending.is_empty() {
+        let names = Vec::from_iter(pending).join(", ");
+        say(&format!(
+            "PostgreSQL must be restarted for {names}: pgaa-agent {scope} restart"
+        ))?;
+    }
+    let problems = applied().flat_map(|(name, it)| {
+        it.problems
+            .iter()
+            .map(move |problem| format!("{name}: {problem}"))
+    });
+    let problems: Vec<String> = problems.collect();
+    match problems.is_empty() {
+        true => Ok(Exit::Ok),
+        false => Err(CommandFailure::new(
+            Exit::Degraded,
+            crate::cli::acting::lines(&problems.join("\n")),
+        )),
+    }
+}
+
+pub(super) async fn reload(global: &Global) -> Result<Exit, CommandFailure> {
+    let report = async || read(&connect(global).await?.status().await?);
+    let before = report().await?;
+    let outcome = ask(global, ConfigAct::Reload).await?;
+    let is_new = |generation: u64| outcome.json != true || generation > before.node.generation;
+    let restarted = async {
+        while !report().await.is_ok_and(|it| is_new(it.node.generation)) {
+            sleep(POLL).await;
+        }
+    };
+    timeout(APPLIED_MAX, restarted)
+        .await
+        .context("the agent has not come back: journalctl -u pgaa-agent")?;
+    let mut own = states(global).await?;
+    own.retain(|it| it.node == before.answered_by.node);
+    conclude(&own, "node")?;
+    say(&outcome.text)?;
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,101 @@
+//! `config`: the settings of this node and of the mesh.
+
+mod change;
+mod local;
+pub mod restart;
+
+use super::args::Global;
+use super::exit::{CommandFailure, Exit};
+use super::session::connect;
+use super::terminal::print;
+use super::{acting, drive};
+use crate::config;
+use crate::control::{Act, ActOutcome, ConfigAct, MemberConfig};
+use anyhow::Context;
+use clap::Subcommand;
+
+/// `config`
+#[derive(Debug, Subcommand)]
+pub enum ConfigCommand {
+    /// Change settings, PostgreSQL's parameters or access rules on all nodes
+    ///
+    /// Every node that answers checks the values first, and a majority of the agents must agree. Nodes that are down or join
+    /// later get them too. They override the agents' files. For a setting that names a file, all nodes get its content.
+    Set {
+        /// For example work_mem=16MB or backup.keep_full=4. NAME+=VALUE adds to a list
+        #[arg(required = true, value_name = "NAME=VALUE")]
+        assignments: Vec<String>,
+        /// Only check the values, and show the difference
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Leave settings to each node's files again
+    Unset {
+        /// The settings
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        /// Only show the difference
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Change the settings of all nodes in $VISUAL or $EDITOR
+    Edit {
+        /// Don't ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Apply this node's files, as `systemctl reload pgaa-agent` does
+    Reload,
+    /// Report all errors in the configuration
+    Check,
+    /// Print the settings in force, and their sources
+    Show {
+        /// Print the source beside every value, also of defaults
+        #[arg(long)]
+        origin: bool,
+    },
+    /// Print a documented sample file
+    Sample,
+}
+
+/// `config`
+pub fn config(global: &Global, command: ConfigCommand) -> Result<Exit, CommandFailure> {
+    match command {
+        ConfigCommand::Set {
+            assignments,
+            dry_run,
+        } => drive(change::set(global, assignments, dry_run)),
+        ConfigCommand::Unset { names, dry_run } => drive(change::unset(global, &names, dry_run)),
+        ConfigCommand::Edit { yes } => drive(change::edit(global, yes)),
+        ConfigCommand::Reload => drive(change::reload(global)),
+        ConfigCommand::Check => local::check(global),
+        ConfigCommand::Show { origin } => local::show(global, origin),
+        ConfigCommand::Sample => {
+            print(&config::sample())?;
+            Ok(Exit::Ok)
+        }
+    }
+}
+
+/// Asks the agent; its refusal is a failure.
+async fn ask(global: &Global, act: ConfigAct) -> Result<ActOutcome, CommandFailure> {
+    let outcome = connect(global).await?.act(Act::Config(act)).await?;
+    match outcome.done {
+        true => Ok(outcome),
+        false => Err(CommandFailure::new(
+            Exit::Degraded,
+            acting::lines(&outcome.text),
+        )),
+    }
+}
+
+async fn states(global: &Global) -> Result<Vec<MemberConfig>, CommandFailure> {
+    let json = ask(global, ConfigAct::States).await?.json;
+    Ok(serde_json::from_value(json)
+        .context("the agent's answer can't be read; restart the agent")?)
+}
+
+/// Prints text that may come from other nodes, at once.
+fn say(text: &str) -> Result<(), CommandFailure> {
+    Ok(print(&format!("{}\n", acting::lines(text)))?)
+}

@@ -1,0 +1,45 @@
+//! What an operator can ask about settings and restarts. It travels as JSON.
+
+use crate::config::mesh::Edit;
+use pgaa_core::ids::NodeId;
+use pgaa_core::mesh_config::AppliedConfig;
+use serde::{Deserialize, Serialize};
+
+/// One request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ConfigAct {
+    /// Return the mesh's settings as a file to edit.
+    Document,
+    /// Change them. Returns the new version, if there is one.
+    Change {
+        /// The changes.
+        edits: Vec<Edit>,
+        /// Only check them, and show the difference.
+        dry_run: bool,
+    },
+    /// Return a [`MemberConfig`] for each member.
+    States,
+    /// Read this node's files again. Returns whether the agent restarts for it.
+    Reload,
+    /// Restart a member's server.
+    Restart(NodeId),
+    /// Restart this node's server, although that may break replication.
+    ForceRestart,
+    /// Admit applications although the server lacks the module.
+    AllowWithoutModule,
+    /// Return the connection string and the root certificate.
+    Connection,
+}
+
+/// How far a member has applied the settings.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberConfig {
+    /// Who.
+    pub node: NodeId,
+    /// Its name.
+    pub name: String,
+    /// Does gossip reach it? Then a missing answer may only be a restart of its agent.
+    pub is_up: bool,
+    /// Its answer, or why there is none.
+    pub applied: Result<AppliedConfig, String>,
+}

@@ -1,0 +1,53 @@
+//! `pgaa-agent connection`: what an application needs for `sslmode=verify-full`.
+
+use crate::control::ActOutcome;
+use crate::daemon::state::context::ClusterContext;
+use anyhow::Context;
+use serde_json::json;
+use std::fmt::Write;
+
+/// The text can be saved as the root certificate's file: readers of PEM skip what precedes it.
+pub(super) fn describe(node: &ClusterContext) -> anyhow::Result<ActOutcome> {
+    let unready = "this node is not ready: pgaa-agent wait --for=ready";
+    let root = node
+        .trust
+        .with_authority(|it| it.root_certificate(node.clocks.wall()));
+    let root = pem::Pem::new("CERTIFICATE", root.context(unready)??.to_vec());
+    let root = pem::encode_config(
+        &root,
+        pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF),
+    );
+    let roster = node.cluster.roster().context(unready)?;
+    let mut records: Vec<_> = roster.records.values().collect();
+    records.sort_by_key(|it| &it.name);
+    let hosts: Vec<String> = records
+        .iter()
+        .map(|it| it.endpoints.postgres.to_string())
+        .collect();
+    let settings = &node.settings;
+    let owner = settings
+        .postgres
+        .owner
+        .as_deref()
+        .map_or_else(String::new, |it| encoded(it) + "@");
+    let file = format!("{}-root.crt", roster.decree.cluster_name);
+    let uri = format!(
+        "postgresql://{owner}{}/{}?sslmode=verify-full&sslrootcert={file}&target_session_attrs=read-write\
+         &connect_timeout=2&tcp_user_timeout=2000",
+        hosts.join(","),
+        encoded(&settings.policy.database)
+    );
+    let document = json!({ "connection_string": uri, "root_certificate_file": file, "root_certificate": root });
+    Ok(ActOutcome::done(format!("{uri}\n\n{root}")).with_json(document))
+}
+
+/// Percent-encodes a part of a URI.
+fn encoded(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut encoded, byte| {
+        let _ = match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            true => write!(encoded, "{}", char::from(byte)),
+            false => write!(encoded, "%{byte:02X}"),
+        };
+        encoded
+    })
+}

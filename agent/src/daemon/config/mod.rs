@@ -1,0 +1,205 @@
+//! Applies the mesh's settings and this node's files, and restarts the server for them.
+
+mod apply;
+mod change;
+mod connection;
+mod module;
+pub mod next_start;
+pub mod restart;
+
+use super::local::server_conf::blocking;
+use super::state::agent::AgentState;
+use super::state::context::ConfigContext;
+use crate::config::mesh;
+use crate::control::{ActOutcome, ConfigAct, MemberConfig};
+use crate::peer::{ConfigureAsk, PeerError, Refusal};
+use crate::postgres::instance::held;
+use crate::postgres::instance::provision::needed_now;
+use anyhow::Context;
+use futures_util::future::join_all;
+use log::{debug, warn};
+use pgaa_core::ids::NodeId;
+use pgaa_core::mesh_config::AppliedConfig;
+use pgaa_core::observed::Reach;
+use pgaa_core::status::{Finding, FindingCode, Health};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// The code with which a member refuses for a reason that the operator has to correct.
+const REFUSED: &str = "refused";
+
+/// For as long as the agent runs.
+pub async fn run(node: Arc<ConfigContext>, hangup: Arc<Notify>) {
+    let (mut follower, mut watcher) =
+        (apply::Follower::default(), restart::StartWatcher::default());
+    loop {
+        follower.turn(&node).await;
+        if !node.settings.policy.is_witness {
+            let watched = watcher.turn(&node).await;
+            for error in [watched, module::keep_required(&node).await]
+                .into_iter()
+                .filter_map(Result::err)
+            {
+                debug!("the server's configuration can't be recorded yet: {error:#}");
+            }
+        }
+        tokio::select! {
+            () = node.clocks.pulse(PERIOD) => {}
+            () = node.config.woken.notified() => {}
+            () = hangup.notified() => if let Err(error) = apply::reload(&node).await {
+                warn!("the configuration stays as it was: {error:#}");
+            }
+        }
+    }
+}
+
+/// Does what an operator asks for.
+pub async fn perform(node: &Arc<ConfigContext>, act: ConfigAct) -> anyhow::Result<ActOutcome> {
+    match act {
+        ConfigAct::Document => {
+            let document = node
+                .cluster
+                .with_roster(|roster| mesh::document(&roster.config));
+            Ok(ActOutcome::done(document.context(change::NO_CLUSTER)?))
+        }
+        ConfigAct::Change { edits, dry_run } => change::change(node, &edits, dry_run).await,
+        ConfigAct::States => {
+            let answers = ask_all(node, &ConfigureAsk::State).await.into_iter();
+            let states: Vec<MemberConfig> = answers.map(|(state, _)| state).collect();
+            Ok(ActOutcome::done("").with_json(serde_json::to_value(states)?))
+        }
+        ConfigAct::Reload => {
+            let restarts = apply::reload(node).await?;
+            Ok(ActOutcome::done("the configuration is in force").with_json(restarts.into()))
+        }
+        ConfigAct::Restart(member) => match ask(node, member, &ConfigureAsk::Restart).await {
+            Ok(_) => Ok(ActOutcome::done("")),
+            Err(refusal) => Ok(ActOutcome::refused(refusal.message)),
+        },
+        ConfigAct::ForceRestart => restart::on_request(node, true).await.map(ActOutcome::done),
+        ConfigAct::AllowWithoutModule => module::waive(node).await.map(ActOutcome::done),
+        ConfigAct::Connection => connection::describe(&node.for_cluster),
+    }
+}
+
+/// Answers a member, or this node itself.
+pub async fn answer(
+    node: &Arc<ConfigContext>,
+    ask: ConfigureAsk,
+) -> Result<AppliedConfig, Refusal> {
+    let refused = |error: anyhow::Error| Refusal::new(REFUSED, &format!("{error:#}"));
+    match ask {
+        ConfigureAsk::State => return Ok(state(node).await),
+        ConfigureAsk::Check(config) => change::check(node, &config).await?,
+        ConfigureAsk::Restart => drop(restart::on_request(node, false).await.map_err(refused)?),
+    }
+    Ok(AppliedConfig::default())
+}
+
+async fn ask(
+    node: &Arc<ConfigContext>,
+    member: NodeId,
+    question: &ConfigureAsk,
+) -> Result<AppliedConfig, Refusal> {
+    if member == node.id() {
+        return answer(node, question.clone()).await;
+    }
+    let silent = |why: &str| Refusal::new("silent", why);
+    let is_down = node.cluster.reach(node.clocks.mono()).get(&member) == Some(&Reach::Down);
+    let address = node
+        .cluster
+        .with_roster(|roster| Some(roster.record(member)?.endpoints.grpc));
+    let address = address
+        .flatten()
+        .filter(|_| !is_down)
+        .ok_or_else(|| silent("it doesn't answer"))?;
+    match node.peers.configure(member, address, question).await {
+        Ok(applied) => Ok(applied),
+        Err(PeerError::Refused { refusal, .. }) => Err(refusal),
+        Err(error) => Err(silent(&error.to_string())),
+    }
+}
+
+/// The answers of all members and witnesses by name, each with whether it is a refusal.
+async fn ask_all(node: &Arc<ConfigContext>, question: &ConfigureAsk) -> Vec<(MemberConfig, bool)> {
+    let everyone = node.cluster.with_roster(|it| {
+        it.everyone()
+            .into_iter()
+            .map(|id| (it.name_of(id), id))
+            .collect()
+    });
+    let mut everyone: Vec<(String, NodeId)> =
+        everyone.unwrap_or_else(|| vec![(node.settings.node.name.to_string(), node.id())]);
+    everyone.sort();
+    let reach = node.cluster.reach(node.clocks.mono());
+    let one = async |(name, member): (String, NodeId)| {
+        let answer = ask(node, member, question).await;
+        let is_refused = answer.as_ref().is_err_and(|it| it.code == REFUSED);
+        let is_up = reach.get(&member) != Some(&Reach::Down);
+        (
+            MemberConfig {
+                node: member,
+                name,
+                is_up,
+                applied: answer.map_err(|it| it.message),
+            },
+            is_refused,
+        )
+    };
+    let mut asked = Vec::new();
+    for member in everyone {
+        asked.push(one(member));
+    }
+    join_all(asked).await
+}
+
+/// Read from the server and its files now, not from the last observation.
+async fn state(node: &AgentState) -> AppliedConfig {
+    let version = node.config.applied.lock().unwrap_or(0);
+    let refused = node.config.refused.lock().clone();
+    let mut state = AppliedConfig {
+        version: refused.as_ref().map_or(version, |it| it.version),
+        problems: refused.map(|it| it.text).into_iter().collect(),
+        ..AppliedConfig::default()
+    };
+    if node.settings.policy.is_witness {
+        return state;
+    }
+    let read = blocking(node, |settings| {
+        anyhow::Ok((needed_now(settings)?, held::failed_start(settings)?))
+    });
+    let Ok((needed, failed)) = read.await else {
+        return state;
+    };
+    if let Ok(audit) = node.postgres.instance.audit(&needed).await {
+        state.restart_pending = audit.restart_pending;
+    }
+    state.has_failed_start = failed.is_some();
+    state
+        .restart_pending
+        .extend(failed.unwrap_or_default().instead.into_keys());
+    let ineffective = next_start::parameter_findings(&node.config.loaded()).unwrap_or_default();
+    state.problems.extend(
+        ineffective
+            .iter()
+            .map(|it| format!("{}: {}", it.text, it.command)),
+    );
+    state
+}
+
+/// Settings that have no effect on this node.
+pub fn findings(node: &AgentState) -> Vec<Finding> {
+    let refused = node.config.refused.lock().clone().map(|refused| Finding {
+        severity: Health::Degraded,
+        code: FindingCode::ConfigRefused.into(),
+        text: format!("this node keeps its earlier settings: {}", refused.text),
+        command: "correct that with pgaa-agent config set; or on this machine, and then systemctl reload pgaa-agent".to_owned(),
+    });
+    refused
+        .into_iter()
+        .chain(node.config.findings.lock().clone())
+        .collect()
+}

@@ -1,0 +1,72 @@
+//! Once a member has had the server module, it admits applications only with it.
+
+use crate::daemon::local::server_conf::{blocking, write_file};
+use crate::daemon::state::agent::AgentState;
+use crate::durable;
+use crate::events::EventKind;
+use crate::postgres::instance::provision::module_required_file;
+use crate::postgres::instance::required::RequiredSettings;
+use crate::postgres::instance::server::{Postmaster, Server};
+use pgaa_core::life::Stage;
+
+/// Begins to require the module when a member runs with it, and ends that when the node has left.
+pub(super) async fn keep_required(node: &AgentState) -> anyhow::Result<()> {
+    let (stage, is_required) = (
+        node.cluster.life().stage,
+        module_required_file(&node.settings).exists(),
+    );
+    if stage == Stage::Left && is_required {
+        return set_required(node, false).await;
+    }
+    let had_module = node
+        .server
+        .last_facts()
+        .is_some_and(|it| it.has_module == Some(true));
+    if is_required
+        || stage != Stage::Ready
+        || !had_module
+        || *node.config.module_waived.lock() == Some(postmaster(node))
+    {
+        return Ok(());
+    }
+    // The last observation may be of an earlier run of the server.
+    if node
+        .postgres
+        .instance
+        .audit(&RequiredSettings::default())
+        .await?
+        .has_module
+        == Some(true)
+    {
+        set_required(node, true).await?;
+    }
+    Ok(())
+}
+
+/// `node allow-without-module`. It needs no session, because a broken module may refuse them all.
+pub(super) async fn waive(node: &AgentState) -> anyhow::Result<&'static str> {
+    *node.config.module_waived.lock() = Some(postmaster(node));
+    set_required(node, false).await?;
+    let text = "this node admits applications without the server module, until PostgreSQL next starts with it. Meanwhile \
+                concurrent writes can be lost";
+    node.event(EventKind::ModuleWaived, text);
+    Ok(text)
+}
+
+fn postmaster(node: &AgentState) -> String {
+    Postmaster::of(&node.settings.postgres)
+        .map(|it| it.identity)
+        .unwrap_or_default()
+}
+
+async fn set_required(node: &AgentState, is_required: bool) -> anyhow::Result<()> {
+    let file = module_required_file(&node.settings);
+    match is_required {
+        true => durable::write(&file, b"", 0o600)?,
+        false => durable::remove(&file)?,
+    }
+    write_file(node).await?;
+    node.config.raise_revision();
+    node.cluster.changed.notify_one();
+    blocking(node, |settings| Server::new(&settings.postgres)?.reload()).await
+}

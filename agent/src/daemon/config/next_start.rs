@@ -1,0 +1,200 @@
+//! Judges the next start of the server whenever its files change, and keeps our file merged with the operator's.
+
+use crate::config::{Loaded, SettingOrigin, Settings};
+use crate::daemon::local::server_conf::{blocking, write_file};
+use crate::daemon::state::agent::AgentState;
+use crate::postgres::instance::conf::Files;
+use crate::postgres::instance::provision::{
+    OUR_FILE, is_provisioned, module_required_file, needed_now,
+};
+use crate::postgres::instance::{held, next_start};
+use log::debug;
+use pgaa_core::observed::{Fact, PostgresFacts, StartObstacle};
+use pgaa_core::server_module::LIBRARIES;
+use pgaa_core::status::{Finding, FindingCode, Health};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// A file's inode, size and time of change; `None` if it is missing.
+type Stamp = (PathBuf, Option<(u64, u64, i64, i64)>);
+
+fn stamp(path: &Path) -> Stamp {
+    let found = fs::metadata(path).ok();
+    (
+        path.to_owned(),
+        found.map(|it| (it.ino(), it.size(), it.ctime(), it.ctime_nsec())),
+    )
+}
+
+/// What a verdict depends on.
+#[derive(Default, PartialEq, Eq)]
+struct Basis {
+    /// The operator's files.
+    files: Vec<Stamp>,
+    revision: u64,
+    is_restart_due: bool,
+    has_peers: bool,
+}
+
+/// Remembers the last verdict. At rest a turn costs a few calls of `stat`.
+#[derive(Default)]
+pub struct StartJudge {
+    /// The operator's files, and the directory in which new ones appear.
+    watched: Vec<Stamp>,
+    files: Vec<Stamp>,
+    basis: Basis,
+    obstacles: Vec<StartObstacle>,
+}
+
+impl StartJudge {
+    /// Adds what it knows to the facts.
+    pub async fn inspect(&mut self, node: &AgentState, postgres: &mut Fact<PostgresFacts>) {
+        if node.settings.policy.is_witness {
+            return;
+        }
+        self.watch(&node.settings);
+        let basis = Basis {
+            files: self.files.clone(),
+            revision: node.config.revision(),
+            is_restart_due: postgres
+                .known()
+                .is_some_and(|it| !it.restart_pending.is_empty()),
+            has_peers: has_peers(node),
+        };
+        // Until this agent has written its settings, every verdict would be about the last one's.
+        if basis != self.basis && basis.revision > 0 && is_provisioned(&node.settings) {
+            match judge(node, basis.is_restart_due).await {
+                Ok(obstacles) => self.obstacles = obstacles,
+                Err(error) => debug!("the next start can't be judged: {error:#}"),
+            }
+            *node.config.findings.lock() =
+                parameter_findings(&node.config.loaded()).unwrap_or_default();
+            self.basis = basis;
+        }
+        if let Fact::Known(facts) = postgres {
+            facts.start_obstacles.clone_from(&self.obstacles);
+            facts.requires_module = module_required_file(&node.settings).exists();
+            let wanted = node
+                .cluster
+                .with_roster(|roster| roster.config.version)
+                .filter(|it| *it > 0);
+            let refused = node.config.refused.lock().as_ref().map(|it| it.version);
+            facts.awaits_config =
+                wanted.is_some() && wanted != *node.config.applied.lock() && wanted != refused;
+        }
+    }
+
+    fn watch(&mut self, settings: &Settings) {
+        if !self.watched.is_empty() && self.watched.iter().all(|it| stamp(&it.0) == *it) {
+            return;
+        }
+        let postgres = &settings.postgres;
+        let ours = postgres.config_dir.join(OUR_FILE);
+        let directory = stamp(ours.parent().unwrap_or(&ours));
+        let mut paths = vec![
+            postgres.config_dir.join("postgresql.conf"),
+            postgres.data_dir.join("postgresql.auto.conf"),
+        ];
+        if let Ok(files) = Files::read(&postgres.config_dir, &postgres.data_dir) {
+            paths.extend(files.paths().iter().filter(|it| **it != ours).cloned());
+        }
+        self.files = paths.iter().map(|it| stamp(it)).collect();
+        self.watched = self.files.iter().cloned().chain([directory]).collect();
+    }
+}
+
+fn has_peers(node: &AgentState) -> bool {
+    node.cluster.with_roster(|it| it.members().len() > 1) == Some(true)
+}
+
+/// What speaks against a restart. With `asks_server`, PostgreSQL's own program checks its files too.
+pub(super) async fn judge(
+    node: &AgentState,
+    asks_server: bool,
+) -> anyhow::Result<Vec<StartObstacle>> {
+    let has_peers = has_peers(node);
+    let read = move |settings: &Settings| {
+        let postgres = &settings.postgres;
+        let (needed, files) = (
+            needed_now(settings)?,
+            Files::read(&postgres.config_dir, &postgres.data_dir)?,
+        );
+        let is_outdated =
+            next_start::is_outdated(&needed, &files, &postgres.config_dir.join(OUR_FILE));
+        anyhow::Ok((
+            next_start::obstacles(settings, &needed, &files, has_peers),
+            is_outdated,
+        ))
+    };
+    let (mut obstacles, is_outdated) = blocking(node, read).await?;
+    if is_outdated {
+        write_file(node).await?;
+    }
+    if asks_server && obstacles.is_empty() {
+        obstacles.extend(blocking(node, next_start::refusal).await?);
+    }
+    Ok(obstacles)
+}
+
+/// The `[parameters]` that the server doesn't get.
+pub(super) fn parameter_findings(loaded: &Loaded) -> anyhow::Result<Vec<Finding>> {
+    let (settings, configured) = (&loaded.settings, loaded.merged.parameters());
+    let finding = |code: FindingCode, text, command| Finding {
+        severity: Health::Degraded,
+        code: code.into(),
+        text,
+        command,
+    };
+    let correction = |name: &String| match configured.get(name).map(|it| &it.origin) {
+        Some(SettingOrigin::Mesh) | None => format!("pgaa-agent config unset {name}"),
+        Some(origin) => format!("correct {origin}, then systemctl reload pgaa-agent"),
+    };
+    let mut findings = Vec::new();
+    for (name, why) in held::refused(settings)? {
+        let command = format!(
+            "{}; or install what this machine lacks, then systemctl reload pgaa-agent",
+            correction(&name)
+        );
+        findings.push(finding(
+            FindingCode::ConfigRefused,
+            format!("PostgreSQL doesn't get {name}: {why}"),
+            command,
+        ));
+    }
+    if let Some(failed) = held::failed_start(settings)? {
+        let names: Vec<&str> = failed.instead.keys().map(String::as_str).collect();
+        let text = format!(
+            "PostgreSQL did not start with the new {}, and has its earlier values: {}",
+            names.join(", "),
+            failed.error
+        );
+        let command = "correct the value with pgaa-agent config set, or in [parameters]; or correct the machine, then pgaa-agent node restart";
+        findings.push(finding(FindingCode::StartFailed, text, command.to_owned()));
+    }
+    let postgres = &settings.postgres;
+    let effective = Files::read(&postgres.config_dir, &postgres.data_dir)?.effective();
+    let of_mesh = configured
+        .iter()
+        .filter(|(name, it)| it.origin == SettingOrigin::Mesh && *name != LIBRARIES);
+    let ours = postgres.config_dir.join(OUR_FILE);
+    for (name, parameter) in of_mesh {
+        if let Some(line) = effective
+            .get(name)
+            .filter(|it| it.file != ours && it.value != parameter.value)
+        {
+            let (source, wanted) = (next_start::source(line), &parameter.value);
+            let text = format!(
+                "{source} sets {name} to '{}' here, and overrides the mesh's '{wanted}'",
+                line.value
+            );
+            let command = format!(
+                "{}, then SELECT pg_reload_conf(); or {}",
+                next_start::removal(name, line),
+                correction(name)
+            );
+            findings.push(finding(FindingCode::SettingDrift, text, command));
+        }
+    }
+    Ok(findings)
+}

@@ -1,0 +1,286 @@
+//! Restarts the server if its next start is safe, and returns to the last working configuration if it doesn't come back.
+
+use super::next_start::judge;
+use crate::daemon::failover::drain::drain;
+use crate::daemon::local::server_conf::{blocking, write_file};
+use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::context::ConfigContext;
+use crate::events::EventKind;
+use crate::postgres::instance::held::{self, Reversal, WorkingParameters};
+use crate::postgres::instance::server::{Postmaster, Server};
+use crate::postgres::{self, Restart};
+use anyhow::{Context, bail, ensure};
+use log::debug;
+use pgaa_core::time::Mono;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const POLL: Duration = Duration::from_millis(100);
+
+/// A server that has no lock file for so long after systemd has started it has failed.
+const START_MAX: Duration = Duration::from_secs(10);
+
+/// The same where nothing shows whether it was started: a container's supervisor backs off first.
+const ABSENCE_MAX: Duration = Duration::from_secs(60);
+
+/// For the checkpoint, and the start. The command line waits a little longer.
+const RESTART_MAX: Duration = Duration::from_secs(540);
+
+/// Until the loop has observed the new server.
+const OBSERVED_MAX: Duration = Duration::from_secs(15);
+
+/// `node restart`, and each step of `cluster restart`. It goes on if the caller hangs up.
+pub async fn on_request(node: &Arc<ConfigContext>, force: bool) -> anyhow::Result<String> {
+    ensure!(!node.settings.policy.is_witness, "a witness has no server");
+    let node = Arc::clone(node);
+    let restarted = tokio::spawn(async move {
+        let _only = node
+            .config
+            .restarting
+            .try_lock()
+            .ok()
+            .context("PostgreSQL is being restarted already")?;
+        let _busy = node.config.busy.lock().await;
+        prepare(&node, force).await?;
+        restart_drained(&node).await
+    });
+    restarted.await.context("the restart was interrupted")?
+}
+
+/// Writes our file as the start would, and fails if a restart would do harm.
+async fn prepare(node: &AgentState, force: bool) -> anyhow::Result<()> {
+    let obstacles = async {
+        blocking(node, held::forget_failed_start).await?;
+        blocking(node, held::vet).await?;
+        write_file(node).await?;
+        node.config.raise_revision();
+        let obstacles = judge(node, true).await?.into_iter();
+        let mut lines: Vec<String> = obstacles
+            .map(|it| format!("{}: {}", it.text, it.remedy))
+            .collect();
+        let errors = node
+            .postgres
+            .instance
+            .access_errors()
+            .await
+            .unwrap_or_default();
+        lines.extend(
+            errors
+                .iter()
+                .map(|it| format!("it would not start: {it}: correct that line")),
+        );
+        anyhow::Ok(lines)
+    };
+    let lines = obstacles
+        .await
+        .unwrap_or_else(|error| vec![format!("{error:#}")]);
+    ensure!(
+        force || lines.is_empty(),
+        "PostgreSQL was not restarted, because {}\nTo restart it all the same: pgaa-agent node restart --force",
+        lines.join("\nand ")
+    );
+    Ok(())
+}
+
+async fn restart_drained(node: &ConfigContext) -> anyhow::Result<String> {
+    // The server writes one while it ends, too, and refuses connections meanwhile: it has less to write then.
+    if let Err(error) = node.postgres.instance.checkpoint().await {
+        debug!("no checkpoint before the restart: {error}");
+    }
+    if let Err(error) = record_working(node).await {
+        debug!("the working configuration was not recorded: {error:#}");
+    }
+    let _drained = drain(&node.for_failover, "PostgreSQL restarts").await;
+    let outcome = match cycle(node).await? {
+        true => Ok("PostgreSQL was restarted by command".to_owned()),
+        false => Err(anyhow::anyhow!(fall_back(node, true).await?)),
+    };
+    if let Ok(text) = &outcome {
+        node.event(EventKind::PostgresRestarted, text);
+    }
+    // Load balancers come back, and the caller goes on, with a report of the new server.
+    let mut status = node.watch_status();
+    let observed = async {
+        for _ in 0..2 {
+            node.cluster.changed.notify_one();
+            status.changed().await?;
+        }
+        status
+            .wait_for(|report| report.node.postgres_error.is_none())
+            .await
+            .map(drop)
+    };
+    let _ = timeout(OBSERVED_MAX, observed).await;
+    outcome
+}
+
+/// The plan's restart of a node that has no rows yet. [`StartWatcher`] sees how one by systemd ends.
+pub async fn of_new_node(node: &Arc<ConfigContext>) -> anyhow::Result<()> {
+    let Ok(_busy) = node.config.busy.try_lock() else {
+        return Ok(());
+    };
+    if let Err(error) = record_working(node).await {
+        debug!("the working configuration was not recorded: {error:#}");
+    }
+    match blocking(node, postgres::restart).await {
+        Err(_) if Postmaster::of(&node.settings.postgres).is_none() => {
+            fall_back(node, false).await.map(drop)
+        }
+        outcome => outcome.map(drop),
+    }
+}
+
+/// Restarts the server, or starts it. False if it is down afterwards; an error if it hasn't stopped.
+async fn cycle(node: &AgentState) -> anyhow::Result<bool> {
+    let postmaster = || Postmaster::of(&node.settings.postgres);
+    let before = postmaster().map(|it| it.identity);
+    held::close_attempt(&node.settings)?;
+    match blocking(node, postgres::restart).await {
+        Ok(Restart::Done) => {}
+        Ok(Restart::AskedFor) => node.event(
+            EventKind::PostgresRestartAsked,
+            "systemd was asked to restart PostgreSQL",
+        ),
+        Err(_) if postmaster().is_none() => return Ok(false),
+        Err(error) => return Err(error),
+    }
+    let (began, mut absence) = (node.clocks.mono(), Absence::default());
+    while node.clocks.mono().since(began) < RESTART_MAX {
+        let found = postmaster();
+        if found
+            .as_ref()
+            .is_some_and(|it| it.is_ready && Some(&it.identity) != before.as_ref())
+        {
+            return Ok(true);
+        }
+        if absence.has_failed(node, found.is_none(), Some(ABSENCE_MAX)) {
+            return Ok(false);
+        }
+        sleep(POLL).await;
+    }
+    bail!(
+        "PostgreSQL has not restarted within {} s: see its log",
+        RESTART_MAX.as_secs()
+    )
+}
+
+/// Since when no server runs, and since when systemd's start has had no effect.
+#[derive(Default)]
+struct Absence {
+    since: Option<Mono>,
+    attempt_since: Option<Mono>,
+}
+
+impl Absence {
+    fn has_failed(
+        &mut self,
+        node: &AgentState,
+        is_absent: bool,
+        absence_max: Option<Duration>,
+    ) -> bool {
+        let now = node.clocks.mono();
+        let is_attempted = is_absent && held::is_attempt_open(&node.settings);
+        self.since = is_absent.then(|| self.since.unwrap_or(now));
+        self.attempt_since = is_attempted.then(|| self.attempt_since.unwrap_or(now));
+        self.attempt_since
+            .is_some_and(|it| now.since(it) >= START_MAX)
+            || self
+                .since
+                .zip(absence_max)
+                .is_some_and(|(it, most)| now.since(it) >= most)
+    }
+}
+
+/// Takes back first the parameters that only a restart changes, and then all. Returns what has happened, for people.
+async fn fall_back(node: &AgentState, edits_files: bool) -> anyhow::Result<String> {
+    let error = blocking(node, |it| {
+        Server::new(&it.postgres).map(|server| server.last_fatal_error())
+    })
+    .await?;
+    let (mut reverted, mut is_back) = (Vec::new(), false);
+    for takes_all in [false, true] {
+        let error = error.clone();
+        let more = blocking(node, move |settings| {
+            let contexts = Server::new(&settings.postgres)?.contexts()?;
+            let concerns =
+                |name: &str| takes_all || contexts.get(name).is_none_or(|it| it == "postmaster");
+            held::revert(
+                settings,
+                &Reversal {
+                    concerns: &concerns,
+                    edits_files,
+                    error: &error,
+                },
+            )
+        });
+        let more = more.await?;
+        if !more.is_empty() {
+            reverted.extend(more);
+            write_file(node).await?;
+            is_back = cycle(node).await?;
+        }
+        if is_back {
+            break;
+        }
+    }
+    held::close_attempt(&node.settings)?;
+    node.config.raise_revision();
+    let text = match is_back {
+        true => format!(
+            "PostgreSQL did not start: {error}. It runs again with the earlier {}",
+            reverted.join(", ")
+        ),
+        false => format!("PostgreSQL did not start, and is down: {error}"),
+    };
+    node.event(EventKind::StartFailed, &text);
+    Ok(text)
+}
+
+/// Stores with which values this run of the server has started, once.
+async fn record_working(node: &AgentState) -> anyhow::Result<Option<String>> {
+    let Some(Postmaster {
+        identity,
+        is_ready: true,
+    }) = Postmaster::of(&node.settings.postgres)
+    else {
+        return Ok(None);
+    };
+    if held::working(&node.settings)?.is_none_or(|it| it.postmaster != identity) {
+        let values = node.postgres.instance.working_parameters().await?;
+        held::set_working(
+            &node.settings,
+            &WorkingParameters {
+                postmaster: identity.clone(),
+                values,
+            },
+        )?;
+    }
+    Ok(Some(identity))
+}
+
+/// Watches the starts that systemd makes: at a boot, after a crash, or for an operator.
+#[derive(Default)]
+pub(super) struct StartWatcher {
+    recorded: Option<String>,
+    absence: Absence,
+}
+
+impl StartWatcher {
+    pub(super) async fn turn(&mut self, node: &AgentState) -> anyhow::Result<()> {
+        let Ok(_busy) = node.config.busy.try_lock() else {
+            self.absence = Absence::default();
+            return Ok(());
+        };
+        let found = Postmaster::of(&node.settings.postgres).map(|it| it.identity);
+        if self.absence.has_failed(node, found.is_none(), None) {
+            fall_back(node, false).await?;
+        } else if found.is_some()
+            && found != self.recorded
+            && node.status().node.postgres_error.is_none()
+        {
+            self.recorded = record_working(node).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! The mesh's settings, and what members ask one another about them.
+
+use super::{SHORT_BYTES_MAX, TEXT_BYTES_MAX, Taken, bad, counted, required, text, text_out};
+use crate::peer::ConfigureAsk;
+use pgaa_core::mesh_config::{AppliedConfig, BYTES_MAX, MeshConfig, MeshFile, SecretText};
+use pgaa_proto::v1 as wire;
+use wire::configure_request::Ask;
+
+pub(super) fn mesh_config(config: wire::MeshConfig) -> Taken<MeshConfig> {
+    let values = counted("config.values", config.values)?.into_iter();
+    let files = counted("config.files", config.files)?.into_iter();
+    let file = |it: wire::MeshFile| {
+        (
+            it.name,
+            MeshFile {
+                since: it.since,
+                content: SecretText(it.content),
+            },
+        )
+    };
+    let config = MeshConfig {
+        version: config.version,
+        values: values.map(|it| (it.name, it.toml)).collect(),
+        files: files.map(file).collect(),
+    };
+    match config.bytes() > BYTES_MAX {
+        true => bad("config", "is too large"),
+        false => Ok(config),
+    }
+}
+
+pub(super) fn mesh_config_out(config: &MeshConfig) -> wire::MeshConfig {
+    let value = |(name, toml): (&String, &String)| wire::MeshValue {
+        name: name.clone(),
+        toml: toml.clone(),
+    };
+    let file = |(name, file): (&String, &MeshFile)| wire::MeshFile {
+        name: name.clone(),
+        since: file.since,
+        content: file.content.0.clone(),
+    };
+    wire::MeshConfig {
+        version: config.version,
+        values: config.values.iter().map(value).collect(),
+        files: config.files.iter().map(file).collect(),
+    }
+}
+
+pub(in crate::peer) fn configure_ask(request: wire::ConfigureRequest) -> Taken<ConfigureAsk> {
+    Ok(match required("configure.ask", request.ask)? {
+        Ask::State(_) => ConfigureAsk::State,
+        Ask::Check(config) => ConfigureAsk::Check(mesh_config(config)?),
+        Ask::Restart(_) => ConfigureAsk::Restart,
+    })
+}
+
+pub(in crate::peer) fn configure_ask_out(ask: &ConfigureAsk) -> wire::ConfigureRequest {
+    let ask = match ask {
+        ConfigureAsk::State => Ask::State(wire::StepDone {}),
+        ConfigureAsk::Check(config) => Ask::Check(mesh_config_out(config)),
+        ConfigureAsk::Restart => Ask::Restart(wire::StepDone {}),
+    };
+    wire::ConfigureRequest { ask: Some(ask) }
+}
+
+pub(in crate::peer) fn applied_config(reply: wire::ConfigureReply) -> Taken<AppliedConfig> {
+    let texts = |field, all, bytes_max| {
+        let all: Vec<String> = counted(field, all)?;
+        all.into_iter()
+            .map(|it| text(field, it, bytes_max))
+            .collect::<Taken<_>>()
+    };
+    Ok(AppliedConfig {
+        version: reply.version,
+        restart_pending: texts(
+            "configure.restart_pending",
+            reply.restart_pending,
+            SHORT_BYTES_MAX,
+        )?,
+        has_failed_start: reply.has_failed_start,
+        problems: texts("configure.problems", reply.problems, TEXT_BYTES_MAX)?,
+    })
+}
+
+pub(in crate::peer) fn applied_config_out(applied: &AppliedConfig) -> wire::ConfigureReply {
+    let texts = |all: &[String], bytes_max| all.iter().map(|it| text_out(it, bytes_max)).collect();
+    wire::ConfigureReply {
+        version: applied.version,
+        restart_pending: texts(&applied.restart_pending, SHORT_BYTES_MAX),
+        has_failed_start: applied.has_failed_start,
+        problems: texts(&applied.problems, TEXT_BYTES_MAX),
+    }
+}
