@@ -99,6 +99,8 @@ pub fn shifted_by(file: &Path) -> Vec<String> {
         format!("LD_PRELOAD={FAKETIME}"),
         format!("FAKETIME_TIMESTAMP_FILE={}", file.display()),
         "DONT_FAKE_MONOTONIC=1".to_owned(),
+        // A clock that is set doesn't change the times of files.
+        "NO_FAKE_STAT=1".to_owned(),
         // Seconds between two looks at the file.
         "FAKETIME_CACHE_DURATION=1".to_owned(),
     ]
