@@ -1,4 +1,4 @@
-//! Holds the structure of `daemon/` and `postgres/`: which folder may import which.
+//! Holds the structure of `daemon/`, `postgres/` and the server module: which folder may import which.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -42,10 +42,17 @@ const POSTGRES: [&str; 17] = [
     "client",
 ];
 
-const TREES: [(&str, &[&str]); 2] = [("daemon", &DAEMON), ("postgres", &POSTGRES)];
+const MODULE: [&str; 8] = ["hooks", "background", "apply", "session", "sender", "rows", "mesh", "pg"];
+
+/// The folder, how paths into it begin, and its layers.
+const TREES: [(&str, &str, &[&str]); 3] = [
+    ("src/daemon", "crate::daemon::", &DAEMON),
+    ("src/postgres", "crate::postgres::", &POSTGRES),
+    ("module/src", "crate::", &MODULE),
+];
 
 fn root(tree: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(tree)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(tree)
 }
 
 /// The files of a layer, each with its code without comments and white space.
@@ -88,12 +95,12 @@ fn after<'a>(code: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
 
 #[test]
 fn every_folder_is_a_layer() {
-    for (tree, layers) in TREES {
+    for (tree, _, layers) in TREES {
         for entry in fs::read_dir(root(tree)).unwrap() {
             let path = entry.unwrap().path();
             let name = path.file_stem().unwrap().to_str().unwrap();
             assert!(
-                layers.contains(&name) || ["mod", "sql"].contains(&name),
+                layers.contains(&name) || ["lib", "mod", "sql"].contains(&name),
                 "add {name} to the layers of {tree}"
             );
         }
@@ -104,15 +111,15 @@ fn every_folder_is_a_layer() {
 #[test]
 fn a_layer_imports_only_those_below_it() {
     let mut upward = Vec::new();
-    for (tree, layers) in TREES {
+    for (tree, absolute, layers) in TREES {
         for (index, layer) in layers.iter().enumerate() {
             for (path, code) in sources(tree, layer) {
                 let depth = path.components().count() - usize::from(path.ends_with("mod.rs"));
-                let (absolute, relative) = (format!("crate::{tree}::"), "super::".repeat(depth));
+                let relative = "super::".repeat(depth);
                 let code = code.split("#[cfg(test)]modtests").next().unwrap();
                 let is_allowed =
                     |name: &&str| layers[index..].contains(name) || name.contains("_SET");
-                let imported = after(code, &absolute).chain(after(code, &relative));
+                let imported = after(code, absolute).chain(after(code, &relative));
                 upward.extend(
                     imported
                         .filter(|name| !is_allowed(name))

@@ -7,9 +7,13 @@ mod call;
 mod callbacks;
 mod catalog;
 mod executor;
+pub mod parameters;
+pub mod patch;
 mod relation;
 mod row;
+pub mod scratch;
 mod session;
+pub mod timer;
 pub mod tree;
 
 pub use call::{Call, RowTrigger, new_call};
@@ -17,7 +21,7 @@ pub use callbacks::*;
 pub use catalog::*;
 pub use executor::Executor;
 pub use relation::{OpenRelation, Relation};
-pub use row::{Row, Scan};
+pub use row::{Row, Scan, lock_row};
 pub use session::*;
 
 use pgrx::{Array, FromDatum, pg_sys};
@@ -52,6 +56,12 @@ pub unsafe fn bytes(text: *const c_char) -> Vec<u8> {
 pub unsafe fn c_string<'a>(text: pg_sys::Datum) -> &'a CStr {
     // SAFETY: the caller's promise.
     unsafe { CStr::from_ptr(pg_sys::text_to_cstring(text.cast_mut_ptr())) }
+}
+
+/// A value of the type `text`, in the current memory context.
+pub fn text(value: &CStr) -> pg_sys::Datum {
+    // SAFETY: copies a terminated string.
+    unsafe { pg_sys::cstring_to_text(value.as_ptr()).into() }
 }
 
 /// Copies the elements of an array, in the database's encoding. A null array has none.

@@ -128,3 +128,36 @@ impl Drop for Scan<'_> {
         }
     }
 }
+
+/// A copy of the row at this block and offset, locked. `None` if it was updated or deleted.
+///
+/// # Safety
+///
+/// The table must be a heap.
+pub unsafe fn lock_row(relation: &Relation, (block, offset): (u32, u16)) -> Option<Row<'_>> {
+    let (table, snapshot) = (relation.as_ptr(), &raw mut pg_sys::SnapshotSelfData);
+    let mut tuple = pg_sys::HeapTupleData::default();
+    pgrx::itemptr::item_pointer_set_all(&mut tuple.t_self, block, offset);
+    let (mut fetched, mut locked) = (0, 0);
+    // SAFETY: the table is a heap. The first pin keeps vacuum from removing the tuple until it is copied.
+    unsafe {
+        if !pg_sys::heap_fetch(table, snapshot, &mut tuple, &mut fetched, false) {
+            return None;
+        }
+        let result = pg_sys::heap_lock_tuple(
+            table,
+            &mut tuple,
+            pg_sys::GetCurrentCommandId(true),
+            pg_sys::LockTupleMode::LockTupleExclusive,
+            pg_sys::LockWaitPolicy::LockWaitBlock,
+            false,
+            &mut locked,
+            &mut pg_sys::TM_FailureData::default(),
+        );
+        let row = (result == pg_sys::TM_Result::TM_Ok)
+            .then(|| Row::new(relation, pg_sys::heap_copytuple(&mut tuple)));
+        pg_sys::ReleaseBuffer(locked);
+        pg_sys::ReleaseBuffer(fetched);
+        row
+    }
+}

@@ -3,7 +3,7 @@
 //! PostgreSQL flushes each message of an output plug-in. So each row is a TLS record, a system call, and a wake-up of the
 //! apply worker.
 
-use super::wire::PAYLOAD;
+use crate::mesh::wire::PAYLOAD;
 use std::cell::Cell;
 use std::ffi::{c_char, c_int};
 

@@ -1,21 +1,9 @@
 //! What a sender has learned from the WAL of the other nodes' commits, and the marks that follow. Knows nothing of
 //! PostgreSQL.
 
-use crate::order::Authorship;
-use crate::order::mark::{Mark, Node, Provenance, Receipt, Relayed};
+use crate::mesh::mark::{Authorship, Mark, Node, Provenance, Receipt, Relayed};
+use crate::mesh::record::CommitRecord;
 use std::collections::BTreeMap;
-
-/// A commit record.
-#[derive(Debug, Clone, Copy)]
-pub struct CommitRecord {
-    pub origin: u16,
-    pub xid: u32,
-    pub start: u64,
-    pub end: u64,
-    /// Its end and time at its author, if it was applied.
-    pub origin_end: u64,
-    pub origin_at: i64,
-}
 
 /// A node whose transactions this one applies.
 #[derive(Debug, Default)]

@@ -1,9 +1,10 @@
 //! Begins each transaction of a stream with a mark, and announces what the subscriber must have before a keepalive.
 
 use super::batch::{Methods, PqCommMethods};
-use super::ledger::{CommitRecord, Ledger};
-use super::wire::{self, PAYLOAD};
-use crate::order::mark::Mark;
+use super::ledger::Ledger;
+use crate::mesh::mark::Mark;
+use crate::mesh::record::CommitRecord;
+use crate::mesh::wire::{self, PAYLOAD};
 use pgrx::{pg_guard, pg_sys};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_char;

@@ -6,13 +6,12 @@ mod ledger;
 mod marks;
 mod pace;
 mod read_ahead;
-pub mod records;
+mod records;
 mod sequences;
 mod truncate;
 mod version;
-pub mod wire;
 
-use crate::order::{mark, origins};
+use crate::mesh::{mark, origins};
 use crate::pg;
 use ledger::Ledger;
 use pgrx::pg_sys;

@@ -1,15 +1,14 @@
 //! Reads the WAL records that the marks rest on, and lets the transactions of relayed authors pass pglogical's filter.
 
-use super::ledger::CommitRecord;
 use super::marks::STREAM;
 use super::{pace, sequences, truncate};
-use crate::order::mark;
-use crate::order::origins::Origin;
+use crate::mesh::mark;
+use crate::mesh::origins::Origin;
+use crate::mesh::record::Record;
 use crate::pg;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, RmgrIds, XLogRecordBuffer};
 use std::cell::{Cell, RefCell};
-use std::ffi::CStr;
 
 /// The resource managers whose decoding is wrapped.
 const WRAPPED: [RmgrIds::Type; 5] = [
@@ -25,15 +24,6 @@ const RUNNING_XACTS: u32 = 0x10;
 
 /// IDs below this one are reserved.
 const FIRST_NORMAL_XID: u32 = 3;
-
-/// `xl_logical_message` of `replication/message.h`. The prefix and the message follow.
-#[repr(C)]
-struct MessageHeader {
-    database: pg_sys::Oid,
-    is_transactional: bool,
-    prefix_bytes: usize,
-    message_bytes: usize,
-}
 
 static mut NEXT: [Option<pg::Decode>; WRAPPED.len()] = [None; WRAPPED.len()];
 static mut NEXT_FILTER: pg_sys::LogicalDecodeFilterByOriginCB = None;
@@ -118,72 +108,6 @@ extern "C-unwind" fn after_commit() {
             stream.ledger.note_commit(&commit, stream.is_sent);
         }
     });
-}
-
-/// The record that a WAL reader has decoded last.
-#[derive(Clone, Copy)]
-#[repr(transparent)]
-pub struct Record<'a>(&'a pg_sys::XLogReaderState);
-
-impl<'a> Record<'a> {
-    /// # Safety
-    ///
-    /// The context must be decoding a record, and stay at it while the result is used.
-    pub unsafe fn of(context: *mut LogicalDecodingContext) -> Record<'a> {
-        // SAFETY: the caller's promise.
-        Record(unsafe { &*(*context).reader })
-    }
-
-    pub fn decoded(self) -> &'a pg_sys::DecodedXLogRecord {
-        // SAFETY: the reader has decoded a record.
-        unsafe { &*self.0.record }
-    }
-
-    pub fn manager(self) -> RmgrIds::Type {
-        self.decoded().header.xl_rmid.into()
-    }
-
-    pub fn xid(self) -> u32 {
-        self.decoded().header.xl_xid.into()
-    }
-
-    pub fn commit(self) -> Option<CommitRecord> {
-        let (record, mut parsed) = (self.decoded(), pg_sys::xl_xact_parsed_commit::default());
-        let operation = u32::from(record.header.xl_info) & pg_sys::XLOG_XACT_OPMASK;
-        let commits = [pg_sys::XLOG_XACT_COMMIT, pg_sys::XLOG_XACT_COMMIT_PREPARED];
-        (self.manager() == RmgrIds::RM_XACT_ID && commits.contains(&operation)).then_some(())?;
-        // SAFETY: the record is a commit.
-        unsafe {
-            pg_sys::ParseCommitRecord(record.header.xl_info, record.main_data.cast(), &mut parsed)
-        };
-        let prepared: u32 = parsed.twophase_xid.into();
-        // An origin that another database has used and dropped may have the number of a later member.
-        let is_here = parsed.dbId == pg::database();
-        Some(CommitRecord {
-            origin: record.record_origin,
-            xid: if prepared == 0 { self.xid() } else { prepared },
-            start: self.0.ReadRecPtr,
-            end: self.0.EndRecPtr,
-            origin_end: if is_here { parsed.origin_lsn } else { 0 },
-            origin_at: parsed.origin_timestamp,
-        })
-    }
-
-    /// The prefix and the content of a logical message that is part of a transaction in this database.
-    pub fn message(self) -> Option<(&'a CStr, &'a [u8])> {
-        (self.manager() == RmgrIds::RM_LOGICALMSG_ID).then_some(())?;
-        // SAFETY: the record is a logical message, whose prefix is terminated.
-        unsafe {
-            let header = self.decoded().main_data.cast::<MessageHeader>();
-            ((*header).database == pg::database() && (*header).is_transactional).then_some(())?;
-            let prefix = header.add(1).cast::<u8>();
-            let content = std::slice::from_raw_parts(
-                prefix.add((*header).prefix_bytes),
-                (*header).message_bytes,
-            );
-            Some((CStr::from_ptr(prefix.cast()), content))
-        }
-    }
 }
 
 fn note_message(record: Record) {

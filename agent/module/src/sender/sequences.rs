@@ -2,11 +2,10 @@
 //!
 //! `nextval()` logs a value ahead of those that it gives. So a position that arrives with a transaction covers its keys.
 
-use super::wire;
-use crate::conflicts::json::{self, Json};
-use crate::order::mark::Node;
+use crate::mesh::json::{self, Json};
+use crate::mesh::mark::Node;
+use crate::mesh::{wire, worker};
 use crate::pg::{self, CacheEntry, Row, bytes};
-use crate::worker;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, Oid, ReorderBufferTXN, XLogRecPtr};
 use std::cell::{Cell, RefCell};

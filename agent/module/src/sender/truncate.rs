@@ -3,10 +3,11 @@
 //! pglogical queues a message for each table when the statement ends, and its receiver empties the table's children too. Those
 //! messages are left out for a subscriber that gets ours.
 
-use super::{sequences, version, wire};
-use crate::internal_trigger::is_named;
+use super::{sequences, version};
+use crate::mesh::unreadable::{self, DecodedChange, WriteChange};
+use crate::mesh::wire;
 use crate::pg::{Relation, Row};
-use crate::unreadable::{self, DecodedChange, WriteChange};
+use crate::rows::internal_trigger::is_named;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext, ReorderBufferChange, ReorderBufferTXN};
 use std::ffi::c_int;

@@ -1,9 +1,8 @@
 //! Tells the subscriber which schema changes this node had when it wrote a row.
 
-use super::wire;
+use crate::mesh::{schema_version, wire};
 use crate::pg::Relation;
-use crate::schema_version;
-use crate::scratch::Scratch;
+use crate::pg::scratch::Scratch;
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, LogicalDecodingContext};
 use std::cell::{Cell, RefCell};
@@ -33,7 +32,8 @@ pub unsafe extern "C-unwind" fn announce(context: *mut LogicalDecodingContext, t
         let identity = [it.xmin.into(), it.xmax.into(), it.xcnt, own_xid, it.curcid];
         (snapshot, identity)
     };
-    let is_ours = || table.schema() == crate::worker::own_schema() && table.name() != c"row_change";
+    let is_ours =
+        || table.schema() == crate::mesh::worker::own_schema() && table.name() != c"row_change";
     if READ_WITH.get() == identity || is_ours() {
         return;
     }

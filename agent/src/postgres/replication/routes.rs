@@ -54,7 +54,7 @@ pub(in crate::postgres) fn order_facts(
     })
 }
 
-/// Reads the activity that `module/src/order/wait.rs` reports.
+/// Reads the activity that `module/src/apply/order/wait.rs` reports.
 fn awaited(activity: &str, time: Duration) -> Option<AwaitedPosition> {
     let (author, position) = activity
         .strip_prefix("waiting for ")?

@@ -335,7 +335,7 @@ impl Host for Agent {
         answer.map_or(Reply::Silent, Reply::Answered)
     }
 
-    /// As `agent/module/src/home/calls.rs`.
+    /// As `agent/module/src/session/home/calls.rs`.
     async fn renew(&self, home: NodeId, term: u64, length: Duration) -> Option<Renewal> {
         let (connection, voter) = (self.connection.get(), self.me().0.as_u128());
         let query = move |server: &mut Server, _: &mut Vec<u64>, now| {

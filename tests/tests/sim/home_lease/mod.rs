@@ -2,7 +2,7 @@
 //! servers that crash, clocks that drift, and planned moves.
 
 mod executor;
-#[path = "../../../../agent/module/src/home/lease.rs"]
+#[path = "../../../../agent/module/src/session/home/lease.rs"]
 mod lease;
 mod machine;
 

@@ -1,6 +1,6 @@
 //! Servers with the module: causal order, the module's own rule, and deletes that are queued only if they may have raced.
 
-#[path = "../../../../../agent/module/src/rule.rs"]
+#[path = "../../../../../agent/module/src/mesh/rule.rs"]
 #[expect(dead_code, reason = "the model has no frozen rows")]
 mod rule;
 

@@ -1,4 +1,4 @@
--- What another node's statement needs, and this node may lack. agent/module/src/statement/adapt.rs changes the statement itself.
+-- What another node's statement needs, and this node may lack. agent/module/src/session/statement/adapt.rs changes the statement itself.
 
 -- Fills materialized views that a statement reads, also through views. Their REFRESH may not have been run here yet.
 CREATE OR REPLACE FUNCTION pgaa.fill_named_views(facts jsonb) RETURNS void

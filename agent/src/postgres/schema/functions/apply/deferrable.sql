@@ -1,5 +1,5 @@
 -- Deferrable unique and exclusion constraints: see docs/design/deferrable-constraints.md. The module replaces the first three
--- functions (agent/module/src/deferred/).
+-- functions (agent/module/src/apply/deferred/).
 
 CREATE OR REPLACE FUNCTION pgaa.defer_checks() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
 

@@ -1,4 +1,4 @@
--- The NOT VALID constraints that bind each domain, as pairs of its OID and their name (agent/module/src/arrival/domains.rs).
+-- The NOT VALID constraints that bind each domain, as pairs of its OID and their name (agent/module/src/apply/arrival/domains.rs).
 CREATE OR REPLACE FUNCTION pgaa.unvalidated_checks() RETURNS text[]
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

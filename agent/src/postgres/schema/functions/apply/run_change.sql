@@ -37,7 +37,7 @@ BEGIN
     IF NOT pgaa.take_turn(NEW, facts) THEN
         RETURN NULL;
     END IF;
-    -- Each node runs the statement, so the rows that it writes aren't relayed (agent/module/src/order/mark.rs).
+    -- Each node runs the statement, so the rows that it writes aren't relayed (agent/module/src/mesh/mark.rs).
     PERFORM pg_catalog.pg_logical_emit_message(true, 'pgaa.trigger_begin', '');
     LOOP
         BEGIN
@@ -78,7 +78,7 @@ BEGIN
             END IF;
         WHEN syntax_error_or_access_rule_violation OR invalid_schema_name OR object_not_in_prerequisite_state THEN
             IF SQLSTATE = '42P17' AND NOT facts ? 'assume_immutable' THEN
-                -- See agent/module/src/statement/volatility.rs.
+                -- See agent/module/src/session/statement/volatility.rs.
                 facts := facts || '{"assume_immutable": []}';
                 CONTINUE;
             ELSIF SQLSTATE = '55000' AND pgaa.awaits_index(NEW.tag, facts) THEN

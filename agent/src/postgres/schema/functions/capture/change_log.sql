@@ -59,7 +59,7 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.record_change(author name, settings text[], tag text, statement text, rewritten text[]) RETURNS void
     LANGUAGE sql RETURN pgaa.record_steps(author, settings, tag, statement, rewritten, NULL);
 
--- At the commit. A version (agent/module/src/schema_version.rs) shows gaps only among a node's newest changes. So a transaction
+-- At the commit. A version (agent/module/src/mesh/schema_version.rs) shows gaps only among a node's newest changes. So a transaction
 -- whose changes have become older than that adds one that stands for them.
 CREATE OR REPLACE FUNCTION pgaa.restate_overtaken(own uuid, first_number int8) RETURNS void LANGUAGE plpgsql STRICT AS $function$
 BEGIN

@@ -1,4 +1,4 @@
--- Users' event triggers: see agent/module/src/statement/event_triggers.rs.
+-- Users' event triggers: see agent/module/src/session/statement/event_triggers.rs.
 
 -- The module calls it before a statement about an event trigger, which fires none. If that fails, so does the transaction.
 CREATE OR REPLACE FUNCTION pgaa.capture_event_trigger() RETURNS void

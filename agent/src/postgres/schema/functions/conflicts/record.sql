@@ -1,6 +1,6 @@
 -- What the server module stores of conflicts: docs/design/conflicts.md
 
--- Runs in the transaction that applies the changes. `entries` is a JSON array (agent/module/src/conflicts/entry.rs). Those
+-- Runs in the transaction that applies the changes. `entries` is a JSON array (agent/module/src/apply/conflicts/entry.rs). Those
 -- with a remote row are recorded; the others are only counted or queued.
 CREATE OR REPLACE FUNCTION pgaa.record_conflicts(entries text) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -55,6 +55,6 @@ BEGIN
 END
 $function$;
 
--- The last errors of this database's apply workers, as a JSON array (agent/module/src/conflicts/failure.rs). NULL without
+-- The last errors of this database's apply workers, as a JSON array (agent/module/src/apply/conflicts/failure.rs). NULL without
 -- a module that records conflicts.
 CREATE OR REPLACE FUNCTION pgaa.apply_errors() RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';

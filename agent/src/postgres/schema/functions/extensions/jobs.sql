@@ -1,4 +1,4 @@
--- The schedulers of pg_cron and pg_partman work on the home only (agent/module/src/jobs.rs).
+-- The schedulers of pg_cron and pg_partman work on the home only (agent/module/src/session/jobs.rs).
 
 -- The module lets them work here for so long.
 CREATE OR REPLACE FUNCTION pgaa.allow_jobs(length_ms int8) RETURNS void LANGUAGE plpgsql AS 'BEGIN END';

@@ -1,4 +1,4 @@
--- The lease of the home, which the server module keeps in shared memory (agent/module/src/home/). It replaces these bodies, and
+-- The lease of the home, which the server module keeps in shared memory (agent/module/src/session/home/). It replaces these bodies, and
 -- lets only agents call them. Without it they return NULL, and the node can't be the home.
 -- Phases: 0 closed, 1 prepared, 2 open, 3 draining.
 

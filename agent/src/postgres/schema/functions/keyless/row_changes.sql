@@ -1,5 +1,5 @@
 -- Updates and deletes that travel through pgaa.row_change: see docs/design/row-changes.md. The module replaces the first
--- three functions (agent/module/src/changes/).
+-- three functions (agent/module/src/apply/changes/).
 
 -- Without the module the table stays writable, and its changes stay on this node.
 CREATE OR REPLACE FUNCTION pgaa.send_row_change() RETURNS trigger LANGUAGE plpgsql AS $function$

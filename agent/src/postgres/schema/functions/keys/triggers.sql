@@ -1,6 +1,6 @@
 -- The triggers through which the server module sees updates and deletes.
 
--- Lets every change pass. In apply workers the module runs its own code instead (agent/module/src/trigger.rs).
+-- Lets every change pass. In apply workers the module runs its own code instead (agent/module/src/apply/trigger.rs).
 CREATE OR REPLACE FUNCTION pgaa.keep_newer_v1() RETURNS trigger LANGUAGE plpgsql AS $function$
 BEGIN
     IF TG_OP OPERATOR(pg_catalog.=) 'DELETE' THEN

@@ -1,6 +1,6 @@
 -- A late row is carried over, or kept as an incident. docs/design/late-rows.md
 
--- The module replaces this body (agent/module/src/changes/late.rs). It inserts, updates or deletes one row as the table's owner.
+-- The module replaces this body (agent/module/src/apply/changes/late.rs). It inserts, updates or deletes one row as the table's owner.
 -- With `not_after` it resolves no conflict, and changes no newer row; with infinity it queues none either. Returns the new row if
 -- that belongs to another partition, and else an empty array.
 -- NULL: the old row is missing, unless this `is_last_try` and has recorded that as a conflict.
@@ -155,7 +155,7 @@ BEGIN
 END
 $function$;
 
--- The module calls it for a row that its author's sender could not read (agent/module/src/unreadable.rs).
+-- The module calls it for a row that its author's sender could not read (agent/module/src/mesh/unreadable.rs).
 CREATE OR REPLACE FUNCTION pgaa.note_unreadable_row(name text, reason text, committed_at timestamptz) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN

@@ -23,7 +23,7 @@ SELECT c, c.xmin
  WHERE m.missing @> c.number AND c.seen ? 'steps'
 $function$;
 
--- For the module. NULL unless a provider with this version (agent/module/src/schema_version.rs) lacks a change of the table.
+-- For the module. NULL unless a provider with this version (agent/module/src/mesh/schema_version.rs) lacks a change of the table.
 -- Otherwise the name to lock, and the route as JSON:
 --   table, steps
 --   target             the table's name now; null if its rows are gone

@@ -57,7 +57,7 @@ SELECT EXISTS (
           AND pg_catalog.pg_backend_pid() = ANY (pg_catalog.pg_blocking_pids(l.pid)))
 $function$;
 
--- Call it before and after a wait for a stream. The module replaces this body (agent/module/src/index_builds.rs).
+-- Call it before and after a wait for a stream. The module replaces this body (agent/module/src/session/index_builds.rs).
 CREATE OR REPLACE FUNCTION pgaa.unblock_index_builds(waits boolean) RETURNS void LANGUAGE plpgsql STRICT AS 'BEGIN END';
 
 -- Returns the lease under which the transaction may change the schema, or 0 where changes are not

@@ -1,4 +1,4 @@
--- Notifications of other nodes. The module sends them (agent/module/src/notify.rs).
+-- Notifications of other nodes. The module sends them (agent/module/src/session/notify.rs).
 
 -- The module writes the row into the WAL, and keeps it from the next trigger except in the mesh's own processes.
 CREATE OR REPLACE FUNCTION pgaa.emit_message() RETURNS trigger LANGUAGE plpgsql AS $function$

@@ -1,6 +1,6 @@
 -- Read your writes on any node. docs/applications.md
 
--- The server module replaces the bodies of these two (agent/module/src/order/position.rs).
+-- The server module replaces the bodies of these two (agent/module/src/session/position.rs).
 CREATE OR REPLACE FUNCTION pgaa.flush_wal() RETURNS pg_lsn LANGUAGE plpgsql AS $function$
 BEGIN
     RETURN pg_catalog.pg_current_wal_insert_lsn();

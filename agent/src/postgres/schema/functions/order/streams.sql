@@ -1,6 +1,6 @@
 -- What the server module needs for causal order and relays. docs/design/causal-order.md
 
--- The module takes marks out of the stream (agent/module/src/order/receive.rs). Without the module there is no order,
+-- The module takes marks out of the stream (agent/module/src/apply/order/receive.rs). Without the module there is no order,
 -- and a relayed transaction would get the wrong author.
 CREATE OR REPLACE FUNCTION pgaa.receive_mark() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -23,7 +23,7 @@ SELECT pg_catalog.substr(n.node_name::text, 6), coalesce(o.roident, 0), s.sub_na
    AND (o.roident IS NOT NULL OR n.node_id = (SELECT l.node_id FROM pglogical.local_node AS l))
 $function$;
 
--- Four numbers for each of them: see Origin in agent/module/src/order/origins.rs. A worker also asks while it applies a row
+-- Four numbers for each of them: see Origin in agent/module/src/mesh/origins.rs. A worker also asks while it applies a row
 -- as the table's owner.
 CREATE OR REPLACE FUNCTION pgaa.stream_origins() RETURNS int8[]
     LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -37,7 +37,7 @@ BEGIN
 END
 $function$;
 
--- Has another reader consumed a part of this origin's stream? The module replaces this body (agent/module/src/continuity/).
+-- Has another reader consumed a part of this origin's stream? The module replaces this body (agent/module/src/apply/continuity/).
 CREATE OR REPLACE FUNCTION pgaa.has_gap(origin oid) RETURNS boolean LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';
 
 -- A subscription's connection string without what request_stream() has added.

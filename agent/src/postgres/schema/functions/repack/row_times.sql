@@ -1,6 +1,6 @@
 -- The rows that pg_repack copies keep their commit times: see docs/design/maintenance.md.
 
--- The module replaces this body (agent/module/src/row_time.rs).
+-- The module replaces this body (agent/module/src/session/row_time.rs).
 CREATE OR REPLACE FUNCTION pgaa.freeze_copy(relation oid, place tid, original xid) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
     RAISE EXCEPTION 'pg_repack needs pgaa''s server module'

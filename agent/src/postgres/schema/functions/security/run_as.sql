@@ -36,7 +36,7 @@ $function$;
 -- be another one afterwards. Where all went well there is none; after an error whoever called this
 -- ends the session, and nobody sends a statement before the answer is here.
 --
--- The server module replaces this body (agent/module/src/run_as.rs), and changes the role without creating a function.
+-- The server module replaces this body (agent/module/src/session/run_as.rs), and changes the role without creating a function.
 -- The body runs in restored copies, and until an upgraded server is restarted.
 CREATE OR REPLACE FUNCTION pgaa.run_as(
     role text, path text, statement text, a text[], b text[], c text[]

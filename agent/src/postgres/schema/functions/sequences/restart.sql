@@ -22,7 +22,7 @@ BEGIN
 END
 $function$;
 
--- Other nodes leave out limits and starts (agent/module/src/statement/adapt.rs), so there only a new type counts. PostgreSQL refuses
+-- Other nodes leave out limits and starts (agent/module/src/session/statement/adapt.rs), so there only a new type counts. PostgreSQL refuses
 -- one that a range lies above, and extends a range that ends with the old one.
 CREATE OR REPLACE FUNCTION pgaa.lift_limits(facts jsonb, is_author boolean) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$

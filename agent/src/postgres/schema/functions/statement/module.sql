@@ -1,4 +1,4 @@
--- What the server module knows of the statement that fires an event trigger (agent/module/src/statement/). It replaces
+-- What the server module knows of the statement that fires an event trigger (agent/module/src/session/statement/). It replaces
 -- all these bodies. Without it no statement has a text, so publish_change() refuses changes of permanent objects.
 
 -- 1 for a statement that other nodes have to run, and more for one within it (of an extension's script, say), which they

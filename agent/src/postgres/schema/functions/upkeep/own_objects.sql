@@ -1,6 +1,6 @@
 -- Protects and restores our own objects. docs/design/maintenance.md
 
--- The module calls it for an object that a statement is about to drop, truncate or redefine (agent/module/src/scaffolding/guard.rs).
+-- The module calls it for an object that a statement is about to drop, truncate or redefine (agent/module/src/session/scaffolding/guard.rs).
 -- Relations, functions and schemas come here only from our two schemas. A node that has left has the event trigger pgaa_drop.
 CREATE OR REPLACE FUNCTION pgaa.refuse_damage(class oid, object oid, truncates boolean) RETURNS void
     LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$

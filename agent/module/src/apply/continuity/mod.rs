@@ -1,0 +1,138 @@
+//! Notices that somebody else has consumed a part of this worker's stream: see `docs/design/edges.md`.
+//!
+//! The worker confirms only positions that this node would know after a crash. So a slot that starts further on has a gap.
+
+mod bound;
+mod store;
+
+use crate::mesh::{progress, wire, worker};
+use crate::pg::{self, Call};
+use bound::Bound;
+use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
+use std::cell::RefCell;
+use std::path::PathBuf;
+
+/// A standby status update. The flushed position is its second number.
+pub type Feedback = [u8; 34];
+
+#[derive(Default)]
+struct Stream {
+    origin: u16,
+    file: PathBuf,
+    /// `None` until a provider has said where a stream starts, which older modules don't.
+    bound: Option<Bound>,
+    /// pglogical's last one, as it wrote it.
+    feedback: Option<Feedback>,
+    /// A provider that shuts down asks for replies until everything is confirmed.
+    is_reply_requested: bool,
+}
+
+thread_local! {
+    static STREAM: RefCell<Stream> = RefCell::default();
+}
+
+/// Call it once, before the worker's first message.
+pub fn install() {
+    let origin = worker::remote_commit().origin;
+    let file = store::path(worker::subscription().unwrap_or(0), origin);
+    let bound = store::read(&file).map(|stored| {
+        let mut bound = Bound::default();
+        // SAFETY: the function takes its own locks. It flushes the origin's last commit.
+        bound.raise(stored.max(unsafe { pg_sys::replorigin_get_progress(origin, true) }));
+        bound
+    });
+    STREAM.set(Stream {
+        origin,
+        file,
+        bound,
+        ..Stream::default()
+    });
+}
+
+/// Call it with each message of the provider that carries no change. Ends the worker at a gap.
+pub fn receive(message: &[u8]) {
+    let gap = STREAM.with_borrow_mut(|stream| {
+        stream.is_reply_requested |= matches!(message, [b'k', .., 1]);
+        stream.start_at(wire::read_start(message)?)
+    });
+    if let Some(bytes) = gap {
+        pgrx::ereport!(
+            ERROR,
+            PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            format!(
+                "the stream has a gap: another reader has consumed {bytes} bytes of this node's slot"
+            )
+        );
+    }
+}
+
+/// The transaction that is being committed advances this origin.
+pub fn note_commit(origin: u16, position: u64) {
+    STREAM.with_borrow_mut(|stream| {
+        if let Some(bound) = stream.bound.as_mut().filter(|_| origin == stream.origin) {
+            bound.note_commit(position);
+        }
+    });
+}
+
+/// What to send in place of pglogical's feedback.
+pub fn limit(feedback: Feedback) -> Feedback {
+    STREAM.with_borrow_mut(|stream| stream.limit(feedback))
+}
+
+/// Feedback that is due although pglogical has nothing new to say.
+pub fn overdue() -> Option<Feedback> {
+    STREAM.with_borrow_mut(|stream| {
+        stream.bound.as_ref()?.overdue(pg::now())?;
+        Some(stream.limit(stream.feedback?))
+    })
+}
+
+impl Stream {
+    /// Returns the length of the gap. The first start of a subscription is trusted.
+    fn start_at(&mut self, start: u64) -> Option<u64> {
+        let Some(bound) = &self.bound else {
+            self.store(start);
+            return None;
+        };
+        let gap = start
+            .checked_sub(bound.durable())
+            .filter(|bytes| *bytes > 0);
+        progress::set_gap_end(self.origin, gap.map_or(0, |_| start));
+        gap
+    }
+
+    fn limit(&mut self, mut feedback: Feedback) -> Feedback {
+        self.feedback = Some(feedback);
+        let (now, flushed) = (
+            pg::now(),
+            u64::from_be_bytes(std::array::from_fn(|at| feedback[9 + at])),
+        );
+        let Some(bound) = &mut self.bound else {
+            return feedback;
+        };
+        let confirmed = bound.confirm(flushed, now);
+        let is_due = std::mem::take(&mut self.is_reply_requested) || bound.overdue(now).is_some();
+        if confirmed < flushed && !(is_due && self.store(flushed)) {
+            feedback[9..17].copy_from_slice(&confirmed.to_be_bytes());
+        }
+        feedback
+    }
+
+    /// Returns whether it has. After a failure the slot only retains more WAL.
+    fn store(&mut self, position: u64) -> bool {
+        // SAFETY: copies a variable of this process.
+        let stored = store::write(&self.file, position, unsafe { pg_sys::enableFsync });
+        match &stored {
+            Ok(()) => self.bound.get_or_insert_default().raise(position),
+            Err(error) => pgrx::warning!("{} can't be written: {error}", self.file.display()),
+        }
+        stored.is_ok()
+    }
+}
+
+/// `pgaa.has_gap(origin)`
+#[pg_guard]
+pub extern "C-unwind" fn has_gap(call: Call) -> pg_sys::Datum {
+    progress::has_gap(call.value(0).value() as u16).into()
+}

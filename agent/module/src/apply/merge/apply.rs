@@ -1,0 +1,271 @@
+//! Merges another node's change into the row that it has found.
+
+use super::constraints;
+use crate::apply::changes::{write, write_unchecked};
+use crate::apply::conflicts::{self, Meeting};
+use crate::apply::order::{self, Knowledge};
+use crate::apply::trigger;
+use crate::mesh::rule::{Action, Age, Verdict};
+use crate::mesh::{anomalies, worker};
+use crate::pg::Row;
+use crate::rows::merge::Rules;
+use crate::rows::merge::amount::{amount, note_increment, sum_of, value};
+use crate::rows::merge::state::{State, Version};
+use crate::rows::merge::store::Entry;
+use crate::rows::send::emit_change;
+use crate::rows::{Column, Table, Values, commits, value_in};
+use pgrx::AnyNumeric;
+use pgrx::pg_sys::Datum;
+
+/// As its author has sent it.
+#[derive(Clone, Copy)]
+pub enum Change<'v, 'a> {
+    Insert(&'v Values<'a>),
+    /// See [`super::send::Parts`]. An author that hadn't the comment yet has sent no old counter, or all old values.
+    Update {
+        old: &'v Values<'a>,
+        new: &'v Values<'a>,
+    },
+    Delete(&'v Values<'a>),
+}
+
+/// One row, which is locked, during one change.
+pub struct Merger<'a> {
+    table: &'a Table<'a>,
+    rules: &'a Rules,
+    local: Row<'a>,
+    entry: Entry,
+    state: State,
+    /// The values that the row gets.
+    merged: Values<'a>,
+    /// Of the columns that both authors have written, one that the change has lost, or else any.
+    conflict: Option<(Verdict, Age)>,
+    /// The counters that have outgrown their types.
+    overflows: Vec<&'a Column>,
+}
+
+impl<'a> Merger<'a> {
+    pub fn new(table: &'a Table, rules: &'a Rules, local: Row<'a>) -> Merger<'a> {
+        let entry = Entry::of(table, rules, local);
+        Merger {
+            table,
+            rules,
+            local,
+            state: entry.load(local),
+            entry,
+            merged: Vec::new(),
+            conflict: None,
+            overflows: Vec::new(),
+        }
+    }
+
+    /// Also writes into the WAL what a relay passes on.
+    pub fn apply(self, change: Change<'_, 'a>) {
+        let (table, local) = (self.table, self.local);
+        let knows_row = self
+            .state
+            .inserts
+            .iter()
+            .any(|insert| knowledge(*insert) != Knowledge::Unseen);
+        match change {
+            Change::Insert(new) => self.insert(new),
+            // Its row was deleted, and this is another one with the same key.
+            Change::Update { new, .. } if !knows_row => {
+                conflicts::note_missing(Action::Update, table.form(new, None))
+            }
+            Change::Delete(old) if !knows_row => {
+                conflicts::note_missing(Action::Delete, table.form(old, None))
+            }
+            Change::Update { old, new } if local.differs_in_key(table.form(new, Some(local))) => {
+                self.replace(old, Some(new))
+            }
+            Change::Update { old, new } => self.update(old, new),
+            Change::Delete(old) => self.delete(old),
+        }
+    }
+
+    /// Concurrent inserts add up, as upserts do on one server.
+    fn insert(mut self, new: &Values<'a>) {
+        let is_concurrent = self
+            .state
+            .inserts
+            .iter()
+            .any(|insert| knowledge(*insert) != Knowledge::Seen);
+        if !is_concurrent {
+            self.state.inserts.clear();
+        }
+        self.state.inserts.push(Version::Own);
+        for &(column, given) in new.iter().filter(|(column, _)| !self.rules.is_key(column)) {
+            match amount(column, given).filter(|_| is_concurrent && self.rules.is_counter(column)) {
+                Some(increment) => self.add(column, increment),
+                None => _ = self.set(Action::Insert, column, given),
+            }
+        }
+        emit_change(self.table, false, &Vec::new(), Some(new));
+        self.finish(Action::Insert, new);
+    }
+
+    fn update(mut self, old: &Values<'a>, new: &Values<'a>) {
+        let rules = self.rules;
+        let has_increments = old
+            .iter()
+            .all(|(column, _)| rules.is_key(column) || rules.is_counter(column));
+        let (mut relayed_old, mut relayed_new) = (Vec::new(), Vec::new());
+        for &(column, given) in new {
+            let before = value_in(old, column).filter(|_| has_increments);
+            if rules.is_key(column) {
+                relayed_old.push((column, given));
+            } else if let Some((from, to)) = amount(column, before).zip(amount(column, given)) {
+                // A numeric keeps the digits that its author gave it.
+                let is_plain = column.is_same(before, self.local.datum(column.number));
+                self.add(column, to - from);
+                if let Some(last) = self.merged.last_mut().filter(|_| is_plain) {
+                    last.1 = given;
+                }
+                relayed_old.push((column, before));
+            } else if !self.set(Action::Update, column, given) {
+                continue;
+            }
+            relayed_new.push((column, given));
+        }
+        emit_change(self.table, false, &relayed_old, Some(&relayed_new));
+        self.finish(Action::Update, new);
+    }
+
+    /// What a concurrent insert has brought stays.
+    fn delete(mut self, old: &Values<'a>) {
+        self.state
+            .inserts
+            .retain(|insert| knowledge(*insert) == Knowledge::Unseen);
+        if self.state.inserts.is_empty() {
+            return self.replace(old, None);
+        }
+        for &(column, given) in old
+            .iter()
+            .filter(|(column, _)| self.rules.is_counter(column))
+        {
+            self.add(column, -amount(column, given).unwrap_or_else(|| 0.into()));
+        }
+        emit_change(self.table, true, old, None);
+        conflicts::queue([self.local].into_iter());
+        self.finish(Action::Delete, old);
+    }
+
+    /// A delete or a change of the key defeats concurrent updates, whatever the times are. Its node discards them as well.
+    fn replace(self, old: &Values<'a>, new: Option<&Values<'a>>) {
+        let Merger {
+            table,
+            rules,
+            local,
+            ..
+        } = self;
+        let remote = new.map(|new| table.form(new, Some(local)));
+        let action = remote.map_or(Action::Delete, |_| Action::Update);
+        let age = commits::age(local);
+        let verdict = Verdict {
+            applies: true,
+            ..trigger::decide(action, age)
+        };
+        self.note_conflict(action, verdict, age, remote);
+        if local.table().is_referenced() {
+            anomalies::note();
+        }
+        self.entry.remove();
+        remote.inspect(|row| Entry::of(table, rules, *row).save(&State::new(Version::Own, true)));
+        emit_change(table, true, old, new);
+        write(table, Some(local), remote);
+    }
+
+    fn add(&mut self, column: &'a Column, increment: AnyNumeric) {
+        note_increment(&mut self.state, column, increment.clone());
+        if let Some(present) = amount(column, self.local.datum(column.number)) {
+            self.put_sum(column, present + increment);
+        }
+    }
+
+    fn put_sum(&mut self, column: &'a Column, sum: AnyNumeric) {
+        let (sum, fits) = value(column, sum);
+        self.merged.push((column, sum));
+        self.overflows.extend((!fits).then_some(column));
+    }
+
+    fn note_conflict(&self, action: Action, verdict: Verdict, age: Age, remote: Option<Row>) {
+        conflicts::note(&Meeting {
+            action,
+            verdict,
+            local: self.local,
+            age,
+            remote,
+            index: None,
+            collides: false,
+        });
+    }
+
+    /// The later write of a column wins. Returns whether this one has.
+    fn set(&mut self, action: Action, column: &'a Column, given: Option<Datum>) -> bool {
+        let age = age_of(action, self.state.version_of(column.number));
+        let verdict = trigger::decide(action, age);
+        if (verdict.is_recorded || verdict.is_queued)
+            && self.conflict.is_none_or(|(earlier, _)| earlier.applies)
+        {
+            self.conflict = Some((verdict, age));
+        }
+        if !verdict.applies {
+            return false;
+        }
+        self.state.note_write(column.number);
+        // Increments that were made while the comment was on its way to the author count on top of its value.
+        let unseen = self
+            .state
+            .added
+            .remove(&column.number)
+            .filter(|added| knowledge(added.first) == Knowledge::Unseen);
+        match unseen.zip(amount(column, given)) {
+            Some((added, given)) => {
+                self.put_sum(column, given + sum_of(&added));
+                self.state.added.insert(column.number, added);
+            }
+            None => self.merged.push((column, given)),
+        }
+        true
+    }
+
+    /// The row is stored even if it breaks a constraint: refusing it would leave each node with another one.
+    fn finish(self, action: Action, sent: &Values<'a>) {
+        let Merger { table, local, .. } = self;
+        if let Some((verdict, age)) = self.conflict {
+            let remote = Some(table.form(sent, Some(local)));
+            self.note_conflict(action, verdict, age, remote);
+        }
+        self.entry.save(&self.state);
+        if let Some(stored) = write_unchecked(table, local, table.form(&self.merged, Some(local))) {
+            constraints::report(table, local, stored, &self.overflows);
+        }
+    }
+}
+
+fn age_of(action: Action, version: Version) -> Age {
+    match version {
+        Version::Own => Age::Exact(worker::remote_commit()),
+        Version::At(commit) => Age::Exact(commit),
+        // An author who inserts a key doesn't have the row, and all nodes have an ancient one.
+        Version::AtOrAncient(commit) if action == Action::Insert => Age::Exact(commit),
+        Version::AtOrAncient(commit) => Age::NotAfter(commit.at),
+        Version::Settled => Age::NotAfter(i64::MIN),
+    }
+}
+
+/// Had the author of the change applied this version? A rewrite of the table counts as no write.
+fn knowledge(version: Version) -> Knowledge {
+    match version {
+        Version::Own | Version::Settled => Knowledge::Seen,
+        Version::At(commit) => match order::knowledge(commit) {
+            Knowledge::Unseen if commits::changed_schema(commit.at) => Knowledge::Unknown,
+            knowledge => knowledge,
+        },
+        Version::AtOrAncient(commit) => match order::knowledge(commit) {
+            Knowledge::Seen => Knowledge::Seen,
+            Knowledge::Unseen | Knowledge::Unknown => Knowledge::Unknown,
+        },
+    }
+}

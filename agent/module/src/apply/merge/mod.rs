@@ -1,0 +1,7 @@
+//! Merges concurrent changes of a row, where comments ask for that: see `docs/design/merge.md`.
+
+mod apply;
+mod constraints;
+
+pub use crate::rows::merge::rules;
+pub use apply::{Change, Merger};

@@ -1,0 +1,154 @@
+//! Receives a mark: waits for the transaction's causes, begins it, and switches to its author's origin.
+
+use super::{Knowledge, wait};
+use crate::mesh::mark::{Authorship, Mark, Relayed};
+use crate::mesh::own_function::{call_with, own_function};
+use crate::mesh::rule::Commit;
+use crate::mesh::{origins, progress, worker};
+use crate::pg::Call;
+use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
+use std::cell::{Cell, RefCell};
+use std::ffi::CStr;
+
+thread_local! {
+    /// The origin of this worker's subscription, once its stream has brought a mark.
+    static PROVIDER: Cell<Option<u16>> = const { Cell::new(None) };
+    /// The mark of the transaction that is being applied.
+    static CURRENT: RefCell<Option<Mark>> = const { RefCell::new(None) };
+}
+
+pub(super) fn provider() -> Option<u16> {
+    PROVIDER.get()
+}
+
+pub(super) fn with_mark<T>(read: impl FnOnce(&Mark) -> Option<T>) -> Option<T> {
+    CURRENT
+        .try_with(|mark| read(mark.try_borrow().ok()?.as_ref()?))
+        .ok()?
+}
+
+pub(super) fn take_mark() -> Option<Mark> {
+    CURRENT.try_with(RefCell::take).ok()?
+}
+
+/// Had the author of the current transaction applied this row version? Needs a transaction.
+pub fn knowledge(version: Commit) -> Knowledge {
+    if version.origin == worker::remote_commit().origin {
+        return Knowledge::Seen;
+    }
+    match seen_until(version.origin) {
+        Some(until) if version.at <= until => Knowledge::Seen,
+        Some(_) => Knowledge::Unseen,
+        None => Knowledge::Unknown,
+    }
+}
+
+/// The latest commit time of an origin that the author of the current transaction had applied.
+fn seen_until(origin: u16) -> Option<pg_sys::TimestampTz> {
+    let origin = origins::by_number(origin)?;
+    with_mark(|mark| {
+        let mut seen = mark.provenance.as_ref()?.seen.iter();
+        seen.find(|(node, _)| *node == origin.node)
+            .map(|(_, at)| *at)
+    })
+}
+
+/// `pgaa.applied_by_author(origin)`
+#[pg_guard]
+pub extern "C-unwind" fn applied_by_author(call: Call) -> pg_sys::Datum {
+    call.result(seen_until(call.value(0).value() as u16).map(Into::into))
+}
+
+/// `pgaa.is_unseen(committed_at, origin)`
+#[pg_guard]
+pub extern "C-unwind" fn is_unseen(call: Call) -> pg_sys::Datum {
+    let (at, origin) = (call.value(0).value() as i64, call.value(1).value() as u16);
+    (knowledge(Commit { at, origin }) == Knowledge::Unseen).into()
+}
+
+/// The current transaction in its author's WAL, if its mark says that.
+pub fn authorship() -> Option<Authorship> {
+    with_mark(|mark| Some(mark.provenance.as_ref()?.authorship))
+}
+
+/// Where the current transaction ends in its author's WAL, if it is relayed.
+pub fn relayed_end() -> Option<u64> {
+    with_mark(|mark| Some(mark.relayed?.end))
+}
+
+/// Waits until another stream has come to a transaction that depends on the current one, for `time_ms` at most. Returns whether it
+/// has. A relayed transaction is at that point already.
+pub fn await_dependant(time_ms: i64) -> bool {
+    let end = with_mark(|mark| mark.relayed.is_none().then_some(mark.reached));
+    end.is_none_or(|end| progress::await_waiter(worker::remote_commit().origin, end, time_ms))
+}
+
+/// Call it in place of pglogical's insert into `pgaa.stream_mark`. pglogical commits the transaction that it begins.
+pub fn receive_mark(mark: Mark, skipped: Option<&CStr>) {
+    let provider = PROVIDER.get().unwrap_or(worker::remote_commit().origin);
+    PROVIDER.set(Some(provider));
+    // The provider may have applied earlier transactions of a relayed author before it could relay them.
+    let earlier = mark.relayed.map(|it| (it.author, it.previous));
+    for (node, position) in mark.after.iter().chain(&earlier) {
+        wait::until_applied(*node, *position);
+    }
+    // SAFETY: as pglogical's ensure_transaction().
+    unsafe {
+        let memory = pg_sys::CurrentMemoryContext;
+        pg_sys::SetCurrentStatementStartTimestamp();
+        pg_sys::StartTransactionCommand();
+        pg_sys::CurrentMemoryContext = memory;
+    }
+    adopt_author(&mark, provider);
+    CURRENT.set(Some(mark));
+    if let Some(rows) = skipped {
+        let queue = own_function(c"queue_rows", &[pg_sys::TEXTOID]);
+        // SAFETY: the function takes one text.
+        unsafe { call_with(queue, &[crate::pg::text(rows)]) };
+        crate::pg::next_command();
+    }
+}
+
+fn adopt_author(mark: &Mark, provider: u16) {
+    match mark.relayed {
+        Some(Relayed { author, end, .. }) => {
+            match origins::by_node(author).filter(|origin| origin.number != 0) {
+                Some(origin) => claim(origin.number, end),
+                None => refuse("this node no longer subscribes to its author"),
+            }
+        }
+        None if mark.provenance.is_some() => claim(provider, mark.reached),
+        // Without a commit of its own pglogical would confirm this position before what it has waited for is on disk.
+        // SAFETY: a variable of this process, which only pglogical reads here.
+        None => unsafe { pg_sys::XactLastCommitEnd = progress::durable_at() },
+    }
+}
+
+/// Takes an origin for the transaction that ends at `end`. An origin has one user, so nobody else applies it meanwhile.
+fn claim(origin: u16, end: u64) {
+    if worker::remote_commit().origin != origin {
+        // SAFETY: the transaction has written nothing yet, and the session has no origin while it has no state for one.
+        unsafe {
+            pg_sys::replorigin_session_reset();
+            pg_sys::replorigin_session_origin = 0;
+            pg_sys::replorigin_session_setup(
+                origin,
+                #[cfg(not(feature = "pg15"))]
+                0,
+            );
+            pg_sys::replorigin_session_origin = origin;
+        }
+    }
+    if progress::committed(origin) >= end {
+        refuse("it has arrived through another stream");
+    }
+}
+
+/// Ends the worker. The next one asks for what is missing then.
+fn refuse(why: &str) {
+    pgrx::ereport!(
+        ERROR,
+        PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("the stream reconnects, because a transaction must not be applied: {why}")
+    );
+}

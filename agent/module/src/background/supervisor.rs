@@ -1,0 +1,32 @@
+//! Has the postmaster restart pglogical's supervisor after `pg_terminate_backend()`. It exits with 0, which means never.
+
+use crate::mesh::worker;
+use crate::pg;
+use pgrx::{pg_guard, pg_sys};
+use std::cell::Cell;
+use std::ffi::c_int;
+
+thread_local! {
+    static IS_CONNECTED: Cell<bool> = const { Cell::new(false) };
+}
+
+pub fn install() {
+    pg::on_transaction(on_transaction);
+}
+
+fn on_transaction(_event: pg_sys::XactEvent::Type) {
+    if !IS_CONNECTED.replace(true) && worker::entry_point() == Some(b"pglogical_supervisor_main") {
+        #[cfg(feature = "pg15")]
+        crate::background::barriers::install();
+        // SAFETY: the callback takes no argument.
+        unsafe { pg_sys::before_shmem_exit(Some(on_exit), 0.into()) }
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn on_exit(code: c_int, _argument: pg_sys::Datum) {
+    if code == 0 {
+        // SAFETY: a callback may exit again, as a fatal error in it would. The remaining callbacks then run.
+        unsafe { pg_sys::proc_exit(1) }
+    }
+}

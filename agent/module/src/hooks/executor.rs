@@ -1,0 +1,80 @@
+//! The hooks around the executor: they apply the home's lease, renew the capture's snapshots, and hide our trigger from SQL statements.
+//!
+//! PostgreSQL locks each row before it changes it if the table has a `BEFORE` row trigger, even one that doesn't
+//! fire. pglogical doesn't call `ExecutorStart`, so it still sees the trigger.
+
+use crate::pg;
+use crate::rows::internal_trigger::{KEEP_NEWER, hide, send_last};
+use crate::session::statement::{queried, snapshot};
+use crate::session::{builtins, home};
+use pgrx::pg_sys;
+use std::ffi::c_int;
+
+static mut NEXT: pg_sys::ExecutorStart_hook_type = None;
+static mut NEXT_RUN: pg_sys::ExecutorRun_hook_type = None;
+
+// Not pgrx's wrapper, which would raise errors again without their position, context and object names.
+unsafe extern "C-unwind" {
+    fn standard_ExecutorStart(query: *mut pg_sys::QueryDesc, flags: c_int);
+    fn standard_ExecutorRun(
+        query: *mut pg_sys::QueryDesc,
+        direction: pg_sys::ScanDirection::Type,
+        count: u64,
+        #[cfg(not(feature = "pg18"))] once: bool,
+    );
+}
+
+pub fn install() {
+    // SAFETY: runs once, in the postmaster's only thread.
+    unsafe {
+        NEXT = pg_sys::ExecutorStart_hook;
+        pg_sys::ExecutorStart_hook = Some(start);
+        NEXT_RUN = pg_sys::ExecutorRun_hook;
+        pg_sys::ExecutorRun_hook = Some(run);
+    }
+}
+
+/// Functions such as `nextval()` refuse to write only when they run.
+unsafe extern "C-unwind" fn run(
+    query: *mut pg_sys::QueryDesc,
+    direction: pg_sys::ScanDirection::Type,
+    count: u64,
+    #[cfg(not(feature = "pg18"))] once: bool,
+) {
+    // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
+    home::explaining(|| unsafe {
+        snapshot::with_active(query, || {
+            NEXT_RUN.unwrap_or(standard_ExecutorRun)(
+                query,
+                direction,
+                count,
+                #[cfg(not(feature = "pg18"))]
+                once,
+            );
+        });
+    });
+}
+
+unsafe extern "C-unwind" fn start(query: *mut pg_sys::QueryDesc, flags: c_int) {
+    // SAFETY: this frame owns nothing, so an error may jump over it, and nothing below panics. The list holds the
+    // statement's ResultRelInfos, each with its own copy of the table's triggers.
+    unsafe {
+        home::fence();
+        queried::note(&*(*query).plannedstmt);
+        snapshot::renew(query);
+        home::displaced::check_query(query);
+        builtins::without_jit_if_wrapped((*(*query).plannedstmt).jitFlags != 0, || {
+            snapshot::with_active(query, || {
+                home::explaining(|| NEXT.unwrap_or(standard_ExecutorStart)(query, flags));
+            });
+        });
+        let state = (*query).estate.as_ref();
+        for cell in state.map_or(&[][..], |it| pg::cells(it.es_opened_result_relations)) {
+            let target = cell.ptr_value.cast::<pg_sys::ResultRelInfo>();
+            if let Some(triggers) = (*target).ri_TrigDesc.as_mut() {
+                hide(triggers, &[KEEP_NEWER]);
+                send_last(triggers);
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Runs the module's code in place of functions of the schema `pgaa`.
+//!
+//! In the catalog these functions are PL/pgSQL, whose body says what happens without the module. So no database or
+//! dump refers to this library. A function whose signature changes needs another name.
+
+use crate::apply::{changes, trigger};
+use crate::mesh::worker;
+use crate::pg::{self, Call, Procedure};
+use crate::rows::internal_trigger;
+use crate::session::builtins::Function;
+use crate::session::statement;
+use pgrx::{pg_guard, pg_sys};
+
+fn named(name: &[u8]) -> Option<Function> {
+    Some(match name {
+        b"apply_row_change" => changes::apply_row_change,
+        b"receive_row_change" if worker::applies_for_mesh() => changes::receive_row_change,
+        b"send_row_change" => crate::rows::send::send_row_change,
+        b"replace_trigger" => internal_trigger::replace_trigger,
+        b"keep_newer_v1" if worker::applies_for_mesh() => trigger::keep_newer,
+        b"applied_by_author" if worker::applies_for_mesh() => {
+            crate::apply::order::applied_by_author
+        }
+        b"route_in_stream" if worker::applies_for_mesh() => {
+            crate::apply::arrival::late::route_in_stream
+        }
+        b"hold_truncate" if worker::applies_for_mesh() => {
+            crate::apply::arrival::late::hold_truncate
+        }
+        b"read_row" => changes::read_row,
+        b"write_late_row" => changes::write_late_row,
+        b"unblock_index_builds" => crate::session::index_builds::unblock_index_builds,
+        b"has_gap" => crate::apply::continuity::has_gap,
+        b"flush_wal" => crate::session::position::flush_wal,
+        b"await_origin" => crate::session::position::await_origin,
+        b"apply_errors" => crate::apply::conflicts::failure::apply_errors,
+        b"check_deferred" => crate::apply::deferred::check_deferred,
+        b"defer_checks" => crate::apply::deferred::trigger::defer_checks,
+        b"replace_defer_trigger" => crate::apply::deferred::trigger::replace,
+        b"freeze_copy" => crate::session::row_time::freeze_copy,
+        b"run_as" => crate::session::run_as::run_as,
+        b"describe_home" => crate::session::home::calls::describe_home,
+        b"enter_home_phase" => crate::session::home::calls::enter_home_phase,
+        b"renew_home" => crate::session::home::calls::renew_home,
+        b"invalidate_relation" => invalidate_relation,
+        b"allow_jobs" => crate::session::home::calls::allow_jobs,
+        b"emit_message" => crate::mesh::own_table::emit_message,
+        b"is_unseen" if worker::applies_for_mesh() => crate::apply::order::is_unseen,
+        b"adopt_settings" => statement::calls::adopt_settings,
+        b"close_statement" => statement::calls::close_statement,
+        b"has_queried" => statement::queried::has_queried,
+        b"describe" => statement::calls::describe,
+        b"statement_depth" => statement::calls::statement_depth,
+        b"statement_facts" => statement::calls::statement_facts,
+        b"statement_settings" => statement::calls::statement_settings,
+        b"statement_text" => statement::calls::statement_text,
+        _ => return None,
+    })
+}
+
+/// Makes a call run the module's code, if the function has a replacement.
+pub fn replace(function: &mut pg_sys::FmgrInfo) {
+    if let Some(native) = replacement(function.fn_oid) {
+        // SAFETY: `Call` has the layout of the pointer that PostgreSQL passes.
+        function.fn_addr = unsafe { std::mem::transmute::<Function, pg_sys::PGFunction>(native) };
+    }
+}
+
+/// In another database any role can create a schema with our name. So the function must belong to a superuser.
+#[pg_guard]
+pub extern "C-unwind" fn replacement(function: pg_sys::Oid) -> Option<Function> {
+    let row = Procedure::find(function)?;
+    named(row.name().to_bytes())
+        .filter(|_| row.pronamespace == worker::own_schema() && pg::is_superuser(row.proowner))
+}
+
+/// `pgaa.invalidate_relation(relation)`
+#[pg_guard]
+extern "C-unwind" fn invalidate_relation(call: Call) -> pg_sys::Datum {
+    let relation = call.value(0).value() as u32;
+    // SAFETY: PostgreSQL raises an error for an unknown OID.
+    unsafe { pg_sys::CacheInvalidateRelcacheByRelid(relation.into()) };
+    pg_sys::Datum::null()
+}

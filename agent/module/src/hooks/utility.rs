@@ -1,0 +1,87 @@
+//! The hook around all utility statements.
+
+use crate::apply::lock_policy;
+use crate::pg::tree::Tree;
+use crate::session::{confine, home, large_objects, notify, scaffolding, statement};
+use pgrx::pg_sys;
+use pgrx::pg_sys::NodeTag::{
+    T_AlterOwnerStmt, T_CommentStmt, T_GrantStmt, T_NotifyStmt, T_ReassignOwnedStmt,
+};
+use std::ffi::c_char;
+
+static mut NEXT: pg_sys::ProcessUtility_hook_type = None;
+
+// Not pgrx's wrapper, which would raise errors again without their position, context and object names.
+unsafe extern "C-unwind" {
+    fn standard_ProcessUtility(
+        statement: *mut pg_sys::PlannedStmt,
+        text: *const c_char,
+        read_only: bool,
+        context: pg_sys::ProcessUtilityContext::Type,
+        parameters: pg_sys::ParamListInfo,
+        environment: *mut pg_sys::QueryEnvironment,
+        destination: *mut pg_sys::DestReceiver,
+        completion: *mut pg_sys::QueryCompletion,
+    );
+}
+
+pub fn install() {
+    // SAFETY: runs once, in the postmaster's only thread.
+    unsafe {
+        NEXT = pg_sys::ProcessUtility_hook;
+        pg_sys::ProcessUtility_hook = Some(run);
+    }
+}
+
+unsafe extern "C-unwind" fn run(
+    planned: *mut pg_sys::PlannedStmt,
+    text: *const c_char,
+    read_only: bool,
+    context: pg_sys::ProcessUtilityContext::Type,
+    parameters: pg_sys::ParamListInfo,
+    environment: *mut pg_sys::QueryEnvironment,
+    destination: *mut pg_sys::DestReceiver,
+    completion: *mut pg_sys::QueryCompletion,
+) {
+    // SAFETY: the statement outlives this call.
+    let tree = unsafe { Tree::new((*planned).utilityStmt) };
+    home::fence_utility(tree);
+    crate::session::copies::note_statement(tree);
+    let is_top_level = context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
+    if is_top_level {
+        crate::session::copies::note_top_level(Some(tree.tag()));
+    }
+    confine::statements::check(tree);
+    scaffolding::guard::check_statement(tree);
+    // SAFETY: the same. After an error the rollback removes the statement from the stack.
+    let entered = unsafe { statement::stack::enter(planned, text, context) };
+    let tag = tree.tag();
+    // SAFETY: passes the call on, with the statement or a copy of it. This frame owns nothing, so an error may jump over it.
+    let next = || unsafe {
+        NEXT.unwrap_or(standard_ProcessUtility)(
+            entered.planned,
+            text,
+            read_only,
+            context,
+            parameters,
+            environment,
+            destination,
+            completion,
+        )
+    };
+    // SAFETY: the statement or its copy outlives this call.
+    if !scaffolding::tablespaces::replace(unsafe { Tree::new((*entered.planned).utilityStmt) }) {
+        lock_policy::limit(tag, || home::explaining(next));
+    }
+    statement::stack::leave(entered);
+    if is_top_level {
+        crate::session::copies::note_top_level(None);
+    }
+    match tag {
+        T_NotifyStmt => notify::note_statement(tree),
+        T_AlterOwnerStmt | T_CommentStmt | T_GrantStmt | T_ReassignOwnedStmt => {
+            large_objects::note_statement(tree);
+        }
+        _ => {}
+    }
+}

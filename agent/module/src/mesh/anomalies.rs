@@ -1,0 +1,74 @@
+//! Counts the replicated changes after which nodes may differ: see `docs/design/row-check.md`.
+//!
+//! The agent reads the count as the parameter `pgaa.anomalies`. Only whether it changes matters.
+
+use super::worker;
+use crate::pg::{bytes, parameters};
+use pgrx::{
+    GucContext, GucFlags, GucRegistry, GucSetting, PgAtomic, pg_guard, pg_shmem_init, pg_sys,
+};
+use std::ffi::{CStr, CString, c_char};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::UNIX_EPOCH;
+
+// SAFETY: nothing else in the server has this name.
+static COUNT: PgAtomic<AtomicU64> = unsafe { PgAtomic::new(c"pgaa anomalies") };
+
+static SHOWN: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(None);
+
+const NAME: &CStr = c"pgaa.anomalies";
+
+#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
+pub fn install() {
+    // It begins at the time, so that a restart changes it too.
+    pg_shmem_init!(
+        COUNT = AtomicU64::new(
+            UNIX_EPOCH
+                .elapsed()
+                .map_or(0, |time| time.as_micros() as u64)
+        )
+    );
+    let text = c"Changes whenever a replicated change may have left the nodes different.";
+    GucRegistry::define_string_guc(
+        NAME,
+        text,
+        c"",
+        &SHOWN,
+        GucContext::Internal,
+        GucFlags::NO_SHOW_ALL,
+    );
+    // SAFETY: runs once, in the postmaster's only thread. The parameter is a string.
+    unsafe {
+        let is_ours =
+            |parameter: &*mut pg_sys::config_generic| bytes((**parameter).name) == NAME.to_bytes();
+        if let Some(parameter) = parameters::all().into_iter().find(is_ours) {
+            (*parameter.cast::<pg_sys::config_string>()).show_hook = Some(show);
+        }
+    }
+}
+
+/// Counts one. It precedes the commit, so whoever sees the stream's new position sees the new count.
+pub fn note() {
+    COUNT.get().fetch_add(1, Ordering::SeqCst);
+}
+
+/// Counts one if this process is an apply worker of the mesh.
+#[pg_guard]
+pub extern "C-unwind" fn note_if_applying() {
+    if worker::applies_for_mesh() {
+        note();
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn show() -> *const c_char {
+    // SAFETY: the postmaster may have no shared memory yet. The copy lives in the caller's memory context.
+    unsafe {
+        let count = if pg_sys::IsUnderPostmaster {
+            COUNT.get().load(Ordering::SeqCst)
+        } else {
+            0
+        };
+        pg_sys::pstrdup(CString::new(count.to_string()).unwrap_or_default().as_ptr())
+    }
+}

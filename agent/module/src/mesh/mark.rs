@@ -1,0 +1,229 @@
+//! The texts that senders and workers exchange, and that workers write into the WAL. Knows nothing of PostgreSQL.
+//!
+//! They are hexadecimal numbers, in sections that `;` separates. Other readers of the WAL expect text.
+
+use std::ffi::CStr;
+use std::fmt::Write;
+
+/// One node with one data epoch: the digits of its name in pglogical.
+pub type Node = u32;
+
+/// The prefixes of logical messages. A [`Receipt`]:
+pub const RECEIPT: &CStr = c"pgaa.receipt";
+/// The rows that a stand-in transaction has queued instead of writing them. The agent emits it.
+pub const SKIPPED: &CStr = c"pgaa.skipped";
+/// A user's trigger begins to run in an apply worker. What it writes isn't relayed, because it fires on each node.
+pub const TRIGGER_BEGIN: &CStr = c"pgaa.trigger_begin";
+pub const TRIGGER_END: &CStr = c"pgaa.trigger_end";
+
+/// The version of the marks, with which a request begins.
+const VERSION: &str = "1";
+
+/// A transaction in its author's WAL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Authorship {
+    pub commit_lsn: u64,
+    pub xid: u32,
+}
+
+/// What the author of a transaction says of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Provenance {
+    pub authorship: Authorship,
+    /// The latest commit time of each other node that it had applied.
+    pub seen: Vec<(Node, i64)>,
+}
+
+/// A node's note in its own WAL that it has applied a transaction. It can relay those that have one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Receipt {
+    pub author: Node,
+    /// The author's position before it.
+    pub previous: u64,
+    pub provenance: Option<Provenance>,
+}
+
+/// Where a relayed transaction is in its author's WAL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Relayed {
+    pub author: Node,
+    pub previous: u64,
+    pub end: u64,
+}
+
+/// The first message of each transaction in a stream.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Mark {
+    /// The provider's position after this transaction.
+    pub reached: u64,
+    /// The positions of other nodes that must be applied first.
+    pub after: Vec<(Node, u64)>,
+    /// `None` in a transaction without rows, and if the author's module is too old.
+    pub provenance: Option<Provenance>,
+    pub relayed: Option<Relayed>,
+}
+
+fn print(text: &mut String, numbers: impl IntoIterator<Item = u64>) {
+    for number in numbers {
+        let _ = write!(text, "{number:x} ");
+    }
+}
+
+fn numbers(section: &str) -> Option<Vec<u64>> {
+    let words = section.split_ascii_whitespace();
+    words
+        .map(|word| u64::from_str_radix(word, 16).ok())
+        .collect()
+}
+
+fn pairs(numbers: &[u64]) -> Option<Vec<(Node, u64)>> {
+    let pair = |pair: &[u64]| Some((Node::try_from(*pair.first()?).ok()?, *pair.get(1)?));
+    numbers.chunks(2).map(pair).collect()
+}
+
+fn print_provenance(text: &mut String, provenance: Option<&Provenance>) {
+    if let Some(Provenance { authorship, seen }) = provenance {
+        print(text, [authorship.commit_lsn, authorship.xid.into()]);
+        print(
+            text,
+            seen.iter()
+                .flat_map(|(node, at)| [u64::from(*node), at.cast_unsigned()]),
+        );
+    }
+}
+
+/// The outer `None` stands for a malformed section.
+fn parse_provenance(section: &str) -> Option<Option<Provenance>> {
+    let numbers = numbers(section)?;
+    let [commit_lsn, xid, seen @ ..] = numbers.as_slice() else {
+        return numbers.is_empty().then_some(None);
+    };
+    let seen = pairs(seen)?.into_iter();
+    Some(Some(Provenance {
+        authorship: Authorship {
+            commit_lsn: *commit_lsn,
+            xid: u32::try_from(*xid).ok()?,
+        },
+        seen: seen.map(|(node, at)| (node, at.cast_signed())).collect(),
+    }))
+}
+
+impl Mark {
+    /// It ends in `;` unless it is relayed, which `pgaa.receive_mark()` relies on.
+    pub fn text(&self) -> String {
+        let mut text = String::with_capacity(128);
+        print(&mut text, [self.reached]);
+        print(
+            &mut text,
+            self.after
+                .iter()
+                .flat_map(|(node, at)| [u64::from(*node), *at]),
+        );
+        text.push(';');
+        print_provenance(&mut text, self.provenance.as_ref());
+        text.push(';');
+        if let Some(Relayed {
+            author,
+            previous,
+            end,
+        }) = self.relayed
+        {
+            print(&mut text, [author.into(), previous, end]);
+        }
+        text
+    }
+
+    pub fn parse(text: &str) -> Option<Mark> {
+        let (head, rest) = text.split_once(';')?;
+        let (provenance, relayed) = rest.split_once(';')?;
+        let head = numbers(head)?;
+        let (reached, after) = head.split_first()?;
+        let relayed = match *numbers(relayed)? {
+            [] => None,
+            [author, previous, end] => Some(Relayed {
+                author: Node::try_from(author).ok()?,
+                previous,
+                end,
+            }),
+            _ => return None,
+        };
+        Some(Mark {
+            reached: *reached,
+            after: pairs(after)?,
+            provenance: parse_provenance(provenance)?,
+            relayed,
+        })
+    }
+}
+
+impl Receipt {
+    pub fn text(&self) -> String {
+        let mut text = String::with_capacity(128);
+        print(&mut text, [self.author.into(), self.previous]);
+        text.push(';');
+        print_provenance(&mut text, self.provenance.as_ref());
+        text
+    }
+
+    pub fn parse(text: &str) -> Option<Receipt> {
+        let (head, provenance) = text.split_once(';')?;
+        let (author, previous) = *pairs(&numbers(head)?)?.first()?;
+        Some(Receipt {
+            author,
+            previous,
+            provenance: parse_provenance(provenance)?,
+        })
+    }
+}
+
+/// Reads the parameter `pgaa.stream` of a subscriber: the authors to relay, each with the position that it has of them.
+pub fn parse_request(text: &str) -> Option<Vec<(Node, u64)>> {
+    let (version, authors) = text.split_once(',').unwrap_or((text, ""));
+    (version == VERSION).then(|| pairs(&numbers(&authors.replace([',', '.'], " "))?))?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marks_and_receipts_survive_their_text() {
+        let provenance = Some(Provenance {
+            authorship: Authorship {
+                commit_lsn: u64::MAX,
+                xid: 7,
+            },
+            seen: vec![(1, -5), (u32::MAX, 1 << 50)],
+        });
+        let relayed = Mark {
+            reached: 9,
+            after: vec![(3, 4)],
+            provenance: provenance.clone(),
+            relayed: Some(Relayed {
+                author: 2,
+                previous: 0,
+                end: 8,
+            }),
+        };
+        for mark in [Mark::default(), relayed] {
+            assert_eq!(mark.text().ends_with(';'), mark.relayed.is_none());
+            assert_eq!(Mark::parse(&mark.text()), Some(mark));
+        }
+        let receipt = Receipt {
+            author: 2,
+            previous: 5,
+            provenance,
+        };
+        assert_eq!(Receipt::parse(&receipt.text()), Some(receipt));
+    }
+
+    #[test]
+    fn malformed_texts_are_refused() {
+        for text in ["", ";;", "1 2;;", "1;2;", "1;;2", "x;;", "1 100000000 2;;"] {
+            assert_eq!(Mark::parse(text), None, "{text}");
+        }
+        assert_eq!(parse_request("1"), Some(vec![]));
+        assert_eq!(parse_request("1,0a.1F,b.0"), Some(vec![(10, 31), (11, 0)]));
+        assert_eq!(parse_request("2"), None);
+    }
+}

@@ -1,0 +1,19 @@
+//! What all processes know of the mesh: their own part in it, the schema `pgaa`, positions, and the formats that they exchange.
+
+pub mod anomalies;
+pub mod json;
+pub mod mark;
+pub mod origin;
+pub mod origins;
+pub mod own_function;
+pub mod own_table;
+pub mod progress;
+pub mod record;
+pub mod rule;
+pub mod schema_version;
+pub mod scope;
+pub mod termination;
+pub mod unreadable;
+pub mod wal_message;
+pub mod wire;
+pub mod worker;

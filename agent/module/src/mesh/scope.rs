@@ -1,0 +1,113 @@
+//! On whose behalf this process is running code.
+//!
+//! The scope is kept in unused bits of PostgreSQL's security context. So a rollback restores it together with the
+//! role, parallel workers inherit it, and SQL can't change it.
+
+use super::worker;
+use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, pg_sys};
+use std::ffi::c_int;
+
+/// PostgreSQL uses the lowest three bits.
+const SHIFT: c_int = 24;
+const MASK: c_int = 7 << SHIFT;
+
+static AGENT_SESSION: GucSetting<bool> = GucSetting::<bool>::new(false);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// A user's statement, also one that was replicated. Functions run as on any server.
+    Application = 1,
+    /// An apply worker, or a session of the agent.
+    Mesh = 2,
+    /// A function of the schema `pgaa`, in any session.
+    Own = 3,
+    /// A superuser's function that replication has called as superuser.
+    Vouched = 4,
+    /// A user's function that replication has called.
+    Confined = 5,
+}
+
+/// A role with a security context.
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub struct Identity {
+    pub role: pg_sys::Oid,
+    context: c_int,
+}
+
+pub fn install() {
+    GucRegistry::define_bool_guc(
+        c"pgaa.agent_session",
+        c"Marks a session of pgaa-agent, in which users' functions don't run as superuser.",
+        c"",
+        &AGENT_SESSION,
+        GucContext::SuBackend,
+        GucFlags::NO_SHOW_ALL,
+    );
+}
+
+/// Is this an apply worker of the mesh, or a session of the agent?
+pub fn is_mesh_process() -> bool {
+    worker::applies_for_mesh() || AGENT_SESSION.get()
+}
+
+impl Identity {
+    pub fn current() -> Identity {
+        let (mut role, mut context) = (pg_sys::InvalidOid, 0);
+        // SAFETY: copies two variables of this process.
+        unsafe { pg_sys::GetUserIdAndSecContext(&raw mut role, &raw mut context) };
+        Identity { role, context }
+    }
+
+    /// Makes it the current one. The caller restores the previous one, unless an error is raised.
+    pub fn assume(self) {
+        // SAFETY: sets two variables of this process.
+        unsafe { pg_sys::SetUserIdAndSecContext(self.role, self.context) }
+    }
+
+    /// Runs `work` as this identity. After an error the rollback restores the previous one.
+    pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
+        let previous = Identity::current();
+        self.assume();
+        let result = work();
+        previous.assume();
+        result
+    }
+
+    pub fn scope(self) -> Scope {
+        use Scope::{Application, Confined, Mesh, Own, Vouched};
+        [Application, Mesh, Own, Vouched, Confined]
+            .into_iter()
+            .find(|scope| self.context & MASK == (*scope as c_int) << SHIFT)
+            .unwrap_or(if is_mesh_process() { Mesh } else { Application })
+    }
+
+    pub fn within(self, scope: Scope) -> Identity {
+        let context = self.context & !MASK | (scope as c_int) << SHIFT;
+        Identity { context, ..self }
+    }
+
+    /// As in a `SECURITY DEFINER` function: `SET ROLE` fails.
+    pub fn with_role(self, role: pg_sys::Oid) -> Identity {
+        let context = self.context | pg_sys::SECURITY_LOCAL_USERID_CHANGE as c_int;
+        Identity { role, context }
+    }
+
+    /// As in the check of a foreign key: the role sees all rows of its own tables.
+    pub fn with_all_rows(self) -> Identity {
+        let context = self.context | pg_sys::SECURITY_NOFORCE_RLS as c_int;
+        Identity { context, ..self }
+    }
+
+    /// As in `VACUUM`: nothing can be left behind in the session or deferred to the commit.
+    pub fn restricted(self) -> Identity {
+        let context = self.context | pg_sys::SECURITY_RESTRICTED_OPERATION as c_int;
+        Identity { context, ..self }
+    }
+
+    /// For a user's function: restricted, and subject to all policies.
+    pub fn confined_to(mut self, role: pg_sys::Oid) -> Identity {
+        self.context &= !(pg_sys::SECURITY_NOFORCE_RLS as c_int);
+        self.restricted().with_role(role).within(Scope::Confined)
+    }
+}

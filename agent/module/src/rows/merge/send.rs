@@ -1,0 +1,59 @@
+//! What a local update or delete of a merged table sends.
+
+use super::Rules;
+use super::amount::{amount, note_increment};
+use super::state::{State, Version};
+use super::store::Entry;
+use crate::pg::Row;
+use crate::rows::{Column, Table, Values};
+
+/// Both rows have the key and the counters that have changed. Only the new one has the other columns that are written.
+pub struct Parts<'a> {
+    pub old: Values<'a>,
+    pub new: Values<'a>,
+}
+
+/// Notes the change in the row's state. `None` for a delete and a change of the key, which send whole rows.
+pub fn parts<'a>(table: &'a Table, rules: &Rules, old: Row, new: Option<Row>) -> Option<Parts<'a>> {
+    let entry = Entry::of(table, rules, old);
+    let Some(new) = new else {
+        entry.remove();
+        return None;
+    };
+    let differs =
+        |column: &&Column| !column.is_same(old.datum(column.number), new.datum(column.number));
+    let changed: Vec<&Column> = table.columns().filter(differs).collect();
+    if changed.iter().any(|column| rules.is_key(column)) {
+        entry.remove();
+        Entry::of(table, rules, new).save(&State::new(Version::Own, true));
+        return None;
+    }
+    let writes_all = !rules.by_column && changed.iter().any(|column| !rules.is_counter(column));
+    let (mut state, mut parts) = (
+        entry.load(old),
+        Parts {
+            old: Vec::new(),
+            new: Vec::new(),
+        },
+    );
+    for column in table.columns() {
+        let [before, after] = [old, new].map(|row| row.datum(column.number));
+        let is_changed = changed.iter().any(|it| it.number == column.number);
+        if rules.is_key(column) {
+            parts.old.push((column, before));
+        } else if !is_changed && (!writes_all || rules.is_counter(column)) {
+            continue;
+        } else if rules.is_counter(column)
+            && let Some((from, to)) = amount(column, before).zip(amount(column, after))
+        {
+            note_increment(&mut state, column, to - from);
+            parts.old.push((column, before));
+        } else {
+            state.note_write(column.number);
+            state.added.remove(&column.number);
+        }
+        parts.new.push((column, after));
+    }
+    entry.save(&state);
+    Some(parts)
+}

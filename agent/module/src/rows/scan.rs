@@ -1,0 +1,122 @@
+//! Reads and locks the rows of a table, without the planner: no policy hides any.
+
+use super::table::{Table, Values};
+use crate::pg::scratch::Scratch;
+use crate::pg::{self, OpenRelation, Relation, Row, Scan};
+use pgrx::pg_sys;
+
+/// Where a row is: block and offset.
+pub type Place = (u32, u16);
+
+/// `BTEqualStrategyNumber`
+const EQUAL: u16 = 3;
+
+/// An index, and the condition for the rows with certain values. The default reads the whole table.
+#[derive(Default, Clone)]
+pub struct Access {
+    index: pg_sys::Oid,
+    keys: Vec<pg_sys::ScanKeyData>,
+    unique: bool,
+}
+
+impl Access {
+    /// `None` unless this is a B-tree of all rows, on columns that have one of the values.
+    pub fn by_index(oid: pg_sys::Oid, values: &Values<'_>) -> Option<Access> {
+        let index = OpenRelation::index(oid, pg_sys::AccessShareLock).keep_lock();
+        let whole = !index.is_partial();
+        let usable =
+            whole && index.index().indisvalid && index.class().relam == pg_sys::BTREE_AM_OID;
+        let key = |place: usize| {
+            let number = index.key_columns()[place];
+            let (_, value) = values
+                .iter()
+                .find(|(column, _)| usable && column.number == number)?;
+            Some(equality(&index, place, *value))
+        };
+        let mut keys: Vec<_> = (0..index.key_columns().len())
+            .map(key)
+            .collect::<Option<_>>()?;
+        // A scan takes the keys of a column that the index has twice for those of its first place.
+        let mut seen = std::collections::BTreeSet::new();
+        keys.retain(|key| seen.insert(key.sk_attno));
+        let unique = index.index().indisunique && keys.iter().all(|key| key.sk_flags == 0);
+        Some(Access {
+            index: oid,
+            keys,
+            unique,
+        })
+    }
+
+    /// The access that probably reads the fewest rows.
+    pub fn best(table: &Table, values: &Values<'_>) -> Access {
+        let indexes = table.relation.indexes();
+        let usable = indexes.filter_map(|index| Access::by_index(index, values));
+        usable
+            .max_by_key(|access| (access.unique, access.keys.len()))
+            .unwrap_or_default()
+    }
+
+    /// The first row that `accepts` takes. That function must not keep memory of PostgreSQL.
+    pub fn find(mut self, table: &Table, mut accepts: impl FnMut(Row) -> bool) -> Option<Place> {
+        let mut scratch = Scratch::new(c"pgaa row search");
+        // SAFETY: registering copies the snapshot.
+        let snapshot = unsafe { pg_sys::RegisterSnapshot(pg_sys::GetLatestSnapshot()) };
+        // SAFETY: the keys were made for this index.
+        let mut scan = unsafe { Scan::new(table.relation, snapshot, self.index, &mut self.keys) };
+        let found = loop {
+            match scan.next_row() {
+                // SAFETY: the result is a boolean.
+                Some(row) if !unsafe { scratch.run(|| accepts(row)) } => {}
+                row => break row.map(Row::place),
+            }
+        };
+        drop(scan);
+        // SAFETY: the scan has ended.
+        unsafe { pg_sys::UnregisterSnapshot(snapshot) };
+        found
+    }
+}
+
+/// The condition that a key column of a B-tree has this value.
+fn equality(index: &Relation, place: usize, value: Option<pg_sys::Datum>) -> pg_sys::ScanKeyData {
+    let number = index.key_columns()[place];
+    let flags = value.map_or(pg_sys::SK_ISNULL | pg_sys::SK_SEARCHNULL, |_| 0);
+    let mut key = pg_sys::ScanKeyData::default();
+    // SAFETY: the index's arrays have an entry for each key column.
+    unsafe {
+        let index = index.as_ptr();
+        let family = *(*index).rd_opfamily.add(place);
+        let operand = *(*index).rd_opcintype.add(place);
+        let operator = pg_sys::get_opfamily_member(family, operand, operand, EQUAL as i16);
+        pg_sys::ScanKeyEntryInitialize(
+            &mut key,
+            flags as i32,
+            number,
+            EQUAL,
+            pg_sys::InvalidOid,
+            *(*index).rd_indcollation.add(place),
+            pg_sys::get_opcode(operator),
+            value.unwrap_or(0.into()),
+        );
+    }
+    key
+}
+
+/// A copy of the row at this place, locked. `None` if it was updated or deleted.
+pub fn lock<'a>(table: &Table<'a>, place: Place) -> Option<Row<'a>> {
+    // SAFETY: `as_owner` has checked that the table is a heap.
+    unsafe { pg::lock_row(table.relation, place) }
+}
+
+/// Searches until the row that is found can be locked.
+pub fn find_and_lock<'a>(
+    table: &Table<'a>,
+    mut find: impl FnMut() -> Option<Place>,
+) -> Option<Row<'a>> {
+    loop {
+        pgrx::check_for_interrupts!();
+        if let Some(row) = lock(table, find()?) {
+            return Some(row);
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The trigger that sends an update or delete.
+//!
+//! It is the last `BEFORE` trigger: the row is locked, nothing can cancel the change any more, and the message has the
+//! change's own place among the inserts in the WAL. `AFTER` triggers fire too late for that.
+
+use super::cache::key_index;
+use super::merge;
+use super::message::{self, encode};
+use super::table::fits_partition;
+use super::table::{Table, Values};
+use crate::mesh::rule::Action;
+use crate::mesh::worker;
+use crate::pg::{self, Call, Row};
+use pgrx::{pg_guard, pg_sys};
+use std::ffi::{CStr, CString};
+
+/// With these every session prints values that any other reads back exactly.
+const OUTPUT: [(&CStr, &CStr); 6] = [
+    (c"datestyle", c"ISO"),
+    (c"intervalstyle", c"postgres"),
+    (c"extra_float_digits", c"1"),
+    (c"lc_monetary", c"C"),
+    (c"quote_all_identifiers", c"off"),
+    (c"search_path", c"pg_catalog, pg_temp"),
+];
+
+/// No setting changes how these are printed.
+const PLAIN_TYPES: [pg_sys::Oid; 8] = [
+    pg_sys::INT2OID,
+    pg_sys::INT4OID,
+    pg_sys::INT8OID,
+    pg_sys::NUMERICOID,
+    pg_sys::TEXTOID,
+    pg_sys::VARCHAROID,
+    pg_sys::UUIDOID,
+    pg_sys::BOOLOID,
+];
+
+#[pg_guard]
+pub extern "C-unwind" fn send_row_change(call: Call) -> pg_sys::Datum {
+    let trigger = call.row_trigger();
+    let (old, new) = (trigger.row, trigger.new);
+    // Every node runs a replicated statement or a replica trigger itself. But pglogical turns an insert that meets a row into an
+    // update, and a relay must pass that on.
+    let sends = trigger.is_internal
+        && (!worker::applies_for_mesh() || worker::action() == Some(Action::Insert));
+    // SAFETY: it gets only the trigger's rows.
+    let table = unsafe { Table::new(trigger.table) };
+    // PostgreSQL turns an update that leaves the partition into a delete and an insert, which are sent as such.
+    if sends && new.is_none_or(|new| fits_partition(&table, new)) {
+        send(&table, old, new);
+    }
+    new.unwrap_or(old).tuple().into()
+}
+
+pub fn send(table: &Table, old: Row, new: Option<Row>) {
+    if let Some(parts) =
+        merge::rules(table.oid()).and_then(|rules| merge::parts(table, &rules, old, new))
+    {
+        return emit_change(table, false, &parts.old, Some(&parts.new));
+    }
+    let frees_key =
+        key_index(table.oid()).is_some() && new.is_none_or(|new| old.differs_in_key(new));
+    emit_change(
+        table,
+        frees_key,
+        &table.values(old),
+        new.map(|new| table.values(new)).as_ref(),
+    );
+}
+
+pub fn emit_change(table: &Table, frees_key: bool, old: &Values<'_>, new: Option<&Values<'_>>) {
+    let print = |values: &Values<'_>| {
+        encode(
+            &values
+                .iter()
+                .map(|(column, value)| (column.name.clone(), column.text_of(*value)))
+                .collect(),
+        )
+    };
+    let mut values = old.iter().chain(new.into_iter().flatten());
+    let needs_settings = values.any(|(column, _)| !PLAIN_TYPES.contains(&column.type_oid));
+    // SAFETY: copies a variable of this process.
+    let quotes_all = unsafe { pg_sys::quote_all_identifiers };
+    let message = pg::with_settings_level(true, || {
+        for (name, value) in OUTPUT {
+            if needs_settings || quotes_all && name == c"quote_all_identifiers" {
+                pg::set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
+            }
+        }
+        let name = pg::text(&CString::new(table.relation.quoted_name()).unwrap_or_default());
+        let [old, new] = [Some(old), new].map(|values| values.map(print));
+        [Some(frees_key.into()), Some(name), old, new]
+    });
+    // SAFETY: the message has the types of its columns.
+    unsafe { message::emit(message) };
+}

@@ -1,0 +1,168 @@
+//! The names, keys and values of tables and rows, as conflicts record them.
+//!
+//! Texts are bytes in the database's encoding, which need not be UTF-8.
+
+use crate::pg::{self, OpenRelation, Relation, Row, bytes};
+use pgrx::pg_sys;
+
+/// The number of a B-tree's comparison function (`BTORDER_PROC`).
+const COMPARISON: u16 = 1;
+
+/// The names of a table.
+pub struct Shape {
+    pub schema: Vec<u8>,
+    pub table: Vec<u8>,
+    /// Both, quoted where necessary.
+    pub quoted: Vec<u8>,
+    /// The index that identifies rows.
+    pub index: Vec<u8>,
+    /// Without the dropped ones.
+    pub columns: Vec<Column>,
+    /// The places of that index's columns among these.
+    pub key: Vec<usize>,
+}
+
+pub struct Column {
+    pub name: Vec<u8>,
+    pub type_name: Vec<u8>,
+    number: i16,
+    type_oid: pg_sys::Oid,
+}
+
+/// The value of a column.
+#[derive(PartialEq, Eq)]
+pub enum Value {
+    Null,
+    Text(Vec<u8>),
+    /// Only its beginning.
+    Cut(Vec<u8>),
+    /// Stored out of line. An update that leaves such a value alone doesn't send it.
+    Unchanged,
+    TooLarge,
+}
+
+impl Shape {
+    /// `None` if no table has this qualified name.
+    pub fn named(quoted: &[u8]) -> Option<Shape> {
+        OpenRelation::named(quoted, pg_sys::AccessShareLock).map(|table| Shape::of(&table))
+    }
+
+    pub fn of(table: &Relation) -> Shape {
+        let column = |column: &pg_sys::FormData_pg_attribute| Column {
+            name: pg::name(&column.attname).to_bytes().to_vec(),
+            type_name: type_name(column.atttypid),
+            number: column.attnum,
+            type_oid: column.atttypid,
+        };
+        let all = table.columns();
+        let mut shape = Shape {
+            schema: table.schema_name(),
+            table: table.name().to_bytes().to_vec(),
+            quoted: table.quoted_name(),
+            index: Vec::new(),
+            columns: all
+                .iter()
+                .filter(|it| !it.attisdropped)
+                .map(column)
+                .collect(),
+            key: Vec::new(),
+        };
+        if let Some(key) = key_index(table) {
+            let index = OpenRelation::index(key, pg_sys::AccessShareLock);
+            let place = |number: &i16| shape.columns.iter().position(|it| it.number == *number);
+            shape.key = index.key_columns().iter().filter_map(place).collect();
+            shape.index = index.name().to_bytes().to_vec();
+        }
+        shape
+    }
+}
+
+impl Row<'_> {
+    /// Does a row of the same table have another key? The index decides: 1.0 and 1.00 are one key.
+    pub fn differs_in_key(self, other: Row) -> bool {
+        let table = self.table();
+        let Some(key) = key_index(table).filter(|_| std::ptr::eq(table, other.table())) else {
+            return false;
+        };
+        let index = OpenRelation::index(key, pg_sys::RowExclusiveLock);
+        (0..index.index().indnkeyatts).any(|place| {
+            let column = index.key_columns()[place as usize];
+            let (Some(one), Some(other)) = (self.datum(column), other.datum(column)) else {
+                return true;
+            };
+            // SAFETY: a key is a B-tree on plain columns, with a collation and a comparison function for each.
+            // That function gets two values of its column, neither of them null.
+            unsafe {
+                let compare = pg_sys::index_getprocinfo(index.as_ptr(), place + 1, COMPARISON);
+                let collation = *(*index.as_ptr()).rd_indcollation.offset(place.into());
+                pg_sys::FunctionCall2Coll(compare, collation, one, other).value() as i32 != 0
+            }
+        })
+    }
+
+    /// The values of its key, and those of the other columns that fit into `bytes_max`. The values of a row that
+    /// `is_stored` are fetched.
+    pub fn values(self, shape: &Shape, bytes_max: usize, is_stored: bool) -> Vec<Value> {
+        let mut left = bytes_max;
+        let value = |(place, column): (usize, &Column)| {
+            if shape.key.contains(&place) {
+                return self.value(column, usize::MAX, true);
+            }
+            let value = self.value(column, left, is_stored);
+            if let Value::Text(text) = &value {
+                left -= text.len();
+            }
+            value
+        };
+        shape.columns.iter().enumerate().map(value).collect()
+    }
+
+    fn value(self, column: &Column, bytes_max: usize, fetches: bool) -> Value {
+        let Some(datum) = self.datum(column.number) else {
+            return Value::Null;
+        };
+        let (mut output, mut varlena) = (pg_sys::InvalidOid, false);
+        // SAFETY: the datum has the column's type, and is dereferenced only if that is a varlena.
+        let text = unsafe {
+            pg_sys::getTypeOutputInfo(column.type_oid, &mut output, &mut varlena);
+            if varlena && !fetches && pgrx::varatt_is_1b_e(datum.cast_mut_ptr()) {
+                return Value::Unchanged;
+            }
+            if varlena && pg_sys::toast_raw_datum_size(datum) > bytes_max {
+                return Value::TooLarge;
+            }
+            bytes(pg_sys::OidOutputFunctionCall(output, datum))
+        };
+        match text.len() > bytes_max {
+            true => Value::TooLarge,
+            false => Value::Text(text),
+        }
+    }
+}
+
+fn key_index(table: &Relation) -> Option<pg_sys::Oid> {
+    let identity = table.identity_index();
+    // SAFETY: the table is open, and the previous call has filled this field.
+    let primary = unsafe { (*table.as_ptr()).rd_pkindex };
+    let is_primary = identity != pg_sys::InvalidOid && identity == primary && is_btree(identity);
+    is_primary
+        .then_some(identity)
+        .or_else(|| crate::rows::key_index(table.oid()))
+}
+
+/// A key with `WITHOUT OVERLAPS` is not.
+fn is_btree(index: pg_sys::Oid) -> bool {
+    let index = OpenRelation::any(index, pg_sys::AccessShareLock);
+    index.class().relam == pg_sys::BTREE_AM_OID
+}
+
+/// `pg_type.typname`
+fn type_name(oid: pg_sys::Oid) -> Vec<u8> {
+    // SAFETY: typeidType raises an error rather than return null, and the name is a copy.
+    unsafe {
+        let entry = pg_sys::typeidType(oid);
+        let name = pg_sys::typeTypeName(entry);
+        pg_sys::ReleaseSysCache(entry);
+        bytes(name)
+    }
+}

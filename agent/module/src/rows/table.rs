@@ -1,0 +1,230 @@
+//! An open table, and the conversion of its rows from and to text.
+
+use super::message::RowText;
+use crate::mesh::own_table;
+use crate::pg::{self, Executor, Relation, Row};
+use pgrx::pg_sys;
+use std::ffi::{CStr, CString};
+use std::ptr::null_mut;
+
+/// An open table with its stored columns.
+pub struct Table<'t> {
+    pub relation: &'t Relation,
+    /// Without dropped and generated columns.
+    columns: Vec<Column>,
+}
+
+pub struct Column {
+    pub number: i16,
+    pub name: CString,
+    pub type_oid: pg_sys::Oid,
+    /// Differs from that for a domain.
+    pub declared_type: pg_sys::Oid,
+    pub modifier: i32,
+    /// As `pg_attribute.attlen`; `None` for a type that is passed by value.
+    length: Option<i16>,
+    output: pg_sys::Oid,
+}
+
+/// Values of some columns.
+pub type Values<'a> = Vec<(&'a Column, Option<pg_sys::Datum>)>;
+
+/// `None` also if the column isn't among them.
+pub fn value_in(values: &Values<'_>, column: &Column) -> Option<pg_sys::Datum> {
+    values.iter().find(|(it, _)| it.number == column.number)?.1
+}
+
+impl<'t> Table<'t> {
+    /// # Safety
+    ///
+    /// All rows and values given to the result must be the relation's own.
+    pub unsafe fn new(relation: &'t Relation) -> Table<'t> {
+        let all = relation.columns();
+        let stored = all
+            .iter()
+            .filter(|one| !one.attisdropped && one.attgenerated == 0);
+        Table {
+            relation,
+            columns: stored.map(Column::new).collect(),
+        }
+    }
+
+    pub fn oid(&self) -> pg_sys::Oid {
+        self.relation.oid()
+    }
+
+    pub fn columns(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter()
+    }
+
+    pub fn values(&self, row: Row) -> Values<'_> {
+        self.columns()
+            .map(|column| (column, row.datum(column.number)))
+            .collect()
+    }
+
+    pub fn print(&self, row: Row) -> RowText {
+        self.columns
+            .iter()
+            .map(|column| (column.name.clone(), column.text_in(row)))
+            .collect()
+    }
+
+    /// Leaves out the columns that the table doesn't have.
+    pub fn parse(&self, row: &RowText) -> Values<'_> {
+        let one = |(name, text): &(CString, Option<CString>)| {
+            let column = self.columns.iter().find(|column| column.name == *name)?;
+            Some((column, text.as_deref().map(|text| column.parse(text))))
+        };
+        row.iter().filter_map(one).collect()
+    }
+
+    /// Raises an error for such a column.
+    pub fn parse_all(&self, row: &RowText) -> Values<'_> {
+        let values = self.parse(row);
+        if values.len() < row.len() {
+            pgrx::ereport!(
+                ERROR,
+                pgrx::PgSqlErrorCode::ERRCODE_UNDEFINED_COLUMN,
+                "a replicated change has a column that its table lacks here"
+            );
+        }
+        values
+    }
+
+    /// Raises an error if a value violates its domain.
+    pub fn check_domains(&self, values: &Values<'_>) {
+        for (column, value) in values
+            .iter()
+            .filter(|(it, _)| it.declared_type != it.type_oid)
+        {
+            let (datum, domain) = (value.unwrap_or(0.into()), column.declared_type);
+            // SAFETY: the value has the domain's base type.
+            unsafe { pg_sys::domain_check(datum, value.is_none(), domain, null_mut(), null_mut()) };
+        }
+    }
+
+    /// Adds the defaults of the other columns.
+    pub fn with_defaults<'a>(&'a self, mut values: Values<'a>) -> Values<'a> {
+        for column in &self.columns {
+            if values
+                .iter()
+                .all(|(given, _)| given.number != column.number)
+            {
+                values.push((column, self.default_of(column)));
+            }
+        }
+        values
+    }
+
+    fn default_of(&self, column: &Column) -> Option<pg_sys::Datum> {
+        // SAFETY: the table has this column. The result of `evaluate_expr` is a constant in the current memory context.
+        unsafe {
+            let default =
+                pg_sys::build_column_default(self.relation.as_ptr(), column.number.into());
+            let planned = pg_sys::expression_planner(default.cast::<pg_sys::Expr>().as_mut()?);
+            let value = pg_sys::evaluate_expr(planned, column.type_oid, -1, pg_sys::InvalidOid);
+            let value = &*value.cast::<pg_sys::Const>();
+            (!value.constisnull).then_some(value.constvalue)
+        }
+    }
+
+    /// A row with these values. Its other columns are those of `base`, or null.
+    pub fn form(&self, values: &Values<'_>, base: Option<Row>) -> Row<'t> {
+        let mut all = vec![None; self.relation.column_count()];
+        let kept = self
+            .columns
+            .iter()
+            .map(|column| (column, base.and_then(|row| row.datum(column.number))));
+        for (column, value) in kept.chain(values.iter().copied()) {
+            all[column.number as usize - 1] = value;
+        }
+        // SAFETY: there is one value for each column, of that column's type.
+        unsafe { own_table::form(self.relation, all.into_iter()) }
+    }
+}
+
+impl Column {
+    fn new(attribute: &pg_sys::FormData_pg_attribute) -> Column {
+        let (mut output, mut modifier) = (pg_sys::InvalidOid, attribute.atttypmod);
+        // An old row need not satisfy a domain's constraint that is NOT VALID.
+        // SAFETY: a catalog lookup.
+        let type_oid = unsafe { pg_sys::getBaseTypeAndTypmod(attribute.atttypid, &mut modifier) };
+        // SAFETY: a catalog lookup.
+        unsafe { pg_sys::getTypeOutputInfo(type_oid, &mut output, &mut false) };
+        Column {
+            number: attribute.attnum,
+            name: pg::name(&attribute.attname).to_owned(),
+            type_oid,
+            declared_type: attribute.atttypid,
+            length: (!attribute.attbyval).then_some(attribute.attlen),
+            modifier,
+            output,
+        }
+    }
+
+    /// The bytes of one of its values, uncompressed.
+    pub fn image(&self, value: Option<pg_sys::Datum>) -> Option<Vec<u8>> {
+        let value = value?;
+        // SAFETY: the value has this column's type, and so this length.
+        Some(unsafe {
+            match self.length {
+                None => value.value().to_ne_bytes().to_vec(),
+                Some(-1) => pgrx::varlena_to_byte_slice(pg_sys::pg_detoast_datum_packed(
+                    value.cast_mut_ptr(),
+                ))
+                .to_vec(),
+                Some(length) => {
+                    std::slice::from_raw_parts(value.cast_mut_ptr(), length as usize).to_vec()
+                }
+            }
+        })
+    }
+
+    /// Have both the same bytes? Fetches no large value that an update has left alone.
+    pub fn is_same(&self, one: Option<pg_sys::Datum>, other: Option<pg_sys::Datum>) -> bool {
+        let stored = |value: Option<pg_sys::Datum>| {
+            // SAFETY: a value of this length begins with its size.
+            value.map(|it| unsafe {
+                std::slice::from_raw_parts(
+                    it.cast_mut_ptr::<u8>(),
+                    pgrx::varsize_any(it.cast_mut_ptr()),
+                )
+            })
+        };
+        one == other
+            || self.length == Some(-1) && stored(one) == stored(other)
+            || self.image(one) == self.image(other)
+    }
+
+    pub fn text_in(&self, row: Row) -> Option<CString> {
+        self.text_of(row.datum(self.number))
+    }
+
+    pub fn text_of(&self, value: Option<pg_sys::Datum>) -> Option<CString> {
+        let value = value?;
+        // SAFETY: the value has this column's type.
+        Some(
+            unsafe { CStr::from_ptr(pg_sys::OidOutputFunctionCall(self.output, value)) }.to_owned(),
+        )
+    }
+
+    fn parse(&self, text: &CStr) -> pg_sys::Datum {
+        let (mut input, mut parameter) = (pg_sys::InvalidOid, pg_sys::InvalidOid);
+        // SAFETY: an input function takes any string. It gets a copy, which it may change or keep.
+        unsafe {
+            pg_sys::getTypeInputInfo(self.type_oid, &mut input, &mut parameter);
+            pg_sys::OidInputFunctionCall(
+                input,
+                pg_sys::pstrdup(text.as_ptr()),
+                parameter,
+                self.modifier,
+            )
+        }
+    }
+}
+
+/// Always true unless the table is a partition.
+pub fn fits_partition(table: &Table, row: Row) -> bool {
+    !table.relation.class().relispartition || Executor::new(table.relation).fits_partition(row)
+}

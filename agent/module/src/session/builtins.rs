@@ -1,0 +1,96 @@
+//! Wraps built-in functions whose effects don't reach logical decoding: `setval()`, `pg_notify()` and those of large objects.
+//! Also the one that lists a publication's tables.
+//!
+//! No hook sees their arguments, and libpq calls some without a query. So this changes their entries in the function manager's table.
+
+use super::scaffolding::publications;
+use super::{large_objects, notify, setval};
+use crate::pg::{self, Call, patch};
+use pgrx::pg_guard;
+use pgrx::pg_sys::{self, Datum, Oid};
+use std::cell::Cell;
+use std::ffi::{c_char, c_int};
+
+pub type Function = unsafe extern "C-unwind" fn(Call) -> Datum;
+
+/// `FmgrBuiltin` of `utils/fmgrtab.h`.
+#[repr(C)]
+struct Entry {
+    oid: u32,
+    argument_count: i16,
+    is_strict: bool,
+    returns_set: bool,
+    name: *const c_char,
+    function: *const (),
+}
+
+unsafe extern "C" {
+    static mut fmgr_builtins: Entry;
+    static fmgr_nbuiltins: c_int;
+}
+
+/// These OIDs are the same in all versions.
+const WRAPPERS: [(u32, Function); 14] = [
+    (715, large_objects::create),
+    (764, large_objects::import),
+    (767, large_objects::import),
+    (952, large_objects::open),
+    (955, large_objects::write),
+    (957, large_objects::creat),
+    (1004, large_objects::truncate),
+    (1576, setval::setval),
+    (1765, setval::setval),
+    (3036, notify::notify),
+    (3172, large_objects::truncate64),
+    (3457, large_objects::from_bytea),
+    (3460, large_objects::put),
+    (6119, publications::list_tables),
+];
+
+thread_local! {
+    /// Is a query being started whose expressions would be compiled?
+    static IS_COMPILING: Cell<bool> = const { Cell::new(false) };
+}
+
+pub fn install() {
+    replace(&WRAPPERS);
+}
+
+/// Replaces the functions with these OIDs, in this process and its children.
+pub fn replace(wrappers: &[(u32, Function)]) {
+    // SAFETY: a process has one thread. The table has so many entries, and all functions one signature.
+    unsafe {
+        let entries =
+            (0..fmgr_nbuiltins as usize).map(|place| (&raw const fmgr_builtins).add(place));
+        for entry in entries {
+            if let Some((_, wrapper)) = wrappers.iter().find(|(oid, _)| *oid == (*entry).oid)
+                && let Err(error) = patch::overwrite(&raw const (*entry).function, *wrapper as _)
+            {
+                pgrx::error!(
+                    "pgaa's server module doesn't support this build of PostgreSQL: {error}"
+                );
+            }
+        }
+    }
+}
+
+/// Starts a query. Compiled expressions call built-in functions by their symbols, so one that has a wrapper turns that off.
+/// An error may jump over this frame; the rollback then restores the setting.
+pub fn without_jit_if_wrapped(may_compile: bool, start: impl FnOnce()) {
+    if !may_compile {
+        return start();
+    }
+    let outer = IS_COMPILING.replace(true);
+    pg::with_settings_level(true, || {
+        start();
+        IS_COMPILING.set(outer);
+    });
+}
+
+/// Call it when an expression is about to use a function.
+#[pg_guard]
+pub extern "C-unwind" fn note_use(function: Oid) {
+    if IS_COMPILING.get() && WRAPPERS.iter().any(|(oid, _)| *oid == function.to_u32()) {
+        pg::set(c"jit", c"off", pg_sys::GucAction::GUC_ACTION_SAVE);
+    }
+}

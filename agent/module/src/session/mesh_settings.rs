@@ -1,0 +1,170 @@
+//! Keeps `ALTER DATABASE ... SET` and `ALTER ROLE ... SET` from reaching the mesh's senders, workers and sessions.
+//!
+//! It goes by where a value comes from, not by the parameter's name, so it also covers those of later versions.
+
+use crate::mesh::{origin, scope, worker};
+use crate::pg::{self, bytes, parameters};
+use crate::sender;
+use pgrx::pg_sys::{self, GucContext, GucSource};
+use std::cell::Cell;
+use std::ffi::{CStr, c_int};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// Users' constraints, indexes and schema changes may rely on these, and on custom settings.
+const KEPT: [&[u8]; 4] = [
+    b"default_tablespace",
+    b"default_text_search_config",
+    b"search_path",
+    b"timezone",
+];
+
+/// Custom settings that configure our own code.
+const OWN_PREFIXES: [&[u8]; 3] = [b"pgaa.", b"pglogical.", b"plpgsql."];
+
+/// The configuration files can't set these either. Sessions and senders get them from `postgres/client/pinned.rs`.
+const PINNED_IN_WORKERS: &[(&CStr, &CStr)] = &[
+    (c"default_transaction_deferrable", c"off"),
+    (c"default_transaction_isolation", c"read committed"),
+    (c"default_transaction_read_only", c"off"),
+    (c"exit_on_error", c"off"),
+    (c"idle_in_transaction_session_timeout", c"0"),
+    (c"lock_timeout", c"0"),
+    (c"statement_timeout", c"0"),
+    // Our catalog queries have high estimates and few rows. Compiling one takes a fifth of a second.
+    (c"jit", c"off"),
+    // Values arrive as text.
+    (c"array_nulls", c"on"),
+    (c"xmloption", c"content"),
+    // Our trigger decides conflicts, and the log hook takes pglogical's reports.
+    (c"pglogical.conflict_resolution", c"apply_remote"),
+    (c"pglogical.conflict_log_level", c"log"),
+    // Keys and rows of conflicts are stored as text.
+    (c"bytea_output", c"hex"),
+    (c"datestyle", c"ISO"),
+    (c"extra_float_digits", c"1"),
+    (c"intervalstyle", c"postgres"),
+    (c"lc_monetary", c"C"),
+    (c"quote_all_identifiers", c"off"),
+];
+
+/// Connection strings can't name these, because older servers would refuse them.
+const PINNED_EVERYWHERE: &[(&CStr, &CStr)] = &[
+    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+    (c"transaction_timeout", c"0"),
+];
+
+/// At first too, because a signal may have come before its handler.
+static IS_RELOAD_PENDING: AtomicBool = AtomicBool::new(true);
+
+thread_local! {
+    static IS_CONNECTED: Cell<bool> = const { Cell::new(false) };
+}
+
+pub fn install() {
+    pg::on_transaction(on_transaction);
+}
+
+/// A process applies the settings of its database and role in its first transaction.
+fn on_transaction(event: pg_sys::XactEvent::Type) {
+    if event != pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT || IS_CONNECTED.replace(true) {
+        return;
+    }
+    let is_worker = is_mesh_worker();
+    let is_sender = is_mesh_sender();
+    if is_sender {
+        sender::install();
+    }
+    if !is_worker && (is_sender || scope::is_mesh_process()) {
+        crate::session::foreign_origin::adopt_transactions();
+    }
+    if !is_worker && !is_sender && scope::is_mesh_process() {
+        crate::session::raw_text::install();
+    }
+    if is_worker || is_sender || scope::is_mesh_process() {
+        origin::guard();
+        restore_server_values();
+        let in_workers = PINNED_IN_WORKERS.iter().filter(|_| is_worker);
+        PINNED_EVERYWHERE.iter().chain(in_workers).for_each(pin);
+    }
+    // The log hook sees only what would be logged.
+    // SAFETY: copies a variable of this process.
+    if is_worker && unsafe { pg_sys::log_min_messages } >= pg_sys::WARNING as i32 {
+        pin(&(c"log_min_messages", c"warning"));
+    }
+}
+
+/// pglogical's workers ignore `SIGHUP`, and would keep the write mode with which they started.
+pub fn watch_reloads() {
+    extern "C" fn on_signal(_signal: c_int) {
+        IS_RELOAD_PENDING.store(true, Relaxed);
+    }
+    // SAFETY: the handler only sets a flag.
+    unsafe { libc::signal(libc::SIGHUP, on_signal as extern "C" fn(c_int) as usize) };
+}
+
+/// Call it between two transactions.
+pub fn reload_if_asked() {
+    if IS_RELOAD_PENDING.swap(false, Relaxed) {
+        // SAFETY: as any process does after SIGHUP.
+        unsafe { pg_sys::ProcessConfigFile(GucContext::PGC_SIGHUP) }
+    }
+}
+
+fn is_mesh_worker() -> bool {
+    worker::entry_point().is_some_and(|name| name.starts_with(b"pglogical_"))
+        && pg::database() != pg_sys::InvalidOid
+        && worker::own_schema() != pg_sys::InvalidOid
+}
+
+fn is_mesh_sender() -> bool {
+    // SAFETY: copies a variable of this process.
+    let is_sender = unsafe { pg_sys::am_db_walsender };
+    is_sender && is_mesh_connection()
+}
+
+/// Our connection strings set `pgaa.replicate_schema`. Needs a transaction.
+pub fn is_mesh_connection() -> bool {
+    let is_ours = |parameter: &*mut pg_sys::config_generic| {
+        // SAFETY: no library is loaded meanwhile.
+        unsafe {
+            (**parameter).source == GucSource::PGC_S_CLIENT
+                && bytes((**parameter).name) == b"pgaa.replicate_schema"
+        }
+    };
+    pg::runs_as_superuser() && parameters::all().iter().any(is_ours)
+}
+
+/// A reload gives a parameter that is marked as read from a file the file's value, or else its default.
+fn restore_server_values() {
+    let overridden = GucSource::PGC_S_GLOBAL..=GucSource::PGC_S_DATABASE_USER;
+    let mut needs_reload = false;
+    for parameter in parameters::all() {
+        // SAFETY: neither source is the default, so PostgreSQL's list of changed parameters stays right.
+        unsafe {
+            if overridden.contains(&(*parameter).source) && !is_kept(&bytes((*parameter).name)) {
+                (*parameter).source = GucSource::PGC_S_FILE;
+                (*parameter).reset_source = GucSource::PGC_S_FILE;
+                needs_reload = true;
+            }
+        }
+    }
+    if needs_reload {
+        // SAFETY: as after SIGHUP.
+        unsafe { pg_sys::ProcessConfigFile(GucContext::PGC_SIGHUP) }
+    }
+}
+
+fn is_kept(name: &[u8]) -> bool {
+    let name = name.to_ascii_lowercase();
+    match name.contains(&b'.') {
+        true => !OWN_PREFIXES.iter().any(|own| name.starts_with(own)),
+        false => KEPT.contains(&name.as_slice()),
+    }
+}
+
+/// As an override it survives a reload and `RESET ALL`. A replicated statement can still set its author's value.
+fn pin((name, value): &(&CStr, &CStr)) {
+    let (context, source) = (GucContext::PGC_SUSET, GucSource::PGC_S_OVERRIDE);
+    // SAFETY: PostgreSQL copies the strings.
+    unsafe { pg_sys::SetConfigOption(name.as_ptr(), value.as_ptr(), context, source) }
+}

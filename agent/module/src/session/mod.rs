@@ -1,0 +1,20 @@
+//! What runs in any session: the capture of schema changes, the home's fence, copies, and the confinement of users' code.
+
+pub mod builtins;
+pub mod confine;
+pub mod copies;
+pub mod foreign_origin;
+pub mod gate;
+pub mod home;
+pub mod index_builds;
+pub mod jobs;
+pub mod large_objects;
+pub mod mesh_settings;
+pub mod notify;
+pub mod position;
+pub mod raw_text;
+pub mod row_time;
+pub mod run_as;
+pub mod scaffolding;
+pub mod setval;
+pub mod statement;

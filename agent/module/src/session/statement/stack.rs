@@ -1,0 +1,397 @@
+//! The schema changes that this process is running: a function in one of them may run another.
+
+use super::facts::Facts;
+use super::portable::PortableText;
+use super::session::{self, Settings};
+use super::temporary::{self, Subject};
+use super::{adapt, clock, event_triggers, parser, role_clause, volatility};
+use crate::mesh::anomalies;
+use crate::mesh::own_function::call_own_function;
+use crate::mesh::scope::{self, Identity, Scope};
+use crate::pg::tree::{Node, Tree};
+use crate::pg::{self, bytes};
+use crate::session::{index_builds, large_objects};
+use pgrx::pg_guard;
+use pgrx::pg_sys::{self, NodeTag, Oid};
+use std::cell::RefCell;
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::rc::Rc;
+
+/// These fire event triggers, and change nothing that is replicated as a schema change.
+const LOCAL: &[NodeTag] = &[
+    NodeTag::T_AlterSubscriptionStmt,
+    NodeTag::T_CreateSubscriptionStmt,
+    NodeTag::T_DropSubscriptionStmt,
+    NodeTag::T_RefreshMatViewStmt,
+    NodeTag::T_ReindexStmt,
+];
+
+struct Frame {
+    /// These two are valid while the statement runs.
+    planned: *mut pg_sys::PlannedStmt,
+    source: *const c_char,
+    subtransaction: pg_sys::SubTransactionId,
+    role: Oid,
+    subject: Subject,
+    /// The event triggers have nothing, or nothing more, to do for it.
+    is_closed: bool,
+    reads_settings: bool,
+    /// A concurrent statement has several transactions.
+    has_committed: bool,
+    captured: Option<Rc<Captured>>,
+    /// While a user's event trigger fires for it: has that changed the schema?
+    event_trigger: Option<bool>,
+}
+
+/// What the event triggers know of a statement.
+pub struct Captured {
+    pub facts: Vec<u8>,
+    /// `None` if an extension has run the statement without its text.
+    pub text: Option<PortableText>,
+    pub settings: Settings,
+}
+
+thread_local! {
+    static FRAMES: RefCell<Vec<Frame>> = const { RefCell::new(Vec::new()) };
+}
+
+static mut NEXT_ACCESS_HOOK: pg_sys::object_access_hook_type = None;
+
+pub fn install() {
+    pg::on_transaction(on_transaction);
+    pg::on_subtransaction_abort(on_subtransaction_abort);
+    // SAFETY: runs once, in the postmaster's only thread.
+    unsafe {
+        NEXT_ACCESS_HOOK = pg_sys::object_access_hook;
+        pg_sys::object_access_hook = Some(on_access);
+    }
+}
+
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub struct Entered {
+    /// The statement to run.
+    pub planned: *mut pg_sys::PlannedStmt,
+    frames_before: usize,
+}
+
+/// # Safety
+///
+/// The statement and its source must stay valid until [`leave`] or the rollback.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn enter(
+    planned: *mut pg_sys::PlannedStmt,
+    source: *const c_char,
+    context: pg_sys::ProcessUtilityContext::Type,
+) -> Entered {
+    let (mut planned, frames_before) = (planned, FRAMES.with_borrow(Vec::len));
+    // SAFETY: the caller's promise.
+    let statement = unsafe { Tree::new((*planned).utilityStmt) };
+    // SAFETY: only reads the tree.
+    let fires_event_triggers = || unsafe {
+        pg_sys::command_tag_event_trigger_ok(pg_sys::CreateCommandTag(statement.as_ptr()))
+    };
+    // SAFETY: it gets the caller's statement, or a copy.
+    let adapted = |planned| unsafe { adapt::adapted(planned) };
+    let fires_none = !event_triggers::named_by(statement).is_empty();
+    if creates_table_unseen(statement) {
+        call_own_function(c"refuse_explained_table");
+    } else if context != pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND
+        && (fires_none || fires_event_triggers())
+    {
+        with_innermost(|outer| outer.event_trigger = outer.event_trigger.and(Some(true)));
+        if scope::is_mesh_process()
+            && matches!(statement.node(), Node::CreateIndex(index) if index.concurrent)
+        {
+            // The agent builds another node's index in a session with that statement's settings.
+            clock::adopt(&pg::setting(clock::SETTING));
+            planned = adapted(planned);
+        }
+        if frames_before == 0 && adapt::is_replicated() {
+            planned = adapted(planned);
+        }
+        let subject = temporary::subject(statement);
+        let frame = Frame {
+            planned,
+            source,
+            subtransaction: pg::subtransaction(),
+            role: Identity::current().role,
+            subject,
+            is_closed: subject == Subject::SurelyTemporary
+                || LOCAL.contains(&statement.tag())
+                || !large_objects::named_by(statement).is_empty(),
+            reads_settings: session::copies_settings(statement),
+            has_committed: false,
+            captured: None,
+            event_trigger: None,
+        };
+        FRAMES.with_borrow_mut(|frames| frames.push(frame));
+        event_triggers::keep_own_enabled();
+        let is_users = Identity::current().scope() == Scope::Application;
+        if fires_none && is_users && !scope::is_mesh_process() {
+            captured();
+            call_own_function(c"capture_event_trigger");
+        }
+    }
+    Entered {
+        planned,
+        frames_before,
+    }
+}
+
+#[pg_guard]
+pub extern "C-unwind" fn leave(entered: Entered) {
+    FRAMES.with_borrow_mut(|frames| frames.truncate(entered.frames_before));
+    restore_overrides();
+}
+
+/// After a statement, or its failure.
+fn restore_overrides() {
+    volatility::restore();
+    role_clause::restore();
+    event_triggers::keep_own_enabled();
+}
+
+pub fn has_frames() -> bool {
+    FRAMES.with_borrow(|frames| !frames.is_empty())
+}
+
+/// Is the innermost statement one that may check whether an expression is immutable?
+pub fn checks_volatility() -> bool {
+    use NodeTag::{T_AlterTableStmt, T_CreateSchemaStmt, T_CreateStmt, T_IndexStmt};
+    // SAFETY: the statement is running.
+    let tag = with_innermost(|frame| unsafe { (*(*frame.planned).utilityStmt).type_ });
+    matches!(
+        tag,
+        Some(T_AlterTableStmt | T_CreateSchemaStmt | T_CreateStmt | T_IndexStmt)
+    )
+}
+
+/// Have our event triggers begun with the innermost statement, and not finished?
+pub fn is_being_captured() -> bool {
+    with_innermost(|frame| frame.captured.is_some() && !frame.is_closed) == Some(true)
+}
+
+/// A user's event trigger fires. What it runs before the statement is no part of that. Returns the argument of
+/// [`leave_event_trigger`].
+pub fn enter_event_trigger(is_before: bool) -> bool {
+    let enter = |frame: &mut Frame| {
+        let was_closed = frame.is_closed;
+        frame.is_closed |= is_before;
+        frame.event_trigger = Some(false);
+        was_closed
+    };
+    with_innermost(enter) == Some(true)
+}
+
+/// Returns whether the trigger has changed the schema.
+pub fn leave_event_trigger(was_closed: bool) -> bool {
+    let leave = |frame: &mut Frame| {
+        frame.is_closed = was_closed;
+        frame.event_trigger.take()
+    };
+    with_innermost(leave).flatten() == Some(true)
+}
+
+/// Has a user's event trigger run the innermost statement itself?
+fn is_triggered() -> bool {
+    FRAMES.with_borrow(|frames| {
+        let mut outer = frames.iter().rev().skip(1);
+        let cause = outer.find(|frame| frame.event_trigger.is_some() || !frame.is_closed);
+        cause.is_some_and(|frame| frame.event_trigger.is_some())
+    })
+}
+
+/// `EXPLAIN ANALYZE CREATE TABLE AS` fires no event trigger.
+fn creates_table_unseen(statement: Tree) -> bool {
+    // SAFETY: checks the value of an option as EXPLAIN does.
+    let is_on = |option: Tree| unsafe { pg_sys::defGetBoolean(option.as_ptr().cast()) };
+    let Node::Explain(explain) = statement.node() else {
+        return false;
+    };
+    let Node::Query(query) = explain.query().node() else {
+        return false;
+    };
+    let (created, mut options) = (query.utilityStmt().created(), explain.options().options());
+    created.is_some_and(|new| !temporary::is_declared_temporary(new))
+        && options.any(|(name, option)| name == b"analyze" && is_on(option.tree()))
+}
+
+/// 0 if the innermost statement is closed, 1 if it is part of no other open one, and more if it is.
+pub fn depth() -> usize {
+    FRAMES.with_borrow(|frames| match frames.last() {
+        Some(frame) if frame.is_closed => 0,
+        _ => frames
+            .iter()
+            .filter(|frame| !frame.is_closed)
+            .count()
+            .max(1),
+    })
+}
+
+/// Statements that later event triggers run are no part of the innermost one.
+pub fn close() {
+    with_innermost(|frame| frame.is_closed = true);
+}
+
+/// May the innermost statement have read a custom setting?
+pub fn has_read_settings() -> bool {
+    with_innermost(|frame| frame.reads_settings) == Some(true)
+}
+
+/// The innermost statement. The first call must come before it runs, because that changes its tree and may change
+/// settings.
+pub fn captured() -> Option<Rc<Captured>> {
+    let (known, planned, source, role, subject) = with_innermost(|frame| {
+        let known = frame.captured.clone();
+        (
+            known,
+            frame.planned,
+            frame.source,
+            frame.role,
+            frame.subject,
+        )
+    })?;
+    // SAFETY: the statement is running.
+    let captured = known.unwrap_or_else(|| unsafe { capture(&*planned, source, role, subject) });
+    with_innermost(|frame| frame.captured = Some(Rc::clone(&captured)));
+    Some(captured)
+}
+
+fn with_innermost<T>(use_frame: impl FnOnce(&mut Frame) -> T) -> Option<T> {
+    FRAMES.with_borrow_mut(|frames| frames.last_mut().map(use_frame))
+}
+
+/// # Safety
+///
+/// The statement must be running, and come from this source.
+unsafe fn capture(
+    planned: &pg_sys::PlannedStmt,
+    source: *const c_char,
+    role: Oid,
+    subject: Subject,
+) -> Rc<Captured> {
+    // SAFETY: the caller's promise.
+    let (statement, (offset, text)) =
+        unsafe { (Tree::new(planned.utilityStmt), own_text(planned, source)) };
+    let standard_strings = parser::standard_strings_of(&text, statement);
+    let tokens = standard_strings.map_or_else(Vec::new, |value| parser::scan(&text, value));
+    let mut facts = Facts::of(&[statement], &tokens);
+    facts.add_conversions(statement, text.as_bytes(), &tokens);
+    // SAFETY: a catalog lookup, a setting and a constant. All are strings.
+    unsafe {
+        facts.add("author", bytes(pg_sys::GetUserNameFromId(role, false)));
+        facts.add("path", bytes(pg_sys::namespace_search_path));
+        let tag = pg_sys::GetCommandTagName(pg_sys::CreateCommandTag(statement.as_ptr()));
+        facts.add("tag", bytes(tag));
+    }
+    facts.flag("triggered", is_triggered());
+    facts.flag("mixed", subject == Subject::Mixed);
+    facts.flag("temporary", subject == Subject::Temporary);
+    if subject == Subject::Unknown {
+        facts.flag("mentions_temporary", temporary::is_mentioned(&tokens));
+    }
+    Rc::new(Captured {
+        facts: facts.to_json(),
+        text: standard_strings
+            .map(|_| PortableText::new(statement, text.as_bytes(), &tokens, offset)),
+        settings: Settings::of_session(standard_strings.unwrap_or(true)),
+    })
+}
+
+/// A statement's part of its query string, and where that begins.
+///
+/// # Safety
+///
+/// The source must be null or that of the statement.
+unsafe fn own_text(planned: &pg_sys::PlannedStmt, source: *const c_char) -> (usize, CString) {
+    let offset = usize::try_from(planned.stmt_location).unwrap_or(0);
+    // SAFETY: the location and length of a statement lie within its source. A length of 0 means all the rest, and
+    // only then is the rest read: a script can have thousands of statements.
+    let text = unsafe {
+        match usize::try_from(planned.stmt_len) {
+            _ if source.is_null() => &[],
+            Ok(length @ 1..) => std::slice::from_raw_parts(source.add(offset).cast(), length),
+            _ => CStr::from_ptr(source.add(offset)).to_bytes(),
+        }
+    };
+    (offset, CString::new(text).unwrap_or_default())
+}
+
+fn on_transaction(event: pg_sys::XactEvent::Type) {
+    super::queried::clear();
+    match event {
+        pg_sys::XactEvent::XACT_EVENT_ABORT => {
+            FRAMES.with_borrow_mut(Vec::clear);
+            restore_overrides();
+            clock::restore();
+            index_builds::ignore_snapshots(false);
+        }
+        // CREATE INDEX CONCURRENTLY commits its definition long before the event trigger that would refuse it.
+        pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT if first_commit_of_index() => {
+            call_own_function(c"refuse_untrusted_index");
+        }
+        _ => {}
+    }
+}
+
+fn first_commit_of_index() -> bool {
+    let is_first = |frame: &mut Frame| {
+        // SAFETY: the statement is running.
+        let tag = unsafe { (*(*frame.planned).utilityStmt).type_ };
+        let is_first = !std::mem::replace(&mut frame.has_committed, true);
+        is_first && tag == NodeTag::T_IndexStmt && frame.captured.is_some()
+    };
+    with_innermost(is_first) == Some(true)
+}
+
+fn on_subtransaction_abort(ended: pg_sys::SubTransactionId) {
+    FRAMES.with_borrow_mut(|frames| frames.retain(|frame| frame.subtransaction < ended));
+    restore_overrides();
+    clock::on_rollback(ended);
+    crate::session::home::ties::check();
+    index_builds::ignore_snapshots(false);
+}
+
+unsafe extern "C-unwind" fn on_access(
+    access: pg_sys::ObjectAccessType::Type,
+    class: Oid,
+    object: Oid,
+    part: c_int,
+    argument: *mut c_void,
+) {
+    // SAFETY: passes the call on unchanged. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        if let Some(next) = NEXT_ACCESS_HOOK {
+            next(access, class, object, part, argument);
+        }
+        crate::session::scaffolding::guard::check_access(access, class, object, argument);
+    }
+    if access == pg_sys::ObjectAccessType::OAT_FUNCTION_EXECUTE
+        && session::may_read_settings(object)
+    {
+        note_reader();
+    }
+    if access == pg_sys::ObjectAccessType::OAT_FUNCTION_EXECUTE {
+        crate::session::home::fence_function(object);
+        crate::session::builtins::note_use(object);
+    }
+    if large_objects::is_class(class) {
+        large_objects::note_access(access, object);
+    }
+    // It also removes rows that its author didn't have.
+    if access == pg_sys::ObjectAccessType::OAT_TRUNCATE {
+        anomalies::note_if_applying();
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn note_reader() {
+    FRAMES.with_borrow_mut(|frames| {
+        if !frames.is_empty() && Identity::current().scope() != Scope::Own {
+            for frame in frames {
+                frame.reads_settings = true;
+            }
+        }
+    });
+}
