@@ -42,7 +42,16 @@ const POSTGRES: [&str; 17] = [
     "client",
 ];
 
-const MODULE: [&str; 8] = ["hooks", "background", "apply", "session", "sender", "rows", "mesh", "pg"];
+const MODULE: [&str; 8] = [
+    "hooks",
+    "background",
+    "apply",
+    "session",
+    "sender",
+    "rows",
+    "mesh",
+    "pg",
+];
 
 /// The folder, how paths into it begin, and its layers.
 const TREES: [(&str, &str, &[&str]); 3] = [

@@ -40,12 +40,15 @@ pub extern "C-unwind" fn _PG_init() {
         GucFlags::default(),
     );
     apply::order::install();
+    mesh::wal_message::install();
+    rows::backdated::install();
     background::restored_copy::install();
     session::mesh_settings::install();
     background::supervisor::install();
     apply::install();
     mesh::schema_version::install();
     rows::cache::install();
+    hooks::start::install();
     hooks::calls::install();
     session::confine::install();
     apply::deferred::install();
@@ -60,6 +63,7 @@ pub extern "C-unwind" fn _PG_init() {
     session::foreign_origin::install();
     session::copies::install();
     mesh::anomalies::install();
+    apply::failure::install();
     apply::conflicts::install();
     session::jobs::install();
     session::notify::install();

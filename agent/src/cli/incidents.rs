@@ -1,8 +1,8 @@
 //! The `conflict` commands that show and decide incidents.
 
 use super::args::{Output, OutputArg};
-use crate::control::{Act, IncidentAct};
-use clap::Subcommand;
+use crate::control::{Act, Decision, IncidentAct, IncidentGroup};
+use clap::{Args, Subcommand};
 
 /// `conflict`, for incidents.
 #[derive(Debug, Subcommand)]
@@ -16,29 +16,58 @@ pub enum IncidentCommand {
     },
     /// Write back the row or update that lost a collision on a unique value
     Restore {
-        /// Its number, as `conflict show` lists it
-        incident: i64,
+        #[command(flatten)]
+        which: Selection,
         /// Give a column another value, so that both rows can exist
-        #[arg(long, value_name = "COLUMN=TEXT", value_parser = assignment)]
+        #[arg(long, value_name = "COLUMN=TEXT", value_parser = assignment, conflicts_with = "all")]
         value: Vec<(String, String)>,
         /// Set a column to NULL
-        #[arg(long, value_name = "COLUMN")]
+        #[arg(long, value_name = "COLUMN", conflicts_with = "all")]
         null: Vec<String>,
     },
     /// Make the rows that refer to a removed row refer to the row that stayed
     Merge {
-        /// Its number, as `conflict show` lists it
-        incident: i64,
+        #[command(flatten)]
+        which: Selection,
     },
     /// Leave the rows of an incident as they are
     Accept {
-        /// Its number, as `conflict show` lists it
-        #[arg(required_unless_present = "all")]
-        incident: Option<i64>,
-        /// Accept all incidents
-        #[arg(long, conflicts_with = "incident")]
-        all: bool,
+        #[command(flatten)]
+        which: Selection,
     },
+}
+
+/// One incident, or a group.
+#[derive(Debug, Args)]
+pub struct Selection {
+    /// Its number, as `conflict show` lists it
+    #[arg(required_unless_present = "all")]
+    incident: Option<i64>,
+    /// Decide all incidents for which this is possible
+    #[arg(long, conflicts_with = "incident")]
+    all: bool,
+    /// With --all: only those of this table
+    #[arg(long, conflicts_with = "incident")]
+    table: Option<String>,
+    /// With --all: only those of this kind, such as removed, undone or orphan
+    #[arg(long, conflicts_with = "incident")]
+    kind: Option<String>,
+}
+
+impl Selection {
+    fn decide(self, decision: Decision, one: impl FnOnce(i64) -> IncidentAct) -> IncidentAct {
+        let group = IncidentGroup {
+            table: self.table,
+            kind: self.kind,
+        };
+        match self.incident {
+            Some(incident) => one(incident),
+            None if decision == Decision::Accept && group == IncidentGroup::default() => {
+                IncidentAct::Accept(None)
+            }
+            None => IncidentAct::DecideAll(decision, group),
+        }
+    }
 }
 
 fn assignment(text: &str) -> Result<(String, String), &'static str> {
@@ -53,17 +82,17 @@ impl IncidentCommand {
             IncidentCommand::Show { incident, output } => {
                 return (Act::Incident(IncidentAct::Show(incident)), output.output);
             }
-            IncidentCommand::Restore {
-                incident,
-                value,
-                null,
-            } => {
+            IncidentCommand::Restore { which, value, null } => {
                 let values = value.into_iter().map(|(column, text)| (column, Some(text)));
                 let nulls = null.into_iter().map(|column| (column, None));
-                IncidentAct::Restore(incident, values.chain(nulls).collect())
+                which.decide(Decision::Restore, |incident| {
+                    IncidentAct::Restore(incident, values.chain(nulls).collect())
+                })
             }
-            IncidentCommand::Merge { incident } => IncidentAct::Merge(incident),
-            IncidentCommand::Accept { incident, .. } => IncidentAct::Accept(incident),
+            IncidentCommand::Merge { which } => which.decide(Decision::Merge, IncidentAct::Merge),
+            IncidentCommand::Accept { which } => which.decide(Decision::Accept, |incident| {
+                IncidentAct::Accept(Some(incident))
+            }),
         };
         (Act::Incident(act), Output::Text)
     }

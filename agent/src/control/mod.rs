@@ -11,7 +11,7 @@ mod listener;
 mod server;
 
 pub use config::{ConfigAct, MemberConfig};
-pub use incident::IncidentAct;
+pub use incident::{Decision, IncidentAct, IncidentGroup};
 pub use listener::SocketError;
 pub use server::serve;
 

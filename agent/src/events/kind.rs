@@ -83,10 +83,10 @@ pub enum EventKind {
     CopiesRestored,
     /// A transaction of another node can't be applied: see the status code of the same name.
     ApplyStuck,
-    /// A transaction that can't be applied was skipped. Its rows are compared on all nodes.
+    /// Rows of a transaction can't be written here. They are compared on all nodes, and its other rows are applied.
     /// Critical if an operator skipped it.
     TransactionSkipped,
-    /// The agent applied the `TRUNCATE` of a skipped transaction.
+    /// A `TRUNCATE` of another node has failed here, so its rows were deleted one by one.
     TablesEmptied,
     /// A comparison found rows that differ. Run `pgaa-agent verify --repair`.
     RowsDiffer,

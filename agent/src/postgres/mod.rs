@@ -26,10 +26,8 @@ mod tables;
 pub use backup::recovery::{RecoveryProgress, recovery};
 pub use checkup::examine_database;
 pub use client::session::{ServerPlace, SqlError};
-pub use client::spool::Spool;
 pub use client::wire::{ServerRefusal, WireError};
 pub use conflicts::expiry::{Expired, Expiry};
-pub use conflicts::skip::SkippedTransaction;
 pub use copy::target::{CopyInto, CopySession};
 pub use ddl::changes::PastChange;
 pub use ddl::lease::{LeaseListener, LeaseObservation};
@@ -48,7 +46,7 @@ pub use replication::streams::ApplyWorker;
 pub use rows::compare::ComparedTable;
 pub use rows::deletes::Deletes;
 pub use rows::hash_cursor::HashCursor;
-pub use rows::incidents::{Incident, Remedy, WithdrawnChange};
+pub use rows::incidents::{Incident, IncidentCount, Remedy, WithdrawnChange};
 pub use rows::keyless::TablePart;
 pub use rows::queries::LARGE_OBJECTS;
 pub use rows::queue::QueuedRow;
@@ -56,8 +54,7 @@ pub use rows::unverified::UnverifiedTable;
 pub use rows::write_back::WholeRow;
 pub use schema::newest_migration;
 pub use source::{
-    CopyPlan, DecodedTransaction, Snapshot, SnapshotReader, Source, SourceError, SourceTable,
-    TableFate, copy_jobs,
+    CopyPlan, Snapshot, SnapshotReader, Source, SourceError, SourceTable, TableFate, copy_jobs,
 };
 
 pub use backup::Archive;

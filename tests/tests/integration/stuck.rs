@@ -1,4 +1,4 @@
-//! An apply worker that can't apply a transaction is named, and led past it.
+//! A worker continues past a row that it can't write. A transaction that stops it is named, and can be skipped.
 
 mod apply_delay;
 mod causes;
@@ -7,8 +7,9 @@ use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::status::Finding;
 use pgaa_tests::cluster::Cluster;
+use pgaa_tests::command::server_file;
 use pgaa_tests::node::Node;
-use pgaa_tests::scenario::play;
+use pgaa_tests::scenario::{play, play_unstarted};
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
@@ -30,8 +31,20 @@ fn finding(node: &Node) -> Result<Option<Finding>> {
 
 #[test]
 fn a_transaction_that_can_not_be_applied_is_named_exported_and_skipped() -> Result<()> {
-    play(2, |cluster| {
-        let [a, b] = cluster.each()?;
+    play_unstarted(2, |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        for node in all {
+            let (file, policy) = (
+                node.config_file(),
+                "[cluster]\nconflict_resolution = \"error\"\n",
+            );
+            server_file(
+                &file,
+                &fs::read_to_string(&file)?.replacen("[cluster]\n", policy, 1),
+                0o644,
+            )?;
+        }
+        cluster.boot(&all)?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema(PEOPLE)?;
         cluster.change_schema(
@@ -47,8 +60,6 @@ fn a_transaction_that_can_not_be_applied_is_named_exported_and_skipped() -> Resu
             ensure!(letters == "1", "{letters} letters");
             has(b, "1 one,2 two,4 four")
         })?;
-        // The agent would go past it by itself.
-        b.hold("transaction_failed")?;
         // Here alone a row has the value that an update brings.
         b.sql_unsent("update public.people set mail = 'new' where id = 1")?;
         a.sql(
@@ -60,7 +71,6 @@ fn a_transaction_that_can_not_be_applied_is_named_exported_and_skipped() -> Resu
         refusals(a, b, &transaction)?;
         let told = b.order(&["conflict", "skip-transaction", "a", &lsn, "-o", "json"])?;
         exported(&told, &transaction)?;
-        b.let_go("transaction_failed")?;
         a.sql("insert into public.people values (3, 'three')")?;
         // The older row stays as it was where it was written: the value was never its own there.
         // What was deleted doesn't come back.
@@ -80,7 +90,7 @@ fn a_transaction_that_can_not_be_applied_is_named_exported_and_skipped() -> Resu
         })?;
         let events = b.order(&["events"])?;
         ensure!(events.contains("transaction_skipped"), "{events}");
-        ensure!(!events.contains("apply_stuck"), "{events}");
+        ensure!(events.contains("apply_stuck"), "{events}");
         Ok(())
     })
 }
@@ -105,14 +115,17 @@ fn a_relayed_transaction_is_skipped_and_a_skipped_one_is_relayed() -> Result<()>
                 "update people set mail = 'new{id}' where id = {id}"
             ))?;
             a.application_sql(&format!("insert into people values (1{id}, 'next{id}')"))?;
-            let skipped = format!(
-                "select count(*), (select count(*) from people where id = 1{id}) from pgaa.conflict_history
-                  where conflict_type = 'skipped_change' and object_key = 'id={id}' and remote_node = '{}'",
+            let query = format!(
+                "select (select count(*) from pgaa.conflict_history where conflict_type = 'skipped_change' and object_key = 'id={id}'
+                            and remote_node = '{}'), (select count(*) from people where id = 1{id}),
+                        (select mail from people where id = 3)",
                 a.sql("select node from pgaa.local")?
             );
-            cluster.eventually(RECOVERY_MAX, "c has skipped it, and has the next", |_| {
-                let found = c.sql(&skipped)?;
-                ensure!(found == "1|1", "{found}");
+            // What b has refused reaches c as a has written it.
+            let expected = if id == 2 { "1|1|" } else { "0|1|new3" };
+            cluster.eventually(RECOVERY_MAX, "c has the next transaction", |_| {
+                let found = c.sql(&query)?;
+                ensure!(found.starts_with(expected), "{found}");
                 Ok(())
             })?;
         }
@@ -129,7 +142,7 @@ fn the_other_rows_of_a_skipped_transaction_become_visible_together() -> Result<(
         cluster.change_schema(&format!(
             "{PEOPLE} insert into people select i, 'p' || i from generate_series(1, 6) as i"
         ))?;
-        // c gets b's stand-in, and can't apply that either.
+        // c gets the transaction from b, and refuses another row of it.
         cluster.net.cut("a", "c")?;
         b.sql_unsent("update people set mail = 'new' where id = 1")?;
         c.sql_unsent("update people set phone = 'new' where id = 1")?;
@@ -149,13 +162,9 @@ fn the_other_rows_of_a_skipped_transaction_become_visible_together() -> Result<(
                 Ok(())
             })?;
         }
-        let skipped = c.sql(
-            "select count(*) from pgaa.conflict_history where conflict_type = 'skipped_change' and object_key = 'id=2'",
-        )?;
-        ensure!(
-            skipped == "1",
-            "c has queued the row that b refused {skipped} times"
-        );
+        let refused = "select string_agg(object_key, ' ') from pgaa.conflict_history where conflict_type = 'skipped_change'";
+        let refused = [b.sql(refused)?, c.sql(refused)?];
+        ensure!(refused == ["id=2", "id=6"], "{refused:?}");
         cluster.net.heal()?;
         let rows = "1 p1,2 new,3 p3,4 p4,6 p6,7 p5";
         let all_have = |_: &Cluster| nodes.iter().try_for_each(|node| has(node, rows));
@@ -296,7 +305,12 @@ fn named(cluster: &Cluster, node: &Node) -> Result<(String, String)> {
         finding(node)?.context("it isn't stuck").map(drop)
     })?;
     let found = finding(node)?.context("it is no longer stuck")?;
-    for part in ["changes of a ", "public.people", "people_mail_key", "(new)"] {
+    for part in [
+        "changes of a ",
+        "public.people",
+        "people_mail_key",
+        "(1, new",
+    ] {
         ensure!(found.text.contains(part), "no {part} in {}", found.text);
     }
     let part = |after: &str, stop: char| {

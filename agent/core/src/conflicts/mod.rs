@@ -2,12 +2,13 @@
 //!
 //! The server module finds both. Must not know SQL or nodes' names.
 
+pub mod remedy;
 pub mod report;
 pub mod stuck;
 pub mod undecided;
-pub mod way;
 
 use crate::ids::Lsn;
+use crate::rows::RowValues;
 use serde::{Deserialize, Serialize};
 
 /// The transaction that was being applied.
@@ -40,12 +41,29 @@ pub struct Failure {
     pub message: String,
     /// Its detail: "Key (email)=(x) already exists."
     pub detail: String,
-    /// What was being applied ("INSERT"), where the context says so.
+    /// What was being applied ("INSERT").
     pub action: Option<String>,
-    /// The table, as its own node calls it and unquoted, where the context names one.
+    /// The table, as its own node calls it.
     pub relation: Option<String>,
     /// The transaction, where there was one.
     pub commit: Option<Commit>,
-    /// The schema changes that its provider had, if this node had others: `docs/design/late-rows.md`.
-    pub schema_version: Option<String>,
+    /// How often the transaction has failed; 0 with a module of an earlier release, which continues past no row.
+    #[serde(default)]
+    pub attempts: u32,
+    /// Does the next worker start at once, and write its rows one by one?
+    #[serde(default)]
+    pub is_retried_at_once: bool,
+    /// Of the transaction's latest schema change, the columns that give its place among the others.
+    pub schema_change: Option<RowValues>,
+}
+
+impl Failure {
+    /// Has a statement or a row of the mesh itself failed, which no node may miss?
+    #[must_use]
+    pub fn is_of_mesh(&self) -> bool {
+        match &self.relation {
+            Some(table) => table.starts_with("pgaa."),
+            None => self.schema_change.is_some(),
+        }
+    }
 }

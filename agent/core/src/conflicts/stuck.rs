@@ -1,7 +1,7 @@
 //! Apply workers that give up at one transaction again and again, and what helps.
 
 use super::Failure;
-use super::way::passes;
+use super::remedy::is_transient;
 use crate::ids::{Lsn, NodeId};
 use crate::observed::ApplyFailure;
 use crate::schema::order::Diverged;
@@ -13,13 +13,11 @@ use std::time::Duration;
 /// pglogical tries again after 180 s at the latest: one that is silent for longer is over it.
 pub const SILENT_MAX: Duration = Duration::from_secs(240);
 
-/// Why the agent doesn't go past a transaction by itself.
+/// Why a stream doesn't continue past a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unsettled {
     /// In words.
     pub why: String,
-    /// May a person do so?
-    pub by_hand: bool,
     /// Who is resynchronised because of it.
     pub diverged: Option<Diverged>,
 }
@@ -68,10 +66,10 @@ impl Stuck {
         let failure = &self.failure;
         let lasts = match failure.relation.as_deref() {
             Some("pgaa.schema_change") => failure.detail.contains(STATEMENT),
-            // One of its rows fails.
-            _ => self.unsettled.as_ref().is_some_and(|one| !one.by_hand),
+            Some("pgaa.stream_truncate") => false,
+            _ => failure.is_of_mesh(),
         };
-        lasts && !passes(&failure.sqlstate, 0) && self.diverged().is_none()
+        lasts && !is_transient(&failure.sqlstate) && self.diverged().is_none()
     }
 
     /// Is it a schema change that waits for a lock?
@@ -132,7 +130,7 @@ impl StuckEdges {
             provider,
             since,
             last: now,
-            times: times.saturating_add(1),
+            times: times.saturating_add(1).max(failure.attempts),
             unsettled,
             lock_holders,
             failure,
@@ -350,6 +348,9 @@ fn command(stuck: &Stuck, own: &str, name: Option<&str>) -> String {
         );
     }
     let failure = &stuck.failure;
+    if failure.attempts == 0 && !failure.is_of_mesh() {
+        return "pgaa-agent node restart, which loads the module that continues past it".to_owned();
+    }
     let first = match failure.sqlstate.as_str() {
         "23505" => {
             "change the row here that has the value already, and the same on all other nodes"
@@ -364,12 +365,7 @@ fn command(stuck: &Stuck, own: &str, name: Option<&str>) -> String {
         }
         _ => "correct what the message names",
     };
-    // Changes of the schema and of the mesh itself are never skipped.
-    let ours = failure
-        .relation
-        .as_deref()
-        .is_some_and(|table| table.starts_with("pgaa."));
-    let by_hand = !ours && stuck.unsettled.as_ref().is_none_or(|one| one.by_hand);
+    let by_hand = !failure.is_of_mesh();
     match (failure.commit, name) {
         (Some(commit), Some(name)) if by_hand => format!(
             "{first}; or give the transaction up, after an export: pgaa-agent conflict skip-transaction \
@@ -396,7 +392,9 @@ mod tests {
             detail: "Key (mail)=(x) already exists.".to_owned(),
             action: Some("INSERT".to_owned()),
             relation: Some("public.u".to_owned()),
-            schema_version: None,
+            attempts: 1,
+            is_retried_at_once: false,
+            schema_change: None,
             commit: Some(Commit {
                 lsn: Lsn(lsn),
                 xid: 744,
@@ -447,7 +445,6 @@ mod tests {
         edges.note(failure(300), Some(provider), Mono(9_000));
         let never = Unsettled {
             why: "it changes the schema".to_owned(),
-            by_hand: false,
             diverged: None,
         };
         edges.note_unsettled(7, never);

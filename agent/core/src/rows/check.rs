@@ -1,5 +1,6 @@
 //! One round of the check: what was named is compared behind a fence. `repair` does the rest.
 
+use super::changing::missed;
 use super::repair::{Wrong, repair_all};
 use super::rule::{Reason, Ruling, follow, judge};
 use super::{LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Stamp};
@@ -38,6 +39,14 @@ impl Content {
             Content::Values(values) => Some(values),
             Content::At(..) => None,
         }
+    }
+
+    /// About how much of a message it takes.
+    pub(super) fn bytes(&self) -> usize {
+        let values = self.values().into_iter().flatten();
+        values
+            .map(|(name, value)| name.len() + value.as_ref().map_or(0, String::len))
+            .sum()
     }
 }
 
@@ -99,6 +108,18 @@ pub struct Collision {
     pub winner: Key,
     /// When the losing version was committed, microseconds; 0 if nobody knows. It identifies the incident on all nodes.
     pub lost_us: i64,
+    /// With it the repair is for [`super::ANY_VERSION`] of the loser that keeps this version of the winner out. If that removes the
+    /// loser, the same transaction writes the winner, so that no application finds the value free.
+    pub replacement: Option<Winner>,
+}
+
+/// The version of a collision's winner that a node lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Winner {
+    /// As [`Repair::seen`].
+    pub seen: Option<u32>,
+    /// It has its values.
+    pub right: RightVersion,
 }
 
 impl Repair {
@@ -138,7 +159,8 @@ pub trait Rows: Sync {
     ) -> impl Future<Output = Result<(Moment, Vec<Seen>), ComparisonFailure>> + Send;
     /// Returns when everything that was committed on any node before the call has arrived on all.
     fn fence(&self) -> impl Future<Output = Result<(), ComparisonFailure>> + Send;
-    /// What these versions (see [`Version::token`]) contain, as far as the node still has them.
+    /// What these versions (see [`Version::token`]) contain, as far as the node still has them. A row of a merged
+    /// table is never fetched as [`super::ANY_VERSION`]: the changes that are on their way must count exactly once.
     fn fetch(
         &self,
         node: NodeId,
@@ -248,13 +270,13 @@ fn next_group<T>(
     Some(group)
 }
 
-/// How many tables or collisions are repaired side by side. It shrinks after slow answers, and grows again.
+/// How many tables are repaired side by side. It shrinks after slow answers, and grows again.
 #[derive(Default)]
-pub(super) struct Window(Option<usize>);
+struct Window(Option<usize>);
 
 impl Window {
     /// The size of the next group.
-    pub(super) fn next<H: Rows>(&mut self, host: &H) -> usize {
+    fn next<H: Rows>(&mut self, host: &H) -> usize {
         let last = self.0.unwrap_or(TABLES_AT_ONCE);
         let next = match host.take_congestion() {
             true => last / 4,
@@ -405,7 +427,7 @@ impl TableCheck<'_> {
         } = self;
         let keys: Vec<Key> = unlike.keys().cloned().collect();
         for batch in batches(&keys) {
-            let wrong = wrong(host, table, unlike, batch, round).await?;
+            let wrong = wrong(host, table, unlike, (batch, repair), round).await?;
             match repair {
                 true if wrong.is_empty() => {}
                 true => repair_all(host, table, &wrong, round).await?,
@@ -421,7 +443,7 @@ async fn wrong<H: Rows>(
     host: &H,
     table: &str,
     before: &Sightings,
-    keys: &[Key],
+    (keys, repair): (&[Key], bool),
     round: &mut CheckedTable,
 ) -> Result<Vec<Wrong>, ComparisonFailure> {
     let nodes = host.nodes();
@@ -433,7 +455,23 @@ async fn wrong<H: Rows>(
         if ruling == Ruling::Equal {
             round.note_equal(host, key, &seen);
         } else if before.get(&key) != Some(&seen) {
-            round.open.push(key);
+            let missed = before
+                .get(&key)
+                .and_then(|before| missed(&nodes, before, &seen));
+            match missed.filter(|_| repair && host.chosen().is_none()) {
+                Some(missed) => {
+                    let ruling = Ruling::Stays(missed.author, Reason::Changing);
+                    round.rulings.insert(key.clone(), ruling);
+                    wrong.push(Wrong {
+                        key,
+                        looked,
+                        seen,
+                        ruling,
+                        behind: Some(missed.behind),
+                    });
+                }
+                None => round.open.push(key),
+            }
         } else if host.is_partial()
             && matches!(
                 ruling,
@@ -450,6 +488,7 @@ async fn wrong<H: Rows>(
                 looked,
                 seen,
                 ruling,
+                behind: None,
             });
         }
     }

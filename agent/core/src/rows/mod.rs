@@ -6,37 +6,33 @@
 //!
 //! Must not know how a row is read or written.
 
-mod changes;
+mod changing;
 mod check;
 mod collision;
 mod decoded;
 pub mod incident;
+mod lockstep;
 mod overdue;
 mod races;
 mod referrers;
 mod repair;
-mod replay;
 mod rivals;
 mod row_change;
 mod rule;
-mod stranded;
 #[cfg(test)]
 mod tests;
 
-pub use changes::{ChangedTable, Changes};
 pub use check::{
     CheckedTable, Collision, ComparisonFailure, Content, Repair, RepairOutcome, RightVersion,
-    RowValues, Rows, ValuePart, check,
+    RowValues, Rows, ValuePart, Winner, check,
 };
 pub use decoded::{DecodedChange, DecodedRow, decode, written};
 pub use overdue::OverdueRepairs;
 pub use races::{DeleteWatch, MeshProgress, WalStep};
 pub use referrers::Referrers;
-pub use replay::{Replay, ReplayedRow};
 pub use rivals::{key_of, outlives};
-pub use row_change::{ROW_CHANGES, merge_message, row_change};
+pub use row_change::row_change;
 pub use rule::{Reason, Ruling, judge};
-pub use stranded::{Picked, StrandedTables};
 
 use crate::ids::NodeId;
 use crate::status::TablesReport;
@@ -67,6 +63,10 @@ pub struct Version {
     /// Was it put there by a repair? Then it is no witness of what its author did.
     pub repaired: bool,
 }
+
+/// In place of a [`Version::token`]: whichever version the node has by then. No transaction has this ID, so an agent of an
+/// earlier release finds no row.
+pub const ANY_VERSION: u32 = 0;
 
 /// What one node knows of one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -43,7 +43,8 @@ impl OverdueRepairs {
 
 fn reason() -> String {
     format!(
-        "its repair has been retried for more than {} s; look for a transaction that locks it, or an overloaded node",
+        "its repair has been retried for more than {} s; look for a transaction that locks it, or an overloaded node. \
+         In a merged table a row is repaired only when nobody writes it for a moment",
         OVERDUE_AFTER.as_secs()
     )
 }

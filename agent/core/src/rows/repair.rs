@@ -2,12 +2,11 @@
 //!
 //! Must not decide which version is right: `rule` does.
 
-use super::check::{
-    CheckedTable, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows, Window,
-};
+use super::check::{CheckedTable, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows};
 use super::collision::{Blocked, Resolution, resolve};
+use super::lockstep::Lockstep;
 use super::rule::Ruling;
-use super::{LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Version};
+use super::{ANY_VERSION, LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Version};
 use crate::verify::Key;
 use futures_util::future::{join_all, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +17,8 @@ pub(super) struct Wrong {
     pub(super) looked: Vec<Moment>,
     pub(super) seen: Vec<Seen>,
     pub(super) ruling: Ruling,
+    /// If it is still being written: the places of the only nodes that are repaired.
+    pub(super) behind: Option<Vec<usize>>,
 }
 
 impl Wrong {
@@ -100,14 +101,14 @@ pub(super) async fn repair_all<H: Rows>(
     resolve_all(host, table, collisions, round).await
 }
 
-/// Collisions that have a row in common are resolved one after the other.
+/// Collisions that have a row in common are resolved one after the other, and all others together.
 async fn resolve_all<H: Rows>(
     host: &H,
     table: &str,
     mut collisions: Vec<(&Wrong, Vec<Blocked<'_>>)>,
     round: &mut CheckedTable,
 ) -> Result<(), ComparisonFailure> {
-    let mut window = Window::default();
+    let lockstep = Lockstep::new(host, table);
     while !collisions.is_empty() {
         let mut taken = BTreeSet::new();
         let is_disjoint = |(one, blocked): &mut (&Wrong, Vec<Blocked<'_>>)| {
@@ -117,14 +118,18 @@ async fn resolve_all<H: Rows>(
             taken.extend(rows);
             is_disjoint
         };
-        let some: Vec<_> = collisions
-            .extract_if(.., is_disjoint)
-            .take(window.next(host))
+        let some: Vec<_> = collisions.extract_if(.., is_disjoint).collect();
+        // Once the first direction of a pair is resolved, the second one is stale.
+        let is_lost = |key: &Key| round.outlived.contains_key(key);
+        let some: Vec<_> = some
+            .into_iter()
+            .filter(|(one, _)| !is_lost(&one.key))
             .collect();
-        let resolutions = join_all(
-            some.iter()
-                .map(|(one, blocked)| resolve(host, table, one, blocked)),
-        );
+        let resolutions: Vec<_> = some
+            .iter()
+            .map(|(one, blocked)| resolve(&lockstep, table, one, blocked))
+            .collect();
+        let resolutions = lockstep.run(join_all(resolutions));
         let mut failed = Ok(());
         for (resolution, (one, _)) in resolutions.await.into_iter().zip(&some) {
             match resolution {
@@ -168,6 +173,8 @@ async fn winners<H: Rows>(
     let mut wanted: BTreeMap<usize, Vec<(Key, Version)>> = BTreeMap::new();
     for one in wrong {
         if let Some((place, version)) = one.winner() {
+            let token = one.behind.as_ref().map_or(version.token, |_| ANY_VERSION);
+            let version = Version { token, ..version };
             let list = wanted.entry(place).or_default();
             list.push((one.key.clone(), version));
         }
@@ -201,7 +208,11 @@ async fn winners<H: Rows>(
 /// What the node at this place has to do.
 fn repairs(wrong: &[Wrong], values: &BTreeMap<Key, RightVersion>, place: usize) -> Vec<Repair> {
     let one = |one: &Wrong| {
-        let held = one.seen.get(place)?.row;
+        let is_wanted = one
+            .behind
+            .as_ref()
+            .is_none_or(|behind| behind.contains(&place));
+        let held = one.seen.get(place).filter(|_| is_wanted)?.row;
         let right = match one.winner() {
             Some((_, version)) if held.map(|row| row.hash) == Some(version.hash) => return None,
             Some(_) => Some(values.get(&one.key)?.clone()),

@@ -1,11 +1,10 @@
 //! Reads the decoded rows of `pgaa.row_change`. The WAL has the old key of such a table's row only there.
 
 use super::RowValues;
-use super::decoded::{BadLine, DecodedChange, DecodedRow, written};
-use std::collections::BTreeSet;
+use super::decoded::{DecodedChange, DecodedRow};
 
 /// The table through which the server module sends updates and deletes.
-pub const ROW_CHANGES: &str = "pgaa.row_change";
+const ROW_CHANGES: &str = "pgaa.row_change";
 
 /// The old row, and for an update the new one. `None` if this is no row of [`ROW_CHANGES`], or a merged insert.
 #[must_use]
@@ -33,48 +32,6 @@ pub fn row_change(message: &DecodedRow) -> Option<(DecodedChange, Option<Decoded
         },
         new,
     ))
-}
-
-/// The message that repeats what a line has done to one of the `merged` tables. That of an insert has an empty old row.
-pub fn merge_message(line: &str, merged: &BTreeSet<String>) -> Result<Option<DecodedRow>, BadLine> {
-    if merged.is_empty() {
-        return Ok(None);
-    }
-    let Some(row) = written(line)?.filter(|row| row.inserted) else {
-        return Ok(None);
-    };
-    if row.table == ROW_CHANGES {
-        let table = row.columns.get("relation").and_then(Option::as_ref);
-        return Ok(table
-            .is_some_and(|table| merged.contains(table))
-            .then_some(row));
-    }
-    let quoted = |text: Option<&String>| {
-        text.map_or("NULL".to_owned(), |text| {
-            format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
-        })
-    };
-    let elements = row
-        .columns
-        .iter()
-        .flat_map(|(name, value)| [quoted(Some(name)), quoted(value.as_ref())]);
-    Ok(merged.contains(&row.table).then(|| {
-        let new_row = format!("{{{}}}", elements.collect::<Vec<_>>().join(","));
-        let columns = [
-            ("frees_key", "false"),
-            ("relation", &row.table),
-            ("old_row", "{}"),
-            ("new_row", &new_row),
-        ];
-        DecodedRow {
-            table: ROW_CHANGES.to_owned(),
-            columns: columns
-                .into_iter()
-                .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
-                .collect(),
-            inserted: true,
-        }
-    }))
 }
 
 /// Reads the text of an array of names and values: `{id,1,"a b",NULL}`.

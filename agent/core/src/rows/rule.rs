@@ -40,6 +40,8 @@ pub enum Reason {
     AuthorGone,
     /// No version has a known author: most nodes decide.
     Majority,
+    /// It is still being written, and some nodes have missed its changes.
+    Changing,
     /// An operator has said which node is right.
     Chosen,
 }
@@ -56,6 +58,7 @@ impl Reason {
             Reason::DeletesUnknown => "deletes unknown",
             Reason::AuthorGone => "its author was removed or is down",
             Reason::Majority => "majority",
+            Reason::Changing => "missed the changes of a row that is still being written",
             Reason::Chosen => "chosen by an operator",
         }
     }
@@ -199,13 +202,14 @@ impl Seen {
     }
 
     /// May this node have deleted the row after this version was written, without knowing it any more?
-    fn deletes_unknown_after(&self, version: Stamp) -> bool {
+    pub(super) fn deletes_unknown_after(&self, version: Stamp) -> bool {
         self.deletes_since_us
             .is_some_and(|since| since > version.at_us)
     }
 }
 
-fn at_author(nodes: &[NodeId], seen: &[Seen], stamp: Stamp) -> bool {
+/// Is this version live?
+pub(super) fn at_author(nodes: &[NodeId], seen: &[Seen], stamp: Stamp) -> bool {
     let mut held = nodes.iter().zip(seen);
     held.any(|(node, one)| {
         let native = one.row.filter(|row| !row.repaired);

@@ -335,7 +335,8 @@ impl Rows for Played {
                 continue;
             }
             let seen = held.entry(repair.key.clone()).or_default();
-            if seen.row.map(|row| row.token) != repair.seen {
+            let is_any = repair.seen == Some(ANY_VERSION) && seen.row.is_some();
+            if !is_any && seen.row.map(|row| row.token) != repair.seen {
                 outcomes.push(RepairOutcome::Raced);
                 continue;
             }
@@ -472,11 +473,19 @@ fn of_two_rows_with_one_unique_value_the_newer_is_everybodys() {
 fn the_row_that_loses_a_collision_is_recorded_with_the_winner() {
     let host = two_with_one_value();
     played(&host, true, &["a", "b"]);
-    let lost = Collision {
-        winner: key("b"),
-        lost_us: 5,
+    let recorded = host.recorded.lock().unwrap();
+    let summary = |(loser, lost): &(Key, Collision)| {
+        (
+            loser.clone(),
+            lost.winner.clone(),
+            lost.lost_us,
+            lost.replacement.is_some(),
+        )
     };
-    assert_eq!(*host.recorded.lock().unwrap(), [(key("a"), lost)]);
+    assert_eq!(
+        Vec::from_iter(recorded.iter().map(summary)),
+        [(key("a"), key("b"), 5, true)]
+    );
 }
 
 #[test]

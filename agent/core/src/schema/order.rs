@@ -39,15 +39,6 @@ impl SchemaProgress {
             .filter(|(author, number)| !self.has(**author, **number));
         lacking.map(|(author, _)| *author).collect()
     }
-
-    /// Up to where in its WAL a provider has written rows for an older schema than that of a subscriber.
-    #[must_use]
-    pub fn late_until(&self, subscriber: &SchemaProgress) -> Lsn {
-        match self.lacks(subscriber).is_empty() {
-            true => self.changed_at,
-            false => self.wal,
-        }
-    }
 }
 
 /// How a schema change of another node relates to those that were run here. Of several in one transaction the
@@ -104,19 +95,6 @@ impl SchemaDifference {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn rows_are_late_until_their_node_has_run_the_change() {
-        let author = NodeId(uuid::Uuid::from_u128(1));
-        let server = |number| SchemaProgress {
-            newest: BTreeMap::from([(author, number)]),
-            changed_at: Lsn(100),
-            wal: Lsn(900),
-        };
-        assert_eq!(server(4).lacks(&server(5)), [author]);
-        assert_eq!(server(4).late_until(&server(5)), Lsn(900));
-        assert_eq!(server(5).late_until(&server(5)), Lsn(100));
-    }
 
     #[test]
     fn a_difference_is_not_final_while_changes_arrive() {

@@ -1,14 +1,20 @@
-//! What runs in apply workers.
+//! What runs in apply workers. ARCHITECTURE.md follows a row through it.
+//!
+//! The agent's sessions also call the writer, for changes that had to wait.
 
 pub mod arrival;
-pub mod changes;
 pub mod conflicts;
 pub mod continuity;
 pub mod deferred;
+pub mod failure;
+mod guard;
 pub mod lock_policy;
-pub mod merge;
+mod merge;
 pub mod order;
-pub mod trigger;
+mod refusal;
+mod retry;
+mod transaction;
+pub mod writer;
 
 use crate::mesh::worker;
 use crate::pg;
@@ -20,6 +26,7 @@ pub fn install() {
     pg::on_transaction(|event| {
         if event == XactEvent::XACT_EVENT_PRE_COMMIT && worker::recognise() {
             arrival::install();
+            failure::watch();
             mesh_settings::watch_reloads();
         }
     });

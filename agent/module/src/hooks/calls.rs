@@ -3,7 +3,7 @@
 //! These frames own nothing, so an error may jump over them.
 
 use super::native;
-use crate::apply::conflicts;
+use crate::apply::failure;
 use crate::mesh::origin;
 use crate::session::statement::event_triggers;
 use crate::session::{confine, copies, gate};
@@ -55,7 +55,7 @@ unsafe extern "C-unwind" fn on_message(message: *mut pg_sys::ErrorData) {
     // SAFETY: the hook runs before the message is sent, and may change it.
     let message = unsafe { &mut *message };
     copies::note_message(message);
-    conflicts::note_message(message);
+    failure::note_message(message);
     gate::amend(message);
     origin::note_message(message);
     // SAFETY: passes the call on.

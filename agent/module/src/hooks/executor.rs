@@ -1,7 +1,7 @@
 //! The hooks around the executor: they apply the home's lease, renew the capture's snapshots, and hide our trigger from SQL statements.
 //!
 //! PostgreSQL locks each row before it changes it if the table has a `BEFORE` row trigger, even one that doesn't
-//! fire. pglogical doesn't call `ExecutorStart`, so it still sees the trigger.
+//! fire. Tables of an upgraded mesh have one until the agent has dropped it.
 
 use crate::pg;
 use crate::rows::internal_trigger::{KEEP_NEWER, hide, send_last};

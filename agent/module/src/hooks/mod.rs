@@ -3,4 +3,5 @@
 pub mod calls;
 pub mod executor;
 pub mod native;
+pub mod start;
 pub mod utility;

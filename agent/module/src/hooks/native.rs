@@ -3,7 +3,7 @@
 //! In the catalog these functions are PL/pgSQL, whose body says what happens without the module. So no database or
 //! dump refers to this library. A function whose signature changes needs another name.
 
-use crate::apply::{changes, trigger};
+use crate::apply::writer;
 use crate::mesh::worker;
 use crate::pg::{self, Call, Procedure};
 use crate::rows::internal_trigger;
@@ -13,27 +13,29 @@ use pgrx::{pg_guard, pg_sys};
 
 fn named(name: &[u8]) -> Option<Function> {
     Some(match name {
-        b"apply_row_change" => changes::apply_row_change,
-        b"receive_row_change" if worker::applies_for_mesh() => changes::receive_row_change,
+        b"apply_row_change" => writer::calls::apply_row_change,
         b"send_row_change" => crate::rows::send::send_row_change,
         b"replace_trigger" => internal_trigger::replace_trigger,
-        b"keep_newer_v1" if worker::applies_for_mesh() => trigger::keep_newer,
+        b"keep_newer_v1" if worker::applies_for_mesh() => writer::verdict::keep_newer,
         b"applied_by_author" if worker::applies_for_mesh() => {
             crate::apply::order::applied_by_author
         }
         b"route_in_stream" if worker::applies_for_mesh() => {
-            crate::apply::arrival::late::route_in_stream
+            crate::apply::arrival::route::route_in_stream
         }
         b"hold_truncate" if worker::applies_for_mesh() => {
-            crate::apply::arrival::late::hold_truncate
+            crate::apply::arrival::route::hold_truncate
         }
-        b"read_row" => changes::read_row,
-        b"write_late_row" => changes::write_late_row,
+        b"applied_commit_us" if worker::applies_for_mesh() => {
+            crate::apply::order::applied_commit_us
+        }
+        b"read_row" => writer::calls::read_row,
+        b"write_late_row" => writer::calls::write_late_row,
         b"unblock_index_builds" => crate::session::index_builds::unblock_index_builds,
         b"has_gap" => crate::apply::continuity::has_gap,
         b"flush_wal" => crate::session::position::flush_wal,
         b"await_origin" => crate::session::position::await_origin,
-        b"apply_errors" => crate::apply::conflicts::failure::apply_errors,
+        b"apply_errors" => crate::apply::failure::apply_errors,
         b"check_deferred" => crate::apply::deferred::check_deferred,
         b"defer_checks" => crate::apply::deferred::trigger::defer_checks,
         b"replace_defer_trigger" => crate::apply::deferred::trigger::replace,

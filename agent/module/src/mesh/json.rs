@@ -4,7 +4,7 @@ use pgrx::pg_sys;
 use std::ffi::{c_char, c_int};
 
 /// PostgreSQL's times begin in 2000, the agent's in 1970.
-const EPOCH_US: i64 = 946_684_800_000_000;
+pub const EPOCH_US: i64 = 946_684_800_000_000;
 
 unsafe extern "C" {
     fn GetDatabaseEncoding() -> c_int;

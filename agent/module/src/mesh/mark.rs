@@ -2,6 +2,7 @@
 //!
 //! They are hexadecimal numbers, in sections that `;` separates. Other readers of the WAL expect text.
 
+use std::collections::BTreeSet;
 use std::ffi::CStr;
 use std::fmt::Write;
 
@@ -10,9 +11,10 @@ pub type Node = u32;
 
 /// The prefixes of logical messages. A [`Receipt`]:
 pub const RECEIPT: &CStr = c"pgaa.receipt";
-/// The rows that a stand-in transaction has queued instead of writing them. The agent emits it.
+/// The rows that an agent of an earlier release has queued in place of a transaction.
 pub const SKIPPED: &CStr = c"pgaa.skipped";
-/// A user's trigger begins to run in an apply worker. What it writes isn't relayed, because it fires on each node.
+/// An apply worker begins to write what each node writes by itself, such as the effects of a user's trigger. That isn't relayed.
+/// The content is the ID of the top-level transaction.
 pub const TRIGGER_BEGIN: &CStr = c"pgaa.trigger_begin";
 pub const TRIGGER_END: &CStr = c"pgaa.trigger_end";
 
@@ -32,6 +34,8 @@ pub struct Provenance {
     pub authorship: Authorship,
     /// The latest commit time of each other node that it had applied.
     pub seen: Vec<(Node, i64)>,
+    /// How far it had applied them, where its sender knows that.
+    pub positions: Vec<(Node, u64)>,
 }
 
 /// A node's note in its own WAL that it has applied a transaction. It can relay those that have one.
@@ -82,12 +86,24 @@ fn pairs(numbers: &[u64]) -> Option<Vec<(Node, u64)>> {
 }
 
 fn print_provenance(text: &mut String, provenance: Option<&Provenance>) {
-    if let Some(Provenance { authorship, seen }) = provenance {
+    if let Some(Provenance {
+        authorship,
+        seen,
+        positions,
+    }) = provenance
+    {
         print(text, [authorship.commit_lsn, authorship.xid.into()]);
         print(
             text,
             seen.iter()
                 .flat_map(|(node, at)| [u64::from(*node), at.cast_unsigned()]),
+        );
+        // An older module reads only the first pair of each node, and relays all.
+        print(
+            text,
+            positions
+                .iter()
+                .flat_map(|(node, position)| [u64::from(*node), *position]),
         );
     }
 }
@@ -98,13 +114,20 @@ fn parse_provenance(section: &str) -> Option<Option<Provenance>> {
     let [commit_lsn, xid, seen @ ..] = numbers.as_slice() else {
         return numbers.is_empty().then_some(None);
     };
-    let seen = pairs(seen)?.into_iter();
+    let mut nodes = BTreeSet::new();
+    let (seen, positions): (Vec<_>, _) = pairs(seen)?
+        .into_iter()
+        .partition(|(node, _)| nodes.insert(*node));
     Some(Some(Provenance {
         authorship: Authorship {
             commit_lsn: *commit_lsn,
             xid: u32::try_from(*xid).ok()?,
         },
-        seen: seen.map(|(node, at)| (node, at.cast_signed())).collect(),
+        seen: seen
+            .into_iter()
+            .map(|(node, at)| (node, at.cast_signed()))
+            .collect(),
+        positions,
     }))
 }
 
@@ -194,6 +217,7 @@ mod tests {
                 xid: 7,
             },
             seen: vec![(1, -5), (u32::MAX, 1 << 50)],
+            positions: vec![(1, 77)],
         });
         let relayed = Mark {
             reached: 9,

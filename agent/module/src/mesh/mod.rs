@@ -1,6 +1,7 @@
 //! What all processes know of the mesh: their own part in it, the schema `pgaa`, positions, and the formats that they exchange.
 
 pub mod anomalies;
+pub mod commit_order;
 pub mod json;
 pub mod mark;
 pub mod origin;

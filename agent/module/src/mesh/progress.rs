@@ -6,7 +6,7 @@ use crate::pg;
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::c_long;
 use std::ptr::null_mut;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
 
 /// Origins share these, so that a commit wakes few processes that wait for another one.
 const SIGNALS: usize = 16;
@@ -21,6 +21,16 @@ struct OriginProgress {
     awaited: AtomicU64,
     /// Where its slot starts, if its last worker has found a gap before that; else 0.
     gap_end: AtomicU64,
+    times: CommitTimes,
+}
+
+/// See `rows/backdated.rs`.
+#[repr(C)]
+pub struct CommitTimes {
+    /// The origin's latest commit time; for this node only up to the server's start. 0 until it is looked up.
+    pub latest_at: AtomicI64,
+    /// The furthest position of a backdated commit.
+    pub backdated_until: AtomicU64,
 }
 
 #[repr(C)]
@@ -77,6 +87,10 @@ extern "C-unwind" fn startup() {
 fn of(origin: u16) -> &'static OriginProgress {
     // SAFETY: every process that connects to a database has the shared memory, and the fields are atomic.
     unsafe { &(*SHARED).origins[usize::from(origin)] }
+}
+
+pub fn commit_times(origin: u16) -> &'static CommitTimes {
+    &of(origin).times
 }
 
 fn signal(origin: u16) -> *mut pg_sys::ConditionVariable {

@@ -1,7 +1,7 @@
 //! Lets the mesh's decoding pass a row whose values have no text. Otherwise it would end at that row for good.
 //!
 //! PostgreSQL stores such values: a `bytea` whose hex form exceeds 1 GB, or a row of a type that was altered meanwhile.
-//! A WAL sender reports the row to its subscriber instead (`arrival/unreadable.rs`).
+//! A WAL sender reports the row to its subscriber instead (`apply/arrival/unreadable.rs`).
 
 use super::worker;
 use crate::pg::Relation;

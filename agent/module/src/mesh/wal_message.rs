@@ -1,6 +1,7 @@
 //! Writes the logical messages that tell WAL senders about a transaction.
 
 use super::{mark, worker};
+use crate::pg;
 use pgrx::pg_sys;
 use std::cell::Cell;
 use std::ffi::{CStr, c_char};
@@ -16,7 +17,14 @@ unsafe extern "C-unwind" {
 }
 
 thread_local! {
-    static IS_IN_TRIGGER: Cell<bool> = const { Cell::new(false) };
+    /// The subtransaction in which the writes that aren't relayed have begun.
+    static UNRELAYED_IN: Cell<Option<pg_sys::SubTransactionId>> = const { Cell::new(None) };
+}
+
+pub fn install() {
+    pg::on_subtransaction_abort(|ended| {
+        UNRELAYED_IN.set(UNRELAYED_IN.get().filter(|begun| *begun < ended))
+    });
 }
 
 /// Writes a transactional logical message.
@@ -36,19 +44,29 @@ pub fn log(prefix: &CStr, text: &str) {
     }
 }
 
-/// Call it before a user's trigger runs, and [`leave_trigger`] afterwards if it returns true. Within a subtransaction an
-/// error could skip that call.
+/// Call it before a user's trigger runs, and [`leave_trigger`] afterwards if it returns true. After an error the senders
+/// take the rollback for that.
 pub fn enter_trigger() -> bool {
-    // SAFETY: reads the state of this process.
-    let is_outermost = worker::applies_for_mesh() && !unsafe { pg_sys::IsSubTransaction() };
-    let enters = is_outermost && !IS_IN_TRIGGER.replace(true);
+    let enters = worker::applies_for_mesh() && UNRELAYED_IN.get().is_none();
     if enters {
-        log(mark::TRIGGER_BEGIN, "");
+        UNRELAYED_IN.set(Some(pg::subtransaction()));
+        // SAFETY: a transaction is open.
+        let top: u32 = unsafe { pg_sys::GetTopTransactionId() }.into();
+        log(mark::TRIGGER_BEGIN, &top.to_string());
     }
     enters
 }
 
 pub fn leave_trigger() {
-    IS_IN_TRIGGER.set(false);
+    UNRELAYED_IN.set(None);
     log(mark::TRIGGER_END, "");
+}
+
+/// Runs `work`, whose writes a relay leaves out like those of a trigger.
+pub fn unrelayed(work: impl FnOnce()) {
+    let has_entered = enter_trigger();
+    work();
+    if has_entered {
+        leave_trigger();
+    }
 }

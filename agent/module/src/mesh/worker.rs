@@ -1,7 +1,6 @@
 //! Recognises the mesh's apply workers, and tells what they are applying.
 
-use super::rule::{Action, Commit};
-use crate::pg::bytes;
+use super::rule::Commit;
 use pgrx::pg_sys;
 use std::cell::Cell;
 use std::ffi::CStr;
@@ -31,23 +30,6 @@ pub fn remote_commit() -> Commit {
             origin: pg_sys::replorigin_session_origin,
         }
     }
-}
-
-/// What pglogical is applying; `None` within a function or statement that it has called. An `INSERT` that meets a
-/// row fires update triggers, and only the error context tells the two apart. Too slow for every row.
-pub fn action() -> Option<Action> {
-    Some(match context().strip_prefix(b"apply ")?.get(..6)? {
-        b"INSERT" => Action::Insert,
-        b"UPDATE" => Action::Update,
-        // pglogical calls a delete "(unknown action)".
-        _ => Action::Delete,
-    })
-}
-
-/// The context that an error would have now.
-pub fn context() -> Vec<u8> {
-    // SAFETY: the result is null, or a string in the current memory context.
-    unsafe { bytes(pg_sys::GetErrorContextStack()) }
 }
 
 /// pglogical's number of the subscription, in the apply workers of all databases.

@@ -17,7 +17,6 @@ pub struct RowTrigger<'a> {
     /// The new row of an update.
     pub new: Option<Row<'a>>,
     pub is_internal: bool,
-    pub data: &'a pg_sys::TriggerData,
 }
 
 impl<'a> Call<'a> {
@@ -69,7 +68,6 @@ impl<'a> Call<'a> {
                 row: Row::new(table, data.tg_trigtuple),
                 new: is_update.then(|| Row::new(table, data.tg_newtuple)),
                 is_internal: (*data.tg_trigger).tgisinternal,
-                data,
             }
         }
     }

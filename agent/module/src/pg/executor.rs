@@ -82,13 +82,6 @@ impl<'a> Executor<'a> {
         })
     }
 
-    /// Inserts with the caller's snapshot.
-    pub fn insert(self, row: Row) {
-        // SAFETY: the slot is this state's.
-        unsafe { self.modify(None, Some(self.slot(row))) };
-        self.finish();
-    }
-
     /// Does the row satisfy the table's partition constraint?
     pub fn fits_partition(self, row: Row) -> bool {
         // SAFETY: the slot and the compiled constraint end with the state.
@@ -100,28 +93,40 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Has another row the same value in one of these unique indexes? This is the check of `INSERT ... ON CONFLICT`.
-    ///
-    /// # Safety
-    ///
-    /// The slot must hold a row of the table, and the list OIDs of its indexes.
-    pub unsafe fn conflicts(self, row: *mut TupleTableSlot, indexes: *mut pg_sys::List) -> bool {
-        let mut other = pg_sys::ItemPointerData::default();
-        // SAFETY: the caller's promise.
+    /// The first of these unique indexes or exclusion constraints in which the row would meet another one than `own`, and
+    /// that one's place. This is the check of `INSERT ... ON CONFLICT`, which waits for concurrent writers.
+    pub fn find_rival(
+        self,
+        row: Row,
+        own: Option<Row>,
+        indexes: &[pg_sys::Oid],
+    ) -> Option<(pg_sys::Oid, (u32, u16))> {
+        let slot = self.slot(row);
+        let rival_in = |index: &pg_sys::Oid| {
+            let mut other = pg_sys::ItemPointerData::default();
+            // SAFETY: the slot holds a row of the table. PostgreSQL raises an error for an index that it can't use.
+            let is_free = unsafe {
+                pg_sys::ExecCheckIndexConstraints(
+                    self.target,
+                    slot,
+                    self.state,
+                    &mut other,
+                    #[cfg(feature = "pg18")]
+                    &mut pg_sys::ItemPointerData::default(),
+                    pg_sys::lappend_oid(null_mut(), *index),
+                )
+            };
+            let place = (!is_free).then(|| pgrx::itemptr::item_pointer_get_both(other))?;
+            (Some(place) != own.map(Row::place)).then_some((*index, place))
+        };
+        // SAFETY: the state is freed at the end, and nothing uses it afterwards.
         unsafe {
             pg_sys::ExecOpenIndices(self.target, true);
-            let is_free = pg_sys::ExecCheckIndexConstraints(
-                self.target,
-                row,
-                self.state,
-                &mut other,
-                #[cfg(feature = "pg18")]
-                &mut pg_sys::ItemPointerData::default(),
-                indexes,
-            );
+            let found = super::with_latest_snapshot(|| indexes.iter().find_map(rival_in));
             pg_sys::ExecCloseIndices(self.target);
+            pg_sys::ExecResetTupleTable((*self.state).es_tupleTable, true);
             pg_sys::FreeExecutorState(self.state);
-            !is_free
+            found
         }
     }
 

@@ -13,6 +13,7 @@ mod relation;
 mod row;
 pub mod scratch;
 mod session;
+mod subtransaction;
 pub mod timer;
 pub mod tree;
 
@@ -21,8 +22,9 @@ pub use callbacks::*;
 pub use catalog::*;
 pub use executor::Executor;
 pub use relation::{OpenRelation, Relation};
-pub use row::{Row, Scan, lock_row};
+pub use row::{Row, RowLock, Scan, lock_row};
 pub use session::*;
+pub use subtransaction::*;
 
 use pgrx::{Array, FromDatum, pg_sys};
 use std::ffi::{CStr, c_char};

@@ -16,26 +16,39 @@ struct Data {
     relocated: Range<usize>,
 }
 
-/// Makes pglogical call `replacement` instead of `function`. PostgreSQL loads libraries with `RTLD_NOW`, so the entry has the
-/// function's address already.
+const PGLOGICAL: &[u8] = b"/pglogical.so";
+
+pub fn is_pglogical_loaded() -> bool {
+    !Data::of(PGLOGICAL).segments.is_empty()
+}
+
+/// The one entry through which pglogical calls a function. PostgreSQL loads libraries with `RTLD_NOW`, so it has the function's
+/// address already.
+pub fn find_import(function: *const ()) -> Result<usize> {
+    let (data, word) = (Data::of(PGLOGICAL), size_of::<usize>());
+    let addresses = data
+        .segments
+        .iter()
+        .flat_map(|it| (it.start.next_multiple_of(word)..=it.end - word).step_by(word));
+    // SAFETY: the segments are mapped, and the entries are aligned.
+    let is_entry = |address: &usize| {
+        !function.is_null() && unsafe { *(*address as *const *const ()) } == function
+    };
+    match addresses.filter(is_entry).collect::<Vec<_>>()[..] {
+        [entry] => Ok(entry),
+        [] => Err(Error::other("it doesn't import a function")),
+        _ => Err(Error::other("it refers to a function in several places")),
+    }
+}
+
+/// Makes pglogical call `replacement` instead of `function`.
 ///
 /// # Safety
 ///
 /// Both must have the same signature.
 pub unsafe fn redirect(function: *const (), replacement: *const ()) -> Result<()> {
-    let data = Data::of(b"/pglogical.so");
-    let word = size_of::<usize>();
-    let mut addresses = data
-        .segments
-        .iter()
-        .flat_map(|it| (it.start.next_multiple_of(word)..=it.end - word).step_by(word));
-    // SAFETY: the segments are mapped, and the entries are aligned.
-    unsafe {
-        let entry = addresses
-            .find(|address| !function.is_null() && *(*address as *const *const ()) == function)
-            .ok_or_else(|| Error::other("it doesn't import a function"))?;
-        data.write(entry, replacement)
-    }
+    // SAFETY: the entry is that of the function.
+    unsafe { Data::of(PGLOGICAL).write(find_import(function)?, replacement) }
 }
 
 /// Changes an entry of a constant table of the server.

@@ -214,17 +214,6 @@ impl OpenRelation {
         (!relation.is_null()).then(|| OpenRelation::new(relation, pg_sys::NoLock))
     }
 
-    /// `None` if no relation has this qualified name.
-    pub fn named(quoted: &[u8], lock: u32) -> Option<OpenRelation> {
-        // SAFETY: PostgreSQL copies the name. The result is null or open.
-        let relation = unsafe {
-            let name = pg_sys::cstring_to_text_with_len(quoted.as_ptr().cast(), quoted.len() as _);
-            let name = pg_sys::makeRangeVarFromNameList(pg_sys::textToQualifiedNameList(name));
-            pg_sys::relation_openrv_extended(name, lock as LOCKMODE, true)
-        };
-        (!relation.is_null()).then(|| OpenRelation::new(relation, lock))
-    }
-
     fn new(relation: pg_sys::Relation, released: u32) -> OpenRelation {
         OpenRelation { relation, released }
     }

@@ -129,12 +129,25 @@ impl Drop for Scan<'_> {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[repr(u32)]
+pub enum RowLock {
+    /// As the check of a foreign key takes it.
+    KeyShare = pg_sys::LockTupleMode::LockTupleKeyShare,
+    /// A delete or a change of the key takes a stronger lock by itself.
+    NoKeyUpdate = pg_sys::LockTupleMode::LockTupleNoKeyExclusive,
+}
+
 /// A copy of the row at this block and offset, locked. `None` if it was updated or deleted.
 ///
 /// # Safety
 ///
 /// The table must be a heap.
-pub unsafe fn lock_row(relation: &Relation, (block, offset): (u32, u16)) -> Option<Row<'_>> {
+pub unsafe fn lock_row(
+    relation: &Relation,
+    (block, offset): (u32, u16),
+    lock: RowLock,
+) -> Option<Row<'_>> {
     let (table, snapshot) = (relation.as_ptr(), &raw mut pg_sys::SnapshotSelfData);
     let mut tuple = pg_sys::HeapTupleData::default();
     pgrx::itemptr::item_pointer_set_all(&mut tuple.t_self, block, offset);
@@ -148,9 +161,9 @@ pub unsafe fn lock_row(relation: &Relation, (block, offset): (u32, u16)) -> Opti
             table,
             &mut tuple,
             pg_sys::GetCurrentCommandId(true),
-            pg_sys::LockTupleMode::LockTupleExclusive,
+            lock as pg_sys::LockTupleMode::Type,
             pg_sys::LockWaitPolicy::LockWaitBlock,
-            false,
+            lock == RowLock::KeyShare,
             &mut locked,
             &mut pg_sys::TM_FailureData::default(),
         );

@@ -1,7 +1,10 @@
 //! What a process remembers about tables, until their definition changes.
 
+use super::Column;
 use super::merge::Rules;
+use super::same_rows::Reference;
 use super::search::History;
+use super::unique::UniqueIndex;
 use crate::mesh::worker;
 use crate::pg::{self, Procedure};
 use pgrx::{pg_guard, pg_sys};
@@ -16,6 +19,11 @@ type Cache<T> = RefCell<HashMap<pg_sys::Oid, Option<T>>>;
 thread_local! {
     static KEYS: Cache<pg_sys::Oid> = RefCell::default();
     pub static MERGE_RULES: Cache<Rc<Rules>> = RefCell::default();
+    pub static COLUMNS: Cache<Rc<[Column]>> = RefCell::default();
+    pub static UNIQUE_INDEXES: Cache<Rc<[UniqueIndex]>> = RefCell::default();
+    pub static REFERENCES: Cache<Rc<[Reference]>> = RefCell::default();
+    /// Those of our own tables whose triggers were checked.
+    pub static CHECKED: Cache<()> = RefCell::default();
     /// Only of the current transaction.
     static HISTORIES: RefCell<HashMap<pg_sys::Oid, History>> = RefCell::default();
 }
@@ -23,7 +31,8 @@ thread_local! {
 pub fn install() {
     // SAFETY: the callback takes no argument, and the library is never unloaded.
     unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into()) };
-    pg::on_transaction(on_transaction);
+    pg::on_transaction(|_| forget_histories());
+    pg::on_subtransaction_abort(|_| forget_histories());
 }
 
 /// The result of `pgaa.key_index()`.
@@ -90,9 +99,13 @@ extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, table: pg_sys::Oi
     // These fail only while the process exits.
     let _ = KEYS.try_with(|all| forget(all, table));
     let _ = MERGE_RULES.try_with(|all| forget(all, table));
+    let _ = COLUMNS.try_with(|all| forget(all, table));
+    let _ = UNIQUE_INDEXES.try_with(|all| forget(all, table));
+    let _ = REFERENCES.try_with(|all| forget(all, table));
+    let _ = CHECKED.try_with(|all| forget(all, table));
     let _ = HISTORIES.try_with(|all| forget(all, table));
 }
 
-fn on_transaction(_event: pg_sys::XactEvent::Type) {
+fn forget_histories() {
     let _ = HISTORIES.try_with(|all| all.borrow_mut().clear());
 }

@@ -1,6 +1,5 @@
 //! Looks up when a row was written, and whether by a schema change. Needs a transaction.
 
-use super::routine;
 use crate::mesh::rule::{self, Age, Commit};
 use crate::mesh::{schema_version, worker};
 use crate::pg::{self, OpenRelation, Row, Scan};
@@ -50,10 +49,21 @@ fn commit_of(xid: u32) -> Option<Commit> {
     // SAFETY: the function checks that the ID is within the range that it keeps.
     let found = unsafe {
         xid >= FIRST_NORMAL_XID
-            && routine::has_commit_times()
+            && pg_sys::track_commit_timestamp
             && pg_sys::TransactionIdGetCommitTsData(xid.into(), &mut at, &mut origin)
     };
     found.then_some(Commit { at, origin })
+}
+
+/// The latest commit time of an origin among the last transactions; 0 if it has none there.
+pub fn latest_time(origin: u16) -> i64 {
+    let next = next_xid() as u32;
+    let commits = (1..=SEARCH_MAX).filter_map(|back| commit_of(next.wrapping_sub(back)));
+    commits
+        .filter(|commit| commit.origin == origin)
+        .map(|commit| commit.at)
+        .max()
+        .unwrap_or(0)
 }
 
 fn next_xid() -> u64 {

@@ -6,6 +6,7 @@ use std::ffi::{CStr, c_char};
 use std::ptr::{null, null_mut};
 
 /// PostgreSQL appends the trigger's OID to these names.
+/// Only earlier releases have created the first, which the agent drops.
 pub const KEEP_NEWER: &[u8] = b"pgaa_keep_newer";
 pub const SEND: &[u8] = b"~pgaa_send";
 

@@ -1,16 +1,18 @@
 //! Reads, finds and sends the rows of users' tables. Sessions and apply workers both use it.
 
+pub mod backdated;
 pub mod cache;
 pub mod commits;
 pub mod internal_trigger;
 pub mod merge;
 pub mod message;
-pub mod routine;
+pub mod same_rows;
 pub mod scan;
 pub mod search;
 pub mod send;
 pub mod shape;
 pub mod table;
+pub mod unique;
 
 pub use cache::key_index;
 pub use message::{RowText, decode, encode};

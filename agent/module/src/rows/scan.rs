@@ -104,8 +104,8 @@ fn equality(index: &Relation, place: usize, value: Option<pg_sys::Datum>) -> pg_
 
 /// A copy of the row at this place, locked. `None` if it was updated or deleted.
 pub fn lock<'a>(table: &Table<'a>, place: Place) -> Option<Row<'a>> {
-    // SAFETY: `as_owner` has checked that the table is a heap.
-    unsafe { pg::lock_row(table.relation, place) }
+    // SAFETY: a `Table` is a heap.
+    unsafe { pg::lock_row(table.relation, place, pg::RowLock::NoKeyUpdate) }
 }
 
 /// Searches until the row that is found can be locked.

@@ -8,7 +8,6 @@ use super::merge;
 use super::message::{self, encode};
 use super::table::fits_partition;
 use super::table::{Table, Values};
-use crate::mesh::rule::Action;
 use crate::mesh::worker;
 use crate::pg::{self, Call, Row};
 use pgrx::{pg_guard, pg_sys};
@@ -40,10 +39,8 @@ const PLAIN_TYPES: [pg_sys::Oid; 8] = [
 pub extern "C-unwind" fn send_row_change(call: Call) -> pg_sys::Datum {
     let trigger = call.row_trigger();
     let (old, new) = (trigger.row, trigger.new);
-    // Every node runs a replicated statement or a replica trigger itself. But pglogical turns an insert that meets a row into an
-    // update, and a relay must pass that on.
-    let sends = trigger.is_internal
-        && (!worker::applies_for_mesh() || worker::action() == Some(Action::Insert));
+    // Every node runs a replicated statement or a replica trigger itself.
+    let sends = trigger.is_internal && !worker::applies_for_mesh();
     // SAFETY: it gets only the trigger's rows.
     let table = unsafe { Table::new(trigger.table) };
     // PostgreSQL turns an update that leaves the partition into a delete and an insert, which are sent as such.

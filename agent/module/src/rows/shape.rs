@@ -4,6 +4,7 @@
 
 use crate::pg::{self, OpenRelation, Relation, Row, bytes};
 use pgrx::pg_sys;
+use std::cmp::Ordering;
 
 /// The number of a B-tree's comparison function (`BTORDER_PROC`).
 const COMPARISON: u16 = 1;
@@ -24,7 +25,6 @@ pub struct Shape {
 
 pub struct Column {
     pub name: Vec<u8>,
-    pub type_name: Vec<u8>,
     number: i16,
     type_oid: pg_sys::Oid,
 }
@@ -34,23 +34,21 @@ pub struct Column {
 pub enum Value {
     Null,
     Text(Vec<u8>),
-    /// Only its beginning.
-    Cut(Vec<u8>),
     /// Stored out of line. An update that leaves such a value alone doesn't send it.
     Unchanged,
     TooLarge,
 }
 
 impl Shape {
-    /// `None` if no table has this qualified name.
-    pub fn named(quoted: &[u8]) -> Option<Shape> {
-        OpenRelation::named(quoted, pg_sys::AccessShareLock).map(|table| Shape::of(&table))
+    pub fn key_names(&self) -> impl Iterator<Item = &[u8]> {
+        self.key
+            .iter()
+            .map(|place| self.columns[*place].name.as_slice())
     }
 
     pub fn of(table: &Relation) -> Shape {
         let column = |column: &pg_sys::FormData_pg_attribute| Column {
             name: pg::name(&column.attname).to_bytes().to_vec(),
-            type_name: type_name(column.atttypid),
             number: column.attnum,
             type_oid: column.atttypid,
         };
@@ -80,24 +78,33 @@ impl Shape {
 impl Row<'_> {
     /// Does a row of the same table have another key? The index decides: 1.0 and 1.00 are one key.
     pub fn differs_in_key(self, other: Row) -> bool {
+        self.compare_key(other).is_ne()
+    }
+
+    /// Rows of a table without a key are equal.
+    pub fn compare_key(self, other: Row) -> Ordering {
         let table = self.table();
         let Some(key) = key_index(table).filter(|_| std::ptr::eq(table, other.table())) else {
-            return false;
+            return Ordering::Equal;
         };
         let index = OpenRelation::index(key, pg_sys::RowExclusiveLock);
-        (0..index.index().indnkeyatts).any(|place| {
+        let compare = |place: i16| {
             let column = index.key_columns()[place as usize];
             let (Some(one), Some(other)) = (self.datum(column), other.datum(column)) else {
-                return true;
+                return Ordering::Less;
             };
             // SAFETY: a key is a B-tree on plain columns, with a collation and a comparison function for each.
             // That function gets two values of its column, neither of them null.
             unsafe {
                 let compare = pg_sys::index_getprocinfo(index.as_ptr(), place + 1, COMPARISON);
                 let collation = *(*index.as_ptr()).rd_indcollation.offset(place.into());
-                pg_sys::FunctionCall2Coll(compare, collation, one, other).value() as i32 != 0
+                (pg_sys::FunctionCall2Coll(compare, collation, one, other).value() as i32).cmp(&0)
             }
-        })
+        };
+        (0..index.index().indnkeyatts)
+            .map(compare)
+            .find(|order| order.is_ne())
+            .unwrap_or(Ordering::Equal)
     }
 
     /// The values of its key, and those of the other columns that fit into `bytes_max`. The values of a row that
@@ -140,7 +147,8 @@ impl Row<'_> {
     }
 }
 
-fn key_index(table: &Relation) -> Option<pg_sys::Oid> {
+/// The index that identifies the rows of a table.
+pub fn key_index(table: &Relation) -> Option<pg_sys::Oid> {
     let identity = table.identity_index();
     // SAFETY: the table is open, and the previous call has filled this field.
     let primary = unsafe { (*table.as_ptr()).rd_pkindex };
@@ -154,15 +162,4 @@ fn key_index(table: &Relation) -> Option<pg_sys::Oid> {
 fn is_btree(index: pg_sys::Oid) -> bool {
     let index = OpenRelation::any(index, pg_sys::AccessShareLock);
     index.class().relam == pg_sys::BTREE_AM_OID
-}
-
-/// `pg_type.typname`
-fn type_name(oid: pg_sys::Oid) -> Vec<u8> {
-    // SAFETY: typeidType raises an error rather than return null, and the name is a copy.
-    unsafe {
-        let entry = pg_sys::typeidType(oid);
-        let name = pg_sys::typeTypeName(entry);
-        pg_sys::ReleaseSysCache(entry);
-        bytes(name)
-    }
 }

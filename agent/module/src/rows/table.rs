@@ -1,17 +1,19 @@
 //! An open table, and the conversion of its rows from and to text.
 
+use super::cache::{COLUMNS, cached};
 use super::message::RowText;
 use crate::mesh::own_table;
 use crate::pg::{self, Executor, Relation, Row};
 use pgrx::pg_sys;
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
+use std::rc::Rc;
 
 /// An open table with its stored columns.
 pub struct Table<'t> {
     pub relation: &'t Relation,
-    /// Without dropped and generated columns.
-    columns: Vec<Column>,
+    /// Without the dropped ones.
+    columns: Rc<[Column]>,
 }
 
 pub struct Column {
@@ -23,7 +25,10 @@ pub struct Column {
     pub modifier: i32,
     /// As `pg_attribute.attlen`; `None` for a type that is passed by value.
     length: Option<i16>,
+    pub is_generated: bool,
     output: pg_sys::Oid,
+    /// The function, and its second argument.
+    input: (pg_sys::Oid, pg_sys::Oid),
 }
 
 /// Values of some columns.
@@ -37,15 +42,20 @@ pub fn value_in(values: &Values<'_>, column: &Column) -> Option<pg_sys::Datum> {
 impl<'t> Table<'t> {
     /// # Safety
     ///
-    /// All rows and values given to the result must be the relation's own.
+    /// The relation must be a heap, and all rows and values given to the result must be its own.
     pub unsafe fn new(relation: &'t Relation) -> Table<'t> {
-        let all = relation.columns();
-        let stored = all
-            .iter()
-            .filter(|one| !one.attisdropped && one.attgenerated == 0);
+        let read = || {
+            let all = relation.columns();
+            Some(
+                all.iter()
+                    .filter(|one| !one.attisdropped)
+                    .map(Column::new)
+                    .collect(),
+            )
+        };
         Table {
             relation,
-            columns: stored.map(Column::new).collect(),
+            columns: cached(&COLUMNS, relation.oid(), read).unwrap_or_default(),
         }
     }
 
@@ -53,8 +63,9 @@ impl<'t> Table<'t> {
         self.relation.oid()
     }
 
+    /// Without the generated ones.
     pub fn columns(&self) -> impl Iterator<Item = &Column> {
-        self.columns.iter()
+        self.columns.iter().filter(|column| !column.is_generated)
     }
 
     pub fn values(&self, row: Row) -> Values<'_> {
@@ -64,29 +75,33 @@ impl<'t> Table<'t> {
     }
 
     pub fn print(&self, row: Row) -> RowText {
-        self.columns
-            .iter()
+        self.columns()
             .map(|column| (column.name.clone(), column.text_in(row)))
             .collect()
     }
 
-    /// Leaves out the columns that the table doesn't have.
+    /// Leaves out the columns that the table doesn't have. A generated value serves searches, and is computed again for a write.
     pub fn parse(&self, row: &RowText) -> Values<'_> {
-        let one = |(name, text): &(CString, Option<CString>)| {
-            let column = self.columns.iter().find(|column| column.name == *name)?;
+        let one = |(place, (name, text)): (usize, &(CString, Option<CString>))| {
+            // Nodes normally have their columns in the same order.
+            let mut candidates = self.columns.iter().skip(place).chain(self.columns.iter());
+            let column = candidates.find(|column| column.name == *name)?;
             Some((column, text.as_deref().map(|text| column.parse(text))))
         };
-        row.iter().filter_map(one).collect()
+        row.iter().enumerate().filter_map(one).collect()
     }
 
     /// Raises an error for such a column.
     pub fn parse_all(&self, row: &RowText) -> Values<'_> {
         let values = self.parse(row);
-        if values.len() < row.len() {
+        let is_unknown = |name: &CString| self.columns.iter().all(|column| column.name != *name);
+        if values.len() < row.len()
+            && let Some((name, _)) = row.iter().find(|(name, _)| is_unknown(name))
+        {
             pgrx::ereport!(
                 ERROR,
                 pgrx::PgSqlErrorCode::ERRCODE_UNDEFINED_COLUMN,
-                "a replicated change has a column that its table lacks here"
+                format!("its table has no column {} here", name.to_string_lossy())
             );
         }
         values
@@ -106,7 +121,10 @@ impl<'t> Table<'t> {
 
     /// Adds the defaults of the other columns.
     pub fn with_defaults<'a>(&'a self, mut values: Values<'a>) -> Values<'a> {
-        for column in &self.columns {
+        if values.len() == self.columns.len() {
+            return values;
+        }
+        for column in self.columns() {
             if values
                 .iter()
                 .all(|(given, _)| given.number != column.number)
@@ -133,8 +151,7 @@ impl<'t> Table<'t> {
     pub fn form(&self, values: &Values<'_>, base: Option<Row>) -> Row<'t> {
         let mut all = vec![None; self.relation.column_count()];
         let kept = self
-            .columns
-            .iter()
+            .columns()
             .map(|column| (column, base.and_then(|row| row.datum(column.number))));
         for (column, value) in kept.chain(values.iter().copied()) {
             all[column.number as usize - 1] = value;
@@ -152,7 +169,12 @@ impl Column {
         let type_oid = unsafe { pg_sys::getBaseTypeAndTypmod(attribute.atttypid, &mut modifier) };
         // SAFETY: a catalog lookup.
         unsafe { pg_sys::getTypeOutputInfo(type_oid, &mut output, &mut false) };
+        let mut input = (pg_sys::InvalidOid, pg_sys::InvalidOid);
+        // SAFETY: a catalog lookup.
+        unsafe { pg_sys::getTypeInputInfo(type_oid, &mut input.0, &mut input.1) };
         Column {
+            is_generated: attribute.attgenerated != 0,
+            input,
             number: attribute.attnum,
             name: pg::name(&attribute.attname).to_owned(),
             type_oid,
@@ -210,10 +232,9 @@ impl Column {
     }
 
     fn parse(&self, text: &CStr) -> pg_sys::Datum {
-        let (mut input, mut parameter) = (pg_sys::InvalidOid, pg_sys::InvalidOid);
+        let (input, parameter) = self.input;
         // SAFETY: an input function takes any string. It gets a copy, which it may change or keep.
         unsafe {
-            pg_sys::getTypeInputInfo(self.type_oid, &mut input, &mut parameter);
             pg_sys::OidInputFunctionCall(
                 input,
                 pg_sys::pstrdup(text.as_ptr()),

@@ -11,6 +11,8 @@ struct Author {
     node: Node,
     /// The latest commit time so far.
     seen_at: Option<i64>,
+    /// The position of the last commit that this sender has read.
+    position: Option<u64>,
     /// The position of the last commit that the subscriber has neither got nor been told to wait for.
     unannounced: Option<u64>,
     /// The subscriber has asked for its transactions after this position.
@@ -18,7 +20,7 @@ struct Author {
     /// Messages of the transaction that is being applied, with its ID.
     receipt: Option<(u32, String)>,
     skipped: Option<(u32, Vec<u8>)>,
-    /// That transaction and its subtransactions, while a user's trigger runs in it.
+    /// While a user's trigger runs: that transaction, the subtransaction in which the trigger has begun, and later ones.
     in_trigger: Vec<u32>,
 }
 
@@ -73,10 +75,21 @@ impl Ledger {
         }
     }
 
-    /// `xid`: the transaction in which a user's trigger begins; `None` when it ends.
-    pub fn note_trigger(&mut self, origin: u16, xid: Option<u32>) {
+    /// `xids`: the top-level transaction and the subtransaction in which a user's trigger begins; `None` when it ends.
+    pub fn note_trigger(&mut self, origin: u16, xids: Option<[u32; 2]>) {
         if let Some(author) = self.relayed(origin) {
-            author.in_trigger = xid.into_iter().collect();
+            author.in_trigger = xids.into_iter().flatten().collect();
+        }
+    }
+
+    /// A trigger that raises an error ends with its subtransaction.
+    pub fn note_abort(&mut self, xid: u32) {
+        for author in self
+            .authors
+            .values_mut()
+            .filter(|author| author.in_trigger.get(1) == Some(&xid))
+        {
+            author.in_trigger.clear();
         }
     }
 
@@ -112,8 +125,11 @@ impl Ledger {
             return;
         }
         self.note_seen(commit.origin, commit.origin_at);
-        if let Some(author) = self.authors.get_mut(&commit.origin).filter(|_| !was_sent) {
-            author.unannounced = Some(commit.origin_end);
+        if let Some(author) = self.authors.get_mut(&commit.origin) {
+            author.position = Some(commit.origin_end);
+            if !was_sent {
+                author.unannounced = author.position;
+            }
         }
     }
 
@@ -171,6 +187,11 @@ impl Ledger {
                 xid: commit.xid,
             },
             seen: seen.collect(),
+            positions: self
+                .authors
+                .values()
+                .filter_map(|author| Some((author.node, author.position?)))
+                .collect(),
         }
     }
 }
@@ -250,11 +271,15 @@ mod tests {
     #[test]
     fn what_a_trigger_writes_is_not_relayed() {
         let mut ledger = ledger(&[(X, 0)]);
-        ledger.note_trigger(1, Some(50));
+        ledger.note_trigger(1, Some([50, 50]));
         let decoded =
             [(50, 0), (51, 50), (51, 0), (52, 0)].map(|(xid, top)| ledger.decodes(1, xid, top));
         assert_eq!(decoded, [false, false, false, true].map(Some));
         ledger.note_trigger(1, None);
         assert_eq!(ledger.decodes(1, 50, 0), Some(true));
+        ledger.note_trigger(1, Some([50, 53]));
+        assert_eq!(ledger.decodes(1, 54, 50), Some(false));
+        ledger.note_abort(53);
+        assert_eq!(ledger.decodes(1, 55, 50), Some(true));
     }
 }

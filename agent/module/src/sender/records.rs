@@ -81,6 +81,9 @@ unsafe extern "C-unwind" fn before(context: *mut LogicalDecodingContext) -> bool
     let record = current.decoded();
     let kind = u32::from(record.header.xl_info) & !pg_sys::XLR_INFO_MASK;
     match current.manager() {
+        RmgrIds::RM_XACT_ID if kind & pg_sys::XLOG_XACT_OPMASK == pg_sys::XLOG_XACT_ABORT => {
+            STREAM.with_borrow_mut(|stream| stream.ledger.note_abort(current.xid()));
+        }
         RmgrIds::RM_LOGICALMSG_ID if record.record_origin != 0 => note_message(current),
         // SAFETY: the data has this length.
         RmgrIds::RM_SEQ_ID => unsafe {
@@ -124,7 +127,10 @@ fn note_message(record: Record) {
         } else if prefix == mark::SKIPPED {
             ledger.note_skipped(origin, xid, content);
         } else if prefix == mark::TRIGGER_BEGIN {
-            ledger.note_trigger(origin, Some(xid));
+            let top = str::from_utf8(content)
+                .ok()
+                .and_then(|text| text.parse().ok());
+            ledger.note_trigger(origin, Some([top.unwrap_or(xid), xid]));
         }
     });
 }

@@ -62,6 +62,18 @@ pub fn replace(wrappers: &[(u32, Function)]) {
     unsafe {
         let entries =
             (0..fmgr_nbuiltins as usize).map(|place| (&raw const fmgr_builtins).add(place));
+        for (oid, _) in wrappers {
+            if entries
+                .clone()
+                .filter(|entry| (**entry).oid == *oid)
+                .count()
+                != 1
+            {
+                pgrx::error!(
+                    "pgaa's server module doesn't support this build of PostgreSQL: function {oid} is not built in"
+                );
+            }
+        }
         for entry in entries {
             if let Some((_, wrapper)) = wrappers.iter().find(|(oid, _)| *oid == (*entry).oid)
                 && let Err(error) = patch::overwrite(&raw const (*entry).function, *wrapper as _)

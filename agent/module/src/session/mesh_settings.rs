@@ -35,9 +35,9 @@ const PINNED_IN_WORKERS: &[(&CStr, &CStr)] = &[
     // Values arrive as text.
     (c"array_nulls", c"on"),
     (c"xmloption", c"content"),
-    // Our trigger decides conflicts, and the log hook takes pglogical's reports.
+    // pglogical applies only our own tables. Their triggers decide conflicts, which are routine.
     (c"pglogical.conflict_resolution", c"apply_remote"),
-    (c"pglogical.conflict_log_level", c"log"),
+    (c"pglogical.conflict_log_level", c"debug5"),
     // Keys and rows of conflicts are stored as text.
     (c"bytea_output", c"hex"),
     (c"datestyle", c"ISO"),

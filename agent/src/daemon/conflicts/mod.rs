@@ -2,13 +2,11 @@
 //!
 //! At rest a turn is one query that writes nothing.
 
-mod bypass;
 mod decide;
 pub mod expiry;
 mod report;
 mod settle;
 mod skip;
-mod transaction;
 
 pub use decide::{decide, run as decide_all};
 pub use report::report;
@@ -32,11 +30,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Between two turns, unless the node is idle. A stream that has stopped waits for the next.
+/// Between two turns, unless the node is idle. Rows that have collided wait for the next.
 const PERIOD: Duration = Duration::from_millis(500);
-
-/// The same for a while after a worker has failed: the next attempt follows at once, and so may the next failure.
-const AFTER_WORKER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
 
 /// After a turn has failed.
 const AFTER_FAILURE: Duration = Duration::from_secs(2);
@@ -58,20 +53,11 @@ pub async fn run(node: Arc<ConflictsContext>) {
         dirty: true,
         marked: BTreeSet::new(),
         failures: BTreeMap::new(),
-        failed_at: None,
     };
     let mut told = String::new();
     loop {
-        let (pause, lasts) = AFTER_WORKER;
         match reader.turn().await {
             Ok(true) => {}
-            Ok(false)
-                if reader
-                    .failed_at
-                    .is_some_and(|at| node.clocks.mono().since(at) < lasts) =>
-            {
-                sleep(pause).await;
-            }
             Ok(false) => {
                 told.clear();
                 node.next_poll(PERIOD).await;
@@ -101,8 +87,6 @@ struct ConflictReader {
     marked: BTreeSet<(Pair, Wall)>,
     /// The last failures that were noted, by subscription and whether a transaction has failed: their time and commit.
     failures: BTreeMap<(u32, bool), (i64, Option<Lsn>)>,
-    /// When a failed transaction was last noted.
-    failed_at: Option<Mono>,
 }
 
 impl ConflictReader {
@@ -182,6 +166,12 @@ impl ConflictReader {
         if taken.has_undecided {
             node.conflicts.notify_found();
         }
+        for (kind, text) in [
+            (EventKind::TransactionSkipped, taken.refused),
+            (EventKind::TablesEmptied, taken.emptied),
+        ] {
+            text.into_iter().for_each(|text| node.event(kind, text));
+        }
         if taken.had_gap {
             let text = "conflicts were not recorded while PostgreSQL ran without this version of the server \
                         module: all tables are compared";
@@ -216,9 +206,9 @@ impl ConflictReader {
                 .await?;
         }
         self.failures.insert(key, noted);
-        if is_recent {
+        if is_recent && !failure.is_retried_at_once {
             let provider = self.owner(failure.stream_origin).map(|owner| owner.node);
-            let now = *self.failed_at.insert(self.node.clocks.mono());
+            let now = self.node.clocks.mono();
             self.node.conflicts.modify_stuck(|stuck| {
                 stuck.note(failure, provider, now);
                 self.settle(stuck);

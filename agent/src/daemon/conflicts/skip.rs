@@ -1,11 +1,8 @@
-//! `skip-transaction`: the way past a transaction that can't be applied here, by hand. What it has changed is
-//! exported before.
+//! `conflict skip-transaction`: exports a transaction that stops a stream, and lets the worker refuse those of its rows that fail.
 
-use super::bypass::bypass;
-use super::transaction::{Stretch, read};
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
-use crate::daemon::local::providers::edge;
+use crate::daemon::local::providers::{Edge, edge};
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ConflictsContext;
 use crate::durable;
@@ -13,12 +10,17 @@ use crate::events::{EventKind, Severity};
 use anyhow::{Context, bail, ensure};
 use pgaa_core::conflicts::{Commit, Failure};
 use pgaa_core::ids::{Lsn, NodeId};
-use pgaa_core::rows::Replay;
 use serde_json::json;
 use std::fs::File;
 use std::io::{BufWriter, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How long the command waits for the worker, and how often it checks.
+const APPLIED_WITHIN: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Skips the transaction of `provider` that `which` names by its commit's LSN or its number, if it
 /// is the one that stops the apply worker here.
@@ -32,37 +34,30 @@ pub async fn skip(
     let target = membership::find(&roster, provider)?;
     let name = roster.name_of(target);
     let (failure, commit) = stuck_at(node, target, &name, which)?;
-    let (subscription, version) = (failure.subscription, failure.schema_version.as_deref());
-    let edge = edge(node, target)?;
-    let path = export_file(node, &name, commit)?;
-    let unwritable = || format!("{} can't be written", path.display());
-    let mut export = BufWriter::new(File::create(&path).with_context(unwritable)?);
-    let stretch = Stretch {
-        edge: &edge,
-        commit,
-        later: 0,
-    };
-    let mut contents = read(node, stretch, version, |line| writeln!(export, "{line}"))
-        .await
-        .with_context(|| format!("it is not skipped; is {name} reachable?"))?;
-    let export = export.into_inner().map_err(|error| error.into_error());
-    export
-        .and_then(|file| file.sync_all())
-        .with_context(unwritable)?;
     ensure!(
-        contents.changes.only_rows(),
+        !failure.is_of_mesh(),
         "transaction {} of {name} changes the schema, or settings of the mesh, and is never skipped: \
          correct here what status shows, and it is applied",
         commit.xid
     );
-    // The operator wants none of it applied before the row check.
-    contents.replay = Replay::default();
-    let end = contents.end;
-    let queued = bypass(node, &edge, commit, contents).await?;
+    ensure!(
+        failure.attempts > 0,
+        "this server still runs the module of an earlier release: pgaa-agent node restart"
+    );
+    let (edge, path) = (edge(node, target)?, export_file(node, &name, commit)?);
+    let end = export(&edge, commit, &path)
+        .await
+        .with_context(|| format!("it is not skipped; is {name} reachable?"))?;
+    node.postgres
+        .conflicts
+        .skip(&edge.subscription, commit.lsn)
+        .await?;
+    await_applied(node, commit).await?;
     node.conflicts
-        .modify_stuck(|stuck| stuck.passed(subscription, commit.lsn));
+        .modify_stuck(|stuck| stuck.passed(failure.subscription, commit.lsn));
     let text = format!(
-        "transaction {} of {name} (commit {}) was skipped here; {queued}; all that it has changed is in {}",
+        "transaction {} of {name} (commit {}) was skipped here as far as it fails; those rows are compared on all nodes \
+         instead; all that it has changed is in {}",
         commit.xid,
         commit.lsn,
         path.display()
@@ -77,6 +72,40 @@ pub async fn skip(
         "export": path,
     });
     Ok(ActOutcome::done(text).with_json(document))
+}
+
+/// Returns where the transaction ends in its provider's WAL.
+async fn export(edge: &Edge, commit: Commit, path: &Path) -> anyhow::Result<Lsn> {
+    let unwritable = || format!("{} can't be written", path.display());
+    let mut file = BufWriter::new(File::create(path).with_context(unwritable)?);
+    let (mut end, mut written) = (Lsn(0), Ok(()));
+    let keep = |at: Lsn, line: &str| {
+        end = if line.starts_with("COMMIT") { at } else { end };
+        if written.is_ok() {
+            written = writeln!(file, "{line}");
+        }
+    };
+    edge.source
+        .read_transaction(&edge.slot, commit, keep)
+        .await?;
+    written
+        .and_then(|()| file.flush())
+        .and_then(|()| file.get_ref().sync_all())
+        .with_context(unwritable)?;
+    ensure!(end > commit.lsn, "its provider has sent only a part of it");
+    Ok(end)
+}
+
+async fn await_applied(node: &ConflictsContext, commit: Commit) -> anyhow::Result<()> {
+    let began = node.clocks.mono();
+    while !node.postgres.conflicts.is_applied(commit).await? {
+        ensure!(
+            node.clocks.mono().since(began) < APPLIED_WITHIN,
+            "it is marked to be skipped, but the stream has not passed it yet: pgaa-agent status"
+        );
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// The worker's error and the transaction that stops it, if it is the one that
@@ -100,7 +129,7 @@ fn stuck_at(
     ensure!(
         named,
         "the transaction of {name} that is stuck here is {} (commit {}), not {which}: pgaa-agent \
-         skip-transaction {name} {}",
+         conflict skip-transaction {name} {}",
         commit.xid,
         commit.lsn,
         commit.lsn

@@ -39,8 +39,6 @@ pub fn server(node: &AgentState, member: NodeId) -> anyhow::Result<Source> {
 
 /// An edge that ends here.
 pub struct Edge {
-    /// The provider's name.
-    pub provider: String,
     /// The subscription, here.
     pub subscription: String,
     /// The slot, there.
@@ -74,7 +72,6 @@ pub fn edge(node: &AgentState, target: NodeId) -> anyhow::Result<Edge> {
     let (subscription, found) =
         found.context("there is no subscription to that node here: pgaa-agent status")?;
     Ok(Edge {
-        provider: name,
         subscription: subscription.clone(),
         slot: found.slot.clone(),
         source: Source::new(

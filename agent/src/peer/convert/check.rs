@@ -8,7 +8,7 @@ use super::{
 use crate::peer::types::{CheckAnswer, CheckAsk};
 use pgaa_core::rows::{
     Collision, Content, Moment, Referrers, Repair, RepairOutcome, RightVersion, RowValues, Seen,
-    Stamp, ValuePart, Version,
+    Stamp, ValuePart, Version, Winner,
 };
 use pgaa_core::verify::Key;
 use pgaa_proto::v1 as wire;
@@ -118,6 +118,14 @@ fn repair(repair: wire::Repair) -> Taken<Repair> {
     if repair.rule.len() > SHORT_BYTES_MAX {
         return bad("check.repair.rule", "is too long");
     }
+    let replacement = repair
+        .winner_right
+        .map(right)
+        .transpose()?
+        .map(|right| Winner {
+            seen: repair.winner_seen,
+            right,
+        });
     Ok(Repair {
         key: key(required("check.repair.key", repair.key)?)?,
         seen: repair.seen,
@@ -127,22 +135,30 @@ fn repair(repair: wire::Repair) -> Taken<Repair> {
         collision: repair.winner.map(key).transpose()?.map(|winner| Collision {
             winner,
             lost_us: repair.lost_us,
+            replacement,
         }),
     })
 }
 
 fn repair_out(repair: &Repair) -> wire::Repair {
+    let right_out = |right: &RightVersion| {
+        let (values, large) = content_out(&right.content);
+        wire::Right {
+            stamp: right.stamp.map(stamp_out),
+            values,
+            large,
+        }
+    };
+    let winner = repair
+        .collision
+        .as_ref()
+        .and_then(|lost| lost.replacement.as_ref());
     wire::Repair {
         key: Some(key_out(&repair.key)),
         seen: repair.seen,
-        right: repair.right.as_ref().map(|right| {
-            let (values, large) = content_out(&right.content);
-            wire::Right {
-                stamp: right.stamp.map(stamp_out),
-                values,
-                large,
-            }
-        }),
+        right: repair.right.as_ref().map(right_out),
+        winner_right: winner.map(|winner| right_out(&winner.right)),
+        winner_seen: winner.and_then(|winner| winner.seen),
         rule: text_out(&repair.rule, SHORT_BYTES_MAX),
         looked: Some(moment_out(repair.looked)),
         winner: repair.collision.as_ref().map(|lost| key_out(&lost.winner)),

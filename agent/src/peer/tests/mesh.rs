@@ -323,6 +323,7 @@ async fn what_is_said_of_rows_and_done_to_them_keeps_every_field() {
     let values: RowValues = [("a".to_owned(), text("")), ("b".to_owned(), None)].into();
     let repair = |seen, right| Repair {
         collision: Some(pgaa_core::rows::Collision {
+            replacement: None,
             winner: vec!["7".to_owned()],
             lost_us: 5,
         }),

@@ -5,5 +5,4 @@ pub mod pinned;
 pub(super) mod pool;
 pub(super) mod purpose;
 pub(super) mod session;
-pub(super) mod spool;
 pub(super) mod wire;

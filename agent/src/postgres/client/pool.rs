@@ -4,6 +4,7 @@ use super::purpose::Purpose;
 use super::session::{Params, ServerPlace, Session, Sql, SqlError, column, sql};
 use crate::config::Settings;
 use parking_lot::Mutex;
+use pgaa_core::policy::ConflictResolution;
 use pgaa_core::time::Mono;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,6 +23,7 @@ pub(in crate::postgres) struct Pool {
     pub(in crate::postgres) mesh_role: String,
     pub(in crate::postgres) owner: String,
     pub(in crate::postgres) excluded_schemas: Vec<String>,
+    pub(in crate::postgres) stops_at_collision: bool,
     pub(in crate::postgres) trust_table_owners: bool,
     /// Have all migrations run since the agent started?
     pub(in crate::postgres) migrated: AtomicBool,
@@ -55,6 +57,7 @@ impl Pool {
                 .unwrap_or(&postgres.superuser)
                 .clone(),
             excluded_schemas: settings.policy.excluded_schemas.clone(),
+            stops_at_collision: settings.policy.conflict_resolution == ConflictResolution::Error,
             trust_table_owners: settings.trust_table_owners,
             migrated: AtomicBool::new(false),
             known_format,

@@ -63,6 +63,10 @@ pub struct Taken {
     pub has_undecided: bool,
     /// Were all tables queued, after a time in which no conflicts were recorded?
     pub had_gap: bool,
+    /// Which changes the workers have refused, in words.
+    pub refused: Option<String>,
+    /// Which tables they could not truncate, in words.
+    pub emptied: Option<String>,
 }
 
 impl Conflicts {
@@ -130,6 +134,8 @@ impl Conflicts {
             has_queued: had_gap || suspects.is_some(),
             has_undecided: count(2)? > 0,
             had_gap,
+            refused: column(sql.name, &row, 7)?,
+            emptied: column(sql.name, &row, 8)?,
         })
     }
 }

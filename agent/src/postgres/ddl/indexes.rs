@@ -77,13 +77,6 @@ impl Ddl {
         column(sql.name, &session.row(&sql, &[]).await?, 0).map(i32::unsigned_abs)
     }
 
-    /// Is a unique index being created concurrently?
-    pub async fn has_unfinished_index(&self) -> Result<bool, SqlError> {
-        let sql = sql!("index_unfinished");
-        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
-        column(sql.name, &row, 0)
-    }
-
     /// How far the one is that is being created.
     pub async fn index_progress(&self) -> Result<Vec<String>, SqlError> {
         let sql = sql!("index_progress");

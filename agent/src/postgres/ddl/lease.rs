@@ -127,8 +127,11 @@ impl Ddl {
     ) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Change).await?;
         let ordinal = ordinal.map(|ordinal| i32::from(ordinal.0));
-        let values: crate::postgres::client::session::Params<'_> =
-            &[&ordinal, &self.pool.excluded_schemas];
+        let values: crate::postgres::client::session::Params<'_> = &[
+            &ordinal,
+            &self.pool.excluded_schemas,
+            &self.pool.stops_at_collision,
+        ];
         session.rows(&sql!("local_set"), values).await?;
         session
             .rows(&sql!("schema_lease_replicated"), &[&replicated])

@@ -6,12 +6,15 @@ use super::Rows;
 use super::queue::QueuedRow;
 use super::queue::as_json;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Params, SqlError, column, sql};
+use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
 use crate::postgres::source::Source;
 use pgaa_core::rows::RowValues;
 use pgaa_core::rows::incident::IncidentCounts;
 use pgaa_core::verify::{Key, Orphans};
 use serde::{Deserialize, Serialize};
+
+/// Incidents that share a transaction. A batch that fails is halved.
+const REMEDIED_TOGETHER: usize = 200;
 
 /// An undecided incident.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -50,6 +53,19 @@ pub struct WithdrawnChange {
     pub old_row: Option<RowValues>,
     /// The row afterwards.
     pub new_row: Option<RowValues>,
+}
+
+/// The undecided incidents of one table and kind.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct IncidentCount {
+    /// Its present name.
+    pub table: String,
+    /// See [`IncidentCounts`].
+    pub kind: String,
+    /// How many there are.
+    pub count: i64,
+    /// The numbers of the oldest ten.
+    pub first: Vec<i64>,
 }
 
 /// A decision that changes rows.
@@ -170,33 +186,62 @@ impl Rows {
         column(sql.name, &row, 0)
     }
 
+    /// The groups of undecided incidents, the one with the oldest first.
+    pub async fn incident_groups(&self) -> anyhow::Result<Vec<IncidentCount>> {
+        let found = self
+            .pool
+            .pooled(Purpose::Long)
+            .written(&sql!("incident_groups"), &[])
+            .await?;
+        found
+            .iter()
+            .map(|json| Ok(serde_json::from_str(json)?))
+            .collect()
+    }
+
+    /// The numbers of the undecided incidents of a table and a kind, if that is among `kinds`. `None` stands for all.
+    pub async fn incident_ids(
+        &self,
+        table: Option<&str>,
+        kind: Option<&str>,
+        kinds: Option<&[&str]>,
+    ) -> Result<Vec<i64>, SqlError> {
+        let sql = sql!("incident_ids");
+        let row = self
+            .pool
+            .pooled(Purpose::Long)
+            .row(&sql, &[&table, &kind, &kinds])
+            .await?;
+        column(sql.name, &row, 0)
+    }
+
     /// Closes a published incident and changes the rows, in one transaction that all nodes get.
     pub async fn remedy_incident(&self, id: i64, remedy: Remedy<'_>) -> anyhow::Result<()> {
-        let (decision, changes) = match remedy {
-            Remedy::Restore(changes) => ("restored", Some(as_json(changes)?)),
-            Remedy::Merge => ("merged", None),
-        };
-        // Not from the pool: code of users runs in it.
-        let session = self.pool.open(Purpose::WriteBack).await?;
-        session.begin().await?;
-        let decide = sql!("incidents_decide");
-        let decided = session.row(&decide, &[&vec![id], &decision]).await?;
-        anyhow::ensure!(
-            column::<i64>(decide.name, &decided, 0)? == 1,
-            "it was decided meanwhile"
-        );
-        let (sql, none) = (sql!("incident_statements"), None::<Vec<String>>);
-        for row in session.rows(&sql, &[&id, &changes]).await? {
-            let (owner, statement): (&str, &str) =
-                (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
-            session
-                .rows(
-                    &sql!("run_as_application"),
-                    &[&owner, &statement, &none, &none],
-                )
-                .await?;
+        let failed = self.remedy_incidents(&[id], remedy).await?.pop();
+        failed.map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    /// The same for each of several. Returns those that have failed.
+    pub async fn remedy_incidents(
+        &self,
+        ids: &[i64],
+        remedy: Remedy<'_>,
+    ) -> Result<Vec<(i64, anyhow::Error)>, SqlError> {
+        let (mut usable, mut failed) = (None, Vec::new());
+        let mut batches: Vec<&[i64]> = ids.chunks(REMEDIED_TOGETHER).rev().collect();
+        while let Some(batch) = batches.pop() {
+            // Not from the pool, and not again after an error: code of users runs in it.
+            let session = match usable.take() {
+                Some(session) => session,
+                None => self.pool.open(Purpose::WriteBack).await?,
+            };
+            match (remedy_in(&session, batch, remedy).await, batch) {
+                (Ok(()), _) => usable = Some(session),
+                (Err(error), [id]) => failed.push((*id, error)),
+                (Err(_), _) => batches.extend(batch.chunks(batch.len().div_ceil(2)).rev()),
+            }
         }
-        Ok(session.commit().await?)
+        Ok(failed)
     }
 
     /// A row as it is now, if it exists.
@@ -217,6 +262,30 @@ impl Rows {
             &column::<Vec<String>>(sql.name, &found, 0)?.concat(),
         )?)
     }
+}
+
+async fn remedy_in(session: &Session, ids: &[i64], remedy: Remedy<'_>) -> anyhow::Result<()> {
+    let (decision, changes) = match remedy {
+        Remedy::Restore(changes) => ("restored", Some(as_json(changes)?)),
+        Remedy::Merge => ("merged", None),
+    };
+    session.begin().await?;
+    let decided = session
+        .rows(&sql!("incident_decide"), &[&ids, &decision])
+        .await?;
+    anyhow::ensure!(decided.len() == ids.len(), "it was decided meanwhile");
+    let (sql, none) = (sql!("incident_statements"), None::<Vec<String>>);
+    for row in session.rows(&sql, &[&ids, &changes]).await? {
+        let (owner, statement): (&str, &str) =
+            (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+        session
+            .rows(
+                &sql!("run_as_application"),
+                &[&owner, &statement, &none, &none],
+            )
+            .await?;
+    }
+    Ok(session.commit().await?)
 }
 
 impl Source {

@@ -19,6 +19,8 @@ pub(in crate::postgres) struct Queries {
     pub(in crate::postgres) values: String,
     pub(in crate::postgres) rivals: String,
     pub(in crate::postgres) part: String,
+    /// `None` for large objects.
+    pub(in crate::postgres) lock: Option<String>,
     pub(in crate::postgres) insert: String,
     /// `None` where each row needs a statement of its own.
     pub(in crate::postgres) insert_many: Option<String>,
@@ -95,7 +97,8 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
     let Some(row) = session.maybe(&sql, &[&table]).await? else {
         return Ok(None);
     };
-    let reading: Vec<String> = column(sql.name, &row, 2)?;
+    let mut reading: Vec<String> = column(sql.name, &row, 2)?;
+    let lock = reading.pop_if(|_| table != LARGE_OBJECTS);
     let repairing: Vec<Option<String>> = column(sql.name, &row, 3)?;
     let (Ok(reading), Ok([insert, update, delete, insert_many])) = (
         <[String; 10]>::try_from(reading),
@@ -129,6 +132,7 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
         values,
         rivals,
         part,
+        lock,
         insert: insert.ok_or_else(missing)?,
         insert_many,
         update,

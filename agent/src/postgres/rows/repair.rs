@@ -2,6 +2,8 @@
 //!
 //! Must not know who is right about a row.
 
+mod collision;
+
 use super::Rows;
 use super::queries::{Queries, WHAT, number, queries};
 use super::queue::as_json;
@@ -9,12 +11,14 @@ use super::versions::OLD_US;
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
+use collision::{CollisionStatements, RivalSearch};
 use futures_util::future::join_all;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{Content, Repair, RepairOutcome, RowValues, Stamp};
 use pgaa_core::verify::Key;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use tokio_postgres::Statement;
 use tokio_postgres::types::ToSql;
 
@@ -46,12 +50,13 @@ impl Rows {
         let mut outcomes = vec![RepairOutcome::Raced; repairs.len()];
         let mut by_author: BTreeMap<Option<NodeId>, Vec<usize>> = BTreeMap::new();
         for (place, repair) in repairs.iter().enumerate() {
-            let stamp = repair.right.as_ref().and_then(|right| right.stamp);
+            let stamp = collision::last_written(repair).and_then(|right| right.stamp);
             let list = by_author
                 .entry(stamp.map(|stamp| stamp.author))
                 .or_default();
             list.push(place);
         }
+        let mut search = RivalSearch::new(&self.pool, table);
         for (author, places) in by_author {
             let origin = repair_origin(me, author);
             let mut session = self.open_repairs(table, &origin).await?;
@@ -75,7 +80,7 @@ impl Rows {
                     failed |= done.is_err();
                     let outcome = match done {
                         Ok(outcome) => outcome,
-                        Err(error) => self.failed(table, repair, &error).await?,
+                        Err(error) => search.explain(repair, &error).await?,
                     };
                     match &outcome {
                         RepairOutcome::Done => {
@@ -101,6 +106,7 @@ impl Rows {
             }
             session.close(&self.pool).await?;
         }
+        search.close();
         Ok(outcomes)
     }
 
@@ -108,35 +114,6 @@ impl Rows {
     pub async fn table_oid(&self, table: &str) -> Result<Option<u32>, SqlError> {
         let (session, sql) = (self.pool.pooled(Purpose::Queue), sql!("table_oid"));
         column(sql.name, &session.row(&sql, &[&table]).await?, 0)
-    }
-
-    /// Locks and transactions that met are a race; a unique column has a rival; anything else won't
-    /// pass by itself.
-    async fn failed(
-        &self,
-        table: &str,
-        repair: &Repair,
-        error: &SqlError,
-    ) -> Result<RepairOutcome, SqlError> {
-        if error.retry() {
-            return Ok(RepairOutcome::Raced);
-        }
-        let refused = RepairOutcome::Refused(error.to_string());
-        let (Some(right), true) = (&repair.right, error.has_rival()) else {
-            return Ok(refused);
-        };
-        let Content::Values(right) = &right.content else {
-            return Ok(refused);
-        };
-        let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
-        let values = in_order(&queries, right);
-        let rivals = session
-            .rows_by(WHAT, &queries.rivals, &[&values, &repair.key])
-            .await?;
-        let rival = rivals.first().map(|row| column(WHAT, row, 0)).transpose()?;
-        self.pool.give_back(session);
-        Ok(rival.map_or(refused, RepairOutcome::Blocked))
     }
 
     async fn open_repairs(&self, table: &str, origin: &str) -> Result<Repairs, SqlError> {
@@ -155,6 +132,7 @@ impl Rows {
             insert: session.prepare(WHAT, &queries.insert).await?,
             update,
             delete: session.prepare(WHAT, &queries.delete).await?,
+            collisions: OnceCell::new(),
             queries,
             session,
         })
@@ -171,6 +149,7 @@ struct Repairs {
     /// `None` for a table that has only its key.
     update: Option<Statement>,
     delete: Statement,
+    collisions: OnceCell<CollisionStatements>,
 }
 
 /// A repair with its place in the list, and what has become of it.
@@ -276,11 +255,16 @@ impl Repairs {
             Some((*place, repair, due.saturating_add(left_us)))
         };
         let part: Vec<_> = part.iter().filter_map(in_time).collect();
-        // One after the other in the server, without a pause for the answer to each.
-        let done = part
-            .iter()
-            .map(|(_, repair, until_us)| self.repair_one(repair, *until_us));
-        let done = join_all(done).await;
+        // One after the other in the server, without a pause for the answer to each. Transactions can't overlap like that.
+        let mut done = Vec::new();
+        let is_statement = |repair: &Repair| collision::winner(repair).is_none();
+        for run in part.chunk_by(|one, next| is_statement(one.1) && is_statement(next.1)) {
+            let repairs: Vec<_> = run
+                .iter()
+                .map(|(_, repair, until_us)| self.repair_one(repair, *until_us))
+                .collect();
+            done.extend(join_all(repairs).await);
+        }
         let tried = part.into_iter().zip(done);
         Ok(tried
             .map(|((place, repair, _), done)| (place, repair, done))
@@ -296,6 +280,24 @@ impl Repairs {
     /// Repairs one row, if it still is what was seen, and it isn't later than `until_us` by the
     /// server's clock.
     async fn repair_one(&self, repair: &Repair, until_us: i64) -> Result<RepairOutcome, SqlError> {
+        let winner = collision::winner(repair);
+        if winner.is_none() && !self.queries.deferrable {
+            return self.write(repair, until_us).await;
+        }
+        self.session.begin().await?;
+        let outcome = match winner {
+            Some(winner) => self.displace(repair, winner, until_us).await,
+            None => self.write(repair, until_us).await,
+        };
+        match outcome {
+            Ok(RepairOutcome::Done) => self.session.commit().await?,
+            Ok(_) | Err(_) => self.session.script(WHAT, "ROLLBACK").await?,
+        }
+        outcome
+    }
+
+    /// The same in one statement. For a table with a deferrable constraint the caller rolls back unless it is done.
+    async fn write(&self, repair: &Repair, until_us: i64) -> Result<RepairOutcome, SqlError> {
         let seen = repair.seen.map(|seen| number(seen.into()));
         let statement = match (&repair.right, &seen, &self.update) {
             (None, _, _) => &self.delete,
@@ -362,22 +364,12 @@ impl Repairs {
         values: &[Option<&str>],
         key: &Key,
     ) -> Result<RepairOutcome, SqlError> {
-        self.session.begin().await?;
-        let repaired = self.repair_by(statement, params).await;
-        let rival = match &repaired {
-            Ok(RepairOutcome::Done) => {
-                let rivals = &self.queries.rivals;
-                let found = self.session.rows_by(WHAT, rivals, &[&values, key]).await?;
-                found.first().map(|row| column(WHAT, row, 0)).transpose()?
-            }
-            Ok(_) | Err(_) => None,
+        let outcome = self.repair_by(statement, params).await?;
+        let rival = match outcome == RepairOutcome::Done {
+            true => self.rivals(values, key).await?.into_iter().next(),
+            false => None,
         };
-        if repaired.is_ok() && rival.is_none() {
-            self.session.commit().await?;
-            return repaired;
-        }
-        self.session.script(WHAT, "ROLLBACK").await?;
-        rival.map_or(repaired, |rival| Ok(RepairOutcome::Blocked(rival)))
+        Ok(rival.map_or(outcome, RepairOutcome::Blocked))
     }
 
     /// Leaves its origin to the next one.

@@ -8,7 +8,7 @@ use super::queue::as_json;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::{Content, Seen, Stamp, ValuePart, Version};
+use pgaa_core::rows::{ANY_VERSION, Content, Seen, Stamp, ValuePart, Version};
 use pgaa_core::verify::Key;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -142,14 +142,6 @@ impl Rows {
         rows.iter().map(one).collect()
     }
 
-    /// Tables that were renamed: their names before and now.
-    pub async fn former_tables(&self) -> Result<BTreeMap<String, String>, SqlError> {
-        let sql = sql!("former_tables");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
-        let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
-        rows.iter().map(one).collect()
-    }
-
     /// These keys as the server would write them, in their order.
     pub async fn canonical_keys(&self, table: &str, keys: &[Key]) -> Result<Vec<Key>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
@@ -176,6 +168,11 @@ impl Rows {
         let rows = session
             .rows_by(WHAT, &queries.values, &[&flat, &share])
             .await?;
+        let takes_any = versions.iter().any(|(_, token)| *token == ANY_VERSION)
+            && session
+                .maybe(&sql!("table_merged"), &[&table])
+                .await?
+                .is_none();
         let mut found = BTreeMap::new();
         for row in &rows {
             let token = token(column(WHAT, row, 1)?)?;
@@ -185,13 +182,14 @@ impl Rows {
                 }
                 None => Content::At(me, token),
             };
-            found.insert((column::<Key>(WHAT, row, 0)?, token), content);
+            found.insert(column::<Key>(WHAT, row, 0)?, (token, content));
         }
         self.pool.give_back(session);
-        Ok(versions
-            .iter()
-            .map(|version| found.get(version).cloned())
-            .collect())
+        let content = |(key, wanted): &(Key, u32)| {
+            let (token, content) = found.get(key)?;
+            (token == wanted || takes_any && *wanted == ANY_VERSION).then(|| content.clone())
+        };
+        Ok(versions.iter().map(content).collect())
     }
 
     /// A part of the value that a version has in a column, from a character on, counted from 0. `None`
@@ -227,7 +225,7 @@ impl Rows {
     }
 }
 
-fn token(xmin: i64) -> Result<u32, SqlError> {
+pub(super) fn token(xmin: i64) -> Result<u32, SqlError> {
     u32::try_from(xmin).map_err(|_| unexpected(format!("{xmin} is no transaction number")))
 }
 

@@ -63,6 +63,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0036_merge",
     "0037_upkeep",
     "0038_mesh_config",
+    "0039_refused_rows",
 ];
 
 #[cfg(test)]

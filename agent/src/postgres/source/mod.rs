@@ -219,29 +219,26 @@ impl Source {
         self.finish("pg_dump", command).await.map(|_| ())
     }
 
-    /// Reads what one transaction of this server has changed, through a copy of `slot`, whose reader hasn't
-    /// confirmed it yet, and those that have changed the same tables in the `later` bytes of WAL behind it.
-    /// `take` gets each change, as `test_decoding` writes it, and each transaction's beginning and end.
+    /// Passes on each line that `test_decoding` prints of a transaction, with its end in the WAL.
     pub async fn read_transaction(
         &self,
         slot: &str,
         commit: Commit,
-        later: u64,
-        mut take: impl FnMut(DecodedTransaction) + Send,
+        mut take: impl FnMut(Lsn, &str) + Send,
     ) -> Result<(), SourceError> {
         let values = [
             ("slot", slot.to_owned()),
             ("commit", commit.lsn.to_string()),
             ("xid", commit.xid.to_string()),
             ("local", commit.relayed_end.is_none().to_string()),
-            ("later", later.to_string()),
         ];
         let script = include_str!("sql/export_transaction.sql");
         let mut child = self.start_script(script, &values, Stdio::piped()).await?;
         if let Some(output) = child.stdout.take() {
             let mut lines = BufReader::new(output).lines();
             while let Ok(Some(line)) = lines.next_line().await {
-                take(told(&line).ok_or_else(|| unexpected(&[&line]))?);
+                let (at, text) = exported_line(&line).ok_or_else(|| unexpected(&[&line]))?;
+                take(at, &text);
             }
         }
         end_of_script(child).await
@@ -357,26 +354,10 @@ fn unexpected<T: AsRef<str>>(found: &[T]) -> SourceError {
     }
 }
 
-/// What `test_decoding` tells of a transaction.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DecodedTransaction {
-    /// A change, or the transaction's beginning or end.
-    pub text: String,
-    /// Where that ends in the WAL.
-    pub at: Lsn,
-    /// At the end of the transaction: when it was committed, microseconds.
-    pub committed_us: Option<i64>,
-}
-
-/// From a line like `0/1A2B3C8|1766080000000000|"COMMIT 744"`.
-pub(in crate::postgres) fn told(line: &str) -> Option<DecodedTransaction> {
-    let (at, rest) = line.split_once('|')?;
-    let (committed, json) = rest.split_once('|')?;
-    Some(DecodedTransaction {
-        text: serde_json::from_str(json).ok()?,
-        at: at.parse().ok()?,
-        committed_us: committed.parse().ok(),
-    })
+/// From a line like `0/1A2B3C8|"COMMIT 744"`.
+fn exported_line(line: &str) -> Option<(Lsn, String)> {
+    let (at, json) = line.split_once('|')?;
+    Some((at.parse().ok()?, serde_json::from_str(json).ok()?))
 }
 
 /// The name of a snapshot comes from the source; nothing but its own alphabet is let through.

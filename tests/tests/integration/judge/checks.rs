@@ -4,7 +4,7 @@
 
 use super::journal::{self, Counts};
 use super::merges::Cells;
-use super::model::order::{Read, Receipt};
+use super::model::order::Read;
 use super::model::{Key, Row};
 use super::reads;
 use super::records::{self, Record};
@@ -147,17 +147,14 @@ impl MeshSnapshot {
     fn violations(&self, trial: &Trial) -> Violations {
         let mut found = Violations::new();
         self.check_rows(trial, &mut found);
-        let mut skipped = records::skipped(trial, &self.records);
         // A dead node's records can't be read, and status warns of it anyway.
         if self.nodes.len() == trial.size() {
             self.check_records(trial, &mut found);
-            self.check_conflicts(trial, &skipped, &mut found);
+            self.check_conflicts(trial, &mut found);
             self.check_status(&mut found);
-            // Until now the rows without a key of a skipped transaction could wait for the dead node.
-            skipped.clear();
         }
-        self.check_transactions(trial, &skipped, &mut found);
-        self.check_journal(trial, &skipped, &mut found);
+        self.check_transactions(trial, &mut found);
+        self.check_journal(trial, &mut found);
         if self.wrong_merges(trial).next().is_some() {
             found.entry("a merged value is wrong").or_default();
         }
@@ -212,14 +209,10 @@ impl MeshSnapshot {
     }
 
     /// A write that was concurrent with nothing must not be recorded as a conflict.
-    fn check_conflicts(&self, trial: &Trial, skipped: &BTreeSet<Receipt>, found: &mut Violations) {
+    fn check_conflicts(&self, trial: &Trial, found: &mut Violations) {
         let keys: BTreeSet<Key> = trial.history.writes.iter().map(|write| write.key).collect();
         for key in keys {
-            if trial
-                .commits
-                .writers(key)
-                .any(|one| skipped.contains(&one.receipt))
-            {
+            if self.records.iter().any(|one| one.refuses(key)) {
                 continue;
             }
             for commit in trial.commits.undisputed(key) {
@@ -241,13 +234,8 @@ impl MeshSnapshot {
             .filter(move |one| calm && one.source != "suspects")
     }
 
-    /// Every node has every transaction, whole and once, except those that may still be `pending`.
-    fn check_transactions(
-        &self,
-        trial: &Trial,
-        pending: &BTreeSet<Receipt>,
-        found: &mut Violations,
-    ) {
+    /// Every node has every transaction, whole and once.
+    fn check_transactions(&self, trial: &Trial, found: &mut Violations) {
         for NodeSnapshot { read, .. } in &self.nodes {
             if trial
                 .commits
@@ -257,23 +245,13 @@ impl MeshSnapshot {
                 found.entry("a transaction is missing").or_default();
             }
             for anomaly in trial.commits.anomalies(read) {
-                if !anomaly.receipts.iter().any(|one| pending.contains(one)) {
-                    found.entry(anomaly.kind).or_default();
-                }
+                found.entry(anomaly.kind).or_default();
             }
         }
     }
 
-    fn check_journal(&self, trial: &Trial, pending: &BTreeSet<Receipt>, found: &mut Violations) {
+    fn check_journal(&self, trial: &Trial, found: &mut Violations) {
         let expected = journal::count(trial.commits.sent().flat_map(|one| &one.journal));
-        let waiting = trial
-            .commits
-            .sent()
-            .filter(|one| pending.contains(&one.receipt));
-        let waiting = waiting
-            .flat_map(|one| &one.journal)
-            .map(|change| change.0)
-            .collect();
         let differs = self.nodes.len() == trial.size()
             && self
                 .nodes
@@ -283,7 +261,7 @@ impl MeshSnapshot {
             if differs && (node.healthy || !node.reports_journal) {
                 found.entry("the journal differs unreported").or_default();
             }
-            if !journal::wrong_entries(&expected, &node.journal).is_subset(&waiting) {
+            if !journal::wrong_entries(&expected, &node.journal).is_empty() {
                 found.entry("the journal has wrong rows").or_default();
             }
         }

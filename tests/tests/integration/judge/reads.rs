@@ -2,7 +2,6 @@
 
 use super::journal;
 use super::model::order::{Anomaly, Read, Receipt};
-use super::records;
 use super::tables::Table;
 use super::trial::Trial;
 use anyhow::{Result, ensure};
@@ -67,14 +66,9 @@ pub fn sample(trial: &mut Trial) -> Result<()> {
     Ok(())
 }
 
-/// Fails if a read had an anomaly that no skipped transaction explains. Every node that may have
-/// skipped one has to be running.
+/// Fails if a read had an anomaly.
 pub fn check(trial: &mut Trial) -> Result<()> {
-    let mut anomalies = std::mem::take(&mut trial.reads.anomalies);
-    if !anomalies.is_empty() && !trial.calm {
-        let skipped = records::skipped(trial, &records::read(trial)?);
-        anomalies.retain(|one, _| !one.receipts.iter().any(|id| skipped.contains(id)));
-    }
+    let anomalies = std::mem::take(&mut trial.reads.anomalies);
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for (anomaly, place) in &anomalies {
         let count = counts.entry(anomaly.kind).or_default();

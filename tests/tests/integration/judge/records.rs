@@ -1,13 +1,12 @@
 //! What the nodes have recorded about the rows of one seed. Must not change anything.
 
-use super::model::order::{Commit, Receipt};
+use super::model::order::Commit;
 use super::model::{Collision, Key, Version, Write};
 use super::tables::spellings;
 use super::trial::Trial;
 use anyhow::Result;
 use serde::Deserialize;
 use serde_json::Value;
-use std::collections::BTreeSet;
 
 /// A row of `pgaa.conflict_history`, `repairs`, `suspects` or `incident`.
 #[derive(Deserialize)]
@@ -40,10 +39,9 @@ impl Record {
         self.source == "incident" && self.columns["kind"] == kind
     }
 
-    /// Does it say that a node could not apply a transaction?
-    fn is_skip(&self) -> bool {
-        let kind = self.columns["conflict_type"].as_str();
-        matches!(kind, Some("skipped_change" | "apply_error"))
+    /// Does it say that a node could not write a change of this key? That node has missed a version of the row.
+    pub fn refuses(&self, key: Key) -> bool {
+        self.columns["conflict_type"] == "skipped_change" && self.names(key)
     }
 
     fn arrived_with(&self, commit: &Commit) -> bool {
@@ -74,14 +72,6 @@ impl Record {
         self.discarded() == Some(write.version)
             || self.commits_us.contains(&Some(write.committed_us)) && self.names(write.key)
     }
-}
-
-/// The transactions that some node has skipped. They are outside the order.
-pub fn skipped(trial: &Trial, records: &[Record]) -> BTreeSet<Receipt> {
-    let skips: Vec<_> = records.iter().filter(|one| one.is_skip()).collect();
-    let commits = trial.commits.0.iter();
-    let skipped = commits.filter(|commit| skips.iter().any(|one| one.arrived_with(commit)));
-    skipped.map(|commit| commit.receipt).collect()
 }
 
 /// Reads the records of all running nodes.

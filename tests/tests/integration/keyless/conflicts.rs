@@ -130,8 +130,7 @@ fn damaged(cluster: &Cluster, all @ [a, b, c]: [&Node; 3]) -> Result<()> {
     await_all(cluster, &all, "(1,newer) (2,newer)")
 }
 
-/// The transactions behind a series of collisions are skipped together. The last one changes a row that is newer than
-/// the first.
+/// The last transaction of a series with collisions changes a row that is newer than the first.
 #[test]
 fn a_change_behind_skipped_transactions_finds_its_row() -> Result<()> {
     play(3, |cluster| {

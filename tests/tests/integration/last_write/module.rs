@@ -15,12 +15,12 @@ const OWN_TRIGGER: &str = "
     create trigger negate before update on t for each row execute function negate()";
 
 #[test]
-fn the_trigger_is_always_there_and_applications_do_not_notice_it() -> Result<()> {
+fn a_table_with_a_primary_key_has_no_trigger_of_ours() -> Result<()> {
     play(1, |cluster| {
         let [a] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
-        let state = "select tgenabled from pg_trigger where tgname ~ '^pgaa_keep_newer'";
-        ensure!(a.application_sql(&format!("{TABLE}; {state}"))? == "R");
+        let triggers = "select count(*) from pg_trigger where tgrelid = 't'::regclass";
+        ensure!(a.application_sql(&format!("{TABLE}; {triggers}"))? == "0");
         // A row that was locked for a trigger passes the lock on to its new version.
         ensure!(a.application_sql("update t set v = 3 where id = 1 returning xmax")? == "0");
         a.application_sql(OWN_TRIGGER)?;
@@ -34,21 +34,11 @@ fn the_trigger_is_always_there_and_applications_do_not_notice_it() -> Result<()>
             .application(a, "pg_dump")
             .args(["--schema-only", "--table=t"]))?;
         ensure!(dump.contains("negate") && !dump.contains("pgaa"), "{dump}");
-        ensure!(a.sql(&format!("alter table public.t enable trigger all; {state}"))? == "R");
-        a.sql_here("alter table public.t disable trigger all")?;
-        cluster.eventually(seconds(30), "the agent enables the trigger", |_| {
-            ensure!(a.sql(state)? == "R");
-            Ok(())
-        })?;
-        ensure!(
-            a.application_sql(&format!("drop table t; {state}"))?
-                .is_empty()
-        );
         Ok(())
     })
 }
 
-/// `a` never had a library. `b` loses the module while its table has the trigger.
+/// `a` never had a library. `b` loses the module.
 #[test]
 fn nodes_without_the_module_replicate_and_say_so() -> Result<()> {
     play_unstarted(2, |cluster| {

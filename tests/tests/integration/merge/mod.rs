@@ -1,8 +1,10 @@
-//! `@merge(add)` and `@merge(columns)`
+//! `@merge(add)`, `@merge(columns)` and `@merge(rows)`
 
 mod marks;
 mod pgbench;
 mod rows;
+mod same_rows;
+mod seen;
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Result, ensure};

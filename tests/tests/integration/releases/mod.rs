@@ -1,5 +1,6 @@
 //! A mesh that a released agent has made is upgraded node by node, while applications write.
 
+mod collisions;
 mod formats;
 mod reindexed;
 mod shop;
@@ -145,7 +146,7 @@ fn upgrade_members(
     await_health_except(cluster, &members, &["restart_pending", "inserts_only"])
 }
 
-/// An upgraded node asks for a restart. After it, the tables of the release have the module's trigger.
+/// An upgraded node asks for a restart. After it, the tables of the release have the triggers of today.
 fn load_module(cluster: &Cluster, node: &Node) -> Result<()> {
     cluster.eventually(seconds(30), "status asks for a restart", |_| {
         node.tells("restart_pending", "shared_preload_libraries")

@@ -226,13 +226,14 @@ fn refuse(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
     equal(cluster, nodes, "the row is everywhere once it is accepted")
 }
 
-/// A transaction that changes the schema is never skipped.
+/// The statements of a transaction run although one of its rows is refused. One that fails itself is never skipped.
 fn retry(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
     let [a, b, _] = *nodes;
-    b.sql_here("alter table public.goods add constraint cheap check (price < 1000)")?;
+    b.sql_here("alter table public.goods add constraint cheap check (price < 1000); create table public.taken (id int)")?;
     a.sql(
         "begin; insert into public.goods values (3, 5000);
-         create table public.of_a_test (id int primary key); insert into public.of_a_test values (1); commit",
+         create table public.of_a_test (id int primary key); insert into public.of_a_test values (1); commit;
+         create table public.taken (id int primary key)",
     )?;
     cluster.eventually(seconds(30), "status says why it isn't skipped", |_| {
         let found = finding(b)?.context("nothing is stuck")?;
@@ -248,6 +249,7 @@ fn retry(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
         );
         Ok(())
     })?;
+    holds(b, "of_a_test", "(1)")?;
     let found = finding(b)?.context("it was skipped")?;
     let commit = found
         .text
@@ -256,10 +258,9 @@ fn retry(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
     let commit = commit.context("no commit is named")?.0;
     let output = b.ask(&["conflict", "skip-transaction", "a", commit])?;
     ensure!(!output.status.success(), "it was skipped by hand");
-    b.sql_here("alter table public.goods drop constraint cheap")?;
+    b.sql_here("alter table public.goods drop constraint cheap; drop table public.taken")?;
     cluster.eventually(RECOVERY_MAX, "it is applied when it can be", |_| {
-        let found = b.sql("select count(*) from public.of_a_test")?;
-        ensure!(found == "1", "{found} rows");
+        ensure!(b.sql("select count(*) from public.taken")? == "0");
         holds(b, "goods", "(1,50);(2,500);(3,5000)")
     })?;
     Ok(())

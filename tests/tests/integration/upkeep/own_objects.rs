@@ -61,14 +61,14 @@ fn streams_wait_for_missing_objects_until_the_agent_restores_them() -> Result<()
         "create table log (n int); insert into log values (1)",
         |cluster, all @ [a, b]| {
             b.stop_agent()?;
-            b.sql_here("drop trigger receive on pgaa.row_change; alter table pgaa.schema_change disable trigger all;
+            b.sql_here("drop trigger receive on pgaa.stream_truncate; alter table pgaa.schema_change disable trigger all;
                     alter table pgaa.suspects drop constraint suspects_pkey; drop index pgaa.suspects_lost;
                     alter extension pglogical drop event trigger pgaa_refresh; drop event trigger pgaa_refresh")?;
-            a.application_sql("update log set n = 2")?;
+            a.application_sql("truncate log; insert into log values (2)")?;
             await_row(
                 cluster,
                 b,
-                "select where pgaa.apply_errors()::text like '%receive of pgaa.row_change%'",
+                "select where pgaa.apply_errors()::text like '%receive of pgaa.stream_truncate%'",
             )?;
             b.start_agent()?;
             await_event(cluster, b, "objects_restored")?;

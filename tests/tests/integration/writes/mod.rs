@@ -1,6 +1,7 @@
 //! A committed write stays, or its loss is on record and `status` says so.
 
 mod bulk;
+mod collisions;
 mod dead_node;
 mod incidents;
 mod ranges;

@@ -2,26 +2,18 @@
 //! same keys on three to five nodes, and whatever is cut meanwhile, all nodes are equal after the
 //! last heal and check, and no check undoes what was written last.
 
+mod busy;
+mod mesh;
 mod races;
 mod world;
 
 use crate::seeds::{Run, Tally, try_all};
-use pgaa_core::ids::NodeId;
-use pgaa_core::rows::{
-    CheckedTable, ComparisonFailure, Content, Fate, Moment, Repair, RepairOutcome, Rows, Seen,
-    check, fate,
-};
+use mesh::Checker;
 use pgaa_core::verify::Key;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use std::collections::BTreeMap;
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll, Waker};
-use std::time::Duration;
-use world::{Done, How, World, Write, id, place, value_of};
+use world::{Done, How, World, Write, value_of};
 
 /// The longest a fence may wait in a run that goes on; the shell gives up after a minute.
 const STEPS: usize = 400;
@@ -38,217 +30,6 @@ type Shared = Arc<Mutex<World>>;
 
 fn held(world: &Shared) -> MutexGuard<'_, World> {
     world.lock().unwrap()
-}
-
-/// The nodes as one of the checkers sees them. Anything may happen at each of its awaits.
-struct Mesh {
-    at: usize,
-    /// Those who are asked, in its own order.
-    circle: Vec<usize>,
-    world: Shared,
-    /// When it looked first since the last fence, true time; 0 before.
-    looked_us: AtomicI64,
-}
-
-/// One that is gone doesn't answer.
-fn answers(world: &World, of: usize) -> Result<(), ComparisonFailure> {
-    match world.is_gone(of) {
-        true => Err(ComparisonFailure(format!("{of} does not answer"))),
-        false => Ok(()),
-    }
-}
-
-/// Lets others go on.
-async fn others() {
-    let mut waited = false;
-    poll_fn(|_| match std::mem::replace(&mut waited, true) {
-        true => Poll::Ready(()),
-        false => Poll::Pending,
-    })
-    .await;
-}
-
-impl Rows for Mesh {
-    fn me(&self) -> NodeId {
-        id(self.at)
-    }
-
-    fn nodes(&self) -> Vec<NodeId> {
-        self.circle.iter().copied().map(id).collect()
-    }
-
-    async fn look(
-        &self,
-        of: NodeId,
-        _: &str,
-        keys: &[Key],
-    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
-        others().await;
-        let mut world = held(&self.world);
-        answers(&world, place(of))?;
-        world.decode(place(of));
-        let (first, now_us) = (&self.looked_us, world.now_us);
-        let _ = first.compare_exchange(0, now_us, Ordering::Relaxed, Ordering::Relaxed);
-        let seen = keys.iter().map(|key| world.seen(place(of), key)).collect();
-        Ok((world.moment(), seen))
-    }
-
-    async fn ordering(&self, _: &str, keys: &[Key], _: Duration) -> Result<(), ComparisonFailure> {
-        let mut world = held(&self.world);
-        let now_us = world.now_us;
-        for key in keys {
-            let suspects = &mut world.nodes[self.at].suspects;
-            suspects.entry(key.clone()).or_default().ordered_us = Some(now_us);
-        }
-        Ok(())
-    }
-
-    async fn fence(&self) -> Result<(), ComparisonFailure> {
-        let positions = held(&self.world).positions();
-        poll_fn(|_| {
-            let world = held(&self.world);
-            let answer = self.circle.iter().try_for_each(|of| answers(&world, *of));
-            match answer.is_err() || world.have_arrived(&positions, &self.circle) {
-                true => Poll::Ready(answer),
-                false => Poll::Pending,
-            }
-        })
-        .await?;
-        self.looked_us.store(0, Ordering::Relaxed);
-        Ok(())
-    }
-
-    async fn fetch(
-        &self,
-        of: NodeId,
-        _: &str,
-        versions: &[(Key, u32)],
-    ) -> Result<Vec<Option<Content>>, ComparisonFailure> {
-        others().await;
-        let world = held(&self.world);
-        answers(&world, place(of))?;
-        let values = versions.iter().map(|one| world.values(place(of), one));
-        Ok(values.collect())
-    }
-
-    async fn repair(
-        &self,
-        of: NodeId,
-        _: &str,
-        repairs: &[Repair],
-    ) -> Result<Vec<RepairOutcome>, ComparisonFailure> {
-        let mut outcomes = Vec::new();
-        for repair in repairs {
-            let looked_us = self.looked_us.load(Ordering::Relaxed);
-            let order = {
-                let mut world = held(&self.world);
-                let takes_ms = world.takes_ms();
-                world.order((self.at, place(of)), repair, (looked_us, takes_ms))
-            };
-            let mut patience = 20;
-            let outcome = poll_fn(|_| {
-                patience -= 1;
-                match held(&self.world).outcomes.remove(&order) {
-                    Some(outcome) => Poll::Ready(Ok(outcome)),
-                    // The call has failed; the order may yet arrive.
-                    None if patience == 0 => Poll::Ready(Err(ComparisonFailure(String::new()))),
-                    None => Poll::Pending,
-                }
-            });
-            outcomes.push(outcome.await?);
-        }
-        Ok(outcomes)
-    }
-}
-
-type Checking =
-    Pin<Box<dyn Future<Output = Result<BTreeMap<String, CheckedTable>, ComparisonFailure>>>>;
-
-/// One node's check: what it has taken from its list, and how far it is.
-struct Checker {
-    at: usize,
-    taken: BTreeMap<Key, u64>,
-    checking: Checking,
-}
-
-impl Checker {
-    /// Begins a round with some of what a node has named.
-    fn begin(world: &Shared, at: usize, rng: &mut StdRng) -> Option<Checker> {
-        let suspects: Vec<(Key, u64)> = held(world).nodes[at]
-            .suspects
-            .iter()
-            .map(|(key, suspect)| (key.clone(), suspect.named))
-            .collect();
-        let all = rng.random_bool(0.5);
-        let taken: BTreeMap<Key, u64> = suspects
-            .into_iter()
-            .filter(|_| all || rng.random_bool(0.7))
-            .collect();
-        // Not everybody lists them in the same order.
-        let circle: Vec<usize> = {
-            let world = held(world);
-            let count = world.nodes.len();
-            let all = (at..count).chain(0..at);
-            all.filter(|node| !world.has_removed(at, *node)).collect()
-        };
-        let mut circled = circle.iter();
-        // Nothing can be said of any row while a member doesn't answer.
-        if taken.is_empty()
-            || circled.any(|node| held(world).is_gone(*node))
-            || !held(world).is_fenced()
-        {
-            return None;
-        }
-        let keys = BTreeMap::from([("t".to_owned(), taken.keys().cloned().collect())]);
-        let mesh = Mesh {
-            at,
-            circle,
-            world: Arc::clone(world),
-            looked_us: AtomicI64::new(0),
-        };
-        held(world).note(|| format!("{at} checks {:?}", taken.keys()));
-        let checking = Box::pin(async move { check(&mesh, &keys, true).await });
-        Some(Checker {
-            at,
-            taken,
-            checking,
-        })
-    }
-
-    /// Goes on a little. At the end what was equal leaves the list, unless it was named again.
-    fn go_on(&mut self, world: &Shared, tally: &mut Tally) -> bool {
-        let mut context = Context::from_waker(Waker::noop());
-        let Poll::Ready(rounds) = self.checking.as_mut().poll(&mut context) else {
-            return false;
-        };
-        let Ok(mut rounds) = rounds else {
-            // A call has failed: all is looked at again.
-            return true;
-        };
-        let round = rounds.remove("t").unwrap_or_default();
-        *tally.entry("rows repaired").or_default() += round.repaired.len() as u64;
-        *tally.entry("rows seen to be equal").or_default() += round.equal.len() as u64;
-        let mut world = held(world);
-        let at = self.at;
-        world.note(|| format!("{at} has checked: {round:?}"));
-        for rival in &round.rivals {
-            world.name(at, rival, None);
-        }
-        for (key, named) in &self.taken {
-            let suspect = world.nodes[at].suspects.get(key).copied();
-            let Some(suspect) = suspect.filter(|_| round.equal.contains(key)) else {
-                continue;
-            };
-            let age = suspect.ordered_us.map(|at_us| world.age(at_us));
-            let suspects = &mut world.nodes[at].suspects;
-            match fate(age, round.awaited.contains(key)) {
-                Fate::Goes if suspect.named <= *named => drop(suspects.remove(key)),
-                Fate::OrdersOver => suspects.get_mut(key).unwrap().ordered_us = None,
-                Fate::Goes | Fate::Stays => {}
-            }
-        }
-        true
-    }
 }
 
 struct Story {
@@ -556,15 +337,19 @@ fn last_write(
     }
 }
 
-/// Was the value of the unique column that this write brought written to another row later?
+/// Was the value of the unique column that this write brought written to another row later, or had its row lost it by then?
 fn overtaken(world: &World, key: &Key, newest: &Done) -> bool {
     let value = |one: &Done| one.content.and_then(value_of);
     let mut others = world.done.iter().filter(|(other, _)| *other != key);
-    value(newest).is_some()
-        && others.any(|(_, done)| {
-            let mut later = done.iter().filter(|one| one.stamp >= newest.stamp);
-            later.any(|one| value(one) == value(newest))
-        })
+    let had_lost = newest
+        .content
+        .is_some_and(|content| world.displaced.contains(&content));
+    had_lost
+        || value(newest).is_some()
+            && others.any(|(_, done)| {
+                let mut later = done.iter().filter(|one| one.stamp >= newest.stamp);
+                later.any(|one| value(one) == value(newest))
+            })
 }
 
 fn run(seed: u64, traced: bool, is_ordered: bool) -> Run {

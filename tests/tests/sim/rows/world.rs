@@ -2,6 +2,7 @@
 //! arrives (`apply`). With it they have causal order (`ordered`).
 
 mod apply;
+mod displace;
 mod ordered;
 mod parting;
 
@@ -9,8 +10,8 @@ use crate::seeds::Tally;
 pub use parting::{How, Parting};
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{
-    Content, Moment, OLDER_RIVAL, Repair, RepairOutcome, RowValues, Ruling, Seen, Stamp, Version,
-    judge,
+    ANY_VERSION, Content, Moment, OLDER_RIVAL, Repair, RepairOutcome, RowValues, Ruling, Seen,
+    Stamp, Version, judge,
 };
 use pgaa_core::verify::Key;
 use rand::rngs::SmallRng;
@@ -145,6 +146,8 @@ pub struct World {
     pub outcomes: BTreeMap<u64, RepairOutcome>,
     /// Which streams stand still at a value of the unique column that another row has.
     pub stuck: BTreeSet<(usize, usize)>,
+    /// The contents that were written to the loser of a collision after the decision, and went with it.
+    pub displaced: BTreeSet<i64>,
     /// A node that goes.
     pub parting: Option<Parting>,
     /// What must never happen, and did.
@@ -184,6 +187,7 @@ impl World {
             orders: Vec::new(),
             outcomes: BTreeMap::new(),
             stuck: BTreeSet::new(),
+            displaced: BTreeSet::new(),
             parting: None,
             wrong: None,
             tally: Tally::new(),
@@ -341,7 +345,7 @@ impl World {
         let row = self.nodes[at]
             .rows
             .get(key)
-            .filter(|row| row.token == *token)?;
+            .filter(|row| [row.token, ANY_VERSION].contains(token))?;
         let text = row.content.to_string();
         let values = RowValues::from([("v".to_owned(), Some(text))]);
         Some(Content::Values(values))
@@ -422,7 +426,9 @@ impl World {
     /// A row that goes because another has its value is the older one, of versions that both had it.
     fn scrutinise_rival(&mut self, at: usize, repair: &Repair) {
         let row = self.nodes[at].rows.get(&repair.key).copied();
-        let Some(row) = row.filter(|_| repair.rule == OLDER_RIVAL) else {
+        let Some(row) =
+            row.filter(|row| repair.rule == OLDER_RIVAL && !self.displaced.contains(&row.content))
+        else {
             return;
         };
         let value = |one: &Done| one.content.and_then(value_of);
@@ -491,6 +497,13 @@ impl World {
 
     /// A node repairs a row, if it still is what was seen.
     fn repair(&mut self, at: usize, repair: &Repair) -> RepairOutcome {
+        if let Some(collision) = repair
+            .collision
+            .as_ref()
+            .filter(|it| it.replacement.is_some())
+        {
+            return self.displace(at, repair, collision);
+        }
         let held = self.nodes[at].rows.get(&repair.key).map(|row| row.token);
         if held != repair.seen {
             return RepairOutcome::Raced;

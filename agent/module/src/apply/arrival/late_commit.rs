@@ -1,7 +1,7 @@
 //! Holds the changes of a former home's transaction, so that all or none of them are applied: see `docs/design/late-commits.md`.
 
-use super::protocol::RowChange;
 use crate::apply::order;
+use crate::apply::transaction::{self, Change, LateCommit, Lateness};
 use crate::mesh::own_function::{call_with, find_own_function, own_function};
 use crate::mesh::{origins, schema_version, worker};
 use crate::pg::scratch::Scratch;
@@ -15,51 +15,34 @@ use std::ffi::CStr;
 /// How long another node waits for the home to judge first. An election waits 3 s for a stream.
 const HOME_FIRST_MS: i64 = 2000;
 
-#[derive(Clone, Copy)]
-enum Transaction {
-    /// It has changed no table of users yet.
-    Unknown,
-    Ordinary,
-    /// Its author is the latest home.
-    OfHome,
-    Late(LateCommit),
-}
-
-#[derive(Clone, Copy)]
-struct LateCommit {
-    author: i64,
-    commit_lsn: i64,
-    /// The origin of the latest home.
-    home: u16,
-    held: i64,
-}
-
 thread_local! {
-    static TRANSACTION: Cell<Transaction> = const { Cell::new(Transaction::Unknown) };
     /// What an origin's transactions are until the next term begins, with the count of invalidations when that was read.
-    static SETTLED: Cell<Option<((u16, u64), Transaction)>> = const { Cell::new(None) };
+    static SETTLED: Cell<Option<((u16, u64), Lateness)>> = const { Cell::new(None) };
     /// Has the home failed to judge an earlier one of these late commits in time?
     static IS_HOME_SILENT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Is the current transaction late? Call it before it locks a table of users.
 pub fn is_late() -> bool {
-    if let Transaction::Unknown = TRANSACTION.get() {
-        TRANSACTION.set(classify().unwrap_or(Transaction::Ordinary));
+    if let Lateness::Unknown = lateness() {
+        set_lateness(classify().unwrap_or(Lateness::Ordinary));
     }
-    matches!(TRANSACTION.get(), Transaction::Late(_))
+    matches!(lateness(), Lateness::Late(_))
 }
 
-/// Is the one writer the author of the current transaction? Then a row that it had not seen is of a late commit.
-pub fn is_of_home() -> bool {
-    matches!(TRANSACTION.get(), Transaction::OfHome)
+fn lateness() -> Lateness {
+    transaction::with(|current| current.lateness)
 }
 
-fn classify() -> Option<Transaction> {
+fn set_lateness(lateness: Lateness) {
+    transaction::with(|current| current.lateness = lateness);
+}
+
+fn classify() -> Option<Lateness> {
     let authorship = order::authorship().filter(|_| home::has_one_writer())?;
     let function = find_own_function(c"home_for", &[OIDOID])?;
     // The next term begins after this transaction.
-    super::late::lock(c"pgaa.home_term");
+    super::route::lock(c"pgaa.home_term");
     let origin = worker::remote_commit().origin;
     let now = (origin, schema_version::invalidations());
     if let Some((_, known)) = SETTLED.get().filter(|(read_at, _)| *read_at == now) {
@@ -68,10 +51,10 @@ fn classify() -> Option<Transaction> {
     // SAFETY: the function takes an OID, and returns one.
     let home = unsafe { call_with(function, &[u32::from(origin).into()]) };
     let settled = match home.map(|home| home.value() as u16) {
-        None => Transaction::Ordinary,
-        Some(home) if home == origin => Transaction::OfHome,
+        None => Lateness::Ordinary,
+        Some(home) if home == origin => Lateness::OfHome,
         Some(home) => {
-            return Some(Transaction::Late(LateCommit {
+            return Some(Lateness::Late(LateCommit {
                 author: origins::by_number(origin)?.node.into(),
                 commit_lsn: authorship.commit_lsn.cast_signed(),
                 home,
@@ -85,18 +68,18 @@ fn classify() -> Option<Transaction> {
 }
 
 /// Holds a change of a transaction that [`is_late`]. `steps` are the schema changes that it was written without.
-pub fn hold(table: &CStr, steps: Option<&CStr>, change: RowChange) {
-    let Transaction::Late(mut commit) = TRANSACTION.get() else {
+pub fn hold(steps: Option<&CStr>, change: Change) {
+    let Lateness::Late(mut commit) = lateness() else {
         return;
     };
     commit.held += 1;
-    TRANSACTION.set(Transaction::Late(commit));
+    set_lateness(Lateness::Late(commit));
     let (types, arguments): (Vec<_>, Vec<_>) = [
         (INT8OID, commit.author.into()),
         (INT8OID, commit.commit_lsn.into()),
         (TIMESTAMPTZOID, worker::remote_commit().at.into()),
         (INT8OID, commit.held.into()),
-        (TEXTOID, text(table)),
+        (TEXTOID, text(&change.table)),
         (TEXTOID, text(steps.unwrap_or_default())),
         (TEXTARRAYOID, encode(&change.old.unwrap_or_default())),
         (TEXTARRAYOID, encode(&change.new.unwrap_or_default())),
@@ -110,20 +93,16 @@ pub fn hold(table: &CStr, steps: Option<&CStr>, change: RowChange) {
 /// A schema change can't be withdrawn. So the changes before it are applied, and those behind it aren't held.
 pub fn release() {
     if is_late()
-        && let Transaction::Late(commit) = TRANSACTION.replace(Transaction::Ordinary)
+        && let Lateness::Late(commit) = lateness()
     {
+        set_lateness(Lateness::Ordinary);
         judge(commit, true);
     }
 }
 
-/// Call it when a transaction begins.
-pub fn begin() {
-    TRANSACTION.set(Transaction::Unknown);
-}
-
 /// Call it before pglogical commits.
 pub fn finish() {
-    if let Transaction::Late(commit) = TRANSACTION.get() {
+    if let Lateness::Late(commit) = lateness() {
         // With the same rows as the home had, this node comes to the same result.
         if commit.home != 0 && !IS_HOME_SILENT.get() {
             IS_HOME_SILENT.set(!order::await_dependant(HOME_FIRST_MS));

@@ -1,6 +1,7 @@
 //! Stands between pglogical and its connection to the provider.
 
 use crate::apply::continuity::{self, Feedback};
+use crate::apply::transaction;
 use crate::mesh::wire::PAYLOAD;
 use pgrx::pg_guard;
 use std::ffi::{CStr, c_int, c_void};
@@ -36,6 +37,7 @@ unsafe extern "C-unwind" fn next_message(
     buffer: *mut *mut u8,
     is_async: c_int,
 ) -> c_int {
+    transaction::with(|current| current.step = None);
     // SAFETY: passes the call on.
     let length = unsafe { GET_COPY_DATA.map_or(-2, |next| next(connection, buffer, is_async)) };
     if length > 0 {

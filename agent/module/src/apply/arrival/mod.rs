@@ -1,67 +1,126 @@
-//! Adapts how pglogical reads a row in the mesh's apply workers: see `docs/design/server-module.md`.
+//! Reads each message of the stream before pglogical does, and takes the rows of users out of it.
 //!
-//! A row that was written before a schema change can meet a relation that pglogical doesn't expect. It has no hook there,
-//! so some of its calls into libpq and PostgreSQL lead here instead.
+//! pglogical has no hook for that, so its calls into libpq lead here. It still applies the rows of our own tables, and commits.
 
-mod domains;
-pub mod late;
-pub mod late_commit;
+pub mod domains;
+mod late_commit;
 mod libpq;
-pub mod protocol;
+mod protocol;
+pub mod route;
 mod unreadable;
 
-use super::order;
+use super::transaction::{self, ApplyTransaction, Change, Step, TableName};
+use super::{continuity, failure, guard, order};
+use crate::mesh::json;
 use crate::mesh::mark::Mark;
 use crate::mesh::own_function::{call_with, find_own_function};
-use crate::mesh::wire::MARK;
-use crate::pg::Relation;
-use pgrx::pg_sys::{self, Datum, Oid, RangeVar};
-use pgrx::{PgSqlErrorCode, pg_guard};
-use std::ffi::{c_char, c_int, c_long};
-use std::ptr::null_mut;
+use crate::mesh::wire::{MARK, SCHEMA_VERSION};
+use crate::pg::patch;
+use crate::pg::scratch::Scratch;
+use crate::rows::cache::{CHECKED, cached};
+use crate::rows::{RowText, decode};
+use crate::session::mesh_settings;
+use pgrx::pg_sys;
+use protocol::{Reader, RemoteTable, RowChange};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ffi::{CStr, CString, c_long};
+use std::rc::Rc;
 
-// Not pgrx's wrappers, which have other addresses and would raise errors again without their context.
+/// The columns of `pgaa.schema_change` that give a change its place among the others.
+const ORDERING: [&CStr; 5] = [c"node", c"number", c"term", c"after", c"known"];
+
+// Not pgrx's wrapper, which has another address.
 unsafe extern "C-unwind" {
-    fn table_openrv(name: *const RangeVar, lock: pg_sys::LOCKMODE) -> pg_sys::Relation;
-    fn build_column_default(table: &Relation, column: c_int) -> *mut pg_sys::Node;
-    fn OidInputFunctionCall(function: Oid, text: *mut c_char, kind: Oid, modifier: i32) -> Datum;
     fn pg_usleep(microseconds: c_long);
-    fn ExecOpenIndices(target: *mut pg_sys::ResultRelInfo, is_speculative: bool);
+}
+
+thread_local! {
+    /// By the provider's number.
+    static TABLES: RefCell<BTreeMap<usize, (TableName, Rc<RemoteTable>)>> = RefCell::default();
+}
+
+/// The functions that pglogical imports, each with its replacement.
+fn redirections() -> impl Iterator<Item = (*const (), *const ())> {
+    libpq::replacements()
+        .into_iter()
+        .chain([(pg_usleep as _, skip_apply_delay as _)])
+}
+
+/// Raises an error unless [`install`] will work. Call it once all libraries are loaded.
+pub fn check_pglogical() {
+    if patch::is_pglogical_loaded() {
+        redirections().for_each(|(function, _)| require(patch::find_import(function).map(drop)));
+    }
 }
 
 /// Call it once, before the worker's first change.
 pub fn install() {
     domains::install();
-    crate::apply::continuity::install();
-    let calls: [(*const (), *const ()); 5] = [
-        (table_openrv as _, open_table as _),
-        (build_column_default as _, column_default as _),
-        (OidInputFunctionCall as _, read_value as _),
-        (ExecOpenIndices as _, open_indexes as _),
-        (pg_usleep as _, skip_apply_delay as _),
-    ];
-    for (function, replacement) in calls.into_iter().chain(libpq::replacements()) {
+    continuity::install();
+    for (function, replacement) in redirections() {
         // SAFETY: each replacement has the signature of its function.
-        if let Err(error) = unsafe { crate::pg::patch::redirect(function, replacement) } {
-            pgrx::error!("pgaa's server module doesn't support this build of pglogical: {error}");
-        }
+        require(unsafe { patch::redirect(function, replacement) });
     }
 }
 
+fn require(outcome: std::io::Result<()>) {
+    if let Err(error) = outcome {
+        pgrx::error!("pgaa's server module doesn't support this build of pglogical: {error}");
+    }
+}
+
+/// pglogical sleeps only for a subscription's `apply_delay`, which the mesh never sets. But it reads that value from an unpinned
+/// buffer, so it gets garbage once the page has been pruned, and stores the garbage when it alters the subscription.
+extern "C-unwind" fn skip_apply_delay(_microseconds: c_long) {}
+
 /// Returns whether the module has applied one of pglogical's messages itself.
 fn take(message: &[u8]) -> bool {
-    if message.starts_with(b"B") {
-        crate::session::mesh_settings::reload_if_asked();
-        late_commit::begin();
-    } else if message.starts_with(b"C") {
-        late_commit::finish();
+    if take_mark(message) || unreadable::take(message) {
+        return true;
     }
-    take_mark(message) || unreadable::take(message) || late::take(message)
+    let mut reader = Reader(message);
+    match (message.first(), message.strip_prefix(SCHEMA_VERSION)) {
+        (_, Some(version)) => route::set_provider_version(version),
+        (Some(b'B'), _) => begin(reader.begin().unwrap_or_default()),
+        (Some(b'R'), _) => _ = describe(reader),
+        (Some(b'I' | b'U' | b'D'), _) => {
+            // SAFETY: the result is a boolean.
+            return unsafe { Scratch::new(c"pgaa arrival").run(|| take_row(reader)) };
+        }
+        (Some(b'C'), _) => commit(),
+        _ => {}
+    }
+    false
+}
+
+fn begin((commit_lsn, xid): (u64, u32)) {
+    mesh_settings::reload_if_asked();
+    let failures = failure::count(commit_lsn);
+    transaction::with(|current| {
+        *current = ApplyTransaction {
+            commit_lsn,
+            xid,
+            failures,
+            ..ApplyTransaction::default()
+        }
+    });
+}
+
+fn commit() {
+    guard::flush(true);
+    transaction::with(|current| {
+        current.step = Some(Step {
+            action: "COMMIT",
+            table: None,
+        })
+    });
+    late_commit::finish();
 }
 
 /// Returns whether the message was a mark.
 fn take_mark(message: &[u8]) -> bool {
-    let Some(mut values) = message.strip_prefix(MARK).map(protocol::Reader) else {
+    let Some(mut values) = message.strip_prefix(MARK).map(Reader) else {
         return false;
     };
     let Some(mark) = values
@@ -74,84 +133,127 @@ fn take_mark(message: &[u8]) -> bool {
     true
 }
 
-/// pglogical sleeps only for a subscription's `apply_delay`, which the mesh never sets. But it reads that value from an unpinned
-/// buffer, so it gets garbage once the page has been pruned, and stores the garbage when it alters the subscription.
-extern "C-unwind" fn skip_apply_delay(_microseconds: c_long) {}
+fn describe(mut reader: Reader) -> Option<()> {
+    let ((_, number), table) = (reader.header()?, reader.table()?);
+    // SAFETY: both names are terminated, and the result is copied.
+    let name = unsafe {
+        CStr::from_ptr(pg_sys::quote_qualified_identifier(
+            table.schema.as_ptr(),
+            table.name.as_ptr(),
+        ))
+    }
+    .into();
+    TABLES.with_borrow_mut(|tables| tables.insert(number, (name, table.into())));
+    Some(())
+}
 
-/// pglogical searches every unique index for a conflict. One that is being built or dropped concurrently is empty or stale.
-unsafe extern "C-unwind" fn open_indexes(target: *mut pg_sys::ResultRelInfo, is_speculative: bool) {
-    // SAFETY: passes the call on, which describes each index. This frame owns nothing, so an error may jump over it.
-    unsafe {
-        ExecOpenIndices(target, is_speculative);
-        for place in 0..(*target).ri_NumIndices as usize {
-            let index = *(*target).ri_IndexRelationInfo.add(place);
-            (*index).ii_Unique &= (*index).ii_ReadyForInserts;
-        }
+fn take_row(mut reader: Reader) -> bool {
+    let known = |(kind, number)| {
+        Some((
+            kind,
+            TABLES.with_borrow(|tables| tables.get(&number).cloned())?,
+        ))
+    };
+    let Some((kind, (name, table))) = reader.header().and_then(known) else {
+        pgrx::error!("the provider has sent a row of a table that it has not described");
+    };
+    // Its queue commits in the middle of a transaction, unless it has begun that itself.
+    if *table.schema == *c"pglogical" {
+        guard::flush(false);
+        return false;
+    }
+    transaction::open();
+    let mut read = || {
+        reader
+            .change(kind, &table)
+            .unwrap_or_else(|| pgrx::error!("the provider has sent a row that is not in text"))
+    };
+    if *table.schema != *c"pgaa" {
+        let RowChange { old, new } = read();
+        route::receive(Change {
+            table: name,
+            oid: pg_sys::InvalidOid,
+            is_message: false,
+            old,
+            new,
+        });
+    } else if *table.name == *c"row_change" {
+        route::receive(unwrap_message(read().new.unwrap_or_default()));
+    } else {
+        let is_schema_change = kind == b'I' && *table.name == *c"schema_change";
+        precede_own_row(kind, name, is_schema_change.then(|| read().new).flatten());
+        return false;
+    }
+    true
+}
+
+/// The change in a row of `pgaa.row_change`. An empty old row stands for an insert, unless the table has no columns.
+fn unwrap_message(message: RowText) -> Change {
+    let value = |name: &CStr| message.iter().find(|(it, _)| **it == *name)?.1.as_deref();
+    // SAFETY: array_in() raises an error unless the text is an array, and returns a text[].
+    let parse = |text: &CStr| unsafe {
+        decode(pg_sys::OidInputFunctionCall(
+            pg_sys::F_ARRAY_IN.into(),
+            text.as_ptr().cast_mut(),
+            pg_sys::TEXTOID,
+            -1,
+        ))
+    };
+    let (Some(table), Some(old), new) = (
+        value(c"relation"),
+        value(c"old_row").map(parse),
+        value(c"new_row").map(parse),
+    ) else {
+        pgrx::error!("a replicated change has no table or no old row");
+    };
+    let is_insert = old.is_empty() && new.as_ref().is_some_and(|new| !new.is_empty());
+    Change {
+        table: table.into(),
+        oid: pg_sys::InvalidOid,
+        is_message: true,
+        old: (!is_insert).then_some(old),
+        new,
     }
 }
 
-/// pglogical looks a name up again after each change of its relation.
-unsafe extern "C-unwind" fn open_table(
-    name: *const RangeVar,
-    lock: pg_sys::LOCKMODE,
-) -> pg_sys::Relation {
-    // SAFETY: passes the call on, which opens the relation. This frame owns nothing, so an error may jump over it.
-    let relation = unsafe { Relation::from_ptr(table_openrv(name, lock)) };
-    if !relation.is_ordinary_table() {
-        refuse(relation);
+/// Prepares for pglogical to apply a row of one of our own tables, whose trigger may change any other.
+fn precede_own_row(kind: u8, table: TableName, schema_change: Option<RowText>) {
+    guard::flush(false);
+    let action = match kind {
+        b'I' => "INSERT",
+        b'U' => "UPDATE",
+        _ => "DELETE",
+    };
+    transaction::with(|current| {
+        current.step = Some(Step {
+            action,
+            table: Some(table.clone()),
+        });
+        current.direct.clear();
+    });
+    if let Some(row) = schema_change {
+        let ordering = row
+            .iter()
+            .filter(|(name, _)| ORDERING.contains(&name.as_c_str()));
+        let text = |value: &Option<CString>| {
+            value
+                .as_ref()
+                .map_or_else(json::null, |it| json::text(it.as_bytes()))
+        };
+        let change = json::object(ordering.map(|(name, value)| (name.as_bytes(), text(value))));
+        transaction::with(|current| current.schema_change = Some(change));
+        late_commit::release();
     }
-    require_triggers(relation);
-    relation.as_ptr()
+    require_triggers(&table);
 }
 
 /// Without its triggers a table of ours would store a message instead of applying it.
-#[pg_guard]
-extern "C-unwind" fn require_triggers(table: &Relation) {
-    if table.schema() == crate::mesh::worker::own_schema()
-        && let Some(function) = find_own_function(c"require_objects", &[pg_sys::OIDOID])
-    {
+fn require_triggers(table: &CStr) {
+    let oid = route::lock(table);
+    cached(&CHECKED, oid, || {
+        let function = find_own_function(c"require_objects", &[pg_sys::OIDOID])?;
         // SAFETY: the function takes an OID.
-        unsafe { call_with(function, &[table.oid().into()]) };
-    }
-}
-
-#[pg_guard]
-extern "C-unwind" fn refuse(relation: &Relation) {
-    let name = relation.quoted_name();
-    pgrx::ereport!(
-        ERROR,
-        PgSqlErrorCode::ERRCODE_UNDEFINED_TABLE,
-        format!(
-            "{} is no longer an ordinary table",
-            String::from_utf8_lossy(&name)
-        )
-    );
-}
-
-/// pglogical evaluates the default of a missing column without a row, which a generated column needs. The column stays
-/// null until the row check compares the late rows.
-unsafe extern "C-unwind" fn column_default(table: &Relation, column: c_int) -> *mut pg_sys::Node {
-    match is_generated(table, column) {
-        true => null_mut(),
-        // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
-        false => unsafe { build_column_default(table, column) },
-    }
-}
-
-#[pg_guard]
-extern "C-unwind" fn is_generated(table: &Relation, column: c_int) -> bool {
-    let columns = table.columns();
-    let column = columns.get(column as usize - 1);
-    column.is_some_and(|column| column.attgenerated != 0)
-}
-
-unsafe extern "C-unwind" fn read_value(
-    function: Oid,
-    text: *mut c_char,
-    kind: Oid,
-    modifier: i32,
-) -> Datum {
-    domains::skip_unvalidated_checks();
-    // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
-    unsafe { OidInputFunctionCall(function, text, kind, modifier) }
+        unsafe { call_with(function, &[oid.into()]) };
+        Some(())
+    });
 }

@@ -46,6 +46,13 @@ impl Reader<'_> {
         (self.byte()? == b't').then(|| self.text(4))?
     }
 
+    /// Of a `BEGIN`: where the commit record begins in the provider's WAL, and the transaction's ID there.
+    pub fn begin(&mut self) -> Option<(u64, u32)> {
+        let (_kind_and_flags, commit_lsn, _time) =
+            (self.number(2)?, self.number(8)?, self.number(8)?);
+        Some((commit_lsn as u64, self.number(4)? as u32))
+    }
+
     /// The kind of the message, and the provider's number of the table if it is about one.
     pub fn header(&mut self) -> Option<(u8, usize)> {
         let (kind, _flags) = (self.byte()?, self.byte()?);

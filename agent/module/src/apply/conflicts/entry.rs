@@ -1,11 +1,13 @@
 //! The entries that `pgaa.record_conflicts()` takes. Needs a transaction.
 
-use super::message;
 use crate::apply::order;
+use crate::apply::refusal::Reason;
+use crate::apply::transaction::{self, Change};
 use crate::mesh::json::{self, Json};
-use crate::mesh::rule::{Action, Age, Commit, Verdict};
+use crate::mesh::rule::{Action, Age, Verdict};
 use crate::mesh::worker;
 use crate::pg::Row;
+use crate::rows::RowText;
 use crate::rows::shape::{Column, Shape, Value};
 
 /// A recorded row has its key, and the other values that fit into so many bytes.
@@ -14,34 +16,28 @@ const ROW_BYTES_MAX: usize = 64 << 10;
 /// The same for the copy from which the agent can write a discarded row again.
 const OLDER_ROW_BYTES_MAX: usize = 16 << 20;
 
+/// The same for each row of a refused change. The whole entry must stay below the limit of a text.
+const REFUSED_ROW_BYTES_MAX: usize = 64 << 20;
+
+/// Of the row in the detail of a collision.
+const RIVAL_BYTES_MAX: usize = 200;
+
+const NOT_SHOWN: &[u8] = b"(not shown)";
+
 type Fields = Vec<(&'static str, Json)>;
 
 /// The transaction that is being applied, as its author knows it.
-#[derive(Clone, Copy)]
-pub struct Remote {
-    pub commit: Commit,
-    place: Option<(u64, u32)>,
-}
-
-impl Remote {
-    /// `context` is that of pglogical's errors.
-    pub fn current(context: &[u8]) -> Remote {
-        let marked = order::authorship().map(|it| (it.commit_lsn, it.xid));
-        Remote {
-            commit: worker::remote_commit(),
-            place: marked.or_else(|| message::context(context).map(|it| (it.lsn, it.xid))),
-        }
-    }
-
-    fn fields(self, shape: &Shape) -> Fields {
-        let mut fields = names(shape);
-        fields.push(("origin", json::plain(self.commit.origin)));
-        fields.push(("remote_us", json::time(self.commit.at)));
-        if let Some((lsn, xid)) = self.place {
-            fields.extend([("lsn", json::lsn(lsn)), ("xid", json::plain(xid))]);
-        }
-        fields
-    }
+fn author() -> Fields {
+    let marked = order::authorship().map(|it| (it.commit_lsn, it.xid));
+    let (lsn, xid) =
+        marked.unwrap_or_else(|| transaction::with(|current| (current.commit_lsn, current.xid)));
+    let commit = worker::remote_commit();
+    vec![
+        ("origin", json::plain(commit.origin)),
+        ("remote_us", json::time(commit.at)),
+        ("lsn", json::lsn(lsn)),
+        ("xid", json::plain(xid)),
+    ]
 }
 
 /// A change that has met a row.
@@ -61,17 +57,16 @@ pub struct Meeting<'a> {
 pub fn meeting(meeting: &Meeting<'_>) -> Json {
     let Meeting { local, verdict, .. } = *meeting;
     let shape = Shape::of(local.table());
-    let author = Remote::current(&worker::context());
     let here = local.values(&shape, ROW_BYTES_MAX, true);
     let there = meeting
         .remote
         .map(|row| row.values(&shape, ROW_BYTES_MAX, false));
     // The update that was discarded may have had large values that this node's version lacks.
-    let skipped =
-        (!verdict.applies && meeting.action == Action::Update).then_some(author.commit.at);
+    let skipped = (!verdict.applies && meeting.action == Action::Update)
+        .then_some(worker::remote_commit().at);
     let rows = [Some(&here), there.as_ref()].into_iter().flatten();
-    let queued = rows.map(|row| suspect(&shape, Some(row.as_slice()), skipped));
-    let mut fields = author.fields(&shape);
+    let queued = rows.map(|row| suspect(&shape.quoted, key(&shape, row), skipped, None));
+    let mut fields = [names(&shape), author()].concat();
     if verdict.is_queued {
         fields.push(("suspects", json::array(queued)));
     }
@@ -115,64 +110,120 @@ pub fn meeting(meeting: &Meeting<'_>) -> Json {
     json::object(fields)
 }
 
-/// A change that has found no row. `values` are `Err` with pglogical's text if that has no certain reading.
-pub fn missing(
-    action: Action,
-    author: Remote,
-    shape: &Shape,
-    values: Result<&[Value], &[u8]>,
-) -> Json {
-    let mut fields = author.fields(shape);
-    let shown = match (values, action) {
-        (Ok(values), Action::Delete) => key_row(shape, values),
-        (Ok(values), _) => row(shape, values),
-        (Err(text), _) => json::text(text),
-    };
-    fields.extend(values.iter().flat_map(|values| identity(shape, values)));
-    fields.extend(missing_fields(action));
-    fields.extend([
-        ("index", json::text(&shape.index)),
-        ("remote_tuple", shown),
-        ("suspects", json::array([suspect(shape, values.ok(), None)])),
-    ]);
-    json::object(fields)
-}
-
-/// The same for a row that the module has itself.
-pub fn missing_row(action: Action, remote: Row) -> Json {
+/// A change that has found no row.
+pub fn missing(action: Action, remote: Row) -> Json {
     let shape = Shape::of(remote.table());
-    let author = Remote::current(&worker::context());
     let values = remote.values(&shape, ROW_BYTES_MAX, false);
-    missing(action, author, &shape, Ok(&values))
-}
-
-fn missing_fields(action: Action) -> Fields {
-    let kind = match action {
-        Action::Delete => "delete_missing",
-        Action::Insert | Action::Update => "update_missing",
+    let (kind, shown) = match action {
+        Action::Delete => ("delete_missing", key_row(&shape, &values)),
+        Action::Insert | Action::Update => ("update_missing", row(&shape, &values)),
     };
-    vec![
+    let fields = vec![
         ("kind", json::text(kind)),
         ("resolution", json::text("skip")),
         ("concurrent", json::plain(true)),
         ("local_origin", json::plain(0)),
-    ]
+        ("index", json::text(&shape.index)),
+        ("remote_tuple", shown),
+        (
+            "suspects",
+            json::array([suspect(&shape.quoted, key(&shape, &values), None, None)]),
+        ),
+    ];
+    json::object([names(&shape), author(), identity(&shape, &values), fields].concat())
 }
 
-/// The values in pglogical's text of a row.
-pub fn parse(shape: &Shape, text: &[u8]) -> Option<Vec<Value>> {
-    let header = |it: &Column| [&it.name[..], b"[", &it.type_name, b"]:"].concat();
-    let headers: Vec<_> = shape.columns.iter().map(header).collect();
-    let value = |text: &[u8]| match (text, message::beginning(text)) {
-        (b"(null)", _) => Value::Null,
-        (_, Some(beginning)) => Value::Cut(beginning.to_vec()),
-        (_, None) => Value::Text(text.to_vec()),
+/// A change that was not written. Its texts may not fit the table, so they are not parsed.
+pub fn refused(change: &Change, shape: Option<&Shape>, reason: &Reason) -> Json {
+    let values = |row: &Option<RowText>| Some(sent_values(shape?, row.as_ref()?));
+    let (old, new) = (values(&change.old), values(&change.new));
+    let [old_key, new_key] = [&old, &new].map(|values| key(shape?, values.as_ref()?));
+    let (table, at) = (change.table.to_bytes(), Some(worker::remote_commit().at));
+    let mut suspects = Vec::new();
+    if change.old.is_some() && (change.new.is_none() || old_key != new_key) {
+        suspects.push(suspect(table, old_key, at, at));
+    }
+    suspects.extend(
+        change
+            .new
+            .is_some()
+            .then(|| suspect(table, new_key, at, None)),
+    );
+    let mut fields = vec![
+        ("quoted", json::text(table)),
+        ("kind", json::text("skipped_change")),
+        ("resolution", json::text("skip")),
+        ("sqlstate", json::text(reason.sqlstate())),
+        ("message", json::text(&reason.message)),
+        ("detail", json::text(&reason.detail)),
+        ("suspects", json::array(suspects)),
+    ];
+    fields.extend(
+        change
+            .new
+            .as_ref()
+            .or(change.old.as_ref())
+            .map(|row| ("remote_tuple", sent_row(row))),
+    );
+    // The old values identify a row without a key, and give the increments of a merged one.
+    let is_needed = |_: &&RowText| change.is_message && change.new.is_some();
+    fields.extend(
+        change
+            .old
+            .as_ref()
+            .filter(is_needed)
+            .map(|row| ("local_tuple", sent_row(row))),
+    );
+    fields.extend(
+        shape
+            .zip(new.or(old))
+            .iter()
+            .flat_map(|(shape, values)| identity(shape, values)),
+    );
+    json::object([author(), fields].concat())
+}
+
+/// The key's values in the places of the table's columns.
+fn sent_values(shape: &Shape, row: &RowText) -> Vec<Value> {
+    let value = |(place, column): (usize, &Column)| {
+        let sent = row
+            .iter()
+            .find(|(name, _)| shape.key.contains(&place) && name.as_bytes() == column.name);
+        sent.and_then(|(_, text)| text.as_ref())
+            .map_or(Value::Null, |text| Value::Text(text.as_bytes().to_vec()))
     };
-    Some(
-        message::values(text, &headers)?
-            .into_iter()
-            .map(value)
-            .collect(),
+    shape.columns.iter().enumerate().map(value).collect()
+}
+
+fn sent_row(row: &RowText) -> Json {
+    let mut left = REFUSED_ROW_BYTES_MAX;
+    let mut value = |text: &[u8]| match left.checked_sub(text.len()) {
+        Some(rest) => {
+            left = rest;
+            json::text(text)
+        }
+        None => json::text(NOT_SHOWN),
+    };
+    json::object(row.iter().map(|(name, text)| {
+        (
+            name.as_bytes(),
+            text.as_ref()
+                .map_or_else(json::null, |text| value(text.as_bytes())),
+        )
+    }))
+}
+
+/// The detail of a collision with this row.
+pub fn describe_rival(rival: Row) -> String {
+    let shape = Shape::of(rival.table());
+    let values = rival.values(&shape, RIVAL_BYTES_MAX, false);
+    let texts: Vec<_> = values
+        .iter()
+        .map(|value| shown(value).unwrap_or(b"null".to_vec()))
+        .collect();
+    format!(
+        "The other row contains ({}).",
+        String::from_utf8_lossy(&texts.join(&b", "[..]))
     )
 }
 
@@ -180,21 +231,14 @@ pub fn parse(shape: &Shape, text: &[u8]) -> Option<Vec<Value>> {
 pub fn queued<'a>(rows: impl Iterator<Item = Row<'a>>) -> Json {
     let one = |row: Row| {
         let shape = Shape::of(row.table());
-        suspect(&shape, Some(&row.values(&shape, 0, false)), None)
+        suspect(
+            &shape.quoted,
+            key(&shape, &row.values(&shape, 0, false)),
+            None,
+            None,
+        )
     };
     json::object([("suspects", json::array(rows.map(one)))])
-}
-
-/// Queues a whole table. `missing` counts changes that have found no row, and aren't recorded one by one.
-pub fn whole_table(shape: &Shape, origin: u16, missing: Option<(Action, u64)>) -> Json {
-    let mut fields = names(shape);
-    fields.push(("origin", json::plain(origin)));
-    fields.push(("suspects", json::array([suspect(shape, None, None)])));
-    if let Some((action, count)) = missing {
-        fields.extend(missing_fields(action));
-        fields.push(("amount", json::plain(count)));
-    }
-    json::object(fields)
 }
 
 /// Counts updates whose authors had the rows.
@@ -220,7 +264,7 @@ fn names(shape: &Shape) -> Fields {
 
 /// The key for people, `id=5, part=x...`, and for the agent.
 fn identity(shape: &Shape, values: &[Value]) -> Fields {
-    let Some((key, _)) = key(shape, values) else {
+    let Some(key) = key(shape, values) else {
         return Vec::new();
     };
     let part = |place: &usize| {
@@ -234,32 +278,26 @@ fn identity(shape: &Shape, values: &[Value]) -> Fields {
     ]
 }
 
-/// The values of a row's key, and whether one of them is only a beginning.
-fn key(shape: &Shape, values: &[Value]) -> Option<(Json, bool)> {
-    let (mut parts, mut is_cut) = (Vec::new(), false);
-    for place in &shape.key {
-        parts.push(json::text(match values.get(*place)? {
-            Value::Text(text) => text,
-            Value::Cut(text) => {
-                is_cut = true;
-                message::before_timestamp(text, &shape.columns[*place].type_name)
-            }
-            Value::Null | Value::Unchanged | Value::TooLarge => return None,
-        }));
-    }
-    (!parts.is_empty()).then(|| (json::array(parts), is_cut))
+/// `None` unless the row has all values of a key.
+fn key(shape: &Shape, values: &[Value]) -> Option<Json> {
+    let part = |place: &usize| match values.get(*place)? {
+        Value::Text(text) => Some(json::text(text)),
+        Value::Null | Value::Unchanged | Value::TooLarge => None,
+    };
+    let parts: Vec<_> = shape.key.iter().map(part).collect::<Option<_>>()?;
+    (!parts.is_empty()).then(|| json::array(parts))
 }
 
-/// As `suspects_name.sql` takes it. Without a key it stands for the whole table.
-fn suspect(shape: &Shape, values: Option<&[Value]>, skipped: Option<i64>) -> Json {
-    let key = values.and_then(|values| key(shape, values));
-    let (key, is_cut) = key.unwrap_or((json::array([]), true));
+/// As `suspects_name.sql` takes it. Without a key it stands for the whole table. The times are those of a change that this
+/// node has not written, and of such a delete.
+fn suspect(table: &[u8], key: Option<Json>, skipped: Option<i64>, deleted: Option<i64>) -> Json {
     json::object([
-        ("table", json::text(&shape.quoted)),
-        ("key", key),
-        ("cut", json::plain(is_cut)),
+        ("table", json::text(table)),
+        ("cut", json::plain(key.is_none())),
+        ("key", key.unwrap_or_else(|| json::array([]))),
         ("by", json::text("conflict")),
         ("skipped_us", skipped.map_or_else(json::null, json::time)),
+        ("deleted_us", deleted.map_or_else(json::null, json::time)),
     ])
 }
 
@@ -267,9 +305,8 @@ fn shown(value: &Value) -> Option<Vec<u8>> {
     Some(match value {
         Value::Null => return None,
         Value::Text(text) => text.clone(),
-        Value::Cut(text) => [text, &b"..."[..]].concat(),
         Value::Unchanged => b"(unchanged)".to_vec(),
-        Value::TooLarge => b"(not shown)".to_vec(),
+        Value::TooLarge => NOT_SHOWN.to_vec(),
     })
 }
 

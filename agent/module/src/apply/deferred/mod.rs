@@ -56,7 +56,7 @@ fn indexes(table: &Relation) -> impl Iterator<Item = OpenRelation> {
         .map(|index| OpenRelation::index(index, LOCK).keep_lock())
 }
 
-/// Inserts as the access method does, but reports no possible violation: pglogical would fail on that.
+/// Inserts as the access method does, but reports no possible violation: its check would be a trigger.
 unsafe extern "C-unwind" fn insert(
     index: pg_sys::Relation,
     values: *mut pg_sys::Datum,
@@ -105,14 +105,26 @@ extern "C-unwind" fn original(index: &Relation) -> pg_sys::aminsert_function {
 
 fn on_transaction(event: pg_sys::XactEvent::Type) {
     match event {
-        pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT => check_pending(),
+        pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT => check_since(0),
         _ => drop(PENDING.take()),
     }
 }
 
-/// Raises PostgreSQL's error for the first violation.
-fn check_pending() {
-    while let Some(entry) = PENDING.with_borrow_mut(Vec::pop) {
+/// How many entries wait for their check.
+pub fn count() -> usize {
+    PENDING.with_borrow(Vec::len)
+}
+
+/// Call it after the rows behind the first `count` entries were rolled back.
+pub fn forget_since(count: usize) {
+    PENDING.with_borrow_mut(|pending| pending.truncate(count));
+}
+
+/// Checks all entries but the first `count`. Raises PostgreSQL's error for the first violation.
+pub fn check_since(count: usize) {
+    while let Some(entry) =
+        PENDING.with_borrow_mut(|pending| (pending.len() > count).then(|| pending.pop())?)
+    {
         let check = || {
             let open = |oid| OpenRelation::if_exists(oid, LOCK).map(OpenRelation::keep_lock);
             if let [Some(table), Some(index)] = &[entry.table, entry.index].map(open)
@@ -167,6 +179,6 @@ fn recheck(table: &Relation, entry: &Entry) {
 /// `pgaa.check_deferred`
 #[pg_guard]
 pub extern "C-unwind" fn check_deferred(_call: Call) -> pg_sys::Datum {
-    check_pending();
+    check_since(0);
     pg_sys::Datum::null()
 }

@@ -1,10 +1,10 @@
 //! Merges another node's change into the row that it has found.
 
 use super::constraints;
-use crate::apply::changes::{write, write_unchecked};
 use crate::apply::conflicts::{self, Meeting};
 use crate::apply::order::{self, Knowledge};
-use crate::apply::trigger;
+use crate::apply::writer::store::{write, write_unchecked};
+use crate::apply::writer::verdict;
 use crate::mesh::rule::{Action, Age, Verdict};
 use crate::mesh::{anomalies, worker};
 use crate::pg::Row;
@@ -13,15 +13,22 @@ use crate::rows::merge::amount::{amount, note_increment, sum_of, value};
 use crate::rows::merge::state::{State, Version};
 use crate::rows::merge::store::Entry;
 use crate::rows::send::emit_change;
+use crate::rows::unique::Rival;
 use crate::rows::{Column, Table, Values, commits, value_in};
 use pgrx::AnyNumeric;
 use pgrx::pg_sys::Datum;
+
+/// The row that a merge would have stored, and the one that has its unique value. Nothing was written.
+pub type Collision<'a> = (Row<'a>, Rival<'a>);
+
+/// The old and new values that a relay passes on.
+type Relayed<'a> = (Values<'a>, Values<'a>);
 
 /// As its author has sent it.
 #[derive(Clone, Copy)]
 pub enum Change<'v, 'a> {
     Insert(&'v Values<'a>),
-    /// See [`super::send::Parts`]. An author that hadn't the comment yet has sent no old counter, or all old values.
+    /// See `rows/merge/send.rs`. An author that hadn't the comment yet has sent no old counter, or all old values.
     Update {
         old: &'v Values<'a>,
         new: &'v Values<'a>,
@@ -59,59 +66,95 @@ impl<'a> Merger<'a> {
         }
     }
 
-    /// Also writes into the WAL what a relay passes on.
-    pub fn apply(self, change: Change<'_, 'a>) {
+    /// Also writes into the WAL what a relay passes on. `find_rival` checks the new row before it is stored.
+    pub fn apply(
+        mut self,
+        change: Change<'_, 'a>,
+        find_rival: impl Fn(Row) -> Option<Rival<'a>>,
+    ) -> Result<(), Collision<'a>> {
         let (table, local) = (self.table, self.local);
-        let knows_row = self
-            .state
-            .inserts
-            .iter()
-            .any(|insert| knowledge(*insert) != Knowledge::Unseen);
-        match change {
-            Change::Insert(new) => self.insert(new),
-            // Its row was deleted, and this is another one with the same key.
-            Change::Update { new, .. } if !knows_row => {
-                conflicts::note_missing(Action::Update, table.form(new, None))
+        let check = |row: Row<'a>| find_rival(row).map_or(Ok(()), |rival| Err((row, rival)));
+        let is_known = |insert: &Version| knowledge(*insert) != Knowledge::Unseen;
+        let knows_row = self.state.inserts.iter().any(is_known);
+        let (action, sent, (relayed_old, relayed_new)) = match change {
+            Change::Insert(new) => {
+                let is_concurrent = self
+                    .state
+                    .inserts
+                    .iter()
+                    .any(|insert| knowledge(*insert) != Knowledge::Seen);
+                (Action::Insert, new, self.insert(new, is_concurrent))
             }
-            Change::Delete(old) if !knows_row => {
-                conflicts::note_missing(Action::Delete, table.form(old, None))
+            // Its row was deleted, and this is another one with the same key.
+            Change::Update { new: sent, .. } | Change::Delete(sent) if !knows_row => {
+                let action = if matches!(change, Change::Delete(_)) {
+                    Action::Delete
+                } else {
+                    Action::Update
+                };
+                conflicts::note_missing(action, table.form(sent, None));
+                return Ok(());
             }
             Change::Update { old, new } if local.differs_in_key(table.form(new, Some(local))) => {
-                self.replace(old, Some(new))
+                return check(table.form(new, Some(local))).map(|()| self.replace(old, Some(new)));
             }
-            Change::Update { old, new } => self.update(old, new),
-            Change::Delete(old) => self.delete(old),
+            Change::Update { old, new } => (Action::Update, new, self.update(old, new)),
+            Change::Delete(old) => {
+                self.delete(old);
+                return Ok(());
+            }
+        };
+        check(table.form(&self.merged, Some(local)))?;
+        emit_change(table, false, &relayed_old, Some(&relayed_new));
+        self.finish(action, sent);
+        Ok(())
+    }
+
+    /// Takes in a row with another key, like a concurrent insert, and gives the result `key`. `stored` is that row's version here.
+    pub fn absorb(mut self, row: Row<'a>, stored: Option<Row<'a>>, key: &Values<'a>) {
+        let (table, rules) = (self.table, self.rules);
+        if let Some(stored) = stored {
+            let entry = Entry::of(table, rules, stored);
+            self.state.inserts.extend(entry.load(stored).inserts);
+            entry.remove();
+            write(table, Some(stored), None);
         }
+        let values = table.values(row);
+        self.insert(&values, true);
+        self.merged.extend(key);
+        let result = table.form(&self.merged, Some(self.local));
+        if result.differs_in_key(self.local) {
+            std::mem::replace(&mut self.entry, Entry::of(table, rules, result)).remove();
+        }
+        self.finish(Action::Insert, &values);
     }
 
     /// Concurrent inserts add up, as upserts do on one server.
-    fn insert(mut self, new: &Values<'a>) {
-        let is_concurrent = self
-            .state
-            .inserts
-            .iter()
-            .any(|insert| knowledge(*insert) != Knowledge::Seen);
+    fn insert(&mut self, new: &Values<'a>, is_concurrent: bool) -> Relayed<'a> {
         if !is_concurrent {
             self.state.inserts.clear();
         }
         self.state.inserts.push(Version::Own);
-        for &(column, given) in new.iter().filter(|(column, _)| !self.rules.is_key(column)) {
-            match amount(column, given).filter(|_| is_concurrent && self.rules.is_counter(column)) {
+        let rules = self.rules;
+        for &(column, given) in new
+            .iter()
+            .filter(|(column, _)| !rules.is_key(column) && !column.is_generated)
+        {
+            match amount(column, given).filter(|_| is_concurrent && rules.is_counter(column)) {
                 Some(increment) => self.add(column, increment),
                 None => _ = self.set(Action::Insert, column, given),
             }
         }
-        emit_change(self.table, false, &Vec::new(), Some(new));
-        self.finish(Action::Insert, new);
+        (Vec::new(), new.clone())
     }
 
-    fn update(mut self, old: &Values<'a>, new: &Values<'a>) {
+    fn update(&mut self, old: &Values<'a>, new: &Values<'a>) -> Relayed<'a> {
         let rules = self.rules;
         let has_increments = old
             .iter()
             .all(|(column, _)| rules.is_key(column) || rules.is_counter(column));
         let (mut relayed_old, mut relayed_new) = (Vec::new(), Vec::new());
-        for &(column, given) in new {
+        for &(column, given) in new.iter().filter(|(column, _)| !column.is_generated) {
             let before = value_in(old, column).filter(|_| has_increments);
             if rules.is_key(column) {
                 relayed_old.push((column, given));
@@ -128,8 +171,7 @@ impl<'a> Merger<'a> {
             }
             relayed_new.push((column, given));
         }
-        emit_change(self.table, false, &relayed_old, Some(&relayed_new));
-        self.finish(Action::Update, new);
+        (relayed_old, relayed_new)
     }
 
     /// What a concurrent insert has brought stays.
@@ -164,7 +206,7 @@ impl<'a> Merger<'a> {
         let age = commits::age(local);
         let verdict = Verdict {
             applies: true,
-            ..trigger::decide(action, age)
+            ..verdict::decide(action, age)
         };
         self.note_conflict(action, verdict, age, remote);
         if local.table().is_referenced() {
@@ -204,7 +246,7 @@ impl<'a> Merger<'a> {
     /// The later write of a column wins. Returns whether this one has.
     fn set(&mut self, action: Action, column: &'a Column, given: Option<Datum>) -> bool {
         let age = age_of(action, self.state.version_of(column.number));
-        let verdict = trigger::decide(action, age);
+        let verdict = verdict::decide(action, age);
         if (verdict.is_recorded || verdict.is_queued)
             && self.conflict.is_none_or(|(earlier, _)| earlier.applies)
         {

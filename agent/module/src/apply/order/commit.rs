@@ -2,19 +2,19 @@
 //! wait for it.
 
 use super::receive;
+use crate::apply::transaction;
 use crate::mesh::mark::{self, Receipt};
 use crate::mesh::own_function::call_own_function;
 use crate::mesh::termination;
 use crate::mesh::wal_message::log;
 use crate::mesh::{origins, progress, scope, worker};
 use crate::pg;
+use crate::rows::backdated;
 use pgrx::pg_sys::{self, XactEvent};
 use std::cell::Cell;
 
 thread_local! {
     static IS_CONNECTED: Cell<bool> = const { Cell::new(false) };
-    /// The origin that the commit in progress advances.
-    static COMMITTING: Cell<Option<u16>> = const { Cell::new(None) };
 }
 
 pub fn install() {
@@ -64,8 +64,10 @@ fn write_receipt(origin: u16) {
         unsafe { pg_sys::replorigin_session_origin_lsn = end };
     }
     // SAFETY: copies a variable of this process.
-    crate::apply::continuity::note_commit(origin, unsafe { pg_sys::replorigin_session_origin_lsn });
-    COMMITTING.set(Some(origin));
+    let position = unsafe { pg_sys::replorigin_session_origin_lsn };
+    crate::apply::continuity::note_commit(origin, position);
+    backdated::note_applied(worker::remote_commit(), position);
+    transaction::with(|current| current.committing = Some(origin));
     progress::begin_commit(origin, receipt.previous);
 }
 
@@ -75,7 +77,7 @@ fn on_locks_released(is_commit: bool) {
     if unsafe { pg_sys::CurrentResourceOwner != pg_sys::TopTransactionResourceOwner } {
         return;
     }
-    if let Some(origin) = COMMITTING.take() {
+    if let Some(origin) = transaction::try_with(|current| current.committing.take()) {
         // SAFETY: copies a variable of this process.
         let end = unsafe { pg_sys::XactLastCommitEnd };
         progress::end_commit(origin, if is_commit { end } else { 0 });
@@ -83,7 +85,9 @@ fn on_locks_released(is_commit: bool) {
     if let Some(provider) = receive::provider() {
         // SAFETY: a variable of this process. pglogical's own transactions must not store it for another origin.
         unsafe { pg_sys::replorigin_session_origin_lsn = 0 };
-        if let Some(mark) = receive::take_mark().filter(|_| is_commit) {
+        if let Some(mark) =
+            transaction::try_with(|current| current.mark.take()).filter(|_| is_commit)
+        {
             progress::reach(provider, mark.reached);
         }
     }

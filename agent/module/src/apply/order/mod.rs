@@ -8,7 +8,8 @@ mod wait;
 
 use crate::mesh::progress;
 pub use receive::{
-    applied_by_author, authorship, await_dependant, is_unseen, knowledge, receive_mark, relayed_end,
+    applied_by_author, applied_commit_us, authorship, await_dependant, is_unseen, knowledge,
+    receive_mark,
 };
 
 /// Had the author of a transaction applied a row version when it committed?

@@ -1,20 +1,20 @@
 //! Receives a mark: waits for the transaction's causes, begins it, and switches to its author's origin.
 
 use super::{Knowledge, wait};
+use crate::apply::transaction;
 use crate::mesh::mark::{Authorship, Mark, Relayed};
 use crate::mesh::own_function::{call_with, own_function};
 use crate::mesh::rule::Commit;
 use crate::mesh::{origins, progress, worker};
 use crate::pg::Call;
+use crate::rows::backdated;
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::ffi::CStr;
 
 thread_local! {
     /// The origin of this worker's subscription, once its stream has brought a mark.
     static PROVIDER: Cell<Option<u16>> = const { Cell::new(None) };
-    /// The mark of the transaction that is being applied.
-    static CURRENT: RefCell<Option<Mark>> = const { RefCell::new(None) };
 }
 
 pub(super) fn provider() -> Option<u16> {
@@ -22,13 +22,7 @@ pub(super) fn provider() -> Option<u16> {
 }
 
 pub(super) fn with_mark<T>(read: impl FnOnce(&Mark) -> Option<T>) -> Option<T> {
-    CURRENT
-        .try_with(|mark| read(mark.try_borrow().ok()?.as_ref()?))
-        .ok()?
-}
-
-pub(super) fn take_mark() -> Option<Mark> {
-    CURRENT.try_with(RefCell::take).ok()?
+    transaction::try_with(|current| read(current.mark.as_ref()?))
 }
 
 /// Had the author of the current transaction applied this row version? Needs a transaction.
@@ -37,7 +31,14 @@ pub fn knowledge(version: Commit) -> Knowledge {
         return Knowledge::Seen;
     }
     match seen_until(version.origin) {
-        Some(until) if version.at <= until => Knowledge::Seen,
+        Some(until) if version.at <= until => {
+            let position = seen_position(version.origin);
+            match backdated::follows(version, position.unwrap_or(0)) {
+                Some(false) => Knowledge::Seen,
+                Some(true) if position.is_some() => Knowledge::Unseen,
+                Some(true) | None => Knowledge::Unknown,
+            }
+        }
         Some(_) => Knowledge::Unseen,
         None => Knowledge::Unknown,
     }
@@ -53,10 +54,30 @@ fn seen_until(origin: u16) -> Option<pg_sys::TimestampTz> {
     })
 }
 
+/// How far that author had applied the origin. An older module doesn't say so.
+fn seen_position(origin: u16) -> Option<u64> {
+    let origin = origins::by_number(origin)?;
+    with_mark(|mark| {
+        let mut positions = mark.provenance.as_ref()?.positions.iter();
+        positions
+            .find(|(node, _)| *node == origin.node)
+            .map(|(_, position)| *position)
+    })
+}
+
 /// `pgaa.applied_by_author(origin)`
 #[pg_guard]
 pub extern "C-unwind" fn applied_by_author(call: Call) -> pg_sys::Datum {
     call.result(seen_until(call.value(0).value() as u16).map(Into::into))
+}
+
+/// `pgaa.applied_commit_us()`
+#[pg_guard]
+pub extern "C-unwind" fn applied_commit_us(_call: Call) -> pg_sys::Datum {
+    worker::remote_commit()
+        .at
+        .saturating_add(crate::mesh::json::EPOCH_US)
+        .into()
 }
 
 /// `pgaa.is_unseen(committed_at, origin)`
@@ -72,7 +93,7 @@ pub fn authorship() -> Option<Authorship> {
 }
 
 /// Where the current transaction ends in its author's WAL, if it is relayed.
-pub fn relayed_end() -> Option<u64> {
+pub(super) fn relayed_end() -> Option<u64> {
     with_mark(|mark| Some(mark.relayed?.end))
 }
 
@@ -92,15 +113,10 @@ pub fn receive_mark(mark: Mark, skipped: Option<&CStr>) {
     for (node, position) in mark.after.iter().chain(&earlier) {
         wait::until_applied(*node, *position);
     }
-    // SAFETY: as pglogical's ensure_transaction().
-    unsafe {
-        let memory = pg_sys::CurrentMemoryContext;
-        pg_sys::SetCurrentStatementStartTimestamp();
-        pg_sys::StartTransactionCommand();
-        pg_sys::CurrentMemoryContext = memory;
-    }
+    transaction::open();
     adopt_author(&mark, provider);
-    CURRENT.set(Some(mark));
+    transaction::with(|current| current.mark = Some(mark));
+    // Only an earlier release sends these.
     if let Some(rows) = skipped {
         let queue = own_function(c"queue_rows", &[pg_sys::TEXTOID]);
         // SAFETY: the function takes one text.

@@ -1,6 +1,6 @@
 //! Finds the table for which a function is being called.
 //!
-//! No hook is told. But pglogical, `COPY`, the planner and the executor all have the table locked and open meanwhile.
+//! No hook is told. But the writer, `COPY`, the planner and the executor all have the table locked and open meanwhile.
 
 use crate::mesh::scope::{Identity, Scope};
 use crate::mesh::worker;
@@ -22,8 +22,6 @@ pub enum Owners<Role> {
 struct TableUse {
     owner: Oid,
     is_open: bool,
-    /// pglogical doesn't close a table after its `AFTER` triggers.
-    may_stay_open: bool,
 }
 
 thread_local! {
@@ -56,8 +54,7 @@ fn uses() -> Vec<TableUse> {
     // The list may lack the current table. So it counts only where no earlier table can still be open.
     let is_valid = listed_at == started && no_cursors && Identity::current().scope() == Scope::Mesh;
     let mut uses: Vec<TableUse> = inspect_all(if is_valid { &tables } else { &[] });
-    let open = || uses.iter().filter(|table| table.is_open);
-    if open().count() == 0 || open().any(|table| table.may_stay_open) {
+    if !uses.iter().any(|table| table.is_open) {
         tables = locked_tables();
         uses = inspect_all(&tables);
     }
@@ -71,18 +68,7 @@ fn inspect(table: Oid) -> Option<TableUse> {
         owner: relation.class().relowner,
         // SAFETY: the entry is pinned. One of its pins is ours.
         is_open: unsafe { (*relation.as_ptr()).rd_refcnt } > 1,
-        may_stay_open: worker::applies_for_mesh()
-            && relation.triggers().iter().any(fires_after_apply),
     })
-}
-
-fn fires_after_apply(trigger: &pg_sys::Trigger) -> bool {
-    let modes = [
-        pg_sys::TRIGGER_FIRES_ALWAYS,
-        pg_sys::TRIGGER_FIRES_ON_REPLICA,
-    ];
-    trigger.tgtype as u32 & pg_sys::TRIGGER_TYPE_BEFORE == 0
-        && modes.contains(&(trigger.tgenabled as u8))
 }
 
 fn locked_tables() -> Vec<Oid> {

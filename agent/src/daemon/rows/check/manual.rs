@@ -35,7 +35,7 @@ pub async fn repair_batch(
     keys: Vec<Key>,
 ) -> Result<usize, ComparisonFailure> {
     let asked = BTreeMap::from([(table.to_owned(), keys)]);
-    let rounds = check(&MemberRows(participants), &asked, true).await;
+    let rounds = check(&MemberRows::new(participants), &asked, true).await;
     participants.node().rows.notify_queued();
     Ok(rounds?.values().map(|round| round.repaired.len()).sum())
 }
@@ -63,7 +63,7 @@ async fn treat_keys(
         let asked: Vec<Key> = open.iter().cloned().collect();
         let asked = BTreeMap::from([(report.table.clone(), asked)]);
         let repairs = repair_mode == RepairMode::On;
-        let Some(round) = check(&MemberRows(participants), &asked, repairs)
+        let Some(round) = check(&MemberRows::new(participants), &asked, repairs)
             .await?
             .remove(&report.table)
         else {

@@ -6,12 +6,19 @@ use futures_util::future::try_join_all;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{Content, Moment, Repair, RepairOutcome, Rows, Seen};
 use pgaa_core::verify::{ComparisonFailure, Key, Range};
+use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::sync::Mutex;
 
 /// All members, by their agents.
-pub struct MemberRows<'a>(pub &'a Participants<'a>);
+pub struct MemberRows<'a>(&'a Participants<'a>, Mutex<BTreeSet<String>>);
 
-impl MemberRows<'_> {
+impl<'a> MemberRows<'a> {
+    /// For one round, which compares the key of each table once.
+    pub fn new(participants: &'a Participants<'a>) -> MemberRows<'a> {
+        MemberRows(participants, Mutex::default())
+    }
+
     /// Nodes create an index `CONCURRENTLY` at different times, and a key would then mean another row on each.
     async fn agree_on_key(&self, table: &str, any: Option<&Key>) -> Result<(), ComparisonFailure> {
         let empty = Range {
@@ -97,7 +104,10 @@ impl Rows for MemberRows<'_> {
         keys: &[Key],
         valid: Duration,
     ) -> Result<(), ComparisonFailure> {
-        self.agree_on_key(table, keys.first()).await?;
+        if !self.1.lock().await.contains(table) {
+            self.agree_on_key(table, keys.first()).await?;
+            self.1.lock().await.insert(table.to_owned());
+        }
         let noted = self
             .0
             .node()

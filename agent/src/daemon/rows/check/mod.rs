@@ -412,7 +412,7 @@ async fn round(
     name_beginnings(node, participants, &cut).await?;
     let exact = canonical(node, exact).await?;
     let (suspects, began) = (by_table(&exact), node.clocks.mono());
-    let mut rounds = check(&MemberRows(participants), &suspects, true)
+    let mut rounds = check(&MemberRows::new(participants), &suspects, true)
         .await
         .map_err(told)?;
     let took = node.clocks.mono().since(began);
@@ -475,13 +475,15 @@ async fn conclude(
             failing.insert(table.clone(), since);
             problems.extend((now.since(since) > FAILING_MAX).then(|| format!("{table}: {why}")));
         }
-        for (gone, stays) in &round.outlived {
+        if let Some((gone, stays)) = round.outlived.first_key_value() {
+            let (gone, stays) = (gone.join(", "), stays.join(", "));
+            let more = match round.outlived.len() - 1 {
+                0 => String::new(),
+                more => format!("; likewise {more} more pairs"),
+            };
             let text = format!(
-                "rows {} and {} of {table} can't both exist (unique index or exclusion constraint); the \
-                 newer one, {}, keeps the value: pgaa-agent conflict show",
-                gone.join(", "),
-                stays.join(", "),
-                stays.join(", ")
+                "rows {gone} and {stays} of {table} can't both exist (unique index or exclusion constraint); the \
+                 newer one, {stays}, keeps the value{more}: pgaa-agent conflict show"
             );
             node.event(EventKind::UniqueSettled, text);
         }

@@ -1,5 +1,6 @@
 //! `conflict show`, `restore`, `merge` and `accept`.
 
+use super::groups;
 use crate::control::{ActOutcome, IncidentAct};
 use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
@@ -24,6 +25,9 @@ pub async fn perform(node: &RowsContext, act: IncidentAct) -> anyhow::Result<Act
             restore(node, &find(node, id).await?, &changes).await?
         }
         IncidentAct::Merge(id) => merge(node, &find(node, id).await?).await?,
+        IncidentAct::DecideAll(decision, group) => {
+            return groups::decide(node, decision, &group).await;
+        }
     };
     node.event(EventKind::IncidentDecided, text.clone());
     super::refresh(node).await?;
@@ -41,7 +45,7 @@ async fn find(node: &RowsContext, id: i64) -> anyhow::Result<Incident> {
 }
 
 /// Fails unless a decision can reach all members.
-async fn prepare_decision(node: &RowsContext) -> anyhow::Result<()> {
+pub(super) async fn prepare_decision(node: &RowsContext) -> anyhow::Result<()> {
     ensure!(
         super::is_member(node),
         "this node is not ready: decide on another one"
@@ -102,8 +106,28 @@ async fn list(node: &RowsContext) -> anyhow::Result<ActOutcome> {
         .rows
         .open_incidents(None, None, LISTED_MAX)
         .await?;
-    let mut lines: Vec<String> = open.iter().map(summary).collect();
-    if i64::try_from(open.len()) == Ok(LISTED_MAX) {
+    let all = node.postgres.rows.incident_groups().await?;
+    let (large, small): (Vec<_>, Vec<_>) = all
+        .iter()
+        .partition(|group| group.count > groups::LISTED_SINGLY_MAX);
+    let mut lines: Vec<String> = large.into_iter().map(groups::summary).collect();
+    for id in small
+        .iter()
+        .flat_map(|group| &group.first)
+        .take(usize::try_from(LISTED_MAX)?)
+    {
+        let found = match open.iter().find(|incident| incident.id == *id) {
+            Some(incident) => vec![incident.clone()],
+            None => {
+                node.postgres
+                    .rows
+                    .open_incidents(Some(*id), None, 1)
+                    .await?
+            }
+        };
+        lines.extend(found.iter().map(summary));
+    }
+    if small.iter().map(|group| group.count).sum::<i64>() > LISTED_MAX {
         lines.push(
             "These are the oldest. All of them: select * from pgaa.open_incidents()".to_owned(),
         );
@@ -112,7 +136,7 @@ async fn list(node: &RowsContext) -> anyhow::Result<ActOutcome> {
         true => "no incident waits for a decision".to_owned(),
         false => "For the rows and the choices: pgaa-agent conflict show INCIDENT".to_owned(),
     });
-    Ok(ActOutcome::done(lines.join("\n")).with_json(json!({ "incidents": open })))
+    Ok(ActOutcome::done(lines.join("\n")).with_json(json!({ "incidents": open, "groups": all })))
 }
 
 async fn other_row(node: &RowsContext, incident: &Incident) -> anyhow::Result<Option<RowValues>> {

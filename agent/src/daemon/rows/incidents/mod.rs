@@ -1,6 +1,7 @@
 //! Incidents (see `pgaa_core::rows::incident`): publishes this node's, and keeps `status` up to date.
 
 mod commands;
+mod groups;
 mod orphans;
 mod splits;
 

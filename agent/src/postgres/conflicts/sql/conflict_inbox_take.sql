@@ -1,6 +1,6 @@
 -- Removes the oldest $2 entries of the inbox, counts them, and completes their history with what only the agent knows: $1
 -- is an InboxContext as JSON. Returns the number of entries, of conflicts and of undecided ones; whether there was a gap;
--- the rows to queue, as JSON; and the skipped ones among them with their origins.
+-- the rows to queue, as JSON; the skipped ones among them with their origins; and the texts of two events.
 WITH context AS MATERIALIZED (
     SELECT c.* FROM pg_catalog.json_to_record($1::text::json)
         AS c(nodes json, distrust json, needs_older_row boolean, has_one_writer boolean, is_home boolean)
@@ -16,14 +16,14 @@ WITH context AS MATERIALIZED (
      WHERE i.id = ANY (ARRAY(SELECT o.id FROM pgaa.conflict_inbox AS o ORDER BY o.id LIMIT $2::int8))
     RETURNING i.*, i.xmin AS writer
 ), change AS MATERIALIZED (
-    SELECT t.*, pg_catalog.format('%I.%I', t.object_schema, t.object_name) AS quoted,
+    SELECT t.*, pg_catalog.quote_ident(t.object_schema) || '.' || pg_catalog.quote_ident(t.object_name) AS quoted,
            r.node AS remote_node, r.name AS remote_name, l.node AS local_node, l.name AS local_name
       FROM taken AS t
       LEFT JOIN node AS r ON r.origin = t.origin
       LEFT JOIN node AS l ON l.origin = t.local_origin
-     WHERE t.conflict_type IS NOT NULL
+     WHERE t.conflict_type IS NOT NULL AND t.object_schema IS NOT NULL
 ), conflict AS MATERIALIZED (
-    SELECT c.*, h.remote_commit_lsn AS lsn, h.remote_txid, h.local_tuple_xmin, h.local_tuple, h.remote_tuple,
+    SELECT c.*, h.remote_commit_lsn AS lsn, h.remote_txid, h.local_tuple_xmin, h.local_tuple, h.remote_tuple, h.error_message,
            h.local_tuple IS NULL OR NOT EXISTS (
                SELECT FROM distrust AS d
                 WHERE d.pair IN (ARRAY[c.remote_node, c.local_node], ARRAY[c.local_node, c.remote_node])
@@ -48,6 +48,7 @@ WITH context AS MATERIALIZED (
            pg_catalog.sum(c.amount), coalesce(pg_catalog.sum(c.amount) FILTER (WHERE c.concurrent), 0),
            coalesce(pg_catalog.sum(c.amount) FILTER (WHERE c.concurrent IS NULL), 0)
       FROM change AS c, (VALUES ('00000000-0000-0000-0000-000000000000'::uuid)) AS z(nobody)
+     WHERE c.conflict_type <> 'skipped_change'
      GROUP BY 1, 2, 3, 4, 5, 6, 7
         ON CONFLICT ON CONSTRAINT conflict_tally_pkey DO UPDATE
        SET lines = t.lines + excluded.lines, conflicts = t.conflicts + excluded.conflicts, unsure = t.unsure + excluded.unsure
@@ -84,5 +85,10 @@ SELECT pg_catalog.count(*), coalesce(pg_catalog.sum(t.amount) FILTER (WHERE t.co
        (SELECT pg_catalog.json_agg(s.suspect)::text FROM taken AS q, pg_catalog.json_array_elements(q.suspects) AS s(suspect)),
        coalesce(pg_catalog.array_agg(t.suspects::text) FILTER (WHERE t.entry = 'skipped'), '{}'),
        coalesce(pg_catalog.array_agg(coalesce((pg_catalog.pg_xact_commit_timestamp_origin(t.writer)).roident::int8, 0))
-                    FILTER (WHERE t.entry = 'skipped'), '{}')
+                    FILTER (WHERE t.entry = 'skipped'), '{}'),
+       (SELECT pg_catalog.format('changes of %s that can''t be written here: %s, in %s, such as: %s. The rest of their transactions is applied, '
+                                 'and these rows are compared on all nodes', pg_catalog.string_agg(DISTINCT coalesce(c.remote_name, 'another node'), ', '),
+                                 pg_catalog.count(*), pg_catalog.string_agg(DISTINCT c.quoted, ', '), pg_catalog.left(pg_catalog.min(c.error_message), 300))
+          FROM conflict AS c WHERE c.conflict_type = 'skipped_change' HAVING pg_catalog.count(*) > 0),
+       'a TRUNCATE has failed here, so its rows were deleted one by one: ' || pg_catalog.string_agg(t.object_name, ', ') FILTER (WHERE t.entry = 'emptied')
   FROM taken AS t

@@ -26,6 +26,11 @@ WITH horizon (before) AS (
 ), expired_tallies AS (
     DELETE FROM pgaa.conflict_tally AS t USING horizon AS z
      WHERE $5::int8 IS NOT NULL AND t.since < least(z.before, pg_catalog.now() - interval '1 day')
+), expired_keys AS (
+    -- Changes that name them can arrive for as long as a member is cut off.
+    DELETE FROM pgaa.merged_key AS m
+     WHERE $5::int8 IS NOT NULL AND m.merged_at + interval '1 day' < ALL (
+               SELECT b.sent_at FROM pgaa.heartbeat AS b, pgaa.local AS l WHERE b.node = ANY (l.members) UNION ALL SELECT pg_catalog.now())
 ), expired_conflicts AS (
     DELETE FROM pgaa.conflict_history AS h USING conflicts AS c WHERE $5::int8 IS NOT NULL AND h.conflict_id = c.conflict_id
 ), expired_repairs AS (

@@ -16,6 +16,7 @@
 --     expressions and its predicate are evaluated for the row that is given as well, but where they read a
 --     generated column;
 --   part ($1 key, $2 a column, a character's number from 1, how many): xmin, this part of the value;
+--   lock ($1 key): xmin of the row, which it locks;
 --   insert, update (NULL for a table that has only its key) and delete, which repair one row: see below;
 --   insert_many (NULL where rules, deferrable constraints or code of users need single rows): like insert, for
 --     rows of one commit. $1 is a JSON array of their values, $2 to $7 are $4 to $9 of insert. Returns their keys;
@@ -301,7 +302,8 @@
        (10, '{int8,text}', pg_catalog.format('SELECT y.x, pg_catalog.substr(y.t, '
            '($2::text[])[2]::int4, ($2::text[])[3]::int4) FROM (SELECT xmin::text::int8 AS x, '
            'CASE ($2::text[])[1] %s END AS t FROM ONLY %s WHERE %s OFFSET 0) AS y',
-           p.named_texts, p.name, p.keyed))
+           p.named_texts, p.name, p.keyed)),
+       (11, '{int8}', pg_catalog.format('SELECT xmin::text::int8 FROM ONLY %s WHERE %s FOR UPDATE', p.name, p.keyed))
            ) AS r(place, types, query)
 ), repairing(place, query) AS (
     SELECT r.*

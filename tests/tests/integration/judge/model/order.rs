@@ -53,7 +53,7 @@ pub struct Read {
     pub journal: Option<Vec<Change>>,
 }
 
-/// Something that no read may show, unless the agent has skipped one of these transactions.
+/// Something that no read may show.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Anomaly {
     pub kind: &'static str,

@@ -38,26 +38,3 @@ EXCEPTION WHEN lock_not_available THEN
     RETURN;
 END
 $function$;
-
--- Stands in for ON CONFLICT DO NOTHING, which PostgreSQL refuses for such tables. Runs an INSERT as `owner` for rows of
--- `width` values each, and leaves out those that collide.
-CREATE OR REPLACE FUNCTION pgaa.insert_fitting(owner text, statement text, given text[], width int4) RETURNS SETOF text[]
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-    half int4 := pg_catalog.cardinality(given) / width / 2 * width;
-    inserted int8;
-BEGIN
-    PERFORM pgaa.check_deferred();
-    BEGIN
-        inserted := (SELECT pg_catalog.count(*) FROM pgaa.run_as(owner, NULL, statement, given, NULL, NULL));
-        PERFORM pgaa.check_deferred();
-        RETURN QUERY SELECT NULL::text[] FROM pg_catalog.generate_series(1, inserted);
-    EXCEPTION WHEN unique_violation OR exclusion_violation THEN
-        PERFORM pgaa.refuse_leftovers(owner);
-        IF half > 0 THEN
-            RETURN QUERY SELECT pgaa.insert_fitting(owner, statement, given[1 : half], width);
-            RETURN QUERY SELECT pgaa.insert_fitting(owner, statement, given[half + 1 :], width);
-        END IF;
-    END;
-END
-$function$;

@@ -4,6 +4,9 @@ CREATE OR REPLACE FUNCTION pgaa.route_in_stream(name text) RETURNS text LANGUAGE
 -- Holds the TRUNCATE of a table if its commit is late (withdrawal/judge.sql), and returns whether it is. The module replaces this body.
 CREATE OR REPLACE FUNCTION pgaa.hold_truncate(name text) RETURNS boolean LANGUAGE plpgsql STRICT AS 'BEGIN RETURN false; END';
 
+-- The commit time of the transaction that is being applied, in microseconds since 1970. The module replaces this body.
+CREATE OR REPLACE FUNCTION pgaa.applied_commit_us() RETURNS int8 LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+
 CREATE OR REPLACE FUNCTION pgaa.truncate_tables(emptied regclass[]) RETURNS void LANGUAGE plpgsql STRICT AS $function$
 DECLARE
     cascades boolean;
@@ -18,6 +21,26 @@ BEGIN
     SELECT pg_catalog.count(pgaa.set_of(r.oid)) = pg_catalog.cardinality(emptied) INTO cascades FROM referring AS r;
     EXECUTE pg_catalog.format('TRUNCATE ONLY %s %s', pg_catalog.array_to_string(emptied, ', ONLY '),
                               CASE WHEN cascades THEN 'CASCADE' END);
+END
+$function$;
+
+-- Stands in for a TRUNCATE that fails here, because of a trigger or a newer foreign key. Rows that can't be deleted either are left
+-- to the row check.
+CREATE OR REPLACE FUNCTION pgaa.delete_all_rows(emptied regclass) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    name text := pgaa.name_of(emptied);
+BEGIN
+    PERFORM pgaa.run_as(pg_catalog.pg_get_userbyid(c.relowner), NULL, 'DELETE FROM ONLY ' || name || ' RETURNING NULL::text[]', '{}', '{}', '{}'),
+            pgaa.compare_whole(name)
+       FROM pg_catalog.pg_class AS c WHERE c.oid = emptied;
+    INSERT INTO pgaa.conflict_inbox (entry, object_name) VALUES ('emptied', name);
+EXCEPTION WHEN OTHERS OR assert_failure THEN
+    IF pgaa.is_transient(SQLSTATE) THEN
+        RAISE;
+    END IF;
+    PERFORM pgaa.queue_rows(pg_catalog.json_build_array(pg_catalog.json_build_object(
+        'table', name, 'key', '[]'::json, 'cut', true, 'by', 'skipped', 'skipped_us', pgaa.applied_commit_us(),
+        'deleted_us', pgaa.applied_commit_us()))::text);
 END
 $function$;
 
@@ -42,7 +65,17 @@ BEGIN
             emptied := emptied || pg_catalog.to_regclass(name);
         END IF;
     END LOOP;
-    PERFORM pgaa.truncate_tables(nullif(emptied, '{}'));
+    BEGIN
+        PERFORM pgaa.truncate_tables(nullif(emptied, '{}'));
+    EXCEPTION WHEN OTHERS OR assert_failure THEN
+        -- With an older module the functions that follow may be missing.
+        IF pgaa.applied_commit_us() IS NULL THEN
+            RAISE;
+        ELSIF pgaa.is_transient(SQLSTATE) THEN
+            RAISE;
+        END IF;
+        PERFORM pgaa.delete_all_rows(e.relation) FROM pg_catalog.unnest(emptied) AS e(relation);
+    END;
     RETURN NULL;
 END
 $function$;

@@ -29,10 +29,13 @@ BEGIN
            pg_catalog.array_agg(coalesce(x.indrelid, c.objid)) FILTER (
                WHERE NOT t.temporary AND c.classid = 'pg_catalog.pg_class'::pg_catalog.regclass) AS objects,
            pg_catalog.array_agg(c.objid) FILTER (
-               WHERE NOT t.temporary AND c.command_tag IN ('CREATE SEQUENCE', 'ALTER SEQUENCE')) AS created
+               WHERE NOT t.temporary AND c.command_tag IN ('CREATE SEQUENCE', 'ALTER SEQUENCE')) AS created,
+           pg_catalog.array_agg(coalesce(x.indrelid, k.conrelid)) FILTER (
+               WHERE NOT t.temporary AND coalesce(x.indrelid, k.conrelid) <> 0) AS constrained
       INTO found
       FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
       LEFT JOIN pg_catalog.pg_index AS x ON x.indexrelid = c.objid
+      LEFT JOIN pg_catalog.pg_constraint AS k ON k.oid = c.objid AND c.classid = 'pg_catalog.pg_constraint'::pg_catalog.regclass
      CROSS JOIN LATERAL (SELECT coalesce(c.schema_name, '') ~ '^pg_(temp|toast_temp)'
                                 OR pg_catalog.pg_my_temp_schema() <> 0 AND pgaa.is_of_temporary(c.classid, c.objid)
                             OFFSET 0) AS t(temporary)
@@ -69,6 +72,9 @@ BEGIN
         PERFORM pgaa.follow_comments(found.objects, NOT applied);
         PERFORM pgaa.refuse_nullable_counter(c.objid, c.objsubid) FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
           WHERE NOT applied AND c.objsubid > 0;
+    END IF;
+    IF tag = 'COMMENT' AND found.constrained IS NOT NULL THEN
+        PERFORM pgaa.follow_index_comments(found.constrained, NOT applied);
     END IF;
     IF tag = 'CREATE EXTENSION' AND found.permanent > 0 OR tag = 'ALTER EXTENSION' THEN
         PERFORM pg_catalog.set_config('pgaa.author', '', true);

@@ -1,5 +1,5 @@
--- Updates and deletes that travel through pgaa.row_change: see docs/design/row-changes.md. The module replaces the first
--- three functions (agent/module/src/apply/changes/).
+-- Updates and deletes that travel through pgaa.row_change: see docs/design/row-changes.md. The module replaces
+-- send_row_change() and apply_row_change(), and takes these messages out of the stream before any trigger fires.
 
 -- Without the module the table stays writable, and its changes stay on this node.
 CREATE OR REPLACE FUNCTION pgaa.send_row_change() RETURNS trigger LANGUAGE plpgsql AS $function$
@@ -11,7 +11,7 @@ BEGIN
 END
 $function$;
 
--- Outside of apply workers, and without the module, every change is left to store_row_change().
+-- A module of an earlier release replaces it.
 CREATE OR REPLACE FUNCTION pgaa.receive_row_change() RETURNS trigger LANGUAGE plpgsql AS $function$
 BEGIN
     RETURN NEW;
@@ -27,19 +27,25 @@ BEGIN
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION pgaa.store_row_change() RETURNS trigger LANGUAGE plpgsql AS $function$
-DECLARE
-    is_skipped boolean := (pg_catalog.current_setting('pgaa.agent_session', true) OPERATOR(pg_catalog.=) 'on') IS TRUE;
-    target oid := CASE WHEN is_skipped THEN pg_catalog.to_regclass(pgaa.present_name(NEW.relation)) END;
+-- Keeps a change that has found no row. An empty new row stands for a delete.
+CREATE OR REPLACE FUNCTION pgaa.keep_unapplied(relation text, old_row text[], new_row text[]) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
-    IF is_skipped AND pgaa.is_merged(target) THEN
-        PERFORM pgaa.merge_skipped_change(target, NEW.old_row, NEW.new_row);
-        RETURN NULL;
-    END IF;
-    INSERT INTO pgaa.unapplied_change (relation, old_row, new_row, was_tried)
-    VALUES (NEW.relation, NEW.old_row, NEW.new_row, NOT is_skipped);
+    INSERT INTO pgaa.unapplied_change (relation, old_row, new_row, was_tried) VALUES (relation, old_row, nullif(new_row, '{}'), true);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION pgaa.store_row_change() RETURNS trigger LANGUAGE plpgsql AS $function$
+BEGIN
+    PERFORM pgaa.keep_unapplied(NEW.relation, NEW.old_row, NEW.new_row);
     RETURN NULL;
 END
+$function$;
+
+-- A JSON object as a row of pgaa.row_change has it: each name, then its value.
+CREATE OR REPLACE FUNCTION pgaa.row_text(columns jsonb) RETURNS text[] LANGUAGE sql IMMUTABLE AS $function$
+SELECT pg_catalog.array_agg(p.part ORDER BY c.key, p.place)
+  FROM pg_catalog.jsonb_each_text(nullif(columns, 'null')) AS c
+ CROSS JOIN LATERAL (VALUES (1, c.key), (2, c.value)) AS p(place, part)
 $function$;
 
 -- Has this server loaded such a module?

@@ -1,6 +1,7 @@
 -- The triggers through which the server module sees updates and deletes.
 
--- Lets every change pass. In apply workers the module runs its own code instead (agent/module/src/apply/trigger.rs).
+-- Lets every change of our own tables pass. In apply workers the module runs its own code instead
+-- (agent/module/src/apply/writer/verdict.rs).
 CREATE OR REPLACE FUNCTION pgaa.keep_newer_v1() RETURNS trigger LANGUAGE plpgsql AS $function$
 BEGIN
     IF TG_OP OPERATOR(pg_catalog.=) 'DELETE' THEN
@@ -15,19 +16,19 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.replace_trigger(relation oid, prefix name, called oid, enabled "char", replaced oid)
     RETURNS void LANGUAGE plpgsql AS 'BEGIN END';
 
--- The triggers of a table that are missing, disabled or no longer wanted. The first doesn't depend on the replication
--- sets, because a joining node receives changes before it has filled them.
+-- The triggers of a table that are missing, disabled or no longer wanted. Only a module of an earlier release needs the first.
 CREATE OR REPLACE FUNCTION pgaa.wrong_triggers(relation oid)
     RETURNS TABLE (prefix name, called oid, enabled "char", replaced oid) LANGUAGE plpgsql STABLE AS $function$
 DECLARE
     sends boolean := pgaa.set_of(relation) IS NOT DISTINCT FROM 'default_insert_only';
+    vetoes boolean := pg_catalog.current_setting('pgaa.module_version', true) IN ('1', '2', '3', '4');
 BEGIN
     IF sends THEN
         sends := (SELECT l.sends_row_changes FROM pgaa.local AS l) OR pgaa.replicates_in_full(relation);
     END IF;
     RETURN QUERY
     SELECT w.prefix::name, w.called::oid, w.enabled::"char", t.oid
-      FROM (VALUES ('pgaa_keep_newer', 'pgaa.keep_newer_v1'::regproc, 'R'),
+      FROM (VALUES ('pgaa_keep_newer', 'pgaa.keep_newer_v1'::regproc, CASE WHEN vetoes THEN 'R' END),
                    ('~pgaa_send', 'pgaa.send_row_change'::regproc, CASE WHEN sends THEN 'A' END)) AS w(prefix, called, enabled)
       JOIN pg_catalog.pg_class AS c ON c.oid = relation
       LEFT JOIN pg_catalog.pg_trigger AS t ON t.tgrelid = relation AND t.tgisinternal AND t.tgfoid = w.called

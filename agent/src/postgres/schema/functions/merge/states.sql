@@ -14,21 +14,6 @@ BEGIN
 END
 $function$;
 
--- A change of a skipped transaction. If the table refuses it, its increments count all the same, and the row check does the rest.
-CREATE OR REPLACE FUNCTION pgaa.merge_skipped_change(relation oid, old_row text[], new_row text[]) RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-BEGIN
-    PERFORM pgaa.write_late_row(relation, nullif(old_row, '{}'), new_row, NULL, true), pgaa.check_deferred();
-EXCEPTION WHEN OTHERS OR assert_failure THEN
-    IF pgaa.is_transient(SQLSTATE) THEN
-        RAISE;
-    ELSIF old_row <> '{}' AND pg_catalog.cardinality(new_row) > pg_catalog.cardinality(old_row) THEN
-        PERFORM pgaa.merge_skipped_change(relation, old_row, pgaa.row_text(pg_catalog.jsonb_object_agg(n.key, n.value)))
-           FROM pg_catalog.jsonb_each_text(pg_catalog.jsonb_object(new_row)) AS n WHERE pg_catalog.jsonb_object(old_row) ? n.key;
-    END IF;
-END
-$function$;
-
 -- One step of the expiry of pgaa.merge_state. Returns in how many seconds the next is due.
 -- A state is needed until all members have applied its transactions, and what they wrote before that has arrived here.
 CREATE OR REPLACE FUNCTION pgaa.expire_merge_states() RETURNS int4 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$

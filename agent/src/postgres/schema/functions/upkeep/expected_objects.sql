@@ -52,6 +52,7 @@ VALUES
     ('local', 'local_pkey', NULL, 'PRIMARY KEY (only_row)'),
     ('merge_rule', 'merge_rule_pkey', NULL, 'PRIMARY KEY (relation)'),
     ('merge_state', 'merge_state_pkey', NULL, 'PRIMARY KEY (row_hash)'),
+    ('merged_key', 'merged_key_pkey', NULL, 'PRIMARY KEY (key_hash)'),
     ('migration', 'migration_pkey', NULL, 'PRIMARY KEY (number)'),
     ('origin_node', 'origin_node_pkey', NULL, 'PRIMARY KEY (number)'),
     ('repairs', 'repairs_by_time', NULL, 'CREATE INDEX repairs_by_time ON pgaa.repairs USING btree (mended_at)'),

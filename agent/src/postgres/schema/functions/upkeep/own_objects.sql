@@ -48,7 +48,7 @@ SELECT e.relation, e.name || coalesce(' of pgaa.' || e.relation, ''), pg_catalog
  WHERE f.enabled IS DISTINCT FROM coalesce(e.enabled, '')
 $function$;
 
--- An apply worker calls it when it opens one of our tables. The agent never skips a transaction for an error of this class.
+-- An apply worker calls it before it applies a row of one of our tables.
 CREATE OR REPLACE FUNCTION pgaa.require_objects(opened oid) RETURNS void
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

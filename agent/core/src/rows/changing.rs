@@ -1,0 +1,42 @@
+//! Rows that applications keep writing, so that two readings never agree.
+//!
+//! Normally their nodes only lag. But a node that has refused one version, or lacks the row, misses the later ones too.
+
+use super::rule::{at_author, deleted_later};
+use super::{Seen, Stamp};
+use crate::ids::NodeId;
+
+/// What two readings with a fence between them show of such a row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Missed {
+    /// The place of the node that has written its newest version.
+    pub(super) author: usize,
+    /// The places of the nodes that still lack what was written before the first reading.
+    pub(super) behind: Vec<usize>,
+}
+
+/// `None` unless the row certainly exists, and some nodes have missed it.
+pub(super) fn missed(nodes: &[NodeId], before: &[Seen], after: &[Seen]) -> Option<Missed> {
+    let (earlier, newest) = (newest_live(nodes, before)?, newest_live(nodes, after)?);
+    let readings = || before.iter().zip(after);
+    let may_be_deleted = deleted_later(nodes, after, earlier)
+        || after.iter().any(|one| one.deletes_unknown_after(earlier))
+        || readings().any(|(before, after)| before.row.is_some() && after.row.is_none());
+    let is_behind = |(before, after): (&Seen, &Seen)| {
+        before.row == after.row && after.row.and_then(|row| row.stamp) < Some(earlier)
+    };
+    let behind: Vec<usize> = readings()
+        .enumerate()
+        .filter(|(_, pair)| is_behind(*pair))
+        .map(|(place, _)| place)
+        .collect();
+    let author = nodes.iter().position(|node| *node == newest.author)?;
+    (!may_be_deleted && newest >= earlier && !behind.is_empty())
+        .then_some(Missed { author, behind })
+}
+
+/// The newest version, if its author still has it.
+fn newest_live(nodes: &[NodeId], seen: &[Seen]) -> Option<Stamp> {
+    let newest = seen.iter().filter_map(|one| one.row?.stamp).max()?;
+    at_author(nodes, seen, newest).then_some(newest)
+}

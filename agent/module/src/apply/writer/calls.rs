@@ -1,0 +1,106 @@
+//! The SQL functions through which late and waiting changes reach the writer.
+
+use super::store::as_owner;
+use super::{Outcome, Source, write_change};
+use crate::mesh::rule::{Age, Commit};
+use crate::pg::{self, Call, Row};
+use crate::rows::scan::{Access, find_and_lock};
+use crate::rows::search::History;
+use crate::rows::{RowText, commits, decode, encode, key_index};
+use pgrx::{pg_guard, pg_sys};
+use std::ffi::CString;
+
+/// Writes the change that the first three arguments describe.
+///
+/// # Safety
+///
+/// They must be an OID and two `text[]`, or null.
+unsafe fn write_arguments(call: Call, source: Source) -> Outcome {
+    let (Some(oid), true) = (call.oid(0), pg::runs_as_superuser()) else {
+        pgrx::error!("this function needs a table and a superuser");
+    };
+    // SAFETY: the caller passes these types.
+    let rows = [1, 2].map(|place| call.get(place).map(|row| unsafe { decode(row) }));
+    as_owner(oid, |table| {
+        let [old, new] = rows.map(|row| Some(table.parse(&row?)));
+        if !matches!(source, Source::Retried(_)) {
+            new.iter().for_each(|new| table.check_domains(new));
+        }
+        write_change(table, source, old, new)
+    })
+}
+
+/// `pgaa.apply_row_change(relation, old_row, new_row, committed_at)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn apply_row_change(call: Call) -> pg_sys::Datum {
+    let source = Source::Retried(call.get(3).map_or(i64::MAX, |at| at.value() as i64));
+    // SAFETY: the declaration has these arguments.
+    matches!(unsafe { write_arguments(call, source) }, Outcome::Settled).into()
+}
+
+/// `pgaa.write_late_row(relation, old_row, new_row, not_after, is_last_try)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn write_late_row(call: Call) -> pg_sys::Datum {
+    let source = match call.get(3).map(|at| at.value() as i64) {
+        None => Source::Late {
+            is_last_try: call.get(4).is_some_and(|it| it.value() != 0),
+        },
+        Some(i64::MAX) => Source::Decided,
+        Some(not_after) => Source::Repeated(not_after),
+    };
+    // SAFETY: the declaration has these arguments.
+    let rest = match unsafe { write_arguments(call, source) } {
+        Outcome::Missing => None,
+        Outcome::Moved(row) => Some(row),
+        Outcome::Settled | Outcome::Replaced => Some(RowText::new()),
+        Outcome::Collided(reason) => reason.raise(),
+    };
+    call.result(rest.map(|rest| encode(&rest)))
+}
+
+/// `pgaa.read_row(relation, wanted, locks)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn read_row(call: Call) -> pg_sys::Datum {
+    let [oid, wanted, locks] = [0, 1, 2].map(|place| call.value(place));
+    pg::require_superuser();
+    let found = as_owner((oid.value() as u32).into(), |table| {
+        // SAFETY: the function is strict, and the argument is a text[].
+        let wanted = table.parse(&unsafe { decode(wanted) });
+        let key = key_index(table.oid()).and_then(|index| Access::by_index(index, &wanted));
+        let with_age = |row: Row| (table.print(row), commits::age(row));
+        match key {
+            Some(key) if locks.value() == 0 => {
+                let mut found = None;
+                key.find(table, |row| found.replace(with_age(row)).is_none());
+                found
+            }
+            Some(key) => find_and_lock(table, || key.clone().find(table, |_| true)).map(with_age),
+            None => History::default()
+                .find(table, &wanted, |_| true)
+                .map(with_age),
+        }
+    });
+    let Some((mut row, age)) = found else {
+        return call.result(None);
+    };
+    if let Age::Exact(Commit { at, origin }) = age {
+        let version = format!(
+            "{{{origin},{at},{}}}",
+            u8::from(commits::changed_schema(at))
+        );
+        row.push((CString::default(), CString::new(version).ok()));
+    }
+    encode(&row)
+}

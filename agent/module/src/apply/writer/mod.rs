@@ -1,0 +1,277 @@
+//! Writes every replicated change of a user's row: see `docs/design/conflicts.md`.
+
+pub mod calls;
+mod same_rows;
+pub mod store;
+pub mod verdict;
+
+use super::merge::{self, Merger};
+use super::refusal::Reason;
+use super::transaction::{self, Change};
+use super::{arrival, conflicts};
+use crate::mesh::rule::{Action, Commit};
+use crate::mesh::worker;
+use crate::pg::scratch::Scratch;
+use crate::pg::{self, Row};
+use crate::rows::cache::with_history;
+use crate::rows::scan::{Access, find_and_lock};
+use crate::rows::send::send;
+use crate::rows::table::fits_partition;
+use crate::rows::unique::{Rival, find_rival};
+use crate::rows::{RowText, Table, Values, commits, internal_trigger, shape};
+use pgrx::PgSqlErrorCode;
+
+/// How a change has come here.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// In its place in the stream. A message of `pgaa.row_change` may have the whole old row.
+    Stream { is_message: bool },
+    /// In the stream, and converted to its table's present columns. Unless it `is_last_try`, its row may be in another partition.
+    Late { is_last_try: bool },
+    /// It is repeated as a write of this node, in a row with the old values that is not newer than this time.
+    Repeated(i64),
+    /// The same for a change that the other nodes have already.
+    Retried(i64),
+    /// The caller has checked it. It replaces any row with the old values.
+    Decided,
+}
+
+pub enum Outcome {
+    /// It is written, or has lost a conflict.
+    Settled,
+    /// No row has its old values. A missing key is a conflict instead.
+    Missing,
+    /// The new row belongs to another partition. The old one is deleted.
+    Moved(RowText),
+    /// Its row has met one with another key, and was merged into it or left to the row check.
+    Replaced,
+    /// Another row has a unique value of the update. Nothing is written.
+    Collided(Reason),
+}
+
+/// Writes a change of the stream. The worker keeps its role, and `session/confine` runs users' functions as the table's owner.
+pub fn write_arrived(change: &Change) -> Outcome {
+    let write = || {
+        let relation = store::open(change.oid, &change.table);
+        arrival::domains::skip_unvalidated_checks();
+        // SAFETY: the relation is a heap, and all values are parsed by this table.
+        let table = unsafe { Table::new(&relation) };
+        let [old, new] = [&change.old, &change.new].map(|row| Some(table.parse_all(row.as_ref()?)));
+        // A merged counter may exceed its domain.
+        new.iter()
+            .filter(|_| !change.is_message)
+            .for_each(|new| table.check_domains(new));
+        write_change(
+            &table,
+            Source::Stream {
+                is_message: change.is_message,
+            },
+            old,
+            new,
+        )
+    };
+    // SAFETY: the outcome is Rust's own value.
+    unsafe { Scratch::new(c"pgaa row").run(|| pg::with_transaction_snapshot(write)) }
+}
+
+/// Inserts, updates or deletes one row.
+pub fn write_change<'a>(
+    table: &'a Table<'a>,
+    source: Source,
+    mut old: Option<Values<'a>>,
+    mut new: Option<Values<'a>>,
+) -> Outcome {
+    let writer = Writer { table, source };
+    if writer.resolves_conflicts() {
+        same_rows::follow_merged_keys(table, &mut old, &mut new);
+    }
+    match (old, new) {
+        (Some(old), new) => writer.change(&old, new.as_ref()),
+        (None, Some(new)) => writer.insert(&table.with_defaults(new)),
+        (None, None) => Outcome::Settled,
+    }
+}
+
+struct Writer<'a> {
+    table: &'a Table<'a>,
+    source: Source,
+}
+
+impl<'a> Writer<'a> {
+    fn resolves_conflicts(&self) -> bool {
+        matches!(self.source, Source::Stream { .. } | Source::Late { .. })
+    }
+
+    /// For other sources a collision is an error, which their callers catch.
+    fn is_in_stream(&self) -> bool {
+        matches!(self.source, Source::Stream { .. })
+    }
+
+    fn leaves_partition(&self, row: Row) -> bool {
+        !self.is_in_stream()
+            && !matches!(self.source, Source::Retried(_))
+            && !fits_partition(self.table, row)
+    }
+
+    fn insert(&self, values: &Values<'a>) -> Outcome {
+        let row = self.table.form(values, None);
+        if self.leaves_partition(row) {
+            return Outcome::Moved(self.table.print(row));
+        }
+        let rival = self
+            .resolves_conflicts()
+            .then(|| find_rival(self.table, None, row));
+        let Some(rival) = rival
+            .flatten()
+            .filter(|rival| rival.is_key || self.is_in_stream())
+        else {
+            self.store(None, Some(row));
+            return Outcome::Settled;
+        };
+        if rival.merges_rows && !transaction::is_of_home() {
+            return same_rows::merge_rows(self.table, None, row, &rival);
+        }
+        if rival.is_key
+            && let Some(outcome) = self.merge(rival.row, merge::Change::Insert(values))
+        {
+            return outcome;
+        }
+        match verdict::allows(rival.row, Some(row), Some(&rival.index)) {
+            true => self.replace(rival.row, row),
+            false if rival.row.differs_in_key(row) => Outcome::Replaced,
+            false => Outcome::Settled,
+        }
+    }
+
+    fn change(&self, old: &Values<'a>, new: Option<&Values<'a>>) -> Outcome {
+        let table = self.table;
+        let key = shape::key_index(table.relation).filter(|_| self.resolves_conflicts());
+        let Some(key) = key.and_then(|index| Access::by_index(index, old)) else {
+            return self.change_by_values(old, new);
+        };
+        let Some(local) = find_and_lock(table, || key.clone().find(table, |_| true)) else {
+            if self.source == (Source::Late { is_last_try: false }) {
+                return Outcome::Missing;
+            }
+            let action = new.map_or(Action::Delete, |_| Action::Update);
+            conflicts::note_missing(action, table.form(new.unwrap_or(old), None));
+            return Outcome::Settled;
+        };
+        let change = new.map_or(merge::Change::Delete(old), |new| merge::Change::Update {
+            old,
+            new,
+        });
+        if let Some(outcome) = self.merge(local, change) {
+            return outcome;
+        }
+        // Its author has merged this table and sent only some columns, or a relay has refused the change.
+        let is_partial = self.source == (Source::Stream { is_message: true })
+            && old.len() < table.columns().count();
+        if is_partial && !transaction::is_of_home() {
+            conflicts::queue([local].into_iter());
+        }
+        let remote = new.map(|new| table.form(new, Some(local)));
+        match (verdict::allows(local, remote, None), remote) {
+            (true, Some(remote)) => return self.replace(local, remote),
+            (true, None) => _ = self.store(Some(local), None),
+            (false, _) => {}
+        }
+        Outcome::Settled
+    }
+
+    /// Changes one of the equal rows, but none that was written after the change.
+    fn change_by_values(&self, old: &Values<'a>, new: Option<&Values<'a>>) -> Outcome {
+        let table = self.table;
+        let commit = match self.source {
+            // No row has this origin.
+            Source::Repeated(at) | Source::Retried(at) => Commit {
+                at,
+                origin: u16::MAX,
+            },
+            Source::Stream { .. } | Source::Late { .. } | Source::Decided => {
+                worker::remote_commit()
+            }
+        };
+        let is_older = |row: Row| {
+            self.source == Source::Decided
+                || verdict::decide_for(Action::Delete, commits::age(row), commit).applies
+        };
+        let is_identified = !old.is_empty() || table.columns().next().is_none();
+        let find = || with_history(table.oid(), |history| history.find(table, old, is_older));
+        let Some(local) = is_identified.then(find).flatten() else {
+            return Outcome::Missing;
+        };
+        let remote = new.map(|new| table.form(new, Some(local)));
+        if let Some(outcome) = remote.and_then(|remote| self.divert(local, remote)) {
+            return outcome;
+        }
+        if let Some(stored) = self.store(Some(local), remote) {
+            with_history(table.oid(), |history| history.add(old, stored));
+        }
+        Outcome::Settled
+    }
+
+    /// `None` unless the table is merged. What the one writer has committed never is.
+    fn merge(&self, local: Row<'a>, change: merge::Change<'_, 'a>) -> Option<Outcome> {
+        let rules = merge::rules(self.table.oid()).filter(|_| !transaction::is_of_home())?;
+        if !self.is_in_stream() {
+            conflicts::queue([local].into_iter());
+        }
+        let merged =
+            Merger::new(self.table, &rules, local).apply(change, |row| self.rival_of(local, row));
+        Some(merged.map_or_else(
+            |(row, rival)| self.collide(local, row, &rival),
+            |()| Outcome::Settled,
+        ))
+    }
+
+    fn replace(&self, local: Row<'a>, remote: Row<'a>) -> Outcome {
+        self.divert(local, remote).unwrap_or_else(|| {
+            self.store(Some(local), Some(remote));
+            Outcome::Settled
+        })
+    }
+
+    /// Handles an update whose new row can't take the old one's place.
+    fn divert(&self, local: Row<'a>, remote: Row<'a>) -> Option<Outcome> {
+        if self.leaves_partition(remote) {
+            let moved = self.table.print(remote);
+            self.store(Some(local), None);
+            return Some(Outcome::Moved(moved));
+        }
+        Some(self.collide(local, remote, &self.rival_of(local, remote)?))
+    }
+
+    fn rival_of(&self, local: Row, remote: Row) -> Option<Rival<'a>> {
+        self.is_in_stream()
+            .then(|| find_rival(self.table, Some(local), remote))?
+    }
+
+    fn collide(&self, local: Row<'a>, remote: Row<'a>, rival: &Rival<'a>) -> Outcome {
+        if rival.merges_rows && !transaction::is_of_home() {
+            return same_rows::merge_rows(self.table, Some(local), remote, rival);
+        }
+        conflicts::queue([rival.row].into_iter());
+        let index = String::from_utf8_lossy(&rival.index);
+        Outcome::Collided(Reason {
+            code: PgSqlErrorCode::ERRCODE_UNIQUE_VIOLATION,
+            message: format!("the new row conflicts with another one in index \"{index}\""),
+            detail: conflicts::describe_rival(rival.row),
+        })
+    }
+
+    /// Returns the row that was stored.
+    fn store(&self, old: Option<Row>, new: Option<Row>) -> Option<Row<'a>> {
+        // In a worker this is for those to which this node relays.
+        let sends = !matches!(self.source, Source::Retried(_))
+            && internal_trigger::sends_changes(self.table.relation);
+        if let Some(old) = old.filter(|_| sends) {
+            send(self.table, old, new);
+        }
+        // Nodes that had the row before the schema change may have made something else of it.
+        if matches!(self.source, Source::Late { .. } | Source::Repeated(_)) {
+            conflicts::queue(old.into_iter().chain(new));
+        }
+        store::write(self.table, old, new)
+    }
+}

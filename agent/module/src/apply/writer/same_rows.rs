@@ -1,0 +1,196 @@
+//! Makes one row of two that have the same value in an index with `@merge(rows)`: see `docs/design/merge.md`.
+//!
+//! Every node meets both rows and keeps the lower key, so all reach the same result without asking each other.
+
+use super::{Outcome, store, verdict};
+use crate::apply::conflicts::{self, Meeting};
+use crate::apply::merge::{self, Merger};
+use crate::mesh::own_function::{call_with, own_function};
+use crate::mesh::rule::{Action, Verdict};
+use crate::mesh::wal_message;
+use crate::pg::{self, OpenRelation, Row, RowLock};
+use crate::rows::same_rows::{self, Reference};
+use crate::rows::scan::Access;
+use crate::rows::unique::Rival;
+use crate::rows::{Column, RowText, Table, Values, commits, encode, shape, value_in};
+use pgrx::pg_sys::{self, OIDOID, Oid, TEXTARRAYOID};
+use std::ffi::CString;
+
+/// Each merge leads to a lower key. The limit only guards against keys that were used again.
+const MERGES_MAX: usize = 64;
+
+/// Merges `row` into its rival. `local` is the stored row that an update would have replaced by it.
+pub fn merge_rows<'a>(
+    table: &'a Table<'a>,
+    local: Option<Row<'a>>,
+    row: Row<'a>,
+    rival: &Rival<'a>,
+) -> Outcome {
+    let (kept, lost) = match rival.row.compare_key(row).is_lt() {
+        true => (rival.row, row),
+        false => (row, rival.row),
+    };
+    let (columns, rules) = (key_columns(table), merge::rules(table.oid()));
+    let key: Values = columns
+        .iter()
+        .map(|column| (*column, kept.datum(column.number)))
+        .collect();
+    let texts = |row: Row| -> Vec<_> {
+        columns
+            .iter()
+            .filter_map(|column| column.text_in(row))
+            .collect()
+    };
+    let (kept_key, lost_key) = (texts(kept), texts(lost));
+    // A node that gets this transaction by relay merges the rows itself.
+    wal_message::unrelayed(|| {
+        conflicts::queue([kept, lost].into_iter());
+        match &rules {
+            Some(rules) => Merger::new(table, rules, rival.row).absorb(row, local, &key),
+            None => keep_later(table, local, row, rival, &key),
+        }
+        move_references(table, &lost_key, &kept_key);
+    });
+    Outcome::Replaced
+}
+
+/// The later of both writes gives the other columns.
+fn keep_later(table: &Table, local: Option<Row>, row: Row, rival: &Rival, key: &Values<'_>) {
+    let age = commits::age(rival.row);
+    let verdict = Verdict {
+        is_recorded: true,
+        ..verdict::decide(Action::Insert, age)
+    };
+    conflicts::note(&Meeting {
+        action: Action::Insert,
+        verdict,
+        local: rival.row,
+        age,
+        remote: Some(row),
+        index: Some(&rival.index),
+        collides: true,
+    });
+    let merged = table.form(key, Some(if verdict.applies { row } else { rival.row }));
+    if local.is_some() {
+        store::write(table, local, None);
+    }
+    if verdict.applies || merged.differs_in_key(rival.row) {
+        store::write(table, Some(rival.row), Some(merged));
+    }
+}
+
+/// The loser's key is gone by now, so those who were referring to it have committed.
+fn move_references(table: &Table, lost: &[CString], kept: &[CString]) {
+    let references = same_rows::references(table.oid());
+    let Some(own) = references
+        .iter()
+        .flat_map(|all| all.iter())
+        .find(|it| it.is_own_key)
+    else {
+        pgrx::error!("the key of a table with @merge(rows) is unknown");
+    };
+    same_rows::remember(own.root, lost, kept);
+    let pairs: RowText = lost
+        .iter()
+        .cloned()
+        .zip(kept.iter().cloned().map(Some))
+        .collect();
+    let function = own_function(c"move_references", &[OIDOID, TEXTARRAYOID]);
+    // SAFETY: the arguments have these types, and the function returns nothing.
+    unsafe { call_with(function, &[own.root.into(), encode(&pairs)]) };
+    pg::next_command();
+}
+
+/// Replaces the keys of merged rows in a change whose author had not merged them yet.
+pub fn follow_merged_keys<'a>(
+    table: &'a Table<'a>,
+    old: &mut Option<Values<'a>>,
+    new: &mut Option<Values<'a>>,
+) {
+    let Some(references) = same_rows::references(table.oid()) else {
+        return;
+    };
+    let mut is_changed = false;
+    for reference in references.iter() {
+        let column = |number: &i16| table.columns().find(|column| column.number == *number);
+        let columns: Vec<&Column> = reference.columns.iter().filter_map(column).collect();
+        let key_in = |row: &Option<Values<'a>>| -> Option<Vec<CString>> {
+            columns
+                .iter()
+                .map(|column| column.text_of(value_in(row.as_ref()?, column)))
+                .collect()
+        };
+        let (old_key, new_key) = (key_in(old), key_in(new));
+        // An insert or a new key means another row.
+        let new_key = new_key.filter(|key| !reference.is_own_key || Some(key) == old_key.as_ref());
+        for (row, key) in [(&mut *old, old_key), (&mut *new, new_key)] {
+            if let (Some(row), Some(kept)) = (row, key.and_then(|key| present_key(reference, key)))
+            {
+                let names = columns.iter().map(|column| column.name.clone());
+                row.retain(|(column, _)| !reference.columns.contains(&column.number));
+                row.extend(table.parse(&names.zip(kept.into_iter().map(Some)).collect()));
+                is_changed = true;
+            }
+        }
+    }
+    if is_changed {
+        conflicts::queue(
+            new.iter()
+                .chain(old.iter())
+                .take(1)
+                .map(|values| table.form(values, None)),
+        );
+    }
+}
+
+/// The key that the row has now, if it was merged. The row is locked, so no other worker merges it before this one commits.
+fn present_key(reference: &Reference, mut key: Vec<CString>) -> Option<Vec<CString>> {
+    let mut is_merged = false;
+    for _ in 0..MERGES_MAX {
+        if reference.leaves.iter().any(|leaf| lock_key(*leaf, &key)) {
+            break;
+        }
+        let Some(kept) = same_rows::survivor(reference.root, &key) else {
+            break;
+        };
+        (key, is_merged) = (kept, true);
+    }
+    is_merged.then_some(key)
+}
+
+/// Locks the row with this key as a foreign key does. Returns whether there is one.
+fn lock_key(table: Oid, key: &[CString]) -> bool {
+    let relation =
+        OpenRelation::if_exists(table, pg_sys::RowShareLock).map(OpenRelation::keep_lock);
+    let Some(relation) = relation.filter(|relation| relation.is_heap()) else {
+        return false;
+    };
+    // SAFETY: it is a heap, and the values are parsed by it.
+    let table = unsafe { Table::new(&relation) };
+    let names = key_columns(&table)
+        .into_iter()
+        .map(|column| column.name.clone());
+    let values = table.parse(&names.zip(key.iter().cloned().map(Some)).collect());
+    let Some(access) =
+        shape::key_index(&relation).and_then(|index| Access::by_index(index, &values))
+    else {
+        return false;
+    };
+    while let Some(place) = access.clone().find(&table, |_| true) {
+        // SAFETY: it is a heap.
+        if unsafe { pg::lock_row(&relation, place, RowLock::KeyShare) }.is_some() {
+            return true;
+        }
+        pgrx::check_for_interrupts!();
+    }
+    false
+}
+
+fn key_columns<'a>(table: &'a Table) -> Vec<&'a Column> {
+    let index = shape::key_index(table.relation)
+        .map(|index| OpenRelation::index(index, pg_sys::AccessShareLock));
+    let numbers = index.iter().flat_map(|index| index.key_columns());
+    numbers
+        .filter_map(|number| table.columns().find(|column| column.number == *number))
+        .collect()
+}

@@ -1,0 +1,59 @@
+//! Writes one row as PostgreSQL's own logical replication does: with constraints, generated columns, indexes and
+//! replica triggers.
+
+use crate::mesh::scope::Identity;
+use crate::pg::{self, Executor, OpenRelation, Row};
+use crate::rows::internal_trigger;
+use crate::rows::table::Table;
+use pgrx::pg_sys;
+use std::ffi::CStr;
+
+/// Inserts, updates or deletes. `old` must be locked. Returns the row that was stored.
+pub fn write<'a>(table: &Table<'a>, old: Option<Row>, new: Option<Row>) -> Option<Row<'a>> {
+    execute(Executor::new(table.relation), old, new)
+}
+
+/// An update that no `CHECK` constraint refuses.
+pub fn write_unchecked<'a>(table: &Table<'a>, old: Row, new: Row) -> Option<Row<'a>> {
+    let mut executor = Executor::new(table.relation);
+    executor.skip_checks();
+    execute(executor, Some(old), Some(new))
+}
+
+fn execute<'a>(mut executor: Executor<'a>, old: Option<Row>, new: Option<Row>) -> Option<Row<'a>> {
+    if let Some(triggers) = executor.triggers() {
+        internal_trigger::hide(
+            triggers,
+            &[internal_trigger::KEEP_NEWER, internal_trigger::SEND],
+        );
+    }
+    let stored = executor.write(old, new);
+    pg::next_command();
+    stored
+}
+
+/// Opens a table that can take replicated rows, and keeps it locked. `name` is only for errors.
+pub fn open(oid: pg_sys::Oid, name: &CStr) -> OpenRelation {
+    let relation =
+        OpenRelation::if_exists(oid, pg_sys::RowExclusiveLock).map(OpenRelation::keep_lock);
+    relation
+        .filter(|relation| relation.is_ordinary_table() && relation.is_heap())
+        .unwrap_or_else(|| {
+            pgrx::ereport!(
+                ERROR,
+                pgrx::PgSqlErrorCode::ERRCODE_UNDEFINED_TABLE,
+                format!("{} is not an ordinary table here", name.to_string_lossy())
+            );
+        })
+}
+
+/// Opens a table and works on it as its owner, who can't become another role or leave a setting behind.
+pub fn as_owner<T>(oid: pg_sys::Oid, work: impl for<'a> FnOnce(&'a Table<'a>) -> T) -> T {
+    let relation = open(oid, c"the target of a replicated change");
+    let owner = Identity::current()
+        .with_role(relation.class().relowner)
+        .restricted();
+    // SAFETY: the callers read and form their rows through this table.
+    let table = || unsafe { Table::new(&relation) };
+    owner.run(|| pg::with_settings_level(false, || work(&table())))
+}

@@ -1,0 +1,95 @@
+//! Decides between a replicated change and the row that it has found. `mesh/rule.rs` has the rule.
+
+use crate::apply::conflicts::{self, Meeting};
+use crate::apply::order::{self, Knowledge};
+use crate::apply::transaction;
+use crate::mesh::rule::{self, Action, Age, Commit, Verdict};
+use crate::mesh::{anomalies, worker};
+use crate::pg::{Call, Row};
+use crate::rows::commits;
+use pgrx::{pg_guard, pg_sys};
+use std::ptr::null_mut;
+
+/// `pgaa.keep_newer_v1()`: keeps pglogical from replacing a newer row in one of our own tables.
+#[pg_guard]
+pub extern "C-unwind" fn keep_newer(call: Call) -> pg_sys::Datum {
+    let trigger = call.row_trigger();
+    // SAFETY: the function takes no argument, and returns an integer.
+    let depth = unsafe { pgrx::direct_function_call::<i32>(pg_sys::pg_trigger_depth, &[]) };
+    // Our functions change these tables too, from within other triggers and before the commit.
+    let arrives =
+        transaction::with(|current| current.step.as_ref().and_then(|step| step.table.clone()));
+    let is_replicated = !trigger.is_internal
+        && depth == Some(1)
+        && arrives.is_some_and(|name| name.to_bytes().starts_with(b"pgaa."));
+    let applies = !is_replicated || decide(Action::Update, commits::age(trigger.row)).applies;
+    let result = applies.then(|| trigger.new.unwrap_or(trigger.row).tuple());
+    result.unwrap_or(null_mut()).into()
+}
+
+/// Decides on a change of a row with a key, and records a conflict. A delete has no remote row. An insert has the
+/// index by which it has found the local one.
+pub fn allows(local: Row, remote: Option<Row>, index: Option<&[u8]>) -> bool {
+    let age = commits::age(local);
+    let action = match (remote, index) {
+        (Some(_), Some(_)) => Action::Insert,
+        (Some(_), None) => Action::Update,
+        (None, _) => Action::Delete,
+    };
+    let mut verdict = decide(action, age);
+    // Two rows collide on a unique value. Both are queued, and the row check decides between them.
+    let mut collides = index.is_some() && remote.is_some_and(|remote| local.differs_in_key(remote));
+    verdict.is_recorded |= collides;
+    // The local row is of a late commit, which will be undone. The row check would spread it before that.
+    if transaction::is_of_home() && verdict.concurrent == Some(true) {
+        (verdict.applies, verdict.is_queued, collides) = (true, false, false);
+    }
+    // A concurrent transaction may have added a row that refers to this one.
+    if local.table().is_referenced() && remote.is_none_or(|remote| local.differs_in_key(remote)) {
+        anomalies::note();
+    }
+    conflicts::note(&Meeting {
+        action,
+        verdict,
+        local,
+        age,
+        remote,
+        index,
+        collides,
+    });
+    if let (Action::Update, false, Age::Exact(commit)) = (action, verdict.is_recorded, age)
+        && commit.origin != worker::remote_commit().origin
+    {
+        conflicts::count_routine(local, commit.origin);
+    }
+    verdict.applies && !collides
+}
+
+pub fn decide(action: Action, age: Age) -> Verdict {
+    decide_for(action, age, worker::remote_commit())
+}
+
+/// May a change of this commit replace a row version of this age?
+pub fn decide_for(action: Action, age: Age, remote: Commit) -> Verdict {
+    let is_current = worker::applies_for_mesh() && remote == worker::remote_commit();
+    let was_seen = match age {
+        Age::Exact(local) if local.origin == remote.origin => Some(true),
+        Age::Exact(local) if is_current => match order::knowledge(local) {
+            Knowledge::Seen => Some(true),
+            Knowledge::Unseen => Some(false),
+            Knowledge::Unknown => None,
+        },
+        Age::Exact(_) | Age::NotAfter(_) | Age::Unknown => None,
+    };
+    // A migration that rewrites a table hides when its rows were written. That must not defeat a late change.
+    let is_rewritten = was_seen != Some(true)
+        && !rule::is_ancient(age, remote)
+        && matches!(age, Age::Exact(commit) if commits::changed_schema(commit.at));
+    let mut verdict = rule::decide(action, age, was_seen.filter(|_| !is_rewritten), remote);
+    verdict.applies |= is_rewritten;
+    verdict.concurrent.take_if(|_| is_rewritten);
+    if action == Action::Delete && was_seen != Some(true) && !rule::is_ancient(age, remote) {
+        anomalies::note();
+    }
+    verdict
+}

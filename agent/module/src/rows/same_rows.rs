@@ -1,0 +1,111 @@
+//! What the catalog says about `@merge(rows)`, and the keys that merged rows have given up: see `docs/design/merge.md`.
+
+use super::cache::{REFERENCES, cached};
+use crate::mesh::own_function::{call_with, find_own_function};
+use crate::mesh::own_table::KeyedTable;
+use crate::pg::{self, Row};
+use crate::rows::{RowText, decode, encode};
+use pgrx::pg_sys::{self, OIDOID, Oid};
+use pgrx::{FromDatum, IntoDatum};
+use std::ffi::CString;
+use std::rc::Rc;
+
+unsafe extern "C" {
+    fn hash_bytes_extended(bytes: *const u8, length: i32, seed: u64) -> u64;
+}
+
+/// Columns of a table that hold the key of a table with the mark.
+pub struct Reference {
+    /// That table, or the one that it is a partition of.
+    pub root: Oid,
+    /// The tables that store its rows.
+    pub leaves: Vec<Oid>,
+    /// In the order of the key.
+    pub columns: Vec<i16>,
+    /// Is it that table's own key?
+    pub is_own_key: bool,
+}
+
+/// Has this index or its constraint the mark?
+pub fn is_marked(index: Oid) -> bool {
+    // SAFETY: the function takes an OID, and returns a boolean.
+    let ask = |function| unsafe { call_with(function, &[index.into()]) };
+    find_own_function(c"merges_rows", &[OIDOID])
+        .and_then(ask)
+        .is_some_and(|answer| answer.value() != 0)
+}
+
+/// `None` for a table without any.
+pub fn references(table: Oid) -> Option<Rc<[Reference]>> {
+    cached(&REFERENCES, table, || {
+        let function = find_own_function(c"merged_references", &[OIDOID])?;
+        // SAFETY: the function takes an OID, and returns an int8[] without nulls.
+        let numbers =
+            unsafe { Vec::<i64>::from_datum(call_with(function, &[table.into()])?, false) }?;
+        let all: Rc<[Reference]> = numbers
+            .split(|number| *number == -1)
+            .filter_map(parse)
+            .collect();
+        (!all.is_empty()).then_some(all)
+    })
+}
+
+/// As `pgaa.merged_references()` returns it.
+fn parse(numbers: &[i64]) -> Option<Reference> {
+    let [root, is_own_key, count, rest @ ..] = numbers else {
+        return None;
+    };
+    let (columns, leaves) = rest.split_at_checked(*count as usize)?;
+    Some(Reference {
+        root: (*root as u32).into(),
+        leaves: leaves.iter().map(|oid| (*oid as u32).into()).collect(),
+        columns: columns.iter().map(|number| *number as i16).collect(),
+        is_own_key: *is_own_key != 0,
+    })
+}
+
+/// The key of the row into which the one with this key was merged.
+pub fn survivor(root: Oid, key: &[CString]) -> Option<Vec<CString>> {
+    let stored = KeyedTable::open(c"merged_key", pg_sys::AccessShareLock)?;
+    // SAFETY: the column is a text[].
+    let pairs = unsafe { decode(stored.find(hash(root, key))?.datum(2)?) };
+    pairs.iter().map(|(lost, _)| lost).eq(key).then_some(())?;
+    pairs.into_iter().map(|(_, kept)| kept).collect()
+}
+
+/// Remembers that the row with one key was merged into that with another.
+pub fn remember(root: Oid, lost: &[CString], kept: &[CString]) {
+    let Some(stored) = KeyedTable::open(c"merged_key", pg_sys::RowExclusiveLock) else {
+        pgrx::error!("pgaa.merged_key is missing");
+    };
+    let pairs: RowText = lost
+        .iter()
+        .cloned()
+        .zip(kept.iter().cloned().map(Some))
+        .collect();
+    let hash = hash(root, lost);
+    let replaced: Option<Row> = stored.lock(hash);
+    // SAFETY: the columns are an int8, a text[] and a timestamptz.
+    unsafe {
+        stored.put(
+            replaced,
+            &[
+                hash.into_datum(),
+                Some(encode(&pairs)),
+                Some(pg::now().into()),
+            ],
+        )
+    };
+}
+
+/// PostgreSQL's hash function stays the same across upgrades.
+fn hash(root: Oid, key: &[CString]) -> i64 {
+    let bytes: Vec<u8> = key
+        .iter()
+        .flat_map(|part| part.as_bytes_with_nul())
+        .copied()
+        .collect();
+    // SAFETY: the function reads so many bytes.
+    unsafe { hash_bytes_extended(bytes.as_ptr(), bytes.len() as i32, root.to_u32().into()) }
+        .cast_signed()
+}

@@ -1,0 +1,86 @@
+//! Finds the row that keeps another one out of a table, before a write would fail on it.
+
+use super::cache::{UNIQUE_INDEXES, cached};
+use super::{Table, same_rows, scan, shape};
+use crate::pg::{Executor, OpenRelation, Row};
+use pgrx::pg_sys::{self, Oid};
+use std::rc::Rc;
+
+/// A unique index or an exclusion constraint that is checked for each row.
+pub struct UniqueIndex {
+    oid: Oid,
+    is_key: bool,
+    merges_rows: bool,
+    /// `None` if it has an expression or a predicate.
+    columns: Option<Vec<i16>>,
+}
+
+pub struct Rival<'a> {
+    /// It is locked.
+    pub row: Row<'a>,
+    pub index: Vec<u8>,
+    /// Was it found by the table's key?
+    pub is_key: bool,
+    /// Has the index the mark `@merge(rows)`?
+    pub merges_rows: bool,
+}
+
+/// The row that `new` would meet. `old` is the stored row that it is to replace.
+pub fn find_rival<'a>(table: &Table<'a>, old: Option<Row>, new: Row) -> Option<Rival<'a>> {
+    let all = cached(&UNIQUE_INDEXES, table.oid(), || Some(read(table)))?;
+    let is_kept = |number: &i16, old: Row| {
+        let column = table.columns().find(|column| column.number == *number);
+        column.is_some_and(|column| column.is_same(old.datum(*number), new.datum(*number)))
+    };
+    let may_collide = |index: &&UniqueIndex| match index.columns.as_ref().zip(old) {
+        Some((columns, old)) => !columns.iter().all(|number| is_kept(number, old)),
+        None => true,
+    };
+    let searched: Vec<Oid> = all
+        .iter()
+        .filter(may_collide)
+        .map(|index| index.oid)
+        .collect();
+    if searched.is_empty() {
+        return None;
+    }
+    loop {
+        pgrx::check_for_interrupts!();
+        let (oid, place) = Executor::new(table.relation).find_rival(new, old, &searched)?;
+        if let Some(row) = scan::lock(table, place) {
+            let found = all.iter().find(|index| index.oid == oid)?;
+            let index = OpenRelation::index(oid, pg_sys::AccessShareLock)
+                .name()
+                .to_bytes()
+                .to_vec();
+            return Some(Rival {
+                row,
+                index,
+                is_key: found.is_key,
+                merges_rows: found.merges_rows,
+            });
+        }
+    }
+}
+
+/// The key comes first, and then those that merge rows.
+fn read(table: &Table) -> Rc<[UniqueIndex]> {
+    let key = shape::key_index(table.relation);
+    let describe = |oid: Oid| {
+        let index = OpenRelation::index(oid, pg_sys::RowExclusiveLock);
+        let form = index.index();
+        ((form.indisunique || form.indisexclusion) && form.indimmediate && form.indisready)
+            .then_some(())?;
+        let is_plain = !index.is_partial() && !index.key_columns().contains(&0);
+        let is_key = key == Some(oid);
+        Some(UniqueIndex {
+            oid,
+            is_key,
+            columns: is_plain.then(|| index.key_columns().to_vec()),
+            merges_rows: !is_key && key.is_some() && same_rows::is_marked(oid),
+        })
+    };
+    let mut all: Vec<_> = table.relation.indexes().filter_map(describe).collect();
+    all.sort_by_key(|index| (!index.is_key, !index.merges_rows));
+    all.into()
+}

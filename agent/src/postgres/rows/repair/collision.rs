@@ -1,0 +1,176 @@
+//! Finds the row that blocks a repair, and makes the loser of a collision give way.
+
+use super::{Repairs, in_order};
+use crate::postgres::client::pool::Pool;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{Session, SqlError, column};
+use crate::postgres::rows::queries::{Queries, WHAT, queries, unexpected};
+use crate::postgres::rows::versions::token;
+use pgaa_core::rows::{Reason, Repair, RepairOutcome, RightVersion, Winner};
+use pgaa_core::verify::Key;
+use tokio_postgres::Statement;
+
+/// The key and the version of the row that is to take this one's unique value.
+pub(super) fn winner(repair: &Repair) -> Option<(&Key, &Winner)> {
+    let collision = repair.collision.as_ref()?;
+    Some((&collision.winner, collision.replacement.as_ref()?))
+}
+
+/// The version whose author and commit time the repair's transaction gets.
+pub(super) fn last_written(repair: &Repair) -> Option<&RightVersion> {
+    repair
+        .right
+        .as_ref()
+        .or(winner(repair).map(|(_, winner)| &winner.right))
+}
+
+/// They are prepared when the first collision needs them.
+pub(super) struct CollisionStatements {
+    lock: Statement,
+    rivals: Statement,
+}
+
+impl Repairs {
+    /// Repairs whichever version of the row keeps the winner out, in the caller's transaction. A row that is removed leaves its
+    /// value to the winner at once.
+    pub(super) async fn displace(
+        &self,
+        repair: &Repair,
+        (key, winner): (&Key, &Winner),
+        until_us: i64,
+    ) -> Result<RepairOutcome, SqlError> {
+        let (Some(values), Some(seen)) =
+            (winner.right.content.values(), self.lock(&repair.key).await?)
+        else {
+            return Ok(RepairOutcome::Raced);
+        };
+        let rivals = self.rivals(&in_order(&self.queries, values), key).await?;
+        if !rivals.contains(&repair.key) || self.lock(key).await? != winner.seen {
+            return Ok(RepairOutcome::Raced);
+        }
+        let outcome = self
+            .write(
+                &Repair {
+                    seen: Some(seen),
+                    ..repair.clone()
+                },
+                until_us,
+            )
+            .await?;
+        if outcome != RepairOutcome::Done || repair.right.is_some() || rivals.len() > 1 {
+            return Ok(outcome);
+        }
+        let winner = Repair {
+            key: key.clone(),
+            seen: winner.seen,
+            right: Some(winner.right.clone()),
+            rule: Reason::LiveAtAuthor.to_string(),
+            looked: repair.looked,
+            collision: None,
+        };
+        Ok(match self.write(&winner, until_us).await? {
+            RepairOutcome::Blocked(_) => RepairOutcome::Raced,
+            outcome @ (RepairOutcome::Done | RepairOutcome::Raced | RepairOutcome::Refused(_)) => {
+                outcome
+            }
+        })
+    }
+
+    /// The other rows that can't exist beside one with these values.
+    pub(super) async fn rivals(
+        &self,
+        values: &[Option<&str>],
+        key: &Key,
+    ) -> Result<Vec<Key>, SqlError> {
+        let rows = self
+            .session
+            .rows_prepared(WHAT, &self.statements().await?.rivals, &[&values, key])
+            .await?;
+        rows.iter().map(|row| column(WHAT, row, 0)).collect()
+    }
+
+    /// Returns the token of the row, if there is one.
+    async fn lock(&self, key: &Key) -> Result<Option<u32>, SqlError> {
+        let rows = self
+            .session
+            .rows_prepared(WHAT, &self.statements().await?.lock, &[key])
+            .await?;
+        rows.first()
+            .map(|row| token(column(WHAT, row, 0)?))
+            .transpose()
+    }
+
+    async fn statements(&self) -> Result<&CollisionStatements, SqlError> {
+        let prepare = || async {
+            let lock = self
+                .queries
+                .lock
+                .as_ref()
+                .ok_or_else(|| unexpected("its rows can't collide".to_owned()))?;
+            Ok(CollisionStatements {
+                lock: self.session.prepare(WHAT, lock).await?,
+                rivals: self.session.prepare(WHAT, &self.queries.rivals).await?,
+            })
+        };
+        self.collisions.get_or_try_init(prepare).await
+    }
+}
+
+/// Tells why repairs of one table have failed. It has a session of its own, because theirs may be unusable then.
+pub(super) struct RivalSearch<'a> {
+    pool: &'a Pool,
+    table: &'a str,
+    open: Option<(Session, Queries, Statement)>,
+}
+
+impl<'a> RivalSearch<'a> {
+    pub(super) fn new(pool: &'a Pool, table: &'a str) -> RivalSearch<'a> {
+        RivalSearch {
+            pool,
+            table,
+            open: None,
+        }
+    }
+
+    /// Locks and transactions that met are a race; a unique column has a rival; anything else won't pass by itself.
+    pub(super) async fn explain(
+        &mut self,
+        repair: &Repair,
+        error: &SqlError,
+    ) -> Result<RepairOutcome, SqlError> {
+        // An application has taken the value while the loser was removed.
+        if error.retry() || error.has_rival() && repair.right.is_none() && winner(repair).is_some()
+        {
+            return Ok(RepairOutcome::Raced);
+        }
+        let refused = RepairOutcome::Refused(error.to_string());
+        let values = repair
+            .right
+            .as_ref()
+            .and_then(|right| right.content.values());
+        let Some(values) = values.filter(|_| error.has_rival()) else {
+            return Ok(refused);
+        };
+        let open = match self.open.take() {
+            Some(open) => open,
+            None => {
+                let session = self.pool.take(Purpose::Compare).await?;
+                let queries = queries(&session, self.table).await?;
+                let statement = session.prepare(WHAT, &queries.rivals).await?;
+                (session, queries, statement)
+            }
+        };
+        let (session, queries, statement) = self.open.insert(open);
+        let rivals = session
+            .rows_prepared(WHAT, statement, &[&in_order(queries, values), &repair.key])
+            .await?;
+        let rival = rivals.first().map(|row| column(WHAT, row, 0)).transpose()?;
+        Ok(rival.map_or(refused, RepairOutcome::Blocked))
+    }
+
+    pub(super) fn close(self) {
+        if let Some((session, ..)) = self.open {
+            self.pool.give_back(session);
+        }
+    }
+}
