@@ -1,11 +1,10 @@
 //! `make bench`: what the agent costs and gains, all measured in one run on one machine.
 //!
 //! Formation and overhead are ratios of two things that were measured side by side; absolute
-//! numbers stand beside their goals. `pgaa-bench formation`, `join`, `verify`, `repair`, `keyless`,
-//! `copies`, `migration`, `merge`, `far`, `large`, `restore`, `rates`, `stream`, `order`, `tables`, `sixteen`,
-//! `rest` and `overhead` measure a part alone; `admission`, `copy`, `pause` and `crossed` those
-//! of `join`. Must not decide whether anything passed: machines differ.
+//! numbers stand beside their goals. Arguments name the parts to measure: see [`PARTS`]. Must not decide whether anything
+//! passed: machines differ.
 
+mod conflicts;
 mod copies;
 mod cpu;
 mod formation;
@@ -28,6 +27,7 @@ mod tables;
 mod verify;
 
 use anyhow::{Result, bail};
+use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play;
 use pgaa_tests::stale::be_alone;
@@ -40,31 +40,35 @@ const NEVER: Duration = Duration::from_secs(120);
 /// Measures something, and reports it.
 type Measure = fn() -> Result<()>;
 
-/// What can be measured alone.
-const PARTS: [&str; 22] = [
-    "formation",
-    "join",
-    "admission",
-    "copy",
-    "pause",
-    "crossed",
-    "far",
-    "large",
-    "restore",
-    "merge",
-    "verify",
-    "repair",
-    "keyless",
-    "copies",
-    "migration",
-    "rates",
-    "stream",
-    "order",
-    "tables",
-    "sixteen",
-    "rest",
-    "overhead",
+/// What can be measured alone. `join` stands for [`JOIN_PARTS`].
+const PARTS: [(&str, Measure); 22] = [
+    ("far", large_join::far),
+    ("large", large_join::large),
+    ("restore", restore::measure),
+    ("merge", merge::compare),
+    ("formation", || {
+        [3, 5].into_iter().try_for_each(formation::compare)
+    }),
+    ("admission", join::admission),
+    ("copy", join::compare_copies),
+    ("pause", pause::measure),
+    ("crossed", join::crossed),
+    ("verify", verify::compare),
+    ("repair", repair::measure),
+    ("conflicts", conflicts::measure),
+    ("keyless", keyless::measure),
+    ("copies", copies::measure),
+    ("migration", migration::measure),
+    ("rates", rates::compare),
+    ("stream", stream::compare),
+    ("order", order::measure),
+    ("tables", tables::measure),
+    ("sixteen", sixteen::measure),
+    ("rest", || in_mesh(rest::measure)),
+    ("overhead", || in_mesh(overhead::measure)),
 ];
+
+const JOIN_PARTS: [&str; 4] = ["admission", "copy", "pause", "crossed"];
 
 fn main() -> ExitCode {
     match measure() {
@@ -77,66 +81,25 @@ fn main() -> ExitCode {
 }
 
 fn measure() -> Result<()> {
-    let asked: Vec<String> = std::env::args().skip(1).collect();
-    if let Some(unknown) = asked.iter().find(|part| !PARTS.contains(&part.as_str())) {
-        bail!("{unknown:?} is none of {}", PARTS.join(", "));
+    let mut asked: Vec<String> = std::env::args().skip(1).collect();
+    if asked.extract_if(.., |name| name == "join").count() > 0 {
+        asked.extend(JOIN_PARTS.map(String::from));
+    }
+    let names = PARTS.map(|(name, _)| name);
+    if let Some(unknown) = asked.iter().find(|part| !names.contains(&part.as_str())) {
+        bail!("{unknown:?} is none of join, {}", names.join(", "));
     }
     be_alone()?;
-    let wanted = |part: &str| asked.is_empty() || asked.iter().any(|name| name == part);
-    let parts: [(&str, Measure); 4] = [
-        ("far", large_join::far),
-        ("large", large_join::large),
-        ("restore", restore::measure),
-        ("merge", merge::compare),
-    ];
-    parts
+    PARTS
         .iter()
-        .filter(|(name, _)| wanted(name))
-        .try_for_each(|(_, measure)| measure())?;
-    if wanted("formation") {
-        formation::compare(3)?;
-        formation::compare(5)?;
-    }
-    let joins: [(&str, Measure); 4] = [
-        ("admission", join::admission),
-        ("copy", join::compare_copies),
-        ("pause", pause::measure),
-        ("crossed", join::crossed),
-    ];
-    for (part, measure) in joins {
-        if wanted("join") || wanted(part) {
-            measure()?;
-        }
-    }
-    let others: [(&str, Measure); 10] = [
-        ("verify", verify::compare),
-        ("repair", repair::measure),
-        ("keyless", keyless::measure),
-        ("copies", copies::measure),
-        ("migration", migration::measure),
-        ("rates", rates::compare),
-        ("stream", stream::compare),
-        ("order", order::measure),
-        ("tables", tables::measure),
-        ("sixteen", sixteen::measure),
-    ];
-    for (part, measure) in others {
-        if wanted(part) {
-            measure()?;
-        }
-    }
-    if !wanted("rest") && !wanted("overhead") {
-        return Ok(());
-    }
+        .filter(|(name, _)| asked.is_empty() || asked.iter().any(|part| part == name))
+        .try_for_each(|(_, measure)| measure())
+}
+
+fn in_mesh(measure: fn(&Cluster) -> Result<()>) -> Result<()> {
     play(3, |cluster| {
         cluster.await_assembly(NEVER)?;
-        if wanted("rest") {
-            rest::measure(cluster)?;
-        }
-        if wanted("overhead") {
-            overhead::measure(cluster)?;
-        }
-        Ok(())
+        measure(cluster)
     })
 }
 
