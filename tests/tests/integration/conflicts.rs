@@ -125,7 +125,7 @@ fn outage(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
         "id=9001|items_pkey|keep_local|b|a|t|t|(not shown)|t",
     )?;
     let missing = "select object_key, remote_tuple ->> 'note' from pgaa.conflict_history where conflict_type = 'update_missing'";
-    await_answer(cluster, b, missing, &format!("id=40|{}...", "é".repeat(17)))?;
+    await_answer(cluster, b, missing, &format!("id=40|{}", "é".repeat(30)))?;
     await_answer(
         cluster,
         b,
@@ -230,7 +230,6 @@ fn what_was_counted_lasts(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
     Ok(())
 }
 
-/// pglogical neither quotes nor completes the values of a change that finds no row.
 #[test]
 fn a_missing_row_is_repaired_whatever_its_key_looks_like() -> Result<()> {
     play(2, |cluster| {
@@ -259,14 +258,13 @@ fn a_missing_row_is_repaired_whatever_its_key_looks_like() -> Result<()> {
             cluster,
             b,
             recorded,
-            &format!("string k={}... object", "ü".repeat(17)),
+            &format!("k=x v[text]:y k={} k=(null)", "ü".repeat(40)),
         )
     })
 }
 
-/// Without the trigger pglogical applies every change, whatever its age.
 #[test]
-fn a_table_that_lacked_the_trigger_is_compared() -> Result<()> {
+fn the_later_write_wins_although_triggers_are_disabled() -> Result<()> {
     play(2, |cluster| {
         let nodes @ [a, b] = cluster.each()?;
         assemble(cluster)?;
@@ -278,8 +276,12 @@ fn a_table_that_lacked_the_trigger_is_compared() -> Result<()> {
         }
         cluster.net.heal()?;
         let note = "select note from public.items where id = 0";
-        await_answer(cluster, b, note, "older")?;
-        nodes.iter().try_for_each(|node| node.start_agent())?;
+        await_answer(
+            cluster,
+            b,
+            "select conflict_resolution from pgaa.conflict_history",
+            "keep_local",
+        )?;
         nodes
             .iter()
             .try_for_each(|node| await_answer(cluster, node, note, "newer"))

@@ -34,6 +34,12 @@ impl Tables {
         Ok(())
     }
 
+    /// Reads the merge marks of copied tables. A joining node receives changes before it has filled its replication sets.
+    pub async fn follow_merges(&self) -> Result<(), SqlError> {
+        let session = self.pool.pooled(Purpose::Long);
+        session.rows(&sql!("merges_follow"), &[]).await.map(drop)
+    }
+
     /// Restores the triggers and indexes of our own schema. Returns those that were missing or disabled.
     pub async fn restore_own_objects(&self) -> Result<Vec<String>, SqlError> {
         let session = || self.pool.pooled(Purpose::Change);

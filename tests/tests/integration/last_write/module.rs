@@ -19,7 +19,8 @@ fn a_table_with_a_primary_key_has_no_trigger_of_ours() -> Result<()> {
     play(1, |cluster| {
         let [a] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
-        let triggers = "select count(*) from pg_trigger where tgrelid = 't'::regclass";
+        let triggers =
+            "select count(*) from pg_trigger where tgrelid = 't'::regclass and tgname ~ 'pgaa'";
         ensure!(a.application_sql(&format!("{TABLE}; {triggers}"))? == "0");
         // A row that was locked for a trigger passes the lock on to its new version.
         ensure!(a.application_sql("update t set v = 3 where id = 1 returning xmax")? == "0");

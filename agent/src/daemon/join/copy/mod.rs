@@ -257,6 +257,7 @@ async fn build(
             sql.copier.finish_copy_step(snapshot, &step, some).await?;
         }
     }
+    sql.tables.follow_merges().await?;
     triggers::protect_tables(&node.for_schema).await?;
     sql.copier.analyze().await?;
     refresh_views(node, &plan.views).await?;
