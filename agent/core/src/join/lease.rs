@@ -55,12 +55,17 @@ pub enum Heard {
     Nothing,
     /// How far its join has come; a member's says nothing of that.
     Phase(Option<JoinPhase>),
+    /// It is a member whose changes another one refuses, and all joins wait for its resynchronisation.
+    Refused,
 }
 
 impl Heard {
     /// What a roster has of a node.
     #[must_use]
     pub fn of(node: NodeId, roster: &Roster) -> Heard {
+        if super::refused_member(roster, &[]).is_some_and(|it| it.node == node) {
+            return Heard::Refused;
+        }
         let record = roster.record(node);
         record.map_or(Heard::Nothing, |record| Heard::Phase(record.phase))
     }
@@ -209,13 +214,14 @@ impl Lease {
 }
 
 /// Does a node that is joining itself go before another joiner? One that others subscribe to
-/// already does; else the lower UUID.
+/// already does; else a refused member; else the lower UUID.
 fn joins_before(me: (NodeId, JoinPhase), other: (NodeId, Heard)) -> bool {
     let linked = |phase: JoinPhase| phase >= JoinPhase::Linking;
     let other_linked = matches!(other.1, Heard::Phase(Some(phase)) if linked(phase));
     match (linked(me.1), other_linked) {
         (true, false) => true,
         (false, true) => false,
+        (false, false) if other.1 == Heard::Refused => false,
         (true, true) | (false, false) => me.0 < other.0,
     }
 }
@@ -255,6 +261,13 @@ mod tests {
         };
         assert_ne!(judge(Heard::Nothing), LeaseVerdict::Granted);
         assert_eq!(judge(Heard::Phase(None)), LeaseVerdict::Granted);
+    }
+
+    #[test]
+    fn a_joiner_that_waits_for_a_refused_member_lets_it_go_first() {
+        let me = (id(5), JoinPhase::Leasing);
+        assert!(joins_before(me, (id(6), Heard::Phase(None))));
+        assert!(!joins_before(me, (id(6), Heard::Refused)));
     }
 
     #[test]
