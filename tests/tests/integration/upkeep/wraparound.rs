@@ -39,3 +39,23 @@ fn rows_that_vacuum_has_frozen_during_a_partition_are_merged() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn an_older_delete_does_not_remove_a_row_that_vacuum_has_frozen() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let all @ [a, b] = cluster.each()?;
+        wrap_around(cluster)?;
+        cluster.boot(&all)?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema("create table note (id int primary key, body text); insert into note values (1, 'first'), (2, 'first')")?;
+        cluster.net.cut("a", "b")?;
+        b.application_sql("delete from note")?;
+        a.application_sql("update note set body = 'later' where id = 1")?;
+        // A heartbeat in progress may hold the horizon back.
+        for _ in 0..2 {
+            a.application_sql("vacuum (freeze) note")?;
+        }
+        cluster.net.heal()?;
+        await_answer(cluster, &all, "select id, body from note", "1|later")
+    })
+}
