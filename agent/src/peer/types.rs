@@ -69,6 +69,7 @@ pub enum PairingQuestion {
 
 /// Its answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "one exists for each pairing")]
 pub enum PairingAnswer {
     /// To a question of the founding protocol.
     Founding(Response),

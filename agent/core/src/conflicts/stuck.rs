@@ -442,7 +442,11 @@ mod tests {
         edges.note(failure(300), None, Mono(9_000));
         edges.settle(Mono(9_000 + 240_000), |_| None);
         assert!(edges.is_empty());
-        edges.note(failure(300), Some(provider), Mono(9_000));
+        let change = Failure {
+            relation: Some("pgaa.schema_change".to_owned()),
+            ..failure(300)
+        };
+        edges.note(change, Some(provider), Mono(9_000));
         let never = Unsettled {
             why: "it changes the schema".to_owned(),
             diverged: None,

@@ -94,6 +94,7 @@ pub struct MemberAsk {
 
 /// What a member answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "one exists for each vote")]
 pub enum MemberVerdict {
     /// It does what it was asked. Says what it had accepted before.
     Yes(Option<(MemberBallot, MemberChange)>),

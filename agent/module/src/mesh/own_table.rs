@@ -139,10 +139,9 @@ impl KeyedTable {
                 return Some(row);
             }
             // SAFETY: our tables are heaps.
-            if let Some(row) =
-                unsafe { crate::pg::lock_row(&self.0, row.place(), pg::RowLock::NoKeyUpdate) }
-            {
-                return Some(row);
+            let locked = unsafe { pg::lock_row(&self.0, row.place(), pg::RowLock::NoKeyUpdate) };
+            if locked.is_some() {
+                return locked;
             }
         }
     }

@@ -30,8 +30,8 @@ pub fn find_import(function: *const ()) -> Result<usize> {
         .segments
         .iter()
         .flat_map(|it| (it.start.next_multiple_of(word)..=it.end - word).step_by(word));
-    // SAFETY: the segments are mapped, and the entries are aligned.
     let is_entry = |address: &usize| {
+        // SAFETY: the segments are mapped, and the entries are aligned.
         !function.is_null() && unsafe { *(*address as *const *const ()) } == function
     };
     match addresses.filter(is_entry).collect::<Vec<_>>()[..] {

@@ -135,7 +135,7 @@ fn an_index_takes_the_mark_too_but_only_a_unique_one() -> Result<()> {
         )?;
         a.refuses(
             "comment on constraint person_boss_fkey on person is '@merge(rows)'",
-            "only a unique constraint",
+            "needs a unique constraint",
         )?;
         let hire = |mail: &str, name: &str| {
             format!("with p as (insert into person (mail, name) values ('{mail}', '{name}') returning id)

@@ -90,5 +90,5 @@ SELECT pg_catalog.count(*), coalesce(pg_catalog.sum(t.amount) FILTER (WHERE t.co
                                  'and these rows are compared on all nodes', pg_catalog.string_agg(DISTINCT coalesce(c.remote_name, 'another node'), ', '),
                                  pg_catalog.count(*), pg_catalog.string_agg(DISTINCT c.quoted, ', '), pg_catalog.left(pg_catalog.min(c.error_message), 300))
           FROM conflict AS c WHERE c.conflict_type = 'skipped_change' HAVING pg_catalog.count(*) > 0),
-       'a TRUNCATE has failed here, so its rows were deleted one by one: ' || pg_catalog.string_agg(t.object_name, ', ') FILTER (WHERE t.entry = 'emptied')
+       'these tables could not be truncated here, so their rows were deleted one by one: ' || pg_catalog.string_agg(t.object_name, ', ') FILTER (WHERE t.entry = 'emptied')
   FROM taken AS t

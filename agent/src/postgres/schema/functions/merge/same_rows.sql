@@ -144,7 +144,7 @@ BEGIN
         SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() AS c
           JOIN pg_catalog.pg_constraint AS k ON c.classid = 'pg_catalog.pg_constraint'::regclass AND k.oid = c.objid
          WHERE k.contype NOT IN ('p', 'u', 'x') AND pg_catalog.obj_description(k.oid, 'pg_constraint') ~* '@merge[(] *rows *[)]') THEN
-        RAISE EXCEPTION 'only a unique constraint or index can have @merge(rows)' USING ERRCODE = 'invalid_table_definition';
+        RAISE EXCEPTION '@merge(rows) needs a unique constraint or index' USING ERRCODE = 'invalid_table_definition';
     END IF;
     FOR one IN
         SELECT x.indexrelid::regclass AS name, m.mark, CASE
