@@ -248,3 +248,34 @@ fn commits_that_wait_for_a_third_node_let_it_join() -> Result<()> {
         Ok(())
     })
 }
+
+/// `tcn` notifies from C, past `NOTIFY` and `pg_notify()`.
+#[test]
+fn commits_that_notify_do_not_wait_for_each_other() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let nodes: [&Node; 2] = cluster.each()?;
+        start(cluster, &nodes, "copies = 2\nstrict = true")?;
+        cluster.administer("create extension tcn")?;
+        cluster.change_schema(
+            "create table job (id bigserial primary key); create table note (id bigserial primary key);
+             create trigger tell after insert on note for each row execute function triggered_change_notification()",
+        )?;
+        let write = "do $$ begin for i in 1..100 loop insert into job default values; notify jobs; commit;
+                                                       insert into note default values; commit; end loop; end $$";
+        scope(|threads| {
+            let writers = nodes.map(|node| threads.spawn(move || node.application_sql(write)));
+            writers.into_iter().try_for_each(|writer| {
+                writer
+                    .join()
+                    .ok()
+                    .context("a writer has panicked")?
+                    .map(drop)
+            })
+        })?;
+        for node in nodes {
+            ensure!(node.sql("select count(*) from job, note")? == "40000");
+            ensure!(node.status()?.durability.is_some_and(|it| it.released == 0));
+        }
+        Ok(())
+    })
+}

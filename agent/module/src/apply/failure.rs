@@ -31,6 +31,7 @@ struct Error {
     at: pg_sys::TimestampTz,
     /// That transaction's commit in the provider's WAL, and how often it has failed.
     failed: (u64, u32),
+    is_queue_full: bool,
     length: usize,
     json: [u8; JSON_BYTES_MAX],
 }
@@ -52,6 +53,7 @@ struct Past {
     failed: (u64, u32),
     last_error_at: Option<pg_sys::TimestampTz>,
     is_retried_at_once: bool,
+    is_queue_full: bool,
 }
 
 thread_local! {
@@ -64,6 +66,7 @@ pub fn install() {
         source: (0, 0, false),
         at: 0,
         failed: (0, 0),
+        is_queue_full: false,
         length: 0,
         json: [0; JSON_BYTES_MAX],
     };
@@ -94,10 +97,11 @@ pub fn watch() {
         .0
         .iter()
         .find(|it| it.source == source)
-        .map(|it| (it.failed, it.at));
-    if let Some((failed, at)) = last {
+        .map(|it| (it.failed, it.at, it.is_queue_full));
+    if let Some((failed, at, is_queue_full)) = last {
         PAST.set(Past {
             failed,
+            is_queue_full,
             last_error_at: Some(at),
             ..PAST.get()
         });
@@ -126,6 +130,11 @@ pub fn is_recent() -> bool {
     PAST.get()
         .last_error_at
         .is_some_and(|at| pg::now().abs_diff(at) < RECENT_US)
+}
+
+/// Has the last worker failed because the queue of notifications was full?
+pub fn was_queue_full() -> bool {
+    PAST.get().is_queue_full
 }
 
 /// A change has raised an error that was caught.
@@ -195,6 +204,8 @@ pub fn note_message(error: &pg_sys::ErrorData) {
         .min_by_key(|place| (place.source != source, place.at))
     {
         (place.source, place.at, place.length) = (source, at, json.len());
+        // SAFETY: the name is null or terminated.
+        place.is_queue_full = unsafe { bytes(error.funcname) } == b"PreCommit_Notify";
         place.failed = failed.map_or((0, 0), |it| (it.commit_lsn, it.count));
         place.json[..json.len()].copy_from_slice(&json);
     }

@@ -29,5 +29,15 @@ pub fn install() {
             failure::watch();
             mesh_settings::watch_reloads();
         }
+        if event == XactEvent::XACT_EVENT_PRE_COMMIT && failure::was_queue_full() {
+            drop_notifications_without_room();
+        }
     });
+}
+
+/// A listener that stays in a transaction fills the queue. That must not stop the stream, and `status` reports it.
+fn drop_notifications_without_room() {
+    if transaction::with(|current| current.failures > 0) || pg::notifications::queue_usage() > 0.5 {
+        pg::notifications::discard();
+    }
 }

@@ -7,6 +7,7 @@ mod call;
 mod callbacks;
 mod catalog;
 mod executor;
+pub mod notifications;
 pub mod parameters;
 pub mod patch;
 mod relation;

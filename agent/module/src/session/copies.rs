@@ -2,7 +2,8 @@
 //!
 //! One that may hold an `ACCESS EXCLUSIVE` lock waits after it has released its locks.
 //! PostgreSQL waits before. But pglogical's WAL senders lock the indexes of a table whose rows they send, so they could
-//! never send a transaction that has created, altered or truncated a table and written to it.
+//! never send a transaction that has created, altered or truncated a table and written to it. So does one that notifies: it takes
+//! a server-wide lock, which an apply worker needs to deliver another node's notification.
 
 use super::home;
 use crate::mesh::scope;
@@ -64,6 +65,15 @@ pub fn note_top_level(statement: Option<NodeTag>) {
         .set(statement.is_some_and(|tag| maintenance.contains(&tag)) && !pg::has_written());
 }
 
+fn will_wait() -> bool {
+    // SAFETY: reads settings of this process. The names are null or terminated.
+    unsafe {
+        pg_sys::synchronous_commit > LOCAL
+            && !bytes(pg_sys::SyncRepStandbyNames).is_empty()
+            && pg::has_written()
+    }
+}
+
 fn postpone_wait() {
     // SAFETY: a variable of this process, which the end of the transaction restores.
     unsafe {
@@ -101,7 +111,10 @@ fn on_transaction(event: XactEvent::Type) {
                 log_warnings();
             }
             // SAFETY: copies a variable of this process.
-            if unsafe { pg_sys::MyXactFlags } & EXCLUSIVE != 0 || IS_MAINTAINING.get() {
+            if unsafe { pg_sys::MyXactFlags } & EXCLUSIVE != 0
+                || IS_MAINTAINING.get()
+                || will_wait() && pg::notifications::are_pending()
+            {
                 postpone_wait();
             }
         }

@@ -102,3 +102,42 @@ fn a_listener_wakes_once_and_after_the_rows_also_by_relay() -> Result<()> {
         await_heard(cluster, &[b, c], &[&heard[..], &["last 5002"]].concat())
     })
 }
+
+/// Before PostgreSQL 17 the queue always has 8 GB.
+#[test]
+fn a_full_queue_stops_no_stream() -> Result<()> {
+    play(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        if !b.server_knows("max_notify_queue_pages")? {
+            return Ok(());
+        }
+        cluster.change_schema("create table job (id int primary key)")?;
+        b.sql("alter system set max_notify_queue_pages = 64")?;
+        b.order(&["node", "restart"])?;
+        cluster.await_assembly(RECOVERY_MAX)?;
+        let mut psql = b.application(b, "psql");
+        psql.args(["-c", "listen jobs", "-c", "select pg_sleep(600)"]);
+        let _listener = Daemon::spawn("listener", &mut psql, &b.file("listener.log"))?;
+        let sleepers = "from pg_stat_activity where wait_event = 'PgSleep'";
+        cluster.eventually(RECOVERY_MAX, "the listener is busy", |_| {
+            ensure!(b.sql(&format!("select count(*) {sleepers}"))? == "1");
+            Ok(())
+        })?;
+        a.application_sql(
+            "do $$ begin for i in 1..200 loop insert into job values (i); perform pg_notify('jobs', repeat('x', 7000)); commit; end loop; end $$",
+        )?;
+        cluster.eventually(
+            RECOVERY_MAX,
+            "b has the rows, and reports its queue",
+            |_| {
+                ensure!(b.sql("select count(*) from job")? == "200");
+                b.tells("notifications_queued", "full")
+            },
+        )?;
+        b.sql(&format!("select pg_terminate_backend(pid) {sleepers}"))?;
+        let _worker = listen(cluster, b)?;
+        a.application_sql("notify jobs, 'again'")?;
+        await_heard(cluster, &[b], &["again 200"])
+    })
+}
