@@ -112,6 +112,8 @@ pub struct PostgresFacts {
     pub epoch: Option<DataEpoch>,
     /// Changes whenever a transaction other than a heartbeat has written anything; `None` before the database is prepared.
     pub activity: Option<i64>,
+    /// Changes whenever a transaction has changed a catalog; `None` unless the server module counts that.
+    pub catalog_changes: Option<i64>,
     /// Is this a standby?
     pub in_recovery: bool,
     /// `pg_current_wal_flush_lsn()`: no crash takes it back. 0 in recovery: nobody knows yet how

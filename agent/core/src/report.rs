@@ -2,6 +2,7 @@
 
 use crate::conflicts::report::ConflictsReport;
 use crate::durability::DurabilityReport;
+use crate::flow::FlowReport;
 use crate::ids::NodeId;
 use crate::life::Stage;
 use crate::observed::{Fact, PostgresFacts, Reach};
@@ -57,6 +58,8 @@ pub struct StatusInputs {
     pub home: HomeReport,
     /// How many nodes have a commit before it returns, where more than one should.
     pub durability: Option<DurabilityReport>,
+    /// See [`StatusReport::flow`].
+    pub flow: FlowReport,
 }
 
 /// Makes the report.
@@ -82,6 +85,7 @@ pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> Sta
             .as_ref()
             .and_then(DurabilityReport::finding),
     );
+    findings.extend(around.flow.finding());
     findings.extend(shared::of_members(&findings, &everyone));
     let is_witness = |row: &MemberReport| inputs.roster.is_some_and(|it| it.is_witness(row.node));
     let (witnesses, members): (Vec<_>, Vec<_>) = everyone.into_iter().partition(is_witness);
@@ -113,6 +117,7 @@ pub fn report(inputs: &Inputs<'_>, plan: &Plan, mut around: StatusInputs) -> Sta
         doing: plan.actions.iter().map(ToString::to_string).collect(),
         conflicts: around.conflicts,
         durability: around.durability,
+        flow: around.flow,
         founding: around.founding.map(|(founding, _, _)| founding),
         proofs: around.proofs,
         backup: around.backup,

@@ -17,6 +17,7 @@ pub use backup::{BackupOwner, BackupReport, LastBackup, RunningBackup};
 use crate::clock::ClockReading;
 use crate::conflicts::report::ConflictsReport;
 use crate::durability::DurabilityReport;
+use crate::flow::FlowReport;
 use crate::ids::{ClusterId, Lsn, NodeId, Ordinal};
 use crate::observed::{DiskFacts, Reach, SettingDrift};
 use crate::record::{EdgeState, Endpoints, JoinPhase, Versions};
@@ -62,6 +63,9 @@ pub struct StatusReport {
     /// How many nodes have a commit before it returns, where more than one should.
     #[serde(default)]
     pub durability: Option<DurabilityReport>,
+    /// Whether commits are delayed for a member that falls behind.
+    #[serde(default)]
+    pub flow: FlowReport,
     /// Every member that is known, the answering one among them, by name.
     pub members: Vec<MemberReport>,
     /// The nodes that only vote. They are not among `members`.

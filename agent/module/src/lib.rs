@@ -39,6 +39,9 @@ pub extern "C-unwind" fn _PG_init() {
         GucContext::Internal,
         GucFlags::default(),
     );
+    session::flow::install();
+    mesh::flow::install();
+    mesh::catalog_changes::install();
     apply::order::install();
     mesh::wal_message::install();
     rows::backdated::install();

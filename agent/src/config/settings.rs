@@ -28,6 +28,8 @@ pub struct Settings {
     pub replace_after: Option<Duration>,
     /// `cluster.notify`: do notifications reach all nodes? `None` leaves it to the release that has founded the mesh.
     pub notifies: Option<bool>,
+    /// `durability.max_lag_s`; `None` leaves it to the release that has founded the mesh.
+    pub max_lag_s: Option<u16>,
     /// Where applications can write.
     pub writes: WriteSettings,
     /// The local PostgreSQL.

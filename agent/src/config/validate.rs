@@ -181,6 +181,10 @@ impl Check<'_> {
             late_joins: Duration::from_secs(3_600 * self.number::<u64>("cluster.late_joins_h")),
             replace_after: self.replace_after(),
             notifies: self.text("cluster.notify").map(|word| word == "all"),
+            max_lag_s: self
+                .merged
+                .set("durability.max_lag_s")
+                .map(|_| self.number("durability.max_lag_s")),
             writes: self.writes(),
             trust_table_owners: self.flag("security.trust_table_owners"),
             rotate_keys: Some(Duration::from_secs(

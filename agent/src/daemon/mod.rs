@@ -285,6 +285,7 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
         ("proof", with(&node.for_backup, backup::proof::run)),
         ("answers", with(&node.for_failover, pings::ask_all)),
         ("durability", with(&node.for_failover, durability::run)),
+        ("flow", with(&node.for_failover, failover::flow::run)),
         ("leases", with(&node.for_join, join::lease::expire)),
         (
             "replaced",

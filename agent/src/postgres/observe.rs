@@ -1,8 +1,8 @@
 //! One look at the local server.
 //!
-//! Cheap at rest: one pipelined round trip. After a commit, a fingerprint of the system catalogues follows. The
-//! catalogue of tables, the settings and whatever else changes seldom are read again when that has changed, and
-//! every [`REREAD`]. Only looks.
+//! Cheap at rest: one pipelined round trip. After a change of a catalog, which the server module counts, a fingerprint of the
+//! catalogs follows. The tables, the settings and whatever else changes seldom are read again when that has changed, and by a
+//! [sweep](pgaa_core::sweep). Only looks.
 
 use super::client::purpose::Purpose;
 use super::client::session::ServerPlace;
@@ -21,6 +21,7 @@ use pgaa_core::ids::{DataEpoch, Lsn, NodeId};
 use pgaa_core::observed::{
     Fact, HeartbeatFacts, PostgresFacts, RoleFacts, SlotFacts, SubscriptionFacts,
 };
+use pgaa_core::sweep;
 use pgaa_core::time::{Mono, Wall};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,7 +56,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// What is kept between two looks.
 #[derive(Default)]
 pub(super) struct ObservationCache {
-    untrusted_code: Option<(Mono, Vec<String>)>,
+    /// With the catalog's changes before it was read.
+    untrusted_code: Option<(Mono, Option<i64>, Vec<String>)>,
     session: Option<ObservationSession>,
     heard: BTreeMap<NodeId, (u64, Mono)>,
     needed: Option<RequiredSettings>,
@@ -70,9 +72,14 @@ type Version = (i64, bool);
 struct CommittedFacts {
     version: Version,
     read_at: Mono,
+    /// As they were before the fingerprint was read.
+    catalog_changes: Option<CatalogChanges>,
     fingerprint: String,
     roles: RoleFacts,
 }
+
+/// [`PostgresFacts::catalog_changes`], and when the server has loaded its settings.
+type CatalogChanges = (i64, String);
 
 struct ObservationSession {
     session: Session,
@@ -96,6 +103,7 @@ struct SlowFacts {
 /// The part of them whose cost grows with the number of tables.
 struct CatalogFacts {
     version: Option<Version>,
+    catalog_changes: Option<i64>,
     read_at: Mono,
     /// How long it is not read again while changes go on.
     pause: Duration,
@@ -230,7 +238,8 @@ impl Observer {
                 false => Ok(None),
             }
         };
-        let (ours, local, slots, subscriptions, routes, heartbeats, activity) = tokio::try_join!(
+        let changes = catalog_changes(session, self.pool.migrated.load(Ordering::Relaxed));
+        let (ours, local, slots, subscriptions, routes, heartbeats, activity, changes) = tokio::try_join!(
             server(session, &mut facts),
             local(session),
             slots(session),
@@ -238,9 +247,13 @@ impl Observer {
             routes,
             heartbeats(session),
             activity(session),
+            changes,
         )?;
+        facts.catalog_changes = changes.as_ref().map(|(count, _)| *count);
         let known = watch.committed.take();
-        let committed = self.committed(session, known, activity, glance.now).await?;
+        let committed = self
+            .committed(session, known, (activity, changes), glance.now)
+            .await?;
         looking.prepared = ours;
         facts.activity = Some(activity);
         facts.roles = committed.roles.clone();
@@ -274,22 +287,30 @@ impl Observer {
         &self,
         session: &Session,
         known: Option<CommittedFacts>,
-        activity: i64,
+        (activity, catalog_changes): (i64, Option<CatalogChanges>),
         now: Mono,
     ) -> Result<CommittedFacts, SqlError> {
         let version = (activity, self.pool.migrated.load(Ordering::Relaxed));
-        if let Some(known) =
-            known.filter(|known| known.version == version && now.since(known.read_at) < REREAD)
-        {
-            return Ok(known);
-        }
-        let (fingerprint, roles) =
-            tokio::try_join!(fingerprint(session, true), self.ddl.roles(session))?;
+        let is_same = known
+            .as_ref()
+            .is_some_and(|known| known.catalog_changes == catalog_changes);
+        let unchanged = match known.filter(|_| is_same) {
+            Some(known) if known.version == version && now.since(known.read_at) < REREAD => {
+                return Ok(known);
+            }
+            Some(known) => catalog_changes.is_some().then_some(known.fingerprint),
+            None => None,
+        };
+        let fingerprint = match unchanged {
+            Some(fingerprint) => fingerprint,
+            None => fingerprint(session, true).await?,
+        };
         Ok(CommittedFacts {
             version,
             read_at: now,
+            catalog_changes,
             fingerprint,
-            roles,
+            roles: self.ddl.roles(session).await?,
         })
     }
 
@@ -314,7 +335,14 @@ impl Observer {
             age < rest.max(REREAD_PAUSE)
         });
         if !fresh {
-            let known = watch.slow.take().map(|slow| slow.catalog);
+            // The module counts a change just after it has become visible.
+            let known = watch.slow.take().map(|slow| CatalogFacts {
+                catalog_changes: slow
+                    .catalog
+                    .catalog_changes
+                    .filter(|_| slow.fingerprint == fingerprint),
+                ..slow.catalog
+            });
             let catalog = self.catalog(session, known, glance, facts).await?;
             let (audit, backstop_bytes) = audited(session, watch.needed.as_ref()).await?;
             let slow = SlowFacts {
@@ -329,7 +357,9 @@ impl Observer {
             watch.slow = Some(slow);
         }
         if prepared {
-            facts.untrusted_code = self.code(watch, session, now).await?;
+            facts.untrusted_code = self
+                .code(watch, session, facts.catalog_changes, now)
+                .await?;
         }
         if let Some(slow) = &watch.slow {
             let structure = &slow.catalog.structure;
@@ -356,7 +386,7 @@ impl Observer {
         Ok(())
     }
 
-    /// From the last reading, unless something was committed since.
+    /// From the last reading, unless a catalog has changed or a sweep is due.
     async fn catalog(
         &self,
         session: &Session,
@@ -372,7 +402,15 @@ impl Observer {
         let migrated = self.pool.migrated.load(Ordering::Relaxed);
         let version = facts.activity.map(|activity| (activity, migrated));
         let is_current = |known: &CatalogFacts| {
-            version.is_some() && known.version == version && now.since(known.read_at) < REREAD_IDLE
+            let is_due = |shortest| {
+                now.since(known.read_at) >= sweep::period(shortest, known.structure.tables.len())
+            };
+            let is_unchanged =
+                facts.catalog_changes.is_some() && known.catalog_changes == facts.catalog_changes;
+            match version.is_some() && known.version == version {
+                true => !is_due(REREAD_IDLE),
+                false => is_unchanged && !is_due(REREAD),
+            }
         };
         if let Some(known) = known.filter(is_current) {
             return Ok(known);
@@ -387,6 +425,7 @@ impl Observer {
         let pause = (clocks.mono().since(begun) * REREAD_SHARE).clamp(REREAD_PAUSE, REREAD);
         Ok(CatalogFacts {
             version,
+            catalog_changes: facts.catalog_changes,
             read_at: now,
             pause,
             structure,
@@ -399,15 +438,22 @@ impl Observer {
         &self,
         watch: &mut ObservationCache,
         session: &Session,
+        changes: Option<i64>,
         now: Mono,
     ) -> Result<Vec<String>, SqlError> {
-        let known = watch.untrusted_code.take();
-        let known = known.filter(|(read_at, _)| now.since(*read_at) < REREAD_CODE);
+        let tables = watch
+            .slow
+            .as_ref()
+            .map_or(0, |slow| slow.catalog.structure.tables.len());
+        let known = watch.untrusted_code.take().filter(|(read_at, before, _)| {
+            let is_unchanged = changes.is_some() && changes == *before;
+            now.since(*read_at) < sweep::period(REREAD_CODE, if is_unchanged { tables } else { 0 })
+        });
         let known = match known {
             Some(known) => known,
-            None => (now, self.ddl.untrusted_code(session).await?),
+            None => (now, changes, self.ddl.untrusted_code(session).await?),
         };
-        let code = known.1.clone();
+        let code = known.2.clone();
         watch.untrusted_code = Some(known);
         Ok(code)
     }
@@ -542,6 +588,18 @@ fn heard(
 async fn activity(session: &Session) -> Result<i64, SqlError> {
     let sql = sql!("activity");
     column(sql.name, &session.row(&sql, &[]).await?, 0)
+}
+
+async fn catalog_changes(
+    session: &Session,
+    migrated: bool,
+) -> Result<Option<CatalogChanges>, SqlError> {
+    if !migrated {
+        return Ok(None);
+    }
+    let sql = sql!("catalog_changes");
+    let row = session.row(&sql, &[]).await?;
+    Ok(column::<Option<i64>>(sql.name, &row, 0)?.zip(Some(column(sql.name, &row, 1)?)))
 }
 
 async fn fingerprint(session: &Session, prepared: bool) -> Result<String, SqlError> {

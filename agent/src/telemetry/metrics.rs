@@ -113,6 +113,12 @@ fn node(text: &mut Scrape, report: &StatusReport, loop_age_ms: u64) {
 fn serving(text: &mut Scrape, report: &StatusReport) {
     let home = report.home.mesh == Some(report.answered_by.node);
     text.plain("home", "Is this node the home of the mesh?", flag(home));
+    let cause = labels(&[("member", report.flow.cause.as_deref().unwrap_or_default())]);
+    text.metric(
+        "commit_delay_seconds",
+        "The mean delay of a writing commit in the last second, and the member that is too slow.",
+        &[(cause, report.flow.delay_us as f64 / 1e6)],
+    );
     let Some(durability) = &report.durability else {
         return;
     };

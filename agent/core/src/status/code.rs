@@ -58,6 +58,7 @@ pub enum FindingCode {
     NeedsResync,
     NoHome,
     NotReady,
+    NotificationsQueued,
     PeerUnreachable,
     PlainSequence,
     ProviderUnreachable,
@@ -101,6 +102,7 @@ pub enum FindingCode {
     WalDiscarded,
     WalDiskUnknown,
     WriteModeDiffers,
+    WritesDelayed,
 }
 
 /// A code in a report. Text, because the report may come from another version of the agent.

@@ -32,6 +32,8 @@ fn named(name: &[u8]) -> Option<Function> {
         b"read_row" => writer::calls::read_row,
         b"write_late_row" => writer::calls::write_late_row,
         b"unblock_index_builds" => crate::session::index_builds::unblock_index_builds,
+        b"control_flow" => crate::session::flow::control_flow,
+        b"catalog_changes" => crate::mesh::catalog_changes::catalog_changes,
         b"has_gap" => crate::apply::continuity::has_gap,
         b"flush_wal" => crate::session::position::flush_wal,
         b"await_origin" => crate::session::position::await_origin,

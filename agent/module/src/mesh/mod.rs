@@ -1,7 +1,9 @@
 //! What all processes know of the mesh: their own part in it, the schema `pgaa`, positions, and the formats that they exchange.
 
 pub mod anomalies;
+pub mod catalog_changes;
 pub mod commit_order;
+pub mod flow;
 pub mod json;
 pub mod mark;
 pub mod origin;

@@ -122,7 +122,11 @@ unsafe extern "C-unwind" fn putmessage_noblock(
     }
 }
 
+/// The sender calls it in each of its loops.
 unsafe extern "C-unwind" fn flush_if_writable() -> c_int {
+    if IS_STREAMING.get() {
+        super::flow::tick();
+    }
     match HELD_BYTES.get() {
         // SAFETY: passes the call on.
         0 => unsafe { ((*SOCKET).flush_if_writable)() },

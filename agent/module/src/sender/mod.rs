@@ -2,6 +2,8 @@
 //! decode several records at a time.
 
 mod batch;
+mod flow;
+mod lag;
 mod ledger;
 mod marks;
 mod pace;

@@ -3,6 +3,7 @@
 pub mod builtins;
 pub mod confine;
 pub mod copies;
+pub mod flow;
 pub mod foreign_origin;
 pub mod gate;
 pub mod home;

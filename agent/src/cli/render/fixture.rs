@@ -182,6 +182,7 @@ pub fn mesh() -> StatusReport {
             site: None,
         },
         durability: None,
+        flow: pgaa_core::flow::FlowReport::default(),
         members: vec![
             member(1, NodeState::Ready, Reach::Up, 0),
             member(2, NodeState::Ready, Reach::Up, 3_000),
@@ -348,6 +349,7 @@ pub fn forming() -> StatusReport {
         node: local(),
         home: HomeReport::default(),
         durability: None,
+        flow: pgaa_core::flow::FlowReport::default(),
         members: vec![],
         edges: vec![],
         clock: ClocksReport::default(),

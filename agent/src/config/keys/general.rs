@@ -391,6 +391,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
          and status says so.",
     ),
     key(
+        "durability.max_lag_s",
+        KeyKind::Integer { min: 0, max: 3_600 },
+        Default::Unset("3, but 0 in a mesh that version 0.2 or earlier has founded"),
+        "3",
+        "Commits are delayed so that no member that is applying them falls further behind than this, seconds. 0: never.",
+    ),
+    key(
         "durability.strict",
         KeyKind::Flag,
         Default::TrueIf("writes.mode", "home"),

@@ -382,7 +382,7 @@ fn serves(node: &AgentState) -> bool {
     node.cluster.life().stage == Stage::Ready
 }
 
-fn subscribers_of(node: &AgentState) -> Subscribers {
+pub(super) fn subscribers_of(node: &AgentState) -> Subscribers {
     let found = node
         .cluster
         .with_roster(|roster| subscribers(roster, node.id(), &node.settings.node.site));

@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod drain;
 pub mod durability;
+pub mod flow;
 pub mod home;
 pub mod jobs;
 pub mod lease;

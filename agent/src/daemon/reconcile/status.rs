@@ -73,6 +73,7 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
         oldest_transaction_ms: *node.for_health.health.oldest_transaction_ms.lock(),
         home: HomeReport::default(),
         durability: node.for_failover.failover.durability().clone(),
+        flow: node.for_failover.failover.flow().0.clone(),
     }
 }
 
@@ -139,6 +140,7 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
     findings.extend(long_lived_token(node));
     findings.extend(unproven(node));
     findings.extend(node.for_failover.failover.refusal().map(|it| it.finding()));
+    findings.extend(node.for_failover.failover.flow().1.clone());
     findings.extend(lease::findings(&node.for_failover));
     findings.extend(node.for_backup.backups.findings());
     findings.extend(unread_conflicts(node));

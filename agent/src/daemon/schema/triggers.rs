@@ -5,23 +5,35 @@ use crate::daemon::state::context::SchemaContext;
 use crate::daemon::state::periodic::Job;
 use crate::events::EventKind;
 use crate::postgres::SqlError;
+use pgaa_core::sweep;
+use pgaa_core::time::Mono;
 use std::time::Duration;
 
-/// Each run reads the list of all tables.
 const JOB: Job = Job::polling(
     "creating the server module's triggers",
     Duration::from_secs(5),
 );
 
+/// Between two audits of a small schema that doesn't change.
+const SWEEP: Duration = Duration::from_secs(60);
+
 /// Gives the tables the triggers that all members can work with.
 pub async fn protect_tables(node: &SchemaContext) -> Result<(), SqlError> {
-    if let Some(members) = node.cluster.with_roster(|roster| roster.members()) {
-        node.postgres
-            .tables
-            .follow_modules(&members, node.settings.notifies)
-            .await?;
+    follow_modules(node).await?;
+    node.postgres.tables.protect_tables().await.map(drop)
+}
+
+/// Returns whether tables need other triggers now.
+async fn follow_modules(node: &SchemaContext) -> Result<bool, SqlError> {
+    match node.cluster.with_roster(|roster| roster.members()) {
+        Some(members) => {
+            node.postgres
+                .tables
+                .follow_modules(&members, node.settings.notifies)
+                .await
+        }
+        None => Ok(false),
     }
-    node.postgres.tables.protect_tables().await
 }
 
 async fn restore_own_objects(node: &SchemaContext) -> Result<(), SqlError> {
@@ -37,9 +49,37 @@ async fn restore_own_objects(node: &SchemaContext) -> Result<(), SqlError> {
 }
 
 pub(super) async fn run(node: &SchemaContext) {
-    JOB.repeat(node, || async {
-        let restored = restore_own_objects(node).await;
-        Ok(protect_tables(node).await.and(restored)?)
-    })
-    .await;
+    let (mut runner, mut clean) = (JOB.runner(node), None);
+    loop {
+        runner.due().await;
+        let audited = audit(node, clean).await;
+        clean = audited.as_ref().copied().unwrap_or_default();
+        runner.finish(audited.map(drop).map_err(Into::into));
+    }
+}
+
+/// The catalog's changes before an audit that has found nothing, and when the next sweep is due.
+type CleanAudit = (i64, Mono);
+
+/// Reads all tables, unless nothing has changed since `clean`.
+async fn audit(
+    node: &SchemaContext,
+    clean: Option<CleanAudit>,
+) -> Result<Option<CleanAudit>, SqlError> {
+    let facts = node.server.last_facts();
+    let (changes, tables) = facts.map_or((None, 0), |facts| {
+        (facts.catalog_changes, facts.tables.len())
+    });
+    let (followed, now) = (follow_modules(node).await, node.clocks.mono());
+    if matches!(followed, Ok(false))
+        && clean.is_some_and(|(before, due)| changes == Some(before) && now < due)
+    {
+        return Ok(clean);
+    }
+    let restored = restore_own_objects(node).await;
+    let were_right = node.postgres.tables.protect_tables().await?;
+    followed.and(restored)?;
+    Ok(changes
+        .filter(|_| were_right)
+        .zip(Some(now.plus(sweep::period(SWEEP, tables)))))
 }

@@ -4,6 +4,8 @@ use super::last_answers::LastAnswers;
 use crate::telemetry::Balancers;
 use pgaa_core::admission::ConnectionRefusal;
 use pgaa_core::durability::DurabilityReport;
+use pgaa_core::flow::FlowReport;
+use pgaa_core::status::Finding;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::sync::watch::Ref;
@@ -17,6 +19,7 @@ pub struct FailoverState {
     /// Held while applications are moved to other nodes.
     drain: tokio::sync::Mutex<()>,
     durability: watch::Sender<Option<DurabilityReport>>,
+    flow: watch::Sender<(FlowReport, Option<Finding>)>,
     refusal: watch::Sender<Option<ConnectionRefusal>>,
     draining: watch::Sender<Option<&'static str>>,
 }
@@ -36,6 +39,15 @@ impl FailoverState {
         durability: Option<DurabilityReport>,
     ) -> Option<DurabilityReport> {
         self.durability.send_replace(durability)
+    }
+
+    /// The delay of commits, and what is wrong with the queue of notifications.
+    pub fn flow(&self) -> Ref<'_, (FlowReport, Option<Finding>)> {
+        self.flow.borrow()
+    }
+
+    pub fn set_flow(&self, report: FlowReport, queue: Option<Finding>) {
+        self.flow.send_replace((report, queue));
     }
 
     /// Why the running server admits no applications.

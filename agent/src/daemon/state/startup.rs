@@ -176,6 +176,7 @@ pub(super) fn first_report(
         oldest_transaction_ms: None,
         home: HomeReport::default(),
         durability: None,
+        flow: pgaa_core::flow::FlowReport::default(),
     };
     report(&inputs, &Plan::default(), around)
 }

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio_postgres::Row;
 
-/// Sessions that are idle for longer are closed.
-const IDLE_MAX: Duration = Duration::from_secs(30);
+/// A session is closed when it has been idle throughout one such period.
+const IDLE_MAX: Duration = Duration::from_secs(15);
 
 /// Idle sessions that are kept for one purpose.
 const SPARE_MAX: usize = 4;
@@ -35,8 +35,8 @@ pub(in crate::postgres) struct Pool {
 
 #[derive(Default)]
 struct IdleSessions {
-    sessions: Vec<(Purpose, Session)>,
-    used: bool,
+    /// Each with whether it was used since then.
+    sessions: Vec<(bool, Session)>,
     since: Mono,
 }
 
@@ -85,10 +85,12 @@ impl Pool {
     pub(in crate::postgres) async fn take(&self, purpose: Purpose) -> Result<Session, SqlError> {
         let found = {
             let mut idle = self.idle.lock();
-            idle.used = true;
             idle.sessions.retain(|(_, session)| !session.is_closed());
             // The session that was used last has the current table's queries cached.
-            let place = idle.sessions.iter().rposition(|(kind, _)| *kind == purpose);
+            let place = idle
+                .sessions
+                .iter()
+                .rposition(|(_, it)| it.purpose() == purpose);
             place.map(|place| idle.sessions.remove(place).1)
         };
         match found {
@@ -108,18 +110,23 @@ impl Pool {
 
     pub(in crate::postgres) fn give_back(&self, session: Session) {
         let (purpose, sessions) = (session.purpose(), &mut self.idle.lock().sessions);
-        if sessions.iter().filter(|(kind, _)| *kind == purpose).count() < SPARE_MAX {
-            sessions.push((purpose, session));
+        if sessions
+            .iter()
+            .filter(|(_, it)| it.purpose() == purpose)
+            .count()
+            < SPARE_MAX
+        {
+            sessions.push((true, session));
         }
     }
 
     /// Closes sessions that were not used for a while.
     pub(in crate::postgres) fn close_idle(&self, now: Mono) {
         let mut idle = self.idle.lock();
-        if std::mem::take(&mut idle.used) {
+        if now.since(idle.since) > IDLE_MAX {
             idle.since = now;
-        } else if now.since(idle.since) > IDLE_MAX {
-            idle.sessions.clear();
+            idle.sessions
+                .retain_mut(|(was_used, _)| std::mem::take(was_used));
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod durability;
 pub(super) mod edges;
+mod flow;
 pub(super) mod heartbeat;
 pub(super) mod own_slots;
 pub(super) mod routes;

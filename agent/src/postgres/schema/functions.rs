@@ -42,6 +42,7 @@ const FILES: &[Sql] = files![
     "lease/confirm",
     "sequences/width",
     "sequences/highest_value",
+    "upkeep/module_state",
     "home/lease",
     "home/mode",
     "sequences/positions",

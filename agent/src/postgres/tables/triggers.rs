@@ -9,11 +9,12 @@ use std::collections::BTreeSet;
 
 impl Tables {
     /// Notes whether all members can apply the messages that the module sends, and whether notifications are among them.
+    /// Returns whether tables need other triggers now.
     pub async fn follow_modules(
         &self,
         members: &BTreeSet<NodeId>,
         notifies: Option<bool>,
-    ) -> Result<(), SqlError> {
+    ) -> Result<bool, SqlError> {
         let members: Vec<_> = members.iter().map(|member| member.0).collect();
         let session = self.pool.take(Purpose::Change).await?;
         session.begin().await?;
@@ -31,7 +32,7 @@ impl Tables {
         if changed {
             self.pool.note_change();
         }
-        Ok(())
+        Ok(changed)
     }
 
     /// Reads the merge marks of copied tables. A joining node receives changes before it has filled its replication sets.
@@ -50,8 +51,8 @@ impl Tables {
     }
 
     /// Creates or enables the trigger where that is needed, one transaction for each table. A table that stays locked
-    /// is left for the next call.
-    pub async fn protect_tables(&self) -> Result<(), SqlError> {
+    /// is left for the next call. Returns whether all were right already.
+    pub async fn protect_tables(&self) -> Result<bool, SqlError> {
         let sql = sql!("tables_unprotected");
         let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
         for row in &rows {
@@ -64,6 +65,6 @@ impl Tables {
         if !rows.is_empty() {
             self.pool.note_change();
         }
-        Ok(())
+        Ok(rows.is_empty())
     }
 }

@@ -87,6 +87,7 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         | Code::NeedsResync
         | Code::NoHome
         | Code::NotReady
+        | Code::NotificationsQueued
         | Code::ClusterSplit
         | Code::PeerUnreachable
         | Code::PlainSequence
@@ -112,7 +113,8 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         | Code::UpgradePending
         | Code::WalDiscarded
         | Code::WalDiskUnknown
-        | Code::WriteModeDiffers => return None,
+        | Code::WriteModeDiffers
+        | Code::WritesDelayed => return None,
     })
 }
 

@@ -314,6 +314,7 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
             home_roles: Vec::new(),
         },
         notifies: None,
+        max_lag_s: None,
         trust_table_owners: false,
         rotate_keys: None,
         backup: Default::default(),

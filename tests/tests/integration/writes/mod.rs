@@ -3,6 +3,7 @@
 mod bulk;
 mod collisions;
 mod dead_node;
+mod flow;
 mod incidents;
 mod ranges;
 

@@ -36,6 +36,7 @@ fn status(world: &World) -> StatusReport {
         oldest_transaction_ms: None,
         home: Default::default(),
         durability: None,
+        flow: crate::flow::FlowReport::default(),
     };
     world.with_inputs(|inputs| report(inputs, &plan(inputs), around))
 }

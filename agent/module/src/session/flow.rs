@@ -1,0 +1,140 @@
+//! Delays an application's commit while a subscriber falls behind: see `docs/design/flow-control.md`.
+
+use crate::mesh::flow::{self, now_us};
+use crate::mesh::scope;
+use crate::pg::{self, Call};
+use pgrx::pg_sys::{self, XactEvent};
+use pgrx::{IntoDatum, pg_getarg, pg_guard};
+use std::cell::Cell;
+use std::ptr::null_mut;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The longest delay of a commit.
+const DELAY_MAX_NS: u64 = 5_000_000_000;
+
+/// Writers may be so far ahead of the limit without a delay.
+const BURST_NS: u64 = 20_000_000;
+
+/// A commit waits for no more than so many of its own size. So a small one doesn't pay for a large one.
+const AHEAD_MAX: u64 = 256;
+
+/// Between two checks for a cancellation.
+const SLICE_MS: u64 = 50;
+
+thread_local! {
+    /// The WAL records that this process had written when its last transaction ended.
+    static RECORDS_BEFORE: Cell<u64> = const { Cell::new(0) };
+    /// Those of the transaction that has just committed.
+    static OWED: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Call it before the others whose callbacks complete a commit: the first one runs last.
+pub fn install() {
+    pg::on_transaction(on_transaction);
+    pg::on_locks_released(|_| {
+        if OWED.get() > 0 {
+            delay(OWED.take());
+        }
+    });
+}
+
+fn on_transaction(event: XactEvent::Type) {
+    if !matches!(
+        event,
+        XactEvent::XACT_EVENT_COMMIT | XactEvent::XACT_EVENT_ABORT
+    ) {
+        return;
+    }
+    // SAFETY: copies variables of this process.
+    let (total, kind) = unsafe { (pg_sys::pgWalUsage.wal_records as u64, pg_sys::MyBackendType) };
+    let records = total.saturating_sub(RECORDS_BEFORE.replace(total));
+    let is_writer = matches!(
+        kind,
+        pg_sys::BackendType::B_BACKEND | pg_sys::BackendType::B_BG_WORKER
+    );
+    if event == XactEvent::XACT_EVENT_COMMIT
+        && is_writer
+        && pg::has_written()
+        && !scope::is_mesh_process()
+    {
+        let shared = flow::shared();
+        if shared.database.load(Relaxed) == pg::database().to_u32() {
+            shared.commits.fetch_add(1, Relaxed);
+            shared.records.fetch_add(records, Relaxed);
+            OWED.set(records);
+        }
+    }
+}
+
+/// The transaction is visible and has released its locks. It can't fail any more, so an interrupt only ends the delay.
+fn delay(records: u64) {
+    let (shared, began) = (flow::shared(), now_us());
+    let Some(slowest) = shared.slowest(began) else {
+        return;
+    };
+    let (now_ns, cost_ns) = (
+        began * 1000,
+        records.saturating_mul(1_000_000_000) / slowest.rate.load(Relaxed).max(1),
+    );
+    let after = |paid_ns: u64| {
+        paid_ns
+            .max(now_ns)
+            .saturating_add(cost_ns)
+            .min(now_ns + DELAY_MAX_NS)
+    };
+    let paid_ns = shared.paid_at_ns.update(Relaxed, Relaxed, after);
+    let wait_ns = (after(paid_ns) - now_ns)
+        .saturating_sub(BURST_NS)
+        .min(cost_ns.saturating_mul(AHEAD_MAX));
+    let mut now = began;
+    // SAFETY: reads variables of this process. The wait uses no latch.
+    unsafe {
+        while let left_ms @ 1.. = (began + wait_ns / 1000).saturating_sub(now) / 1000
+            && shared.slowest(now).is_some()
+            && (&raw const pg_sys::QueryCancelPending).read_volatile() == 0
+            && (&raw const pg_sys::ProcDiePending).read_volatile() == 0
+        {
+            let events = pg_sys::WL_TIMEOUT | pg_sys::WL_EXIT_ON_PM_DEATH;
+            pg_sys::WaitLatch(
+                null_mut(),
+                events as _,
+                left_ms.min(SLICE_MS) as _,
+                pg_sys::PG_WAIT_EXTENSION,
+            );
+            now = now_us();
+        }
+    }
+    shared.delay_us.fetch_add(now - began, Relaxed);
+}
+
+/// `pgaa.control_flow(max_lag_s, senders)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn control_flow(call: Call) -> pg_sys::Datum {
+    pg::require_superuser();
+    let (shared, max_lag_s) = (flow::shared(), call.value(0).value() as u32);
+    // SAFETY: the argument is an int4[] without nulls.
+    let pids = unsafe { pg_getarg::<Vec<i32>>(call.as_ptr(), 1) }.filter(|_| max_lag_s > 0);
+    shared.database.store(pg::database().to_u32(), Relaxed);
+    shared.max_lag_s.store(max_lag_s, Relaxed);
+    let pids = pids.into_iter().flatten().chain(std::iter::repeat(0));
+    for (sender, pid) in shared.senders.iter().zip(pids) {
+        if sender.pid.swap(pid, Relaxed) != pid {
+            sender.until_us.store(0, Relaxed);
+        }
+    }
+    let slowest = shared.slowest(now_us());
+    let (pid, lag_ms) = slowest.map_or((0, 0), |it| {
+        (it.pid.load(Relaxed) as u64, it.lag_ms.load(Relaxed))
+    });
+    let numbers = [
+        shared.commits.load(Relaxed),
+        shared.delay_us.load(Relaxed),
+        pid,
+        lag_ms,
+    ];
+    call.result(numbers.map(u64::cast_signed).to_vec().into_datum())
+}

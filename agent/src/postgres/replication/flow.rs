@@ -1,0 +1,31 @@
+//! Tells the server module which subscribers may delay commits, and reads what it has done.
+
+use super::Replication;
+use crate::postgres::client::purpose::Purpose;
+use crate::postgres::client::session::{SqlError, column, sql};
+use pgaa_core::flow::{DEFAULT_MAX_LAG_S, FlowReading};
+
+impl Replication {
+    /// `subscribers` are the names of their subscriptions.
+    pub async fn control_flow(
+        &self,
+        max_lag_s: Option<u16>,
+        subscribers: &[&str],
+    ) -> Result<FlowReading, SqlError> {
+        let (sql, session) = (sql!("flow_control"), self.pool.pooled(Purpose::Look));
+        let (wanted, default) = (max_lag_s.map(i32::from), i32::from(DEFAULT_MAX_LAG_S));
+        let row = session
+            .row(&sql, &[&wanted, &subscribers, &default])
+            .await?;
+        let count = |place| {
+            column::<Option<i64>>(sql.name, &row, place).map(|it| it.map(i64::unsigned_abs))
+        };
+        let limiting: Option<String> = column(sql.name, &row, 3)?;
+        Ok(FlowReading {
+            max_lag_s: column::<i32>(sql.name, &row, 0)?.unsigned_abs(),
+            totals: count(1)?.zip(count(2)?),
+            limiting: limiting.zip(count(4)?),
+            notification_queue: column(sql.name, &row, 5)?,
+        })
+    }
+}

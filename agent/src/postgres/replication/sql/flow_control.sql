@@ -1,0 +1,10 @@
+-- Lets the subscribers $2 delay commits from a lag of $1 seconds, or by default $3 in a new mesh. Returns that lag; the commits and their
+-- delay, which are NULL without the module; the subscriber that limits them, and its lag; and how full the queue of notifications is.
+WITH sender AS MATERIALIZED (
+    SELECT a.pid, a.application_name FROM pg_catalog.pg_stat_replication AS a WHERE a.application_name = ANY ($2::text[])
+)
+SELECT m.seconds, f.state[1], f.state[2], (SELECT s.application_name FROM sender AS s WHERE s.pid = f.state[3]), f.state[4],
+       pg_catalog.pg_notification_queue_usage()
+  FROM pgaa.local AS l
+ CROSS JOIN LATERAL (SELECT coalesce($1::int4, CASE WHEN l.controls_flow_by_default THEN $3::int4 ELSE 0 END)) AS m(seconds)
+ CROSS JOIN LATERAL pgaa.control_flow(m.seconds, ARRAY(SELECT s.pid FROM sender AS s ORDER BY s.application_name, s.pid)) AS f(state)
