@@ -9,6 +9,24 @@ use crate::postgres::instance::required::RequiredSettings;
 use crate::postgres::instance::server::{Postmaster, Server};
 use pgaa_core::life::Stage;
 
+/// Must the next start load the module? It must as soon as a member runs with it, also before [`keep_required`] has stored that.
+pub(super) fn is_needed(node: &AgentState) -> bool {
+    module_required_file(&node.settings).exists()
+        || node.cluster.life().stage != Stage::Left && is_in_use(node)
+}
+
+/// Did the server have the module when it was last observed, and has the operator not waived it?
+fn is_in_use(node: &AgentState) -> bool {
+    let facts = node.server.last_facts();
+    facts.is_some_and(|it| it.has_module == Some(true))
+        && node
+            .config
+            .module_waived
+            .lock()
+            .as_ref()
+            .is_none_or(|it| *it != postmaster(node))
+}
+
 /// Begins to require the module when a member runs with it, and ends that when the node has left.
 pub(super) async fn keep_required(node: &AgentState) -> anyhow::Result<()> {
     let (stage, is_required) = (
@@ -18,15 +36,7 @@ pub(super) async fn keep_required(node: &AgentState) -> anyhow::Result<()> {
     if stage == Stage::Left && is_required {
         return set_required(node, false).await;
     }
-    let had_module = node
-        .server
-        .last_facts()
-        .is_some_and(|it| it.has_module == Some(true));
-    if is_required
-        || stage != Stage::Ready
-        || !had_module
-        || *node.config.module_waived.lock() == Some(postmaster(node))
-    {
+    if is_required || stage != Stage::Ready || !is_in_use(node) {
         return Ok(());
     }
     // The last observation may be of an earlier run of the server.

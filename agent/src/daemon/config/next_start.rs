@@ -4,6 +4,7 @@ use crate::config::{Loaded, SettingOrigin, Settings};
 use crate::daemon::local::server_conf::{blocking, write_file};
 use crate::daemon::state::agent::AgentState;
 use crate::postgres::instance::conf::Files;
+use crate::postgres::instance::next_start::Dependents;
 use crate::postgres::instance::provision::{
     OUR_FILE, is_provisioned, module_required_file, needed_now,
 };
@@ -34,7 +35,7 @@ struct Basis {
     files: Vec<Stamp>,
     revision: u64,
     is_restart_due: bool,
-    has_peers: bool,
+    dependents: Dependents,
 }
 
 /// Remembers the last verdict. At rest a turn costs a few calls of `stat`.
@@ -60,7 +61,7 @@ impl StartJudge {
             is_restart_due: postgres
                 .known()
                 .is_some_and(|it| !it.restart_pending.is_empty()),
-            has_peers: has_peers(node),
+            dependents: dependents(node),
         };
         // Until this agent has written its settings, every verdict would be about the last one's.
         if basis != self.basis && basis.revision > 0 && is_provisioned(&node.settings) {
@@ -104,8 +105,11 @@ impl StartJudge {
     }
 }
 
-fn has_peers(node: &AgentState) -> bool {
-    node.cluster.with_roster(|it| it.members().len() > 1) == Some(true)
+fn dependents(node: &AgentState) -> Dependents {
+    Dependents {
+        has_peers: node.cluster.with_roster(|it| it.members().len() > 1) == Some(true),
+        needs_module: super::module::is_needed(node),
+    }
 }
 
 /// What speaks against a restart. With `asks_server`, PostgreSQL's own program checks its files too.
@@ -113,7 +117,7 @@ pub(super) async fn judge(
     node: &AgentState,
     asks_server: bool,
 ) -> anyhow::Result<Vec<StartObstacle>> {
-    let has_peers = has_peers(node);
+    let dependents = dependents(node);
     let read = move |settings: &Settings| {
         let postgres = &settings.postgres;
         let (needed, files) = (
@@ -123,7 +127,7 @@ pub(super) async fn judge(
         let is_outdated =
             next_start::is_outdated(&needed, &files, &postgres.config_dir.join(OUR_FILE));
         anyhow::Ok((
-            next_start::obstacles(settings, &needed, &files, has_peers),
+            next_start::obstacles(settings, &needed, &files, dependents),
             is_outdated,
         ))
     };

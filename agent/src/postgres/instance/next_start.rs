@@ -1,7 +1,7 @@
 //! Judges the files with which the server would start next, and parameters before they get there.
 
 use super::conf::{Assigned, Files, split_list};
-use super::provision::{OUR_FILE, ProvisionError, module_required_file, needed_with};
+use super::provision::{OUR_FILE, ProvisionError, needed_with};
 use super::required::{Item, RequiredSettings, Rule};
 use super::trial::{Objection, Trial};
 use crate::config::{Parameters, Settings};
@@ -12,20 +12,29 @@ use std::path::Path;
 /// These take effect at a reload, which may not have come yet.
 const ALSO_VITAL: [&str; 2] = ["output_plugin_libraries", "ssl"];
 
-/// The lines that would break replication. Notes count only beside peers: a server by itself needs no network.
+/// What the next start must preserve.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Dependents {
+    /// A server by itself needs no network.
+    pub has_peers: bool,
+    /// The server runs with the module, or must.
+    pub needs_module: bool,
+}
+
+/// The lines that would break replication.
 #[must_use]
 pub fn obstacles(
     settings: &Settings,
     needed: &RequiredSettings,
     files: &Files,
-    has_peers: bool,
+    dependents: Dependents,
 ) -> Vec<StartObstacle> {
     let (ours, effective) = (
         settings.postgres.config_dir.join(OUR_FILE),
         files.effective(),
     );
     let module = needed.module.as_ref().and_then(|it| it.as_ref().ok());
-    let module = module.filter(|_| module_required_file(settings).exists());
+    let module = module.filter(|_| dependents.needs_module);
     let of_item = |item: &Item| {
         let line = effective.get(item.name).filter(|line| line.file != ours)?;
         let is_loaded = |path: &String| split_list(&line.value).contains(path);
@@ -39,7 +48,8 @@ pub fn obstacles(
         .filter(|it| it.needs_restart || ALSO_VITAL.contains(&it.name));
     let notes = needed.notes.iter();
     let notes = notes.filter(|it| {
-        it.feature == "agent" || has_peers && ["replication", "certificates"].contains(&it.feature)
+        it.feature == "agent"
+            || dependents.has_peers && ["replication", "certificates"].contains(&it.feature)
     });
     let notes = notes.map(|note| StartObstacle {
         name: note.feature.to_owned(),

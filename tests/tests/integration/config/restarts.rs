@@ -101,13 +101,14 @@ fn no_restart_is_advised_or_made_that_would_break_replication() -> Result<()> {
         cluster.await_assembly(ASSEMBLY_MAX)?;
         let (auto, since) = (b.data_directory().join("postgresql.auto.conf"), started(b)?);
         for (line, words) in [
-            (
-                "shared_preload_libraries = 'auto_explain'",
-                "config set shared_preload_libraries+=auto_explain",
-            ),
+            // First, because a new member has not yet stored that it requires the module.
             (
                 "shared_preload_libraries = 'pglogical'",
                 "the server module",
+            ),
+            (
+                "shared_preload_libraries = 'auto_explain'",
+                "config set shared_preload_libraries+=auto_explain",
             ),
             ("max_worker_processes = 2", "needs at least 44"),
             ("wal_level = replica", "needs logical"),
