@@ -47,15 +47,16 @@ fn an_older_delete_does_not_remove_a_row_that_vacuum_has_frozen() -> Result<()> 
         wrap_around(cluster)?;
         cluster.boot(&all)?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
-        cluster.change_schema("create table note (id int primary key, body text); insert into note values (1, 'first'), (2, 'first')")?;
+        cluster.change_schema("create table note (id int primary key, body text); insert into note values (1, 'first'), (2, 'first'), (3, 'first')")?;
         cluster.net.cut("a", "b")?;
+        b.application_sql("update note set body = 'earlier' where id = 3")?;
         b.application_sql("delete from note")?;
-        a.application_sql("update note set body = 'later' where id = 1")?;
+        a.application_sql("update note set body = 'later' where id <> 2")?;
         // A heartbeat in progress may hold the horizon back.
         for _ in 0..2 {
             a.application_sql("vacuum (freeze) note")?;
         }
         cluster.net.heal()?;
-        await_answer(cluster, &all, "select id, body from note", "1|later")
+        await_answer(cluster, &all, "select id, body from note order by id", "1|later\n3|later")
     })
 }

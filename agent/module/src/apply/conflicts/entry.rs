@@ -79,6 +79,7 @@ pub fn meeting(meeting: &Meeting<'_>) -> Json {
         Action::Delete => "delete_update",
     };
     let resolution = match verdict.applies {
+        true if meeting.collides => "skip",
         true => "apply_remote",
         false => "keep_local",
     };

@@ -30,7 +30,7 @@ pub extern "C-unwind" fn keep_newer(call: Call) -> pg_sys::Datum {
 /// Decides on a change of a row with a key, and records a conflict. A delete has no remote row. An insert has the
 /// index by which it has found the local one.
 pub fn allows(local: Row, remote: Option<Row>, index: Option<&[u8]>) -> bool {
-    let age = remote.map_or_else(|| age_for_delete(local), |_| commits::age(local));
+    let age = age_against_remote(local);
     let action = match (remote, index) {
         (Some(_), Some(_)) => Action::Insert,
         (Some(_), None) => Action::Update,
@@ -65,8 +65,8 @@ pub fn allows(local: Row, remote: Option<Row>, index: Option<&[u8]>) -> bool {
     verdict.applies && !collides
 }
 
-/// An update that overwrites a newer row is repaired from another node. A delete may destroy its last copy.
-fn age_for_delete(local: Row) -> Age {
+/// A row that vacuum has frozen since the remote commit keeps its age: this may be the last copy of a newer version.
+fn age_against_remote(local: Row) -> Age {
     match commits::age(local) {
         Age::NotAfter(at) if at > worker::remote_commit().at => {
             commits::before_freeze(local).map_or(Age::NotAfter(at), Age::Exact)

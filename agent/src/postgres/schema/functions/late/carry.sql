@@ -1,6 +1,6 @@
 -- A late row is carried over, or kept as an incident. docs/design/late-rows.md
 
--- The module replaces this body (agent/module/src/apply/changes/late.rs). It inserts, updates or deletes one row as the table's owner.
+-- The module replaces this body (agent/module/src/apply/writer/calls.rs). It inserts, updates or deletes one row as the table's owner.
 -- With `not_after` it resolves no conflict, and changes no newer row; with infinity it queues none either. Returns the new row if
 -- that belongs to another partition, and else an empty array.
 -- NULL: the old row is missing, unless this `is_last_try` and has recorded that as a conflict.

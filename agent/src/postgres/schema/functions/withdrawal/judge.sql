@@ -1,6 +1,6 @@
 -- An apply worker holds the changes of a late commit, and then applies all of them or none. docs/design/late-commits.md
 
--- The module replaces this body (agent/module/src/apply/changes/late.rs). It returns the row with the key of `wanted`, or with all its
+-- The module replaces this body (agent/module/src/apply/writer/calls.rs). It returns the row with the key of `wanted`, or with all its
 -- values if the table has no key. The entry without a name has the origin and the microseconds of its commit, if those are known,
 -- and 1 if that has changed the schema.
 CREATE OR REPLACE FUNCTION pgaa.read_row(relation oid, wanted text[], locks boolean) RETURNS text[] LANGUAGE plpgsql STRICT AS $function$
