@@ -137,7 +137,7 @@ impl Load {
         server_file(&script, statements, 0o644)?;
         let mut command = node.application(node, "pgbench");
         command
-            .args(["-n", "-c", "2", "-T", "3600", "-f"])
+            .args(["-n", "-c", "2", "-T", "86400", "-f"])
             .arg(&script);
         if let Rate::PerSecond(rate) = rate {
             command.arg("-R").arg(rate.to_string());

@@ -48,7 +48,7 @@ const LOADS: [Contention; 3] = [
 ];
 
 /// Each arrival notes how long it took.
-const BYSTANDER: &str = "create table bystander (id uuid primary key default gen_random_uuid(), sent timestamptz default clock_timestamp());
+pub const BYSTANDER: &str = "create table bystander (id uuid primary key default gen_random_uuid(), sent timestamptz default clock_timestamp());
     create unlogged table arrival (lag interval);
     create function note_arrival() returns trigger language plpgsql as
         'begin insert into public.arrival values (clock_timestamp() - new.sent); return new; end';

@@ -4,7 +4,6 @@ use anyhow::{Context, Result, bail};
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::Pid;
 use pgaa_tests::node::Node;
-use pgaa_tests::process::descendants;
 use std::fs;
 
 /// User and system time that a process has used so far, its own and that of children it has
@@ -14,14 +13,6 @@ pub fn seconds(pid: u32) -> Result<f64> {
     let time = clock_gettime(clock)?;
     let own = time.tv_sec() as f64 + time.tv_nsec() as f64 / 1e9;
     Ok(own + seconds_of_children(pid)?)
-}
-
-/// The same of a process and all its descendants.
-pub fn tree(root: u32) -> Result<f64> {
-    let below = descendants(root)?.into_iter().filter(|pid| *pid != root);
-    // One that has just ended is counted with its parent.
-    let below: f64 = below.flat_map(seconds).sum();
-    Ok(below + seconds(root)?)
 }
 
 /// The process ID of a node's server.

@@ -16,17 +16,20 @@ mod migration;
 mod order;
 mod overhead;
 mod pause;
+mod processes;
 mod rates;
 mod repair;
 mod rest;
 mod restore;
 mod script;
 mod sixteen;
+mod soak;
 mod stream;
 mod tables;
 mod verify;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
+use pgaa_agent::clock::Clocks;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play;
@@ -41,7 +44,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone. `join` stands for [`JOIN_PARTS`].
-const PARTS: [(&str, Measure); 22] = [
+const PARTS: [(&str, Measure); 23] = [
     ("far", large_join::far),
     ("large", large_join::large),
     ("restore", restore::measure),
@@ -63,10 +66,14 @@ const PARTS: [(&str, Measure); 22] = [
     ("stream", stream::compare),
     ("order", order::measure),
     ("tables", tables::measure),
+    ("soak", soak::measure),
     ("sixteen", sixteen::measure),
     ("rest", || in_mesh(rest::measure)),
     ("overhead", || in_mesh(overhead::measure)),
 ];
+
+/// It takes an hour.
+const ON_REQUEST: &str = "soak";
 
 const JOIN_PARTS: [&str; 4] = ["admission", "copy", "pause", "crossed"];
 
@@ -92,7 +99,9 @@ fn measure() -> Result<()> {
     be_alone()?;
     PARTS
         .iter()
-        .filter(|(name, _)| asked.is_empty() || asked.iter().any(|part| part == name))
+        .filter(|(name, _)| {
+            asked.is_empty() && *name != ON_REQUEST || asked.iter().any(|part| part == name)
+        })
         .try_for_each(|(_, measure)| measure())
 }
 
@@ -120,4 +129,17 @@ fn await_true(node: &Node, condition: &str) -> Result<()> {
         "do $$ begin while not ({condition}) loop commit; perform pg_sleep(0.05); end loop; end $$"
     );
     node.sql_patiently(&wait).map(drop)
+}
+
+/// The number in an environment variable, if it is set.
+fn number_or(variable: &str, default: u32) -> Result<u32> {
+    let parsed = std::env::var(variable).map_or(Ok(default), |text| text.parse());
+    parsed.with_context(|| format!("{variable} is not a number"))
+}
+
+/// Seconds that a job takes.
+fn seconds_of<T>(job: impl FnOnce() -> Result<T>) -> Result<f64> {
+    let clocks = Clocks::start();
+    job()?;
+    Ok(clocks.mono().0 as f64 / 1000.0)
 }

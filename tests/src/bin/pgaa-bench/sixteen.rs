@@ -1,29 +1,18 @@
 //! Sixteen nodes form a mesh, rest, take a migration and writes, and lose and replace a node. `NODES` asks for fewer.
 
-use crate::{NEVER, cpu, report};
+use crate::processes::report_rest;
+use crate::{NEVER, report};
 use anyhow::{Result, ensure};
 use pgaa_agent::clock::Clocks;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::Node;
-use pgaa_tests::process::descendants;
 use pgaa_tests::scenario::play_unstarted;
-use std::collections::BTreeMap;
-use std::fs;
-use std::thread::sleep;
 use std::time::Duration;
 
 const REST: Duration = Duration::from_secs(20);
 
 /// Each node writes so many rows at a time.
 const ROWS: usize = 100;
-
-/// The beginnings of the titles of the server's processes, and what they are.
-const KINDS: [(&str, &str); 4] = [
-    ("postgres: walsender", "WAL senders"),
-    ("postgres: pglogical apply", "apply workers"),
-    ("postgres: postgres ", "the agents' sessions"),
-    ("", "the rest of the servers"),
-];
 
 /// Measures and reports.
 pub fn measure() -> Result<()> {
@@ -48,7 +37,7 @@ pub fn measure() -> Result<()> {
                 .boot(&members)
                 .and_then(|()| await_mesh(cluster, &members))
         })?;
-        at_rest(&members)?;
+        report_rest(&members, REST)?;
         timed("a migration, and writes on all", &|| {
             members[0]
                 .application_sql("create table note (id bigserial primary key, node text)")?;
@@ -116,43 +105,4 @@ fn write(cluster: &Cluster, members: &[&Node], batches: usize) -> Result<()> {
             members.iter().try_for_each(has_all)
         })
         .map(drop)
-}
-
-fn at_rest(members: &[&Node]) -> Result<()> {
-    let before = times(members)?;
-    sleep(REST);
-    let mut by_kind: BTreeMap<&str, f64> = BTreeMap::new();
-    for ((kind, pid), after) in times(members)? {
-        *by_kind.entry(kind).or_default() += after - before.get(&(kind, pid)).unwrap_or(&0.0);
-    }
-    for (kind, used) in by_kind {
-        report(
-            &format!("at rest: {kind}"),
-            &format!("{:.1} % of a core", 100.0 * used / REST.as_secs_f64()),
-            "none",
-        );
-    }
-    Ok(())
-}
-
-/// The processor time of each process, by its kind and ID.
-fn times(members: &[&Node]) -> Result<BTreeMap<(&'static str, u32), f64>> {
-    let mut times = BTreeMap::new();
-    for node in members {
-        times.insert(
-            ("agents", node.agent_pid()?),
-            cpu::seconds(node.agent_pid()?)?,
-        );
-        for pid in descendants(cpu::postmaster(node)?)? {
-            let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-            let kind = KINDS
-                .iter()
-                .find(|(beginning, _)| title.starts_with(beginning));
-            times.extend(
-                kind.map(|(_, kind)| (*kind, pid))
-                    .zip(cpu::seconds(pid).ok()),
-            );
-        }
-    }
-    Ok(times)
 }

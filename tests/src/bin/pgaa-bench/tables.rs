@@ -1,44 +1,110 @@
-//! `verify` on many tables that are nearly empty.
+//! A schema of many tables, each with a sequence and one row: the mesh at rest, a migration, `verify`, and a join.
+//! `TABLES` asks for fewer than 10,000.
 
-use crate::{NEVER, report};
+use crate::processes::report_rest;
+use crate::{NEVER, number_or, report, seconds_of};
 use anyhow::{Result, ensure};
-use pgaa_agent::clock::Clocks;
 use pgaa_core::verify::{ComparisonReport, ComparisonResult};
-use pgaa_tests::scenario::play;
+use pgaa_tests::cluster::Cluster;
+use pgaa_tests::node::Node;
+use pgaa_tests::scenario::play_unstarted;
+use std::ops::Range;
+use std::thread::sleep;
+use std::time::Duration;
 
-const STEP: usize = 250;
+/// Tables in one transaction, which holds a lock on each.
+const BATCH: u32 = 100;
 
-/// Measures and reports, with one step of tables and with two. Every fifth has a foreign key.
+/// For the audits that follow a change of the schema.
+const SETTLING: Duration = Duration::from_secs(20);
+const REST: Duration = Duration::from_secs(40);
+
+const MIGRATION: &str =
+    "alter table t0 add amount int not null default 0; create index on t0 (amount);
+    create table added (id bigserial primary key); drop table added; alter table t0 drop amount";
+
+/// Measures and reports, with a tenth of the tables and with all.
 pub fn measure() -> Result<()> {
-    play(3, |cluster| {
-        cluster.await_assembly(NEVER)?;
-        let node = &cluster.nodes()[0];
-        for count in [STEP, 2 * STEP] {
-            let table = |n: usize| {
-                let reference = if n % 5 == 4 { "references t0" } else { "" };
-                format!(
-                    "create table t{n} (id int primary key, note text, other int {reference}); insert into t{n} values (1);"
-                )
+    let most = number_or("TABLES", 10_000)?;
+    play_unstarted(4, |cluster| {
+        let all @ [a, b, c, joiner] = cluster.each()?;
+        let members = [a, b, c];
+        for node in all {
+            node.configure_agent(&cluster.config(members.len()))?;
+            node.amend("postgresql.conf", "shared_buffers = 256MB\n")?;
+        }
+        cluster.boot(&members)?;
+        cluster.eventually(NEVER, "three nodes are a mesh", |it| {
+            it.assembled_among(&members)
+        })?;
+        for tables in [0..most / 10, most / 10..most] {
+            let count = tables.end;
+            let timed = |what: &str, job: &dyn Fn() -> Result<()>| {
+                report(
+                    &format!("{count} tables: {what}"),
+                    &format!("{:.2} s", seconds_of(job)?),
+                    "none",
+                );
+                anyhow::Ok(())
             };
-            cluster.change_schema(&(count - STEP..count).map(table).collect::<String>())?;
-            cluster.eventually(NEVER, "the tables are replicated", |it| {
-                it.replicates(&[&format!("public.t{}", count - 1)])
+            timed("created on all nodes", &|| create(a, tables.clone()))?;
+            sleep(SETTLING);
+            report_rest(&members, REST)?;
+            timed("a migration of five statements", &|| {
+                a.application_sql(MIGRATION).map(drop)
             })?;
-            node.ask_within(300, &["wait", "--for=converged"])?;
-            let clocks = Clocks::start();
-            let said = node.ask_within(300, &["verify", "-o", "json"])?;
-            let took = clocks.mono().0 as f64 / 1000.0;
-            let found: ComparisonReport = serde_json::from_slice(&said.stdout)?;
-            ensure!(
-                found.tables.len() == count && found.finding() == ComparisonResult::Equal,
-                "{found:?}"
-            );
-            report(
-                &format!("verify, {count} tables of one row"),
-                &format!("{took:.1} s"),
-                "3 s for 500",
-            );
+            timed("until the others have it", &|| converge(a))?;
+            timed("verify", &|| verify(a, count))?;
+            if count == most {
+                timed("a join", &|| join(cluster, joiner))?;
+                verify(joiner, count)?;
+            }
         }
         Ok(())
     })
+}
+
+/// Every fifth table has a foreign key to the one before it.
+fn create(node: &Node, tables: Range<u32>) -> Result<()> {
+    let table = |n: u32| {
+        let reference = if n % 5 == 4 {
+            format!("references t{}", n - 1)
+        } else {
+            String::new()
+        };
+        format!(
+            "create table t{n} (id bigserial primary key, note text, other bigint {reference}); insert into t{n} default values;"
+        )
+    };
+    for first in tables.clone().step_by(BATCH as usize) {
+        node.application_sql(
+            &(first..tables.end.min(first + BATCH))
+                .map(table)
+                .collect::<String>(),
+        )?;
+    }
+    converge(node)
+}
+
+fn converge(node: &Node) -> Result<()> {
+    let done = node.ask_within(1800, &["wait", "--for=converged", "--timeout=30m"])?;
+    ensure!(done.status.success(), "{done:?}");
+    Ok(())
+}
+
+fn verify(node: &Node, count: u32) -> Result<()> {
+    let said = node.ask_within(1800, &["verify", "--no-throttle", "-o", "json"])?;
+    ensure!(
+        said.status.success(),
+        "{}",
+        String::from_utf8_lossy(&said.stderr)
+    );
+    let found: ComparisonReport = serde_json::from_slice(&said.stdout)?;
+    ensure!(found.tables.len() == count as usize && found.finding() == ComparisonResult::Equal);
+    Ok(())
+}
+
+fn join(cluster: &Cluster, joiner: &Node) -> Result<()> {
+    cluster.boot(&[joiner])?;
+    cluster.await_assembly(NEVER * 15).map(drop)
 }

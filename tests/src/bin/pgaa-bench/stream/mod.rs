@@ -1,77 +1,70 @@
-//! The stream of rows, beside PostgreSQL's own logical replication and plain pglogical: processor time of six jobs, the
-//! highest rate, and the time from commit to arrival.
+//! The stream of rows, beside PostgreSQL's own logical replication: processor time of six jobs, the highest rates, and
+//! the time from commit to arrival. The systems take turns, and the medians of their rounds are compared.
 //!
-//! `SCALE=10` makes the jobs ten times as large. `SYSTEMS=Mesh` and `JOBS=insert,delete` choose some.
+//! `SCALE=10` makes the jobs ten times as large. `ROUNDS=1`, `SYSTEMS=Mesh` and `JOBS=insert,tpcb-like` choose less.
 
 mod systems;
 
-use crate::{await_true, report};
+use crate::processes::Times;
+use crate::{await_true, median, number_or, report, seconds_of};
 use anyhow::{Context, Result};
-use pgaa_agent::clock::Clocks;
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{run, server_file};
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play_unstarted;
 use std::cell::Cell;
 use std::env::var;
-use std::fs;
-use std::thread::sleep;
-use std::time::Duration;
 use systems::System;
 
-/// For how long the cost of doing nothing is measured. It is subtracted from each job.
-const IDLE: Duration = Duration::from_secs(15);
-
 /// Each rate is tried for so long, seconds.
-const TRIAL_S: &str = "8";
+const TRIAL_S: u32 = 8;
+
+/// The scripts of pgbench whose highest rate is measured. The second is its default.
+const BUILTINS: [&str; 2] = ["simple-update", "tpcb-like"];
+
+/// As `pgbench -i --scale=2` fills them.
+const PGBENCH_ROWS: &str = "insert into pgbench_branches select generate_series(1, 2), 0;
+    insert into pgbench_tellers select i, (i + 9) / 10, 0 from generate_series(1, 20) i;
+    insert into pgbench_accounts select i, (i + 99999) / 100000, 0, '' from generate_series(1, 200000) i";
 
 enum Work {
-    /// A statement, in which `ROWS` stands for 200,000.
+    /// A statement, in which `ROWS` stands for 100,000.
     Statement(&'static str),
     /// A script of pgbench, and how often one client runs it.
     Script(&'static str, u32),
 }
 
-/// The name, the writing node, the work, and the goal against native replication.
-const JOBS: [(&str, usize, Work, &str); 6] = [
+/// The name, the writing node, and the work.
+const JOBS: [(&str, usize, Work); 6] = [
     (
         "insert",
         0,
         Work::Statement(
-            "insert into bulk select i, 0, repeat('x', 100) from generate_series(1, ROWS) i",
+            "insert into bulk select i, i % 100, 0, repeat('x', 100) from generate_series(1, ROWS) i",
         ),
-        "1.0",
     ),
-    (
-        "update",
-        0,
-        Work::Statement("update bulk set n = n + 1"),
-        "1.0",
-    ),
+    ("update", 0, Work::Statement("update bulk set n = n + 1")),
     (
         "update elsewhere",
         1,
         Work::Statement("update bulk set n = n + 1"),
-        "1.0",
     ),
     (
         "single updates",
         1,
         Work::Script(
             "\\set id random(1, ROWS)\nupdate bulk set n = n + 1 where id = :id;",
-            20_000,
+            6_000,
         ),
-        "1.0",
     ),
-    ("delete", 0, Work::Statement("delete from bulk"), "1.0"),
+    ("delete", 0, Work::Statement("delete from bulk")),
     (
         "queue",
         0,
         Work::Script(
-            "\\set id random(1, 2000000000)\ninsert into queue values (:id, 'job');\ndelete from queue where id = :id;",
-            10_000,
+            "\\set id random(1, 2000000000)\ninsert into queue values (:id, 1, 'job');\ndelete from queue where id = :id;",
+            3_000,
         ),
-        "1.3",
     ),
 ];
 
@@ -80,41 +73,45 @@ fn is_chosen(variable: &str, name: &str) -> bool {
     var(variable).map_or(true, |chosen| chosen.split(',').any(|one| one == name))
 }
 
+/// What was measured, with its unit, and its value.
+type Figures = Vec<(String, f64)>;
+
 /// Measures and reports.
 pub fn compare() -> Result<()> {
-    let scale: u32 = var("SCALE").map_or(Ok(1), |scale| scale.parse())?;
-    let mut times = [[f64::NAN; JOBS.len()]; 3];
-    for (system, times) in [System::Native, System::Plain, System::Mesh]
-        .into_iter()
-        .zip(&mut times)
-    {
-        if is_chosen("SYSTEMS", &format!("{system:?}")) {
+    let scale = number_or("SCALE", 1)?;
+    let mut rounds: [Vec<Figures>; 2] = Default::default();
+    for _ in 0..number_or("ROUNDS", 3)? {
+        let systems = [System::Native, System::Mesh].into_iter().zip(&mut rounds);
+        for (system, rounds) in systems.filter(|it| is_chosen("SYSTEMS", &format!("{:?}", it.0))) {
             play_unstarted(3, |cluster| {
                 system.start(cluster)?;
-                Trial {
-                    system,
-                    cluster,
-                    scale,
-                    marks: Cell::new(0),
-                }
-                .run(times)
+                let marks = Cell::new(0);
+                rounds.push(
+                    Trial {
+                        system,
+                        cluster,
+                        scale,
+                        marks,
+                    }
+                    .run()?,
+                );
+                Ok(())
             })?;
         }
     }
-    for (index, (name, _, _, goal)) in JOBS
+    let names = rounds
         .iter()
-        .enumerate()
-        .filter(|(_, job)| is_chosen("JOBS", job.0))
-    {
-        let [native, plain, mesh] = times.map(|times| times[index]);
-        let ratios = [native, plain].map(|other| match mesh / other {
-            ratio if ratio.is_nan() => "-".to_owned(),
-            ratio => format!("{ratio:.2}"),
-        });
+        .flatten()
+        .next()
+        .context("SYSTEMS names neither Native nor Mesh")?;
+    for (index, (name, _)) in names.iter().enumerate() {
+        let [native, mesh] = rounds
+            .each_ref()
+            .map(|rounds| median(&mut rounds.iter().map(|it| it[index].1).collect::<Vec<f64>>()));
         report(
-            &format!("{name}: processor time against native / plain"),
-            &ratios.join(" / "),
-            goal,
+            &format!("{name}: pgaa / native"),
+            &format!("{mesh:.2} / {native:.2} = {:.2}", mesh / native),
+            "1",
         );
     }
     Ok(())
@@ -127,61 +124,55 @@ struct Trial<'a> {
     marks: Cell<u32>,
 }
 
-fn seconds_since(clocks: Clocks) -> f64 {
-    clocks.mono().0 as f64 / 1000.0
-}
-
 impl Trial<'_> {
-    fn report(&self, what: &str, value: &str) {
-        report(&format!("{:?}, {what}", self.system), value, "none");
-    }
-
-    fn run(&self, times: &mut [f64]) -> Result<()> {
-        let (nodes, used) = (self.cluster.nodes(), || {
-            self.system.processor_time(self.cluster)
-        });
-        self.await_arrival(&nodes[0])?;
-        self.system.await_quiet(self.cluster)?;
-        let before = used()?;
-        sleep(IDLE);
-        let idle = (used()? - before) / IDLE.as_secs_f64();
-        self.report(
-            "at rest, all three nodes",
-            &format!("{:.2} % of a core", idle * 100.0),
-        );
-        for ((name, writer, work, _), time) in JOBS
-            .iter()
-            .zip(times)
-            .filter(|(job, _)| is_chosen("JOBS", job.0))
-        {
-            let writer = &nodes[if self.system == System::Native {
+    fn run(&self) -> Result<Figures> {
+        let nodes: [&Node; 3] = self.cluster.each()?;
+        let mut figures = Figures::new();
+        self.prepare("insert into owner select generate_series(0, 99)")?;
+        for (name, writer, work) in JOBS.iter().filter(|job| is_chosen("JOBS", job.0)) {
+            let writer = nodes[if self.system == System::Native {
                 0
             } else {
                 *writer
             }];
-            let (before, logged, clocks) = (used()?, self.log_bytes()?, Clocks::start());
+            let before = Times::of(&nodes)?;
             self.work(writer, work)?;
             self.await_arrival(writer)?;
-            let arrived = seconds_since(clocks);
             self.system.await_quiet(self.cluster)?;
-            *time = used()? - before - idle * seconds_since(clocks);
-            let logged = self.log_bytes()?.saturating_sub(logged) as f64 / 1e6;
-            self.report(
-                &format!("{name}: processor, arrival, logs"),
-                &format!("{time:.2} s, {arrived:.1} s, {logged:.2} MB"),
-            );
+            let used = Times::of(&nodes)?.since(&before);
+            println!("{:?}, {name}, processor seconds: {used:.2?}", self.system);
+            figures.push((format!("{name}, processor seconds"), used.values().sum()));
         }
         if is_chosen("JOBS", "latency") {
-            self.latency()?;
+            figures.extend(self.latency()?);
         }
-        if is_chosen("JOBS", "rate") {
-            self.highest_rate()?;
+        let builtins = BUILTINS.into_iter().filter(|it| is_chosen("JOBS", it));
+        for (index, builtin) in builtins.enumerate() {
+            if index == 0 {
+                self.prepare(PGBENCH_ROWS)?;
+            }
+            figures.push((
+                format!("{builtin}, commits a second"),
+                self.highest_rate(builtin)?,
+            ));
         }
-        self.memory()
+        Ok(figures)
+    }
+
+    /// Fills tables. Autovacuum is to find nothing to do about that during the measurement.
+    fn prepare(&self, statements: &str) -> Result<()> {
+        let nodes = self.cluster.nodes();
+        nodes[0].application_sql(statements)?;
+        self.await_arrival(&nodes[0])?;
+        for node in nodes {
+            node.sql("vacuum analyze owner, bulk, pgbench_accounts")?;
+            node.sql("checkpoint")?;
+        }
+        self.system.await_quiet(self.cluster)
     }
 
     fn work(&self, writer: &Node, work: &Work) -> Result<()> {
-        let sized = |text: &str| text.replace("ROWS", &(200_000 * self.scale).to_string());
+        let sized = |text: &str| text.replace("ROWS", &(100_000 * self.scale).to_string());
         match work {
             Work::Statement(statement) => writer.application_sql(&sized(statement)),
             Work::Script(script, count) => pgbench(
@@ -204,105 +195,55 @@ impl Trial<'_> {
             .try_for_each(|node| await_true(node, &is_there))
     }
 
-    fn log_bytes(&self) -> Result<u64> {
-        let mut bytes = 0;
-        for node in self.cluster.nodes() {
-            let collected =
-                fs::read_dir(node.data_directory().join(node.sql("show log_directory")?));
-            let files = collected
-                .into_iter()
-                .flatten()
-                .flatten()
-                .map(|entry| entry.path());
-            bytes += files
-                .chain([node.file("postgres.log")])
-                .flat_map(fs::metadata)
-                .map(|file| file.len())
-                .sum::<u64>();
-        }
-        Ok(bytes)
-    }
-
     /// From just before the commit until the row is being applied. All nodes have one clock.
-    fn latency(&self) -> Result<()> {
+    fn latency(&self) -> Result<Figures> {
         let [a, b, _] = self.cluster.each()?;
-        pgbench(
-            a,
-            Some("insert into arrival values (gen_random_uuid(), clock_timestamp());"),
-            &["-R", "200", "-T", "10"],
-        )?;
+        let script = "insert into arrival values (gen_random_uuid(), clock_timestamp());";
+        pgbench(a, Some(script), &["-R", "200", "-T", "5"])?;
         self.await_arrival(a)?;
-        let percentiles = b.sql(
-            "select string_agg(round(ms::numeric, 2) || ' ms', ', ') from unnest((select percentile_cont(array[0.5, 0.99])
-             within group (order by extract(epoch from received - sent) * 1000) from arrival)) as ms",
-        )?;
-        self.report("commit to arrival at 200/s: median, p99", &percentiles);
-        Ok(())
+        let percentile = |percent: u32| {
+            let found = b.sql(&format!(
+                "select percentile_cont({percent} / 100.0) within group (order by extract(epoch from received - sent) * 1000) from arrival"
+            ))?;
+            Ok((format!("commit to arrival, p{percent}, ms"), found.parse()?))
+        };
+        [50, 99].into_iter().map(percentile).collect()
     }
 
-    /// Lowers the rate of pgbench's simple update by a tenth until the others are less than a second behind at its end.
-    fn highest_rate(&self) -> Result<()> {
-        let writer = &self.cluster.nodes()[0];
-        writer.application_sql(
-            "insert into pgbench_branches values (1, 0); insert into pgbench_accounts select i, 1, 0 from generate_series(1, 100000) i",
-        )?;
-        self.await_arrival(writer)?;
-        let mut limit = 1e6;
+    /// Lowers the rate until the others are less than a second behind at the end of a trial.
+    fn highest_rate(&self, builtin: &str) -> Result<f64> {
+        let nodes: [&Node; 3] = self.cluster.each()?;
+        let mut arguments = vec![
+            "--client=4".to_owned(),
+            format!("--builtin={builtin}"),
+            format!("--time={TRIAL_S}"),
+        ];
         loop {
+            let before = Times::of(&nodes)?;
             let said = pgbench(
-                writer,
+                nodes[0],
                 None,
-                &[
-                    "-b",
-                    "simple-update",
-                    "-c",
-                    "4",
-                    "-T",
-                    TRIAL_S,
-                    "-R",
-                    &format!("{limit:.0}"),
-                ],
+                &arguments.iter().map(String::as_str).collect::<Vec<&str>>(),
             )?;
-            let clocks = Clocks::start();
-            self.await_arrival(writer)?;
-            let lag = seconds_since(clocks);
+            let lag = seconds_of(|| self.await_arrival(nodes[0]))?;
             let rate = said
                 .split("tps = ")
                 .nth(1)
                 .and_then(|rest| rest.split(' ').next());
             let rate: f64 = rate.context("pgbench names no rate")?.parse()?;
-            if lag < 1.0 {
-                self.report(
-                    "highest rate, and its lag",
-                    &format!("{rate:.0}/s, {lag:.2} s"),
-                );
-                return Ok(());
+            let mut used = Times::of(&nodes)?.since(&before);
+            for seconds in used.values_mut() {
+                *seconds *= 1e6 / rate / f64::from(TRIAL_S);
             }
-            limit = rate * 0.9;
-        }
-    }
-
-    fn memory(&self) -> Result<()> {
-        if self.system == System::Mesh {
-            let peak = |node: &Node| {
-                crate::rest::mib(
-                    &fs::read_to_string(format!("/proc/{}/status", node.agent_pid()?))?,
-                    "VmHWM:",
-                )
-            };
-            let peaks = self
-                .cluster
-                .nodes()
-                .iter()
-                .map(peak)
-                .collect::<Result<Vec<f64>>>()?;
-            report(
-                "peak memory of the largest agent",
-                &format!("{:.0} MiB", peaks.into_iter().fold(0.0, f64::max)),
-                "200 MB",
+            println!(
+                "{:?}, {builtin}, {rate:.0}/s, lag {lag:.2} s, microseconds for each: {used:.0?}",
+                self.system
             );
+            if lag < 1.0 {
+                return Ok(rate);
+            }
+            arguments.push(format!("--rate={:.0}", rate * 0.9));
         }
-        Ok(())
     }
 }
 

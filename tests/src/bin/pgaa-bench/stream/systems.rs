@@ -1,40 +1,40 @@
-//! The three systems that are compared, each on three nodes with TLS.
+//! The two systems that are compared, each on three nodes with TLS and `fsync = on`.
 
-use crate::{NEVER, await_true, cpu};
+use crate::{NEVER, await_true};
 use anyhow::{Result, ensure};
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::command::{as_server, run};
 use pgaa_tests::node::Node;
 
 const SETTINGS: &str =
-    "shared_buffers = 512MB\nmax_wal_size = 8GB\ncheckpoint_timeout = 1h\nautovacuum = off\n";
+    "shared_buffers = 512MB\nmax_wal_size = 8GB\ncheckpoint_timeout = 1h\nfsync = on\n";
 
 /// What the agents set themselves.
 const BY_HAND: &str = "listen_addresses = '*'\nwal_level = logical\nssl = on\n";
-const PGLOGICAL: &str = "shared_preload_libraries = 'pglogical'\ntrack_commit_timestamp = on\n\
-                         pglogical.conflict_resolution = 'last_update_wins'\n";
 
+/// The tables of pgbench are those of `pgbench -i --foreign-keys`.
 const TABLES: &str = "
-    create table bulk (id int primary key, n int, note text);
-    create table queue (id int primary key, note text);
+    create table owner (id int primary key);
+    create table bulk (id int primary key, owner int references owner, n int, note text);
+    create index on bulk (owner); create index on bulk (n);
+    create table queue (id int primary key, owner int references owner, note text);
+    create table attempt (job int primary key references queue);
     create table mark (id int primary key);
     create table arrival (id uuid primary key, sent timestamptz, received timestamptz);
     create function stamp() returns trigger language plpgsql set search_path = ''
         as 'begin new.received := clock_timestamp(); return new; end';
     create trigger stamp before insert on arrival for each row execute function stamp();
     alter table arrival enable replica trigger stamp;
-    create table pgbench_accounts (aid int primary key, bid int, abalance int, filler char(84));
     create table pgbench_branches (bid int primary key, bbalance int, filler char(88));
-    create table pgbench_tellers (tid int primary key, bid int, tbalance int, filler char(84));
-    create table pgbench_history (tid int, bid int, aid int, delta int, mtime timestamp, filler char(22),
-                                  id uuid primary key default gen_random_uuid())";
+    create table pgbench_accounts (aid int primary key, bid int references pgbench_branches, abalance int, filler char(84));
+    create table pgbench_tellers (tid int primary key, bid int references pgbench_branches, tbalance int, filler char(84));
+    create table pgbench_history (tid int references pgbench_tellers, bid int references pgbench_branches,
+                                  aid int references pgbench_accounts, delta int, mtime timestamp, filler char(22))";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum System {
     /// PostgreSQL's own logical replication, from the first node to the two others.
     Native,
-    /// A full mesh of pglogical, without agents and module.
-    Plain,
     Mesh,
 }
 
@@ -51,34 +51,18 @@ impl System {
         }
         nodes
             .iter()
-            .try_for_each(|node| self.start_by_hand(cluster, node))?;
-        if self == System::Native {
-            nodes[0].sql("create publication everything for all tables")?;
-        }
-        for (provider, subscriber) in nodes
-            .iter()
-            .flat_map(|one| nodes.map(|other| (*one, other)))
-        {
-            let (name, from) = (
-                format!("{}_{}", provider.name(), subscriber.name()),
-                dsn(provider),
-            );
-            let statement = match self {
-                _ if provider.name() == subscriber.name() => continue,
-                System::Native if provider.name() != nodes[0].name() => continue,
-                System::Native => format!(
-                    "create subscription {name} connection '{from}' publication everything with (copy_data = false)"
-                ),
-                System::Plain | System::Mesh => format!(
-                    "select pglogical.create_subscription('{name}', '{from}', synchronize_data := false, forward_origins := '{{}}')"
-                ),
-            };
-            subscriber.sql(&statement)?;
+            .try_for_each(|node| System::start_by_hand(cluster, node))?;
+        let [provider, subscribers @ ..] = nodes;
+        provider.sql("create publication everything for all tables")?;
+        for subscriber in subscribers {
+            subscriber.sql(&format!(
+                "create subscription {} connection '{}' publication everything with (copy_data = false)",
+                subscriber.name(),
+                dsn(provider)
+            ))?;
         }
         let streams = |_: &Cluster| {
-            for node in &nodes[..if self == System::Native { 1 } else { 3 }] {
-                ensure!(node.sql("select count(*) from pg_stat_replication join pg_stat_ssl using (pid) where ssl and state = 'streaming'")? == "2");
-            }
+            ensure!(provider.sql("select count(*) from pg_stat_replication join pg_stat_ssl using (pid) where ssl and state = 'streaming'")? == "2");
             Ok(())
         };
         cluster
@@ -86,7 +70,7 @@ impl System {
             .map(drop)
     }
 
-    fn start_by_hand(self, cluster: &Cluster, node: &Node) -> Result<()> {
+    fn start_by_hand(cluster: &Cluster, node: &Node) -> Result<()> {
         let mut openssl = as_server("openssl");
         openssl.args(
             "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bench"
@@ -99,45 +83,13 @@ impl System {
             "server.crt",
         ]))?;
         node.amend("postgresql.conf", BY_HAND)?;
-        if self == System::Plain {
-            node.amend("postgresql.conf", PGLOGICAL)?;
-            if node.server_knows("output_plugin_libraries")? {
-                node.amend(
-                    "postgresql.conf",
-                    "output_plugin_libraries = 'pglogical_output'\n",
-                )?;
-            }
-        }
         node.amend("pg_hba.conf", "hostssl all postgres 10.77.0.0/24 trust\n")?;
         node.start_postgres()?;
         cluster.eventually(NEVER, "the server runs", |_| {
             node.sql_in("postgres", "create role app login").map(drop)
         })?;
         node.sql_in("postgres", "create database shop owner app")?;
-        node.application_sql(TABLES)?;
-        if self == System::Plain {
-            node.sql(&format!(
-                "create extension pglogical; select pglogical.create_node('{}', '{}');
-                 select pglogical.replication_set_add_all_tables('default', '{{public}}')",
-                node.name(),
-                dsn(node)
-            ))?;
-        }
-        Ok(())
-    }
-
-    /// The processor time of all servers and agents so far, seconds.
-    pub fn processor_time(self, cluster: &Cluster) -> Result<f64> {
-        let of_node = |node: &Node| {
-            let server = cpu::tree(cpu::postmaster(node)?)?;
-            Ok(server
-                + if self == System::Mesh {
-                    cpu::tree(node.agent_pid()?)?
-                } else {
-                    0.0
-                })
-        };
-        cluster.nodes().iter().map(of_node).sum()
+        node.application_sql(TABLES).map(drop)
     }
 
     /// Waits until the agents have read or skipped all WAL and logs up to now, and have compared all rows.
