@@ -15,14 +15,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         KeyKind::Word(REPOSITORIES),
         Default::Text("off"),
         "\"s3\"",
-        "Where backups are kept. The same on every node: one of them takes the backups, and another \
-         takes over if it fails. posix is a directory that all nodes share, for example by NFS. A mesh that had backups \
-         warns of their end unless this is set to off.",
+        "The type of the backup repository. The same on all nodes: one node takes the backups, and another takes \
+         over if it fails. posix is a directory that all nodes share, for example over NFS. If a mesh had backups \
+         and this setting disappears, status warns; set it to off to stop backups on purpose.",
     ),
     key(
         "backup.path",
         KeyKind::Path,
-        Default::Unset("/pgaa/NAME OF THE CLUSTER; for posix it must be set"),
+        Default::Unset("/pgaa/ followed by cluster.name; posix has no default"),
         "\"/pgaa/shop\"",
         "The directory in the repository.",
     ),
@@ -31,14 +31,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         KeyKind::Text,
         Default::Text(""),
         "\"shop-backups\"",
-        "The bucket of S3 or GCS, or Azure's container.",
+        "The S3 or GCS bucket, or the Azure container.",
     ),
     key(
         "backup.endpoint",
         KeyKind::Text,
         Default::Text(""),
         "\"s3.eu-central-1.amazonaws.com\"",
-        "The host of S3; of Azure and GCS where it isn't theirs; the server of SFTP.",
+        "The host name of the S3 or SFTP server. Azure and GCS need it only for a non-standard endpoint.",
     ),
     key(
         "backup.port",
@@ -52,62 +52,61 @@ pub(super) const KEYS: &[ConfigKey] = &[
         KeyKind::Text,
         Default::Text("us-east-1"),
         "\"eu-central-1\"",
-        "The region of S3.",
+        "The S3 region.",
     ),
     key(
         "backup.uri_style",
         KeyKind::Word(&["host", "path"]),
         Default::Text("host"),
         "\"path\"",
-        "Is the bucket part of the host's name, or of the path? Most servers that are compatible \
-         with S3 want path.",
+        "Whether S3 requests name the bucket in the host name or in the path. Most S3-compatible servers need path.",
     ),
     key(
         "backup.ca_file",
         KeyKind::Path,
-        Default::Unset("the machine's own list"),
+        Default::Unset("the operating system's CA certificates"),
         "\"/etc/pgaa/backup-ca.crt\"",
-        "Who has signed the endpoint's certificate.",
+        "The file with the CA certificates that verify the endpoint's certificate.",
     ),
     key(
         "backup.key_type",
         KeyKind::Word(KEY_TYPES),
         Default::Unset("shared; service for GCS"),
         "\"auto\"",
-        "How the repository is logged in to, in pgBackRest's words: shared, auto (the machine's \
-         role) and web-id for S3, shared, sas and auto for Azure, service, auto and token for GCS.",
+        "How pgBackRest authenticates to the repository. S3: shared, auto (the machine's role) or web-id. Azure: \
+         shared, sas or auto. GCS: service, auto or token.",
     ),
     key(
         "backup.key_id",
         KeyKind::Text,
         Default::Text(""),
         "\"AKIAEXAMPLE\"",
-        "The access key's id of S3, the account of Azure, the user of SFTP. No secret.",
+        "The S3 access key ID, the Azure account, or the SFTP user. The secret goes into backup.key_file.",
     ),
     key(
         "backup.key_file",
         KeyKind::Path,
         Default::Unset("the systemd credential pgaa.backup-key, else /etc/pgaa/backup-key"),
         "\"/etc/pgaa/backup-key\"",
-        "The file with the secret that belongs to it: S3's secret access key, Azure's key or token, \
-         GCS's key or token, SFTP's private key.",
+        "The file with the repository's secret: the S3 secret access key, the Azure or GCS key or token, or the \
+         SFTP private key.",
     ),
     key(
         "backup.known_hosts_file",
         KeyKind::Path,
-        Default::Unset("known_hosts of the account postgres"),
+        Default::Unset("the known_hosts file of the user postgres"),
         "\"/etc/pgaa/backup-known-hosts\"",
-        "Which key the server of SFTP has, in the format of ssh.",
+        "The file with the SFTP server's host key, in the known_hosts format of ssh.",
     ),
     key(
         "backup.cipher_file",
         KeyKind::Path,
         Default::Unset(
-            "the systemd credential pgaa.backup-cipher where there is one, else not encrypted",
+            "the systemd credential pgaa.backup-cipher if it exists, else no encryption",
         ),
         "\"/etc/pgaa/backup-cipher\"",
-        "The file with the pass phrase that encrypts the repository. It can't be changed later, and \
-         without it nothing can be restored.",
+        "The file with the passphrase that encrypts the repository. You can't change the passphrase later, and you \
+         can't restore without it.",
     ),
     key(
         "backup.compress",
@@ -128,49 +127,50 @@ pub(super) const KEYS: &[ConfigKey] = &[
         KeyKind::Text,
         Default::Text("0 1 * * 0"),
         "\"0 1 * * 0\"",
-        "When a full backup is due: minute, hour, day of the month, month, day of the week, by the \
-         machine's time zone. What was missed is made up for.",
+        "The schedule of full backups, in cron format (minute, hour, day of the month, month, day of the week) and \
+         the machine's time zone. A missed backup is taken as soon as possible.",
     ),
     key(
         "backup.differential",
         KeyKind::Text,
         Default::Text("0 1 * * 1-6"),
         "\"0 1 * * 1-6\"",
-        "When a differential backup is due; \"off\" for never.",
+        "The schedule of differential backups, in the format of backup.full, or \"off\".",
     ),
     key(
         "backup.incremental",
         KeyKind::Text,
         Default::Text("off"),
         "\"0 */4 * * *\"",
-        "When an incremental backup is due; \"off\" for never.",
+        "The schedule of incremental backups, in the format of backup.full, or \"off\".",
     ),
     key(
         "backup.verify_schedule",
         KeyKind::Text,
         Default::Text("0 4 * * 0"),
         "\"0 4 * * 0\"",
-        "When the newest backup is restored on the node that owns it and compared with the live rows; \
-         \"off\" for never. It needs room for the database on the disk of the state directory.",
+        "The schedule of backup verification, in the format of backup.full, or \"off\". The node that owns the \
+         backups restores the newest one and compares it with the live rows. The disk of paths.state_dir needs room \
+         for a copy of the database.",
     ),
     key(
         "backup.keep_full",
         KeyKind::Integer { min: 1, max: 9_999 },
         Default::Integer(2),
         "2",
-        "How many full backups are kept, with all that rest on them and the WAL since.",
+        "How many full backups are kept, with the backups that depend on them and all WAL since the oldest.",
     ),
     key(
         "backup.keep_days",
         KeyKind::Integer { min: 1, max: 9_999 },
-        Default::Unset("backup.keep_full counts"),
+        Default::Unset("not set, so backup.keep_full applies"),
         "14",
-        "For how many days back any moment can be restored; counts in place of backup.keep_full.",
+        "Keep enough backups and WAL to restore to any time within this many days. It overrides backup.keep_full.",
     ),
     key(
         "backup.keep_differential",
         KeyKind::Integer { min: 1, max: 9_999 },
-        Default::Unset("as long as the full backup they rest on"),
+        Default::Unset("each is kept as long as its full backup"),
         "7",
         "How many differential backups are kept.",
     ),
@@ -179,8 +179,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         KeyKind::Integer { min: 0, max: 3_600 },
         Default::Integer(60),
         "60",
-        "How old a change may get before its WAL is archived, seconds; 0: when a segment is full. \
-         It is what is lost with all machines at once.",
+        "The longest time before a change's WAL is archived, in seconds; 0 archives only full segments. If all \
+         machines are lost at once, the changes of this last interval are lost.",
     ),
     key(
         "backup.waiting_max_mb",
@@ -188,10 +188,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
             min: 64,
             max: 1 << 40,
         },
-        Default::Unset("half of what slots may hold back"),
+        Default::Unset("half of the space that the disk has for replication slots"),
         "20000",
-        "How much WAL may wait for a repository that can't be reached, MB. Beyond that it is discarded \
-         and can't be restored; a full backup is taken when the repository is back.",
+        "How much unarchived WAL may accumulate while the repository is unreachable, in MB. Beyond that the agent \
+         discards the WAL, so that period can't be restored. It takes a full backup when the repository is \
+         reachable again.",
     ),
     key(
         "backup.failover_after_s",
@@ -201,7 +202,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(600),
         "600",
-        "How long the owner of the backups may be unreachable or behind before another node takes over, seconds.",
+        "How long the node that owns the backups may be unreachable or behind before another node takes over, in seconds.",
     ),
     key(
         "backup.prefer_sites",
@@ -215,7 +216,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         KeyKind::List,
         Default::EmptyList,
         "[\"node-3\"]",
-        "Nodes that are to own the backups if one of them can, by name; before prefer_sites.",
+        "The names of nodes that should own the backups if possible. It takes precedence over backup.prefer_sites.",
     ),
     key(
         "backup.exclude_sites",
@@ -229,20 +230,20 @@ pub(super) const KEYS: &[ConfigKey] = &[
         KeyKind::List,
         Default::EmptyList,
         "[\"node-1\"]",
-        "Nodes that never own the backups, by name.",
+        "The names of nodes that never own the backups.",
     ),
     key(
         "backup.options",
         KeyKind::List,
         Default::EmptyList,
         "[\"repo1-s3-kms-key-id=alias/shop\"]",
-        "Further options of pgBackRest for its configuration file, NAME=VALUE each. No secrets.",
+        "Additional options for pgBackRest's configuration file, each as NAME=VALUE. Secrets are not allowed here.",
     ),
     key(
         "backup.pgbackrest",
         KeyKind::Path,
         Default::Text("/usr/bin/pgbackrest"),
         "\"/usr/bin/pgbackrest\"",
-        "The program.",
+        "The path of the pgbackrest program.",
     ),
 ];

@@ -25,15 +25,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Required,
         "3",
-        "How many nodes form the cluster. Later ones join it.",
+        "How many nodes create the cluster together. More nodes can join later.",
     ),
     key(
         "cluster.seeds",
         KeyKind::List,
         Default::EmptyList,
         "[\"10.0.0.11\", \"db.internal.example\"]",
-        "Where to find other nodes: addresses or DNS names (SRV, A, AAAA), with \":port\" if it isn't \
-         7432, or \"exec:/path/to/program\", which prints such a list.",
+        "Where to find other nodes. Each entry is an address or a DNS name (SRV, A, AAAA), with \":port\" if the \
+         port isn't 7432, or \"exec:/path/to/program\" for a program that prints such entries.",
     ),
     key(
         "cluster.token_file",
@@ -50,9 +50,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(0),
         "24",
-        "For so many hours after the cluster has formed further machines can join with the same join \
-         token. With 0 only the first `bootstrap_expect` machines can; others need a token of `pgaa-agent \
-         token create`. The same on all nodes.",
+        "How long the first join token admits more machines after the cluster has formed, in hours. With 0 it \
+         admits only the first `bootstrap_expect` machines, and others need a token from `pgaa-agent token create`. \
+         The same on all nodes.",
     ),
     key(
         "cluster.max_nodes",
@@ -62,7 +62,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(16),
         "16",
-        "How many nodes slots, senders and workers are sized for. A change needs `pgaa-agent cluster restart`.",
+        "The number of nodes for which the agent sizes max_replication_slots, max_wal_senders and \
+         max_worker_processes. A change needs `pgaa-agent cluster restart`.",
     ),
     key(
         "cluster.replace_after_s",
@@ -72,8 +73,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(0),
         "300",
-        "A new machine takes the place of a member that a majority has not heard for so many seconds. It needs a \
-         valid token: see `late_joins_h`. With 0 only an operator replaces a node. The same on all nodes.",
+        "A new machine automatically replaces a member that a majority could not reach for this many seconds. The \
+         new machine needs a valid join token: see `late_joins_h`. With 0 only an operator replaces a node. The \
+         same on all nodes.",
     ),
     key(
         "cluster.founding_wait_s",
@@ -83,44 +85,48 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(60),
         "60",
-        "How long empty founders wait for a founding member that went missing before they take \
-         writes, seconds.",
+        "How long a new, empty cluster waits for a founding member that has stopped answering, in seconds. After \
+         that the other members accept writes if they are a majority.",
     ),
     key(
         "cluster.conflict_resolution",
         KeyKind::Word(RESOLUTIONS),
         Default::Text("last_update_wins"),
         "\"last_update_wins\"",
-        "Which row wins when two nodes changed it at the same time. keep_local is an alias of last_update_wins.",
+        "Which row wins when two nodes change it concurrently. With last_update_wins the later commit wins, and \
+         with apply_remote the earlier one. With error, replication from the other node stops until you decide. \
+         keep_local is an alias of last_update_wins. The same on all nodes.",
     ),
     key(
         "cluster.notify",
         KeyKind::Word(&["all", "local"]),
-        Default::Unset("\"all\", but \"local\" in a mesh that version 0.1 has founded"),
+        Default::Unset("\"all\", but \"local\" in a mesh that version 0.1 created"),
         "\"all\"",
-        "Whether NOTIFY reaches the listeners on all nodes, or only those on its own. The same on all nodes.",
+        "Whether NOTIFY reaches the listeners on all nodes, or only those on the same node. The same on all nodes.",
     ),
     key(
         "node.name",
         KeyKind::Text,
         Default::Unset("the host's name"),
         "\"node-1\"",
-        "This node's name for people: 1 to 32 characters of a-z, 0-9 and '-'.",
+        "This node's name in commands and their output: 1 to 32 characters of a-z, 0-9 and '-'.",
     ),
     key(
         "node.role",
         KeyKind::Word(&["server", "witness"]),
         Default::Text("server"),
         "\"witness\"",
-        "A witness is an agent without PostgreSQL, in a third site. It votes, and holds no rows.",
+        "A server runs PostgreSQL. A witness is an agent without PostgreSQL, usually in a third site: it votes, and \
+         stores no rows.",
     ),
     key(
         "node.site",
         KeyKind::Text,
         Default::Text(""),
         "\"eu-west\"",
-        "This node's site. Nodes of one site share a home (/home/site). backup.prefer_sites and \
-         backup.exclude_sites refer to it.",
+        "The name of this node's site, such as a data centre. The nodes of one site share a home (/home/site), and \
+         a joining node prefers to copy from its own site. durability.sites, backup.prefer_sites and \
+         backup.exclude_sites also use it.",
     ),
     key(
         "node.replaces",
@@ -134,38 +140,38 @@ pub(super) const KEYS: &[ConfigKey] = &[
         KeyKind::Text,
         Default::Required,
         "\"shop\"",
-        "The one database that is replicated; made when it isn't there.",
+        "The database to replicate; a mesh replicates only one. The agent creates it if it doesn't exist.",
     ),
     key(
         "postgres.owner",
         KeyKind::Text,
         Default::Unset("the superuser"),
         "\"shop\"",
-        "The role that owns the database when the agent makes it.",
+        "The role that owns the database if the agent creates it.",
     ),
     key(
         "postgres.owner_password_file",
         KeyKind::Path,
         Default::Unset("the systemd credential pgaa.owner-password, else /etc/pgaa/owner-password"),
         "\"/etc/pgaa/owner-password\"",
-        "The file with the password that postgres.owner gets when the cluster forms, or with its \
-         SCRAM-SHA-256 verifier. ALTER ROLE changes it later.",
+        "The file with the password of postgres.owner, or its SCRAM-SHA-256 verifier. The agent sets the password \
+         when the cluster forms. Use ALTER ROLE to change it later.",
     ),
     key(
         "postgres.clients",
         KeyKind::List,
         Default::EmptyList,
         "[\"10.0.1.0/24\"]",
-        "Networks from which roles may log in to the database, over TLS and with a password; for others, \
-         see postgres.access_rules.",
+        "The networks from which roles may connect to the database, with TLS and a password. For other kinds of \
+         access, see postgres.access_rules.",
     ),
     key(
         "postgres.access_rules",
         KeyKind::List,
         Default::EmptyList,
         "[\"hostssl shop reports 10.0.2.0/24 scram-sha-256\"]",
-        "Lines for pg_hba.conf. They come before postgres.clients and the lines of the file itself, and apply while the \
-         node is ready.",
+        "Additional lines for pg_hba.conf. They precede the lines for postgres.clients and the file's own lines, \
+         and apply only while the node is ready.",
     ),
     key(
         "postgres.excluded_schemas",
@@ -182,43 +188,44 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(30),
         "30",
-        "How long a transaction on this node may hold up a schema change of another node, seconds; then \
-         it is ended, because all later changes of that node wait as well. 0: never.",
+        "How long a transaction on this node may block another node's schema change, in seconds. The agent then \
+         terminates the transaction, because all later changes from that node wait too. 0 means no limit.",
     ),
     key(
         "postgres.data_dir",
         KeyKind::Path,
         Default::Unset(
-            "the cluster found on this machine, else /var/lib/postgresql/VERSION/main with the distribution's version",
+            "that of the PostgreSQL cluster on this machine, else /var/lib/postgresql/VERSION/main with the \
+             distribution's version",
         ),
         "\"/var/lib/postgresql/15/main\"",
-        "The data directory, where PG_VERSION lies.",
+        "PostgreSQL's data directory, which contains PG_VERSION.",
     ),
     key(
         "postgres.config_dir",
         KeyKind::Path,
-        Default::Unset("/etc/postgresql/VERSION/NAME beside it, else the data directory"),
+        Default::Unset("the matching /etc/postgresql/VERSION/NAME, else the data directory"),
         "\"/etc/postgresql/15/main\"",
-        "Where postgresql.conf and pg_hba.conf lie.",
+        "The directory that contains postgresql.conf and pg_hba.conf.",
     ),
     key(
         "postgres.bin_dir",
         KeyKind::Path,
         Default::Unset("/usr/lib/postgresql/VERSION/bin"),
         "\"/usr/lib/postgresql/15/bin\"",
-        "Where initdb and pg_ctl lie.",
+        "The directory that contains initdb and pg_ctl.",
     ),
     key(
         "postgres.socket_dir",
         KeyKind::Path,
         Default::Text("/var/run/postgresql"),
         "\"/var/run/postgresql\"",
-        "Where PostgreSQL's Unix socket lies.",
+        "The directory of PostgreSQL's Unix socket.",
     ),
     key(
         "postgres.port",
         PORT,
-        Default::Unset("the one in the cluster's postgresql.conf, else 5432"),
+        Default::Unset("the port in postgresql.conf, else 5432"),
         "5432",
         "PostgreSQL's port.",
     ),
@@ -241,7 +248,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         KeyKind::List,
         Default::EmptyList,
         "[\"pg_ctlcluster\", \"15\", \"main\", \"restart\"]",
-        "How this PostgreSQL is restarted: a program and its arguments. Empty: systemd does it.",
+        "The program that restarts PostgreSQL, and its arguments. If the list is empty, systemd restarts it.",
     ),
     key(
         "slots.budget_mb",
@@ -249,59 +256,62 @@ pub(super) const KEYS: &[ConfigKey] = &[
             min: 64,
             max: 1 << 40,
         },
-        Default::Unset("all that is free on the disk, less slots.reserve_percent of it"),
+        Default::Unset(
+            "the free space on the WAL's disk, minus the reserve of slots.reserve_percent",
+        ),
         "50000",
-        "How much WAL is retained at most for one node that doesn't fetch it, MB. Beyond that the agent \
-         drops its slot, and the node lacks changes.",
+        "The most WAL that one node's replication slot may retain, in MB. Beyond this budget the agent drops the \
+         slot, and that node has to resynchronise.",
     ),
     key(
         "slots.reserve_percent",
         KeyKind::Integer { min: 2, max: 50 },
         Default::Integer(10),
         "10",
-        "The share of the disk with the WAL that slots must leave free, percent.",
+        "The percentage of the WAL's disk that replication slots must leave free.",
     ),
     key(
         "slots.warn_percent",
         KeyKind::Integer { min: 1, max: 100 },
         Default::Integer(50),
         "50",
-        "How much of its budget a slot may hold back before status warns, percent.",
+        "Status warns when a slot retains this percentage of its budget.",
     ),
     key(
         "slots.alarm_percent",
         KeyKind::Integer { min: 1, max: 100 },
         Default::Integer(80),
         "80",
-        "How much of its budget a slot may hold back before status calls it critical, percent.",
+        "Status is critical when a slot retains this percentage of its budget.",
     ),
     key(
         "slots.give_up_s",
         KeyKind::Integer { min: 0, max: 3_600 },
         Default::Integer(60),
         "60",
-        "A slot beyond slots.alarm_percent is dropped so many seconds before its budget would be used up \
-         at the current rate.",
+        "The agent drops a slot early if it is above slots.alarm_percent and, at the current WAL rate, would exceed \
+         its budget within this many seconds.",
     ),
     key(
         "slots.backstop_percent",
         KeyKind::Integer { min: 1, max: 95 },
         Default::Integer(95),
         "95",
-        "The most that max_slot_wal_keep_size may be, percent of the disk. It lies above what the \
-         agent lets slots hold back, follows the disk, and counts while no agent runs.",
+        "The upper limit for max_slot_wal_keep_size, as a percentage of the disk. The agent keeps that parameter \
+         above the slots' budget and adjusts it to the free space, so that it protects the disk while the agent is \
+         stopped.",
     ),
     key(
         "network.listen",
         KeyKind::Text,
         Default::Text("0.0.0.0"),
         "\"0.0.0.0\"",
-        "The address that gRPC and gossip listen on; \"::\" for IPv6 (and IPv4 beside it).",
+        "The address that gRPC and gossip listen on; \"::\" listens on both IPv6 and IPv4.",
     ),
     key(
         "network.advertise",
         KeyKind::Text,
-        Default::Unset("the address of the route to the first peer"),
+        Default::Unset("the source address of the route to the first peer"),
         "\"10.0.0.11\"",
         "The address that other nodes use for this one.",
     ),
@@ -310,60 +320,61 @@ pub(super) const KEYS: &[ConfigKey] = &[
         PORT,
         Default::Integer(7432),
         "7432",
-        "gRPC between agents, TCP.",
+        "The TCP port for gRPC between agents.",
     ),
     key(
         "network.gossip_port",
         PORT,
         Default::Integer(7432),
         "7432",
-        "Gossip, UDP.",
+        "The UDP port for gossip, by which agents detect failed nodes.",
     ),
     key(
         "network.http",
         KeyKind::Text,
         Default::Text("127.0.0.1:7433"),
         "\"127.0.0.1:7433\"",
-        "Where the page, health and metrics are served, without encryption; \"off\" for nowhere.",
+        "The address and port of the status page, health checks and metrics, or \"off\". It uses no encryption.",
     ),
     key(
         "network.http_status",
         KeyKind::Flag,
         Default::False,
         "true",
-        "Whether network.http serves the status report at /status, to everyone who can connect. The report \
-         may name keys of rows.",
+        "Whether network.http serves the status report at /status, without authentication. The report can contain \
+         key values of rows.",
     ),
     key(
         "network.probes",
         KeyKind::Text,
         Default::Text("off"),
         "\"0.0.0.0:7434\"",
-        "Where load balancers ask whether this node takes writes (/readyz, /home, /livez). It says yes or \
-         no and nothing else, without encryption; \"off\" for nowhere.",
+        "The address and port for the health checks of load balancers (/readyz, /home, /livez), or \"off\". It \
+         answers only yes or no, and uses no encryption.",
     ),
     key(
         "network.names",
         KeyKind::List,
         Default::EmptyList,
         "[\"db1.example.com\", \"10.0.0.11\"]",
-        "Further DNS names and addresses by which applications reach this node, for sslmode=verify-full. Its \
-         certificate always has the node's name, the host's name and the address that other nodes use.",
+        "Additional DNS names and addresses for this node's certificate, for applications that use \
+         sslmode=verify-full. The certificate always has the node's name, the host's name and the address that \
+         other nodes use.",
     ),
     key(
         "network.drain_s",
         KeyKind::Integer { min: 0, max: 300 },
         Default::Integer(5),
         "5",
-        "How long applications may take to move to other nodes before this one leaves the mesh or PostgreSQL \
-         stops, seconds. If no load balancer has asked in the last minute, the node doesn't wait.",
+        "How long applications have to move to other nodes before this node leaves the mesh or PostgreSQL stops, in \
+         seconds. The node waits only if a load balancer has checked it in the last minute.",
     ),
     key(
         "network.profile",
         KeyKind::Word(&["lan", "wan"]),
         Default::Text("lan"),
         "\"lan\"",
-        "Timeouts of gossip and failover: within a site, or between sites.",
+        "Selects the timeouts of gossip and failover: lan for one site, or the longer ones of wan for several sites.",
     ),
     key(
         "durability.copies",
@@ -373,36 +384,39 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(1),
         "2",
-        "How many nodes must have a commit before it returns to the application. 1: this node alone.",
+        "How many nodes, including this one, must have a commit before it returns to the application. With 1, \
+         replication is asynchronous.",
     ),
     key(
         "durability.sites",
         KeyKind::Integer { min: 1, max: 2 },
         Default::Integer(1),
         "2",
-        "In how many sites a commit must be before it returns. 2 implies at least two copies.",
+        "How many sites must have a commit before it returns. 2 implies at least two copies.",
     ),
     key(
         "durability.wait_s",
         KeyKind::Integer { min: 1, max: 3_600 },
         Default::Integer(5),
         "5",
-        "How long a commit waits for nodes that confirm nothing, seconds. Then writes go on without them, \
-         and status says so.",
+        "How long a commit waits for other nodes to confirm it, in seconds. After that, commits return with fewer \
+         copies, and status shows copies_missing. See also durability.strict.",
     ),
     key(
         "durability.max_lag_s",
         KeyKind::Integer { min: 0, max: 3_600 },
-        Default::Unset("3, but 0 in a mesh that version 0.2 or earlier has founded"),
+        Default::Unset("3, but 0 in a mesh that version 0.2 or earlier created"),
         "3",
-        "Commits are delayed so that no member that is applying them falls further behind than this, seconds. 0: never.",
+        "The replication lag that a node tries not to exceed, in seconds. It delays its commits while a member \
+         applies them too slowly. 0 turns the delays off.",
     ),
     key(
         "durability.strict",
         KeyKind::Flag,
         Default::TrueIf("writes.mode", "home"),
         "true",
-        "Whether commits wait instead until enough nodes are back. With a witness they do only if this is set.",
+        "Whether commits keep waiting after durability.wait_s, until enough nodes confirm them. In a mesh with a \
+         witness they wait only if you set this explicitly.",
     ),
     key(
         "clock.max_error_ms",
@@ -412,8 +426,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(100),
         "100",
-        "The largest error bound of a clock that counts as synchronized, milliseconds: offset, root \
-         dispersion and half the root delay together. NTP over the internet stays below 60.",
+        "A clock counts as synchronized while its error bound is at most this, in milliseconds. The bound is the \
+         sum of the offset, the root dispersion and half the root delay. NTP over the internet stays below 60.",
     ),
     key(
         "clock.max_offset_ms",
@@ -421,35 +435,35 @@ pub(super) const KEYS: &[ConfigKey] = &[
             min: 1,
             max: 60_000,
         },
-        Default::Unset("50, or the round trip between the two nodes where that is longer"),
+        Default::Unset("50, or the round-trip time between the two nodes if that is longer"),
         "50",
-        "How far the clocks of two nodes may be apart, milliseconds; beyond it a node that wants \
-         to join waits, and members warn. An update that knows of another node's change comes at \
-         least a way through the network later.",
+        "The largest allowed difference between two nodes' clocks, in milliseconds. Beyond it a new node waits \
+         before it joins, and status is critical on members. Commit times decide conflicts, so a larger difference \
+         lets an older write win more often.",
     ),
     key(
         "clock.mode",
         KeyKind::Word(&["warn", "strict"]),
         Default::Text("warn"),
         "\"warn\"",
-        "What happens if a member's clock can't be trusted: with strict it isn't ready any more \
-         (/readyz, wait --for=ready), so that load balancers avoid it. It still replicates.",
+        "What happens if a member's clock can't be trusted. With warn, status reports it. With strict, the node \
+         also fails /readyz and wait --for=ready, so that load balancers avoid it. It replicates in both modes.",
     ),
     key(
         "clock.chronyc",
         KeyKind::Path,
         Default::Text("/usr/bin/chronyc"),
         "\"/usr/bin/chronyc\"",
-        "The program that is asked how good the clock is.",
+        "The path of chronyc, from which the agent reads the clock's accuracy.",
     ),
     key(
         "rows.compare_every_h",
         KeyKind::Integer { min: 0, max: 8_760 },
         Default::Integer(168),
         "168",
-        "How often all tables are compared on all nodes as a whole, in the background and at half \
-         speed, hours; 0: never. Rows that conflicts and deletes name are compared at once in any \
-         case. One node does it: the ready one with the lowest UUID.",
+        "The interval between comparisons of all tables on all nodes, in hours; 0 turns them off. The ready node \
+         with the lowest UUID runs them in the background, at half speed. Regardless of this setting, rows are \
+         compared at once after a conflict, or after a delete that may have raced with another change.",
     ),
     key(
         "rows.history_days",
@@ -459,43 +473,46 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         Default::Integer(30),
         "30",
-        "How long conflicts, repairs and decided incidents are kept, with their copies of rows, days.",
+        "How long conflicts, repairs and decided incidents are kept with their copies of rows, in days.",
     ),
     key(
         "security.trust_table_owners",
         KeyKind::Flag,
         Default::False,
         "true",
-        "Whether replication runs users' functions as superuser, and refuses none. By default they run as \
-         the table's owner. With this, whoever owns a table could become superuser on every other node. The same on all nodes.",
+        "Whether replication runs all user-defined functions as superuser. By default it runs them as the table's \
+         owner, and refuses those that it can't run safely. If true, any table owner can become superuser on every \
+         other node. The same on all nodes.",
     ),
     key(
         "security.rotate_keys_d",
         KeyKind::Integer { min: 0, max: 3_650 },
         Default::Integer(90),
         "90",
-        "After so many days the nodes get a new CA, new certificates and new gossip keys; 0: never. Join \
-         tokens and connections stay. One node begins it: the ready one with the lowest UUID.",
+        "The interval between automatic rotations of the CA, the certificates and the gossip keys, in days; 0 turns \
+         them off. Join tokens stay valid, and connections stay open. The ready node with the lowest UUID starts \
+         the rotation.",
     ),
     key(
         "paths.state_dir",
         KeyKind::Path,
         Default::Text("/var/lib/pgaa"),
         "\"/var/lib/pgaa\"",
-        "Identity, certificates, members, votes. Part of every backup of this machine, never of an image.",
+        "The directory for the agent's state: its identity, certificates, list of members and votes. Include it in \
+         backups of this machine, but never in a machine image.",
     ),
     key(
         "paths.run_dir",
         KeyKind::Path,
         Default::Text("/run/pgaa"),
         "\"/run/pgaa\"",
-        "The two Unix sockets.",
+        "The directory for the agent's Unix sockets, agent.sock and read.sock.",
     ),
     key(
         "log.level",
         KeyKind::Word(LEVELS),
         Default::Text("info"),
         "\"info\"",
-        "What is logged.",
+        "The least severe level that the agent logs.",
     ),
 ];

@@ -7,23 +7,23 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key(
         "restore.target_time",
         KeyKind::Text,
-        Default::Unset("a new mesh is empty"),
+        Default::Unset("not set, so a new mesh starts empty"),
         "\"2026-11-21T20:10:00Z\"",
-        "New machines form the mesh from the backups in [backup], as of this time with its zone, or \"latest\". A \
-         member ignores it, and so does a machine that finds a running mesh.",
+        "New machines create the mesh from the backups in [backup], restored to this time. Give a time with its \
+         zone, or \"latest\". Members ignore this setting, and so does a machine that finds a running mesh.",
     ),
     key(
         "restore.mesh",
         KeyKind::Text,
         Default::Unset("the only mesh in the repository, or its newest descendant"),
         "\"5d0c1b7e\"",
-        "The ID of the mesh whose backups are restored, or its first digits, as pgaa-agent backup list shows it.",
+        "The mesh whose backups are restored: its ID from pgaa-agent backup list, or the first digits of the ID.",
     ),
     key(
         "restore.drill",
         KeyKind::Flag,
         Default::False,
         "true",
-        "The restored mesh takes no backups, and only reads the repository.",
+        "Whether the restore is only a test. If true, the restored mesh takes no backups, and only reads the repository.",
     ),
 ];

@@ -9,15 +9,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
         KeyKind::Word(&["any", "home"]),
         Default::Text("any"),
         "\"home\"",
-        "Where applications can write: on every node, or only on the home, which needs a majority of the nodes. The \
-         same on all nodes.",
+        "Where applications can write: on every node (any), or only on the one node that a majority has elected \
+         (home). The same on all nodes.",
     ),
     key(
         "writes.home_roles",
         KeyKind::List,
         Default::EmptyList,
         "[\"worker\"]",
-        "Roles that can write only on the home, also where `mode` is \"any\". It applies to their members too. The \
-         same on all nodes.",
+        "Roles that can write only on the home, even if `mode` is \"any\". This includes the members of these \
+         roles. The same on all nodes.",
     ),
 ];
