@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Connects PostgreSQL servers to an active-active mesh
+/// Connects PostgreSQL servers into an active-active mesh
 #[derive(Debug, Parser)]
 #[command(
     name = "pgaa-agent",
@@ -68,7 +68,7 @@ pub enum Output {
     /// For people
     #[default]
     Text,
-    /// For programs; documents carry schema_version
+    /// For programs; each document has the field `schema_version`
     Json,
 }
 
@@ -87,6 +87,9 @@ pub enum Command {
     #[command(hide = true)]
     Run,
     /// Show the health of the mesh
+    ///
+    /// Exit codes: 0 if the mesh is healthy, 1 if it is degraded, 2 if it is critical, 3 if the agent can't be
+    /// reached.
     Status {
         /// Keep running, and show each change
         #[arg(short, long)]
@@ -94,15 +97,16 @@ pub enum Command {
         #[command(flatten)]
         output: OutputArg,
     },
-    /// Check whether this node is fit for production, or what a mesh would need of a database
+    /// Check whether this node is fit for production, or a database is fit for a mesh
     ///
-    /// It changes nothing. The exit codes are those of `status`.
+    /// It changes nothing. Exit codes: 0 if all checks pass, 1 for a warning, 2 for a critical problem, 3 if the
+    /// agent or the database can't be reached.
     Doctor(super::doctor::DoctorArgs),
-    /// Show the replication delay between every two nodes
+    /// Show the replication lag between each pair of nodes
     Topology(OutputArg),
     /// Show how far the nodes' clocks differ, and their time sources
     Clock(OutputArg),
-    /// Show what happened on this node
+    /// Show this node's event log
     Events {
         /// How far back, like 30m, 2h, 7d
         #[arg(long, value_parser = read_duration, value_name = "TIME")]
@@ -124,13 +128,13 @@ pub enum Command {
     },
     /// Compare the rows and the schema of all nodes; repair rows
     ///
-    /// Applications can write meanwhile. Exit codes: 2 if rows differ. 1 if data was not compared (a node
-    /// doesn't answer, unlogged tables), if the schema differs (indexes, columns,
-    /// privileges and so on), or if rows refer to rows that don't exist. Otherwise 0.
+    /// Applications can write meanwhile. The exit code is 2 if rows differ. It is 1 if some data was not compared
+    /// (a node doesn't answer, unlogged tables), if the schema differs (indexes, columns, privileges and so on), or
+    /// if rows violate a foreign key. Otherwise it is 0.
     Verify {
         /// SCHEMA.TABLE, or only TABLE if the name is unique; all tables if none is given
         tables: Vec<String>,
-        /// Don't pause to spare the applications
+        /// Compare at full speed, without the pauses that limit the load
         #[arg(long)]
         no_throttle: bool,
         /// Repair rows that differ, by the rule of last-update-wins
@@ -139,7 +143,7 @@ pub enum Command {
         /// With --repair: only show which version would be kept, and why
         #[arg(long, requires = "repair")]
         dry_run: bool,
-        /// With --repair: give all nodes the rows that this node has in the named tables
+        /// With --repair: make the named tables on all nodes equal to those on NODE
         #[arg(long, value_name = "NODE", requires_all = ["repair", "tables"])]
         from: Option<String>,
         /// Resume the last interrupted comparison of this node, with its original options
@@ -151,10 +155,10 @@ pub enum Command {
     /// List conflicts, and decide those that wait for you
     #[command(subcommand)]
     Conflict(ConflictCommand),
-    /// Show schema changes, and what the schema has that can't replicate
+    /// Show schema changes, and objects that can't be replicated
     #[command(subcommand)]
     Schema(SchemaCommand),
-    /// List and correct the sequences of keys
+    /// List and fix the sequences that generate keys
     #[command(subcommand)]
     Sequences(SequencesCommand),
     /// Take backups; restore a copy, or deleted rows
@@ -162,21 +166,21 @@ pub enum Command {
     Backup(BackupCommand),
     /// Write the database as SQL, for a server without pgaa
     ///
-    /// The dump goes to standard output. It has the application's extensions, its roles without passwords, and sequences without
-    /// ranges. Restore it with psql, as a superuser, into an empty database.
+    /// The dump goes to standard output. It includes the application's extensions, its roles without passwords, and
+    /// its sequences without the per-node ranges. Restore it with psql, as a superuser, into an empty database.
     Dump,
     /// Print the connection string for applications, and the root certificate for sslmode=verify-full
     ///
-    /// Save the whole output under the name that the string has in sslrootcert. The certificate stays valid until a compromise
-    /// or a restore replaces it.
+    /// Save the whole output in the file that sslrootcert names in the connection string. The certificate stays
+    /// valid until you restore the mesh, or replace its keys other than by a routine rotation.
     Connection(OutputArg),
-    /// Restart the servers, change the keys, or restore the whole mesh
+    /// Restart the servers, rotate the keys, or restore the whole mesh
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// List, remove or reinitialise nodes; restart PostgreSQL
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Move the one node that takes writes
+    /// Choose which node takes the writes
     #[command(subcommand)]
     Home(HomeCommand),
     /// Create, list and revoke join tokens
@@ -193,8 +197,8 @@ pub enum Command {
     /// Prepare PostgreSQL before its first start (for systemd)
     #[command(hide = true)]
     Provision {
-        /// Only update the settings if the server's version has changed, and only if INSTANCE (15-main) is
-        /// the mesh's cluster and was prepared before
+        /// Only update the settings after a change of the server's version. Does nothing unless INSTANCE (such as
+        /// 15-main) is the mesh's PostgreSQL cluster and is already provisioned
         #[arg(long, value_name = "INSTANCE")]
         before_start: Option<String>,
     },
@@ -234,44 +238,46 @@ pub enum NodeCommand {
     Remove {
         /// Its name or UUID
         node: String,
-        /// Even if most of the other nodes can't be reached
+        /// Proceed even if most of the other nodes can't be reached
         #[arg(long)]
         force: bool,
-        /// Somebody else may control it: give new keys to all other nodes, even if it still answers
+        /// An attacker may control the node: remove it even if it still answers, and give all other nodes new keys
         #[arg(long)]
         compromised: bool,
     },
     /// Empty this node, and let it join again
     ///
-    /// For a node that `status` calls quarantined because its database is older than it was (a snapshot, a
-    /// restored disk). The agent first exports all its data to a file that `status` names. Then it drops the
-    /// node's slots and subscriptions on all nodes, and the node joins like a new machine, with the rows of the
-    /// mesh. Rows that only this node had are only in that file (pg_restore).
+    /// Use this on a node that is quarantined because its database was rolled back (a snapshot, a restored disk).
+    /// The agent first exports all its data to a file that `status` names. Then it drops the node's slots and
+    /// subscriptions on all nodes, and the node joins like a new machine, with the rows of the mesh. Rows that only
+    /// this node had remain only in that file; read it with `pg_restore`.
     ///
-    /// Also for a node on which a schema change of another node fails. It first sends its own changes to all
-    /// others, and is then copied from the author of that change. Any other node refuses.
+    /// You can also use it where another node's schema change fails. The node first sends its own changes to all
+    /// others, and is then copied from the node that made the schema change. In all other cases the command refuses
+    /// to run.
     Reinit {
         /// The name of this node, to confirm that its database is replaced
         node: String,
     },
     /// Restart PostgreSQL on this node, and wait until it is back
     ///
-    /// It refuses if the server would not start, or would not replicate. A server that doesn't come back returns to its last
-    /// working configuration.
+    /// The command refuses if the server would not start, or would not replicate. If the server fails to start, the
+    /// agent restores its last working configuration.
     Restart {
-        /// Even if that breaks replication
+        /// Restart even if that breaks replication
         #[arg(long)]
         force: bool,
     },
     /// Admit applications although PostgreSQL runs without the server module
     ///
-    /// Concurrent writes on other nodes can be lost meanwhile. It lasts until the server next starts with the module.
+    /// Concurrent writes on other nodes can be lost meanwhile. The permission ends when the server next starts with
+    /// the module.
     AllowWithoutModule,
     /// Move applications to other nodes before PostgreSQL stops
     ///
-    /// For a server that something else than systemd stops. Load balancers are told to use other nodes, and the
-    /// sessions end between two transactions. If the server isn't stopped then, applications come back after 15
-    /// seconds.
+    /// Run this before you stop PostgreSQL without systemd. The health checks send load balancers to other nodes,
+    /// and the agent ends each session between two transactions. If you don't stop the server within 15 seconds,
+    /// applications return.
     Drain {
         /// From systemd: only if INSTANCE (15-main) is the mesh's cluster
         #[arg(long, value_name = "INSTANCE", hide = true)]
@@ -282,7 +288,7 @@ pub enum NodeCommand {
 /// `conflict`
 #[derive(Debug, Subcommand)]
 pub enum ConflictCommand {
-    /// List the conflicts that this node noticed, and where there are most
+    /// List the conflicts that this node detected, and where they are most frequent
     List(ConflictsArgs),
     #[command(flatten)]
     Incident(super::incidents::IncidentCommand),
@@ -294,9 +300,10 @@ pub enum ConflictCommand {
         #[arg(value_enum)]
         decision: Decision,
     },
-    /// Remove this node's copies of rows: conflicts, repairs, decided incidents, exports and skipped transactions
+    /// Delete the copies of rows that this node keeps in conflicts, repairs, decided incidents, exports and skipped
+    /// transactions
     ///
-    /// What waits for a decision stays. Incidents are removed on all nodes.
+    /// Records that wait for a decision are kept. Decided incidents are deleted on all nodes.
     Purge(super::conflicts::PurgeArgs),
     /// Skip a transaction of another node that can't be applied here; it is exported first
     SkipTransaction {
@@ -339,27 +346,26 @@ pub enum BootstrapCommand {
 pub enum ClusterCommand {
     /// Restart the servers that need it, one at a time
     ///
-    /// Applications move away from each first, and the home is the last. It stops at the first server that doesn't come back,
-    /// which returns to its last working configuration. If it is interrupted, repeat it.
+    /// Each server is drained first, and the home restarts last. If a server fails to start, its agent restores the
+    /// last working configuration, and the command stops. If the command is interrupted, run it again.
     Restart {
-        /// Also those that need no restart
+        /// Also restart the servers that don't need it
         #[arg(long)]
         all: bool,
     },
     /// Give all nodes new keys: CA, certificates, gossip keys
     ///
-    /// Whoever has the old ones can't use them any more. All join tokens are revoked. Replication is interrupted
-    /// for some seconds.
+    /// The old keys become invalid, and all join tokens are revoked. Replication is interrupted for a few seconds.
     RotateKeys {
-        /// Even if most of the other nodes can't be reached
+        /// Proceed even if most of the other nodes can't be reached
         #[arg(long)]
         force: bool,
-        /// Keep join tokens, connections and the root certificate: only if nobody else can know the old keys
+        /// Keep join tokens, connections and the root certificate. Use this only if the old keys have not leaked
         ///
         /// The agents do this on a schedule, see security.rotate_keys_d.
         #[arg(long)]
         routine: bool,
-        /// Use this CA, which your organisation has made: a PEM file with its key and certificates
+        /// Use your organisation's CA: a PEM file with its key and certificates
         #[arg(long, value_name = "FILE")]
         ca: Option<PathBuf>,
     },
@@ -374,10 +380,10 @@ pub enum ClusterCommand {
         /// Join the cluster that another node restores, with an empty database
         #[arg(long, conflicts_with_all = ["target_time", "stanza", "mesh"])]
         join: bool,
-        /// Undo the last restore on this node, finished or not: the old database and identity return
+        /// Undo the last restore on this node, finished or not, and put back its old database and identity
         #[arg(long, conflicts_with_all = ["target_time", "stanza", "mesh", "join"])]
         abandon: bool,
-        /// Do it; otherwise only the steps are listed
+        /// Perform the restore; without this the command only lists the steps
         #[arg(long)]
         yes: bool,
     },
@@ -389,10 +395,10 @@ pub struct ConflictsArgs {
     /// How far back, like 30m, 2h, 7d
     #[arg(long, value_parser = read_duration, default_value = "1d", value_name = "TIME")]
     pub since: Duration,
-    /// Only of this table: SCHEMA.TABLE, or only TABLE
+    /// Only conflicts in this table: SCHEMA.TABLE, or only TABLE
     #[arg(long)]
     pub table: Option<String>,
-    /// Only between these two nodes
+    /// Only conflicts between these two nodes
     #[arg(long, value_delimiter = ',', value_name = "NODE,NODE")]
     pub pair: Vec<String>,
     /// How many conflicts are listed, at most 1000 [default: 20]
@@ -440,13 +446,13 @@ pub enum BackupCommand {
 pub enum KeepCommand {
     /// Show which node takes the backups, or give that task to another one
     Owner {
-        /// Its name or UUID. It takes a full backup at once
+        /// The name or UUID of the new owner, which takes a full backup at once
         #[arg(long, value_name = "NODE")]
         move_to: Option<String>,
         #[command(flatten)]
         output: OutputArg,
     },
-    /// List the backups by mesh, and what can be restored; works without an agent too
+    /// List the backups of each mesh, and the times that can be restored; also works without a running agent
     List(OutputArg),
     /// Show the owner, the running, last and next backup, and WAL that is not archived yet
     Status(OutputArg),
@@ -507,7 +513,7 @@ pub enum HomeCommand {
 pub enum SequencesCommand {
     /// List the sequences that generate keys
     List(OutputArg),
-    /// Give each node a range of values of its own
+    /// Give each node its own range of a sequence's values
     Fix {
         /// Only these sequences; all that need it if none is given
         sequences: Vec<String>,
@@ -522,19 +528,19 @@ pub enum SequencesCommand {
 pub enum SchemaCommand {
     /// Show the schema changes of all nodes, the newest first
     Log {
-        /// How many
+        /// How many changes to show
         #[arg(long, default_value_t = 20, value_name = "NUMBER")]
         limit: u32,
         #[command(flatten)]
         output: OutputArg,
     },
-    /// List what the schema has that can't be replicated, with the remedies
+    /// List the objects that can't be replicated, with a remedy for each
     Check(OutputArg),
     /// Let this node change the schema without a member that is down, for ten minutes
     ///
-    /// A majority of the members must agree to a change, so that two halves of the mesh never change the
-    /// schema apart from each other. Use this only when the member is down, not when it is merely cut off
-    /// from here: applications may reach it there. It gets the changes when it is back.
+    /// A schema change needs a majority of the members, so that the two sides of a network partition never both
+    /// change the schema. Use this only if the member is down. If it is only unreachable from here, applications
+    /// may still be using it. The member receives the changes when it returns.
     AllowWithout {
         /// Its name or UUID
         node: String,
@@ -544,10 +550,10 @@ pub enum SchemaCommand {
 /// `upgrade`
 #[derive(Debug, Subcommand)]
 pub enum UpgradeCommand {
-    /// List what a database has that the PostgreSQL version of this machine refuses
+    /// List the objects of a database that this machine's PostgreSQL version rejects
     ///
-    /// Run this on a new machine before it joins. It reads the structure of the database, without rows, and
-    /// creates it in a temporary server. Nothing is changed in the database. Exit code: 1 if something was found.
+    /// Run this on a new machine before it joins. It dumps the database's schema, and restores it in a temporary
+    /// server. It changes nothing in the database. The exit code is 1 if it finds a problem.
     Check {
         /// The database, for example postgresql://postgres@10.0.0.1/shop. Set a password in PGPASSWORD
         database: String,
@@ -566,9 +572,9 @@ pub enum CloudInitCommand {
 /// `image`
 #[derive(Debug, Clone, Copy, Subcommand)]
 pub enum ImageCommand {
-    /// List what must not be the same on all copies
+    /// List the machine-specific state that an image must not contain
     Check,
-    /// Remove the identity of this machine; databases stay, and are listed
+    /// Remove this machine's identity; databases are only listed, not removed
     Prepare,
 }
 
@@ -611,7 +617,7 @@ pub enum DemoCommand {
     },
     /// Start one more node
     Add {
-        /// Where the demo is kept
+        /// The demo's directory
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
         #[command(flatten)]
@@ -619,7 +625,7 @@ pub enum DemoCommand {
     },
     /// Stop and remove everything
     Down {
-        /// Where the demo is kept
+        /// The demo's directory
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
     },

@@ -18,7 +18,7 @@ const SHOWN: u32 = 20;
 /// `conflict purge`
 #[derive(Debug, Args)]
 pub struct PurgeArgs {
-    /// Keep what is younger, like 12h, 7d; 0 keeps nothing
+    /// Keep records that are newer than this, like 12h, 7d; 0 keeps nothing
     #[arg(long, value_parser = read_duration, value_name = "TIME")]
     pub older_than: Duration,
     /// Only show what would be removed

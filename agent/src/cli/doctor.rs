@@ -16,7 +16,7 @@ use pgaa_core::status::Health;
 /// `doctor`
 #[derive(Debug, Args)]
 pub struct DoctorArgs {
-    /// The connection string of any PostgreSQL database, as for psql; without it, this node
+    /// Check this PostgreSQL database instead of this node: a connection string, as for psql
     #[arg(value_name = "CONNINFO")]
     database: Option<String>,
     #[command(flatten)]

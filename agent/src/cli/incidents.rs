@@ -25,7 +25,7 @@ pub enum IncidentCommand {
         #[arg(long, value_name = "COLUMN", conflicts_with = "all")]
         null: Vec<String>,
     },
-    /// Make the rows that refer to a removed row refer to the row that stayed
+    /// Update foreign keys that reference a removed row to reference the row that was kept
     Merge {
         #[command(flatten)]
         which: Selection,

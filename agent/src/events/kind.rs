@@ -31,11 +31,11 @@ pub enum EventKind {
     EnrolledMember,
     /// Another node's join started or ended.
     Lease,
-    /// The joining node disappeared, and the schema can change again.
+    /// A joining node did not finish in time. Schema changes are possible again.
     LeaseExpired,
     /// An attempt to join failed, and is retried.
     JoinFailed,
-    /// The join found something that doesn't prevent it, such as another sort order.
+    /// The join continues despite a problem, such as a different collation version.
     JoinRemark,
     /// A materialized view could not be refreshed on a node that joined. Refresh it there.
     ViewEmpty,
@@ -47,21 +47,22 @@ pub enum EventKind {
     NodeRemoved,
     /// This node has removed the dead one that it replaces.
     Replaced,
-    /// A dead node was removed: up to where its commits have arrived. What it committed later is lost.
+    /// A dead node was removed. The text gives the last WAL position received from it; its later commits are lost.
     LastReceived,
-    /// This machine is a clone of a member, and must be started over.
+    /// This machine is a clone of a member. `status` shows how to reset it and join it as a new node.
     Copied,
     /// This node rejected a clone.
     CopyRefused,
-    /// This node is a clone or was rolled back, and waits for an operator.
+    /// This node stopped replicating and waits for an operator: it was cloned, rolled back or replaced, or has lost
+    /// its database.
     Quarantined,
     /// An operator ran `node reinit`: this node's data is replaced.
     Reinitialising,
-    /// This node lacks changes.
+    /// This node lacks changes or has a diverged schema. It blocks clients and resynchronises.
     Resyncing,
     /// This node's data was exported before it is copied again.
     Exported,
-    /// A slot was dropped because the disk was nearly full.
+    /// The agent dropped a replication slot that retained too much WAL. The slot's node has to resynchronise.
     SlotDropped,
     /// This node has a new address.
     AddressChanged,
@@ -69,7 +70,7 @@ pub enum EventKind {
     UpgradeFinished,
     /// This node is now the home of the mesh.
     HomeTaken,
-    /// Applications move to other nodes, because this one leaves or PostgreSQL stops.
+    /// Applications are moving to other nodes, because this node is leaving or PostgreSQL is stopping.
     Draining,
     /// `node restart` restarted PostgreSQL.
     PostgresRestarted,
@@ -109,7 +110,7 @@ pub enum EventKind {
     ConflictLogGap,
     /// This node's recent deletes can't be read, so whole tables are compared.
     DeletesUnknown,
-    /// Not every changed row was known, so whole tables are compared.
+    /// The agent can't list every row that may differ, so it compares whole tables.
     RowsNotNamed,
     /// Rows were compared without a member that was removed.
     ComparedWithout,
@@ -122,8 +123,8 @@ pub enum EventKind {
     SchemaWithout,
     /// A transaction blocked another node's schema change for longer than `postgres.schema_wait_s`, and was terminated.
     TransactionEnded,
-    /// Rows that were written during another node's schema change didn't pass it unchanged. This node's
-    /// `pgaa.repairs` has them as they were.
+    /// Rows that were written during another node's schema change had to be altered or removed to fit it.
+    /// `pgaa.repairs` on this node has the original rows.
     RowsSetAside,
     /// Another node's statement fails here: see the status code of the same name.
     StatementFailed,
@@ -134,7 +135,7 @@ pub enum EventKind {
     IndexDropped,
     /// Triggers or indexes of pgaa were dropped or disabled, and the agent restored them.
     ObjectsRestored,
-    /// The nodes' structures differ. `pgaa-agent verify` shows how.
+    /// The nodes' schemas differ. `pgaa-agent verify` shows how.
     StructureDiffers,
     /// This node has used most of its range of a sequence, and took a spare one.
     SequenceRange,
@@ -196,7 +197,7 @@ pub enum EventKind {
     RepositoryBack,
     /// This new machine restored the backup that `restore.target_time` names.
     MeshRestored,
-    /// That restore failed, and is retried. No mesh forms meanwhile.
+    /// The restore for `restore.target_time` failed, and is retried. No mesh forms meanwhile.
     RestoreFailed,
 }
 

@@ -27,14 +27,14 @@ pub struct RenderArgs {
     /// Networks from which the application connects, for example 10.0.1.0/24
     #[arg(long, value_delimiter = ',', value_name = "NETWORK,...")]
     pub clients: Vec<String>,
-    /// The machines install PostgreSQL and this package: http:// or https://
+    /// The HTTP or HTTPS URL of the pgaa-agent package; the machines install it and PostgreSQL
     #[arg(long, value_name = "URL", requires = "package_sha256")]
     pub package_url: Option<String>,
     /// The package's SHA-256
     #[arg(long, value_name = "HEX", requires = "package_url")]
     pub package_sha256: Option<String>,
-    /// Write the token to this file instead of the user-data, for the systemd credential pgaa.token. The backups' secrets
-    /// stay out of it too, for pgaa.backup-key and pgaa.backup-cipher
+    /// Keep secrets out of the user-data, and write the join token to this file. Pass it to the machines as the
+    /// systemd credential pgaa.token, and the backups' secrets as pgaa.backup-key and pgaa.backup-cipher
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// Also write the user-data of a witness to this file. Count it in --bootstrap-expect and --seeds
@@ -59,13 +59,13 @@ pub struct RenderBackupArgs {
     /// A file with the repository's secret key
     #[arg(long, value_name = "FILE", requires = "backup_config")]
     pub backup_key_file: Option<PathBuf>,
-    /// A file with the pass phrase that encrypts the repository
+    /// A file with the passphrase that encrypts the repository
     #[arg(long, value_name = "FILE", requires = "backup_config")]
     pub backup_cipher_file: Option<PathBuf>,
-    /// A file with the certificate of the CA that has signed the endpoint's
+    /// A file with the CA certificate that verifies the repository's endpoint
     #[arg(long, value_name = "FILE", requires = "backup_config")]
     pub backup_ca_file: Option<PathBuf>,
-    /// The machines form the mesh from its backups, as of this time or "latest"
+    /// Create the mesh from its backups, restored to this time or to "latest"
     #[arg(long, value_name = "TIME", requires = "backup_config")]
     pub restore: Option<String>,
     /// Which mesh to restore if the repository has several: its ID or the first digits

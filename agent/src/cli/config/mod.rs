@@ -29,7 +29,7 @@ pub enum ConfigCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Leave settings to each node's files again
+    /// Undo `config set`, so that each node uses the values in its own files
     Unset {
         /// The settings
         #[arg(required = true, value_name = "NAME")]

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 /// The subcommands of `backup` that restore.
 #[derive(Debug, Subcommand)]
 pub enum RestoreCommand {
-    /// Restore a copy of the database beside the live one, as it was at some time
+    /// Restore the database to a point in time, as a separate copy beside the live one
     Restore {
-        /// Where to; a directory that is empty or doesn't exist
+        /// The directory for the copy; it must be empty or not exist
         #[arg(long, value_name = "DIR")]
         to: PathBuf,
         #[command(flatten)]
@@ -28,7 +28,7 @@ pub enum RestoreCommand {
         /// Its ID or the first digits, as `pgaa-agent backup list` shows it
         #[arg(value_name = "ID")]
         mesh: String,
-        /// Do it; otherwise the mesh is only described
+        /// Delete the backups; without this the command only describes the mesh
         #[arg(long)]
         yes: bool,
     },
@@ -40,9 +40,9 @@ pub enum RestoreCommand {
         #[command(flatten)]
         output: OutputArg,
     },
-    /// Show which rows were deleted or changed since some time
+    /// Show which rows were deleted or changed since a given time
     Diff(DiffArgs),
-    /// Insert rows again that were deleted since some time
+    /// Reinsert the rows that were deleted since a given time
     RecoverRows {
         #[command(flatten)]
         diff: DiffArgs,
@@ -58,11 +58,12 @@ pub enum RestoreCommand {
 /// Which past.
 #[derive(Debug, Clone, Args)]
 pub struct PastArgs {
-    /// When: "2026-11-21 20:10:00" (this machine's time zone), "2026-11-21T20:10:00Z", "20m ago";
-    /// "latest" if not given
+    /// The time to restore to: "2026-11-21 20:10:00" (this machine's time zone), "2026-11-21T20:10:00Z" or "20m
+    /// ago"; "latest" if not given
     #[arg(long, value_name = "TIME")]
     pub target_time: Option<String>,
-    /// Whose backups, as `pgaa-agent backup list` names them; the most suitable if not given
+    /// The stanza (one node's backups) to restore from, as `pgaa-agent backup list` shows it; chosen automatically
+    /// if not given
     #[arg(long, value_name = "STANZA")]
     pub stanza: Option<String>,
     /// Use the backups of another mesh: its ID or the first digits, as `pgaa-agent backup list` shows it
