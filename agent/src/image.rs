@@ -98,8 +98,8 @@ impl Image {
         let socket = self.run_dir.join("agent.sock");
         if UnixStream::connect(&socket).is_ok() {
             bail!(
-                "an agent runs here, so this machine is a node of a mesh; to make an image of it \
-                 all the same: systemctl stop pgaa-agent"
+                "an agent runs here, so this machine is a node of a mesh; to make an image of it anyway: systemctl \
+                 stop pgaa-agent"
             );
         }
         let mut done = Vec::new();

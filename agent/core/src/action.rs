@@ -199,7 +199,7 @@ impl fmt::Display for Action {
                 subscription,
                 because,
             } => write!(f, "disable subscription {subscription}: {because}"),
-            Action::Quarantine { because } => write!(f, "set this node apart: {because}"),
+            Action::Quarantine { because } => write!(f, "quarantine this node: {because}"),
             Action::SetRoutes { summary, .. } => f.write_str(summary),
             Action::KickSubscription {
                 provider, because, ..
@@ -217,7 +217,7 @@ impl fmt::Display for Action {
             Action::StartResync => write!(f, "start the resynchronisation of this node"),
             Action::CommitJoin => write!(f, "have the members keep the slots for this node"),
             Action::AnnounceLeaving { .. } => write!(f, "tell the others that this node has left"),
-            Action::FinishLeaving => write!(f, "remove our own edges and go"),
+            Action::FinishLeaving => write!(f, "drop this node's edges and leave the mesh"),
             Action::TakeOrdinal { ordinal } => write!(f, "take ordinal {ordinal}"),
         }
     }

@@ -29,11 +29,11 @@ impl ConnectionRefusal {
                 "systemctl restart postgresql",
             ),
             ConnectionRefusal::Closed => (
-                "it is shutting down, or the database allows none",
+                "it is shutting down, or the database doesn't allow connections",
                 "systemctl restart postgresql, or ALTER DATABASE ... ALLOW_CONNECTIONS true CONNECTION LIMIT -1",
             ),
             ConnectionRefusal::Full => (
-                "all are in use",
+                "all connections are in use",
                 "end idle sessions, or raise max_connections",
             ),
         };

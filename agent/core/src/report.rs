@@ -449,15 +449,14 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
 fn way_back(inputs: &Inputs<'_>, around: &StatusInputs) -> String {
     // The member itself is well, and must not be forgotten.
     if inputs.life.copied {
-        return "systemctl stop pgaa-agent && pg_dropcluster --stop $(ls /etc/postgresql) main && pgaa-agent image prepare && \
-                reboot: the machine then joins as a node of its own"
+        return "systemctl stop pgaa-agent && pg_dropcluster --stop $(ls /etc/postgresql) main && pgaa-agent image prepare \
+         && reboot: the machine then joins as a new node"
             .to_owned();
     }
     // Nobody knows whose rows these are, so that no cluster could be joined again.
     if inputs.life.quarantined.is_none() || inputs.life.replaced {
-        return "pg_dump what this database holds, if somebody misses it; then systemctl stop pgaa-agent && \
-                pg_dropcluster --stop $(ls /etc/postgresql) main && pgaa-agent image prepare && reboot: the machine then \
-                joins empty"
+        return "save this database with pg_dump if you need its data; then systemctl stop pgaa-agent && pg_dropcluster \
+         --stop $(ls /etc/postgresql) main && pgaa-agent image prepare && reboot: the machine then joins empty"
             .to_owned();
     }
     format!(

@@ -55,8 +55,7 @@ pub fn finding(problems: &[String]) -> Option<Finding> {
             "changes of roles can't be applied here yet: {}",
             named(problems, count, NAMED_MAX)
         ),
-        command:
-            "correct what it names on this node, for example with REASSIGN OWNED and DROP OWNED"
-                .to_owned(),
+        command: "correct the cause on this node, for example with REASSIGN OWNED and DROP OWNED"
+            .to_owned(),
     })
 }

@@ -124,7 +124,7 @@ impl LateEdge {
         let name = &self.provider;
         let text = format!("{name} sends no changes: {error}");
         let remedy = format!(
-            "correct that on {name}, whose server's log has more; the agents then reconnect"
+            "correct that on {name}, whose server log has the details; the agents then reconnect"
         );
         warning(FindingCode::SenderFailed, text, remedy)
     }
@@ -132,7 +132,8 @@ impl LateEdge {
     fn large(&self, worker: &StreamProcess) -> Option<Finding> {
         (worker.transaction_age >= LARGE_MIN).then(|| {
             let text = format!(
-                "one transaction of {}{} has been applied for {} s, and all later ones wait; smaller ones keep the lag low",
+                "one transaction of {}{} has been applying for {} s, and all later ones wait; smaller transactions \
+                 keep the lag low",
                 self.provider,
                 on_table(worker),
                 worker.transaction_age.as_secs()

@@ -105,7 +105,7 @@ fn settled(
         let same = record.is_none_or(|record| record.schema_changes == changes);
         let catalog = match same {
             true => catalog.clone(),
-            false => Fact::Unknown("schema changes are on their way".to_owned()),
+            false => Fact::Unknown("schema changes are in transit".to_owned()),
         };
         (*node, catalog)
     };
@@ -153,7 +153,7 @@ fn reason(waiting: &TableWaiting) -> String {
     }
     if !waiting.unknown.is_empty() {
         parts.push(format!(
-            "{} can't be compared yet: it doesn't answer, or schema changes are on their way",
+            "{} can't be compared yet: it doesn't answer, or schema changes are in transit",
             list(&waiting.unknown)
         ));
     }
@@ -219,8 +219,8 @@ pub fn judge_triggers(triggers: &[ReplicaTrigger]) -> Option<Finding> {
         severity: Health::Ok,
         code: FindingCode::ReplicaTrigger.into(),
         text: format!(
-            "triggers that fire for replicated rows as well: {}. What they write to a replicated table is \
-             written by each node for itself, and can differ",
+            "triggers that fire for replicated rows as well: {}. Each node runs them separately, so what they write \
+             to a replicated table can differ",
             named(&names, count, NAMED_MAX)
         ),
         command: first.command.clone(),
@@ -245,8 +245,8 @@ fn judge_keys(table: &TableFacts, findings: &mut Vec<Finding>) {
                 severity: Health::Degraded,
                 code: FindingCode::SequenceEnds.into(),
                 text: format!(
-                    "the sequence {} of {column} has {left} values left on this node, and INSERT fails \
-                     when they are used up, unless the agent can get others",
+                    "the sequence {} of {column} has {left} values left on this node, and INSERT fails when they \
+                     are used up, unless the agent can allocate another range",
                     sequence.name
                 ),
                 command: format!(

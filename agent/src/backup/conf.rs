@@ -27,7 +27,7 @@ pub enum BackupConfError {
     File(#[from] DurableError),
     /// A secret is missing.
     #[error(
-        "{what} is in none of {}: put it there, readable by postgres; it is tried again by itself",
+        "{what} is in none of {}: put it there, readable by postgres; the agent retries",
         places(files)
     )]
     NoSecret {
@@ -108,7 +108,7 @@ fn render(
 ) -> Result<Zeroizing<String>, BackupConfError> {
     let backup = &settings.backup;
     let mut lines = Lines(Zeroizing::new(
-        "# Written by pgaa-agent from [backup] of its configuration; what is changed here is lost.\n"
+        "# Written by pgaa-agent from [backup] of its configuration; changes to this file are overwritten.\n"
             .to_owned(),
     ));
     lines.section("global");
@@ -350,7 +350,7 @@ mod tests {
         assert!(!write(&settings, Some(&stanza()), &state, &conf).unwrap());
         let text = fs::read_to_string(&conf).unwrap();
         let expected = format!(
-            "# Written by pgaa-agent from [backup] of its configuration; what is changed here is lost.\n\
+            "# Written by pgaa-agent from [backup] of its configuration; changes to this file are overwritten.\n\
              \n[global]\nrepo1-path=/pgaa/shop\nrepo1-type=s3\nrepo1-s3-bucket=b\n\
              repo1-s3-endpoint=s3.test\nrepo1-s3-region=us-east-1\nrepo1-s3-uri-style=path\n\
              repo1-s3-key-type=shared\nrepo1-s3-key=id\nrepo1-s3-key-secret=s3cr3t\n\

@@ -18,7 +18,7 @@ pub enum BackupError {
         source: io::Error,
     },
     /// It is too old, or lacks what the repository needs.
-    #[error("this pgBackRest won't do")]
+    #[error("this version of pgBackRest can't be used")]
     Unfit(#[from] Unfit),
     /// It did not end.
     #[error("pgbackrest {command} did not end within {} s", within.as_secs())]
@@ -49,7 +49,7 @@ pub enum BackupError {
         signal: i32,
     },
     /// Its answer isn't what its documentation says.
-    #[error("pgBackRest's answer makes no sense: {0}; upgrade pgaa-agent")]
+    #[error("pgBackRest's output can't be parsed: {0}; upgrade pgaa-agent")]
     Nonsense(String),
 }
 
@@ -143,36 +143,37 @@ impl Cause {
     #[must_use]
     pub fn remedy(self) -> &'static str {
         match self {
-            Cause::Busy => "it goes on when that has ended: pgaa-agent backup status",
+            Cause::Busy => {
+                "the agent continues when the other pgBackRest command has finished: pgaa-agent backup status"
+            }
             Cause::Unreachable => {
-                "see that the repository answers (backup.endpoint, backup.port, backup.ca_file); it is \
-                 tried again by itself"
+                "check that the repository is reachable (backup.endpoint, backup.port, backup.ca_file); the agent retries"
             }
             Cause::Certificate => {
-                "see that backup.ca_file is who has signed it, and that backup.endpoint is one of its DNS \
-                 names (pgBackRest knows no addresses there)"
+                "check that backup.ca_file has the CA that signed the endpoint's certificate, and that \
+                 backup.endpoint is a DNS name in that certificate (pgBackRest doesn't match IP addresses)"
             }
             Cause::Denied => {
-                "see that backup.key_id and backup.key_file are right, and that postgres may write to \
-                 backup.path; it is tried again by itself"
+                "check backup.key_id and backup.key_file, and that postgres may write to backup.path; the agent retries"
             }
             Cause::Unwritable => {
-                "make room in the repository, and see that it can be written to (for a directory: \
-                 ReadWritePaths= of pgaa-agent.service); it is tried again by itself"
+                "free space in the repository, and check that it is writable (for a directory: ReadWritePaths= of \
+                 pgaa-agent.service); the agent retries"
             }
-            Cause::Configuration => "see [backup]: pgaa-agent config show --origin",
+            Cause::Configuration => {
+                "check the settings in [backup]: pgaa-agent config show --origin"
+            }
             Cause::Cipher => {
-                "see that backup.cipher_file is the one that the repository was made with (if it is, what \
-                 lies there is damaged)"
+                "check that backup.cipher_file has the passphrase that the repository was created with; if it has, \
+                 the repository is damaged"
             }
-            Cause::Missing => "see that backup.path is right and that the repository is there",
-            Cause::Server => "see that PostgreSQL answers: pgaa-agent status",
-            Cause::Archiving => "see the state of archiving: pgaa-agent backup status",
+            Cause::Missing => "check backup.path, and that the repository exists",
+            Cause::Server => "check that PostgreSQL is running: pgaa-agent status",
+            Cause::Archiving => "check the state of archiving: pgaa-agent backup status",
             Cause::Mismatch => {
-                "another cluster has written there; set backup.path to a place that is this cluster's \
-                 alone"
+                "another cluster has written there; set backup.path to a directory that only this cluster uses"
             }
-            Cause::Other => "journalctl -u pgaa-agent has all of it",
+            Cause::Other => "journalctl -u pgaa-agent has the full output",
         }
     }
 }

@@ -172,7 +172,7 @@ fn refusal(invocation: &Invocation<'_>, exit: i32, said: Said) -> BackupError {
         };
     }
     let text = match said.words.as_str() {
-        "" => "ended without a word".to_owned(),
+        "" => "exited without a message".to_owned(),
         words => words.to_owned(),
     };
     BackupError::Refused {

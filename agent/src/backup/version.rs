@@ -28,7 +28,7 @@ const KNOWN_HOSTS: PgBackRestVersion = PgBackRestVersion::new(2, 48, 0);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Unfit {
     /// It doesn't know this PostgreSQL.
-    #[error("pgBackRest {0} doesn't know PostgreSQL 15: install {OLDEST} or later")]
+    #[error("pgBackRest {0} doesn't support PostgreSQL 15: install {OLDEST} or later")]
     TooOld(PgBackRestVersion),
     /// It can't speak to the repository.
     #[error("pgBackRest {0} can't use SFTP: install {SFTP} or later, or use another repository")]

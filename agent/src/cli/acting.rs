@@ -133,8 +133,8 @@ pub async fn bootstrap(
         return Err(CommandFailure::new(Exit::Usage, text));
     }
     if holder.is_none() && (yes || !io::stdin().is_terminal()) {
-        let text = "this is no terminal, so confirm by --voted-for UUID, with the candidate that this node has \
-                    voted for: pgaa-agent bootstrap vote show (this node's own UUID if it has not voted)";
+        let text = "standard input is not a terminal, so confirm with --voted-for UUID, with the candidate that this node has \
+         voted for: pgaa-agent bootstrap vote show (this node's own UUID if it has not voted)";
         return Err(CommandFailure::new(Exit::Usage, text));
     }
     let promise_holder = promise_holder(&report, holder);

@@ -12,12 +12,16 @@ pub fn read_duration(text: &str) -> Result<Duration, String> {
         "m" | "min" => 60_000,
         "h" => 3_600_000,
         "d" => 86_400_000,
-        _ => return Err(format!("{unit:?} is no unit of time; use ms, s, m, h or d")),
+        _ => {
+            return Err(format!(
+                "{unit:?} is not a unit of time; use ms, s, m, h or d"
+            ));
+        }
     };
     let count: u64 = digits
         .trim()
         .parse()
-        .map_err(|_| format!("{text:?} is no time; write 500ms, 60s, 5m, 2h or 7d"))?;
+        .map_err(|_| format!("{text:?} is not a duration; write 500ms, 60s, 5m, 2h or 7d"))?;
     let ms = count
         .checked_mul(factor_ms)
         .ok_or_else(|| format!("{text:?} is too long"))?;

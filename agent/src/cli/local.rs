@@ -95,7 +95,7 @@ pub fn provision(global: &Global) -> Result<Exit, CommandFailure> {
         print("the agent finishes the restore of the database\n")?;
         return Ok(Exit::Ok);
     }
-    let report = postgres::provision(&settings).context("PostgreSQL can't be made ready")?;
+    let report = postgres::provision(&settings).context("PostgreSQL can't be provisioned")?;
     for done in &report.done {
         print(&format!("{done}\n"))?;
     }
@@ -135,7 +135,7 @@ pub fn before_start(global: &Global, instance: &str) -> Result<Exit, CommandFail
     }
     let Loaded { settings, .. } = session::load(global)?;
     let done = postgres::instance::provision::refresh(&settings, instance);
-    for line in done.context("the settings can't be kept right")? {
+    for line in done.context("PostgreSQL's settings can't be updated")? {
         print(&format!("{line}\n"))?;
     }
     Ok(Exit::Ok)

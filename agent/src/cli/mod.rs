@@ -85,7 +85,7 @@ fn drive<T>(work: impl Future<Output = Result<T, CommandFailure>>) -> Result<T, 
     let runtime = runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("no event loop can be made")?;
+        .context("the event loop can't be started")?;
     runtime.block_on(work)
 }
 

@@ -38,7 +38,8 @@ fn in_words(trial: &Trial) -> String {
             "The structure of {database} (PostgreSQL {from}) works on PostgreSQL {to}.\n"
         );
     }
-    let mut text = format!("PostgreSQL {to} refuses this of {database} (PostgreSQL {from}):\n\n");
+    let mut text =
+        format!("PostgreSQL {to} rejects these objects of {database} (PostgreSQL {from}):\n\n");
     for problem in problems {
         let _ = writeln!(
             text,

@@ -67,7 +67,7 @@ pub enum Unkept {
 
 impl fmt::Display for Unkept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let why = "last-update-wins rests on clocks that agree";
+        let why = "last-update-wins needs synchronized clocks";
         match self {
             Unkept::NotInstalled => write!(
                 f,

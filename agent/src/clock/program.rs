@@ -42,7 +42,7 @@ pub enum ProgramError {
         said: String,
     },
     /// The output isn't what its manual describes.
-    #[error("the report on the clock makes no sense: {0}")]
+    #[error("the time source's report can't be parsed: {0}")]
     Nonsense(String),
 }
 

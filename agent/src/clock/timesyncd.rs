@@ -112,7 +112,7 @@ pub fn parse(text: &str, now: Wall) -> Result<SourceReport, ProgramError> {
             update_interval_s,
             ..report
         })
-        .ok_or_else(|| ProgramError::Nonsense("the times that timesyncd names can't be".to_owned()))
+        .ok_or_else(|| ProgramError::Nonsense("timesyncd reports impossible timestamps".to_owned()))
 }
 
 /// What follows from an answer; `None` where its times can't be.

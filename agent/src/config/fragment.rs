@@ -241,7 +241,7 @@ fn unknown_section(origin: SettingOrigin, name: &str) -> ConfigProblem {
 pub fn unknown_key(origin: SettingOrigin, name: &str) -> ConfigProblem {
     let text = match keys::nearest(name) {
         Some(near) => format!("unknown key; did you mean {near}?"),
-        None => "unknown key; \"pgaa-agent config show\" lists all there are".to_owned(),
+        None => "unknown key; \"pgaa-agent config show\" lists all keys".to_owned(),
     };
     ConfigProblem::new(origin, name, text)
 }
@@ -264,7 +264,7 @@ fn from_item(kind: KeyKind, item: &Item) -> Result<SettingValue, String> {
                 .map(|value| value.as_str().map(str::to_owned))
                 .collect();
             Ok(SettingValue::List(texts.ok_or_else(|| {
-                wrong("a list with something else in it")
+                wrong("a list with an element that is not a string")
             })?))
         }
         KeyKind::Flag => {
@@ -292,9 +292,9 @@ fn checked(kind: KeyKind, value: SettingValue) -> Result<SettingValue, String> {
         {
             Err(format!("must be {}, not {number}", kind.describe()))
         }
-        (KeyKind::Path, SettingValue::Text(path)) if !path.starts_with('/') => Err(format!(
-            "must be an absolute path, not {path:?}: a daemon has no directory to start from"
-        )),
+        (KeyKind::Path, SettingValue::Text(path)) if !path.starts_with('/') => {
+            Err(format!("must be an absolute path, not {path:?}"))
+        }
         (KeyKind::Word(words), SettingValue::Text(word)) if !words.contains(&word.as_str()) => {
             let near = keys::similar(word, words.iter().copied());
             let hint = near
@@ -343,7 +343,7 @@ fn unknown_variable(origin: SettingOrigin, name: &str) -> ConfigProblem {
     let near = keys::nearest(name).and_then(keys::find);
     let text = match near {
         Some(key) => format!("unknown key; did you mean {}?", key.variable()),
-        None => "unknown key; \"pgaa-agent config show\" lists all there are".to_owned(),
+        None => "unknown key; \"pgaa-agent config show\" lists all keys".to_owned(),
     };
     ConfigProblem::new(origin, name, text)
 }

@@ -91,7 +91,7 @@ pub fn applied_mesh(
     let origin = SettingOrigin::File { path, line: 0 };
     match found {
         Err(ErrorKind::PermissionDenied) => {
-            let text = "what config set has changed is left out: run this as root";
+            let text = "settings from config set are omitted: run this as root to include them";
             warnings.push(ConfigProblem::new(origin, "", text));
         }
         Err(_) => {}

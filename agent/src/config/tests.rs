@@ -167,7 +167,7 @@ fn all_problems_are_told_at_once_with_file_line_key_and_near_miss() {
   /etc/pgaa/agent.toml:8: network.profile: must be one of "lan", "wan", not "wlan"; did you mean "wan"?
   /etc/pgaa/agent.toml:9: network.grpc_port: must be a whole number from 1 to 65535, not 0
   /etc/pgaa/agent.toml:10: network.seeds: unknown key; did you mean cluster.seeds?
-  /etc/pgaa/agent.d/1.toml:2: paths.state_dir: must be an absolute path, not "pgaa": a daemon has no directory to start from
+  /etc/pgaa/agent.d/1.toml:2: paths.state_dir: must be an absolute path, not "pgaa"
   /etc/pgaa/agent.d/1.toml:4: log.level: must be one of "off", "error", "warn", "info", "debug", "trace", not 3
   environment PGAA_NODE__NAM: node.nam: unknown key; did you mean PGAA_NODE__NAME?
   environment PGAA_POSTGRES__PORT: postgres.port: must be a whole number from 1 to 65535, not "many"
@@ -232,7 +232,7 @@ fn impossible_values_are_refused() {
             "database = \"shop\"",
             "database = \"shop\"\nmesh_role = \"postgres\"",
             "/etc/pgaa/agent.toml:9: postgres.mesh_role: must not be postgres.superuser: \
-             forgetting a node closes the mesh role's sessions",
+             removing a node terminates the mesh role's sessions",
         ),
         (
             "[postgres]",
@@ -243,7 +243,7 @@ fn impossible_values_are_refused() {
             "[postgres]",
             "network = 3\n[postgres]",
             "/etc/pgaa/agent.toml:7: cluster.network: unknown key; \"pgaa-agent config show\" \
-             lists all there are",
+             lists all keys",
         ),
     ] {
         assert_eq!(changed(from, to).error(), expected, "with {to}");
@@ -329,7 +329,7 @@ fn a_repository_needs_what_belongs_to_it() {
     }
     let error = with("full = \"61 1 * * 0\"").error();
     assert!(
-        error.contains("backup.full: \"61 1 * * 0\" is no schedule: "),
+        error.contains("backup.full: \"61 1 * * 0\" is not a schedule: "),
         "{error}"
     );
 }

@@ -200,7 +200,7 @@ impl Check<'_> {
         let seconds: u64 = self.number("cluster.replace_after_s");
         if (1..REPLACE_AFTER_MIN_S).contains(&seconds) {
             let text = format!(
-                "a restart would look like a dead machine: give at least {REPLACE_AFTER_MIN_S}, or 0"
+                "a reboot would count as a dead machine: set at least {REPLACE_AFTER_MIN_S}, or 0"
             );
             self.problem("cluster.replace_after_s", text);
         } else if seconds > 0 && self.number::<u64>("cluster.late_joins_h") == 0 {
@@ -258,17 +258,14 @@ impl Check<'_> {
         let sites: u16 = self.number("durability.sites");
         let copies = sites.max(self.number("durability.copies"));
         if sites > 1 && self.text("node.site").is_none_or(|site| site.is_empty()) {
-            self.problem(
-                "durability.sites",
-                "needs to know where this node is: set node.site",
-            );
+            self.problem("durability.sites", "needs this node's site: set node.site");
         }
         let strict = self.flag("durability.strict");
         let insists = strict && self.merged.set("durability.strict").is_some();
         // Zero if `cluster.max_nodes` is invalid, which is reported separately.
         if max_nodes > 0 && copies > max_nodes {
             let text = format!(
-                "{copies} nodes are more than there may be: cluster.max_nodes is {max_nodes}"
+                "{copies} copies exceed the number of nodes: cluster.max_nodes is {max_nodes}"
             );
             self.problem("durability.copies", text);
         }
@@ -386,7 +383,8 @@ impl Check<'_> {
                 let derived = valid_name(&self.surroundings.host_name);
                 if derived.is_none() {
                     let host = self.surroundings.host_name.clone();
-                    let text = format!("must be set: the host's name {host:?} makes no valid one");
+                    let text =
+                        format!("must be set: the host's name {host:?} is not a valid node name");
                     self.problem("node.name", text);
                 }
                 derived
@@ -440,7 +438,10 @@ impl Check<'_> {
         let names: BTreeSet<String> = self.list(KEY).into_iter().map(plain).collect();
         let wrong = |name: &&String| !is_dns_name(name) && name.parse::<IpAddr>().is_err();
         if let Some(name) = names.iter().find(wrong) {
-            self.problem(KEY, format!("{name:?} is no DNS name and no IP address"));
+            self.problem(
+                KEY,
+                format!("{name:?} is neither a DNS name nor an IP address"),
+            );
         }
         if names.len() > 20 {
             self.problem(KEY, "a certificate takes up to 20 names");

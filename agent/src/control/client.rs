@@ -56,7 +56,7 @@ pub enum ClientError {
     },
     /// It did not answer in time.
     #[error(
-        "the agent at {} did not answer within {} s; what hangs is in: journalctl -u pgaa-agent",
+        "the agent at {} did not answer within {} s; see journalctl -u pgaa-agent",
         path.display(), after.as_secs()
     )]
     TimedOut {
@@ -94,9 +94,8 @@ pub struct Client {
 
 fn not_permitted(path: &Path) -> ClientError {
     let text = format!(
-        "{} may not be opened; members of group {READERS_GROUP} can read the status (sudo adduser \
-         $USER {READERS_GROUP}, then log in again), root and postgres can do everything (sudo \
-         pgaa-agent ...)",
+        "no permission to open {}; members of group {READERS_GROUP} can read the status (sudo adduser $USER \
+         {READERS_GROUP}, then log in again), root and postgres can do everything (sudo pgaa-agent ...)",
         path.display()
     );
     ClientError::Permission { text }

@@ -34,7 +34,7 @@ pub enum SocketError {
         path: PathBuf,
     },
     /// Something else lies there.
-    #[error("{} is no socket; move it away", path.display())]
+    #[error("{} is not a socket; move it away", path.display())]
     NotASocket {
         /// What is in the way.
         path: PathBuf,

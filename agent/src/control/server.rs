@@ -179,8 +179,8 @@ impl Control for Service {
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let act: Act = act.ok_or_else(|| {
             Status::unimplemented(
-                "this agent is older than the command line and doesn't know that; restart it \
-                 (systemctl restart pgaa-agent)",
+                "this agent is older than the command line and doesn't support this command; restart it (systemctl \
+                 restart pgaa-agent)",
             )
         })?;
         let ActOutcome { done, text, json } = self.host.act(act).await;
@@ -212,7 +212,7 @@ impl Control for Service {
             1 => RepairMode::DryRun,
             2 => RepairMode::On,
             _ => {
-                let text = "this agent knows no such way to repair rows; upgrade it";
+                let text = "this agent doesn't support this repair mode; upgrade it";
                 return Err(Status::invalid_argument(text));
             }
         };
@@ -346,7 +346,9 @@ async fn next_event(mut feed: EventFeed) -> Step<wire::Document, EventFeed> {
             Ok(event) if feed.is_old(&event) => {}
             Ok(event) => return Some((document(&event), feed)),
             Err(broadcast::error::RecvError::Lagged(missed)) => {
-                let text = format!("{missed} events were too fast to follow; ask for them again");
+                let text = format!(
+                    "{missed} events were skipped because they arrived too fast; run pgaa-agent events to see them"
+                );
                 return Some((Err(Status::data_loss(text)), feed));
             }
             Err(broadcast::error::RecvError::Closed) => return None,

@@ -299,7 +299,7 @@ async fn a_file_in_the_way_is_named_and_left() {
     std::fs::write(paths.agent_socket(), "precious").unwrap();
     let agent = start(directory, paths.clone()).await;
     let error = agent.served.await.unwrap().unwrap_err();
-    assert!(error.to_string().contains("is no socket"), "{error}");
+    assert!(error.to_string().contains("is not a socket"), "{error}");
     assert_eq!(
         std::fs::read_to_string(paths.agent_socket()).unwrap(),
         "precious"

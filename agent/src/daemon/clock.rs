@@ -164,8 +164,8 @@ fn note(node: &ClockContext, jump: ClockJump) {
             let way = if us < 0 { "back" } else { "forward" };
             let seconds = us as f64 / 1e6;
             let text = format!(
-                "the clock was set {way} by {:.3} s; writes of this node from before and after \
-                 can't be put in order by their times",
+                "the clock was set {way} by {:.3} s; commit times don't give the order of this node's writes before \
+                 and after that",
                 seconds.abs()
             );
             (EventKind::ClockStepped, text)
@@ -177,7 +177,7 @@ fn note(node: &ClockContext, jump: ClockJump) {
         ClockJump::Stalled(time) => (
             EventKind::Stalled,
             format!(
-                "this machine, or the agent, stood still for {:.1} s",
+                "this machine, or the agent, stalled for {:.1} s",
                 time.as_secs_f64()
             ),
         ),
@@ -200,7 +200,7 @@ pub fn note_distrust(node: &ClockContext, distrust: &mut Distrust, inputs: &Inpu
         return;
     }
     if let Err(error) = node.store.set_distrust(distrust) {
-        warn!("the times of clocks that differed can't be kept: {error}");
+        warn!("the periods in which clocks differed can't be stored: {error}");
     }
     node.skew.set_distrust(Arc::new(distrust.clone()));
     for change in changes {

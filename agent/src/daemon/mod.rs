@@ -185,7 +185,7 @@ async fn spawn(
     let address = (network.listen, network.grpc_port);
     let listener = TcpListener::bind(address).await.with_context(|| {
         format!(
-            "TCP port {1} of {0} can't be bound; who has it: ss -ltnp 'sport = :{1}'",
+            "TCP port {1} of {0} can't be bound; to find the process that uses it: ss -ltnp 'sport = :{1}'",
             address.0, address.1
         )
     })?;

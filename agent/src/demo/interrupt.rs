@@ -22,7 +22,7 @@ pub struct Interrupt {
 impl Interrupt {
     /// Listens for SIGINT, SIGTERM and SIGHUP from now on.
     pub fn listen() -> Result<Interrupt> {
-        let listen = |kind| signal(kind).context("signals can't be listened for");
+        let listen = |kind| signal(kind).context("signal handlers can't be installed");
         let mut interrupt = listen(SignalKind::interrupt())?;
         let mut terminate = listen(SignalKind::terminate())?;
         let mut hang_up = listen(SignalKind::hangup())?;

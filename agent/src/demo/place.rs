@@ -81,7 +81,7 @@ impl NodePlace {
 
 fn make_directory(path: &Path) -> Result<()> {
     let made = fs::DirBuilder::new().mode(0o755).create(path);
-    made.with_context(|| format!("{} can't be made", path.display()))
+    made.with_context(|| format!("{} can't be created", path.display()))
 }
 
 impl DemoDirectory {
@@ -96,7 +96,7 @@ impl DemoDirectory {
             Ok(()) => true,
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => false,
             Err(error) => {
-                return Err(error).context(format!("{} can't be made", directory.display()));
+                return Err(error).context(format!("{} can't be created", directory.display()));
             }
         };
         // As the kernel names it: the arguments and working directories of our processes are
@@ -146,7 +146,7 @@ impl DemoDirectory {
             .with_context(|| format!("there is no demo in {}", directory.display()))?;
         ensure!(
             directory.join(MARKER).is_file(),
-            "{} is no directory of the demo: the file {MARKER} isn't in it",
+            "{} is not a demo's directory: the file {MARKER} isn't in it",
             directory.display()
         );
         Ok(DemoDirectory { directory })

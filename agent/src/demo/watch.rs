@@ -125,7 +125,7 @@ pub async fn until(
             let late = answers.into_iter().find(|(_, answer)| !reached(answer));
             let (node, answer) = late.unwrap_or_else(|| (String::new(), Err(String::new())));
             let what = format!(
-                "{} after {} s, it is not so that {}",
+                "{} after {} s, while waiting until {}",
                 obstacle(&answer),
                 waited.as_secs(),
                 goal.what
@@ -153,7 +153,7 @@ fn still_running(state: &DemoState, place: &DemoDirectory) -> Result<()> {
             ("PostgreSQL", server_has_ended),
         ] {
             if ended {
-                let what = format!("{what} has ended by itself");
+                let what = format!("{what} has exited unexpectedly");
                 bail!(NodeFailed {
                     node: node.name.clone(),
                     what

@@ -160,7 +160,7 @@ impl Resolver {
             } else {
                 let (name, port) = split_port(entry, self.grpc_port).ok_or_else(|| {
                     failed(format!(
-                        "it printed {entry:?}, which is no address and no name"
+                        "it printed {entry:?}, which is neither an address nor a name"
                     ))
                 })?;
                 let found = tokio::net::lookup_host((name, port)).await;
@@ -243,7 +243,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_failing_program_and_nonsense_are_named() {
-        for (text, expected) in [("exit 3", "exit status: 3"), ("echo 'a b'", "no address")] {
+        for (text, expected) in [
+            ("exit 3", "exit status: 3"),
+            ("echo 'a b'", "neither an address"),
+        ] {
             let (_keep, path) = script(text);
             let mut resolver = Resolver::new(vec![Seed::Exec(path)], 7432);
             let (found, errors) = resolver.resolve().await;

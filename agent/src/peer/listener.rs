@@ -200,8 +200,7 @@ impl Acceptor {
         let holder = Holder::unproven(address, (self.expects)(address));
         let place = self.places.take(holder);
         if place.is_none() {
-            let text = "a connection was closed: too many from there, or from everywhere, that \
-                        prove nothing";
+            let text = "a connection was closed: too many unauthenticated connections, from that address or in total";
             self.quiet.warn(address, "busy", text);
         }
         place

@@ -104,7 +104,9 @@ pub enum PeerError {
         refusal: Refusal,
     },
     /// The member doesn't know what it is asked.
-    #[error("{0} runs an older version that doesn't know this question; upgrade pgaa-agent there")]
+    #[error(
+        "{0} runs an older version that doesn't support this request; upgrade pgaa-agent there"
+    )]
     TooOld(SocketAddr),
     /// The member sent what makes no sense.
     #[error(transparent)]

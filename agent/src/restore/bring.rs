@@ -217,8 +217,7 @@ fn room(settings: &Settings, directory: &Path, database_bytes: u64) -> anyhow::R
         return Ok(());
     }
     bail!(
-        "the disk of {} lacks {} for a database of {}: make room there (df -h), or name a directory \
-         on another disk",
+        "the disk of {} lacks {} for a database of {}: free space there (df -h), or name a directory on another disk",
         above.display(),
         size_in_words(missing),
         size_in_words(database_bytes)
@@ -239,8 +238,7 @@ async fn archive_now(live: &Postgres) -> anyhow::Result<()> {
     match tokio::time::timeout(ARCHIVE_MAX, waited).await {
         Ok(done) => done,
         Err(_) => bail!(
-            "the newest WAL was not archived within {} s, so the last minutes may be missing; why: \
-             pgaa-agent status",
+            "the newest WAL was not archived within {} s, so the last minutes may be missing; see pgaa-agent status",
             ARCHIVE_MAX.as_secs()
         ),
     }

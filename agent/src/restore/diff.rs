@@ -246,8 +246,8 @@ impl Sides<'_> {
         found.table.written = Some(written);
         if let Err(error) = done {
             found.table.problem = Some(format!(
-                "writing back ended here: {error:#}. What refers to another table's rows needs those \
-                 first; then ask again: what is written already is passed over"
+                "writing back stopped here: {error:#}. If these rows reference another table, recover that table \
+                 first. Then repeat the command: it skips the rows that are already written"
             ));
         }
     }
@@ -307,7 +307,7 @@ fn texts(rows: Vec<WholeRow>) -> Vec<String> {
 }
 
 fn values(json: &str) -> anyhow::Result<Values> {
-    serde_json::from_str(json).context("the server's answer makes no sense; upgrade pgaa-agent")
+    serde_json::from_str(json).context("the server's answer can't be parsed; upgrade pgaa-agent")
 }
 
 #[cfg(test)]

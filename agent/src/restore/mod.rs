@@ -45,6 +45,6 @@ pub async fn discard_left(settings: &Settings, above: &Path) {
         }
     };
     if let Err(error) = tokio::task::spawn_blocking(work).await {
-        log::warn!("what was left of restores could not be removed: {error}");
+        log::warn!("the files left by earlier restores could not be removed: {error}");
     }
 }

@@ -58,8 +58,8 @@ struct Marked {
 /// All backups of this node were removed while one of them was being proven.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
-    "all backups of this node were removed meanwhile: the node that owns the backups now, which \
-     pgaa-agent status names, keeps them no longer"
+    "all backups of this node were removed meanwhile: the node that owns the backups now, which pgaa-agent status \
+     names, has expired them"
 )]
 pub struct NothingLeft;
 
@@ -188,8 +188,8 @@ async fn mark(settings: &Settings, live: &Postgres, clocks: Clocks) -> anyhow::R
     let exported = timeout(SNAPSHOT_MAX, source.export_passing(SLOT)).await;
     let Ok(exported) = exported else {
         bail!(
-            "no snapshot within {} s: a transaction has been open for that long; which: \
-             select * from pg_stat_activity where xact_start is not null order by xact_start",
+            "no snapshot within {} s: a transaction has been open for that long; to find it: select * from \
+             pg_stat_activity where xact_start is not null order by xact_start",
             SNAPSHOT_MAX.as_secs()
         )
     };

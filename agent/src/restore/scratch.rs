@@ -34,7 +34,7 @@ const SOCKET_PATH_MAX: usize = 107;
 #[derive(Debug, Error)]
 pub enum ScratchError {
     /// It holds something that isn't ours.
-    #[error("{} is not empty, and was not made by pgaa-agent: name a directory that isn't there yet", .0.display())]
+    #[error("{} is not empty, and was not made by pgaa-agent: name a directory that doesn't exist yet", .0.display())]
     NotOurs(PathBuf),
     /// The manifest doesn't fit the directory.
     #[error(

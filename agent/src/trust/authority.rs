@@ -58,7 +58,7 @@ pub enum AuthorityError {
     #[error("no certificate can be made")]
     Crypto(#[from] rcgen::Error),
     /// No random numbers.
-    #[error("the system gives no random numbers")]
+    #[error("the operating system provides no random numbers")]
     NoRandomness,
 }
 
@@ -93,7 +93,7 @@ impl Authority {
     /// same name: the organisation's root may have signed others.
     pub fn of_organisation(text: &[u8], now: Wall) -> Result<Authority, AuthorityError> {
         use AuthorityError::Organisation;
-        let blocks = pem::parse_many(text).map_err(|_| Organisation("it is no PEM"))?;
+        let blocks = pem::parse_many(text).map_err(|_| Organisation("it is not in PEM format"))?;
         let key = blocks.iter().find(|block| block.tag() == "PRIVATE KEY");
         let key = key.ok_or(Organisation(
             "it has no BEGIN PRIVATE KEY; openssl pkcs8 -topk8 -nocrypt converts other forms",

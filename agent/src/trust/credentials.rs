@@ -43,8 +43,8 @@ pub enum CredentialsError {
     Durable(#[from] DurableError),
     /// A file makes no sense.
     #[error(
-        "{} is damaged or does not fit the others beside it: restore all three from one backup of \
-         this machine, or make it a new node with `pgaa-agent image prepare`",
+        "{} is damaged or does not match the other certificate files: restore all three from one backup of this \
+         machine, or make it a new node with `pgaa-agent image prepare`",
         .0.display()
     )]
     Damaged(PathBuf),

@@ -27,7 +27,7 @@ pub enum KeyringError {
     Durable(#[from] DurableError),
     /// The file is there and holds no keyring.
     #[error(
-        "{} is no valid keyring; move it away, and the node fetches the keys again when it joins",
+        "{} is not a valid keyring; move it away, and the node fetches the keys again when it joins",
         path.display()
     )]
     Damaged {

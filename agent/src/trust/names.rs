@@ -59,7 +59,7 @@ pub fn host_name(node: NodeId) -> String {
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum BadCertificate {
     /// Not a certificate.
-    #[error("this is no X.509 certificate")]
+    #[error("this is not an X.509 certificate")]
     Form,
     /// A certificate of something else.
     #[error("the certificate names no node of a cluster (SAN pgaa://<cluster>/<node>)")]

@@ -32,7 +32,7 @@ pub enum BadToken {
 
 /// The system's source of random numbers failed.
 #[derive(Debug, Error, Clone, Copy, PartialEq, Eq)]
-#[error("the system gives no random numbers")]
+#[error("the operating system provides no random numbers")]
 pub struct NoRandomness;
 
 /// The public part of a token: may be logged and sent.

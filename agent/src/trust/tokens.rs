@@ -30,7 +30,7 @@ pub enum TokensError {
     #[error("no token can be made")]
     Random(#[from] NoRandomness),
     /// Nobody knows it.
-    #[error("there is no token {0}; `pgaa-agent token list` shows those there are")]
+    #[error("there is no token {0}; `pgaa-agent token list` shows the existing ones")]
     Unknown(TokenId),
     /// The same id with another secret.
     #[error(
@@ -56,7 +56,7 @@ pub enum TokenRefused {
     #[error("the token was revoked")]
     Revoked,
     /// It was for so many machines, and they have joined.
-    #[error("the token is used up: all the machines that it was for have joined")]
+    #[error("the token is used up: it has admitted its maximum number of machines")]
     UsedUp,
 }
 

@@ -478,7 +478,7 @@ fn a_start_that_fails_says_why_and_keeps_the_files() -> Result<()> {
     ensure!(!output.status.success(), "it counts as done");
     let down = format!("pgaa-agent demo down --dir {}", directory.display());
     for part in [
-        "n2: the agent has ended by itself",
+        "n2: the agent has exited unexpectedly",
         "---- n2: agent (",
         "---- n2: PostgreSQL (",
         &down,

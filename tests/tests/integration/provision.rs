@@ -302,7 +302,7 @@ fn an_unfinished_cluster_is_named() -> Result<()> {
     let error = provision(&place.settings)
         .err()
         .context("it was provisioned")?;
-    ensure!(error.to_string().contains("half made"), "{error}");
+    ensure!(error.to_string().contains("is incomplete"), "{error}");
     fs::remove_file(data.join("PG_VERSION"))?;
     server_file(&data.join("mine"), "", 0o600)?;
     let error = provision(&place.settings)

@@ -321,7 +321,7 @@ fn refusals(a: &Node, to: &str, before: &str) -> Result<()> {
     )?;
     refused(
         &["restore", "--to", to, "--target-time", "3020-01-01"],
-        "lies ahead",
+        "is in the future",
     )?;
     refused(&["restore", "--to", to, "--stanza", "x"], "has no stanza")?;
     ensure!(

@@ -135,7 +135,7 @@ fn a_member_was_away(cluster: &Cluster, a: &Node, b: &Node) -> Result<()> {
         let report = report(&output)?;
         let problem = report.tables.first().and_then(|t| t.problem.as_ref());
         let problem = problem.context("compared with nobody")?;
-        ensure!(problem.contains("go on when it can"), "{problem}");
+        ensure!(problem.contains("resume it later"), "{problem}");
         ensure!(report.resumable && problem.contains(b.name()), "{report:?}");
         Ok(())
     })?;

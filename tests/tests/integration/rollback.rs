@@ -230,7 +230,7 @@ fn distrusts(node: &Node, of: &Node) -> Result<()> {
     let told = told.context("no finding says so")?;
     ensure!(
         told.text
-            .contains(&format!("nothing is taken from {}", of.name())),
+            .contains(&format!("this node accepts no changes from {}", of.name())),
         "{}",
         told.text
     );

@@ -285,7 +285,7 @@ fn orphans_in_a_comparison(cluster: &Cluster, a: &Node, b: &Node) -> Result<()> 
     for part in [
         "ORPHANS",
         "tenants_house_fkey",
-        "rows refer to nothing: replication",
+        "rows violate a foreign key, which",
     ] {
         ensure!(text.contains(part), "no {part:?} in\n{text}");
     }

@@ -135,7 +135,10 @@ fn the_author_of_a_late_change_that_fails_exports_its_rows_and_is_resynchronised
             1,
         )?;
         cluster.eventually(seconds(60), "the author tries to export", |_| {
-            ensure!(a.agent_log().contains("exports can't be made"), "not yet");
+            ensure!(
+                a.agent_log().contains("exports can't be created"),
+                "not yet"
+            );
             Ok(())
         })?;
         c.application_sql("comment on table work is 'nobody waits for the author'")?;

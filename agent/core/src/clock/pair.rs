@@ -54,7 +54,7 @@ pub struct Exchange {
 /// Times that can't be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
-    "the times of an exchange make no sense: the answer took longer than the whole exchange, or less than no time"
+    "the clock measurement is invalid: the peer's processing time is negative, or longer than the round trip"
 )]
 pub struct BadTimes;
 

@@ -21,7 +21,7 @@ pub fn explain(failure: &Failure, times: u32, order: Option<ChangeOrder>) -> Uns
             "its node was cut off when it changed the schema, and is resynchronised"
         }
         Some(Diverged::Subscriber) => {
-            "it conflicts with a schema change that its node didn't know, and this node is resynchronised"
+            "it conflicts with a schema change that its node had not received, and this node is resynchronised"
         }
         None if failure.is_of_mesh() => {
             "it changes the schema, and such a transaction is never skipped"
@@ -31,7 +31,7 @@ pub fn explain(failure: &Failure, times: u32, order: Option<ChangeOrder>) -> Uns
         None if ["23505", "23P01"].contains(&sqlstate) => {
             "cluster.conflict_resolution is error, so that a person decides"
         }
-        None => "the cause may pass",
+        None => "the cause may be temporary",
     };
     Unsettled {
         why: why.to_owned(),
@@ -92,7 +92,7 @@ mod tests {
     fn the_reason_says_who_can_help() {
         let why = |failure: &Failure| explain(failure, 3, None).why;
         assert!(why(&failure("public.t", "23505")).contains("a person decides"));
-        assert!(why(&failure("public.t", "53100")).contains("may pass"));
+        assert!(why(&failure("public.t", "53100")).contains("may be temporary"));
         assert!(why(&failure("pgaa.schema_change", "23505")).contains("never skipped"));
         assert!(
             why(&Failure {

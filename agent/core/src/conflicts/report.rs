@@ -157,8 +157,7 @@ pub fn advice(report: &ConflictReport) -> Vec<String> {
     let mut advice: Vec<String> = report.suggestions.iter().map(Suggestion::text).collect();
     if report.counts.untrusted_clock > 0 {
         advice.push(format!(
-            "{} were decided by clocks that differed too much to know which update was the last: \
-             pgaa-agent clock",
+            "{} were decided while the clocks differed too much to order the updates: pgaa-agent clock",
             report.counts.untrusted_clock
         ));
     }
@@ -172,14 +171,15 @@ pub fn advice(report: &ConflictReport) -> Vec<String> {
     let part = |hot: &Hot| format!("{} of {total}", hot.conflicts);
     if let Some(key) = hot(&report.keys) {
         advice.push(format!(
-            "{} are on the one row {}: a counter or a status that all nodes write. Have it merged, or write it on one node only",
+            "{} are on the one row {}: a counter or a status that all nodes write. Declare a merge rule for it, or \
+             write it on one node only",
             part(&key),
             key.name
         ));
     } else if let Some(table) = hot(&report.tables) {
         advice.push(format!(
-            "{} are in {}: give each of its rows a home, the node (or region) that alone writes it, \
-             by user, tenant or key, and let the others read it or take over",
+            "{} are in {}: give each of its rows a home, by user, tenant or key: one node or region writes the row, \
+             and the others only read it until a failover",
             part(&table),
             table.name
         ));
@@ -194,8 +194,8 @@ pub fn advice(report: &ConflictReport) -> Vec<String> {
     }
     if advice.is_empty() {
         advice.push(
-            "they are spread over tables and nodes: give rows a home region, and write them there; \
-             an active-active mesh is no way to share the load of writes to the same rows"
+            "they are spread over tables and nodes: write each row in one region only; an active-active mesh can't \
+             spread the load of writes to the same rows"
                 .to_owned(),
         );
     }

@@ -333,13 +333,15 @@ fn text(stuck: &Stuck, name: Option<&str>, held: Option<&str>, now: Mono) -> Str
 /// By SQLSTATE: what to set right here, and the way past it.
 fn command(stuck: &Stuck, own: &str, name: Option<&str>) -> String {
     if stuck.waits_for_lock() {
-        return "end that transaction; else the agent does after postgres.schema_wait_s".to_owned();
+        return "end that transaction, or the agent terminates it after postgres.schema_wait_s"
+            .to_owned();
     }
     if stuck.waits_for_index() {
         return "nothing: it runs when the index is ready".to_owned();
     }
     if stuck.diverged().is_some() {
-        return "nothing: the agents see to it; pgaa-agent schema log shows the changes".to_owned();
+        return "nothing: the agents resolve this; pgaa-agent schema log shows the changes"
+            .to_owned();
     }
     if let Some(author) = name.filter(|_| stuck.is_failed_statement()) {
         return format!(
@@ -353,26 +355,25 @@ fn command(stuck: &Stuck, own: &str, name: Option<&str>) -> String {
     }
     let first = match failure.sqlstate.as_str() {
         "23505" => {
-            "change the row here that has the value already, and the same on all other nodes"
+            "change the local row that already has this value, and do the same on all other nodes"
         }
-        "42P01" | "3F000" => "make the table here as it is there",
-        "42703" | "42804" | "22P02" => "alter the table here to what it is there",
+        "42P01" | "3F000" => "create the table here as it is on the other node",
+        "42703" | "42804" | "22P02" => "alter the table here to match the other node's",
         "42501" => {
             "pgaa-agent verify shows which owner or privilege differs: correct it here as a superuser"
         }
         state if state.starts_with("23") || state == "P0001" => {
             "make the row here satisfy the constraint or trigger, or correct those"
         }
-        _ => "correct what the message names",
+        _ => "correct the cause in the error message",
     };
     let by_hand = !failure.is_of_mesh();
     match (failure.commit, name) {
         (Some(commit), Some(name)) if by_hand => format!(
-            "{first}; or give the transaction up, after an export: pgaa-agent conflict skip-transaction \
-             {name} {}",
+            "{first}; or export and skip the transaction: pgaa-agent conflict skip-transaction {name} {}",
             commit.lsn
         ),
-        _ => format!("{first}; more in the server's log"),
+        _ => format!("{first}; see the server's log for details"),
     }
 }
 

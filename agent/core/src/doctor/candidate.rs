@@ -123,7 +123,7 @@ fn constraints(facts: &DatabaseFacts) -> Vec<CheckLine> {
             "write these tables on one node, or set writes.mode = \"home\"",
         );
     }
-    check.or_ok("no table has a unique constraint beside its key")
+    check.or_ok("no table has a unique constraint other than its key")
 }
 
 fn machines(facts: &DatabaseFacts) -> Vec<CheckLine> {

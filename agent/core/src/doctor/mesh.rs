@@ -71,8 +71,8 @@ pub fn of_mesh(facts: &MeshFacts<'_>) -> Checkup {
         facts.status(),
         database.keys(),
         facts.observed("sequences").or_ok(
-            "this node's overlap with no other node's, and none is running out. Applications that need rising or dense keys, \
-             such as Synapse and MediaWiki's updater, need writes.mode = \"home\"",
+            "this node's ranges overlap with no other node's, and none is running out. Applications that need \
+             rising or dense keys, such as Synapse and MediaWiki's updater, need writes.mode = \"home\"",
         ),
         facts.unreplicated("large_objects", |kind| kind == UnreplicatedKind::LargeObject),
         facts.unreplicated("unreplicated", |kind| kind != UnreplicatedKind::LargeObject),
@@ -221,7 +221,7 @@ impl MeshFacts<'_> {
                 "{own}; the largest offset between two nodes is {:.1} ms",
                 most as f64 / 1e3
             ),
-            None => format!("{own}; no other node's is measured"),
+            None => format!("{own}; no other node's clock has been measured"),
         })
     }
 
@@ -277,13 +277,13 @@ impl MeshFacts<'_> {
             match other {
                 Ok(server) => servers.push((name, server)),
                 Err(why) => check.warn(
-                    format!("those of {name} can't be compared: {why}"),
+                    format!("the settings of {name} can't be compared: {why}"),
                     "pgaa-agent status",
                 ),
             }
         }
         compare_settings(&mut check, &servers);
-        check.or_ok("this server's are what replication needs, and those that a file sets are the same on all nodes")
+        check.or_ok("this server's settings suit replication, and those set in files are the same on all nodes")
     }
 
     fn slots(&self) -> Vec<CheckLine> {
@@ -291,7 +291,7 @@ impl MeshFacts<'_> {
         for slot in &self.server.idle_slots {
             check.warn(
                 format!(
-                    "nobody reads {}, which is not the mesh's and retains {}",
+                    "nobody reads {}, which doesn't belong to the mesh and retains {}",
                     slot.name,
                     in_words(slot.retained_bytes)
                 ),
@@ -332,11 +332,14 @@ impl MeshFacts<'_> {
     fn certificates(&self) -> Vec<CheckLine> {
         let mut check = Check::new("certificates");
         let Some(expires) = self.report.node.certificate_expires else {
-            check.warn("this node has none yet", "pgaa-agent wait --for=member");
+            check.warn(
+                "this node has no certificate yet",
+                "pgaa-agent wait --for=member",
+            );
             return check.problems;
         };
         let days = expires.0.saturating_sub(self.report.answered_by.at.0) / DAY_MS;
-        let state = format!("this node's is valid for {} days", days.max(0));
+        let state = format!("this node's certificate is valid for {} days", days.max(0));
         if days < CERTIFICATE_DAYS_MIN {
             let severity = if days < 1 {
                 Health::Critical
@@ -356,7 +359,7 @@ impl MeshFacts<'_> {
         let mut check = self.check("backups");
         let Some(backup) = &self.report.backup else {
             check.warn(
-                "there are none, and replication spreads a wrong DELETE to all nodes",
+                "there are no backups, and replication spreads a wrong DELETE to all nodes",
                 "pgaa-agent config set backup.repository=..., as the manual describes",
             );
             return check.problems;

@@ -74,7 +74,8 @@ impl Founding {
         }
         if !self.suits(asker) || !self.is_of_the_set(asker) {
             return mine(
-                "the asking node is none of the founding set as configured here".to_owned(),
+                "the requesting node is not among the founding nodes that are configured here"
+                    .to_owned(),
             );
         }
         if self.lacks_backup(asker) {
@@ -127,7 +128,7 @@ impl Founding {
         if self.candidacy.is_some() && rank(&self.me) < rank(asker) {
             return Err((
                 self.me.node,
-                "is a candidate itself, and goes before".to_owned(),
+                "is a candidate itself, and has priority".to_owned(),
             ));
         }
         Ok(())
@@ -184,7 +185,9 @@ impl Founding {
     /// unless it already belongs to another cluster or rows have come into its tables.
     fn may_obey(&self, from: NodeId, decree: &Decree) -> Result<(), String> {
         if decree.founder != from || decree.cluster_name != self.me.cluster_name {
-            return Err("only the founder of the same cluster name can say so".to_owned());
+            return Err(
+                "the decree is not from its founder, or is for another cluster name".to_owned(),
+            );
         }
         if let Some(ours) = self.cluster() {
             return match ours == decree.cluster {
@@ -202,9 +205,9 @@ impl Founding {
         match self.me.data {
             DataHeld::Empty => Ok(()),
             DataHeld::Unknown => Err("its PostgreSQL has not been checked yet".to_owned()),
-            DataHeld::Rows => {
-                Err("its tables have got rows since it voted; empty them, and it joins".to_owned())
-            }
+            DataHeld::Rows => Err(
+                "its tables have received rows since it voted; empty them, and it joins".to_owned(),
+            ),
         }
     }
 

@@ -171,8 +171,7 @@ impl FoundingObstacle {
                  one of them with initdb"
             ),
             FoundingObstacle::TwoWithData([a, b]) => format!(
-                "{a} and {b} both hold rows: empty the tables of one of them, or move its rows \
-                 after the founding"
+                "{a} and {b} both hold rows: empty the tables of one of them, or move its rows after the cluster has formed"
             ),
             FoundingObstacle::NotInSet(at) if at.ip().is_unspecified() => {
                 "this node's own address is not known yet".to_owned()
@@ -241,7 +240,7 @@ impl Founding {
         }
         found.extend(self.absent(now));
         if self.me.epoch.is_witness() && found.is_empty() {
-            let text = "a witness forms no cluster: start a node with PostgreSQL, and list it in cluster.seeds";
+            let text = "a witness can't form a cluster: start a node with PostgreSQL, and list it in cluster.seeds";
             found.push(FoundingObstacle::Better(text.to_owned()));
         }
         found
@@ -298,8 +297,8 @@ impl Founding {
         let (cluster, _, at) = self.book.clusters_heard().next()?;
         (self.me.data == DataHeld::Rows).then(|| {
             format!(
-                "this node holds rows of unknown lineage, and cluster {cluster} exists (member \
-                 at {at}): dump what you need, empty the tables, and it joins by itself"
+                "this node holds rows that are not from the mesh, and cluster {cluster} exists (member at {at}): \
+                 dump what you need, empty the tables, and it joins by itself"
             )
         })
     }
@@ -496,7 +495,7 @@ impl Founding {
                     now.since(*since).as_secs()
                 )
             }
-            None => "has not been heard lately".to_owned(),
+            None => "has been silent lately".to_owned(),
         };
         format!(
             "has voted for {name} ({at}), which {silence}: start it again, or, if it is destroyed for \
@@ -518,7 +517,7 @@ impl Founding {
             }
             if open.is_empty() {
                 let granted = candidacy.granted.len() + 1;
-                let text = format!("{granted} of {} votes are here", self.me.expect);
+                let text = format!("{granted} of {} votes received", self.me.expect);
                 open.push(WaitingOn::new("promise", text));
             }
         }
@@ -527,7 +526,7 @@ impl Founding {
             let name = member.map_or_else(|| node.short(), |m| m.name.to_string());
             let why = match self.book.decree_refusals.get(&node) {
                 Some(reason) => format!("{name} refuses the founding: {reason}"),
-                None => format!("{name} has not heard of the founding yet"),
+                None => format!("{name} has not yet confirmed the new cluster"),
             };
             open.push(WaitingOn::new("peers", why));
         }

@@ -25,7 +25,7 @@ pub enum OnlyMeRefused {
     #[error("a cluster exists: {0}; this node joins it, or stop its members and restart the agent")]
     ClusterExists(String),
     /// It has not been looked for peers long enough.
-    #[error("peers are still being looked for; try again in {0:?}")]
+    #[error("the agent is still discovering peers; try again in {0:?}")]
     TooEarly(Duration),
     /// PostgreSQL is unknown.
     #[error("PostgreSQL has not been checked yet; `pgaa-agent status` shows why")]

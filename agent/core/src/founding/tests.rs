@@ -303,7 +303,7 @@ fn rows_facing_a_member_are_quarantined_and_empty_nodes_join() {
         let _ = it.request(START, id(9), &Request::Hello(member.clone()));
         match (data, it.standing(START)) {
             (DataHeld::Rows, FoundingStage::Quarantined { reason }) => {
-                assert!(reason.contains("unknown lineage"), "{reason}");
+                assert!(reason.contains("not from the mesh"), "{reason}");
             }
             (_, FoundingStage::ClusterFound { cluster, via }) => {
                 assert_eq!((Some(cluster), via[0].0), (member.cluster, id(9)));

@@ -72,7 +72,7 @@ pub(super) async fn catch_up<H: Host>(
 
 fn unexpected(member: &OtherMember) -> JoinFailure {
     let name = &member.name;
-    JoinFailure(format!("{name} answered something else than was asked"))
+    JoinFailure(format!("{name} sent an unexpected answer"))
 }
 
 /// Has a member write a heartbeat and waits until it is here, by way of `streams`.

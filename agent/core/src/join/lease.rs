@@ -121,7 +121,7 @@ impl Lease {
         let own = self.holder == Some(from);
         match ask.kind {
             LeaseKind::Release | LeaseKind::Renew if !own || ask.epoch != self.epoch => {
-                denied(self.holder, "this lease is not in force any more")
+                denied(self.holder, "this lease is no longer valid")
             }
             LeaseKind::Release | LeaseKind::Renew => LeaseVerdict::Granted,
             LeaseKind::Acquire | LeaseKind::AcquireAnew => match me.1 {
@@ -131,7 +131,7 @@ impl Lease {
                 ),
                 Stage::Founding => denied(
                     None,
-                    "this member is not ready yet: the founding comes first",
+                    "this member is not ready yet: the cluster is still forming",
                 ),
                 Stage::Leaving => denied(None, "this member is leaving; wait until it has left"),
                 Stage::Joining(phase) if joins_before((me.0, phase), (from, heard)) => {
@@ -153,7 +153,7 @@ impl Lease {
             Some(holder) if holder == to => return LeaseVerdict::Granted,
             None => return LeaseVerdict::Granted,
             Some(_) if self.expires > now => "another node is joining right now",
-            Some(_) => "what another node left when its join ended is being put away",
+            Some(_) => "the member is still cleaning up after another node's join",
         };
         LeaseVerdict::Denied {
             holder: self.holder,

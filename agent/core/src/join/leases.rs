@@ -55,7 +55,7 @@ fn settle_ordinal<H: Host>(host: &H, free: Ordinal) -> Result<(), JoinFailure> {
         // Its sequences are in step already, and rows may carry such keys.
         Way::Confirm => {
             host.enter(JoinPhase::Leasing)?;
-            let text = "the ordinal of this node went to another one while it was away";
+            let text = "another node took this node's ordinal while it was down";
             Err(JoinFailure::new(text))
         }
         // A member's ordinal is in every roster: whoever came later had to take another.
@@ -246,7 +246,7 @@ impl HeldLeases {
         let name = roster.name_of(member);
         let Some(record) = roster.record(member) else {
             return Err(Denial::Silent(JoinFailure(format!(
-                "{name} has never been heard of; if it is lost: pgaa-agent node remove {member}"
+                "{name} has never been reached; if it is lost: pgaa-agent node remove {member}"
             ))));
         };
         let kind = match Way::of(host.stage()) {
@@ -379,7 +379,7 @@ impl HeldLeases {
                 }
                 Err(error) => {
                     return Err(JoinFailure(format!(
-                        "{} could not do its part: {}",
+                        "a step of the join failed on {}: {}",
                         member.name,
                         error.text()
                     )));

@@ -230,8 +230,8 @@ pub fn remarks(
     });
     let remark = |(member, theirs): &(&OtherMember, ServerFacts)| JoinProblem {
         text: format!(
-            "text sorts by collation version {:?} on this node, and by {:?} on {}: the same query \
-             may give its rows in another order",
+            "text sorts by collation version {:?} on this node, and by {:?} on {}: the same query may return rows \
+             in a different order",
             own.collation_version, theirs.collation_version, member.name
         ),
         command: "run the same release of the operating system on all nodes, or a database with \
@@ -257,7 +257,7 @@ fn headroom(name: &str, facts: &ServerFacts, problems: &mut Vec<JoinProblem>) {
     for prepared in &facts.prepared {
         problems.push(JoinProblem {
             text: format!(
-                "{name} has a prepared transaction, and no slot is ready before it ends: {prepared}"
+                "{name} has a prepared transaction, and no slot can be created until it ends: {prepared}"
             ),
             command: format!("COMMIT PREPARED or ROLLBACK PREPARED on {name}"),
         });
@@ -265,7 +265,7 @@ fn headroom(name: &str, facts: &ServerFacts, problems: &mut Vec<JoinProblem>) {
     for blocker in &facts.blockers {
         problems.push(JoinProblem {
             text: format!(
-                "{name} has an old transaction, and no slot is ready before it ends: {blocker}"
+                "{name} has an old transaction, and no slot can be created until it ends: {blocker}"
             ),
             command: format!("SELECT pg_terminate_backend(<pid>) on {name}, or wait for it"),
         });
@@ -301,16 +301,15 @@ fn copied_from(
                 "the database here is {}, on {name} {}",
                 own.locale, theirs.locale
             ),
-            "make the database with the same encoding and locale",
+            "create the database with the same encoding and locale",
         );
     }
     let recorded = &theirs.collation_recorded;
     if !recorded.is_empty() && *recorded != theirs.collation_version {
         problem(
             format!(
-                "the indexes on text of {name} were built by collation version {recorded:?}, and \
-                 its operating system sorts by {:?}: they may lead to wrong rows, and hold \
-                 duplicates that no copy can",
+                "the indexes on text of {name} were built by collation version {recorded:?}, and its operating \
+                 system sorts by {:?}: they may return wrong rows, or contain duplicates that would fail the copy",
                 theirs.collation_version
             ),
             &format!(
@@ -327,7 +326,7 @@ fn copied_from(
     }
     if let Some(places) = untrusted::summary(&theirs.untrusted_code) {
         problem(
-            format!("{name} has what this node would run as superuser: {places}"),
+            format!("{name} has code that this node would run as superuser: {places}"),
             untrusted::REMEDY,
         );
     }
@@ -478,14 +477,14 @@ mod tests {
         let texts: Vec<&str> = problems.iter().map(|p| p.text.as_str()).collect();
         let expected = [
             "max_replication_slots of db1 leaves no room for another node",
-            "db1 has an old transaction, and no slot is ready before it ends: pid 77 (app, psql), 1810 s",
+            "db1 has an old transaction, and no slot can be created until it ends: pid 77 (app, psql), 1810 s",
             "PostgreSQL here is 14, older than 15 on db1",
             "the database here is LATIN1, C, C, on db1 UTF8, C.UTF-8, C.UTF-8",
-            "db1 has what this node would run as superuser: index i (f(text) belongs to the role \
+            "db1 has code that this node would run as superuser: index i (f(text) belongs to the role \
              shop)",
             "db1 uses extensions that are not installed here: postgis",
             "the copy of db1 needs 0 MiB here, and 0 MiB are free",
-            "db2 has a prepared transaction, and no slot is ready before it ends: two_phase_1",
+            "db2 has a prepared transaction, and no slot can be created until it ends: two_phase_1",
             "max_replication_slots leaves room for 1 of 2 members on this node",
             "table public.items is not replicated by db1 yet",
         ];

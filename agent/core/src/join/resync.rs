@@ -75,7 +75,7 @@ async fn confirm_loss<H: Host>(
         Ok(())
     } else {
         Err(JoinFailure::new(
-            "every member holds what this node needs next",
+            "every member still retains the WAL that this node needs",
         ))
     }
 }
@@ -113,7 +113,7 @@ async fn arrived<H: Host>(
 ) -> Result<bool, JoinFailure> {
     let Some(confirmed) = host.confirmed(member).await? else {
         return Err(JoinFailure(format!(
-            "this node's slot for {} is lost as well: what {} lacks is only here",
+            "this node's slot for {} is lost as well: the changes that {} lacks exist only here",
             member.name, member.name
         )));
     };

@@ -273,7 +273,7 @@ fn local(inputs: &Inputs<'_>) -> Option<Finding> {
     Some(Finding {
         severity: Health::Degraded,
         code: FindingCode::Clock.into(),
-        text: format!("{text}; last-update-wins rests on clocks that agree"),
+        text: format!("{text}; last-update-wins needs synchronized clocks"),
         command: clock.source.command().to_owned(),
     })
 }
@@ -331,7 +331,7 @@ impl ComparedClocks<'_> {
         let contradicted = reading.verdict == ClockVerdict::Synchronized;
         let source = contradicted.then(|| {
             format!(
-                "; its own time source ({}) calls it right within {}, and must be wrong",
+                "; its own time source ({}) claims an accuracy of {}, and must be wrong",
                 reading.source.word(),
                 span(reading.error_us.unwrap_or(0))
             )

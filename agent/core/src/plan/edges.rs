@@ -216,12 +216,12 @@ fn kick_reason(
             .get(&provider)
             .is_some_and(|(_, _, seen)| seen > at);
         if !kicked_since && !heard_since && now.since(*at) >= SILENCE_AFTER_RETURN {
-            return Some("it was away, and its stream is silent");
+            return Some("it was unreachable, and its stream has been silent since");
         }
     }
     if facts.worker {
         return (kicked.is_none() && silent_since_start(view.inputs, provider, name))
-            .then_some("nothing has come through it since the agent started");
+            .then_some("it has delivered nothing since the agent started");
     }
     let down_since = memory.down_since.get(name)?;
     if now.since(*down_since) < DOWN_BEFORE_KICK {
@@ -414,7 +414,7 @@ fn judge(
         Some(_) if !beats.fresh => (EdgeState::Connecting, "no fresh heartbeat has arrived"),
         Some(_) if !beats.vouched => (
             EdgeState::Connecting,
-            "the provider's last word of its slots has not arrived yet",
+            "the provider has not reported the state of its slots yet",
         ),
         Some(_) => (EdgeState::Replicating, ""),
     }
@@ -458,7 +458,7 @@ fn distrust(name: &str, because: &str) -> Finding {
     Finding {
         severity: Health::Critical,
         code: FindingCode::RolledBack.into(),
-        text: format!("nothing is taken from {name}: {because}"),
+        text: format!("this node accepts no changes from {name}: {because}"),
         command: format!(
             "pgaa-agent node reinit {name}, on {name}: it exports its data, is emptied, and joins again"
         ),
@@ -469,7 +469,7 @@ fn distrust(name: &str, because: &str) -> Finding {
 fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
     let (what, command) = match loss {
         Loss::Nothing | Loss::Curable => (
-            "nothing: this node resynchronises by itself".to_owned(),
+            "this node resynchronises by itself; no action is needed".to_owned(),
             "pgaa-agent events".to_owned(),
         ),
         Loss::Waits(what) => (
@@ -482,8 +482,8 @@ fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
                  so neither is emptied. They have to be merged by hand"
             ),
             format!(
-                "save with pg_dump, on this node and on {other}, what only one of them has; then \
-                 pgaa-agent node leave --force on one: emptied, its machine can join again"
+                "use pg_dump on this node and on {other} to save the rows that only one of them has; then run \
+                 pgaa-agent node leave --force on one, empty it, and let it join again"
             ),
         ),
     };
@@ -493,7 +493,7 @@ fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
         text: match diverged {
             true => format!("the schema here conflicts with a schema change of {name}; {what}"),
             false => format!(
-                "{name} no longer holds what this node needs next: changes are missing here; {what}"
+                "{name} no longer retains the WAL that this node needs: changes are missing here; {what}"
             ),
         },
         command,
@@ -514,8 +514,8 @@ fn edge_finding(name: &str, state: EdgeState, ready: bool, down: bool) -> Option
                  or pgaa-agent node remove {name}"
             );
             let text = format!(
-                "{name} does not answer; replication with it goes on by itself when it is back, and \
-                 pgaa-agent verify leaves it out until then"
+                "{name} does not answer; replication with it resumes when it is back, and pgaa-agent verify leaves \
+                 it out until then"
             );
             (Health::Degraded, FindingCode::PeerUnreachable, text)
         }

@@ -106,8 +106,7 @@ pub(super) fn disk(inputs: &Inputs<'_>, plan: &mut Plan) {
             in_words(disk.total_bytes)
         ),
         command:
-            "df -h, then free some space or enlarge the disk; systemctl start postgresql if it \
-                  has ended"
+            "df -h, then free some space or enlarge the disk; systemctl start postgresql if it has stopped"
                 .to_owned(),
     });
 }
@@ -195,7 +194,7 @@ fn finding(view: &View<'_>, held: &RetainedWal) -> Option<Finding> {
             in_words(held.judged.budget_bytes)
         ),
         command: if up {
-            format!("pgaa-agent status, on {name}: why doesn't it keep up?")
+            format!("pgaa-agent status, on {name}, shows why it falls behind")
         } else {
             format!("start {name} again, or if it is lost for good: pgaa-agent node remove {name}")
         },

@@ -154,9 +154,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
         plan.findings.push(Finding {
             severity: Health::Degraded,
             code: FindingCode::UntrustedCode.into(),
-            text: format!(
-                "other nodes run as superuser what ordinary roles have defined: {places}"
-            ),
+            text: format!("other nodes would run code of ordinary roles as superuser: {places}"),
             command: untrusted::REMEDY.to_owned(),
         });
     }

@@ -29,7 +29,7 @@ pub fn state_of(inputs: &Inputs<'_>) -> (NodeState, Option<JoinPhase>, String) {
     match stage {
         Stage::Single => (NodeState::Discovering, None, "looking for peers".to_owned()),
         Stage::Founding => {
-            let why = "founding: edges are made side by side".to_owned();
+            let why = "forming the cluster: creating the edges".to_owned();
             (NodeState::Joining, Some(JoinPhase::Founding), why)
         }
         Stage::Joining(phase) => (
@@ -55,7 +55,7 @@ pub fn state_of(inputs: &Inputs<'_>) -> (NodeState, Option<JoinPhase>, String) {
         Stage::Leaving => (
             NodeState::Leaving,
             None,
-            "draining before it goes".to_owned(),
+            "sending its last changes before it leaves".to_owned(),
         ),
         Stage::Left => (NodeState::Left, None, "it has left the mesh".to_owned()),
     }
@@ -336,9 +336,8 @@ fn leaving(view: &View<'_>, plan: &mut Plan) {
                  that can't be reached: pgaa-agent node leave --force"
             ),
             true => format!(
-                "{name}, which lacks changes of this node that it can't get here any more; to go \
-                 all the same: pgaa-agent node leave --force, and then, on another node, \
-                 pgaa-agent verify --repair"
+                "{name}, which lacks changes of this node that can no longer be sent; to leave anyway: \
+                 pgaa-agent node leave --force, and then, on another node, pgaa-agent verify --repair"
             ),
         };
         plan.waiting.push(WaitingOn::new("drain", text));
@@ -354,7 +353,8 @@ fn leaving(view: &View<'_>, plan: &mut Plan) {
         .stage_since
         .is_some_and(|since| observed.settled >= Some(since));
     if !settled && !life.leave_by_force {
-        let text = "rows that may differ to be compared: what this node knows of them goes with it;                     without that: pgaa-agent node leave --force, and all tables are compared";
+        let text = "the comparison of queued rows, which only this node knows; to leave without it: pgaa-agent node leave \
+                    --force, after which all tables are compared";
         plan.waiting.push(WaitingOn::new("rows", text.to_owned()));
         drained = false;
     }

@@ -267,7 +267,7 @@ fn renew_request(
     plan.actions.push(Action::KickSubscription {
         provider,
         subscription: name.to_owned(),
-        because: "it has to relay other nodes than before",
+        because: "the set of nodes that it relays has changed",
     });
 }
 

@@ -187,7 +187,7 @@ pub(super) fn edge_reports(inputs: &Inputs<'_>) -> BTreeMap<NodeId, EdgeReport> 
         };
         let report = EdgeReport {
             position,
-            ..EdgeReport::new(state, "it is gone")
+            ..EdgeReport::new(state, "it was removed")
         };
         Some((*node, report))
     };

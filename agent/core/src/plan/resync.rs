@@ -73,7 +73,7 @@ pub(super) fn loss(view: &View<'_>) -> Loss {
     let silent = view.roster.members().into_iter();
     let mut silent = silent.filter(|node| !view.roster.records.contains_key(node));
     if let Some(node) = silent.next() {
-        return Loss::Waits(format!("{} is heard of", view.roster.name_of(node)));
+        return Loss::Waits(format!("{} has been reached", view.roster.name_of(node)));
     }
     if let Some(what) = others().find_map(|record| in_the_way(view, record, &kept)) {
         return Loss::Waits(what);
@@ -117,7 +117,7 @@ fn unsent(file: &str, is_replaced: bool) -> Finding {
         severity: Health::Degraded,
         code: FindingCode::ChangesUnsent.into(),
         text: format!("{what}, but in {file}"),
-        command: format!("write again what you need; then rm {file}"),
+        command: format!("repeat the writes that you need; then rm {file}"),
     }
 }
 

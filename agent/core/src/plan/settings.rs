@@ -104,7 +104,7 @@ fn next_start(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
         ),
         command: match has_peers {
             true => "pgaa-agent cluster restart; or for this node alone, pgaa-agent node restart",
-            false => "pgaa-agent node restart, in a quiet moment: it ends all connections",
+            false => "pgaa-agent node restart, at a quiet time: it ends all connections",
         }
         .to_owned(),
     });

@@ -286,7 +286,7 @@ fn a_stream_that_is_silent_since_the_agent_started_is_reconnected_once() {
     let inherited = BTreeSet::from([subscription.clone()]);
     world.memory.inherited = Some((started, inherited.clone()));
     world.memory.heartbeats.get_mut(&node(2)).unwrap().2 = started;
-    let kick = "do reconnect to 00000002 (nothing has come through it since the agent started)\n";
+    let kick = "do reconnect to 00000002 (it has delivered nothing since the agent started)\n";
     assert!(world.text().starts_with(kick), "{}", world.text());
     world.memory.note_kick(&subscription, NOW);
     assert!(

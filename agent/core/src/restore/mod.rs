@@ -36,7 +36,7 @@ pub enum Target {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Unreachable {
     /// There are no backups.
-    #[error("the repository holds no backup; which node should take them: pgaa-agent status")]
+    #[error("the repository holds no backup; pgaa-agent status shows which node should take them")]
     Empty,
     /// No such stanza.
     #[error("the repository has no stanza {wanted:?}; it has: {known}")]

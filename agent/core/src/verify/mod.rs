@@ -219,8 +219,8 @@ async fn narrow<H: Tables>(
                 Examined::Keys(keys) => suspects.extend(keys),
                 Examined::Parts(_) if *cuts == CUTS_MAX => {
                     return Err(ComparisonFailure(format!(
-                        "{table} grows faster than its ranges can be compared; try again when less \
-                         is written: pgaa-agent verify {table}"
+                        "{table} grows faster than its ranges can be compared; try again when there are fewer \
+                         writes: pgaa-agent verify {table}"
                     )));
                 }
                 Examined::Parts(parts) => {

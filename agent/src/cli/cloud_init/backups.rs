@@ -145,7 +145,7 @@ fn read(file: &Path) -> Result<String, CommandFailure> {
         c.is_control() && !matches!(c, '\n' | '\t') || matches!(c, '\u{2028}' | '\u{2029}')
     };
     if text.is_empty() || text.contains(is_odd) {
-        return Err(wrong("is empty, or no plain text".to_owned()));
+        return Err(wrong("is empty, or is not plain text".to_owned()));
     }
     Ok(text)
 }

@@ -39,7 +39,7 @@ const INDENT: &str = "      ";
 
 /// `cloud-init render`: the user-data on standard output, what is secret in it on standard error.
 pub fn render(arguments: &RenderArgs) -> Result<Exit, CommandFailure> {
-    let token = JoinToken::mint().context("no join token can be made")?;
+    let token = JoinToken::mint().context("a join token can't be generated")?;
     let text = user_data(arguments, &token.reveal())?;
     if let Some(file) = &arguments.witness_file {
         let witness = of_witness(arguments, &token.reveal())?;
@@ -161,7 +161,7 @@ fn status_users(users: &[String]) -> Result<String, CommandFailure> {
         )),
         false => Err(CommandFailure::new(
             Exit::Configuration,
-            format!("--status-users: {user:?} is no user's name"),
+            format!("--status-users: {user:?} is not a valid user name"),
         )),
     };
     users.iter().map(item).collect()
@@ -212,11 +212,11 @@ fn with_package(text: &str, url: &str, sha256: &str) -> Result<String, CommandFa
     let remote = url.starts_with("https://") || url.starts_with("http://");
     let plain = |c: char| c.is_ascii_graphic() && !matches!(c, '"' | '\\');
     if !remote || !url.chars().all(plain) {
-        return wrong(format!("{url:?} is no http:// or https:// address"));
+        return wrong(format!("{url:?} is not an http:// or https:// URL"));
     }
     if sha256.len() != 64 || !sha256.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return wrong(format!(
-            "{sha256:?} is no SHA-256: sha256sum prints 64 hex digits"
+            "{sha256:?} is not a SHA-256 checksum: sha256sum prints 64 hex digits"
         ));
     }
     let [no_url, no_sha256] = NO_PACKAGE;

@@ -96,7 +96,7 @@ fn run_editor(path: &Path) -> anyhow::Result<()> {
         .status()?;
     anyhow::ensure!(
         status.success(),
-        "nothing was changed: {editor} ended with {status}; EDITOR names another one"
+        "nothing was changed: {editor} ended with {status}; set EDITOR to use another editor"
     );
     Ok(())
 }

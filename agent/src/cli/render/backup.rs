@@ -77,7 +77,7 @@ fn owner_text(page: &Page, number: usize, owner: &BackupOwner) -> String {
     let since = words::time(owner.since, &page.zone);
     let mut text = format!("{} since {since} (epoch {})", owner.name, owner.epoch);
     if number > 0 {
-        text.push_str(", and gives it up when it hears of the other");
+        text.push_str(", until it learns of the other owner");
     }
     if !owner.reachable {
         text.push_str(", does not answer");
@@ -97,7 +97,7 @@ fn waiting(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
         .map(|since| words::age_of(since, report.answered_by.at));
     let since = since.map_or_else(String::new, |since| format!(", the oldest for {since}"));
     let most = backup.waiting_bytes_max.map(words::bytes);
-    let most = most.map_or_else(String::new, |most| format!(" of {most} that may"));
+    let most = most.map_or_else(String::new, |most| format!(" of at most {most}"));
     let text = format!(
         "{}{most} wait to be archived{since}",
         words::bytes(backup.waiting_bytes)

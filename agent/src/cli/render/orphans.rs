@@ -11,7 +11,7 @@ pub fn write(page: &mut Page, report: &OrphansReport, nodes: &[String]) {
     if !report.found.is_empty() {
         page.heading(
             "ORPHANS",
-            "rows that refer to nothing: how many on each node, and some keys",
+            "rows that violate a foreign key: how many on each node, and some keys",
         );
         let names = nodes.iter().map(|name| (name.as_str(), Align::Right));
         let headings: Vec<(&str, Align)> = [
@@ -61,8 +61,8 @@ pub fn advise(page: &mut Page, report: &OrphansReport) {
         return;
     }
     page.gap();
-    let text = "rows refer to nothing: replication checks no foreign key, and only people know which \
-                is right. Delete them, or insert what they refer to, on one node; then look again:";
+    let text = "rows violate a foreign key, which replication doesn't check. On one node, delete them or insert the rows that \
+     they reference; then verify again:";
     page.paragraph("degraded  ", Tint::Odd, text);
     page.paragraph("       -> ", Tint::Plain, "pgaa-agent verify");
 }

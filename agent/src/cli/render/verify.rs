@@ -73,14 +73,17 @@ fn outcome(table: &TableReport) -> (String, Tint) {
         ),
         (ComparisonResult::Equal, None) => ("equal".to_owned(), Tint::Good),
         (ComparisonResult::Open, None) if table.cut_short => {
-            ("more rows may differ; ended there".to_owned(), Tint::Odd)
+            ("more rows may differ; stopped early".to_owned(), Tint::Odd)
         }
         (ComparisonResult::Open, None) => {
             let count = table.undecided.len();
-            (format!("{count} rows changed at every look"), Tint::Odd)
+            (
+                format!("{count} rows changed during every comparison"),
+                Tint::Odd,
+            )
         }
         (ComparisonResult::Different, None) if table.cut_short => (
-            format!("at least {differ} rows differ; ended there"),
+            format!("at least {differ} rows differ; stopped early"),
             Tint::Bad,
         ),
         (ComparisonResult::Different, None) => {

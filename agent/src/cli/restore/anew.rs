@@ -27,7 +27,7 @@ pub async fn anew(
         }));
     }
     restore.finish(&mut tell).await.map_err(|error| {
-        anyhow::anyhow!("{error:#}\nRepeat the command, with other arguments if need be, or give it up with --abandon")
+        anyhow::anyhow!("{error:#}\nRepeat the command, with other arguments if necessary, or undo it with --abandon")
     })?;
     print("done. Start it: systemctl restart pgaa-provision pgaa-agent\n")?;
     if role == Role::Founder {

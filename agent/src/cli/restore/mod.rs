@@ -129,7 +129,7 @@ fn become_owner(settings: &Settings, directory: Option<&Path>) -> Result<(), Com
     let ours = std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("PGAA_"));
     command.envs(ours).env(old_names::REPORTED, "1");
     Err(anyhow!(command.exec())
-        .context(format!("can't go on as {}", owner.name))
+        .context(format!("can't switch to the user {}", owner.name))
         .into())
 }
 
@@ -155,7 +155,7 @@ fn make_for(owner: &Owner, directory: &Path) -> anyhow::Result<()> {
     if !able && directory.parent().is_some_and(Path::exists) {
         std::fs::create_dir(directory)
             .and_then(|()| owner.take_over(directory))
-            .with_context(|| format!("{} can't be made", directory.display()))?;
+            .with_context(|| format!("{} can't be created", directory.display()))?;
     }
     Ok(())
 }
@@ -397,7 +397,8 @@ fn report(side: &RestoredInstance, compared: &[TableDifferences]) -> LostReport 
 
 fn confirm(report: &LostReport, changed: bool) -> Result<(), CommandFailure> {
     if !io::stdin().is_terminal() {
-        let text = "this is no terminal: add --yes to insert the rows without a question";
+        let text =
+            "standard input is not a terminal: add --yes to insert the rows without confirmation";
         return Err(CommandFailure::new(Exit::Usage, text));
     }
     let mut page = page();

@@ -14,7 +14,9 @@ pub fn read(text: &str, now: Timestamp, zone: &TimeZone) -> Result<i64, String> 
         None => moment(text, zone)?,
     };
     if time > now {
-        return Err(format!("{text:?} lies ahead; name a time that has passed"));
+        return Err(format!(
+            "{text:?} is in the future; give a time in the past"
+        ));
     }
     Ok(time.as_microsecond())
 }
@@ -22,14 +24,16 @@ pub fn read(text: &str, now: Timestamp, zone: &TimeZone) -> Result<i64, String> 
 fn ago(span: &str, now: Timestamp) -> Result<Timestamp, String> {
     let span = read_duration(span)?;
     let ms = i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
-    let too_long = |_| format!("{span:?} ago is before all times; name a shorter one");
+    let too_long = |_| format!("{span:?} ago is out of range; give a shorter interval");
     now.checked_sub(SignedDuration::from_millis(ms))
         .map_err(too_long)
 }
 
 fn moment(text: &str, zone: &TimeZone) -> Result<Timestamp, String> {
     let bad = || {
-        format!("{text:?} is no time; write 2026-11-21 20:10:00, 2026-11-21T20:10:00Z, or 20m ago")
+        format!(
+            "{text:?} is not a time; write 2026-11-21 20:10:00, 2026-11-21T20:10:00Z, or 20m ago"
+        )
     };
     if let Ok(time) = text.parse::<Timestamp>() {
         return Ok(time);
@@ -45,7 +49,9 @@ fn moment(text: &str, zone: &TimeZone) -> Result<Timestamp, String> {
     let civil: DateTime = text.parse().map_err(|_| bad())?;
     // An hour that the clocks show twice could mean either: the offset has to be said.
     let ambiguous = |_| {
-        format!("{text:?} is shown by the clocks twice or never; add the offset, as in {text}+01")
+        format!(
+            "{text:?} is ambiguous or doesn't exist in this time zone; add the offset, as in {text}+01"
+        )
     };
     let zoned = zone.to_ambiguous_zoned(civil).unambiguous();
     zoned.map(|zoned| zoned.timestamp()).map_err(ambiguous)

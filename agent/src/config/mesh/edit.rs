@@ -84,7 +84,7 @@ pub fn parse_assignment(assignment: &str) -> Result<Edit, String> {
     let is_list = key.map_or(name.ends_with("_libraries"), |it| it.kind == KeyKind::List);
     match typed.ends_with('+') {
         true if is_list => Ok(Edit::Append(name.clone(), list(&name, text)?)),
-        true => Err(format!("{name} is no list: use = instead of +=")),
+        true => Err(format!("{name} is not a list: use = instead of +=")),
         false if key.is_some_and(ConfigKey::names_file) => file_edit(&name, Path::new(text)),
         false => Ok(Edit::Set(name.clone(), toml(&value_of(&name, text)?))),
     }
@@ -105,7 +105,7 @@ pub fn assign(file: &mut DocumentMut, assignment: &str) -> Result<(), String> {
 /// A TOML array, or items with commas between them. An access rule or an option may contain commas itself.
 fn list(name: &str, text: &str) -> Result<Vec<String>, String> {
     if text.starts_with('[') {
-        return strings(text).ok_or(format!("{text} is no list like [\"a\", \"b\"]"));
+        return strings(text).ok_or(format!("{text} is not a list like [\"a\", \"b\"]"));
     }
     let is_single = ["postgres.access_rules", "backup.options"].contains(&name);
     let items = text.split(|c| c == ',' && !is_single).map(str::trim);
@@ -312,7 +312,7 @@ mod tests {
             ("work_mem", "NAME=VALUE"),
             ("bakup.keep_full=4", "did you mean backup.keep_full"),
             ("backup.keep_full=many", "a whole number"),
-            ("backup.keep_full+=1", "is no list"),
+            ("backup.keep_full+=1", "is not a list"),
             ("node.name=db9", "belongs to one node"),
             ("backup.key_file=hunter2", "path of a text file"),
         ] {

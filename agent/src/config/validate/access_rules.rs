@@ -131,7 +131,7 @@ fn address(text: &str) -> Result<(), String> {
     match is_name || is_network(text) {
         true => Ok(()),
         false => Err(format!(
-            "{text} is no network like 10.0.2.7/32, and no host's name"
+            "{text} is neither a network like 10.0.2.7/32 nor a host name"
         )),
     }
 }

@@ -108,7 +108,7 @@ impl Check<'_> {
             self.problem(
                 key,
                 format!(
-                    "{text:?} is no time with a zone: write \"2026-11-21T20:10:00Z\", or \"latest\""
+                    "{text:?} is not a time with a zone: write \"2026-11-21T20:10:00Z\", or \"latest\""
                 ),
             );
         } else if time.is_none() && (mesh.is_some() || is_drill) {
@@ -157,7 +157,7 @@ impl Check<'_> {
         if text.is_empty() {
             self.problem(key, format!("must be set for {kind}: {what}"));
         } else if text.chars().any(char::is_control) {
-            self.problem(key, format!("{text:?} can't be written to a file of lines"));
+            self.problem(key, format!("{text:?} must not contain control characters"));
         }
         text
     }
@@ -218,7 +218,7 @@ impl Check<'_> {
     fn repository_path(&mut self, repository: Option<&Repository>) -> PathBuf {
         if let Some(path) = self.path("backup.path") {
             if path.to_string_lossy().chars().any(char::is_control) {
-                self.problem("backup.path", "can't be written to a file of lines");
+                self.problem("backup.path", "must not contain control characters");
             }
             return path;
         }
@@ -239,8 +239,8 @@ impl Check<'_> {
             Ok(schedule) => Some(schedule),
             Err(error) => {
                 let text = format!(
-                    "{text:?} is no schedule: {error}; write minute, hour, day of the month, month, \
-                     day of the week, like \"0 1 * * 0\", or \"off\""
+                    "{text:?} is not a schedule: {error}; write minute, hour, day of the month, month, day of the \
+                     week, like \"0 1 * * 0\", or \"off\""
                 );
                 self.problem(key, text);
                 None

@@ -19,8 +19,7 @@ impl Check<'_> {
         let superuser = self.text("postgres.superuser").unwrap_or_default();
         let mesh_role = self.text("postgres.mesh_role").unwrap_or_default();
         if superuser == mesh_role {
-            let text = "must not be postgres.superuser: forgetting a node closes the mesh role's \
-                        sessions";
+            let text = "must not be postgres.superuser: removing a node terminates the mesh role's sessions";
             self.problem("postgres.mesh_role", text);
         }
         for schema in self.list("postgres.excluded_schemas") {
@@ -55,7 +54,7 @@ impl Check<'_> {
         let networks = self.list("postgres.clients");
         for network in networks.iter().filter(|network| !is_network(network)) {
             let text =
-                format!("{network:?} is no network; write \"10.0.1.0/24\" or \"10.0.1.7/32\"");
+                format!("{network:?} is not a network; write \"10.0.1.0/24\" or \"10.0.1.7/32\"");
             self.problem("postgres.clients", text);
         }
         networks

@@ -136,7 +136,7 @@ fn ensure_server(node: &AgentState) -> anyhow::Result<()> {
 
 async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutcome> {
     if node.cluster.life().copied && speaks(&act) {
-        bail!("this machine is a copy of a member and can't speak for it: pgaa-agent status");
+        bail!("this machine is a copy of a member and can't act as that member: pgaa-agent status");
     }
     if !needs_no_server(&act) {
         ensure_server(node)?;
@@ -297,7 +297,7 @@ fn full_names(names: &[String], known: &[SequenceFix]) -> anyhow::Result<Vec<Str
                 bail!("{name} can be {one} or {other}: write it with its schema")
             }
             (None, _) => bail!(
-                "no primary key takes its values from a sequence {name}; which ones do: pgaa-agent sequences list"
+                "no primary key takes its values from a sequence {name}; see pgaa-agent sequences list"
             ),
         }
     };
@@ -375,7 +375,7 @@ async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutc
         Stage::Ready | Stage::Leaving => {}
         Stage::Left => return Ok(ActOutcome::done("this node has left already")),
         Stage::Single | Stage::Founding | Stage::Joining(_) => {
-            bail!("this node is no member yet: stop its agent instead")
+            bail!("this node is not a member yet: stop its agent instead")
         }
         Stage::Resyncing => {
             bail!("this node is resynchronising: wait with pgaa-agent wait --for=ready")
@@ -400,9 +400,8 @@ async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutc
     let lacking = lacking(node);
     if !force && !lacking.is_empty() {
         bail!(
-            "{} changes of this node, and would lack them for good: see pgaa-agent status there. To \
-             go all the same: pgaa-agent node leave --force, and then, on another node, \
-             pgaa-agent verify --repair",
+            "{} changes of this node, and would lack them for good: see pgaa-agent status there. To leave anyway: \
+             pgaa-agent node leave --force, and then, on another node, pgaa-agent verify --repair",
             match lacking.as_slice() {
                 [one] => format!("{one} lacks"),
                 several => format!("{} lack", several.join(" and ")),
@@ -495,7 +494,7 @@ fn promise_release(node: &DaemonContext, candidate: NodeId) -> anyhow::Result<Ac
     let text = match released {
         Released::Promise => format!("the vote for {candidate} is withdrawn"),
         Released::Decree => format!(
-            "the founding by {candidate} is void here; repeat this on every founding member, \
+            "this node has discarded the cluster that {candidate} formed; repeat this on every founding member, \
              then: systemctl restart pgaa-agent"
         ),
     };

@@ -50,7 +50,7 @@ impl MeshHost for MeshService {
             (roster.tombstones.contains_key(&from), known)
         })?;
         if self.0.cluster.life().copied {
-            let text = "this machine is a copy of the node that was meant, and stays apart";
+            let text = "this machine is a copy of the requested node, and is quarantined";
             return Err(Refusal::new("apart", text));
         }
         if is_removed {

@@ -131,8 +131,8 @@ fn acceptable(roster: &Roster, from: NodeId, hello: &Hello) -> Result<(), Refusa
     });
     if let Some(twin) = twin {
         let text = format!(
-            "its PostgreSQL has the system identifier of {} ({}): it is a copy of that data \
-             directory; give it a cluster of its own with initdb",
+            "its PostgreSQL has the system identifier of {} ({}): it is a copy of that data directory; create a new \
+             PostgreSQL cluster there with initdb",
             twin.name, twin.node
         );
         return Err(Refusal::new("clone", &text));

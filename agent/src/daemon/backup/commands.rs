@@ -40,7 +40,7 @@ pub fn owner(node: &BackupContext) -> anyhow::Result<ActOutcome> {
     let report = node
         .backups
         .report()
-        .context("it is not known yet; ask again")?;
+        .context("the owner is not known yet; try again")?;
     let document = serde_json::to_value(&report.owners)?;
     let lines = report.owners.iter().map(|owner| {
         let reach = if owner.reachable {
@@ -105,8 +105,8 @@ pub async fn move_to(node: &Arc<BackupContext>, wanted: &str) -> anyhow::Result<
     };
     let text = match timeout(MOVED_WITHIN, moved).await {
         Ok(()) => format!(
-            "{name} owns the backups now, and takes a full one; until it is complete the owner before it \
-             archives as well: pgaa-agent backup status"
+            "{name} owns the backups now, and takes a full backup; the previous owner keeps archiving until that is \
+             complete: pgaa-agent backup status"
         ),
         Err(_) => format!("{name} was asked to own the backups: pgaa-agent backup owner"),
     };
@@ -173,7 +173,7 @@ pub fn run_now(node: &Arc<BackupContext>, kind: BackupKind) -> anyhow::Result<Ac
     let own = report.owners.first();
     if own.is_none_or(|owner| owner.node != node.id()) {
         let owner = own.map_or("another node", |owner| owner.name.as_str());
-        bail!("{owner} owns the backups: ask there");
+        bail!("{owner} owns the backups: run the command there");
     }
     if let Some(running) = report.running {
         bail!(
@@ -184,7 +184,7 @@ pub fn run_now(node: &Arc<BackupContext>, kind: BackupKind) -> anyhow::Result<Ac
     node.backups.asked().backup = Some(kind);
     node.backups.wake();
     Ok(ActOutcome::done(format!(
-        "a {} backup begins: pgaa-agent backup status shows how it goes",
+        "a {} backup begins: pgaa-agent backup status shows the progress",
         kind.word()
     )))
 }

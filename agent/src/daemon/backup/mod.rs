@@ -87,7 +87,7 @@ pub async fn run(node: Arc<BackupContext>) {
 
 async fn keep(node: Arc<BackupContext>, tool: PgBackRest) {
     let held = node.store.backup().unwrap_or_else(|error| {
-        warn!("who owned the backups is not known any more: {error}");
+        warn!("the stored owner of the backups can't be read: {error}");
         BackupMemory::default()
     });
     let mut keeper = BackupKeeper {
@@ -301,7 +301,7 @@ impl BackupKeeper {
                 true
             }
             Err(error) => {
-                warn!("what becomes of the backups can't be stored: {error}");
+                warn!("the state of the backups can't be stored: {error}");
                 false
             }
         }
@@ -319,9 +319,9 @@ impl BackupKeeper {
                  backup",
                 roster.name_of(to)
             ),
-            ClaimVerdict::Resign => "this node is not to own the backups any more".to_owned(),
+            ClaimVerdict::Resign => "this node no longer owns the backups".to_owned(),
             ClaimVerdict::Relieved => {
-                "another node has taken a full backup: this one archives no more".to_owned()
+                "another node has taken a full backup: this node stops archiving".to_owned()
             }
         };
         self.node.event(EventKind::BackupOwner, text);

@@ -60,7 +60,9 @@ fn look(node: &BackupContext, file: &Path, seen: Option<SystemTime>) -> Option<S
     if changed != seen {
         match durable::read_json(file) {
             Ok(proofs) => node.backups.set_proofs(proofs),
-            Err(error) => warn!("what is known of proofs can't be read: {error}"),
+            Err(error) => {
+                warn!("the results of earlier backup verifications can't be read: {error}")
+            }
         }
     }
     changed
@@ -76,7 +78,7 @@ fn next(schedule: &Cron, after: Wall) -> Option<Wall> {
 
 async fn prove(node: &Arc<AgentState>) {
     let above = scratch_root(&node.settings);
-    let mut told = |text: &str| info!("proving the backups: {text}");
+    let mut told = |text: &str| info!("verifying the backups: {text}");
     match proof::prove(&node.settings, &above, &mut told).await {
         Ok(proof) => match proof.flaw() {
             None => {
@@ -89,7 +91,7 @@ async fn prove(node: &Arc<AgentState>) {
             }
             Some(flaw) => failed(node, &flaw),
         },
-        Err(error) if error.is::<proof::NothingLeft>() => info!("proving the backups: {error}"),
+        Err(error) if error.is::<proof::NothingLeft>() => info!("verifying the backups: {error}"),
         Err(error) => failed(node, &format!("{error:#}")),
     }
 }

@@ -78,10 +78,10 @@ impl BackupKeeper {
         let why = self.pace.archive_problem().map(str::to_owned);
         let why = why.or_else(|| self.unanswered(now));
         if archiving.let_go {
-            let why = why.unwrap_or_else(|| "it is tried again by itself".to_owned());
+            let why = why.unwrap_or_else(|| "the agent retries".to_owned());
             let text = format!(
-                "the repository takes no WAL, and more waited for it than may: what was changed since can't \
-                 be restored until it is back and a full backup is taken, by itself; {why}"
+                "the repository accepts no WAL, and the unarchived WAL exceeded its limit: later changes can't be \
+                 restored until the repository is back and the agent has taken a full backup; {why}"
             );
             return Some(critical(FindingCode::WalDiscarded, text));
         }
@@ -129,9 +129,8 @@ impl BackupKeeper {
             return None;
         }
         let otherwise = || match self.pace.takes_wal() {
-            true => {
-                "the repository takes WAL again, and the server tries within a minute".to_owned()
-            }
+            true => "the repository accepts WAL again, and the server retries within a minute"
+                .to_owned(),
             false => "see the server's log".to_owned(),
         };
         let why = self.pace.archive_problem().map(str::to_owned);
@@ -139,9 +138,11 @@ impl BackupKeeper {
             .or_else(|| self.unanswered(now))
             .unwrap_or_else(otherwise);
         let may = self.looked.as_ref().and_then(|looked| looked.bytes_max);
-        let may = may.map_or_else(String::new, |may| format!(", {} MB may", may >> 20));
+        let may = may.map_or_else(String::new, |may| {
+            format!(" (the limit is {} MB)", may >> 20)
+        });
         Some(format!(
-            "archiving {} since {} s, {} MB of WAL wait{may}: {why}",
+            "archiving {} for {} s, {} MB of WAL wait{may}: {why}",
             if facts.failing() { "fails" } else { "hangs" },
             age_ms / 1000,
             facts.waiting_bytes() >> 20
@@ -282,9 +283,8 @@ impl BackupKeeper {
         if of(&self.contents, own).is_some_and(|contents| !contents.backups.is_empty()) {
             return None;
         }
-        let text = "the repository holds none of the backups that were taken: see that backup.path is \
-                    right and that the repository is there, as it was; if it is lost for good, the \
-                    command makes a new one, from which what is changed from then on can be restored";
+        let text = "the repository holds none of the backups that were taken: check backup.path, and that the repository is \
+         intact. If it is lost for good, the command below creates a new one, which covers only later changes";
         Some(finding(
             Health::Critical,
             FindingCode::BackupLost,
@@ -324,7 +324,7 @@ impl BackupKeeper {
         let late = age > hand_over + VACANT_TOO_LONG;
         late.then(|| {
             let text =
-                "no node owns the backups: none that is ready and not excluded can".to_owned();
+                "no node owns the backups: every node is excluded, not ready, or unable to take them".to_owned();
             finding(
                 Health::Critical,
                 FindingCode::BackupNoOwner,
@@ -384,7 +384,7 @@ fn other_mesh(meshes: &Meshes, roster: &Roster) -> Option<Finding> {
 
 const SHOW: &str = "pgaa-agent backup status";
 const ANEW: &str = "pgaa-agent backup run full";
-const MOVE: &str = "pgaa-agent backup owner --move-to NAME, to have it at once";
+const MOVE: &str = "pgaa-agent backup owner --move-to NAME, to move the backups now";
 const CONFIGURATION: &str =
     "pgaa-agent backup status, and [backup] in pgaa-agent config show --origin";
 

@@ -84,10 +84,10 @@ pub(super) async fn expire(
         };
         match gone {
             Ok(()) if outlived => {
-                info!("{stanza} was removed: all in it is older than what is kept")
+                info!("{stanza} was removed: all its backups have expired")
             }
             Ok(()) => {}
-            Err(error) => warn!("what is too old in {stanza} can't be removed: {error}"),
+            Err(error) => warn!("the expired backups in {stanza} can't be removed: {error}"),
         }
     }
 }

@@ -21,7 +21,7 @@ pub(super) async fn run(node: &BackupContext) {
         if had_owner && held.standing.highest == 0 {
             held.standing.highest = 1;
             if let Err(error) = node.store.set_backup(&held) {
-                warn!("that this mesh has backups can't be stored: {error}");
+                warn!("the record that this mesh has backups can't be stored: {error}");
             }
         }
         let had_owner = held.standing.highest > 0;

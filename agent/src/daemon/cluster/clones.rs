@@ -47,7 +47,7 @@ pub async fn while_vouched(node: Arc<ClusterContext>, work: impl Future<Output =
 /// nobody to ask; founding finds copies among those by itself.
 pub async fn prove(node: Arc<ClusterContext>) {
     if node.cluster.life().copied {
-        warn!("this machine is a copy of another member and stays apart; see pgaa-agent status");
+        warn!("this machine is a copy of another member and is quarantined; see pgaa-agent status");
         std::future::pending::<()>().await;
     }
     let others = node.cluster.others();
@@ -71,7 +71,7 @@ async fn ask_until_vouched(node: &Arc<ClusterContext>, others: &[(NodeId, Socket
             false
         }
         Err(_) => {
-            info!("no member has vouched for this node in time: it goes on");
+            info!("no member confirmed this node's identity in time; it continues");
             true
         }
     }
@@ -129,7 +129,7 @@ pub fn quarantine(node: &ClusterContext, refusal: &Refusal) {
         life.copied = true;
     });
     if let Err(error) = kept {
-        warn!("that this machine is a copy could not be stored: {error}");
+        warn!("the record that this machine is a copy could not be stored: {error}");
     }
     node.event(EventKind::Copied, reason);
 }

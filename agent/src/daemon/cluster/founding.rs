@@ -204,7 +204,7 @@ async fn carry(node: Arc<ClusterContext>, ask: founding::FoundingQuestion) -> Re
         .note_pairing(answer.as_ref().err(), node.clocks.mono());
     let result = match answer {
         Ok((from, PairingAnswer::Founding(response))) => Ok((from, response)),
-        Ok((_, PairingAnswer::Enrolled(_))) => Err("it answered something else".to_owned()),
+        Ok((_, PairingAnswer::Enrolled(_))) => Err("it sent an unexpected answer".to_owned()),
         Err(error) => Err(error.to_string()),
     };
     (ask, result)
@@ -329,7 +329,7 @@ async fn enrol_with(
         PairingAnswer::Founding(founding::Response::PromiseHeld { reason, .. }) => {
             bail!("{reason}")
         }
-        PairingAnswer::Founding(_) => bail!("it answered something else"),
+        PairingAnswer::Founding(_) => bail!("it sent an unexpected answer"),
     }
 }
 

@@ -143,7 +143,7 @@ async fn once(
 fn rng_salt() -> anyhow::Result<[u8; SALT_BYTES]> {
     let mut salt = [0; SALT_BYTES];
     let filled = SystemRandom::new().fill(&mut salt);
-    filled.map_err(|_| anyhow::anyhow!("the system gives no random numbers"))?;
+    filled.map_err(|_| anyhow::anyhow!("the operating system provides no random numbers"))?;
     Ok(salt)
 }
 

@@ -158,7 +158,7 @@ fn install(
         .install(cluster, certificate_der.into(), trusted)?;
     node.trust.set_keyring(Some(keys.keyring));
     let text = format!(
-        "the cluster has new keys: the old ones are worthless here, and {}",
+        "the cluster has new keys: this node no longer accepts the old ones, and {}",
         fate_of_tokens(routine)
     );
     let severity = match routine {

@@ -51,7 +51,7 @@ pub(super) async fn change(
         let difference = roster.config.difference(&next).join("\n");
         if difference.is_empty() && is_newest(node, &roster).await {
             return Ok(ActOutcome::done(
-                "the mesh's settings are like that already",
+                "the mesh's settings already have these values",
             ));
         }
         check_everywhere(node, &roster, &next).await?;

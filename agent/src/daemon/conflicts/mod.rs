@@ -111,8 +111,8 @@ impl ConflictReader {
     }
 
     async fn report_recording(&self, records: bool) -> anyhow::Result<()> {
-        let why = "PostgreSQL has not loaded this version of the server module; until it has, a transaction \
-                   that can't be applied here stops its stream. All tables are compared afterwards";
+        let why = "PostgreSQL has not loaded this version of the server module; until it has, a transaction that can't be \
+         applied here stops replication from its node. All tables are compared afterwards";
         let off = (!records).then(|| why.to_owned());
         let before = self.node.conflicts.report().clone();
         if (before.reading, &before.off) == (records, &off) {

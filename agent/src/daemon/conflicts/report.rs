@@ -66,7 +66,7 @@ fn pair(
         membership::find(&roster, other)?,
     );
     if pair.0 == pair.1 {
-        bail!("a pair is two nodes; which there are: pgaa-agent node list");
+        bail!("a pair is two nodes; see pgaa-agent node list");
     }
     Ok(Some(pair))
 }

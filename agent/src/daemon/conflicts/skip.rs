@@ -56,8 +56,8 @@ pub async fn skip(
     node.conflicts
         .modify_stuck(|stuck| stuck.passed(failure.subscription, commit.lsn));
     let text = format!(
-        "transaction {} of {name} (commit {}) was skipped here as far as it fails; those rows are compared on all nodes \
-         instead; all that it has changed is in {}",
+        "transaction {} of {name} (commit {}) was skipped here for the rows that fail; those rows are compared on \
+         all nodes instead; all its changes are saved in {}",
         commit.xid,
         commit.lsn,
         path.display()

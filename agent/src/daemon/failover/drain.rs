@@ -111,7 +111,7 @@ pub async fn before_stop(node: &Arc<FailoverContext>) -> ActOutcome {
     until_restarted(node, drain(node, "PostgreSQL stops").await);
     let seconds = RESTART_MAX.as_secs();
     ActOutcome::done(format!(
-        "applications are told to use other nodes. If PostgreSQL isn't stopped within {seconds} s, they come back"
+        "applications are directed to other nodes. If PostgreSQL isn't stopped within {seconds} s, they come back"
     ))
 }
 

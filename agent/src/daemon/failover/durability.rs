@@ -55,7 +55,7 @@ pub async fn run(node: Arc<FailoverContext>) {
             Ok(()) if policy.copies < 2 => return std::future::pending().await,
             Ok(()) => keeper.rest().await,
             Err(error) => {
-                debug!("whom commits wait for is not known: {error:#}");
+                debug!("the synchronous standbys can't be determined: {error:#}");
                 sleep(REST).await;
             }
         }
@@ -425,6 +425,6 @@ async fn write(node: &Arc<AgentState>, standbys: &str) -> anyhow::Result<()> {
         names => durable::write(&file, names.as_bytes(), 0o600)?,
     }
     write_settings(node).await.inspect_err(|error| {
-        warn!("whom commits wait for can't be set: {error:#}");
+        warn!("the synchronous standbys can't be set: {error:#}");
     })
 }

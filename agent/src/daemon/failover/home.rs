@@ -77,8 +77,7 @@ impl HomeElection {
         let near: Vec<HomeCandidate> = here.map(|id| member(*id, |word| word.site)).collect();
         let site = decide(inputs.now, inputs.me, &near, &pace, &mut self.site);
         if mesh.claim > said.mesh {
-            let text =
-                "applications that write to one node at a time write to this one now (/home)";
+            let text = "this node is now the home (/home): applications that use a single writer write here";
             node.event(EventKind::HomeTaken, text);
         }
         let word = HomeAnnouncement {

@@ -36,7 +36,7 @@ pub(super) async fn shut(node: &Arc<JoinContext>) -> anyhow::Result<()> {
     let began = node.clocks.mono();
     while node.postgres.instance.end_application_sessions().await? > 0 {
         if node.clocks.mono().since(began) > GONE_WITHIN {
-            bail!("sessions of applications do not end; see pg_stat_activity");
+            bail!("application sessions have not ended; see pg_stat_activity");
         }
         sleep(LOOK).await;
     }
@@ -134,8 +134,8 @@ pub(super) async fn export(node: &JoinContext) -> anyhow::Result<()> {
     let free = disk.blocks_available().saturating_mul(disk.fragment_size());
     if free < needed {
         bail!(
-            "the export of this database to {} may take {needed} bytes, and {free} are free: \
-             nothing is emptied before it fits",
+            "the export of this database to {} may take {needed} bytes, and {free} are free: the node is not \
+             emptied until you free enough space",
             directory.display()
         );
     }
@@ -192,7 +192,7 @@ pub(super) async fn export_unsent(
 fn export_directory(node: &AgentState) -> anyhow::Result<PathBuf> {
     let directory = node.settings.paths.exports_dir();
     let made = std::fs::create_dir_all(&directory);
-    made.with_context(|| format!("{} can't be made", directory.display()))?;
+    made.with_context(|| format!("{} can't be created", directory.display()))?;
     Ok(directory)
 }
 

@@ -29,7 +29,7 @@ pub fn dsn(node: &AgentState, member: NodeId, address: SocketAddr) -> Result<Str
 pub fn server(node: &AgentState, member: NodeId) -> anyhow::Result<Source> {
     let known = |roster: &Roster| Some(roster.records.get(&member)?.endpoints.postgres);
     let address = node.cluster.with_roster(known).flatten();
-    let conninfo = dsn(node, member, address.context("that node is no member")?)?;
+    let conninfo = dsn(node, member, address.context("that node is not a member")?)?;
     Ok(Source::new(
         &node.settings,
         conninfo,

@@ -185,7 +185,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
                 .with_roster(|roster| roster.epoch(*provider))
                 .flatten();
             let provider =
-                pglogical_node_name(*provider, epoch.context("the provider is no member")?);
+                pglogical_node_name(*provider, epoch.context("the provider is not a member")?);
             done(
                 sql.replication
                     .create_subscription_disabled(subscription, &provider, dsn, Forward::Nothing)

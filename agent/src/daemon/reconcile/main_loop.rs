@@ -116,7 +116,7 @@ impl Reconciler {
         };
         let since = node.clocks.wall();
         let distrust = node.store.distrust().unwrap_or_else(|error| {
-            warn!("when clocks differed is not known any more: {error}");
+            warn!("the stored periods in which clocks differed can't be read: {error}");
             Distrust::default()
         });
         Reconciler {

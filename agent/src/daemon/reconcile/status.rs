@@ -287,7 +287,8 @@ fn refused_token(node: &DaemonContext) -> Option<Finding> {
         .token_refusal(node.clocks.mono())?;
     let (_, path) = node.for_cluster.trust.token_file.as_ref()?;
     let install = match path.starts_with(CREDENTIALS) {
-        true => "write it to /etc/pgaa/token here, and set cluster.token_file to that, because the credential wins otherwise".to_owned(),
+        true => "write it to /etc/pgaa/token here, and set cluster.token_file to that, because the systemd credential takes \
+         precedence otherwise".to_owned(),
         false => format!("write it to {} here", path.display()),
     };
     node.cluster.with_roster(|_| ()).is_none().then(|| Finding {
@@ -319,13 +320,13 @@ fn long_lived_token(node: &DaemonContext) -> Option<Finding> {
         severity: Health::Ok,
         code: FindingCode::TokenLongLived.into(),
         text: format!(
-            "join token {} lies in {}, and in the user-data that wrote it: whoever reads it can \
-             join the mesh for {days} days yet",
+            "join token {} is in {}, and in the user-data that wrote it: anyone who reads it can join the mesh for \
+             {days} more days",
             id.as_str(),
             path.display()
         ),
         command: format!(
-            "when no more machines come: pgaa-agent token revoke {}",
+            "when all machines have joined: pgaa-agent token revoke {}",
             id.as_str()
         ),
     })

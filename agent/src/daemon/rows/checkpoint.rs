@@ -105,7 +105,7 @@ impl<'a> Checkpointer<'a> {
         inner.checkpoint.took_ms = inner.before_ms + self.ran_ms();
         if let Err(error) = self.node.store.set_checkpoint(Some(&inner.checkpoint)) {
             let why = unreadable(&error);
-            warn!("how far a comparison has come is not kept: {why}");
+            warn!("the comparison's progress can't be saved: {why}");
         }
     }
 
@@ -155,13 +155,12 @@ impl<'a> Checkpointer<'a> {
         match (missing.is_empty(), *then == now) {
             (_, true) => None,
             (false, false) => Some(format!(
-                "this comparison is one with {}, who can't be compared now; go on when it can, or \
-                 begin one without: pgaa-agent verify",
+                "this comparison includes {}, which can't be compared now; resume it later, or start a new one: \
+                 pgaa-agent verify",
                 missing.join(", ")
             )),
             (true, false) => Some(
-                "there are other nodes now than when this comparison began; begin one with them: \
-                 pgaa-agent verify"
+                "the set of nodes has changed since this comparison started; start a new one: pgaa-agent verify"
                     .to_owned(),
             ),
         }
@@ -210,7 +209,7 @@ impl<'a> Checkpointer<'a> {
             && let Err(error) = self.node.store.set_checkpoint(None)
         {
             let why = unreadable(&error);
-            warn!("a comparison that has ended is still kept: {why}");
+            warn!("the saved progress of a finished comparison can't be removed: {why}");
         }
         inner.open
     }
@@ -301,7 +300,7 @@ impl<'a> BackgroundComparison<'a> {
             .set_background_checkpoints(background_checkpoints)
         {
             let why = unreadable(&error);
-            warn!("how far whole tables were compared is not kept: {why}");
+            warn!("the progress of comparing whole tables can't be saved: {why}");
         }
     }
 }

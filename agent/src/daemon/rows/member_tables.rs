@@ -115,7 +115,7 @@ impl<'a> MemberTables<'a> {
             return Ok(());
         }
         Err(ComparisonFailure(format!(
-            "{table} has other columns, or another key, on {}; which: pgaa-agent status",
+            "{table} has other columns, or another key, on {}; see pgaa-agent status",
             self.participants.name(of)
         )))
     }

@@ -167,7 +167,7 @@ impl<'a> Participants<'a> {
     fn address(&self, of: NodeId) -> anyhow::Result<SocketAddr> {
         let found = self.members.iter().find(|member| member.node == of);
         let address = found.map(|member| member.address);
-        address.ok_or_else(|| anyhow::anyhow!("it is no member"))
+        address.ok_or_else(|| anyhow::anyhow!("it is not a member"))
     }
 
     fn failed(&self, of: NodeId, error: &anyhow::Error) -> ComparisonFailure {
@@ -178,8 +178,7 @@ impl<'a> Participants<'a> {
     pub fn unfit(&self, of: NodeId) -> ComparisonFailure {
         let name = self.name(of);
         ComparisonFailure(format!(
-            "{name} answered something else than was asked; do both run the same version? \
-             pgaa-agent node list"
+            "{name} sent an unexpected answer; do both run the same version? pgaa-agent node list"
         ))
     }
 

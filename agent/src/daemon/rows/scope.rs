@@ -38,8 +38,8 @@ pub fn choose(replicated: &[String], wanted: &[String]) -> Vec<Result<String, (S
                 Err((name.clone(), why.to_owned()))
             }
             (None, None, _) => {
-                let why = "is not replicated; which tables are, and why others are not: \
-                           pgaa-agent status";
+                let why =
+                    "is not replicated; pgaa-agent status shows which tables are not, and why";
                 Err((name.clone(), why.to_owned()))
             }
         }

@@ -11,8 +11,8 @@ pub async fn report(node: &RowsContext, last: &mut Option<i64>) -> Result<(), Sq
     let news = last.replace(newest).is_some();
     for (table, count) in tables.into_iter().filter(|(_, count)| news && *count > 0) {
         let text = format!(
-            "{count} rows of {table} were written during a schema change of another node, and didn't pass it unchanged: \
-             select * from pgaa.repairs"
+            "{count} rows of {table} were written during a schema change of another node, and had to be altered or \
+             removed to fit it: select * from pgaa.repairs"
         );
         node.event(EventKind::RowsSetAside, text);
     }
@@ -37,8 +37,8 @@ pub fn findings(node: &RowsContext) -> Vec<Finding> {
         severity: Health::Degraded,
         code: FindingCode::RowsSetAside.into(),
         text: format!(
-            "rows that were written here to {table} ({count}) don't fit a schema change that another \
-             node made meanwhile. They are in no table any more, but in pgaa.repairs of this node"
+            "rows that were written here to {table} ({count}) don't fit a schema change that another node made \
+             meanwhile. They were moved from the table to pgaa.repairs on this node"
         ),
         command: "select * from pgaa.repairs where rule ~ 'excludes it'; insert what you need, \
                   corrected, and delete it there"

@@ -337,7 +337,7 @@ async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_
         _ if name == LARGE_OBJECTS => {
             Some(format!("on the node that is right: {SEND_LARGE_OBJECTS}"))
         }
-        (Some(from), None) => Some(format!("{from} is no member that answers")),
+        (Some(from), None) => Some(format!("{from} is not a member that answers")),
         (None, _) if needs_choice => Some("choose the node that is right with --from".to_owned()),
         _ => (keyless && !left_out.is_empty()).then(|| left_out.join("; ")),
     };
@@ -365,7 +365,7 @@ async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_
         && report.finding() == ComparisonResult::Equal
         && let Err(failure) = super::keyless::announce(participants, name, false).await
     {
-        warn!("some members notice later that {name} is equal: {failure}");
+        warn!("some members learn only later that {name} is equal: {failure}");
     }
     kept.finish(&report);
     report

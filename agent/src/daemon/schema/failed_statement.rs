@@ -32,7 +32,7 @@ pub async fn start(node: &SchemaContext) -> Result<Option<String>> {
     let name = roster.name_of(author);
     anyhow::ensure!(
         roster.records.contains_key(&author),
-        "the statement that fails here is from {name}, which is no member any more: correct the cause"
+        "the statement that fails here is from {name}, which is no longer a member: correct the cause"
     );
     let server = provider(node, author)?;
     if let Some(collation) = node.postgres.ddl.missing_collation(&server).await? {

@@ -159,7 +159,7 @@ pub fn failure(node: &SchemaContext) -> Option<(NodeId, ApplyFailure)> {
         (Some(author), _) => (author, "a schema change can't run here"),
         (None, other) => (
             other?,
-            "the same schema changes in another order have left another schema",
+            "the same schema changes ran in a different order, and produced different schemas",
         ),
     };
     let failure = ApplyFailure {

@@ -39,7 +39,7 @@ pub(super) async fn run(node: &SchemaContext) {
             {
                 Ok(true) => {
                     let text = format!(
-                        "this node has used most of its values of the sequence {name}, and goes on with others"
+                        "this node has used most of its values of the sequence {name}, and continues with another range"
                     );
                     node.event(EventKind::SequenceRange, text);
                 }

@@ -33,7 +33,7 @@ pub fn allow_without(node: &SchemaContext, wanted: &str) -> anyhow::Result<ActOu
     }
     let now = node.clocks.mono();
     if node.cluster.reach(now).get(&target) == Some(&Reach::Up) {
-        bail!("{name} answers, so that nothing has to be allowed: pgaa-agent status");
+        bail!("{name} answers, so schema changes don't need this permission: pgaa-agent status");
     }
     node.schema.votes.allow_without(target, now.plus(ALLOWED));
     let text = format!(
@@ -82,7 +82,7 @@ pub fn findings(node: &SchemaContext) -> Vec<Finding> {
     let failed = indexes.problems.iter().map(|problem| {
         let text = super::indexes::in_words(problem);
         let help = format!(
-            "correct the rows that it names; the agent tries again by itself. Or copy this node from the author: \
+            "correct the rows that the error names; the agent retries. Or copy this node from the author: \
              pgaa-agent node reinit {}",
             node.settings.node.name.as_str()
         );
@@ -132,7 +132,7 @@ pub fn findings(node: &SchemaContext) -> Vec<Finding> {
             false => format!(" by {}", users.join(", ")),
         };
         let text = format!(
-            "the schema has been changed on {}{by} for {} s, and no other node can change it",
+            "the schema is being changed on {}{by}, for {} s so far, and no other node can change it",
             roster.name_of(holder),
             time.as_secs()
         );

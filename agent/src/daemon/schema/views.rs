@@ -45,9 +45,7 @@ pub(super) fn findings(node: &SchemaContext) -> Vec<Finding> {
         severity: Health::Degraded,
         code: FindingCode::RefreshFailed.into(),
         text: in_words(view, why),
-        command:
-            "correct what the message names, or drop the view; the agent tries again by itself"
-                .to_owned(),
+        command: "correct the cause, or drop the view; the agent retries".to_owned(),
     };
     node.schema.stale_views().iter().map(finding).collect()
 }

@@ -64,7 +64,7 @@ pub(super) fn join_token(
     match adopted {
         Ok(token) => Ok(Some(token)),
         Err(error) if member => {
-            warn!("{error:#}; this node is a member already and goes on without");
+            warn!("{error:#}; this node is a member already and continues without a join token");
             Ok(None)
         }
         Err(error) => Err(Misconfigured(error.context("the join token can't be used")).into()),

@@ -45,8 +45,8 @@ pub enum PairingError {
     Myself(SocketAddr),
     /// Another machine has this node's UUID.
     #[error(
-        "{0} has the UUID of this node: one is a copy of the other. Run `pgaa-agent image prepare` \
-         on the copy, which gives it an identity of its own"
+        "{0} has the UUID of this node: one is a copy of the other. Run `pgaa-agent image prepare` on the copy, \
+         which gives it a new identity"
     )]
     Twin(SocketAddr),
     /// The other side says no.
@@ -59,8 +59,8 @@ pub enum PairingError {
     },
     /// The other side did not prove the token.
     #[error(
-        "{0} does not hold the join token this node has, or somebody sits between the two: \
-         compare the token files, and what is in the path"
+        "{0} does not hold the join token this node has, or something intercepts the connection: compare the token \
+         files, and check for a proxy between the two"
     )]
     Unproven(SocketAddr),
     /// The connection ended early.

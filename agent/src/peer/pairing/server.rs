@@ -198,8 +198,8 @@ impl Pairing {
             return Ok(());
         }
         let text = format!(
-            "{node} is a member with another key: this machine is not the one that has joined \
-             as that. Run `pgaa-agent image prepare` here, which gives it an identity of its own"
+            "{node} is a member with another key: another machine has joined with that identity. Run `pgaa-agent \
+             image prepare` here, which gives this machine a new identity"
         );
         Err(Refusal::new("other_key", &text))
     }
@@ -210,8 +210,8 @@ impl Pairing {
         } else {
             let node = self.credentials.node();
             let text = format!(
-                "another machine has the UUID of this node, {node}: one is a copy of the other. \
-                 Run `pgaa-agent image prepare` on the copy, which gives it an identity of its own"
+                "another machine has the UUID of this node, {node}: one is a copy of the other. Run `pgaa-agent \
+                 image prepare` on the copy, which gives it a new identity"
             );
             Refusal::new("twin", &text)
         }

@@ -12,7 +12,7 @@ use thiserror::Error;
 /// A value can't be part of a connection string.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 #[error(
-    "{keyword} can't be written into a connection string: it holds a zero byte, or isn't UTF-8"
+    "{keyword} can't be written into a connection string: it contains a zero byte, or isn't UTF-8"
 )]
 pub struct BadConninfo {
     /// The keyword.

@@ -173,7 +173,7 @@ impl Owner {
         match done.map_err(failed)? {
             Ok(Some(value)) => Ok(value),
             Ok(None) => Err(failed(io::Error::from(io::ErrorKind::PermissionDenied))),
-            Err(_) => Err(failed(io::Error::other("the work broke off"))),
+            Err(_) => Err(failed(io::Error::other("the work was interrupted"))),
         }
     }
 

@@ -80,12 +80,12 @@ pub enum ProvisionError {
         user: String,
     },
     /// PostgreSQL would refuse the key.
-    #[error("{} may be read by others, and PostgreSQL refuses such a key: chmod 0600 it", .0.display())]
+    #[error("{} is readable by other users, and PostgreSQL refuses such a key: chmod 0600 it", .0.display())]
     OpenKey(PathBuf),
     /// An earlier run broke off while the cluster was made.
     #[error(
-        "{} was left half made by a run that broke off: remove it if nothing in it is yours, or \
-         remove {} if it is a cluster to be kept",
+        "{} is incomplete, because an earlier run was interrupted: remove it if it has none of your data, or remove \
+         {} to keep it as a PostgreSQL cluster",
         data_dir.display(), intent.display()
     )]
     HalfMade {

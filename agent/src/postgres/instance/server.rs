@@ -40,7 +40,7 @@ pub enum ServerError {
     #[error("PostgreSQL's files can't be used")]
     Owner(#[from] OwnerError),
     /// systemd can't be asked.
-    #[error("the restart can't be asked for")]
+    #[error("the restart can't be requested")]
     Request(#[from] DurableError),
     /// A program failed.
     #[error("PostgreSQL's own program failed{}", log_words(log))]

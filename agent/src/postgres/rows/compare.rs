@@ -113,8 +113,8 @@ impl Rows {
             .await?;
         if i64::try_from(rows.len()).is_ok_and(|count| count > ROWS_MAX) {
             return Err(unexpected(format!(
-                "a small range of {table} has grown to more than {ROWS_MAX} rows meanwhile; \
-                 compare it again when less is written: pgaa-agent verify {table}"
+                "a small range of {table} has grown to more than {ROWS_MAX} rows meanwhile; compare it again when \
+                 there are fewer writes: pgaa-agent verify {table}"
             )));
         }
         self.pool.give_back(session);

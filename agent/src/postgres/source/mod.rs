@@ -59,7 +59,7 @@ pub enum SourceError {
         complaint: String,
     },
     /// One of them answered something that doesn't fit.
-    #[error("{who} answered {found:?}, which is not what was asked for")]
+    #[error("{who} answered {found:?}, which is unexpected")]
     Unexpected {
         /// Which.
         who: &'static str,

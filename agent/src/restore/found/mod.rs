@@ -177,7 +177,7 @@ impl MeshRestore {
                 in_words(self.request().source.target)
             ),
             RestoreStep::Strip => {
-                "take slots, origins, pglogical and the agent's schema out of it".to_owned()
+                "remove slots, origins, pglogical and the agent's schema from it".to_owned()
             }
             RestoreStep::SetIdentityAside => format!(
                 "set identity, certificates, CA, keyring and roster aside: {}",

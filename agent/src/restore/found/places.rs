@@ -82,8 +82,8 @@ impl Places {
         let above = self.data.parent().unwrap_or(Path::new("/"));
         if self.data.exists() && device(&self.data) != device(above) {
             bail!(
-                "{} is a file system of its own and can't be renamed: mount it one directory higher, \
-                 so that the old and the new database fit into it side by side",
+                "{} is a mount point and can't be renamed: mount it one directory higher, so that the old and the \
+                 new database fit into it side by side",
                 self.data.display()
             );
         }

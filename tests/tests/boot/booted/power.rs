@@ -80,7 +80,7 @@ fn stood_still(yard: &Yard, machine: &Machine, least_s: u64) -> Result<()> {
         let told: Vec<&str> = told.filter_map(|event| event["text"].as_str()).collect();
         let lengths = told
             .iter()
-            .filter_map(|text| text.split("still for ").nth(1)?.split(' ').next())
+            .filter_map(|text| text.split("stalled for ").nth(1)?.split(' ').next())
             .filter_map(|length| length.parse::<f64>().ok());
         ensure!(
             lengths.fold(0.0, f64::max) >= least_s as f64 - 1.0,

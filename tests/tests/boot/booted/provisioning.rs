@@ -79,7 +79,7 @@ fn goes_on_without_its_token(machine: &Machine) -> Result<()> {
     machine.shell("rm /etc/pgaa/token; systemctl restart pgaa-agent")?;
     let arguments = ["--no-pager", "--output=cat", "--boot", "--unit=pgaa-agent"];
     let said = machine.run("journalctl", &arguments)?;
-    let expected = "this node is a member already and goes on without";
+    let expected = "this node is a member already and continues without a join token";
     ensure!(said.contains(expected), "{said}");
     Ok(())
 }

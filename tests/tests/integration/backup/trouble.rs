@@ -136,8 +136,8 @@ impl Trouble {
     /// What status says of it.
     fn words(self) -> [&'static str; 2] {
         match self {
-            Trouble::ReadOnly => ["Read-only file system", "can be written to"],
-            Trouble::Full => ["No space left", "make room in the repository"],
+            Trouble::ReadOnly => ["Read-only file system", "that it is writable"],
+            Trouble::Full => ["No space left", "free space in the repository"],
             Trouble::OtherPhrase => ["archive", "backup.cipher_file"],
         }
     }
@@ -203,7 +203,7 @@ fn lost_for_good(scene: &Scene<'_>) -> Result<()> {
                 owner,
                 Health::Degraded,
                 "archive_failing",
-                &["the repository is there"],
+                &["the repository exists"],
             )?;
             let report = report(owner)?;
             ensure!(
@@ -253,7 +253,7 @@ fn away_for_long(scene: &Scene<'_>) -> Result<()> {
     fs::rename(&there, &away)?;
     let wanted = std::env::var("PGAA_TEST_AWAY_SECONDS");
     let away_for = seconds(wanted.map_or(Ok(AWAY_S), |text| text.parse())?);
-    let words = ["can't be restored", "the repository is there"];
+    let words = ["can't be restored", "the repository exists"];
     let most_mb = stays_bounded(scene.owner, away_for, &words)?;
     eprintln!("          {most_mb} MB of WAL lay there at most, {WAITING_MAX_MB} MB may wait");
     fs::rename(&away, &there)?;

@@ -148,7 +148,7 @@ fn bad_values_reach_no_node() -> Result<()> {
             ("application_name=x'\nfsync=off", "must be one line"),
             (
                 "postgres.access_rules=host all all 10.0.0.1 md5",
-                "is no network",
+                "is neither a network",
             ),
             ("slots.warn_percent=99", "would never be reached"),
             ("durability.sites=2", "set node.site"),

@@ -124,7 +124,7 @@ fn doctor_finds_what_status_does_not_and_its_remedies_work() -> Result<()> {
             line(
                 &checkup(a, &[])?,
                 "settings",
-                "those of b can't be compared",
+                "the settings of b can't be compared",
             )
             .map(drop)
         },

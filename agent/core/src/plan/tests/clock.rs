@@ -190,7 +190,7 @@ fn the_odd_one_is_named_with_what_its_source_says() {
         "{text}"
     );
     assert!(
-        text.contains("its own time source (chrony) calls it right within 6.0 ms"),
+        text.contains("its own time source (chrony) claims an accuracy of 6.0 ms"),
         "{text}"
     );
     assert_eq!(codes(&world), ["clock_odd"]);

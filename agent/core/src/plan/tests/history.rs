@@ -125,7 +125,7 @@ fn a_node_of_which_others_have_seen_more_sets_itself_apart() {
     assert_eq!(world.text(), "");
     assert!(history(&mut world, witness(1_000, epoch(1))));
     assert!(!history(&mut world, witness(900, epoch(1))), "no news");
-    let does = "do set this node apart: its database was rolled back: its WAL ends at 0/19000000, and \
+    let does = "do quarantine this node: its database was rolled back: its WAL ends at 0/19000000, and \
                 had reached 0/3E800000\n";
     assert_eq!(world.text(), does);
     let mut fresh = World::converged();
@@ -145,13 +145,13 @@ fn a_member_that_has_applied_more_than_there_is_proves_it() {
     position(&mut world, 400 * MB);
     assert_eq!(world.text(), "");
     position(&mut world, 400 * MB + 1);
-    assert!(world.text().starts_with("do set this node apart"));
+    assert!(world.text().starts_with("do quarantine this node"));
     let edge = world.record_mut(2).edges.get_mut(&node(1)).unwrap();
     edge.state = EdgeState::Disabled;
-    assert!(!world.text().contains("set this node apart"), "set aside");
+    assert!(!world.text().contains("quarantine this node"), "set aside");
     world.record_mut(2).edges.get_mut(&node(1)).unwrap().state = EdgeState::Down;
     world.life.stage = Stage::Founding;
-    assert!(!world.text().contains("set this node apart"));
+    assert!(!world.text().contains("quarantine this node"));
 }
 
 #[test]
@@ -160,12 +160,12 @@ fn a_node_remembers_where_its_own_wal_ended() {
     world.postgres_mut().wal = Lsn(400 * MB);
     let own = newer(&world, 1, 1_000);
     learn(&mut world, &own);
-    assert!(world.text().starts_with("do set this node apart"));
+    assert!(world.text().starts_with("do quarantine this node"));
     // It publishes what it shows now, before it acts.
     let lower = newer(&world, 1, 400);
     learn(&mut world, &lower);
     world.postgres_mut().wal = Lsn(5_000 * MB);
-    assert!(world.text().starts_with("do set this node apart"));
+    assert!(world.text().starts_with("do quarantine this node"));
 }
 
 #[test]
@@ -201,11 +201,11 @@ fn contents_that_were_given_up_set_nobody_apart() {
     };
     let roster = world.roster.as_mut().unwrap();
     assert!(roster.history.vouch(&witness));
-    assert!(world.text().contains("set this node apart"));
+    assert!(world.text().contains("quarantine this node"));
     world.life.stage = Stage::Joining(JoinPhase::Leasing);
     world.life.renew = true;
     let text = world.text();
-    assert!(!text.contains("set this node apart"), "{text}");
+    assert!(!text.contains("quarantine this node"), "{text}");
 }
 
 /// Its own file may have been put back with the database.

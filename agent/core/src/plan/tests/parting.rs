@@ -170,7 +170,11 @@ fn a_leaving_node_settles_what_it_knows_before_it_goes() {
     for early in [None, Some(Mono(NOW.0 - 1_001))] {
         world.observed.settled = early;
         assert_eq!(goes(&world), None, "{early:?}");
-        assert!(world.text().contains("wait for rows that may differ"));
+        assert!(
+            world
+                .text()
+                .contains("wait for the comparison of queued rows")
+        );
     }
     world.life.leave_by_force = true;
     assert_eq!(goes(&world), Some(true));

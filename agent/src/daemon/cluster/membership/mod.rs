@@ -101,7 +101,7 @@ fn last_words(node: &AgentState, lost: NodeId) -> Option<String> {
     let at = at.map_or_else(String::new, |at| {
         format!(", that is at least until {at} by its clock")
     });
-    let mut text = format!("this node has what {name} committed up to {own} of its WAL{at}");
+    let mut text = format!("this node has the commits of {name} up to WAL position {own}{at}");
     if last.by != node.id() {
         let most = roster.name_of(last.by);
         text += &format!(
@@ -159,7 +159,7 @@ pub async fn remove(
         .roster()
         .context("this node is in no cluster")?;
     if target == node.id() {
-        bail!("this is the node itself: pgaa-agent node leave");
+        bail!("that is this node; to remove it, run pgaa-agent node leave");
     }
     let name = roster.name_of(target);
     let mut wish = removal(&roster, target, false)?;
@@ -238,7 +238,7 @@ pub async fn rotate_keys(node: &Arc<ClusterContext>, how: Rotation<'_>) -> anyho
     };
     let mut keys = new_keys(node, &roster, None, ca)?;
     if Some(keys.ca) == node.credentials.authority() {
-        bail!("the cluster uses this CA already; have one with a new key made");
+        bail!("the cluster uses this CA already; create one with a new key");
     }
     keys.routine_after = node.credentials.authority().filter(|_| how.routine);
     let wish = MemberChange {
@@ -305,7 +305,7 @@ fn new_keys(
     let mut records = roster.records.values();
     if let Some(old) = records.find(|record| record.key.is_none()) {
         bail!(
-            "the agent of {} is too old to keep its place under new keys; upgrade it first",
+            "the agent of {} is too old for a key rotation; upgrade it first",
             old.name
         );
     }
@@ -333,9 +333,9 @@ fn member_names(node: &AgentState) -> String {
 
 fn expelled(node: &AgentState, name: &str) -> String {
     format!(
-        "{name} is removed, the other members have new keys, and all join tokens are revoked. Members: {}. \
-         Remove every one that you don't know in the same way. Change what {name} knew besides: passwords of \
-         roles, and the keys of the backups.{NEW_ROOT}",
+        "{name} is removed, the other members have new keys, and all join tokens are revoked. Members: {}. Remove \
+         every one that you don't know in the same way. Also change the other secrets that {name} knew: passwords \
+         of roles, and the keys of the backups.{NEW_ROOT}",
         member_names(node)
     )
 }

@@ -154,7 +154,7 @@ pub async fn step(
     let fenced = lease.admit(from, &ask, node.clocks.wall());
     fenced.map_err(|why| match why {
         Fenced::Lapsed => Refusal::new("fenced", "this lease has expired; start the join again"),
-        Fenced::Late => Refusal::new("late", "a newer step has overtaken this one"),
+        Fenced::Late => Refusal::new("late", "a newer step has superseded this one"),
     })?;
     let result = steps::carry_out(node, lease, from, ask.step).await;
     result.map_err(|error| refusal(&error))
@@ -191,7 +191,7 @@ pub async fn expire(node: Arc<JoinContext>) {
                 let text = format!("{} did not finish joining in time", joiner.short());
                 node.event(EventKind::LeaseExpired, text);
             }
-            Err(error) => warn!("a lease that ran out can't be put away: {error:#}"),
+            Err(error) => warn!("an expired join lease can't be cleaned up: {error:#}"),
         }
     }
 }

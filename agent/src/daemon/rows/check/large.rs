@@ -112,7 +112,7 @@ async fn repair_in_groups<'a>(
         let version = |(repair, _): &Pending<'_>| Some((repair.key.clone(), holder(repair)?.1));
         let versions = CheckAsk::Values(group.iter().filter_map(version).collect());
         let CheckAnswer::Values(found) = ask_holder(node, from, table, versions).await? else {
-            bail!("another answer than was asked for");
+            bail!("an unexpected answer");
         };
         let (mut repairs, mut outcomes) = (Vec::new(), Vec::new());
         for ((repair, outcome), content) in group.into_iter().zip(found) {
@@ -149,7 +149,7 @@ async fn ask_holder(
         .with_roster(|roster| Some(roster.records.get(&holder)?.endpoints.grpc));
     let address = address
         .flatten()
-        .context("the node that has them is no member")?;
+        .context("the node that has them is not a member")?;
     Ok(node.peers.check_rows(holder, address, table, ask).await?)
 }
 
@@ -221,7 +221,7 @@ async fn fetch(
 ) -> anyhow::Result<Option<RowValues>> {
     let ask = |ask| ask_holder(node, holder, table, ask);
     let CheckAnswer::Values(mut found) = ask(CheckAsk::Values(vec![version.clone()])).await? else {
-        bail!("another answer than was asked for");
+        bail!("an unexpected answer");
     };
     // By itself it may be small enough.
     match found.pop().flatten() {
@@ -236,7 +236,7 @@ async fn fetch(
         loop {
             let part = CheckAsk::Part(version.clone(), column.clone(), from);
             let CheckAnswer::Part(part) = ask(part).await? else {
-                bail!("another answer than was asked for");
+                bail!("an unexpected answer");
             };
             let Some(part) = part else {
                 return Ok(None);

@@ -462,8 +462,7 @@ async fn conclude(
         if !round.repaired.is_empty() {
             let count = round.repaired.len();
             let text = format!(
-                "{count} rows of {table} were not the same on all nodes and were made so: \
-                 select * from pgaa.repairs"
+                "{count} rows of {table} were not the same on all nodes and were repaired: select * from pgaa.repairs"
             );
             node.event(EventKind::RowsRepaired, text);
         }

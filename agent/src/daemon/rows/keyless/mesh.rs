@@ -43,7 +43,7 @@ impl<'a> MemberTable<'a> {
         ask: KeylessAsk,
     ) -> Result<KeylessAnswer, ComparisonFailure> {
         let of = self.participants.nodes().get(node).copied();
-        let of = of.ok_or_else(|| ComparisonFailure("a node is no member".to_owned()))?;
+        let of = of.ok_or_else(|| ComparisonFailure("a node is not a member".to_owned()))?;
         let CheckAnswer::Keyless(answer) = self
             .participants
             .check(of, self.name, CheckAsk::Keyless(ask))
@@ -60,7 +60,7 @@ impl<'a> MemberTable<'a> {
         let answer = self.ask(node, ask).await?;
         if *self.shape.get_or_init(|| answer.shape) != answer.shape {
             return Err(ComparisonFailure(format!(
-                "{} has other columns on some nodes; which: pgaa-agent status",
+                "{} has other columns on some nodes; see pgaa-agent status",
                 self.name
             )));
         }

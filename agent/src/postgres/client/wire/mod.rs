@@ -33,7 +33,7 @@ const CONNECT_S: u64 = 5;
 #[derive(Debug, Error)]
 pub enum WireError {
     /// The connection string lacks a word, or has one that can't be used here.
-    #[error("the connection string's {0} is of no use")]
+    #[error("the connection string's {0} is invalid")]
     Unfit(&'static str),
     /// A statement can't be sent.
     #[error("a statement or a setting holds a zero byte")]
@@ -135,8 +135,8 @@ impl Wire {
             match self.next().await? {
                 (MessageKind::Authentication, body) if message::is_let_in(&body) => {}
                 (MessageKind::Authentication, _) => {
-                    let text = "with a question for a password: its pg_hba.conf has no line for \
-                                this role by certificate";
+                    let text =
+                        "with a password request: its pg_hba.conf has no cert line for this role";
                     return Err(self.unexpected(text));
                 }
                 (MessageKind::Ready, _) => return Ok(()),

@@ -135,15 +135,11 @@ impl<'a> List<'a> {
     }
 
     fn replication(&mut self) {
-        self.exactly(
-            "wal_level",
-            "logical",
-            "the WAL has to hold what other nodes apply",
-        );
+        self.exactly("wal_level", "logical", "logical replication needs it");
         self.exactly(
             "track_commit_timestamp",
             "on",
-            "the last update wins by the time of its commit",
+            "last-update-wins compares commit timestamps",
         );
         self.with_element(
             "shared_preload_libraries",
@@ -214,12 +210,12 @@ impl<'a> List<'a> {
         self.exactly(
             "pglogical.conflict_resolution",
             "last_update_wins",
-            "holds while the server module isn't loaded; cluster.conflict_resolution is decided afterwards",
+            "applies while the server module isn't loaded; the agent applies cluster.conflict_resolution afterwards",
         );
         self.exactly(
             "pglogical.synchronous_commit",
             "off",
-            "apply is three times slower with it; a crash is caught up from the peers' slots",
+            "with it on, apply is three times slower; after a crash the peers' slots send the changes again",
         );
     }
 
@@ -241,8 +237,8 @@ impl<'a> List<'a> {
         self.exactly(
             "synchronous_commit",
             "remote_write",
-            "subscribers confirm it when they have applied a commit; what is on their disks (on) they tell \
-             half a second later",
+            "subscribers confirm a commit when they have applied it; with \"on\" they would confirm half a second \
+             later, after the flush",
         );
         if self.inputs.settings.policy.durability.strict {
             self.exactly(
@@ -255,7 +251,7 @@ impl<'a> List<'a> {
         self.exactly(
             "synchronous_standby_names",
             standbys,
-            "the nodes that commits wait for, as the agent sees them now",
+            "the nodes that commits currently wait for",
         );
     }
 
@@ -310,8 +306,7 @@ impl<'a> List<'a> {
                 Some(format!("{keep_mb}MB")),
                 // It follows the disk, and only a limit that is far off is worth a word.
                 Rule::AtLeast(i64::try_from(keep_mb / 2).unwrap_or(i64::MAX)),
-                "above what the agent lets slots hold back, for the time in which it doesn't run: \
-                 a slot gives way before the disk is full",
+                "protects the disk while the agent is stopped; it is above the agent's own limit for slots",
             );
         }
         // Below a minute, large transactions are cut off and sent again for ever.
@@ -359,7 +354,7 @@ impl<'a> List<'a> {
             self.exactly(
                 "archive_command",
                 LETS_GO,
-                "nothing is archived while another node does it",
+                "this node doesn't archive while another node owns the backups",
             );
             return;
         };
@@ -373,7 +368,7 @@ impl<'a> List<'a> {
             self.exactly(
                 "archive_timeout",
                 &timeout_s.to_string(),
-                "how old a change gets before its WAL is archived",
+                "the longest time before a change's WAL is archived",
             );
         }
     }
@@ -406,7 +401,7 @@ impl<'a> List<'a> {
         self.exactly(
             "ssl_ca_file",
             &tls.ca.to_string_lossy(),
-            "who signs the members' certificates",
+            "the CA that signs the members' certificates",
         );
     }
 
