@@ -82,7 +82,11 @@ const FILES: &[Sql] = files![
     "upkeep/invalid_indexes",
 ];
 
-/// These need the server module. Until the server has loaded this version of it, a database keeps what it has.
+/// Releases from this migration on have left a complete set of functions for schema changes.
+const CAPTURES_SINCE: u32 = 21;
+
+/// These need the server module, and refuse schema changes without it. Until the server has loaded this version of it,
+/// a database keeps the set that an earlier release has left.
 /// `end_change()` fires during the installation, so it is replaced before its old helpers are dropped.
 const MODULE_FILES: &[Sql] = files![
     "statement/module",
@@ -117,12 +121,14 @@ const MODULE_FILES: &[Sql] = files![
     "upkeep/own_objects",
 ];
 
-/// Installs the functions unless the database has exactly these. Must run in a transaction.
-pub(super) async fn install(session: &Session) -> Result<(), SqlError> {
+/// Installs the functions unless the database has exactly these. Must run in a transaction, which has
+/// found the database at this migration.
+pub(super) async fn install(session: &Session, found: u32) -> Result<(), SqlError> {
     let loaded = session
         .maybe(&sql!(shared "module_loaded"), &[&module::VERSION])
         .await?;
-    let files = [FILES, loaded.map_or(&[], |_| MODULE_FILES)].concat();
+    let keeps_earlier_set = loaded.is_none() && found >= CAPTURES_SINCE;
+    let files = [FILES, if keeps_earlier_set { &[] } else { MODULE_FILES }].concat();
     let mut source = Context::new(&SHA256);
     for file in &files {
         source.update(file.text.as_bytes());
@@ -172,20 +178,17 @@ mod tests {
 
     /// Otherwise a fix to it would reach no existing database.
     #[test]
-    fn every_function_of_a_migration_has_a_file_or_is_retired() {
+    fn every_function_of_a_migration_has_a_file() {
         let files: String = FILES
             .iter()
             .chain(MODULE_FILES)
             .map(|file| file.text)
             .collect();
-        let retired: Vec<_> = include_str!("functions/upgrade/retired.sql")
-            .split([' ', ',', '{', '}', '\n'])
-            .collect();
         for migration in super::super::MIGRATIONS {
             for rest in migration.script.text.split("CREATE FUNCTION pgaa.").skip(1) {
                 let name = rest.split('(').next().unwrap();
                 let has_file = files.contains(&format!("CREATE OR REPLACE FUNCTION pgaa.{name}("));
-                assert!(has_file || retired.contains(&name), "pgaa.{name}");
+                assert!(has_file, "pgaa.{name}");
             }
         }
     }

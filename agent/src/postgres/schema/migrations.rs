@@ -1,8 +1,7 @@
 //! The migrations of the schema `pgaa`: tables, triggers, and the removal of functions.
 //!
 //! Each runs once, followed by its check. What a released one leaves in a database never changes: `migrations/SHA256SUMS` freezes them.
-//! Migrations 7 to 21 keep the functions that capture schema changes without the server module: an upgraded server uses them
-//! until it is restarted. All others are in `functions`.
+//! A function that a trigger needs is created as a stub here. All definitions are in `functions`.
 
 use crate::postgres::client::session::Sql;
 

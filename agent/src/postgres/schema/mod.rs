@@ -45,7 +45,7 @@ pub(super) async fn upgrade(session: &Session) -> Result<(), SqlError> {
         session.rows(&sql!("migration_record"), values).await?;
     }
     crate::failpoint::reached("migrated").await;
-    functions::install(session).await
+    functions::install(session, found).await
 }
 
 /// Does this node wait until all members are upgraded?

@@ -39,18 +39,27 @@ fn a_table_with_a_primary_key_has_no_trigger_of_ours() -> Result<()> {
     })
 }
 
-/// `a` never had a library. `b` loses the module.
 #[test]
-fn nodes_without_the_module_replicate_and_say_so() -> Result<()> {
-    play_unstarted(2, |cluster| {
-        let all @ [a, b] = cluster.each()?;
+fn a_server_that_never_had_the_module_refuses_schema_changes() -> Result<()> {
+    play_unstarted(1, |cluster| {
+        let [a] = cluster.each()?;
         shipped_with(a.agent_program())
             .iter()
             .try_for_each(std::fs::remove_file)?;
-        for node in all {
-            node.configure_agent(&cluster.config(2))?;
-        }
-        cluster.boot(&all)?;
+        a.configure_agent(&cluster.config(1))?;
+        cluster.boot(&[a])?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        a.tells("module_missing", "server module")?;
+        a.refuses(TABLE, "server module")?;
+        ensure!(a.sql("select to_regclass('t')")?.is_empty());
+        Ok(())
+    })
+}
+
+#[test]
+fn a_node_that_loses_the_module_replicates_rows_and_says_so() -> Result<()> {
+    play(2, |cluster| {
+        let all @ [a, b] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema(TABLE)?;
         cluster.eventually(seconds(20), "b requires the module", |_| {
@@ -60,13 +69,11 @@ fn nodes_without_the_module_replicate_and_say_so() -> Result<()> {
         b.sql("alter system set shared_preload_libraries = pglogical")?;
         b.stop_postgres()?;
         b.start_postgres()?;
-        cluster.eventually(RECOVERY_MAX, "both report it", |_| {
-            all.iter()
-                .try_for_each(|node| node.tells("module_missing", "server module"))
-        })?;
+        cluster.eventually(RECOVERY_MAX, "b reports it", |_| b.tells("module_missing", "server module"))?;
         ensure!(b.application_sql("select").is_err());
         b.order(&["node", "allow-without-module"])?;
         cluster.await_assembly(RECOVERY_MAX)?;
+        b.refuses("alter table t add w int", "server module")?;
         a.application_sql("delete from t where id = 1")?;
         b.application_sql("update t set v = 3 where id = 2")?;
         await_rows(cluster, &all, &[("t", "(2,3)")])

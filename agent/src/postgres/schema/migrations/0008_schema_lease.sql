@@ -7,10 +7,6 @@
 CREATE SEQUENCE pgaa.state_name MINVALUE 0;
 SELECT pg_catalog.setval('pgaa.state_name',
            pg_catalog.uuid_hash_extended(pg_catalog.gen_random_uuid(), 0) & 9223372036854775807);
-CREATE FUNCTION pgaa.secret_setting(name text) RETURNS text LANGUAGE sql
-    RETURN 'pgaa.' || name || '_' || pg_catalog.to_hex(pg_catalog.pg_sequence_last_value('pgaa.state_name'));
-CREATE FUNCTION pgaa.remembered(name text) RETURNS text LANGUAGE sql
-    RETURN pg_catalog.current_setting(pgaa.secret_setting(name), true);
 
 -- Whoever changes the schema holds ROW EXCLUSIVE on it until the transaction ends, also when that is
 -- prepared; whoever waits for the lease holds ROW SHARE. Ordinary roles can't lock it themselves.
@@ -58,17 +54,6 @@ CREATE TABLE pgaa.schema_commit (
     known jsonb NOT NULL
 );
 
--- Apply workers that wait for a table would write to it when it has another name, although their rows may belong to the one
--- that has its name then. They begin again when this transaction has ended, and look for the name.
-CREATE FUNCTION pgaa.end_streams_waiting_for(tables oid[]) RETURNS void
-    LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $function$
-SELECT pg_catalog.pg_stat_clear_snapshot();
-SELECT pg_catalog.pg_terminate_backend(l.pid)
-  FROM pg_catalog.pg_locks AS l
-  JOIN pg_catalog.pg_stat_activity AS a ON a.pid = l.pid AND a.backend_type ~ '^pglogical apply'
- WHERE NOT l.granted AND l.locktype = 'relation' AND l.mode = 'RowExclusiveLock' AND l.relation = ANY (tables)
-$function$;
-
 CREATE FUNCTION pgaa.confirm_lease() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
 CREATE CONSTRAINT TRIGGER confirm_lease AFTER INSERT ON pgaa.schema_commit
-    DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pgaa.confirm_lease();
+    DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION pgaa.confirm_lease()

@@ -5,9 +5,6 @@
 -- catalogs hold; `base`, where the two were last equal. What differs between `here` and `base` was
 -- changed on this node, and is published. What differs between `mesh` and `base` was changed on
 -- another, and is applied. Where both have changed, this node publishes its own, which is newer.
---
--- These functions run in the transactions of any role, so they set what they depend on, and contain no
--- backslash, whose meaning depends on standard_conforming_strings.
 
 -- Replicated. Each row is written by its node alone, so that no two nodes ever write one row. `items` has
 -- for each item {"at": when it was changed, in microseconds, or 0; "is": its value, missing where there is
@@ -41,19 +38,6 @@ CREATE TABLE pgaa.role_arrived (name text COLLATE "C" NOT NULL);
 
 -- Never replicated: the agent's own roles, which each node keeps for itself.
 CREATE TABLE pgaa.role_kept (name text COLLATE "C" PRIMARY KEY);
-
--- The items that let a role change the schema. They change without the schema lease. `membership`: USAGE or MEMBER.
-CREATE FUNCTION pgaa.rights_of(role name, membership text) RETURNS text[] LANGUAGE plpgsql STABLE AS $function$
-BEGIN
-    IF (SELECT r.rolsuper FROM pg_catalog.pg_authid AS r WHERE r.rolname = role) THEN
-        RETURN '{superuser}';
-    END IF;
-    RETURN ARRAY(SELECT 'member of: ' || pg_catalog.pg_get_userbyid(m.roleid) FROM pg_catalog.pg_auth_members AS m
-                  WHERE pg_catalog.pg_has_role(role, m.roleid, membership) GROUP BY m.roleid)
-        || CASE WHEN pg_catalog.has_database_privilege(role, pg_catalog.current_database(), 'CREATE')
-                THEN ARRAY['on database: create'] END;
-END
-$function$;
 
 CREATE FUNCTION pgaa.role_arrives() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
 CREATE TRIGGER role_arrives BEFORE INSERT ON pgaa.role FOR EACH ROW EXECUTE FUNCTION pgaa.role_arrives();

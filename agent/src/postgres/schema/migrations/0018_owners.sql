@@ -10,10 +10,8 @@ CREATE TABLE pgaa.schema_owner (
     changed_by xid NOT NULL
 );
 
--- What has got another owner since it was created, and by which transaction. The entry of its tableoid in pg_attribute is
--- as old as a table. For functions, types and the like it is that of their schema in pg_depend, or newer. Nothing tells it of
--- schemas: these are noted when they are created. Nor of what belongs to a superuser now.
-CREATE FUNCTION pgaa.changed_owners() RETURNS TABLE (object oid, class oid, changed_by xid) LANGUAGE sql STABLE AS $function$
+-- What there was before needs no telling.
+INSERT INTO pgaa.schema_owner (object, class, changed_by)
 SELECT a.attrelid, o.classid, o.xmin
   FROM pg_catalog.pg_attribute AS a
   JOIN pg_catalog.pg_shdepend AS o
@@ -39,20 +37,4 @@ SELECT o.objid, o.classid, o.xmin
   FROM pg_catalog.pg_shdepend AS o
  WHERE o.classid = 'pg_catalog.pg_namespace'::regclass AND o.deptype = 'o'
    AND o.dbid = (SELECT d.oid FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database())
-$function$;
-
--- Notes that all nodes have the owners that these objects have here; NULL: that all have.
-CREATE FUNCTION pgaa.note_owners(objects oid[]) RETURNS void LANGUAGE plpgsql AS $function$
-BEGIN
-    DELETE FROM pgaa.schema_owner AS o WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_shdepend AS d
-                                                          WHERE d.classid = o.class AND d.objid = o.object AND d.deptype = 'o');
-    INSERT INTO pgaa.schema_owner AS o (object, class, changed_by)
-    SELECT c.object, c.class, c.changed_by FROM pgaa.changed_owners() AS c
-     WHERE objects IS NULL OR c.object = ANY (objects)
-        ON CONFLICT ON CONSTRAINT schema_owner_pkey DO UPDATE SET changed_by = excluded.changed_by
-     WHERE o.changed_by <> excluded.changed_by;
-END
-$function$;
-
--- What there was before needs no telling.
-SELECT pgaa.note_owners(NULL)
+    ON CONFLICT DO NOTHING
