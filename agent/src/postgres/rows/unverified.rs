@@ -53,12 +53,15 @@ impl Rows {
         Ok(())
     }
 
-    /// Removes a table that was found equal, unless it was queued again.
-    pub async fn clear_unverified(&self, table: &UnverifiedTable) -> Result<(), SqlError> {
-        self.pool
+    /// Removes a table that was found equal, unless it was queued again. Returns whether it was reported as different until now.
+    pub async fn clear_unverified(&self, table: &UnverifiedTable) -> Result<bool, SqlError> {
+        let sql = sql!("unverified_clear");
+        let rows = self
+            .pool
             .pooled(Purpose::Change)
-            .rows(&sql!("unverified_clear"), &[&table.name, &table.queued_at])
+            .rows(&sql, &[&table.name, &table.queued_at])
             .await?;
-        Ok(())
+        rows.first()
+            .map_or(Ok(false), |row| column(sql.name, row, 0))
     }
 }

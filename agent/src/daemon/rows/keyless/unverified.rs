@@ -117,7 +117,12 @@ async fn check(node: &Arc<RowsContext>, table: &UnverifiedTable) -> anyhow::Resu
             .map_err(|failure| anyhow!("{failure}"));
     }
     ensure!(!open, "its rows change too fast to be compared");
-    Ok(node.postgres.rows.clear_unverified(table).await?)
+    // The others may rest for long after a slow comparison, and report the table meanwhile.
+    if node.postgres.rows.clear_unverified(table).await? {
+        let told = announce(&participants, &table.name, false).await;
+        told.map_err(|failure| anyhow!("{failure}"))?;
+    }
+    Ok(())
 }
 
 /// Tells all members that a table differs, or that those which believe so should compare it again.
