@@ -9,7 +9,7 @@ use std::ffi::{c_char, c_int};
 use std::ptr::null_mut;
 
 /// How long a busy sender lets commits accumulate, microseconds.
-const PAUSE_US: i64 = 2000;
+const PAUSE_US: i64 = 5000;
 
 unsafe extern "C-unwind" {
     fn GetFlushRecPtr(timeline: *mut pg_sys::TimeLineID) -> XLogRecPtr;
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn only_a_high_rate_causes_a_pause() {
-        assert!(is_busy(1, 700) && is_busy(3, 2100));
-        assert!(!is_busy(0, 10) && !is_busy(1, 5000) && !is_busy(2, 2100));
+        assert!(is_busy(1, 2000) && is_busy(3, 5100));
+        assert!(!is_busy(0, 10) && !is_busy(1, 5000) && !is_busy(2, 5100));
     }
 }
