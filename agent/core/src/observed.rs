@@ -11,6 +11,7 @@ use crate::time::{Mono, Wall};
 use crate::unreplicated::Unreplicated;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Something that was looked at, or could not be.
@@ -155,7 +156,7 @@ pub struct PostgresFacts {
     /// Newest heartbeat of each node that has arrived here (our own among them).
     pub heartbeats: BTreeMap<NodeId, HeartbeatFacts>,
     /// User tables of the database.
-    pub tables: Vec<TableFacts>,
+    pub tables: Arc<[TableFacts]>,
     /// What pglogical doesn't replicate.
     pub unreplicated: Vec<Unreplicated>,
     /// Triggers that fire for replicated rows as well.

@@ -9,6 +9,7 @@ use crate::roster::Roster;
 use crate::status::{Finding, FindingCode, Health, TableWaiting, TablesReport};
 use crate::unreplicated::named;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The tables of another member, by name: structure digest, and whether it has a primary key.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -16,7 +17,19 @@ pub struct Catalog {
     /// The digest its record carries when this catalogue holds.
     pub digest: u64,
     /// The tables.
-    pub tables: BTreeMap<String, (u64, bool)>,
+    pub tables: Arc<BTreeMap<String, (u64, bool)>>,
+}
+
+impl Catalog {
+    /// Has it exactly these tables? Unlike a lookup of each, this costs little with thousands of them.
+    fn equals(&self, local: &[TableFacts]) -> bool {
+        let local = local.iter().filter(|table| table.replicable);
+        let listed = self
+            .tables
+            .iter()
+            .map(|(name, (structure, _))| (name, *structure));
+        local.map(|table| (&table.name, table.structure)).eq(listed)
+    }
 }
 
 /// What is to be done about tables.
@@ -46,7 +59,9 @@ pub fn judge(
     };
     let behind = others.keys().filter(other_schema);
     verdict.report.other_schema = behind.map(|node| roster.name_of(*node)).collect();
-    let others = &settled(others, roster, changes);
+    let mut others = settled(others, roster, changes);
+    others.retain(|_, catalog| !catalog.known().is_some_and(|it| it.equals(local)));
+    let others = &others;
     for table in local {
         // Without this it is reported as unreplicated.
         if !table.replicable {
@@ -167,6 +182,9 @@ fn note_missing_here(
     roster: &Roster,
     report: &mut TablesReport,
 ) {
+    if others.is_empty() {
+        return;
+    }
     let here: BTreeSet<&String> = local.iter().map(|table| &table.name).collect();
     let mut elsewhere: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
     for (node, catalog) in others {
@@ -295,7 +313,10 @@ mod tests {
             .collect();
         BTreeMap::from([(
             NodeId(Uuid::from_u128(3)),
-            Fact::Known(Catalog { digest: 0, tables }),
+            Fact::Known(Catalog {
+                digest: 0,
+                tables: Arc::new(tables),
+            }),
         )])
     }
 

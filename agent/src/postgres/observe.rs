@@ -303,7 +303,7 @@ impl Observer {
         };
         let fingerprint = match unchanged {
             Some(fingerprint) => fingerprint,
-            None => fingerprint(session, true).await?,
+            None => session.patiently(fingerprint(session, true)).await?,
         };
         Ok(CommittedFacts {
             version,
@@ -417,9 +417,11 @@ impl Observer {
         }
         let begun = clocks.mono();
         let (excluded, in_mesh) = (&self.pool.excluded_schemas, facts.local_node.is_some());
-        let structure = tables::read(session, excluded, prepared, migrated, in_mesh).await?;
+        // With thousands of tables a busy server is slow at this, but not down.
+        let read = tables::read(session, excluded, prepared, migrated, in_mesh);
+        let structure = session.patiently(read).await?;
         let access_wrong = match prepared {
-            true => self.ddl.wrong_access(session).await?,
+            true => session.patiently(self.ddl.wrong_access(session)).await?,
             false => Vec::new(),
         };
         let pause = (clocks.mono().since(begun) * REREAD_SHARE).clamp(REREAD_PAUSE, REREAD);
@@ -451,7 +453,11 @@ impl Observer {
         });
         let known = match known {
             Some(known) => known,
-            None => (now, changes, self.ddl.untrusted_code(session).await?),
+            None => (
+                now,
+                changes,
+                session.patiently(self.ddl.untrusted_code(session)).await?,
+            ),
         };
         let code = known.2.clone();
         watch.untrusted_code = Some(known);

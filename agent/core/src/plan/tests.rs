@@ -450,7 +450,8 @@ fn a_table_enters_the_set_when_all_have_it() {
         replicated: false,
         plain_sequences: Vec::new(),
         replicable: true,
-    }];
+    }]
+    .into();
     for n in [2, 3] {
         world
             .catalogs
@@ -461,7 +462,7 @@ fn a_table_enters_the_set_when_all_have_it() {
     for n in [2, 3] {
         let catalog = Catalog {
             digest: 1,
-            tables: tables.clone(),
+            tables: tables.clone().into(),
         };
         world.catalogs.insert(node(n), Fact::Known(catalog));
     }

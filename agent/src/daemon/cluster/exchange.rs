@@ -246,7 +246,7 @@ async fn fetch_tables(node: &AgentState, peer: NodeId, address: SocketAddr) {
                 peer,
                 Catalog {
                     digest: catalog.digest,
-                    tables,
+                    tables: tables.into(),
                 },
             );
         }

@@ -73,6 +73,8 @@ pub struct Reconciler {
     roles_carried: Option<Mono>,
     homes: HomeElection,
     idle: IdleTimer,
+    /// Of the last observation.
+    catalog: Catalog,
 }
 
 /// What one turn has looked at.
@@ -137,6 +139,7 @@ impl Reconciler {
             roles_carried: None,
             homes: HomeElection::default(),
             idle: IdleTimer::default(),
+            catalog: Catalog::default(),
         }
     }
 
@@ -298,7 +301,9 @@ impl Reconciler {
                 node.for_cluster.formation.wake();
             }
         }
-        let own = postgres.known().map(own_catalog).unwrap_or_default();
+        if postgres.known().map(|facts| facts.catalog) != Some(self.catalog.digest) {
+            self.catalog = postgres.known().map(own_catalog).unwrap_or_default();
+        }
         let catalogs = roster
             .as_ref()
             .map(|r| ready_digests(r, node.id()))
@@ -307,7 +312,7 @@ impl Reconciler {
             now,
             life,
             dsns: roster.as_ref().map(|r| dsns(node, r)).unwrap_or_default(),
-            catalogs: node.cluster.catalogs(&catalogs, &own),
+            catalogs: node.cluster.catalogs(&catalogs, &self.catalog),
             observed: Observed {
                 postgres,
                 links: node.for_health.health.links.lock().clone(),
@@ -489,9 +494,11 @@ fn own_catalog(facts: &PostgresFacts) -> Catalog {
     let tables = facts.tables.iter().filter(|table| table.replicable);
     Catalog {
         digest: facts.catalog,
-        tables: tables
-            .map(|t| (t.name.clone(), (t.structure, t.primary_key)))
-            .collect(),
+        tables: Arc::new(
+            tables
+                .map(|t| (t.name.clone(), (t.structure, t.primary_key)))
+                .collect(),
+        ),
     }
 }
 

@@ -183,7 +183,7 @@ fn rows_findings(node: &DaemonContext) -> Vec<Finding> {
         ));
     }
     let facts = node.server.last_facts();
-    let tables = facts.iter().flat_map(|facts| &facts.tables);
+    let tables = facts.iter().flat_map(|facts| facts.tables.iter());
     findings.extend(
         tables
             .filter(|table| view.differing.contains(&table.name))

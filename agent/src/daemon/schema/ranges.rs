@@ -112,7 +112,7 @@ fn ordinals(node: &AgentState) -> Vec<i32> {
 /// Sequences of which few values are left.
 fn ending(node: &AgentState) -> BTreeSet<String> {
     let facts = node.server.last_facts();
-    let tables = facts.iter().flat_map(|facts| &facts.tables);
+    let tables = facts.iter().flat_map(|facts| facts.tables.iter());
     let few = |one: &&SequenceFacts| one.left.is_some();
     let sequences = tables.flat_map(|table| &table.plain_sequences).filter(few);
     sequences.map(|one| one.name.clone()).collect()

@@ -153,6 +153,11 @@ impl Purpose {
         }
     }
 
+    /// As a value of the parameter.
+    pub(in crate::postgres) fn statement_timeout(self) -> String {
+        self.limits().statement_ms.to_string()
+    }
+
     /// The word `options` of its connection.
     pub(in crate::postgres) fn options(self) -> String {
         let Limits {

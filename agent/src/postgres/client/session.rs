@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::HashMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -230,6 +231,8 @@ pub struct ServerPlace {
 pub(in crate::postgres) struct Session {
     client: Client,
     purpose: Purpose,
+    /// Within [`Session::patiently`].
+    is_patient: AtomicBool,
     statements: Mutex<HashMap<&'static str, Statement>>,
     /// For whoever uses the session next.
     pub(in crate::postgres) cache: tokio::sync::Mutex<Option<Box<dyn Any + Send>>>,
@@ -293,6 +296,7 @@ impl Session {
         Ok(Session {
             client,
             purpose,
+            is_patient: AtomicBool::new(false),
             statements,
             cache: tokio::sync::Mutex::default(),
             driver: driver.abort_handle(),
@@ -316,12 +320,32 @@ impl Session {
         while alive.changed().await.is_ok() {}
     }
 
+    /// Gives the statements of `work` as much time as those of [`Purpose::Change`]. After an error the session must be dropped.
+    pub(in crate::postgres) async fn patiently<T>(
+        &self,
+        work: impl Future<Output = Result<T, SqlError>>,
+    ) -> Result<T, SqlError> {
+        let set = sql!("statement_timeout");
+        self.rows(&set, &[&Purpose::Change.statement_timeout()])
+            .await?;
+        self.is_patient.store(true, Ordering::Relaxed);
+        let result = work.await?;
+        self.is_patient.store(false, Ordering::Relaxed);
+        self.rows(&set, &[&self.purpose.statement_timeout()])
+            .await?;
+        Ok(result)
+    }
+
     async fn within<T>(
         &self,
         what: &'static str,
         work: impl Future<Output = Result<T, tokio_postgres::Error>>,
     ) -> Result<T, SqlError> {
-        let after = self.purpose.patience();
+        let purpose = match self.is_patient.load(Ordering::Relaxed) {
+            true => Purpose::Change,
+            false => self.purpose,
+        };
+        let after = purpose.patience();
         match tokio::time::timeout(after, work).await {
             Ok(done) => done.map_err(|source| SqlError::from_driver(what, after, source)),
             Err(_) => Err(SqlError::TimedOut { what, after }),

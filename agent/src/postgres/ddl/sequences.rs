@@ -139,7 +139,7 @@ impl Ddl {
         let sql = sql!("sequences_check");
         let row = self
             .pool
-            .pooled(Purpose::Change)
+            .pooled(Purpose::Long)
             .row(&sql, &[&last.senders])
             .await?;
         Ok(SequenceCheck {

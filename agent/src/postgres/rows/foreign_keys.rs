@@ -72,12 +72,13 @@ impl Rows {
 
     /// Does this table refer to others, or do others refer to it?
     pub async fn has_foreign_keys(&self, table: &str) -> Result<bool, SqlError> {
-        let rows = self
+        let sql = sql!("has_foreign_keys");
+        let row = self
             .pool
             .pooled(Purpose::Compare)
-            .rows(&sql!("foreign_keys" of columns), &[&vec![table], &true])
+            .row(&sql, &[&table])
             .await?;
-        Ok(!rows.is_empty())
+        column(sql.name, &row, 0)
     }
 
     /// The tables whose rows can be orphans.

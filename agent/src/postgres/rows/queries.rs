@@ -2,6 +2,7 @@
 
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::verify::Key;
+use std::collections::BTreeMap;
 
 /// What all of them do is in `sql/table_queries.sql`.
 #[derive(Clone)]
@@ -33,12 +34,12 @@ pub(in crate::postgres) struct Queries {
     pub(in crate::postgres) deferrable: bool,
 }
 
-/// The queries that a session has used last, with their table and its version (`sql/table_version.sql`). Writing
+/// The queries that a session has used, by table, each with the table's version (`sql/table_version.sql`). Writing
 /// them takes longer than comparing a batch of rows.
-struct LastQueries {
-    version: (String, String),
-    queries: Queries,
-}
+type KnownQueries = BTreeMap<String, (String, Queries)>;
+
+/// Of so many tables at most.
+const KNOWN_MAX: usize = 32;
 
 /// The name under which large objects are compared.
 pub const LARGE_OBJECTS: &str = "pg_catalog.pg_largeobject";
@@ -74,18 +75,27 @@ pub(in crate::postgres) async fn queries_if_any(
         .written(&sql!("table_version"), &[&table])
         .await?
         .pop();
-    let version = version.map(|version| (table.to_owned(), version));
     let mut cache = session.cache.lock().await;
-    let last = cache
-        .as_ref()
-        .and_then(|it| it.downcast_ref::<LastQueries>());
-    if let Some(last) = last.filter(|last| Some(&last.version) == version.as_ref()) {
-        return Ok(Some(last.queries.clone()));
+    let stored = cache
+        .take()
+        .and_then(|it| it.downcast::<KnownQueries>().ok());
+    let mut known = stored.unwrap_or_default();
+    let queries = match known
+        .remove(table)
+        .filter(|it| Some(&it.0) == version.as_ref())
+    {
+        Some((_, queries)) => Some(queries),
+        None => write_queries(session, table).await?,
+    };
+    if known.len() >= KNOWN_MAX {
+        known.clear();
     }
-    let queries = write_queries(session, table).await?;
-    *cache = version
-        .zip(queries.clone())
-        .map(|(version, queries)| Box::new(LastQueries { version, queries }) as _);
+    known.extend(
+        version
+            .zip(queries.clone())
+            .map(|entry| (table.to_owned(), entry)),
+    );
+    *cache = Some(known);
     Ok(queries)
 }
 

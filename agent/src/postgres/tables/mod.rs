@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// Everything the slow part of a look finds out about tables.
 #[derive(Default)]
 pub(in crate::postgres) struct Structure {
-    pub(in crate::postgres) tables: Vec<TableFacts>,
+    pub(in crate::postgres) tables: Arc<[TableFacts]>,
     pub(in crate::postgres) unreplicated: Vec<Unreplicated>,
     pub(in crate::postgres) replica_triggers: Vec<ReplicaTrigger>,
     pub(in crate::postgres) catalog: u64,
@@ -87,7 +87,7 @@ pub(in crate::postgres) async fn read(
         awaits_upgrade: migrated && schema::awaits_upgrade(session).await?,
         unreplicated: unreplicated(session, excluded, sent).await?,
         replica_triggers: replica_triggers(session, excluded).await?,
-        tables,
+        tables: tables.into(),
         has_rows,
     })
 }

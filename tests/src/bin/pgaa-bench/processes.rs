@@ -28,7 +28,8 @@ fn list(nodes: &[&Node]) -> Result<Vec<(&'static str, u32)>> {
     let mut found = Vec::new();
     for node in nodes {
         found.extend(node.agent_pid().map(|pid| ("agents", pid)));
-        for pid in descendants(cpu::postmaster(node)?)? {
+        let postmaster = cpu::postmaster(node)?;
+        for pid in descendants(postmaster)?.into_iter().chain([postmaster]) {
             let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             let kind = KINDS.iter().find(|(start, _)| title.starts_with(start));
             found.extend(kind.map(|(_, kind)| (*kind, pid)));

@@ -449,7 +449,7 @@ impl World {
 fn catalogs(me: NodeId, roster: &Roster) -> BTreeMap<NodeId, Fact<Catalog>> {
     let catalog = Catalog {
         digest: 1,
-        tables: BTreeMap::from([("public.t".to_owned(), (1, true))]),
+        tables: BTreeMap::from([("public.t".to_owned(), (1, true))]).into(),
     };
     let others = roster.records.values();
     others

@@ -58,7 +58,8 @@ impl World {
                 replicated: server.replicates,
                 plain_sequences: Vec::new(),
                 replicable: true,
-            }],
+            }]
+            .into(),
             catalog: 1,
             has_rows: !server.rows.is_empty(),
             gate_open: server.gate_open,

@@ -284,7 +284,7 @@ impl Agent {
     pub(super) fn catalogs(&self) -> BTreeMap<NodeId, Fact<Catalog>> {
         let catalog = Catalog {
             digest: 1,
-            tables: BTreeMap::from([("public.t".to_owned(), (1, true))]),
+            tables: BTreeMap::from([("public.t".to_owned(), (1, true))]).into(),
         };
         let records = self
             .roster

@@ -299,7 +299,8 @@ impl Servers {
                 replicated: server.replicates_table,
                 plain_sequences: Vec::new(),
                 replicable: true,
-            }],
+            }]
+            .into(),
             catalog: 1,
             has_rows: server.rows_written > 0 || !server.arrived.is_empty(),
             gate_open: server.gate_open,

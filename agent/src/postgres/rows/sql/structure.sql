@@ -13,6 +13,7 @@
 -- indexes of constraints, what pglogical and the agent add, how rows are stored. Of a
 -- sequence: where it starts and stands, which the agent sets on each node. Of a role: its password, of
 -- which only the kind is looked at: the same password has another hash wherever it was set. Reads only.
+-- The planner underestimates the lists below, and would join two of them in quadratic time. So they are joined only with catalogs.
 WITH spaces AS (
     SELECT n.oid, n.nspname, n.nspowner, n.nspacl, pg_catalog.quote_ident(n.nspname) AS name
       FROM pg_catalog.pg_namespace AS n
@@ -23,14 +24,13 @@ WITH spaces AS (
 ), members AS (
     SELECT e.classid, e.objid FROM pg_catalog.pg_depend AS e WHERE e.deptype = 'e'
 ), classes AS (
-    SELECT c.*, pg_catalog.format('%I.%I', s.nspname, c.relname) AS name,
+    SELECT c.*, s.nspname, pg_catalog.format('%I.%I', s.nspname, c.relname) AS name,
            pg_catalog.format('schema %s', s.name) AS space,
            CASE c.relkind WHEN 'v' THEN 'view' WHEN 'm' THEN 'view' WHEN 'S' THEN 'sequence'
-                          WHEN 'c' THEN 'type' WHEN 'i' THEN 'index' WHEN 'I' THEN 'index'
                           ELSE 'table' END AS kind
       FROM pg_catalog.pg_class AS c
       JOIN spaces AS s ON s.oid = c.relnamespace
-     WHERE c.relkind IN ('r', 'p', 'f', 'v', 'm', 'S', 'c', 'i', 'I')
+     WHERE c.relkind IN ('r', 'p', 'f', 'v', 'm', 'S')
        AND c.relpersistence <> 't'
        AND NOT EXISTS (SELECT FROM members AS e
                         WHERE e.classid = 'pg_catalog.pg_class'::regclass AND e.objid = c.oid)
@@ -43,7 +43,7 @@ WITH spaces AS (
     SELECT r.*, pg_catalog.format('table %s', r.name) AS piece
       FROM relations AS r WHERE r.relkind IN ('r', 'p', 'f')
 ), columns AS (
-    SELECT t.oid AS table_oid, a.attnum, a.attacl, t.relowner, t.piece AS within,
+    SELECT a.attacl, t.relowner, t.piece AS within,
            pg_catalog.format('%s.%I', t.name, a.attname) AS name,
            pg_catalog.concat_ws(' ', pg_catalog.format_type(a.atttypid, a.atttypmod),
                CASE WHEN a.attcollation <> y.typcollation
@@ -72,7 +72,13 @@ WITH spaces AS (
       LEFT JOIN pg_catalog.pg_depend AS p ON p.classid = 'pg_catalog.pg_class'::regclass
             AND p.objid = c.oid AND p.refclassid = 'pg_catalog.pg_class'::regclass
             AND p.refobjsubid > 0 AND p.deptype IN ('a', 'i')
-      LEFT JOIN columns AS k ON k.table_oid = p.refobjid AND k.attnum = p.refobjsubid
+      LEFT JOIN LATERAL (
+           SELECT CASE WHEN t.oid IN (SELECT one.oid FROM tables AS one)
+                       THEN pg_catalog.format('%I.%I.%I', n.nspname, t.relname, a.attname) END
+             FROM pg_catalog.pg_class AS t
+             JOIN pg_catalog.pg_namespace AS n ON n.oid = t.relnamespace
+             JOIN pg_catalog.pg_attribute AS a ON a.attrelid = t.oid AND a.attnum = p.refobjsubid
+            WHERE t.oid = p.refobjid OFFSET 0) AS k(name) ON true
      WHERE c.relkind = 'S' AND ($2::text[] IS NULL OR k.name IS NOT NULL)
 ), functions AS (
     SELECT f.*, pg_catalog.format('schema %s', s.name) AS space,
@@ -197,15 +203,15 @@ WITH spaces AS (
      UNION ALL
     SELECT 'column', k.name, k.described, k.within || k.inherited FROM columns AS k
      UNION ALL
-    SELECT 'index', i.name, pg_catalog.pg_get_indexdef(i.oid)
+    SELECT 'index', pg_catalog.format('%I.%I', r.nspname, i.relname), pg_catalog.pg_get_indexdef(i.oid)
                || CASE WHEN x.indisvalid THEN '' ELSE ' (not valid)' END,
            ARRAY[r.kind || ' ' || r.name]
       FROM relations AS r
       JOIN pg_catalog.pg_index AS x ON x.indrelid = r.oid
-      JOIN classes AS i ON i.oid = x.indexrelid
+      JOIN pg_catalog.pg_class AS i ON i.oid = x.indexrelid
      WHERE NOT i.relispartition
        AND NOT EXISTS (SELECT FROM pg_catalog.pg_constraint AS k
-                        WHERE k.conindid = i.oid AND k.contype IN ('p', 'u', 'x'))
+                        WHERE k.conrelid = r.oid AND k.conindid = i.oid AND k.contype IN ('p', 'u', 'x'))
      UNION ALL
     SELECT 'constraint', pg_catalog.format('%s.%I', t.name, k.conname),
            pg_catalog.pg_get_constraintdef(k.oid), ARRAY[t.piece]

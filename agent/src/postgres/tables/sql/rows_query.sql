@@ -8,7 +8,8 @@ SELECT 'SELECT ' || pg_catalog.string_agg(
                 ELSE pg_catalog.format('EXISTS (SELECT FROM ONLY %I.%I)', t.nspname, t.relname) END,
            ' OR ' ORDER BY t.place)
   FROM (SELECT s.*, pg_catalog.row_number() OVER (ORDER BY s.size DESC) AS place
-          FROM (SELECT n.nspname, c.relname, u.unreadable,
+          FROM (SELECT sized.* FROM (
+                SELECT n.nspname, c.relname, u.unreadable,
                        CASE WHEN u.unreadable THEN 1 ELSE pg_catalog.pg_relation_size(c.oid) END AS size
                   FROM pg_catalog.pg_class AS c
                   JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
@@ -17,7 +18,8 @@ SELECT 'SELECT ' || pg_catalog.string_agg(
                               OR EXISTS (SELECT FROM pg_catalog.pg_locks AS l
                                           WHERE l.relation = c.oid AND l.mode = 'AccessExclusiveLock'
                                             AND l.pid <> pg_catalog.pg_backend_pid()) OFFSET 0) AS u(unreadable)
-                 WHERE c.oid = ANY ($1)) AS s
-         WHERE s.size > 0) AS t
+                 WHERE c.oid = ANY ($1)) AS sized
+                 WHERE sized.size > 0
+                 LIMIT CASE WHEN $2::boolean THEN 1 END) AS s) AS t
  GROUP BY t.place / 50
  ORDER BY t.place / 50

@@ -5,8 +5,9 @@ CREATE OR REPLACE FUNCTION pgaa.set_of(relation oid) RETURNS name LANGUAGE plpgs
 BEGIN
     RETURN (SELECT s.set_name
               FROM pglogical.replication_set AS s
-              JOIN pglogical.replication_set_table AS t ON t.set_id = s.set_id AND t.set_reloid = relation
              WHERE s.set_name IN ('default', 'default_insert_only')
+               -- A join may read the whole index, whose first column is the set.
+               AND EXISTS (SELECT FROM pglogical.replication_set_table AS t WHERE t.set_id = s.set_id AND t.set_reloid = relation OFFSET 0)
              ORDER BY 1 LIMIT 1);
 END
 $function$;

@@ -16,12 +16,17 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.replace_trigger(relation oid, prefix name, called oid, enabled "char", replaced oid)
     RETURNS void LANGUAGE plpgsql AS 'BEGIN END';
 
--- The triggers of a table that are missing, disabled or no longer wanted. Only a module of an earlier release needs the first.
+-- Does the server run a module of an earlier release?
+CREATE OR REPLACE FUNCTION pgaa.needs_veto_trigger() RETURNS boolean LANGUAGE sql STABLE AS $function$
+SELECT coalesce(pg_catalog.current_setting('pgaa.module_version', true) IN ('1', '2', '3', '4'), false)
+$function$;
+
+-- The triggers of a table that are missing, disabled or no longer wanted.
 CREATE OR REPLACE FUNCTION pgaa.wrong_triggers(relation oid)
     RETURNS TABLE (prefix name, called oid, enabled "char", replaced oid) LANGUAGE plpgsql STABLE AS $function$
 DECLARE
     sends boolean := pgaa.set_of(relation) IS NOT DISTINCT FROM 'default_insert_only';
-    vetoes boolean := pg_catalog.current_setting('pgaa.module_version', true) IN ('1', '2', '3', '4');
+    vetoes boolean := pgaa.needs_veto_trigger();
 BEGIN
     IF sends THEN
         sends := (SELECT l.sends_row_changes FROM pgaa.local AS l) OR pgaa.replicates_in_full(relation);
@@ -57,8 +62,18 @@ SELECT c.oid
         OR c.oid = ANY ((SELECT pgaa.configuration_tables())::oid[]))
 $function$;
 
+-- An ordinary table needs no trigger, and is left out before the costly call.
 CREATE OR REPLACE FUNCTION pgaa.unprotected_tables() RETURNS SETOF oid LANGUAGE sql STABLE AS $function$
-SELECT t.relation FROM (SELECT pgaa.replicable_tables()) AS t(relation)
+SELECT t.relation
+  FROM (SELECT pgaa.replicable_tables()
+        EXCEPT
+        (SELECT m.set_reloid::oid
+           FROM pglogical.replication_set AS s JOIN pglogical.replication_set_table AS m ON m.set_id = s.set_id
+          WHERE s.set_name = 'default' AND NOT pgaa.needs_veto_trigger()
+         EXCEPT
+         SELECT g.tgrelid FROM pg_catalog.pg_trigger AS g
+          WHERE g.tgfoid IN ('pgaa.keep_newer_v1'::regproc, 'pgaa.send_row_change'::regproc))
+        OFFSET 0) AS t(relation)
  WHERE (SELECT pgaa.applies_row_changes()) AND EXISTS (SELECT FROM pgaa.wrong_triggers(t.relation))
 $function$;
 

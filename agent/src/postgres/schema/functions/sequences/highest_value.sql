@@ -19,6 +19,7 @@ BEGIN
       JOIN pg_catalog.pg_class AS c ON c.oid = h.oid AND c.relkind = 'r' AND c.relpersistence <> 't'
       JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
      WHERE p.classid = 'pg_catalog.pg_attrdef'::pg_catalog.regclass AND p.refobjid = sequence
+           AND p.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass
         OR p.classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND p.objid = sequence
            AND p.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND p.deptype IN ('a', 'i');
 END
