@@ -15,6 +15,9 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 # How long each fuzz target runs, seconds.
 FUZZ_SECONDS ?= 60
 
+# The essential scenarios upgrade from this commit alone.
+NEWEST_RELEASE := $(shell tail -n 1 tests/releases/commits)
+
 # The major version of PostgreSQL on this machine.
 MAJOR := $(shell agent/module/major)
 
@@ -100,7 +103,8 @@ lint:
 	agent/module/build --check
 
 # The scenarios start the agent's binary, which `build` makes.
-check-tests: build releases
+check-tests: build
+	@.ci/release $(NEWEST_RELEASE) >/dev/null
 	@echo "== tests, simulation with $(TEST_SEEDS) seeds, essential scenarios on real servers"
 	SEEDS=$(TEST_SEEDS) $(RUN_SHORT)
 	cargo test --workspace --doc
@@ -159,12 +163,11 @@ install-test: deb
 sim:
 	SEEDS=$(SIM_SEEDS) $(RUN_TESTS) -p pgaa-tests --test sim
 
-# As `build` builds it: what a package is optimised for takes three times as long, and shows
-# nothing here.
+# A debug build of the agent alone: the optimised one takes three times as long.
 demo:
 	@.ci/install-packages $(BUILD_PACKAGES) $(SERVER_PACKAGES)
 	@echo "Building the agent."
-	cargo build --workspace --bins
+	cargo build -p pgaa-agent
 	agent/module/build
 	$(TARGET)/debug/pgaa-agent demo
 

@@ -1,4 +1,5 @@
-# What has to pass before a change is taken: the same as `.ci/run`, side by side.
+# What has to pass before a change is taken: `make test`, the booted machines, licences and packaging.
+# `.ci/run` also runs a rotating part of the other scenarios, on PostgreSQL 15 and 17.
 name: CI
 
 on:
