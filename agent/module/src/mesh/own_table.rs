@@ -44,7 +44,14 @@ pub unsafe fn emit(name: &CStr, message: &[Option<Datum>]) {
         );
     };
     // SAFETY: the caller's promise. The table has so many columns, and no index.
-    unsafe { insert_and_delete(&table, form(&table, message.iter().copied()).tuple()) }
+    let write =
+        || unsafe { insert_and_delete(&table, form(&table, message.iter().copied()).tuple()) };
+    // The TOAST table needs a snapshot. None is active between two replicated rows, or just before a commit.
+    // SAFETY: reads the state of this process.
+    match unsafe { pg_sys::ActiveSnapshotSet() } {
+        true => write(),
+        false => pg::with_transaction_snapshot(write),
+    }
 }
 
 /// Frees the tuple.
