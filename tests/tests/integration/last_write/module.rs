@@ -69,7 +69,9 @@ fn a_node_that_loses_the_module_replicates_rows_and_says_so() -> Result<()> {
         b.sql("alter system set shared_preload_libraries = pglogical")?;
         b.stop_postgres()?;
         b.start_postgres()?;
-        cluster.eventually(RECOVERY_MAX, "b reports it", |_| b.tells("module_missing", "server module"))?;
+        cluster.eventually(RECOVERY_MAX, "b reports it", |_| {
+            b.tells("module_missing", "server module")
+        })?;
         ensure!(b.application_sql("select").is_err());
         b.order(&["node", "allow-without-module"])?;
         cluster.await_assembly(RECOVERY_MAX)?;

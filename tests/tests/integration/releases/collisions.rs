@@ -58,6 +58,10 @@ fn a_mesh_upgrades_under_a_colliding_load() -> Result<()> {
             a.sql("select count(*) > 0 from pgaa.incident")? == "t",
             "nothing has collided"
         );
+        ensure!(
+            a.status()?.flow.max_lag_s == 0,
+            "the upgrade has turned flow control on"
+        );
         a.order(&["verify"]).map(drop)
     })
 }

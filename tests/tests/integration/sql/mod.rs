@@ -3,6 +3,7 @@
 
 mod edges;
 mod formation;
+mod reference;
 mod servers;
 
 use anyhow::{Context, Result, bail};

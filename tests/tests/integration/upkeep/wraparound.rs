@@ -57,6 +57,11 @@ fn an_older_delete_does_not_remove_a_row_that_vacuum_has_frozen() -> Result<()> 
             a.application_sql("vacuum (freeze) note")?;
         }
         cluster.net.heal()?;
-        await_answer(cluster, &all, "select id, body from note order by id", "1|later\n3|later")
+        await_answer(
+            cluster,
+            &all,
+            "select id, body from note order by id",
+            "1|later 3|later",
+        )
     })
 }
