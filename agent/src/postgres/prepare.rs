@@ -41,9 +41,6 @@ impl Setup {
         session
             .execute_generated(&sql!("extension_ddl"), &[&"pglogical"])
             .await?;
-        session
-            .execute_generated(&sql!("extension_ddl"), &[&"pg_walinspect"])
-            .await?;
         session.begin().await?;
         schema::upgrade(&session).await?;
         self.ddl.correct_access(&session).await?;

@@ -206,7 +206,7 @@ impl MeshFacts<'_> {
         let own = match self.report.node.clock.verdict {
             ClockVerdict::Synchronized => "this clock is synchronized",
             ClockVerdict::Drifting | ClockVerdict::Unsynchronized => {
-                "this clock is not synchronized"
+                "this clock reports no synchronized time source"
             }
             ClockVerdict::Unknown => "this clock's time source is unknown",
         };

@@ -1,35 +1,37 @@
-//! From one stream through the source to direct streams from every member, at positions that are
-//! exact. Steps 2 to 4 of the protocol.
+//! Steps 2 to 4 of the join: from one stream through the source to direct streams from every member, at exact positions.
 
 use super::JoinFailure;
 use super::host::{Forward, Host, MemberStep, OtherMember, StepAnswer};
 use super::leases::HeldLeases;
-use crate::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name, subscription_name};
+use crate::ids::{Lsn, pglogical_node_name, subscription_name};
 use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-/// How long nothing of a member may arrive, while its agent answers, before the join starts over.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// The join starts over if no heartbeat of a member arrives for this long, although its agent answers.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The hand-over begins when a heartbeat of the source takes less.
 const BACKLOG_MAX: Duration = Duration::from_secs(5);
 
-/// How long a stream may be without a worker before it is helped.
-const REVIVE_EVERY: Duration = Duration::from_millis(1_000);
+/// Interval between attempts to start missing apply workers.
+const REVIVE_INTERVAL: Duration = Duration::from_millis(1_000);
 
-/// How often the source is made to flush what it applied, while it is waited for.
-const NUDGES: usize = 20;
+/// How often the source is asked to flush its WAL while this node waits for relayed heartbeats.
+const FLUSH_REQUESTS: usize = 20;
+const FLUSH_INTERVAL: Duration = Duration::from_millis(40);
 
-/// Between two such times.
-const NUDGE_EVERY: Duration = Duration::from_millis(40);
+/// Interval between polls for a heartbeat.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Between two looks while waiting.
-const LOOK: Duration = Duration::from_millis(10);
+/// Positions in the providers' WAL, by the name of this node's subscription.
+type Starts = BTreeMap<String, Lsn>;
 
-fn me<H: Host>(host: &H) -> Result<(NodeId, DataEpoch), JoinFailure> {
-    Ok((host.me(), host.epoch()?))
+/// The name of this node's subscription to a member.
+fn subscription_to<H: Host>(host: &H, member: &OtherMember) -> Result<String, JoinFailure> {
+    let me = (host.me(), host.epoch()?);
+    Ok(subscription_name(me, (member.node, member.epoch)))
 }
 
 /// Makes this node's subscriptions, disabled: no slot need be there for that.
@@ -38,9 +40,8 @@ pub(super) async fn subscribe<H: Host>(
     source: &OtherMember,
     members: &[OtherMember],
 ) -> Result<(), JoinFailure> {
-    let me = me(host)?;
     for member in members {
-        let name = subscription_name(me, (member.node, member.epoch));
+        let name = subscription_to(host, member)?;
         let forward = match member.node == source.node {
             true => Forward::All,
             false => Forward::Nothing,
@@ -58,12 +59,12 @@ pub(super) async fn catch_up<H: Host>(
     source: &OtherMember,
     start: Lsn,
 ) -> Result<(), JoinFailure> {
-    let name = subscription_name(me(host)?, (source.node, source.epoch));
+    let name = subscription_to(host, source)?;
     host.start(&name, start).await?;
     // The rest is applied while the schema can't change.
     loop {
         let began = host.now();
-        arrival(host, held, source, std::slice::from_ref(&name)).await?;
+        await_heartbeat(host, held, source, std::slice::from_ref(&name)).await?;
         if host.now().since(began) < BACKLOG_MAX {
             return Ok(());
         }
@@ -75,8 +76,8 @@ fn unexpected(member: &OtherMember) -> JoinFailure {
     JoinFailure(format!("{name} sent an unexpected answer"))
 }
 
-/// Has a member write a heartbeat and waits until it is here, by way of `streams`.
-async fn arrival<H: Host>(
+/// Has a member write a heartbeat and waits until it is here, through one of `streams`.
+async fn await_heartbeat<H: Host>(
     host: &H,
     held: &HeldLeases,
     member: &OtherMember,
@@ -95,22 +96,22 @@ async fn arrival<H: Host>(
         }
         if newest.copied() != last {
             (last, advanced) = (newest.copied(), host.now());
-        } else if host.now().since(advanced) > PATIENCE {
+        } else if host.now().since(advanced) > STALL_TIMEOUT {
             host.discard_copy()?;
             return Err(JoinFailure(format!(
                 "changes of {} do not arrive",
                 member.name
             )));
         }
-        if host.now().since(revived) > REVIVE_EVERY {
+        if host.now().since(revived) > REVIVE_INTERVAL {
             host.revive(streams).await?;
             revived = host.now();
         }
-        host.sleep(LOOK).await;
+        host.sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The hand-over itself.
+/// Replaces the stream through the source by a direct stream from each member.
 pub(super) async fn hand_over<H: Host>(
     host: &H,
     held: &HeldLeases,
@@ -118,57 +119,51 @@ pub(super) async fn hand_over<H: Host>(
     members: &[OtherMember],
 ) -> Result<(), JoinFailure> {
     let others: Vec<&OtherMember> = members.iter().filter(|m| m.node != source.node).collect();
-    try_join_all(others.iter().map(|m| prepare(host, held, m))).await?;
+    let slots = try_join_all(others.iter().map(|m| create_slot(host, held, m))).await?;
     host.reached("prepared").await;
-    let through = subscription_name(me(host)?, (source.node, source.epoch));
-    // From here on the source's WAL tells how far it has applied each member.
+    let through = subscription_to(host, source)?;
     let StepAnswer::Position(since) = held.step(host, source, MemberStep::InsertPosition).await?
     else {
         return Err(unexpected(source));
     };
-    // What the source applies of them later comes through it, and advances their origins.
+    // The source keeps relaying what it applies of absent members, and that advances their origins.
     let absent = super::absent(host)?;
-    let mut relayed = BTreeMap::new();
-    if !absent.is_empty() {
-        relayed = starts(
-            host,
-            held,
-            source,
-            &absent.iter().collect::<Vec<_>>(),
-            MemberStep::AppliedPositions,
-        )
-        .await?;
-    }
-    // Through the source: so it has passed the slot made above.
-    arrivals_through(host, held, source, &others, &through).await?;
+    let absent: Vec<&OtherMember> = absent.iter().collect();
+    let relayed = ask_source(host, held, source, &absent, MemberStep::AppliedPositions).await?;
+    // These heartbeats follow the slots in their members' WAL.
+    await_relayed_heartbeats(host, held, source, &others, &through).await?;
     // Relayed transactions advance their authors' origins. Only one of the source's own advances that of `through`.
-    arrival(host, held, source, std::slice::from_ref(&through)).await?;
+    await_heartbeat(host, held, source, std::slice::from_ref(&through)).await?;
     host.discard_copy()?;
     let until = host.stop(&through).await?;
     host.reached("stopped").await;
     for member in &others {
-        complete(host, held, source, member).await?;
+        ensure_no_gap(host, held, source, member).await?;
     }
-    let mut starts = starts(
-        host,
-        held,
-        source,
-        &others,
-        MemberStep::OriginPositions { since, until },
-    )
-    .await?;
+    let mut starts = match own_positions(host, &others, &slots).await? {
+        Some(starts) => starts,
+        None => {
+            let step = MemberStep::OriginPositions { since, until };
+            ask_source(host, held, source, &others, step).await?
+        }
+    };
     host.reached("placed").await;
     let streams: Vec<String> = starts.keys().cloned().chain([through.clone()]).collect();
     starts.extend(relayed.clone());
     host.hand_over(&through, &starts, &relayed.into_keys().collect())
         .await?;
-    try_join_all(members.iter().map(|m| arrival(host, held, m, &streams))).await?;
+    try_join_all(
+        members
+            .iter()
+            .map(|m| await_heartbeat(host, held, m, &streams)),
+    )
+    .await?;
     Ok(())
 }
 
-/// Waits for news of every other member by way of the source. What the source applies it flushes,
-/// and so forwards, 200 ms later at most, unless something else of its own is flushed before.
-async fn arrivals_through<H: Host>(
+/// Waits for a heartbeat of every other member through the source. The source relays a transaction when it has flushed
+/// it, which takes up to 200 ms unless a commit of its own does so earlier.
+async fn await_relayed_heartbeats<H: Host>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
@@ -177,25 +172,27 @@ async fn arrivals_through<H: Host>(
 ) -> Result<(), JoinFailure> {
     let stream = std::slice::from_ref(through);
     let all = pin!(try_join_all(
-        others.iter().map(|m| arrival(host, held, m, stream))
+        others
+            .iter()
+            .map(|m| await_heartbeat(host, held, m, stream))
     ));
-    let nudged = pin!(async {
-        for _ in 0..NUDGES {
-            host.sleep(NUDGE_EVERY).await;
-            // Whoever fails here fails at the next step as well, and there it is told.
+    let flushing = pin!(async {
+        for _ in 0..FLUSH_REQUESTS {
+            host.sleep(FLUSH_INTERVAL).await;
+            // If this fails, so does the next step, which reports it.
             let _ = held.step(host, source, MemberStep::Beat).await;
         }
         std::future::pending::<JoinFailure>().await
     });
-    match futures_util::future::select(all, nudged).await {
+    match futures_util::future::select(all, flushing).await {
         futures_util::future::Either::Left((arrived, _)) => arrived.map(drop),
         futures_util::future::Either::Right((failure, _)) => Err(failure),
     }
 }
 
-/// Has the source read from its first slot on a member up to now? If that was lost, or made anew,
-/// there may be a gap in what came through the source, and its record may not say so yet.
-async fn complete<H: Host>(
+/// Fails if the source has lost its original slot on a member. What it has relayed may then have a gap, which its record
+/// may not show yet.
+async fn ensure_no_gap<H: Host>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
@@ -220,49 +217,76 @@ async fn complete<H: Host>(
     }
 }
 
-/// A slot on a member.
-async fn prepare<H: Host>(
+/// Creates this node's slot on a member, and returns its position.
+async fn create_slot<H: Host>(
     host: &H,
     held: &HeldLeases,
     member: &OtherMember,
-) -> Result<(), JoinFailure> {
-    let subscription = subscription_name(me(host)?, (member.node, member.epoch));
+) -> Result<Lsn, JoinFailure> {
+    let subscription = subscription_to(host, member)?;
     let step = MemberStep::CreateSlot { subscription };
-    held.step(host, member, step).await.map(drop)
+    let StepAnswer::Position(position) = held.step(host, member, step).await? else {
+        return Err(unexpected(member));
+    };
+    Ok(position)
 }
 
-/// Where each member's direct stream begins: after the last commit that the source had applied
-/// when this node stopped to follow it.
-async fn starts<H: Host>(
+/// How far this node has applied each of these members. `None` unless all its origins have passed their `slots`: without a
+/// server module that relays, the source forwards transactions under its own origin.
+async fn own_positions<H: Host>(
+    host: &H,
+    members: &[&OtherMember],
+    slots: &[Lsn],
+) -> Result<Option<Starts>, JoinFailure> {
+    let origins = host.origins().await?;
+    let mut starts = Starts::new();
+    for (member, slot) in members.iter().zip(slots) {
+        let subscription = subscription_to(host, member)?;
+        match position_in(&origins, member, &subscription) {
+            Some(position) if position > *slot => starts.insert(subscription, position),
+            Some(_) | None => return Ok(None),
+        };
+    }
+    Ok(Some(starts))
+}
+
+/// How far the source has applied each of these members, by its answer to `step`.
+async fn ask_source<H: Host>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
-    others: &[&OtherMember],
+    members: &[&OtherMember],
     step: MemberStep,
-) -> Result<BTreeMap<String, Lsn>, JoinFailure> {
-    if others.is_empty() {
-        return Ok(BTreeMap::new());
+) -> Result<Starts, JoinFailure> {
+    let mut starts = Starts::new();
+    if members.is_empty() {
+        return Ok(starts);
     }
-    let StepAnswer::Origins(positions) = held.step(host, source, step).await? else {
+    let StepAnswer::Origins(origins) = held.step(host, source, step).await? else {
         return Err(unexpected(source));
     };
-    let me = me(host)?;
-    let mut starts = BTreeMap::new();
-    for member in others {
-        let theirs = (member.node, member.epoch);
-        let provider = pglogical_node_name(member.node, member.epoch);
-        let subscription = subscription_name((source.node, source.epoch), theirs);
-        let suffix = format!("_{provider}_{subscription}");
-        let found = positions
-            .iter()
-            .find(|(origin, _)| origin.ends_with(&suffix));
-        let Some((_, start)) = found else {
+    for member in members {
+        let subscription =
+            subscription_name((source.node, source.epoch), (member.node, member.epoch));
+        let Some(start) = position_in(&origins, member, &subscription) else {
             return Err(JoinFailure(format!(
                 "{} doesn't know how far it has applied the changes of {}",
                 source.name, member.name
             )));
         };
-        starts.insert(subscription_name(me, theirs), *start);
+        starts.insert(subscription_to(host, member)?, start);
     }
     Ok(starts)
+}
+
+/// The position of a subscription's origin. pglogical names an origin after the database, the provider and the subscription.
+fn position_in(
+    origins: &BTreeMap<String, Lsn>,
+    provider: &OtherMember,
+    subscription: &str,
+) -> Option<Lsn> {
+    let provider = pglogical_node_name(provider.node, provider.epoch);
+    let suffix = format!("_{provider}_{subscription}");
+    let found = origins.iter().find(|(origin, _)| origin.ends_with(&suffix));
+    found.map(|(_, position)| *position)
 }

@@ -129,7 +129,8 @@ pub enum MemberStep {
     Arrived,
     /// Tell the WAL insert position.
     InsertPosition,
-    /// For each origin, by slot name, the last commit applied at or before `until`.
+    /// For each origin, by slot name, the last commit applied at or before `until`. Only a joiner asks whose own origins
+    /// can't tell, or that is of release 0.2 or earlier.
     OriginPositions {
         /// Where the records that matter begin.
         since: Lsn,
@@ -362,6 +363,8 @@ pub trait Host: Sync {
     /// Disables a subscription, waits until its worker is gone, and returns how far it had come
     /// in its provider's WAL.
     fn stop(&self, name: &str) -> impl Future<Output = Done<Lsn>> + Send;
+    /// How far each of this node's replication origins is applied, by its name.
+    fn origins(&self) -> impl Future<Output = Done<BTreeMap<String, Lsn>>> + Send;
     /// In one transaction: every stream in `starts` goes on where it says, `through` forwards
     /// nothing any more but relays those in `relayed`, and all others are enabled. Then gets their workers going.
     fn hand_over(

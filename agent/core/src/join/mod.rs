@@ -1,10 +1,10 @@
 //! Joining a mesh that serves writes, without losing any of them.
 //!
-//! docs/design/join.md describes the protocol. It is written once, against [`Host`]: the
-//! agent plays it on real servers, the simulation in virtual time. This node acts on others only
-//! through their agents, under a lease that every member which is up has granted; until it has committed,
-//! everything it made elsewhere can be dropped again, so a failure before that starts over, or resumes the copy.
-//! A member that has lost what it needs next goes the same way, after `resync`.
+//! docs/design/join.md describes the protocol. It is written once, against [`Host`]: the agent runs it on real servers,
+//! the simulation in virtual time. The joiner reads the initial copy from its source's server. For all else it asks the
+//! members' agents, under a lease from every member that is up. Until it has committed, all that it has created on them
+//! can be dropped, so after a failure it starts over or resumes the copy.
+//! A member that has lost changes takes the same steps, after `resync`.
 
 mod hand_over;
 mod host;

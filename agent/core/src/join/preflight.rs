@@ -29,7 +29,7 @@ pub struct ServerFacts {
     pub senders_free: u32,
     /// Background workers that may still start.
     pub workers_free: u32,
-    /// Is pg_walinspect there, or can it be created?
+    /// Can pg_walinspect be created? Joiners of release 0.2 and earlier require that.
     pub wal_can_be_read: bool,
     /// The tables in the replication set "default".
     pub replicated: BTreeSet<String>,
@@ -316,12 +316,6 @@ fn copied_from(
                 "REINDEX DATABASE <database>, then ALTER DATABASE <database> REFRESH COLLATION \
                  VERSION, on {name}"
             ),
-        );
-    }
-    if !theirs.wal_can_be_read {
-        problem(
-            format!("{name} lacks the extension pg_walinspect"),
-            "install postgresql-contrib of PostgreSQL 15 or newer there",
         );
     }
     if let Some(places) = untrusted::summary(&theirs.untrusted_code) {

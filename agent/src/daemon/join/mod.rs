@@ -89,7 +89,6 @@ pub async fn run(node: Arc<JoinContext>) {
         }
         match node.cluster.life().stage {
             Stage::Founding | Stage::Joining(_) | Stage::Resyncing => {}
-            // What the plan wanted while this node joined does not count.
             Stage::Ready if node.join.take_resync_request() => {}
             Stage::Single | Stage::Ready | Stage::Leaving | Stage::Left => continue,
         }
@@ -105,6 +104,8 @@ pub async fn run(node: Arc<JoinContext>) {
         match ended {
             Ok(()) => {
                 last.clear();
+                // What the plan has asked for during the attempt is done.
+                node.join.take_resync_request();
                 node.join.set_failure(None);
                 node.join.set_problems(Vec::new());
             }
@@ -451,6 +452,15 @@ impl Host for Joiner<'_> {
         sql.replication.disable(&[name]).await.map_err(failed)?;
         sql.copier.wait_until_stopped(name).await.map_err(failed)?;
         sql.copier.origin_progress(name).await.map_err(failed)
+    }
+
+    async fn origins(&self) -> Done<BTreeMap<String, Lsn>> {
+        self.0
+            .postgres
+            .copier
+            .applied_origins()
+            .await
+            .map_err(failed)
     }
 
     async fn hand_over(

@@ -115,9 +115,13 @@ impl Copier {
         until: Lsn,
     ) -> Result<BTreeMap<String, Lsn>, SqlError> {
         let sql = sql!("origin_positions");
-        let rows = self
-            .pool
-            .pooled(Purpose::Long)
+        // The session is not used again, and its end rolls the extension back.
+        let session = self.pool.open(Purpose::Long).await?;
+        session.begin().await?;
+        session
+            .execute_generated(&sql!(shared "extension_ddl"), &[&"pg_walinspect"])
+            .await?;
+        let rows = session
             .rows(&sql, &[&PgLsn::from(since.0), &PgLsn::from(until.0)])
             .await?;
         let mut positions = BTreeMap::new();

@@ -30,7 +30,6 @@ fn damage_is_refused_and_tuning_is_not() -> Result<()> {
             "drop event trigger pgaa_schema_4",
             "alter event trigger pgaa_schema_1 disable",
             "drop extension pglogical cascade",
-            "drop extension pg_walinspect",
             "drop schema pglogical cascade",
             "alter schema pgaa rename to other",
             "drop index pgaa.suspects_lost",

@@ -352,6 +352,10 @@ impl Host for Joiner {
             .ok_or_else(|| JoinFailure::new("nothing has been applied yet"))
     }
 
+    async fn origins(&self) -> Done<BTreeMap<String, Lsn>> {
+        Ok(BTreeMap::new())
+    }
+
     async fn hand_over(
         &self,
         through: &str,

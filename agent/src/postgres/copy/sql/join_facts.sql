@@ -14,7 +14,7 @@ SELECT pg_catalog.current_setting('server_version_num')::int4,
                WHERE w.backend_type LIKE 'pglogical%'
                   OR w.backend_type IN ('parallel worker', 'logical replication launcher',
                                         'logical replication worker'))::int4,
-       EXISTS (SELECT FROM pg_catalog.pg_extension AS e WHERE e.extname = 'pg_walinspect'),
+       EXISTS (SELECT FROM pg_catalog.pg_available_extensions AS a WHERE a.name = 'pg_walinspect'),
        ARRAY(SELECT pg_catalog.format('%I.%I', n.nspname, c.relname)
                FROM pglogical.replication_set_table AS t
                JOIN pglogical.replication_set AS s ON s.set_id = t.set_id

@@ -15,7 +15,7 @@ BEGIN
         is_needed := EXISTS (SELECT FROM pg_catalog.pg_event_trigger AS t JOIN pg_catalog.pg_proc AS f ON f.oid = t.evtfoid
                               WHERE t.oid = object AND f.pronamespace = 'pgaa'::regnamespace);
     ELSIF class = 'pg_catalog.pg_extension'::regclass THEN
-        is_needed := EXISTS (SELECT FROM pg_catalog.pg_extension AS e WHERE e.oid = object AND e.extname IN ('pglogical', 'pg_walinspect'));
+        is_needed := EXISTS (SELECT FROM pg_catalog.pg_extension AS e WHERE e.oid = object AND e.extname = 'pglogical');
     ELSIF class = 'pg_catalog.pg_class'::regclass THEN
         SELECT CASE WHEN truncates THEN c.relname NOT IN ('conflict_history', 'repairs')
                     ELSE c.relkind <> 'i' OR c.relname::text IN (SELECT e.name FROM pgaa.expected_objects() AS e) END
