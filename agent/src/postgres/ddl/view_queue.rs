@@ -15,7 +15,6 @@ const YIELD_AFTER: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct DueRefresh {
     requests: Vec<Uuid>,
-    arrived_until: String,
 }
 
 impl Ddl {
@@ -26,7 +25,6 @@ impl Ddl {
         let due = |row| {
             Ok(DueRefresh {
                 requests: column(sql.name, row, 0)?,
-                arrived_until: column(sql.name, row, 1)?,
             })
         };
         rows.iter().map(due).collect()
@@ -38,7 +36,7 @@ impl Ddl {
         let session = self.pool.open(Purpose::Copy).await?;
         let (own, refresh) = (sql!("session_process"), sql!("view_refresh"));
         let process: i32 = column(own.name, &session.row(&own, &[]).await?, 0)?;
-        let values: Params<'_> = &[&due.requests, &due.arrived_until];
+        let values: Params<'_> = &[&due.requests];
         let mut work = pin!(session.rows(&refresh, values));
         loop {
             if let Ok(done) = tokio::time::timeout(YIELD_AFTER, &mut work).await {

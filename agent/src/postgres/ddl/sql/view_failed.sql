@@ -4,4 +4,4 @@ UPDATE pgaa.view_refresh AS r
    SET retry_at = pg_catalog.now() + (5 + 10 * $3::float8) * interval '1 s',
        problem = coalesce($2::text, CASE WHEN r.arrived_at < pg_catalog.now() - interval '1 min'
                                          THEN 'other sessions lock it, or need the tables that it reads' END)
- WHERE r.id = ANY ($1::uuid[]) AND r.state <> 'sent'
+ WHERE r.id = ANY ($1::uuid[]) AND r.state = 'queued'

@@ -1,2 +1,2 @@
--- Serves the requests $1 for one materialized view. $2 is the time from `views_due`.
-SELECT pgaa.refresh_view($1::uuid[], $2::text::timestamptz)
+-- Serves the requests $1 for one materialized view.
+SELECT pgaa.serve_refreshes($1::uuid[])

@@ -25,7 +25,7 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.prune_refreshes(arrived timestamptz) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-    -- A third node may have created or renamed the view.
+    -- A stream from an older server module is unordered, so the view may arrive after its request.
     UPDATE pgaa.view_refresh AS r SET relation = pg_catalog.to_regclass(r.name)
      WHERE r.relation IS NULL AND pg_catalog.to_regclass(r.name) IS NOT NULL;
     DELETE FROM pgaa.view_refresh AS r
@@ -35,6 +35,10 @@ BEGIN
      WHERE r.state = 'sent' AND r.id NOT IN (
            SELECT DISTINCT ON (s.relation) s.id FROM pgaa.view_refresh AS s
             WHERE s.state = 'sent' ORDER BY s.relation, s.requested_at DESC);
+    -- The state 'early' marks a request that was served. It outranks older ones that still arrive.
+    DELETE FROM pgaa.view_refresh AS r
+     WHERE r.state = 'early' AND r.requested_at < arrived
+       AND NOT EXISTS (SELECT FROM pgaa.view_refresh AS o WHERE o.relation = r.relation AND o.state = 'queued');
     -- An own request outranks older ones that still arrive. If the view has another name by then, it is sent again.
     WITH settled AS (
         DELETE FROM pgaa.view_refresh AS r
@@ -50,15 +54,14 @@ END
 $function$;
 
 -- One row for each view that is to be refreshed now, with all its requests. The order is that of the last requests, but
--- a view precedes those that read it. A request waits 5 s at most for the changes that its author may have had.
-CREATE OR REPLACE FUNCTION pgaa.due_refreshes() RETURNS TABLE (requests uuid[], arrived timestamptz)
+-- a view precedes those that read it. By causal order, all that a request's author had is here.
+CREATE OR REPLACE FUNCTION pgaa.due_views() RETURNS TABLE (requests uuid[])
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
     IF NOT EXISTS (SELECT FROM pgaa.view_refresh) THEN
         RETURN;
     END IF;
-    arrived := pgaa.arrived_until();
-    PERFORM pgaa.prune_refreshes(arrived);
+    PERFORM pgaa.prune_refreshes(pgaa.arrived_until());
     RETURN QUERY
     WITH due AS MATERIALIZED (
         SELECT r.relation, pg_catalog.array_agg(r.id) AS ids, pg_catalog.max(r.requested_at) AS last,
@@ -66,11 +69,10 @@ BEGIN
           FROM pgaa.view_refresh AS r
          WHERE r.relation IS NOT NULL
          GROUP BY r.relation
-        HAVING pg_catalog.bool_or(r.state <> 'sent' AND r.requested_at < arrived
-                                  OR r.state = 'queued' AND r.arrived_at < pg_catalog.now() - interval '5 s')
+        HAVING pg_catalog.bool_or(r.state = 'queued')
            AND pg_catalog.bool_and(r.retry_at IS NULL OR r.retry_at < pg_catalog.now())
     )
-    SELECT d.ids, arrived
+    SELECT d.ids
       FROM due AS d
      ORDER BY (SELECT pg_catalog.min(o.last) FROM due AS o WHERE d.relation = ANY (o.sources)),
               pg_catalog.cardinality(d.sources);
@@ -97,7 +99,7 @@ END
 $function$;
 
 -- Serves these requests for one view, unless it reads one whose refresh has failed. The latest request counts.
-CREATE OR REPLACE FUNCTION pgaa.refresh_view(requests uuid[], arrived timestamptz) RETURNS void
+CREATE OR REPLACE FUNCTION pgaa.serve_refreshes(requests uuid[]) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     latest pgaa.view_refresh;
@@ -129,8 +131,7 @@ BEGIN
             PERFORM pgaa.run_refresh(next, false);
         END;
     END LOOP;
-    DELETE FROM pgaa.view_refresh AS r
-     WHERE r.id = ANY (requests) AND r.state <> 'sent' AND (r.id <> latest.id OR r.requested_at < arrived);
+    DELETE FROM pgaa.view_refresh AS r WHERE r.id = ANY (requests) AND r.state <> 'sent' AND r.id <> latest.id;
     UPDATE pgaa.view_refresh AS r SET state = 'early', problem = NULL, retry_at = NULL
      WHERE r.id = latest.id AND r.state <> 'sent';
 END
