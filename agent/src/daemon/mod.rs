@@ -34,7 +34,7 @@ use pgaa_core::ids::NodeId;
 use process::Process;
 use reconcile::main_loop::Reconciler;
 use reconcile::upgrade;
-use rows::{check, incidents, keyless};
+use rows::{check, incidents, keyless, merge_states};
 use state::config::{LiveConfig, RefusedConfig};
 use state::context::DaemonContext;
 pub use state::misconfigured::Misconfigured;
@@ -312,6 +312,7 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
         ),
         ("gossip", with(for_cluster, |it| gossip::run(it, hints))),
         ("heartbeat", with(agent, cluster::heartbeat::beat)),
+        ("compaction", with(agent, cluster::heartbeat::compact)),
         ("clocks", with(&node.for_clock, clock::measure)),
         ("trust", with(for_cluster, certificates::keep_trust)),
         ("keys", with(for_cluster, keys::run)),
@@ -326,6 +327,7 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
         ("join", with(&node.for_join, join::run)),
         ("rows", with(for_rows, check::run)),
         ("keyless", with(for_rows, keyless::run)),
+        ("merge states", with(for_rows, merge_states::run)),
         ("incidents", with(for_rows, incidents::run)),
         ("schema lease", with(for_schema, schema::lease::run)),
         ("schema jobs", with(for_schema, schema::run_jobs)),

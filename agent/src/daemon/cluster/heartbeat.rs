@@ -1,6 +1,7 @@
-//! Writes this node's heartbeat.
+//! Writes this node's heartbeat, and keeps its table small.
 
 use crate::daemon::state::agent::AgentState;
+use crate::daemon::state::periodic::Job;
 use crate::postgres::Flush;
 use log::warn;
 use pgaa_core::life::Stage;
@@ -15,6 +16,14 @@ const BEAT: Duration = Duration::from_secs(1);
 
 /// Between two heartbeats while edges are being made: readiness waits for the first to arrive.
 const BEAT_FORMING: Duration = Duration::from_millis(50);
+
+const COMPACTION: Job = Job::every("compacting the heartbeat table", Duration::from_secs(30));
+
+/// For as long as the agent runs.
+pub async fn compact(node: Arc<AgentState>) {
+    let work = || async { Ok(node.postgres.replication.compact_heartbeats().await?) };
+    COMPACTION.repeat(&node, work).await;
+}
 
 /// Writes heartbeats for as long as this node is a member.
 pub async fn beat(node: Arc<AgentState>) {

@@ -1,7 +1,6 @@
 //! Expires the copies of people's rows: in the database by `rows.history_days`, and files too by `conflict purge`.
 
 use crate::control::ActOutcome;
-use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ConflictsContext;
 use crate::daemon::state::periodic::Job;
 use crate::postgres::{Expired, Expiry};
@@ -16,14 +15,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 const HISTORY: Job = Job::every(
     "expiring conflicts, repairs and incidents",
     Duration::from_secs(10),
 )
 .in_stages(|_| true);
-const MERGES: Job = Job::every("expiring the states of merged rows", Duration::from_secs(5));
 
 /// Between two expiries of the history that succeed.
 const HISTORY_PAUSE: Duration = Duration::from_secs(600);
@@ -35,27 +32,7 @@ pub async fn run(node: Arc<ConflictsContext>) {
         debug!("expired: {expired:?}");
         Ok(HISTORY_PAUSE)
     };
-    let merges = || async { Ok(node.postgres.conflicts.expire_merge_states().await?) };
-    tokio::join!(
-        repeat(&node, HISTORY, history),
-        repeat(&node, MERGES, merges)
-    );
-}
-
-/// `work` returns how long nothing is due.
-async fn repeat<F: Future<Output = anyhow::Result<Duration>>>(
-    node: &AgentState,
-    job: Job,
-    work: impl Fn() -> F,
-) {
-    let mut runner = job.runner(node);
-    loop {
-        runner.due().await;
-        let outcome = work().await;
-        let pause = outcome.as_ref().copied().unwrap_or_default();
-        runner.finish(outcome.map(drop));
-        sleep(pause).await;
-    }
+    HISTORY.repeat_with_pauses(&node, history).await;
 }
 
 async fn expire(node: &ConflictsContext) -> anyhow::Result<Expired> {

@@ -5,6 +5,7 @@ pub mod checkpoint;
 pub mod incidents;
 pub mod keyless;
 mod member_tables;
+pub mod merge_states;
 pub mod orphans;
 pub mod participants;
 pub mod pressure;

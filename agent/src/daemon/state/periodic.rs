@@ -72,6 +72,22 @@ impl Job {
         }
     }
 
+    /// The same for a job that returns how long nothing is due after its period.
+    pub async fn repeat_with_pauses<F: Future<Output = anyhow::Result<Duration>>>(
+        self,
+        node: &AgentState,
+        work: impl Fn() -> F,
+    ) {
+        let mut runner = self.runner(node);
+        loop {
+            runner.due().await;
+            let outcome = work().await;
+            let pause = outcome.as_ref().copied().unwrap_or_default();
+            runner.finish(outcome.map(drop));
+            tokio::time::sleep(pause).await;
+        }
+    }
+
     /// For a job with state: alternate [`Runner::due`] and [`Runner::finish`].
     pub fn runner(self, node: &AgentState) -> Runner<'_> {
         Runner {

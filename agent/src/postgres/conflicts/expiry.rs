@@ -37,15 +37,26 @@ pub struct Expired {
 }
 
 impl Conflicts {
-    /// Expires what merges store, as far as that is possible now. Returns how long nothing more is due.
-    pub async fn expire_merge_states(&self) -> Result<Duration, SqlError> {
+    /// Expires what merges store, as far as that is possible now. Returns how long nothing more is due, or `None` if the
+    /// next step waits for [`Conflicts::note_merge_fence`].
+    pub async fn expire_merge_states(&self) -> Result<Option<Duration>, SqlError> {
         let sql = sql!("expire_merge_states");
         loop {
             let row = self.pool.pooled(Purpose::Record).row(&sql, &[]).await?;
-            if let seconds @ 1.. = column::<i32>(sql.name, &row, 0)?.unsigned_abs() {
-                return Ok(Duration::from_secs(seconds.into()));
+            let seconds: Option<i32> = column(sql.name, &row, 0)?;
+            if seconds != Some(0) {
+                return Ok(seconds.map(|it| Duration::from_secs(it.unsigned_abs().into())));
             }
         }
+    }
+
+    /// Notes that all members have passed a comparison fence.
+    pub async fn note_merge_fence(&self) -> Result<(), SqlError> {
+        let session = self.pool.pooled(Purpose::Record);
+        session
+            .rows(&sql!("merge_horizon_fenced"), &[])
+            .await
+            .map(drop)
     }
 
     /// Removes them in batches, until none is left.

@@ -48,4 +48,14 @@ impl Replication {
         *kept = Some(session);
         Ok(number.unsigned_abs())
     }
+
+    /// Rewrites the heartbeat table if it is bloated, unless another session has a lock on it.
+    pub async fn compact_heartbeats(&self) -> Result<(), SqlError> {
+        let session = self.pool.take(Purpose::Change).await?;
+        session
+            .execute_generated(&sql!("heartbeat_compact_ddl"), &[])
+            .await?;
+        self.pool.give_back(session);
+        Ok(())
+    }
 }

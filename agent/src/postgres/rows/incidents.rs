@@ -5,6 +5,7 @@
 use super::Rows;
 use super::queue::QueuedRow;
 use super::queue::as_json;
+use super::write_back::AS_OWNER;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
 use crate::postgres::source::Source;
@@ -253,7 +254,7 @@ impl Rows {
         };
         let (owner, query): (&str, &str) = (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
         let Some(found) = session
-            .maybe(&sql!("run_as_application"), &[&owner, &query, key, key])
+            .maybe(&AS_OWNER, &[&owner, &query, key, key])
             .await?
         else {
             return Ok(None);
@@ -279,10 +280,7 @@ async fn remedy_in(session: &Session, ids: &[i64], remedy: Remedy<'_>) -> anyhow
         let (owner, statement): (&str, &str) =
             (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
         session
-            .rows(
-                &sql!("run_as_application"),
-                &[&owner, &statement, &none, &none],
-            )
+            .rows(&AS_OWNER, &[&owner, &statement, &none, &none])
             .await?;
     }
     Ok(session.commit().await?)

@@ -5,7 +5,7 @@
 
 use super::Rows;
 use crate::postgres::client::purpose::Purpose;
-use crate::postgres::client::session::{Session, SqlError, column, sql};
+use crate::postgres::client::session::{Session, Sql, SqlError, column, sql};
 use pgaa_core::verify::Key;
 use tokio_postgres::Row;
 
@@ -52,6 +52,12 @@ pub(super) async fn queries(session: &Session, table: &str) -> Result<LostRowQue
     })
 }
 
+/// Runs a statement as an application of the table's owner. Users read the name when their table refuses a row.
+pub(super) const AS_OWNER: Sql = Sql {
+    name: "the statement of the table's owner",
+    ..sql!("run_as_application")
+};
+
 /// Writes rows as an application of the table's owner does, so that triggers have no other rights;
 /// the keys of those that were written. Not idempotent.
 async fn write(
@@ -61,7 +67,7 @@ async fn write(
     rows: &[String],
     seen: &[String],
 ) -> Result<Vec<Key>, SqlError> {
-    let sql = sql!("run_as_application");
+    let sql = AS_OWNER;
     let values: crate::postgres::client::session::Params<'_> = &[&owner, &statement, &rows, &seen];
     let written = session.rows(&sql, values).await?;
     // The session ends here: code of users ran in it (see `schema/functions/security/run_as.sql`).

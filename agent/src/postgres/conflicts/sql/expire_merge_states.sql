@@ -1,2 +1,2 @@
--- One step of the expiry of what merges store. Returns in how many seconds the next is due.
+-- One step of the expiry of what merges store. Returns in how many seconds the next is due, or null.
 SELECT pgaa.expire_merge_states()

@@ -14,7 +14,7 @@ BEGIN
 END
 $function$;
 
--- One step of the expiry of pgaa.merge_state. Returns in how many seconds the next is due.
+-- One step of the expiry of pgaa.merge_state. Returns in how many seconds the next is due, or null if it needs a comparison fence.
 -- A state is needed until all members have applied its transactions, and what they wrote before that has arrived here.
 CREATE OR REPLACE FUNCTION pgaa.expire_merge_states() RETURNS int4 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -32,14 +32,12 @@ BEGIN
          WHERE horizon.lsn <= ALL (SELECT s.confirmed_flush_lsn FROM pg_catalog.pg_replication_slots AS s
                                     WHERE s.plugin = 'pglogical_output' AND s.database = pg_catalog.current_database() AND NOT s.temporary);
         RETURN 1;
-    -- The margin is for clocks that differ.
-    ELSIF EXISTS (SELECT FROM pgaa.local AS l JOIN pg_catalog.unnest(l.members) AS m(node) ON m.node <> l.node
-                   WHERE NOT EXISTS (SELECT FROM pgaa.heartbeat AS b WHERE b.node = m.node AND b.sent_at > horizon.confirmed_at + interval '10 s')) THEN
-        RETURN 1;
+    -- The agent sets it after the fence.
+    ELSIF horizon.next_hash IS NULL THEN
+        RETURN NULL;
     END IF;
     -- Writers wait for these locks, so each transaction takes few.
-    WITH batch AS (SELECT s.row_hash FROM pgaa.merge_state AS s WHERE s.row_hash > coalesce(horizon.next_hash, '-9223372036854775808')
-                    ORDER BY s.row_hash LIMIT 2000),
+    WITH batch AS (SELECT s.row_hash FROM pgaa.merge_state AS s WHERE s.row_hash > horizon.next_hash ORDER BY s.row_hash LIMIT 2000),
          old AS (SELECT s.row_hash FROM pgaa.merge_state AS s
                   WHERE s.row_hash = ANY (ARRAY(TABLE batch)) AND pg_catalog.age(s.xmin) > pg_catalog.age(horizon.xid::xid) FOR UPDATE SKIP LOCKED),
          expired AS (DELETE FROM pgaa.merge_state AS s WHERE s.row_hash = ANY (ARRAY(TABLE old)))

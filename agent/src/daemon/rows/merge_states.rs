@@ -1,0 +1,32 @@
+//! Expires the states of merged rows when no concurrent change can arrive any more: see `docs/design/merge.md`.
+
+use super::participants::Participants;
+use crate::daemon::state::context::RowsContext;
+use crate::daemon::state::periodic::Job;
+use log::debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+const JOB: Job = Job::every("expiring the states of merged rows", Duration::from_secs(5));
+
+/// For as long as the agent runs.
+pub async fn run(node: Arc<RowsContext>) {
+    JOB.repeat_with_pauses(&node, || expire(&node)).await;
+}
+
+async fn expire(node: &Arc<RowsContext>) -> anyhow::Result<Duration> {
+    let conflicts = &node.postgres.conflicts;
+    if let Some(pause) = conflicts.expire_merge_states().await? {
+        return Ok(pause);
+    }
+    // All members have applied the transactions of these states. The fence brings what they wrote before that.
+    let (participants, _) = Participants::gather(node);
+    if participants.silent().is_empty() {
+        match participants.fence().await {
+            Ok(()) => conflicts.note_merge_fence().await?,
+            // Other findings report a member that lags.
+            Err(failure) => debug!("merge states are kept: {failure}"),
+        }
+    }
+    Ok(Duration::ZERO)
+}
