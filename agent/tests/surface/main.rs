@@ -6,6 +6,7 @@
 mod documents;
 mod program;
 mod source;
+mod sql;
 
 use pgaa_agent::events::EventKind;
 use pgaa_agent::renamed::NameKind;
@@ -29,6 +30,7 @@ fn surface(program: &Program, agent_source: &Path) -> Surface {
     surface.extend(EventKind::iter().map(|kind| format!("code {kind}")));
     surface.extend(FindingCode::iter().map(|code| format!("code {code}")));
     surface.extend(documents::surface(&files));
+    surface.extend(sql::surface());
     surface
 }
 

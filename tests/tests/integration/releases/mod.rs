@@ -29,7 +29,10 @@ fn a_mesh_of_the_newest_release_upgrades_under_load() -> Result<()> {
 
 #[test]
 fn meshes_of_older_releases_upgrade_under_load() -> Result<()> {
-    release::commits().rev().skip(1).try_for_each(upgrade_from)
+    match std::env::var("UPGRADE_FROM") {
+        Ok(release) => upgrade_from(&release),
+        Err(_) => release::commits().rev().skip(1).try_for_each(upgrade_from),
+    }
 }
 
 fn upgrade_from(release: &str) -> Result<()> {
