@@ -54,7 +54,7 @@ RUN_TESTS = cargo test
 RUN_BOOT = cargo test --workspace --test boot -- --test-threads 1 --nocapture
 endif
 
-.PHONY: help test test-all packages scenario-packages module build releases format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test assert-test deb demo bench sim fuzz
+.PHONY: help test test-all packages scenario-packages module build releases format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test assert-test test-16 deb demo bench sim fuzz
 
 help:
 	@echo "make test         what every change has to pass: build, format, lints, tests, the essential scenarios on real servers (root)"
@@ -62,6 +62,7 @@ help:
 	@echo "make boot-test    whole machines with systemd and cloud-init, from one image to a mesh (root)"
 	@echo "make boot-soak    twenty such boots in a row"
 	@echo "make assert-test  the essential scenarios and both judges on a PostgreSQL that is built with assertions (root)"
+	@echo "make test-16      the essential scenarios on PostgreSQL 16, the version of Ubuntu 24.04 (root, micromamba)"
 	@echo "make module       the server module for this machine's PostgreSQL, beside the agent in target/debug"
 	@echo "make deb          the Debian package, in target/debian"
 	@echo "make demo         three nodes on this machine that become a mesh"
@@ -147,6 +148,13 @@ upgrade-test: boot-packages build
 # The judges are among the essential scenarios. JUDGE_SEEDS=0..20 gives them more seeds.
 assert-test: nextest packages build releases
 	.ci/with-assertions .ci/tests essential
+
+# The release is first built outside the namespace, so that its cache has the module for this machine's PostgreSQL.
+test-16: nextest packages build
+	@.ci/release $(NEWEST_RELEASE) >/dev/null
+	.ci/with-postgres-16 agent/module/build 16
+	@.ci/with-postgres-16 .ci/release $(NEWEST_RELEASE) 16 >/dev/null
+	.ci/with-postgres-16 .ci/tests essential
 
 deb:
 	@.ci/install-packages $(BUILD_PACKAGES)

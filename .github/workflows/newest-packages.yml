@@ -1,5 +1,6 @@
 # The server module changes internals of PostgreSQL and pglogical, so an update of their packages can break it
-# without any commit of ours. This runs `make test` with the packages that Debian has today.
+# without any commit of ours. This runs `make test` with the packages that Debian has today, and
+# `make test-16` with conda-forge's newest PostgreSQL 16.
 name: Newest packages
 
 on:
@@ -12,13 +13,16 @@ permissions:
 
 jobs:
   test:
-    name: ${{ matrix.release }}
+    name: ${{ matrix.target }} on ${{ matrix.release }}
     runs-on: ubuntu-latest
     timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
         release: [bookworm, trixie]
+        target: [test]
+        include:
+          - { release: bookworm, target: test-16 }
     container:
       image: debian:${{ matrix.release }}
       # Network namespaces and mounts.
@@ -28,7 +32,7 @@ jobs:
       - name: Make /tmp writable for all users
         run: chmod 1777 /tmp
       - name: Install updates, and what fetches the rest
-        run: apt-get update && apt-get upgrade --yes && apt-get install --yes --no-install-recommends ca-certificates curl git make
+        run: apt-get update && apt-get upgrade --yes && apt-get install --yes --no-install-recommends bzip2 ca-certificates curl git make
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # The tests upgrade from the newest released commit.
@@ -41,8 +45,13 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-nextest
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.target == 'test-16'
       # No cache: it would keep bindings of the earlier headers.
-      - run: make test
+      - run: make ${{ matrix.target }}
       - name: List the versions that were tested
         if: always()
         run: dpkg-query --show 'postgresql-*'
+      - name: Print the version of PostgreSQL 16
+        if: always() && matrix.target == 'test-16'
+        run: .ci/with-postgres-16 pg_config --version
