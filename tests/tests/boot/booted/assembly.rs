@@ -265,7 +265,9 @@ fn a_restart_lets_transactions_end(yard: &Yard, machine: &Machine) -> Result<()>
         starts_of_postgres(machine)? == starts + 1,
         "PostgreSQL was not restarted"
     );
-    yard.await_mesh(seconds(30), &[machine]).map(drop)
+    yard.await_mesh(seconds(30), &[machine])?;
+    yard.await_answer(&[machine], "select who from visit", "before the restart")
+        .map(drop)
 }
 
 /// `cloud-init clean` prepares an image. A live node keeps its identity; afterwards everything

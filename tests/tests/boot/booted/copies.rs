@@ -50,7 +50,9 @@ fn a_clone_of_a_running_member_is_refused() -> Result<()> {
             yard,
             &[a, b, c, clone],
             "with the clone as a node of its own",
-        )
+        )?;
+        yard.await_answer(&[a, b, c, clone], "select count(*) from visit", "13")
+            .map(drop)
     })
 }
 

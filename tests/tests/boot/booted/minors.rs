@@ -30,6 +30,8 @@ fn another_minor_of_postgresql_replicates_on() -> Result<()> {
             goes_to(yard, a, minor)?;
             yard.await_mesh(seconds(60), &[a, b])?;
             let version = minor.file_name().unwrap_or_default().to_string_lossy();
+            let running = a.sql("show server_version")?;
+            ensure!(running.contains(&*version), "{running} runs, not {version}");
             visit(yard, &[a, b], &format!("with {version}"))?;
         }
         Ok(())

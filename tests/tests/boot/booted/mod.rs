@@ -16,6 +16,7 @@ mod witness;
 use crate::machine::{APPLICATION, Machine};
 use crate::yard::Yard;
 use anyhow::{Result, ensure};
+use std::collections::BTreeSet;
 
 /// Makes a table on the first machine and waits until all replicate it.
 fn make_table(yard: &Yard, among: &[&Machine]) -> Result<()> {
@@ -54,11 +55,14 @@ fn visit(yard: &Yard, among: &[&Machine], occasion: &str) -> Result<()> {
         .map(drop)
 }
 
+/// On each machine, the keys of the rows that its load has committed.
+const ACKNOWLEDGED: &str = "/tmp/acknowledged";
+
 /// A row about every 10 ms, until the unit `load` is stopped.
 fn begin_load(machine: &Machine) -> Result<()> {
     let script = format!(
-        "n=0; while :; do n=$((n + 1)); echo \"insert into visit values ('load of {} $n');\"; \
-         sleep 0.01; done | psql --quiet shop",
+        "n=0; while :; do n=$((n + 1)); echo \"insert into visit values ('load of {} $n') returning who;\"; \
+         sleep 0.01; done | psql -XqAt shop >{ACKNOWLEDGED}",
         machine.name()
     );
     let arguments = [
@@ -82,6 +86,12 @@ fn end_load(among: &[&Machine]) -> Result<()> {
 /// All hold what was written meanwhile; what the last one holds of its own is still on its way.
 fn all_hold_the_load(yard: &Yard, among: &[&Machine]) -> Result<()> {
     let written = "select count(*) from visit where who like 'load of %'";
+    let mut committed = BTreeSet::new();
+    for machine in among {
+        let keys = machine.run("cat", &[ACKNOWLEDGED])?;
+        ensure!(!keys.is_empty(), "{} has committed nothing", machine.name());
+        committed.extend(keys.lines().map(str::to_owned));
+    }
     yard.eventually(crate::seconds(30), "all hold what was written", || {
         let counts: Vec<String> = among
             .iter()
@@ -92,6 +102,12 @@ fn all_hold_the_load(yard: &Yard, among: &[&Machine]) -> Result<()> {
             enough && counts.iter().all(|count| *count == counts[0]),
             "{counts:?}"
         );
+        for machine in among {
+            let keys = machine.sql("select who from visit")?;
+            let held: BTreeSet<String> = keys.lines().map(str::to_owned).collect();
+            let lost = committed.difference(&held).count();
+            ensure!(lost == 0, "{} lacks {lost} commits", machine.name());
+        }
         Ok(())
     })
     .map(drop)

@@ -116,7 +116,7 @@ fn is_inert(yard: &Yard, machine: &Machine) -> Result<()> {
                  \"$@\" >rendered; cloud-init schema --config-file rendered; \
                  grep -q 'name = \"books\"' rendered; }\n\
              render; grep -q pgaa1 rendered\n\
-             render --token-file token; ! grep -q 'pgaa1[.][0-9a-f]' rendered\n\
+             render --token-file token; if grep 'pgaa1[.][0-9a-f]' rendered; then exit 1; fi\n\
              test \"$(stat --format=%a token)\" = 600; grep -q '^pgaa1[.]' token\n\
              render --package-url https://example.org/p.deb \
                  --package-sha256 $(sha256sum token | cut -d' ' -f1)",

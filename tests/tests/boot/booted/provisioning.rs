@@ -59,8 +59,9 @@ fn vendor_data_makes_a_mesh() -> Result<()> {
             yard.switch_on()?;
             yard.await_mesh(seconds(120), &[machine])?;
             yard.eventually(seconds(60), "the boot is done", || is_sound(machine))?;
-            machine
-                .shell("test -e /srv/mine; ! grep -q seeds /etc/pgaa/agent.d/10-platform.toml")?;
+            machine.shell("test -e /srv/mine")?;
+            let settings = machine.shell("cat /etc/pgaa/agent.d/10-platform.toml")?;
+            ensure!(!settings.contains("seeds"), "{settings}");
             // The image has chrony, enabled and with servers.
             let provisioned = ["--no-pager", "--output=cat", "--unit=pgaa-provision"];
             let said = machine.run("journalctl", &provisioned)?;

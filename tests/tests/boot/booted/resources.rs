@@ -74,7 +74,11 @@ fn no_room_for_writes(yard: &Yard, machine: &Machine) -> Result<()> {
     machine.shell("rm /var/lib/postgresql/fill")?;
     yard.await_mesh(seconds(60), &[machine])?;
     yard.eventually(seconds(30), "status says so no more", || {
-        ensure!(finding(machine, "disk_full").is_err());
+        let findings = machine.status()?.findings;
+        ensure!(
+            findings.iter().all(|it| it.code != "disk_full"),
+            "{findings:?}"
+        );
         Ok(())
     })
     .map(drop)

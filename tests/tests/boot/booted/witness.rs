@@ -61,6 +61,8 @@ fn a_witness_boots_without_postgres_and_gives_the_survivor_a_majority() -> Resul
         yard.eventually(seconds(30), "the dead node is removed", || {
             a.run("pgaa-agent", &["node", "remove", "b"]).map(drop)
         })?;
-        yard.await_mesh(seconds(60), &[a]).map(drop)
+        yard.await_mesh(seconds(60), &[a])?;
+        yard.await_answer(&[a], "select count(*), count(note) from visit", "2|0")
+            .map(drop)
     })
 }

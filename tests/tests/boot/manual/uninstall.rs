@@ -37,7 +37,7 @@ fn the_guide_leaves_a_plain_server_with_the_data() -> Result<()> {
             machine.shell("test ! -e /var/lib/pgaa; test -s /etc/pgaa/backup-cipher")?;
             is_sound(machine)?;
             let left = machine.shell(
-                "cd /; runuser -u postgres -- pg_dumpall | grep -i 'pgaa\\|pglogical' || true",
+                "cd /; runuser -u postgres -- pg_dumpall >/root/dump; grep -i 'pgaa\\|pglogical' /root/dump || test $? = 1",
             )?;
             ensure!(left.is_empty(), "{left}");
             let state = "select count(*), current_setting('archive_mode'), current_setting('shared_preload_libraries') from pg_replication_slots";
