@@ -1,11 +1,12 @@
 //! Rows and keys of any size are compared and repaired, and keep no others waiting.
 
 use crate::{ASSEMBLY_MAX, seconds};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use pgaa_core::verify::{ComparisonReport, ComparisonResult};
 use pgaa_tests::cluster::Cluster;
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play;
+use std::cell::Cell;
 
 /// What an agent may take, MB: six times the largest row, which has 100 MB here, and what it takes at rest.
 const AGENT_MAX_MB: u64 = 640;
@@ -31,12 +32,16 @@ fn rows_of_any_size_are_repaired() -> Result<()> {
             cluster.replicates(&["public.wide"])
         })?;
         a.application_sql(ROWS)?;
-        equal(cluster)?;
+        let written = equal(cluster, 303)?;
         b.sql_unsent("delete from public.wide where id <= '2' and id <> 'huge'")?;
         c.sql_unsent("update public.wide set b = 'other' where id > '2'")?;
         b.sql_unsent("delete from public.wide where id = 'small'")?;
         repaired(a)?;
-        equal(cluster)?;
+        // Unsent changes have no author, so they lose.
+        ensure!(
+            equal(cluster, 303)? == written,
+            "the repair has spread the damage"
+        );
         values_that_meet(cluster)?;
         long_keys(cluster)?;
         for node in [a, b, c] {
@@ -62,7 +67,9 @@ fn repaired(node: &Node) -> Result<()> {
     Ok(())
 }
 
-fn equal(cluster: &Cluster) -> Result<()> {
+/// Waits until all nodes have the same `count` rows, and returns their digest.
+fn equal(cluster: &Cluster, count: usize) -> Result<String> {
+    let agreed = Cell::new(String::new());
     let digest =
         "select count(*), md5(string_agg(md5(w::text), ' ' order by id)) from public.wide as w";
     cluster.eventually(
@@ -71,6 +78,10 @@ fn equal(cluster: &Cluster) -> Result<()> {
         |cluster| {
             let [a, b, c] = cluster.each()?;
             let expected = a.sql(digest)?;
+            ensure!(
+                expected.starts_with(&format!("{count}|")),
+                "a: {expected}, not {count} rows"
+            );
             for node in [b, c] {
                 let found = node.sql(digest)?;
                 ensure!(
@@ -79,10 +90,11 @@ fn equal(cluster: &Cluster) -> Result<()> {
                     node.name()
                 );
             }
+            agreed.set(expected);
             Ok(())
         },
     )?;
-    Ok(())
+    Ok(agreed.take())
 }
 
 /// Each node changes another large value of one row at once.
@@ -95,28 +107,43 @@ fn values_that_meet(cluster: &Cluster) -> Result<()> {
             .map(|(node, column)| {
                 let change = format!(
                     "update public.wide set {column} = repeat('{}', 2000000) where id = 'three'",
-                    node.name()
+                    column.to_uppercase()
                 );
                 scope.spawn(move || node.application_sql(&change).map(drop))
             });
         let writers: Vec<_> = writers.collect();
-        let ended = writers.into_iter().map(|writer| writer.join());
-        ended.flatten().collect::<Result<Vec<()>>>()
+        writers
+            .into_iter()
+            .try_for_each(|writer| writer.join().map_err(|_| anyhow!("a writer panicked"))?)
     })?;
-    equal(cluster)
+    equal(cluster, 303)?;
+    // The last update wins. It includes the other two only if they had reached its node.
+    let [a, ..] = cluster.each::<3>()?;
+    let letters = a.sql(
+        "select string_agg(left(value, 1), '' order by place)
+           from public.wide, unnest(array[a, b, c]) with ordinality as v(value, place)
+          where id = 'three' and value = repeat(left(value, 1), 2000000)",
+    )?;
+    ensure!(
+        letters.eq_ignore_ascii_case("abc") && letters != "abc",
+        "the intact values consist of {letters:?}"
+    );
+    Ok(())
 }
 
 /// A long key is deleted on one node while another changes its row, beside an ordinary one.
 fn long_keys(cluster: &Cluster) -> Result<()> {
     let [a, b, c] = cluster.each()?;
     a.application_sql("insert into public.wide values (repeat('k', 20000), 'x'), ('beside', 'x')")?;
-    equal(cluster)?;
+    equal(cluster, 305)?;
     c.sql_unsent(
         "update public.wide set a = 'changed' where id in (repeat('k', 20000), 'beside')",
     )?;
     b.application_sql("delete from public.wide where id = repeat('k', 20000)")?;
     repaired(a)?;
-    equal(cluster)?;
+    equal(cluster, 304)?;
+    let beside = c.sql("select a from public.wide where id = 'beside'")?;
+    ensure!(beside == "x", "the ordinary row has {beside:?}");
     for node in cluster.nodes() {
         let left = node.sql("select count(*) from public.wide where id like 'kkk%'")?;
         ensure!(
@@ -142,10 +169,9 @@ fn a_value_that_has_no_text_stops_no_stream() -> Result<()> {
         let [a, b] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema("create table blob (id int primary key, content bytea)")?;
+        let rows = "select string_agg(id || ':' || length(content), ' ' order by id) from blob";
         let has_rows = |wanted: &str| {
             cluster.eventually(seconds(120), wanted, |_| {
-                let rows =
-                    "select string_agg(id || ':' || length(content), ' ' order by id) from blob";
                 let found = b.sql(rows)?;
                 ensure!(found == wanted, "{found}");
                 Ok(())
@@ -163,15 +189,19 @@ fn a_value_that_has_no_text_stops_no_stream() -> Result<()> {
             })?;
         }
         let shown = a.order(&["conflict", "show"])?;
-        ensure!(
-            shown.contains("public.blob () has a row that could not be sent"),
-            "{shown}"
-        );
+        let names_it = |line: &str| {
+            line.contains("public.blob ") && line.contains("has a row that could not be sent")
+        };
+        ensure!(shown.lines().any(names_it), "{shown}");
         a.application_sql("delete from blob where id = 1")?;
         a.application_sql("update blob set content = 'small' where id = 2")?;
         has_rows("2:5 3:2")?;
         a.order(&["conflict", "accept", "--all"])?;
-        a.order(&["wait", "--for=converged", "--timeout=120s"])
-            .map(drop)
+        a.order(&["wait", "--for=converged", "--timeout=120s"])?;
+        for node in [a, b] {
+            let found = node.sql(rows)?;
+            ensure!(found == "2:5 3:2", "{}: {found}", node.name());
+        }
+        Ok(())
     })
 }
