@@ -124,7 +124,10 @@ fn interrupted(
     follows(c, a)?;
     sleep(seconds(1));
     load.stop()?;
-    await_equality(cluster, &[a, b, c])?;
+    ensure!(
+        await_equality(cluster, &[a, b, c])? > 0,
+        "nothing was written"
+    );
     cluster.eventually(seconds(30), "nobody has a slot too many", |_| {
         for node in [a, b, c] {
             let slots = node.sql(

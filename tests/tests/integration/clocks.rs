@@ -41,7 +41,8 @@ fn chrony_is_judged_by_what_it_follows() -> Result<()> {
         reading(cluster, a, "without chronyd the kernel is asked", |clock| {
             clock.source == ClockSource::Kernel
         })?;
-        let _servers = [b, c, d].map(|node| Chronyd::serve(&cluster.net, node));
+        let serve = |node| Chronyd::serve(&cluster.net, node);
+        let _servers = [serve(b)?, serve(c)?, serve(d)?];
         for (offset, verdict, cause) in [
             (0.05, ClockVerdict::Synchronized, ClockCause::None),
             (0.2, ClockVerdict::Drifting, ClockCause::Error),
@@ -184,7 +185,7 @@ fn who_has_the_wrong_clock_waits_and_is_then_admitted() -> Result<()> {
             cluster.assembled_among(&all)
         })?;
         load.stop()?;
-        await_equality(cluster, &all)?;
+        ensure!(await_equality(cluster, &all)? > 0, "nothing was written");
         Ok(())
     })
 }
@@ -250,6 +251,10 @@ fn a_running_clock_that_goes_wrong_is_named() -> Result<()> {
         })?;
         event(cluster, a, "clocks_agree")?;
         load.stop()?;
+        ensure!(
+            await_equality(cluster, &[a, b, c])? > 0,
+            "nothing was written"
+        );
         cluster.assembled()
     })
 }
@@ -268,7 +273,7 @@ fn a_pause_is_recorded() -> Result<()> {
         b.thaw()?;
         event(cluster, b, "stood_still")?;
         load.stop()?;
-        await_equality(cluster, &[a, b])?;
+        ensure!(await_equality(cluster, &[a, b])? > 0, "nothing was written");
         Ok(())
     })
 }

@@ -505,11 +505,14 @@ fn a_directory_that_is_no_demo_s_is_left_alone() -> Result<()> {
     let foreign = caller.home.join("precious");
     fs::create_dir(&foreign)?;
     fs::write(foreign.join("file"), "")?;
-    for verb in ["up", "add", "down"] {
+    let no_demo = "is not a demo's directory";
+    for (verb, reason) in [("up", "is not empty"), ("add", no_demo), ("down", no_demo)] {
         let output = output(&mut caller.command(&["demo", verb, "--dir", text(&foreign)?]))?;
         if output.status.success() {
             bail!("demo {verb} was done in a directory that holds something else");
         }
+        let said = String::from_utf8_lossy(&output.stderr);
+        ensure!(said.contains(reason), "demo {verb}: {said}");
     }
     let left: Vec<_> = fs::read_dir(&foreign)?
         .flatten()

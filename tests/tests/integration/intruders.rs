@@ -256,5 +256,11 @@ fn heartbeats_arrive(node: &Node) -> Result<()> {
         "{} misses heartbeats of {late} nodes",
         node.name()
     );
+    let heard = node.sql("select count(received_at) from pgaa.heartbeat where node not in (select node from pgaa.local)")?;
+    ensure!(
+        heard == "2",
+        "{} has heartbeats of {heard} peers",
+        node.name()
+    );
     Ok(())
 }

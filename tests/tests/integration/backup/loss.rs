@@ -1,6 +1,6 @@
 //! What is lost with all machines is what the settings and `backup list` say.
 
-use super::{BACKUP_MAX, covered, owner, posix, report, says, shared};
+use super::{BACKUP_MAX, covered, owner, posix, report, shared};
 use crate::restore::backups::sql_at;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
@@ -212,7 +212,13 @@ fn a_mesh_that_had_backups_reports_their_end() -> Result<()> {
         cluster.eventually(seconds(30), "they are off on purpose", |it| {
             it.assembled_among(&[b])
         })?;
-        ensure!(has_ended(cluster).is_err() && says(b, Health::Ok, "backup_unable", &[]).is_err());
+        let findings = b.status()?.findings;
+        ensure!(
+            findings
+                .iter()
+                .all(|it| it.code != "backup_no_owner" && it.code != "backup_unable"),
+            "{findings:?}"
+        );
         Ok(())
     })
 }

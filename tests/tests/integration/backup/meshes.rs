@@ -89,7 +89,11 @@ fn a_mesh_neither_uses_nor_expires_the_backups_of_another() -> Result<()> {
         ensure!(remove(&[&lost, "--yes"])?.status.success());
         ensure!(!b.order(&["backup", "list"])?.contains(&lost));
         cluster.eventually(seconds(120), "status has noticed", |_| {
-            ensure!(b.tells("backup_other_mesh", "").is_err());
+            let findings = b.status()?.findings;
+            ensure!(
+                findings.iter().all(|it| it.code != "backup_other_mesh"),
+                "{findings:?}"
+            );
             Ok(())
         })?;
         ensure!(restored_notes(b, &[])?.0 == "2");
