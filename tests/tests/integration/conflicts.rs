@@ -132,9 +132,12 @@ fn outage(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
         "select note = repeat('é', 30) from public.items where id = 40",
         "t",
     )?;
-    cluster
-        .eventually(RECOVERY_MAX, "the rows are the same", same_rows)
-        .map(drop)
+    cluster.eventually(RECOVERY_MAX, "the rows are the same", same_rows)?;
+    // Row 30 is deleted, and row 40 has a's note. In the other conflicts b wrote last.
+    let notes = "select count(*), count(*) filter (where id <= 20 and note = 'b'), count(*) filter (where note = 'firstbab'),
+                        max(right(note, 1)) filter (where id = 9001)
+                   from public.items";
+    await_answer(cluster, a, notes, "500|20|478|b")
 }
 
 fn kinds(node: &Node, expected: &str) -> Result<()> {

@@ -50,6 +50,12 @@ fn django_migrates_on_any_node_while_others_write() -> Result<()> {
                 let found =
                     node.application_sql("select count(*), min(name) from shop_customer")?;
                 ensure!(found == "50|Ada Lovelace", "{}: {found}", node.name());
+                // The other rows have the name that the writer's last 50 rounds gave them.
+                let found = node.application_sql(
+                    "select count(*), to_regclass('shop_bill') is null from shop_customer
+                      where name <> case id % 50 when 7 then 'Ada Lovelace' else 'n' || (351 + (id + 49) % 50) end",
+                )?;
+                ensure!(found == "0|t", "{}: {found}", node.name());
             }
             Ok(())
         })?;

@@ -1,6 +1,7 @@
 //! Commits that wait for other nodes, and what must go on although they do: replication of conflicting
 //! changes, schema changes, joins, and writes while too few nodes are there.
 
+use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
@@ -196,6 +197,7 @@ fn one_after_the_other(cluster: &Cluster, [a, b, c]: [&Node; 3]) -> Result<()> {
         write("a moment later")? < seconds(3),
         "it waits for nobody any more"
     );
+    let last: u32 = a.application_sql("select n from public.hot")?.parse()?;
     b.start_postgres()?;
     c.start_postgres()?;
     cluster.eventually(RECOVERY_MAX, "two nodes have each commit again", |_| {
@@ -205,7 +207,11 @@ fn one_after_the_other(cluster: &Cluster, [a, b, c]: [&Node; 3]) -> Result<()> {
     for event in ["copies_missing", "copies_restored"] {
         ensure!(events.contains(event), "no {event} in\n{events}");
     }
-    Ok(())
+    await_rows(
+        cluster,
+        &[a, b, c],
+        &[("(select id, n from public.hot)", &format!("(1,{last})"))],
+    )
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn applications_behind_haproxy_lose_no_commit_when_nodes_fail() -> Result<()> {
 fn no_transaction_fails_when_the_home_restarts_or_leaves() -> Result<()> {
     while_all_write(|cluster, (members, _), writers| {
         restart(cluster, members, &writers)?;
-        leave(cluster, members, &writers)
+        leave(cluster, members, writers)
     })
 }
 
@@ -81,7 +81,7 @@ fn no_commit_is_lost_however_often_the_home_burns_down() -> Result<()> {
             cluster.net.heal()?;
             replace(cluster, members, dead)?;
         }
-        Ok(())
+        each_has_all(cluster, members, &writers.stop()?)
     })
 }
 
@@ -375,13 +375,12 @@ impl Writers {
     }
 
     /// Ends them, and returns what was acknowledged.
-    fn stop(mut self) -> BTreeSet<i64> {
+    fn stop(mut self) -> Result<BTreeSet<i64>> {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            // One that panicked has said so.
-            let _ = thread.join();
+            ensure!(thread.join().is_ok(), "a writer panicked");
         }
-        self.acknowledged()
+        Ok(self.acknowledged())
     }
 
     fn acknowledged(&self) -> BTreeSet<i64> {
@@ -499,7 +498,9 @@ fn restart(cluster: &Cluster, members: &[&Node], writers: &Writers) -> Result<()
             .join()
             .map_err(|_| anyhow::anyhow!("the command panicked"))?
     })?;
+    let after = writers.clocks.mono();
     cluster.eventually(RECOVERY_MAX, "the mesh is whole again", |c| {
+        writers.progress(after, 50)?;
         c.assembled_among(members)?;
         copies(members, 2)
     })?;
@@ -508,14 +509,16 @@ fn restart(cluster: &Cluster, members: &[&Node], writers: &Writers) -> Result<()
 }
 
 /// The home leaves the mesh.
-fn leave(cluster: &Cluster, members: &[&Node], writers: &Writers) -> Result<()> {
+fn leave(cluster: &Cluster, members: &[&Node], writers: Writers) -> Result<()> {
     let (old, since) = (home(members)?, writers.clocks.mono());
     old.order(&["node", "leave"])?;
     let said = old.ask_within(70, &["wait", "--for=left", "--timeout=60s"])?;
     ensure!(said.status.success(), "{said:?}");
-    moved(cluster, &others(members, old), writers)?;
+    let left = others(members, old);
+    moved(cluster, &left, &writers)?;
     writers.tell("the home has left the mesh", since)?;
-    writers.none_failed(since)
+    writers.none_failed(since)?;
+    each_has_all(cluster, &left, &writers.stop()?)
 }
 
 /// The home reaches only the applications for a second, then it dies and never comes back. What it acknowledged in
@@ -531,7 +534,7 @@ fn lose(cluster: &Cluster, members: &[&Node], host: &Node, writers: Writers) -> 
     dead.kill9_agent()?;
     moved(cluster, &left, &writers)?;
     writers.tell("the home was cut off for a second, and killed", since)?;
-    let acknowledged = writers.stop();
+    let acknowledged = writers.stop()?;
     none_is_missing(cluster, &left, &acknowledged)?;
     // The home has moved before gossip calls the node dead.
     cluster.eventually(seconds(20), "the dead node is removed", |_| {
@@ -543,14 +546,20 @@ fn lose(cluster: &Cluster, members: &[&Node], host: &Node, writers: Writers) -> 
         "{}",
         told.context("nothing is said of what the dead node had committed")?
     );
+    each_has_all(cluster, &left, &acknowledged)?;
+    several_hosts(members, host)
+}
+
+/// Each acknowledged commit is on all of these nodes.
+fn each_has_all(cluster: &Cluster, nodes: &[&Node], acknowledged: &BTreeSet<i64>) -> Result<()> {
     cluster.eventually(seconds(60), "each of them has all commits", |_| {
-        for node in &left {
-            let lacks = lacking(node, &acknowledged)?.len();
+        for node in nodes {
+            let lacks = lacking(node, acknowledged)?.len();
             ensure!(lacks == 0, "{} lacks {lacks}", node.name());
         }
         Ok(())
     })?;
-    several_hosts(members, host)
+    Ok(())
 }
 
 /// Each acknowledged commit is on one of the nodes that are left.

@@ -205,6 +205,8 @@ fn a_home_outlives_its_agent_but_not_its_majority() -> Result<()> {
             "select string_agg(balance::text, ' ' order by id) from account",
             "99 100 101",
         )?;
+        // The old home has acknowledged 50 notes, and the new one another.
+        await_answer(cluster, members, "select count(*) from note", "51")?;
         cluster.eventually(RECOVERY_MAX, "all nodes report the late commit", |_| {
             members
                 .iter()

@@ -213,6 +213,7 @@ fn reads_are_refused_while_a_commit_is_half_withdrawn() -> Result<()> {
             former.refuses(read, "is being withdrawn")?;
         }
         as_agent("delete from pgaa.displaced_commit")?;
+        await_answer(cluster, &[former], "select count(*) from item", "0")?;
         former.start_agent()
     })
 }

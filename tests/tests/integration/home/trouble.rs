@@ -42,8 +42,16 @@ fn a_commit_returns_only_with_its_copies() -> Result<()> {
                 })?;
                     commit.join().expect("it does not panic")?;
                 }
-                Ok(())
-            })
+                anyhow::Ok(())
+            })?;
+            // Both transactions have committed, although their clients got no answer.
+            drop(locks);
+            await_answer(
+                cluster,
+                members,
+                "select id from paid order by id",
+                "1\n2\n3",
+            )
         },
     )
 }
