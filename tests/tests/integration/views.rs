@@ -174,15 +174,15 @@ fn a_slow_or_failing_refresh_holds_up_neither_readers_nor_the_stream() -> Result
         b.application_sql("delete from divisor")?;
         await_items("(2)")?;
 
-        // The other node skips the transaction.
+        // The other node refuses a row of the transaction.
         b.sql_here("alter table item add check (id < 4)")?;
         a.application_sql(
             "refresh materialized view share with no data; insert into item values (4)",
         )?;
         cluster.eventually(seconds(60), "the view is empty", |_| {
             ensure!(
-                b.agent_log().contains("can't be applied here"),
-                "nothing was skipped"
+                b.agent_log().contains("can't be written here: 1, in public.item"),
+                "no row was refused"
             );
             b.refuses("table share", "has not been populated")
         })?;

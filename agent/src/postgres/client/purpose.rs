@@ -181,6 +181,8 @@ impl Purpose {
         if self == Purpose::Repair {
             // The row stays queued until a later fence has flushed the commit.
             own.push(("synchronous_commit", "off"));
+            // Each collision is an error, which the server would log with the statement and the row's values.
+            own.push(("log_min_messages", "fatal"));
         }
         own.extend(match self {
             Purpose::Beat | Purpose::Record | Purpose::Lease => Some(("synchronous_commit", "off")),

@@ -56,7 +56,7 @@ impl Rows {
                 .or_default();
             list.push(place);
         }
-        let mut search = RivalSearch::new(&self.pool, table);
+        let search = RivalSearch::new(&self.pool, table);
         for (author, places) in by_author {
             let origin = repair_origin(me, author);
             let mut session = self.open_repairs(table, &origin).await?;
@@ -75,13 +75,9 @@ impl Rows {
             let mut waiting: BTreeMap<Key, Vec<usize>> = BTreeMap::new();
             while !queue.is_empty() {
                 let part: Vec<usize> = queue.drain(..queue.len().min(session.at_once())).collect();
-                let mut failed = false;
-                for (place, repair, done) in session.mend_part(repairs, &part, &valid).await? {
-                    failed |= done.is_err();
-                    let outcome = match done {
-                        Ok(outcome) => outcome,
-                        Err(error) => search.explain(repair, &error).await?,
-                    };
+                let attempts = session.mend_part(repairs, &part, &valid).await?;
+                let failed = attempts.iter().any(|(_, _, done)| done.is_err());
+                for (place, repair, outcome) in search.outcomes(attempts).await? {
                     match &outcome {
                         RepairOutcome::Done => {
                             let next = waiting.remove(&repair.key).into_iter().flatten();

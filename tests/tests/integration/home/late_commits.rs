@@ -38,12 +38,12 @@ const LATE: &[(&str, &str)] = &[
     ("insert into note values (4); insert into child values (1, 1)", "foreign key child_parent_fkey"),
     ("insert into note values (5); delete from parent where id = 2", "foreign key child_parent_fkey"),
     ("insert into note values (6); insert into person values (1, 'x')", "person_mail_key"),
-    ("truncate scratch; insert into scratch values (7)", "public.scratch ()"),
+    ("truncate scratch; insert into scratch values (7)", "public.scratch is part of"),
     (
         "update log set what = 'edited' where what = 'old'; update note set id = 8 where id = 101; delete from note where id = 100",
         "public.note (100)",
     ),
-    ("insert into note values (9); update log set what = 'lost' where what = 'contested'", "public.log ()"),
+    ("insert into note values (9); update log set what = 'lost' where what = 'contested'", "public.log is part of"),
     ("insert into note values (10); update altered set amount = 7 where id = 1", "public.altered (1)"),
     (
         "insert into parent values (4); insert into child values (4, 4); insert into note values (11, 'whole');

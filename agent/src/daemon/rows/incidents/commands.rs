@@ -93,7 +93,10 @@ fn summary(incident: &Incident) -> String {
         }
         unknown => unknown.to_owned(),
     };
-    format!("{id}  {table} ({key}) {what}")
+    match incident.key.is_empty() {
+        true => format!("{id}  {table} {what}"),
+        false => format!("{id}  {table} ({key}) {what}"),
+    }
 }
 
 fn is_restorable(incident: &Incident) -> bool {

@@ -1,13 +1,15 @@
 //! Finds the row that blocks a repair, and makes the loser of a collision give way.
 
-use super::{Repairs, in_order};
+use super::{RepairAttempt, Repairs, in_order};
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column};
 use crate::postgres::rows::queries::{Queries, WHAT, queries, unexpected};
 use crate::postgres::rows::versions::token;
+use futures_util::future::{try_join_all, try_join3};
 use pgaa_core::rows::{Reason, Repair, RepairOutcome, RightVersion, Winner};
 use pgaa_core::verify::Key;
+use tokio::sync::OnceCell;
 use tokio_postgres::Statement;
 
 /// The key and the version of the row that is to take this one's unique value.
@@ -39,15 +41,18 @@ impl Repairs {
         (key, winner): (&Key, &Winner),
         until_us: i64,
     ) -> Result<RepairOutcome, SqlError> {
-        let (Some(values), Some(seen)) =
-            (winner.right.content.values(), self.lock(&repair.key).await?)
+        let Some(values) = winner.right.content.values() else {
+            return Ok(RepairOutcome::Raced);
+        };
+        let values = in_order(&self.queries, values);
+        // With prepared statements, these three are sent in this order without waiting for the answers.
+        self.statements().await?;
+        let (seen, rivals, winner_seen) =
+            try_join3(self.lock(&repair.key), self.rivals(&values, key), self.lock(key)).await?;
+        let Some(seen) = seen.filter(|_| rivals.contains(&repair.key) && winner_seen == winner.seen)
         else {
             return Ok(RepairOutcome::Raced);
         };
-        let rivals = self.rivals(&in_order(&self.queries, values), key).await?;
-        if !rivals.contains(&repair.key) || self.lock(key).await? != winner.seen {
-            return Ok(RepairOutcome::Raced);
-        }
         let outcome = self
             .write(
                 &Repair {
@@ -120,7 +125,7 @@ impl Repairs {
 pub(super) struct RivalSearch<'a> {
     pool: &'a Pool,
     table: &'a str,
-    open: Option<(Session, Queries, Statement)>,
+    open: OnceCell<(Session, Queries, Statement)>,
 }
 
 impl<'a> RivalSearch<'a> {
@@ -128,13 +133,31 @@ impl<'a> RivalSearch<'a> {
         RivalSearch {
             pool,
             table,
-            open: None,
+            open: OnceCell::new(),
         }
     }
 
+    /// The outcomes of these attempts, in their order. The searches are pipelined.
+    pub(super) async fn outcomes<'r>(
+        &self,
+        attempts: Vec<RepairAttempt<'r>>,
+    ) -> Result<Vec<(usize, &'r Repair, RepairOutcome)>, SqlError> {
+        let mut pending = Vec::new();
+        for (place, repair, done) in attempts {
+            pending.push(async move {
+                let outcome = match done {
+                    Ok(outcome) => outcome,
+                    Err(error) => self.explain(repair, &error).await?,
+                };
+                Ok((place, repair, outcome))
+            });
+        }
+        try_join_all(pending).await
+    }
+
     /// Locks and transactions that met are a race; a unique column has a rival; anything else won't pass by itself.
-    pub(super) async fn explain(
-        &mut self,
+    async fn explain(
+        &self,
         repair: &Repair,
         error: &SqlError,
     ) -> Result<RepairOutcome, SqlError> {
@@ -151,16 +174,13 @@ impl<'a> RivalSearch<'a> {
         let Some(values) = values.filter(|_| error.has_rival()) else {
             return Ok(refused);
         };
-        let open = match self.open.take() {
-            Some(open) => open,
-            None => {
-                let session = self.pool.take(Purpose::Compare).await?;
-                let queries = queries(&session, self.table).await?;
-                let statement = session.prepare(WHAT, &queries.rivals).await?;
-                (session, queries, statement)
-            }
+        let open = || async {
+            let session = self.pool.take(Purpose::Compare).await?;
+            let queries = queries(&session, self.table).await?;
+            let statement = session.prepare(WHAT, &queries.rivals).await?;
+            Ok::<_, SqlError>((session, queries, statement))
         };
-        let (session, queries, statement) = self.open.insert(open);
+        let (session, queries, statement) = self.open.get_or_try_init(open).await?;
         let rivals = session
             .rows_prepared(WHAT, statement, &[&in_order(queries, values), &repair.key])
             .await?;
@@ -169,7 +189,7 @@ impl<'a> RivalSearch<'a> {
     }
 
     pub(super) fn close(self) {
-        if let Some((session, ..)) = self.open {
+        if let Some((session, ..)) = self.open.into_inner() {
             self.pool.give_back(session);
         }
     }
