@@ -1,12 +1,12 @@
 //! `kill -9` of an agent, of a postmaster and of both, on the joiner, its source and a bystander, at
 //! each step of the join. It ends well without an operator, and all rows are equal.
 
-use super::{JOIN_MAX, join, mesh, ready};
+use super::{JOIN_MAX, await_own_rows, join, mesh, ready};
 use crate::seconds;
 use anyhow::{Context, Result, bail, ensure};
 use pgaa_core::join::POINTS;
 use pgaa_tests::cluster::Cluster;
-use pgaa_tests::load::{Load, Rate, Workload, await_equality};
+use pgaa_tests::load::{Load, Rate, Workload};
 use pgaa_tests::node::Node;
 use pgaa_tests::scenario::play_unstarted;
 use std::thread::sleep;
@@ -164,7 +164,7 @@ fn interrupted(
     sleep(Duration::from_secs(1));
     load.stop()?;
     let nodes = [source, bystander, joiner];
-    await_equality(cluster, &nodes)?;
+    await_own_rows(cluster, &nodes)?;
     cluster.eventually(seconds(60), "the mesh is whole", |c| {
         c.assembled_among(&nodes)
     })?;
@@ -240,7 +240,7 @@ fn two_nodes_join_at_once() -> Result<()> {
         ready(cluster, c)?;
         load.stop()?;
         let nodes: Vec<&Node> = cluster.nodes().iter().collect();
-        await_equality(cluster, &nodes)?;
+        await_own_rows(cluster, &nodes)?;
         let what = "each has what it needs, and nothing beside";
         cluster.eventually(seconds(30), what, |_| nothing_is_left_over(&nodes))?;
         Ok(())

@@ -8,6 +8,7 @@ mod obstacles;
 mod refusals;
 mod reparsed;
 
+use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::state::NodeState;
@@ -61,6 +62,27 @@ fn ready(cluster: &Cluster, joiner: &Node) -> Result<Duration> {
     })
 }
 
+/// Waits until all rows are equal and none that was acknowledged is missing. [`Workload::Own`] must have written some, and each
+/// of its transactions inserts one row into each of four tables. Returns the number of customers.
+fn await_own_rows(cluster: &Cluster, nodes: &[&Node]) -> Result<usize> {
+    let customers = await_equality(cluster, nodes)?;
+    let found = nodes[0].sql(
+        "select count(*) > 0, (select count(*) from accounts) - count(*), (select count(*) from readings) - count(*),
+                (select count(*) from tickets) - count(*) from customers",
+    )?;
+    ensure!(found == "t|0|0|0", "{customers} customers: {found}");
+    Ok(customers)
+}
+
+/// Waits until these nodes have the rows that [`mesh`] has inserted.
+fn await_first_rows(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
+    await_rows(
+        cluster,
+        nodes,
+        &[("(select count(*) from shared)", "(500)")],
+    )
+}
+
 /// Schema changes run on each node as the role that made them, which must be allowed the same everywhere. Numbers of tables
 /// differ between nodes, and the values of `regclass` must not. Tables without columns are rare, and keep nobody out. Nor does a
 /// row that refers to nothing.
@@ -90,6 +112,8 @@ fn a_database_is_the_same_on_a_node_that_joins() -> Result<()> {
             "select (select count(*) from public.nothing), relation, type[1] from public.audited",
         )?;
         ensure!(found == "1|audited|audited", "{found}");
+        let orphan = b.sql("table public.child")?;
+        ensure!(orphan == "1|2", "{orphan}");
         let key = "select convalidated, pg_get_constraintdef(oid) from pg_constraint where conname = 'child_parent_fkey'";
         let (here, there) = (a.sql(key)?, b.sql(key)?);
         ensure!(here == there, "{here}; {there}");
@@ -112,7 +136,14 @@ fn grow(workload: Workload, rate: Rate) -> Result<()> {
             sleep(LOAD_AFTER);
         }
         load.stop()?;
-        let rows = await_equality(cluster, &nodes)?;
+        let rows = if workload == Workload::Own {
+            await_own_rows(cluster, &nodes)?
+        } else {
+            let rows = await_equality(cluster, &nodes)?;
+            let shared = nodes[0].sql("select count(*), sum(value) > 0 from shared")?;
+            ensure!(shared == "500|t", "{shared}");
+            rows
+        };
         eprintln!(
             "          {rows} customers on each of {} nodes",
             nodes.len()
@@ -155,7 +186,7 @@ fn a_node_joins_a_saturated_mesh() -> Result<()> {
         ready(cluster, c)?;
         load.stop()?;
         let nodes: Vec<&Node> = cluster.nodes().iter().collect();
-        let rows = await_equality(cluster, &nodes)?;
+        let rows = await_own_rows(cluster, &nodes)?;
         eprintln!("          {rows} customers on each of 3 nodes");
         Ok(())
     })
@@ -186,7 +217,7 @@ fn a_node_joins_through_a_source_that_lags() -> Result<()> {
         }
         load.stop()?;
         let nodes: Vec<&Node> = cluster.nodes().iter().collect();
-        await_equality(cluster, &nodes)?;
+        await_own_rows(cluster, &nodes)?;
         Ok(())
     })
 }

@@ -1,6 +1,6 @@
 //! What a join waits for, what it refuses, and what it leaves when it is given up.
 
-use super::{JOIN_MAX, mesh, ready};
+use super::{JOIN_MAX, await_first_rows, mesh, ready};
 use crate::seconds;
 use anyhow::{Context, Result, ensure};
 use pgaa_tests::cluster::Cluster;
@@ -91,7 +91,7 @@ fn a_joiner_that_is_gone_leaves_nothing() -> Result<()> {
         ready(cluster, c)?;
         let nodes: Vec<&Node> = cluster.nodes().iter().collect();
         await_equality(cluster, &nodes)?;
-        Ok(())
+        await_first_rows(cluster, &nodes)
     })
 }
 
@@ -129,7 +129,7 @@ fn a_member_keeps_what_it_has_promised() -> Result<()> {
             cluster.assembled_among(&nodes)
         })?;
         await_equality(cluster, &nodes)?;
-        Ok(())
+        await_first_rows(cluster, &nodes)
     })
 }
 
@@ -161,7 +161,8 @@ fn a_member_that_is_lost_during_a_join_can_be_removed() -> Result<()> {
         })?;
         ready(cluster, d)?;
         founders.push(d);
-        await_equality(cluster, &founders).map(drop)
+        await_equality(cluster, &founders)?;
+        await_first_rows(cluster, &founders)
     })
 }
 
@@ -221,6 +222,7 @@ fn a_replacement_takes_the_place_of_a_dead_node() -> Result<()> {
     play_unstarted(4, |cluster| {
         let mut nodes = mesh(cluster, 3)?;
         let [.., d] = cluster.each::<4>()?;
+        await_first_rows(cluster, &nodes)?;
         // The founder, at once: by then the others must hold the CA that was born on it.
         let founded = |node: &&Node| node.agent_log().contains("this node founded cluster");
         let founder = nodes.iter().position(founded);
@@ -237,6 +239,6 @@ fn a_replacement_takes_the_place_of_a_dead_node() -> Result<()> {
             cluster.assembled_among(&nodes)
         })?;
         await_equality(cluster, &nodes)?;
-        Ok(())
+        await_first_rows(cluster, &nodes)
     })
 }
