@@ -11,6 +11,7 @@ use pgaa_tests::scenario::play;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::thread;
 
@@ -170,18 +171,19 @@ fn transactions(tables: &[Table], random: &mut StdRng) -> String {
                 false => text += &format!("{change}\n"),
             }
         }
-        text += "commit;\n";
+        text += "insert into ledger values (gen_random_uuid()) returning id;\ncommit;\n";
     }
     text
 }
 
-fn run(node: &Node, script: &str) -> Result<()> {
+/// Returns the keys that the committed transactions have inserted into `ledger`, one a line.
+fn run(node: &Node, script: &str) -> Result<String> {
     let file = node.file("random.sql");
     pgaa_tests::command::server_file(&file, script, 0o644)?;
     let mut command = node.application(node, "psql");
     let output = command.args(["-XqAt", "-f"]).arg(&file).output()?;
     ensure!(output.status.success(), "psql: {}", output.status);
-    Ok(())
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// Prints the newest repairs and conflicts of these tables, as each node has stored them.
@@ -235,7 +237,7 @@ fn round(cluster: &Cluster, seed: u64) -> Result<()> {
     let mut random = StdRng::seed_from_u64(seed);
     let nodes = cluster.nodes();
     let mut tables: Vec<Table> = Vec::new();
-    let mut schema = String::new();
+    let mut schema = "create table ledger (id uuid primary key);".to_owned();
     for number in 0..random.random_range(1..4) {
         // Only the first is referred to.
         let (table, text) = create(number, tables.first(), &mut random);
@@ -249,15 +251,18 @@ fn round(cluster: &Cluster, seed: u64) -> Result<()> {
         .iter()
         .map(|_| transactions(&tables, &mut random))
         .collect();
-    thread::scope(|scope| {
+    let printed = thread::scope(|scope| {
         let work = nodes.iter().zip(&scripts);
         let running: Vec<_> = work
             .map(|(node, script)| scope.spawn(|| run(node, script)))
             .collect();
         running
             .into_iter()
-            .try_for_each(|one| one.join().expect("it does not panic"))
+            .map(|one| one.join().expect("it does not panic"))
+            .collect::<Result<String>>()
     })?;
+    let committed: BTreeSet<&str> = printed.lines().collect();
+    ensure!(!committed.is_empty(), "every transaction has failed");
     let what = format!("all rows are the same, seed {seed}");
     let equal = cluster.eventually(seconds(90), &what, |_| {
         let names: Vec<&str> = tables.iter().map(|table| table.name.as_str()).collect();
@@ -265,6 +270,17 @@ fn round(cluster: &Cluster, seed: u64) -> Result<()> {
         let wrong = |table: &&TableReport| table.finding() != ComparisonResult::Equal;
         let wrong: Vec<&TableReport> = report.tables.iter().filter(wrong).collect();
         ensure!(wrong.is_empty() && report.left_out.is_empty(), "{wrong:?}");
+        for node in nodes {
+            let ledger = node.sql("table ledger")?;
+            let found: BTreeSet<&str> = ledger.lines().collect();
+            ensure!(
+                found == committed,
+                "{} has {} of {} transactions",
+                node.name(),
+                found.len(),
+                committed.len()
+            );
+        }
         Ok(())
     });
     if equal.is_err() {
@@ -275,6 +291,6 @@ fn round(cluster: &Cluster, seed: u64) -> Result<()> {
         .iter()
         .rev()
         .map(|table| format!("drop table {};", table.name));
-    author.application_sql(&names.collect::<String>())?;
+    author.application_sql(&(names.collect::<String>() + "drop table ledger"))?;
     cluster.await_schema(author)
 }

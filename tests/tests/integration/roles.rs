@@ -118,6 +118,10 @@ fn everything_travels(cluster: &Cluster, a: &Node, b: &Node) -> Result<()> {
         b,
         "r.rolname = 'app' and r.rolpassword like 'SCRAM-SHA-256$%'",
     )?;
+    has(
+        b,
+        "r.rolname like 'o''n%' and r.rolcanlogin and r.rolconnlimit = 5 and pg_has_role(r.oid, 'staff', 'member')",
+    )?;
     // And back, item by item, by an ordinary role.
     // Since PostgreSQL 16 that takes the admin option, and only the grantor revokes (see `grantors`).
     b.sql(&format!(
@@ -141,6 +145,10 @@ fn everything_travels(cluster: &Cluster, a: &Node, b: &Node) -> Result<()> {
         &[b, a],
     )?;
     has(a, "r.rolname = 'clerk' and r.rolcanlogin")?;
+    has(
+        a,
+        "r.rolname like 'o''n%' and not r.rolcanlogin and r.rolpassword is null and not pg_has_role(r.oid, 'staff', 'member')",
+    )?;
     quiet(cluster, a, b)
 }
 
@@ -238,6 +246,9 @@ fn a_renamed_role_keeps_what_it_owns(cluster: &Cluster, a: &Node, b: &Node) -> R
     ensure!(owner == "cashier", "the schema belongs to {owner}");
     let (here, there) = (a.sql(owners)?, b.sql(owners)?);
     ensure!(here == there, "{here}; {there}");
+    let renamed =
+        r#"of_first second, of_left "right", of_right "left", of_second third, of_third fourth"#;
+    ensure!(here == renamed, "{here}");
     Ok(())
 }
 
@@ -264,6 +275,7 @@ fn a_dropped_role_that_owns_something_waits(cluster: &Cluster, a: &Node, b: &Nod
     b.sql_here("drop schema desk")?;
     cluster.eventually(seconds(30), "the role is dropped", |_| {
         ensure!(a.sql(ROLES)? == b.sql(ROLES)?);
+        ensure!(b.sql("select to_regrole('cashier') is null")? == "t");
         ensure!(
             b.status()?
                 .findings
@@ -319,6 +331,10 @@ fn a_node_joins(cluster: &Cluster, [a, b]: [&Node; 2], c: &Node) -> Result<()> {
     ensure!(c.sql(own)? == "0", "it has published what it has copied");
     c.sql("drop role later; alter role late nocreatedb")?;
     equal(cluster, "its own changes travel", &[c, a, b])?;
+    has(
+        a,
+        "r.rolname = 'late' and not r.rolcreatedb and to_regrole('later') is null",
+    )?;
     a.sql("create role visitor login password 'one'")?;
     equal(cluster, "a new role is on three nodes", &[a, b, c])?;
     logs_in(a, c, "visitor", "one")
@@ -354,6 +370,10 @@ fn a_node_is_down(cluster: &Cluster, [a, b]: [&Node; 2], c: &Node) -> Result<()>
         &format!("alter database {database} reset default_transaction_read_only"),
     )?;
     equal(cluster, "the setting is gone", &[a, b, c])?;
+    has(
+        c,
+        "r.rolname = 'night' and pg_has_role(r.oid, 'staff', 'member') and to_regrole('late') is null",
+    )?;
     logs_in(a, c, "guest", "two")
 }
 
@@ -393,12 +413,12 @@ fn nodes_begin_with_different_roles(cluster: &Cluster, a: &Node, b: &Node) -> Re
         a.sql(password)? != b.sql(password)?,
         "a password was replaced"
     );
-    a.sql("alter role common password 'one'")?;
+    let newest = a.sql(&format!("alter role common password 'one'; {password}"))?;
     cluster.eventually(
         seconds(ARRIVES_WITHIN),
         "the next change settles it",
         |_| {
-            ensure!(a.sql(password)? == b.sql(password)?);
+            ensure!(a.sql(password)? == newest && b.sql(password)? == newest);
             Ok(())
         },
     )?;

@@ -193,6 +193,8 @@ fn rows_that_a_wrong_clock_has_ordered_are_the_same_everywhere() -> Result<()> {
         b.shift_clock(60.0)?;
         sleep(seconds(4));
         cluster.net.isolate(a.name())?;
+        // The load leaves so old a row alone.
+        a.application_sql("insert into public.crossed values (-1, 0, 7, '2000-01-01')")?;
         sleep(seconds(5));
         cluster.net.heal()?;
         sleep(seconds(2));
@@ -204,6 +206,7 @@ fn rows_that_a_wrong_clock_has_ordered_are_the_same_everywhere() -> Result<()> {
         stop(load)?;
         cluster.eventually(EQUAL_MAX, "the mesh is whole", Cluster::assembled)?;
         await_clean(cluster, &nodes)?;
+        ensure!(b.sql(DIVERGED)? == "7", "a row without a conflict is lost");
         cluster.eventually(seconds(60), "conflicts of that time are marked", |_| {
             let marked = "select count(*) from pgaa.conflict_history
                 where not clock_trusted and remote_node_name = 'b'";
@@ -413,6 +416,11 @@ fn rows_that_nobody_has_named_are_mended_by_a_command() -> Result<()> {
             ensure!(node.sql(digest)? == expected, "{} differs", node.name());
         }
         ensure!(expected.starts_with("2000"), "{expected}");
+        let original = a.sql("select count(*) from shared where value = 0")?;
+        ensure!(
+            original == "2000",
+            "{original} rows are as their author wrote them"
+        );
         Ok(())
     })
 }

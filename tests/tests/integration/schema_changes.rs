@@ -102,7 +102,12 @@ fn every_schema_change_reaches_all_nodes_while_they_write() -> Result<()> {
         write(&mut load, a)?;
         await_equality(cluster, c)?;
         load.stop()?;
-        await_equality(cluster, a)
+        await_equality(cluster, a)?;
+        // The load keeps about nine tenths of each node's 300 rows.
+        let written =
+            a.sql("select node, count(*) > 100, sum(amount) > 0 from work group by 1 order by 1")?;
+        ensure!(written == "11|t|t\n12|t|t\n13|t|t", "{written}");
+        Ok(())
     })
 }
 

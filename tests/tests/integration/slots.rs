@@ -54,7 +54,7 @@ fn a_dead_peer_does_not_fill_the_disk() -> Result<()> {
         })?;
         c.stop_agent()?;
         c.stop_postgres()?;
-        let warned = write_until_given_up(a)?;
+        let (warned, written) = write_until_given_up(a)?;
         ensure!(warned, "{} gave up a slot without a warning", a.name());
         told(a, c)?;
         others_go_on(cluster, a, b)?;
@@ -68,17 +68,22 @@ fn a_dead_peer_does_not_fill_the_disk() -> Result<()> {
             let count = |node: &Node| node.sql("select count(*) from public.bulk");
             let (on_a, on_c) = (count(a)?, count(c)?);
             ensure!(on_a == on_c, "{on_a} rows on a, {on_c} on c");
+            // `others_go_on` has added two.
+            ensure!(
+                on_c == (written + 2).to_string(),
+                "{on_c} rows, not {written} + 2"
+            );
             Ok(())
         })?;
         Ok(())
     })
 }
 
-/// Writes until the event is there. Returns whether status warned before.
-fn write_until_given_up(node: &Node) -> Result<bool> {
+/// Writes until the event is there. Returns whether status warned before, and the number of rows.
+fn write_until_given_up(node: &Node) -> Result<(bool, u64)> {
     let mut warned = false;
     // Several times what the disk holds.
-    for _ in 0..DISK_MB {
+    for round in 1..=DISK_MB {
         node.application_sql(
             "insert into public.bulk select gen_random_uuid(), load from generate_series(1, 1000),
              lateral (select string_agg(md5(random()::text), '') as load
@@ -96,7 +101,7 @@ fn write_until_given_up(node: &Node) -> Result<bool> {
             .order(&["events", "-o", "json"])?
             .contains("slot_dropped")
         {
-            return Ok(warned);
+            return Ok((warned, round * 1000));
         }
         sleep(PACE);
     }
@@ -174,6 +179,13 @@ fn slots_keep_dropped_tables_only_for_seconds() -> Result<()> {
                 Ok(())
             })?;
         }
+        let running = a.sql(
+            "select (select count(*) from pg_stat_activity where application_name = 'pgbench'), count(catalog_xmin) > 0 from pg_replication_slots",
+        )?;
+        ensure!(
+            running == "2|t",
+            "sessions of the load, and slots: {running}"
+        );
         load.stop()
     })
 }

@@ -60,12 +60,21 @@ fn ordinary_statements_stop_no_stream() -> Result<()> {
             cluster.await_schema(a).context(part)?;
         }
         cluster.eventually(seconds(40), "tables that got a key are equal", |_| {
-            for table in ["late_key", "given_key", "revoked", "cubes", "noted", "no_key", "tokens"] {
+            for (table, count) in [
+                ("late_key", 3),
+                ("given_key", 90),
+                ("revoked", 2),
+                ("cubes", 9),
+                ("noted", 2),
+                ("no_key", 1),
+                ("tokens", 2),
+            ] {
                 let rows = format!(
                     "select count(*), md5(string_agg(t::text, ' ' order by t::text)) from public.{table} as t"
                 );
                 let (on_a, on_b) = (a.sql(&rows)?, b.sql(&rows)?);
-                ensure!(on_a == on_b && !on_a.starts_with("0|"), "{on_a:?}, {on_b:?}");
+                let has_all = on_a.starts_with(&format!("{count}|"));
+                ensure!(on_a == on_b && has_all, "{table}: {on_a:?}, {on_b:?}");
             }
             Ok(())
         })?;

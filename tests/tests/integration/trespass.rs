@@ -277,6 +277,13 @@ fn ordinary(nodes: &[&Node], when: &str) -> Result<()> {
     Ok(())
 }
 
+/// The rows of a table. `t::text` would call the role's cast, which returns an empty string.
+fn contents(node: &Node, table: &str) -> Result<String> {
+    node.sql(&format!(
+        "select string_agg(concat(t), ' ' order by n) from {table} as t"
+    ))
+}
+
 /// The nodes come to hold different rows of every table, and find out.
 fn diverge(cluster: &Cluster, a: &Node, b: &Node) -> Result<()> {
     for table in TABLES {
@@ -291,9 +298,10 @@ fn diverge(cluster: &Cluster, a: &Node, b: &Node) -> Result<()> {
             let compared = report.tables.iter().find(|found| found.table == table);
             let compared = compared.with_context(|| format!("{table} is not compared"))?;
             ensure!(compared.problem.is_none(), "{compared:?}");
-            let rows = format!("select string_agg(t::text, ' ' order by n) from {table} as t");
-            let (here, there) = (a.sql(&rows)?, b.sql(&rows)?);
+            let (here, there) = (contents(a, table)?, contents(b, table)?);
             ensure!(here == there, "{here}\n{there}");
+            let updated = b.sql(&format!("select count(*) from {table} where n = 7"))?;
+            ensure!(updated == "1", "the updated row is lost: {there}");
             Ok(())
         })?;
     }
@@ -304,6 +312,7 @@ fn diverge(cluster: &Cluster, a: &Node, b: &Node) -> Result<()> {
 fn written_back(cluster: &Cluster, a: &Node) -> Result<()> {
     let _backups = backups::Backups::on(cluster, a)?;
     let before = a.sql("select clock_timestamp()")?;
+    let original = TABLES.map(|table| contents(a, table));
     for table in TABLES.iter().rev() {
         a.application_sql(&format!("delete from {table}"))?;
     }
@@ -315,11 +324,11 @@ fn written_back(cluster: &Cluster, a: &Node) -> Result<()> {
         "{said}{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    for table in TABLES {
-        let rows = a.sql(&format!("select count(*) from {table}"))?;
+    for (table, original) in TABLES.into_iter().zip(original) {
+        let (original, rows) = (original?, contents(a, table)?);
         ensure!(
-            rows != "0" || table == "public.users",
-            "{table} is empty:\n{said}"
+            (!rows.is_empty() && rows == original) || table == "public.users",
+            "{table} has {rows}, not {original}:\n{said}"
         );
     }
     Ok(())

@@ -196,6 +196,9 @@ fn by_name(cluster: &Cluster, a: &Node) -> Result<()> {
         ensure!(left.is_empty(), "{left:?}");
         Ok(())
     })?;
+    let repaired =
+        a.sql("select id, value from public.shared where id in (20000, 30000, 40000) order by id")?;
+    ensure!(repaired == "20000|0\n30000|0", "{repaired}");
     let kept = a.sql("select count(*) from pgaa.repairs where relation = 'public.shared'")?;
     ensure!(kept != "0", "what was there before is not kept");
     let report = verify(a, &["nowhere"])?;

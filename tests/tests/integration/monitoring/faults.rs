@@ -415,6 +415,11 @@ fn each_fault_is_named_everywhere_and_its_remedy_works() -> Result<()> {
         {
             fault.play(stage).context(fault.name)?;
         }
+        if chosen.is_empty() {
+            let rows = "select (select n from note), (select count(*) from fresh), (select count(*) from slow),
+                (select n from keyless), (select count(*) from person)";
+            stage.await_answer(stage.members[0], rows, "9|1|100|1|0")?;
+        }
         stage.members[0]
             .order(&["verify", "note", "fresh", "slow", "keyless", "person"])
             .map(drop)

@@ -296,7 +296,9 @@ fn differ(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
         nodes,
         "the rows are everywhere once the tables are",
     )?;
+    holds(b, "more", "(1,words)")?;
     holds(b, "less", "(1,words)")?;
+    holds(b, "typed", "(1,words)")?;
     holds(b, "lost", "(1,words)")
 }
 

@@ -78,7 +78,8 @@ fn rows_that_are_being_written_end_as_one_on_all_nodes() -> Result<()> {
                 ensure!(
                     found
                         .iter()
-                        .all(|one| *one == found[0] && one.ends_with("|2")),
+                        .all(|one| *one == found[0] && one.ends_with("|2"))
+                        && !found[0].split('|').any(str::is_empty),
                     "{found:?}"
                 );
                 Ok(())
