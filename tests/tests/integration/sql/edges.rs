@@ -202,9 +202,15 @@ async fn sequences(mesh: &Mesh) -> Result<()> {
         "a dry run changed something"
     );
     let fixed = mesh.postgres(0).ddl.fix_sequences(&[], false).await?;
-    ensure!(fixed.iter().all(|fix| !fix.ranged), "{fixed:?}");
+    ensure!(
+        fixed.len() == 3 && fixed.iter().all(|fix| !fix.ranged),
+        "{fixed:?}"
+    );
     let again = mesh.postgres(0).ddl.fix_sequences(&[], false).await?;
-    ensure!(again.iter().all(|fix| fix.ranged), "{again:?}");
+    ensure!(
+        again.len() == 3 && again.iter().all(|fix| fix.ranged),
+        "{again:?}"
+    );
     ensure!(
         plain(&mesh.look(0).await?).is_empty(),
         "fixed sequences are still reported"

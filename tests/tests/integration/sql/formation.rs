@@ -102,13 +102,9 @@ async fn subscribe(mesh: &Mesh, subscriber: usize) -> Result<()> {
 
 /// Waits until every other node's heartbeat has come to `to`.
 async fn hears_others(mesh: &Mesh, to: usize) -> Result<()> {
-    for _ in 0..1_500 {
-        if mesh.look(to).await?.heartbeats.len() == NODES {
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    anyhow::bail!("node {to} doesn't hear everybody")
+    mesh.sees(to, 15, "all heartbeats", |it| it.heartbeats.len() == NODES)
+        .await
+        .map(drop)
 }
 
 async fn enable(mesh: &Mesh, subscriber: usize) -> Result<()> {
@@ -150,12 +146,19 @@ async fn all_hear_all(mesh: &Mesh) -> Result<()> {
     mesh.answers(0, unstamped, "1").await
 }
 
-/// Looking is cheap once nothing changes.
+/// While nothing changes, every observation has the same facts.
 async fn at_rest(mesh: &Mesh) -> Result<()> {
-    mesh.look(0).await?;
+    let first = mesh.look(0).await?;
     let started = mesh.ms();
     for _ in 0..100 {
-        mesh.look(0).await?;
+        let facts = mesh.look(0).await?;
+        let workers = facts.subscriptions.values().filter(|edge| edge.worker);
+        ensure!(
+            workers.count() == NODES - 1
+                && facts.slots.keys().eq(first.slots.keys())
+                && facts.catalog == first.catalog,
+            "{first:?}, then {facts:?}"
+        );
     }
     println!("a look at rest takes {} us", (mesh.ms() - started) * 10);
     Ok(())
@@ -163,14 +166,8 @@ async fn at_rest(mesh: &Mesh) -> Result<()> {
 
 /// A look at tables that were made a moment ago: structure is read twice a second at most.
 async fn tables_seen(mesh: &Mesh, node: usize) -> Result<PostgresFacts> {
-    for _ in 0..500 {
-        let facts = mesh.look(node).await?;
-        if !facts.tables.is_empty() {
-            return Ok(facts);
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    anyhow::bail!("node {node} doesn't see its tables")
+    mesh.sees(node, 5, "its tables", |it| !it.tables.is_empty())
+        .await
 }
 
 async fn tables_replicate(mesh: &Mesh) -> Result<()> {
@@ -284,11 +281,8 @@ async fn back_after_a_crash(mesh: &mut Mesh) -> Result<()> {
 
 /// Waits until the edge has no worker, as pglogical waits before it tries again.
 async fn down(mesh: &Mesh, node: usize, edge: &str) -> Result<()> {
-    for _ in 0..500 {
-        if !mesh.look(node).await?.subscriptions[edge].worker {
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    anyhow::bail!("the worker of a dead provider still runs on node {node}")
+    let what = "the worker of a dead provider end";
+    mesh.sees(node, 10, what, |it| !it.subscriptions[edge].worker)
+        .await
+        .map(drop)
 }

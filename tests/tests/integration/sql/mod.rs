@@ -108,6 +108,24 @@ impl Mesh {
         facts(self.postgres(index), self.clocks).await
     }
 
+    /// Observes a server until the facts meet a condition, for about so many seconds.
+    async fn sees(
+        &self,
+        index: usize,
+        seconds: u32,
+        what: &str,
+        holds: impl Fn(&PostgresFacts) -> bool,
+    ) -> Result<PostgresFacts> {
+        for _ in 0..seconds * 100 {
+            let facts = self.look(index).await?;
+            if holds(&facts) {
+                return Ok(facts);
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        bail!("node {index} doesn't see {what}")
+    }
+
     async fn beat(&self, index: usize) -> Result<u64> {
         let (node, epoch) = self.who[index];
         Ok(self
