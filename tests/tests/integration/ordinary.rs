@@ -350,8 +350,11 @@ fn a_database_with_such_code_is_named_and_no_node_copies_it() -> Result<()> {
         )?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.eventually(seconds(90), "a has nothing to tell any more", |_| {
-            let left = a.tells("untrusted_code", "");
-            ensure!(left.is_err(), "it is still told");
+            let findings = a.status()?.findings;
+            ensure!(
+                findings.iter().all(|it| it.code != "untrusted_code"),
+                "it is still told"
+            );
             Ok(())
         })?;
         Ok(())

@@ -68,7 +68,7 @@ fn misses(node: &Node, other: &Node) -> Result<()> {
         .find(|member| member.name == other.name());
     let reach = member.map(|member| &member.reach);
     ensure!(
-        !matches!(reach, Some(Reach::Up)),
+        reach.is_some_and(|reach| *reach != Reach::Up),
         "{} says that {} is {reach:?}",
         node.name(),
         other.name()

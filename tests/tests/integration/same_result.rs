@@ -112,6 +112,7 @@ fn views_owners_and_inherited_rows_are_as_on_their_author() -> Result<()> {
         // A statement that has to wait for a small index doesn't end the worker.
         let worker = "select pid from pg_stat_activity where backend_type ~ '^pglogical apply'";
         let before = b.sql(worker)?;
+        ensure!(!before.is_empty(), "no worker runs");
         a.application_sql("create index concurrently on counted (id)")?;
         cluster.change_schema("drop table counted")?;
         ensure!(b.sql(worker)? == before, "the worker has restarted");

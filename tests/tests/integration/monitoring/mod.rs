@@ -46,11 +46,17 @@ fn ordinary_load_raises_no_warning() -> Result<()> {
             );
             let alerts = stage.prometheus.query(&raised)?;
             ensure!(alerts.is_empty(), "{alerts:?}");
+            let scraped = stage
+                .prometheus
+                .query(&format!("max_over_time(up[{seconds}s]) == 1"))?;
+            ensure!(scraped.len() == 3, "{scraped:?}");
             println!(
                 "{} orders",
                 stage.members[0].application_sql("select count(*) from orders")?
             );
-            load::await_equality(stage.cluster, &stage.members).map(drop)
+            let customers = load::await_equality(stage.cluster, &stage.members)?;
+            ensure!(customers > 0, "the load has written nothing");
+            Ok(())
         },
     )
 }

@@ -3,6 +3,7 @@
 mod events;
 
 use crate::home::{HOME_MODE, await_home};
+use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_tests::cluster::Cluster;
@@ -69,7 +70,13 @@ fn ranges_that_overlap_are_critical_on_all_nodes_until_they_are_fixed() -> Resul
         ensure!(ranges.len() == 3, "{ranges:?}");
         ensure!(c.sql("select cardinality(taken) from pgaa.sequence_range")? == "1");
         cluster.eventually(seconds(30), "none reports it", |_| {
-            ensure!(all.into_iter().all(|node| reports(node).is_err()));
+            for node in all {
+                let mut findings = node.status()?.findings;
+                findings.retain(|it| {
+                    it.code == "plain_sequence" && it.text.contains("same values of public.ticket")
+                });
+                ensure!(findings.is_empty(), "{}: {findings:?}", node.name());
+            }
             Ok(())
         })?;
         Ok(())
@@ -139,7 +146,12 @@ fn the_next_home_knows_all_values_of_committed_transactions() -> Result<()> {
         others[0].application_sql(insert)?;
         others[0].kill9_postmaster()?;
         others[0].kill9_agent()?;
-        await_home(cluster, &[first, others[1]])?.application_sql(insert)?;
-        Ok(())
+        let next = await_home(cluster, &[first, others[1]])?;
+        next.application_sql(insert)?;
+        await_rows(
+            cluster,
+            &[next],
+            &[("(select count(*) from invoice)", "(3000)")],
+        )
     })
 }

@@ -107,6 +107,8 @@ fn a_running_database_moves_in_while_the_mesh_grows() -> Result<()> {
         )?;
         follow(a, source, 5..=7)?;
 
+        let written = source.application_sql("select count(*) from pgbench_history")?;
+        ensure!(written != "0", "the load has written nothing");
         await_answer(cluster, &members, SUMS, &source.application_sql(SUMS)?)?;
         await_answer(
             cluster,

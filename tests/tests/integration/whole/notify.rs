@@ -98,8 +98,11 @@ fn a_listener_wakes_once_and_after_the_rows_also_by_relay() -> Result<()> {
         a.application_sql("insert into job values (-1)")?;
         await_answer(cluster, &all, "select count(*) from job", "5002")?;
         b.application_sql("notify jobs, 'last'")?;
-        await_heard(cluster, &[a], &[&heard[..], &["row 5002"]].concat())?;
-        await_heard(cluster, &[b, c], &[&heard[..], &["last 5002"]].concat())
+        // a applies that transaction, and must not deliver its notification.
+        let position = b.application_sql("select pgaa.current_position()")?;
+        a.application_sql(&format!("select pgaa.wait_for('{position}', '60 s')"))?;
+        await_heard(cluster, &[b, c], &[&heard[..], &["last 5002"]].concat())?;
+        await_heard(cluster, &[a], &[&heard[..], &["row 5002"]].concat())
     })
 }
 

@@ -57,17 +57,19 @@ fn many_rows_and_many_large_ones_are_all_repaired() -> Result<()> {
 
 #[test]
 fn a_delete_of_many_rows_is_not_undone_by_an_older_insert() -> Result<()> {
-    let schema =
-        "create table t (id int primary key); insert into t select generate_series(1, 100100)";
+    let schema = "create table t (id int primary key); insert into t select generate_series(1, 100100); create table mark (id int primary key)";
     play_with(schema, |cluster, all @ [a, b, c]| {
         let count = "select count(*) from t";
         cluster.net.isolate("b")?;
         b.application_sql("insert into t values (200000)")?;
+        b.application_sql("insert into mark values (1)")?;
         a.application_sql("insert into t values (200000)")?;
         a.application_sql("delete from t")?;
         await_answer(cluster, &[c], count, "0")?;
         cluster.net.heal()?;
         b.ask_within(90, &["wait", "--for=converged", "--timeout=80s"])?;
+        // The table is also empty before the older insert arrives.
+        await_answer(cluster, &all, "table mark", "1")?;
         super::await_checked(cluster, &all)?;
         await_answer(cluster, &all, count, "0")
     })
