@@ -31,7 +31,7 @@ SERVER_PACKAGES := postgresql-$(MAJOR) postgresql-$(MAJOR)-pglogical
 # iproute2 and nftables make the tests' networks, libfaketime shifts clocks, curl and openssl attack.
 # Chromium shows the page, and Prometheus evaluates the alerts.
 MONITORING_PACKAGES := chromium chromium-driver python3-selenium fonts-dejavu-core prometheus
-EXTENSION_PACKAGES := $(addprefix postgresql-$(MAJOR)-,cron partman postgis-3 postgis-3-scripts repack)
+EXTENSION_PACKAGES := $(addprefix postgresql-$(MAJOR)-,cron partman plpgsql-check postgis-3 postgis-3-scripts repack)
 SCENARIO_PACKAGES := $(SERVER_PACKAGES) $(MONITORING_PACKAGES) $(EXTENSION_PACKAGES) pgbackrest haproxy pgbouncer ssl-cert iproute2 nftables libfaketime curl openssl procps
 TEST_PACKAGES := $(BUILD_PACKAGES) $(SCENARIO_PACKAGES) git python3
 # mmdebstrap bakes the machines' image, systemd-nspawn boots it.
@@ -98,10 +98,12 @@ format:
 	@echo "== format"
 	cargo fmt --check
 
-lint:
+# plpgsql_check needs a server with the schema, which the built agent installs.
+lint: build
 	@echo "== lints"
 	cargo clippy --workspace --all-targets -- -D warnings
 	agent/module/build --check
+	cargo test --workspace --test integration -- --exact sql::checked::plpgsql_check_finds_no_error
 
 # The scenarios start the agent's binary, which `build` makes.
 check-tests: build

@@ -181,7 +181,8 @@ fn a_slow_or_failing_refresh_holds_up_neither_readers_nor_the_stream() -> Result
         )?;
         cluster.eventually(seconds(60), "the view is empty", |_| {
             ensure!(
-                b.agent_log().contains("can't be written here: 1, in public.item"),
+                b.agent_log()
+                    .contains("can't be written here: 1, in public.item"),
                 "no row was refused"
             );
             b.refuses("table share", "has not been populated")

@@ -1,6 +1,7 @@
 //! What the agent does in SQL, done to real servers without an agent: the building blocks of an
 //! edge in the order of a founding, tables, sequences, and the way back after a crash.
 
+mod checked;
 mod edges;
 mod formation;
 mod reference;

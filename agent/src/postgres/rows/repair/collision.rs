@@ -47,9 +47,14 @@ impl Repairs {
         let values = in_order(&self.queries, values);
         // With prepared statements, these three are sent in this order without waiting for the answers.
         self.statements().await?;
-        let (seen, rivals, winner_seen) =
-            try_join3(self.lock(&repair.key), self.rivals(&values, key), self.lock(key)).await?;
-        let Some(seen) = seen.filter(|_| rivals.contains(&repair.key) && winner_seen == winner.seen)
+        let (seen, rivals, winner_seen) = try_join3(
+            self.lock(&repair.key),
+            self.rivals(&values, key),
+            self.lock(key),
+        )
+        .await?;
+        let Some(seen) =
+            seen.filter(|_| rivals.contains(&repair.key) && winner_seen == winner.seen)
         else {
             return Ok(RepairOutcome::Raced);
         };
@@ -156,11 +161,7 @@ impl<'a> RivalSearch<'a> {
     }
 
     /// Locks and transactions that met are a race; a unique column has a rival; anything else won't pass by itself.
-    async fn explain(
-        &self,
-        repair: &Repair,
-        error: &SqlError,
-    ) -> Result<RepairOutcome, SqlError> {
+    async fn explain(&self, repair: &Repair, error: &SqlError) -> Result<RepairOutcome, SqlError> {
         // An application has taken the value while the loser was removed.
         if error.retry() || error.has_rival() && repair.right.is_none() && winner(repair).is_some()
         {

@@ -50,10 +50,10 @@ $function$;
 CREATE OR REPLACE FUNCTION pgaa.put_rows_back(relation oid) RETURNS void
     LANGUAGE plpgsql AS $function$
 BEGIN
-    EXECUTE pg_catalog.format('INSERT INTO %I.%I TABLE pg_temp.pgaa_aside', n.nspname, c.relname)
-       FROM pg_catalog.pg_class AS c
-       JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-      WHERE c.oid = relation;
+    EXECUTE (SELECT pg_catalog.format('INSERT INTO %I.%I TABLE pg_temp.pgaa_aside', n.nspname, c.relname)
+               FROM pg_catalog.pg_class AS c
+               JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+              WHERE c.oid = relation);
     DROP TABLE pg_temp.pgaa_aside;
 END
 $function$;
