@@ -68,12 +68,17 @@ pub fn judge(
             continue;
         }
         judge_keys(table, &mut verdict.findings);
-        let waiting = compare(table, others, roster);
         if table.replicated {
             match table.primary_key {
                 true => verdict.report.replicated.push(table.name.clone()),
                 false => verdict.report.insert_only.push(table.name.clone()),
             }
+            if others.is_empty() {
+                continue;
+            }
+        }
+        let waiting = compare(table, others, roster);
+        if table.replicated {
             if !waiting.lacking.is_empty() || !waiting.differing.is_empty() {
                 verdict.findings.push(parted(&waiting));
                 verdict.report.differing.push(table.name.clone());

@@ -30,6 +30,7 @@ pub async fn run(node: Arc<ConflictsContext>) {
     let history = || async {
         let expired = expire(&node).await?;
         debug!("expired: {expired:?}");
+        node.postgres.ddl.expire_owners().await?;
         Ok(HISTORY_PAUSE)
     };
     HISTORY.repeat_with_pauses(&node, history).await;

@@ -211,7 +211,8 @@ fn object_name(field: &'static str, name: String) -> Taken<String> {
 }
 
 fn words<T: FromIterator<String>>(field: &'static str, list: Vec<String>) -> Taken<T> {
-    let list = counted(field, list)?.into_iter();
+    // Some have an entry for each table, so only the size of the message limits them.
+    let list = list.into_iter();
     list.map(|word| text(field, word, TEXT_BYTES_MAX)).collect()
 }
 

@@ -1,6 +1,6 @@
 //! The questions and answers between members, other than rosters.
 
-use super::{Taken, bad, counted, endpoint, endpoint_out, node, node_out, text, text_out};
+use super::{Taken, counted, endpoint, endpoint_out, node, node_out, text, text_out};
 use crate::peer::{CatalogAnswer, CatalogTable, ProcessClaim};
 use pgaa_core::ids::NodeId;
 use pgaa_proto::v1 as wire;
@@ -8,8 +8,6 @@ use std::collections::BTreeMap;
 
 /// Longest qualified table name, in bytes: two identifiers of 63, quoted, and a dot make 257.
 const TABLE_BYTES_MAX: usize = 320;
-/// Most tables of a catalogue.
-const TABLES_MAX: usize = 32_768;
 
 /// Record versions by node.
 pub(in crate::peer) fn versions(list: Vec<wire::RecordVersion>) -> Taken<BTreeMap<NodeId, u64>> {
@@ -31,9 +29,6 @@ pub(in crate::peer) fn versions_out(have: &BTreeMap<NodeId, u64>) -> Vec<wire::R
 
 /// A member's tables.
 pub(in crate::peer) fn catalog(reply: wire::CatalogReply) -> Taken<CatalogAnswer> {
-    if reply.tables.len() > TABLES_MAX {
-        return bad("tables", "has too many entries");
-    }
     let table = |table: wire::CatalogTable| {
         Ok(CatalogTable {
             name: text("table.name", table.name, TABLE_BYTES_MAX)?,

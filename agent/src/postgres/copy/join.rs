@@ -31,7 +31,8 @@ fn lsn(position: PgLsn) -> Lsn {
 impl Copier {
     /// What a join asks of this server, as a joiner's or as a member's.
     pub async fn join_facts(&self, joins: bool) -> Result<ServerFacts, SqlError> {
-        let session = self.pool.take(Purpose::Look).await?;
+        // It takes seconds with thousands of tables.
+        let session = self.pool.take(Purpose::Long).await?;
         let sql = sql!("join_facts");
         let row = session.row(&sql, &[&joins, &BLOCKER_AGE_S]).await?;
         let free = |index| {

@@ -80,9 +80,15 @@ impl Ddl {
     /// Notes that the owners here are those of all nodes: this one was copied from another.
     pub async fn note_owners(&self) -> Result<(), SqlError> {
         self.pool
-            .pooled(Purpose::Change)
+            .pooled(Purpose::Long)
             .rows(&sql!("owners_note"), &[])
             .await?;
         Ok(())
+    }
+
+    /// Removes the noted owners of dropped objects.
+    pub async fn expire_owners(&self) -> Result<(), SqlError> {
+        let session = self.pool.pooled(Purpose::Change);
+        session.rows(&sql!("owners_expire"), &[]).await.map(drop)
     }
 }

@@ -213,10 +213,19 @@ impl Ddl {
 
     /// Gives this node ranges of its own: it was copied from another one, with the ranges of that.
     pub async fn take_own_ranges(&self) -> Result<(), SqlError> {
-        self.pool
-            .pooled(Purpose::Change)
-            .rows(&sql!("sequence_own_ranges"), &[])
-            .await?;
+        // A transaction locks each sequence that it changes.
+        const BATCH: usize = 100;
+        let (session, sql) = (
+            self.pool.pooled(Purpose::Long),
+            sql!("sequence_own_positions"),
+        );
+        let sequences: Vec<u32> = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
+        for batch in sequences.chunks(BATCH) {
+            let session = self.pool.pooled(Purpose::Long);
+            session
+                .rows(&sql!("sequence_own_ranges"), &[&batch])
+                .await?;
+        }
         self.pool.note_change();
         Ok(())
     }

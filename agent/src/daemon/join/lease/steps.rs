@@ -58,6 +58,7 @@ pub(super) async fn carry_out(
             Some(false) | None => Err(NotYet("a member that is down may still get changes").into()),
         },
         MemberStep::Facts => {
+            drop(held);
             let facts = join::facts(node, false).await?;
             Ok(StepAnswer::Facts(Box::new(facts)))
         }

@@ -1,2 +1,2 @@
--- Gives this node its own ranges of the sequences that it was copied with. Idempotent.
-SELECT pgaa.take_own_ranges()
+-- Gives this node its own ranges of the sequences $1, which it was copied with. Idempotent.
+SELECT pgaa.take_ranges_of($1::oid[])

@@ -6,18 +6,22 @@
 -- of something that is not PostgreSQL's own (arrays and composites of such types do, and regclass and the like):
 -- the same has another OID here. Frozen: else whoever reads the rows first would write every page once more,
 -- and a vacuum would later. pglogical takes a frozen row for older than any change. Reads only.
-WITH RECURSIVE carries(oid) AS (
+WITH RECURSIVE made_of(whole, part) AS (
+    -- The types of columns, and what domains, arrays and ranges among them are made of.
+    SELECT a.atttypid, a.atttypid FROM pg_catalog.pg_attribute AS a WHERE a.attnum > 0
+     UNION
+    SELECT m.whole, p.oid
+      FROM made_of AS m
+      JOIN pg_catalog.pg_type AS t ON t.oid = m.part
+      LEFT JOIN pg_catalog.pg_range AS r ON t.oid IN (r.rngtypid, r.rngmultitypid)
+      JOIN LATERAL (VALUES (t.typbasetype), (t.typelem), (r.rngsubtype)) AS p(oid) ON p.oid <> 0
+), carries(oids) AS MATERIALIZED (
     -- Arrays of types that were made here, composite types, types without a binary form.
-    SELECT t.oid
-      FROM pg_catalog.pg_type AS t
+    SELECT pg_catalog.array_agg(DISTINCT m.whole)
+      FROM made_of AS m
+      JOIN pg_catalog.pg_type AS t ON t.oid = m.part
      WHERE (t.typcategory = 'A' AND t.typelem >= 16384) OR t.typtype = 'c' OR t.typsend = 0
         OR t.oid < 16384 AND t.typname ~ '^reg'
-     UNION
-    -- What is made of those: domains, ranges, arrays.
-    SELECT t.oid
-      FROM pg_catalog.pg_type AS t
-      LEFT JOIN pg_catalog.pg_range AS r ON t.oid IN (r.rngtypid, r.rngmultitypid)
-      JOIN carries AS c ON c.oid IN (t.typbasetype, t.typelem, r.rngsubtype)
 ), value_forms(is_changed) AS (
     -- A row of the snapshot whose successor is committed.
     SELECT EXISTS (SELECT FROM pg_catalog.pg_enum AS e WHERE pg_catalog.pg_xact_commit_timestamp(nullif(e.xmax, '0'::xid)) IS NOT NULL)
@@ -59,16 +63,14 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
                  '(pg_catalog.pg_identify_object_as_address(%s::oid, %s::oid, %s)).object_names[3] IS DISTINCT FROM %L',
                  c.tableoid, c.oid, a.attnum, o.object_names[3]), ' OR ') AS is_renamed,
              pg_catalog.bool_or(pg_catalog.has_column_privilege(c.oid, a.attnum, 'SELECT') IS NULL) AS lacks_column,
-             pg_catalog.bool_or(a.atttypid >= 16384) AS has_own_type
+             pg_catalog.bool_or(a.atttypid >= 16384) AS has_own_type,
+             pg_catalog.bool_or(a.atttypid = ANY ((TABLE carries)::oid[])) AS carries_oids
         FROM pg_catalog.pg_attribute AS a
        CROSS JOIN LATERAL pg_catalog.pg_identify_object_as_address(c.tableoid, c.oid, a.attnum) AS o
        WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
       ) AS k
  CROSS JOIN LATERAL (
-      SELECT CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_attribute AS a
-                                 JOIN carries ON carries.oid = a.atttypid
-                                WHERE a.attrelid = c.oid AND a.attnum > 0
-                                  AND NOT a.attisdropped AND a.attgenerated = '')
+      SELECT CASE WHEN k.carries_oids
                        -- Not every byte of another encoding can be converted, and binary values always are.
                        OR pg_catalog.getdatabaseencoding() <> 'UTF8'
                   THEN pg_catalog.format('text, ENCODING %L', pg_catalog.getdatabaseencoding()) ELSE 'binary' END AS format

@@ -59,11 +59,11 @@ $function$;
 -- Notes that all nodes have the owners that these objects have here; NULL: that all have.
 CREATE OR REPLACE FUNCTION pgaa.note_owners(objects oid[]) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
-    DELETE FROM pgaa.schema_owner AS o WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_shdepend AS d
-                                                          WHERE d.classid = o.class AND d.objid = o.object AND d.deptype = 'o');
     INSERT INTO pgaa.schema_owner AS o (object, class, changed_by)
-    SELECT c.object, c.class, c.changed_by FROM pgaa.changed_owners() AS c
-     WHERE objects IS NULL OR c.object = ANY (objects)
+    -- With OR, each ALTER ... OWNER would read all objects.
+    SELECT c.object, c.class, c.changed_by FROM pgaa.changed_owners() AS c WHERE objects IS NULL
+     UNION ALL
+    SELECT c.object, c.class, c.changed_by FROM pgaa.changed_owners() AS c WHERE c.object = ANY (objects)
         ON CONFLICT ON CONSTRAINT schema_owner_pkey DO UPDATE SET changed_by = excluded.changed_by
      WHERE o.changed_by <> excluded.changed_by;
 END

@@ -45,7 +45,9 @@ BEGIN
     PERFORM pgaa.note_position(ROW(s.seqrelid, (e.one ->> 1)::int8, (e.one ->> 2)::int8, (e.one ->> 3)::int8, (e.one ->> 4)::int8,
                                    (e.one ->> 5)::int8, true))
        FROM pg_catalog.jsonb_array_elements(positions) AS e(one)
-       JOIN pg_catalog.pg_sequence AS s ON s.seqrelid = pg_catalog.to_regclass(e.one ->> 0);
+      -- The planner expects 100 elements, and would read all sequences for a join.
+      CROSS JOIN LATERAL (SELECT s.seqrelid FROM pg_catalog.pg_sequence AS s
+                           WHERE s.seqrelid = pg_catalog.to_regclass(e.one ->> 0) OFFSET 0) AS s;
 END
 $function$;
 

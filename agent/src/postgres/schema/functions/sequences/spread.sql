@@ -36,16 +36,20 @@ BEGIN
 END
 $function$;
 
--- The same on a node that was copied from another, which had this range or the whole: the agent calls it.
-CREATE OR REPLACE FUNCTION pgaa.take_own_ranges() RETURNS void
+-- The same on a node that was copied from another, which had this range or the whole: the agent calls these two.
+CREATE OR REPLACE FUNCTION pgaa.take_own_positions() RETURNS void
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
 SELECT pgaa.note_positions(l.former_positions) FROM pgaa.local AS l;
 UPDATE pgaa.local SET former_positions = '[]';
-SELECT pgaa.align_sequence(t.sequence) FROM pgaa.stepped_sequence AS t WHERE pgaa.is_stepped(t.sequence);
+SELECT pgaa.align_sequence(t.sequence) FROM pgaa.stepped_sequence AS t WHERE pgaa.is_stepped(t.sequence)
+$function$;
+
+CREATE OR REPLACE FUNCTION pgaa.take_ranges_of(sequences oid[]) RETURNS void
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
 SELECT pgaa.range_sequence(s.seqrelid, coalesce(r.base, l.source - (s.seqmin / w.width)::int4), true, coalesce(r.start, 1))
   FROM pg_catalog.pg_sequence AS s
   LEFT JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
  CROSS JOIN pgaa.local AS l
  CROSS JOIN LATERAL (SELECT pgaa.width_of(s.seqrelid)) AS w(width)
- WHERE s.seqmin > 0 AND s.seqmax = s.seqmin + w.width - 2
+ WHERE s.seqrelid = ANY (sequences) AND s.seqmin > 0 AND s.seqmax = s.seqmin + w.width - 2
 $function$;
