@@ -266,7 +266,11 @@ impl HeldLeases {
                     self.epochs.insert(member, (address, answer.epoch));
                     Ok(Some(answer.roster))
                 }
-                LeaseVerdict::Denied { reason, .. } => {
+                LeaseVerdict::Denied { holder, reason } => {
+                    // That joiner goes first, and needs the leases that this node would keep for its copy.
+                    if holder == Some(member) {
+                        host.discard_copy().map_err(Denial::Refused)?;
+                    }
                     Err(Denial::Refused(JoinFailure(format!("{name}: {reason}"))))
                 }
             },
