@@ -1,5 +1,6 @@
 //! One agent's loop: the real planner and the real record, on the model of its server.
 
+use super::copy::Checkpoint;
 use super::world::{Event, World};
 use pgaa_core::action::Action;
 use pgaa_core::births::Births;
@@ -9,7 +10,7 @@ use pgaa_core::ids::{KeyPrint, Name, NodeId};
 use pgaa_core::join::{Forward, Lease};
 use pgaa_core::life::{Life, Stage};
 use pgaa_core::memory::Memory;
-use pgaa_core::observed::{Fact, Observed, Reach};
+use pgaa_core::observed::{Fact, Link, Observed, Reach};
 use pgaa_core::plan::{Inputs, Plan, plan};
 use pgaa_core::policy::{ConflictResolution, FoundingSet, Policy};
 use pgaa_core::publish::{PublishedFacts, Publisher};
@@ -19,6 +20,7 @@ use pgaa_core::roster::Roster;
 use pgaa_core::state::NodeState;
 use pgaa_core::tables::Catalog;
 use pgaa_core::time::{Mono, Now};
+use pgaa_core::upgrade::{QUORUM_FORMAT, SHARED_FORMAT};
 use rand::RngExt;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -37,6 +39,8 @@ const BEAT: u64 = 1_000;
 const BEAT_UNLOOKED: u64 = 50;
 /// Between two looks for a lease that has run out, ms.
 const EXPIRY: u64 = 2_000;
+/// The least time between two probes of providers, ms.
+const PROBE: u64 = 500;
 /// Between two tellings of everything to somebody, ms.
 const TELL: u64 = 2_500;
 /// How long one that does not answer still counts as up, ms.
@@ -55,12 +59,19 @@ pub struct Agent {
     pub roster: Option<Roster>,
     pub version: u64,
     pub lease: Lease,
+    /// Until when a schema lease that it has granted is in force, ms.
+    pub schema_lease_until: u64,
+    pub checkpoint: Option<Checkpoint>,
     pub births: Births,
     pub memory: Memory,
+    /// Since when members have not answered its requests for a lease, ms.
+    pub silent_since: BTreeMap<NodeId, u64>,
     /// Until when a step runs, and the lease can't change hands.
     pub busy_until: u64,
     /// The plan has said that every edge is alive.
     pub linked: bool,
+    /// Has the attempt that runs asked its source for the start positions of the direct streams?
+    pub has_asked_positions: bool,
     /// The number of the attempt that runs, if one does.
     pub task: Option<u64>,
     /// Before this time no attempt begins.
@@ -68,6 +79,8 @@ pub struct Agent {
     /// Until when a round takes long: nothing wakes the loop before.
     slow_until: u64,
     heard: BTreeMap<usize, u64>,
+    links: BTreeMap<NodeId, Link>,
+    probes_at: u64,
     ticks_at: u64,
     beats_at: u64,
     expires_at: u64,
@@ -87,6 +100,8 @@ impl Agent {
             roster: self.roster.clone(),
             version: self.version,
             lease,
+            schema_lease_until: self.schema_lease_until,
+            checkpoint: self.checkpoint.clone(),
             births: self.births.clone(),
             ..Agent::default()
         }
@@ -168,6 +183,10 @@ impl World {
             self.nodes[node].agent.tells_at = self.now + TELL;
             self.tell(node);
         }
+        if self.nodes[node].agent.probes_at <= self.now {
+            self.nodes[node].agent.probes_at = self.now + PROBE;
+            self.nodes[node].agent.links = self.links(node);
+        }
         let pause = self.reconcile(node).as_millis();
         let mut pause = u64::try_from(pause).unwrap().max(ROUND_MIN);
         if self.slow(self.story.slow_rounds) {
@@ -243,7 +262,7 @@ impl World {
             postgres: self.look(node),
             peers: self.reach(node),
             exports: Vec::new(),
-            links: BTreeMap::new(),
+            links: self.nodes[node].agent.links.clone(),
             wal_disk: Fact::Unknown("nobody looks".to_owned()),
             clock: ClockView::exact(self.nodes.iter().map(|n| n.id)),
             stuck: BTreeMap::new(),
@@ -307,7 +326,10 @@ impl World {
             site: String::new(),
             generation: self.nodes[node].agent.generation,
             agent_version: String::new(),
-            schema: 0,
+            schema: match self.nodes[node].is_old {
+                true => SHARED_FORMAT,
+                false => QUORUM_FORMAT,
+            },
         };
         let seen = PublishedFacts {
             now: Now {
@@ -368,15 +390,31 @@ impl World {
 
     fn one(&mut self, node: usize, action: &Action) -> Result<(), String> {
         let number = |world: &World, id: &NodeId| world.of(*id).unwrap_or(node);
+        let provider_of = |world: &World, subscription: &String| {
+            let found = world.names[node]
+                .iter()
+                .position(|name| name == subscription);
+            found.unwrap_or(node)
+        };
         match action {
+            Action::SetRoutes { routes, .. } if self.story.is_ordered => {
+                self.count("routes changed");
+                self.set_routes(node, routes);
+            }
+            Action::DisableSubscription { subscription, .. } if self.story.is_ordered => {
+                self.enable(node, provider_of(self, subscription), false);
+            }
+            Action::CreateLateSlot { subscriber, .. } if self.story.is_ordered => {
+                self.create_late_slot(node, number(self, subscriber));
+            }
+            Action::NoteLinked { member } if self.story.is_ordered => {
+                self.nodes[node].agent.life.joined_without.remove(member);
+            }
             Action::AdmitMembers { members } => {
                 self.nodes[node].server.admitted.clone_from(members);
             }
             Action::DropSubscription { subscription, .. } => {
-                let found = self.names[node]
-                    .iter()
-                    .position(|name| name == subscription);
-                self.drop_subscription(node, found.unwrap_or(node));
+                self.drop_subscription(node, provider_of(self, subscription));
             }
             Action::DropSlot { subscriber, .. } => {
                 self.drop_slot(node, number(self, subscriber));
@@ -387,8 +425,7 @@ impl World {
             }
             Action::CreateSubscription { provider, .. } => {
                 let provider = number(self, provider);
-                self.subscribe((node, provider), Forward::Nothing)?;
-                self.enable(node, provider, true);
+                self.subscribe((node, provider), Forward::Nothing);
             }
             Action::EnableSubscription { provider, .. } => {
                 self.enable(node, number(self, provider), true);
@@ -427,6 +464,9 @@ impl World {
     fn declare_ready(&mut self, node: usize) {
         self.nodes[node].agent.life.stage = Stage::Ready;
         self.count("ready");
+        if !self.nodes[node].agent.life.joined_without.is_empty() {
+            self.count("ready without a member");
+        }
         self.edges_are_sound();
     }
 
@@ -440,6 +480,7 @@ impl World {
         if joins && agent.task.is_none() && agent.rests_until <= self.now {
             let task = self.next();
             self.nodes[node].agent.task = Some(task);
+            self.nodes[node].agent.has_asked_positions = false;
             self.count("attempts");
             self.at(self.now, Event::Poll { node, task });
         }

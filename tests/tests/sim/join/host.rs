@@ -1,16 +1,16 @@
 //! The world of one joiner, for the real protocol: what `daemon::join` is to real servers.
 
 use super::member::server_facts;
-use super::postgres::{Server, Snapshot, Worker};
+use super::postgres::{Server, Worker};
 use super::wire::{Ask, Said};
 use super::world::{Event, World};
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, Ordinal};
 use pgaa_core::join::{
-    CallError, Done, Forward, Host, JoinFailure, JoinProblem, LeaseAnswer, LeaseAsk, OtherMember,
-    ServerFacts, StepAnswer, StepAsk,
+    CallError, Done, Forward, Host, JoinFailure, JoinProblem, LeaseAnswer, LeaseAsk, MemberStep,
+    OtherMember, ServerFacts, StepAnswer, StepAsk,
 };
 use pgaa_core::life::Stage;
-use pgaa_core::observed::Reach;
+use pgaa_core::observed::{Reach, Route};
 use pgaa_core::record::JoinPhase;
 use pgaa_core::roster::Roster;
 use pgaa_core::time::Mono;
@@ -100,30 +100,9 @@ impl Joiner {
         found.ok_or_else(|| JoinFailure(format!("{} is nobody", member.name)))
     }
 
-    /// Does the copy still go on?
-    fn copying(&self, source: usize) -> Done<()> {
-        let both =
-            self.with(|world| world.serves(self.node, source) && world.nodes[self.node].server.up);
-        if both {
-            Ok(())
-        } else {
-            Err(JoinFailure::new("the copy was cut short"))
-        }
-    }
-
-    /// The slot on the source, and what its snapshot shows. It takes its time, and is there even
-    /// when nobody waits for it any more.
-    async fn export(&self, source: usize) -> Done<Snapshot> {
-        self.busy(STATEMENT).await;
-        self.copying(source)?;
-        let snapshot = self.with(|world| {
-            world.drop_slot(source, self.node);
-            let server = &mut world.nodes[source].server;
-            let position = server.create_slot(self.node);
-            server.snapshot(position)
-        });
-        self.reached("structured").await;
-        Ok(snapshot)
+    fn advance(&self, provider: usize, start: Lsn) -> Done<()> {
+        let advanced = self.server(|server| server.advance(provider, start.0))?;
+        advanced.ok_or_else(|| JoinFailure::new("no subscription"))
     }
 }
 
@@ -170,6 +149,19 @@ impl Host for Joiner {
         self.with(|world| world.reach(self.node))
     }
 
+    fn is_down(&self, member: NodeId) -> bool {
+        self.with(|world| world.is_down(self.node, member))
+    }
+
+    fn absent(&self) -> BTreeSet<NodeId> {
+        self.with(|world| world.nodes[self.node].agent.life.joined_without.clone())
+    }
+
+    fn set_absent(&self, members: BTreeSet<NodeId>) -> Done<()> {
+        self.with(|world| world.nodes[self.node].agent.life.joined_without = members);
+        Ok(())
+    }
+
     fn replaces(&self) -> Option<String> {
         None
     }
@@ -207,7 +199,10 @@ impl Host for Joiner {
         ask: LeaseAsk,
     ) -> Result<LeaseAnswer, CallError> {
         match self.call(member, Ask::Lease(ask)).await? {
-            Said::Lease(answer) => Ok(*answer),
+            Said::Lease(answer) => {
+                self.with(|world| world.nodes[self.node].agent.silent_since.remove(&member));
+                Ok(*answer)
+            }
             Said::Step(_) => Err(CallError::Refused("of another version".to_owned())),
         }
     }
@@ -217,6 +212,12 @@ impl Host for Joiner {
         (member, _): (NodeId, SocketAddr),
         ask: StepAsk,
     ) -> Result<StepAnswer, CallError> {
+        if matches!(ask.step, MemberStep::CreateSlot { .. }) {
+            self.with(|world| world.check_frozen(self.node, "the creation of a slot"));
+        }
+        if matches!(ask.step, MemberStep::OriginPositions { .. }) {
+            self.with(|world| world.nodes[self.node].agent.has_asked_positions = true);
+        }
         match self.call(member, Ask::Step(ask)).await? {
             Said::Step(answer) => Ok(answer),
             Said::Lease(_) => Err(CallError::Refused("of another version".to_owned())),
@@ -270,26 +271,42 @@ impl Host for Joiner {
         Ok(())
     }
 
-    /// The model exports it within the copy.
-    async fn export_snapshot(&self, _source: &OtherMember) -> Done<String> {
+    async fn export_snapshot(&self, source: &OtherMember) -> Done<String> {
+        self.busy(STATEMENT).await;
+        let source = self.number(source)?;
+        self.with(|world| world.export_snapshot(self.node, source))?;
         Ok(String::new())
     }
 
+    async fn copy_structure(&self, source: &OtherMember, _: Option<Vec<u8>>) -> Done<()> {
+        self.busy(COPYING).await;
+        let source = self.number(source)?;
+        self.with(|world| world.finish_structure(self.node, source))
+    }
+
     async fn copy(&self, source: &OtherMember) -> Done<Lsn> {
-        let from = self.number(source)?;
-        self.with(|world| world.emptied(self.node));
-        self.server(|server| {
-            server.flush();
-            server.rows.clear();
-        })?;
-        let snapshot = self.export(from).await?;
+        let source = self.number(source)?;
+        if let Some(start) = self.with(|world| world.copied_position(self.node))? {
+            self.with(|world| world.count("catch-ups resumed"));
+            return Ok(start);
+        }
+        self.reached("structured").await;
         for _ in 0..PARTS {
             self.busy(COPYING).await;
-            self.copying(from)?;
+            self.with(|world| world.connect_copy(self.node, source))?;
         }
-        self.server(|server| server.copy_in(&snapshot))?;
+        let start = self.with(|world| world.finish_rows(self.node, source))?;
         self.reached("rows_copied").await;
-        Ok(Lsn(snapshot.position))
+        Ok(start)
+    }
+
+    fn resumable(&self) -> Option<NodeId> {
+        self.with(|world| world.resumable(self.node))
+    }
+
+    fn discard_copy(&self) -> Done<()> {
+        self.with(|world| world.nodes[self.node].agent.checkpoint = None);
+        Ok(())
     }
 
     async fn subscribe(&self, name: &str, to: &OtherMember, forward: Forward) -> Done<()> {
@@ -299,19 +316,17 @@ impl Host for Joiner {
             return Err(JoinFailure(format!("{name} is not the way to {}", to.name)));
         }
         self.server(|_| ())?;
-        let made = self.with(|world| world.subscribe((self.node, provider), forward));
-        made.map_err(JoinFailure)
+        self.with(|world| world.subscribe((self.node, provider), forward));
+        Ok(())
     }
 
     async fn start(&self, name: &str, at: Lsn) -> Done<()> {
         self.busy(STATEMENT).await;
         let provider = self.provider(name)?;
-        self.server(|server| {
-            let subscription = server.subscriptions.get_mut(&provider);
-            let subscription = subscription.ok_or_else(|| JoinFailure::new("no subscription"))?;
-            subscription.progress = at.0;
-            Ok::<(), JoinFailure>(())
-        })??;
+        self.server(|_| ())?;
+        // It runs already if the join was interrupted while it caught up.
+        self.with(|world| world.enable(self.node, provider, false));
+        self.advance(provider, at)?;
         self.with(|world| world.enable(self.node, provider, true));
         Ok(())
     }
@@ -344,7 +359,7 @@ impl Host for Joiner {
         // pg_replication_origin_progress flushes what it answers for.
         let progress = self.server(|server| {
             server.flush();
-            server.subscriptions.get(&provider).map(|s| s.progress)
+            server.progress(provider)
         })?;
         progress
             .filter(|progress| *progress > 0)
@@ -353,36 +368,40 @@ impl Host for Joiner {
     }
 
     async fn origins(&self) -> Done<BTreeMap<String, Lsn>> {
-        Ok(BTreeMap::new())
+        self.busy(STATEMENT).await;
+        self.server(Server::flush)?;
+        Ok(self.with(|world| world.origins(self.node)))
     }
 
     async fn hand_over(
         &self,
         through: &str,
         starts: &BTreeMap<String, Lsn>,
-        _relayed: &BTreeSet<String>,
+        relayed: &BTreeSet<String>,
     ) -> Done<()> {
         self.busy(STATEMENT).await;
         let through = self.provider(through)?;
-        let mut places = Vec::new();
+        let mut direct = vec![through];
         for (name, start) in starts {
-            places.push((self.provider(name)?, start.0));
+            let provider = self.provider(name)?;
+            self.advance(provider, *start)?;
+            if !relayed.contains(name) {
+                direct.push(provider);
+            }
         }
         self.server(|server| {
-            server.flush();
-            for (provider, start) in &places {
-                let subscription = server.subscriptions.get_mut(provider);
-                let subscription =
-                    subscription.ok_or_else(|| JoinFailure::new("no subscription"))?;
-                subscription.progress = *start;
-            }
             if let Some(subscription) = server.subscriptions.get_mut(&through) {
                 subscription.forward = Forward::Nothing;
             }
-            Ok::<(), JoinFailure>(())
-        })??;
+        })?;
         self.with(|world| {
-            for provider in places.iter().map(|place| place.0).chain([through]) {
+            let route = Route::Relayed(world.names[self.node][through].clone());
+            let routes = relayed.iter().map(|name| (name.clone(), route.clone()));
+            world.set_routes(self.node, &routes.collect());
+            if direct.len() > 1 {
+                world.count_hand_over(self.node, through);
+            }
+            for provider in direct {
                 world.enable(self.node, provider, true);
             }
         });

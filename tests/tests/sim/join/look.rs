@@ -4,13 +4,15 @@ use super::agent::address;
 use super::postgres::{Slot, Subscription, Worker};
 use super::world::{Node, World};
 use pgaa_core::births::Birth;
-use pgaa_core::ids::{Lsn, pglogical_node_name};
+use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::join::Forward;
 use pgaa_core::observed::{
-    Fact, HeartbeatFacts, PostgresFacts, SlotFacts, SubscriptionFacts, TableFacts,
+    AwaitedPosition, Fact, HeartbeatFacts, Link, OrderFacts, PostgresFacts, Route, SlotFacts,
+    SubscriptionFacts, TableFacts,
 };
 use pgaa_core::time::{Mono, Wall};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 impl World {
     /// What one look at a server finds.
@@ -61,6 +63,7 @@ impl World {
             }]
             .into(),
             catalog: 1,
+            is_ordered: self.story.is_ordered,
             has_rows: !server.rows.is_empty(),
             gate_open: server.gate_open,
             admitted: server.admitted.clone(),
@@ -87,7 +90,7 @@ impl World {
                 slot: self.slots[node][*provider].clone(),
                 enabled: s.enabled,
                 worker: matches!(s.worker, Worker::Running { .. }),
-                order: pgaa_core::observed::OrderFacts::default(),
+                order: self.order_facts(node, s),
                 forwards_nothing: s.forward == Forward::Nothing,
                 sync_status: Some('r'),
                 origin: true,
@@ -97,6 +100,48 @@ impl World {
             (self.names[node][*provider].clone(), facts)
         };
         all.map(facts).collect()
+    }
+
+    fn order_facts(&self, node: usize, subscription: &Subscription) -> OrderFacts {
+        let name =
+            |node: &usize| pglogical_node_name(self.nodes[*node].id, self.nodes[*node].epoch);
+        let age = |since: u64| Duration::from_millis(self.now - since);
+        let relayed = |peer: usize| Route::Relayed(self.names[node][peer].clone());
+        let request = subscription.request.as_ref();
+        OrderFacts {
+            route: subscription.relayed_by.map_or(Route::Direct, relayed),
+            requested: request.map(|request| request.keys().map(name).collect()),
+            awaited: subscription.awaited.map(|(cause, since)| AwaitedPosition {
+                author: name(&cause.node),
+                position: Lsn(cause.end),
+                time: age(since),
+            }),
+            worker_age: match subscription.worker {
+                Worker::Running { .. } => age(subscription.connected_at),
+                Worker::Off | Worker::Waiting(_) => Duration::ZERO,
+            },
+            ..OrderFacts::default()
+        }
+    }
+
+    /// What an agent's probes find of the providers that are awaited, that are relayed, or that relay.
+    pub fn links(&self, node: usize) -> BTreeMap<NodeId, Link> {
+        let subscriptions = &self.nodes[node].server.subscriptions;
+        let probe = |(provider, subscription): (&usize, &Subscription)| {
+            let is_needed = subscriptions.values().any(|it| {
+                it.relayed_by == Some(*provider)
+                    || it.awaited.is_some_and(|(cause, _)| cause.node == *provider)
+            });
+            let is_relayed = subscription.relayed_by.is_some();
+            let slot = self.nodes[*provider].server.slots.get(&node);
+            let is_free = self.admits(node, *provider) && slot.is_none_or(|it| it.sender.is_none());
+            let link = match self.serves(node, *provider) {
+                false => (is_needed || is_relayed).then_some(Link::Broken),
+                true => (is_relayed && is_free).then_some(Link::Free),
+            };
+            Some((self.nodes[*provider].id, link?))
+        };
+        subscriptions.iter().filter_map(probe).collect()
     }
 }
 

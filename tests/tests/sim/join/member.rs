@@ -7,8 +7,8 @@ use super::world::{Event, World};
 use pgaa_core::beats;
 use pgaa_core::ids::Lsn;
 use pgaa_core::join::{
-    CallError, Fenced, Heard, Lease, LeaseAnswer, LeaseAsk, LeaseVerdict, MemberStep, ServerFacts,
-    StepAnswer, StepAsk, relied_on,
+    CallError, Fenced, Heard, Lease, LeaseAnswer, LeaseAsk, LeaseKind, LeaseVerdict, MemberStep,
+    ServerFacts, StepAnswer, StepAsk, relied_on,
 };
 use pgaa_core::time::Wall;
 use rand::RngExt;
@@ -52,14 +52,25 @@ impl World {
         };
         let heard = Heard::of(from, &roster);
         let me = (self.nodes[call.to].id, self.nodes[call.to].agent.life.stage);
+        let begins = matches!(ask.kind, LeaseKind::Acquire | LeaseKind::AcquireAnew);
+        let is_changing_schema = self.is_changing_schema(call.to);
         let lease = &mut self.nodes[call.to].agent.lease;
-        let verdict = lease.judge(me, (from, heard), ask, now);
-        let epoch = if verdict == LeaseVerdict::Granted {
+        if let Some(next) = lease.contested(from, now) {
+            *lease = next;
+        }
+        let mut verdict = lease.judge(me, (from, heard), ask, now);
+        if verdict == LeaseVerdict::Granted && begins && !lease.allows_schema && is_changing_schema
+        {
+            verdict = LeaseVerdict::Denied {
+                holder: None,
+                reason: "the schema is being changed".to_owned(),
+            };
+        }
+        if verdict == LeaseVerdict::Granted {
             *lease = lease.after(from, ask, now);
-            lease.epoch
-        } else {
-            lease.epoch
-        };
+            self.lapsed.remove(&(call.to, call.from));
+        }
+        let epoch = self.nodes[call.to].agent.lease.epoch;
         self.note(|| format!("{} to {}: {:?} {verdict:?}", call.to, call.from, ask.kind));
         // The schema is guarded before the joiner hears of it.
         if verdict == LeaseVerdict::Granted && !self.nodes[call.to].server.up {
@@ -154,12 +165,23 @@ impl World {
                 self.withdraw(me, joiner)
             }
             MemberStep::Withdraw => self.withdraw(me, joiner),
-            MemberStep::AllowSchema | MemberStep::FreezeSchema => Ok(StepAnswer::Done),
-            MemberStep::DumpStructure { .. }
-            | MemberStep::AppliedPositions
-            | MemberStep::SuspendAbsent => Err(CallError::Refused(
-                "the model has no schema, and no relay".to_owned(),
-            )),
+            MemberStep::AllowSchema
+            | MemberStep::FreezeSchema
+            | MemberStep::DumpStructure { .. }
+                if self.nodes[me].is_old =>
+            {
+                Err(CallError::Refused(
+                    "this release has no such step".to_owned(),
+                ))
+            }
+            MemberStep::AllowSchema => Ok(self.allow_schema(me)),
+            MemberStep::FreezeSchema => self.freeze_schema(me),
+            MemberStep::DumpStructure { .. } => Ok(StepAnswer::Dump(Vec::new())),
+            MemberStep::AppliedPositions => {
+                self.nodes[me].server.flush();
+                Ok(StepAnswer::Origins(self.origins(me)))
+            }
+            MemberStep::SuspendAbsent => self.suspend_absent(me, joiner),
             MemberStep::Beat => {
                 let unlooked = || CallError::Unreachable("it has not looked yet".to_owned());
                 let number = self.beat(me, true).ok_or_else(unlooked)?;
@@ -252,9 +274,11 @@ impl World {
         }
         self.note(|| format!("{me} gives up {joiner}, whose slot is kept: {kept}"));
         self.count("leases run out");
+        self.lapsed.insert((me, joiner));
         let agent = &mut self.nodes[me].agent;
         agent.lease = Lease {
             holder: None,
+            allows_schema: false,
             ..agent.lease.clone()
         };
     }

@@ -2,6 +2,7 @@
 
 use super::agent::{address, name};
 use super::postgres::Worker;
+use super::schema::FROZEN_POINTS;
 use super::story::{Fault, When, Who};
 use super::world::{Broken, Event, World};
 use pgaa_core::ids::{ClusterId, LineageId, Ordinal};
@@ -48,16 +49,16 @@ impl World {
             self.within((0, 50), Event::Write { node });
         }
         for (subscriber, provider) in self.pairs() {
-            let made = self.subscribe((subscriber, provider), pgaa_core::join::Forward::Nothing);
-            if let Err(why) = made {
-                self.accuse(why);
-            }
+            self.subscribe((subscriber, provider), pgaa_core::join::Forward::Nothing);
             self.enable(subscriber, provider, true);
         }
         for (joiner, at) in self.story.joiners.clone().into_iter().enumerate() {
             let node = members + joiner;
             // Members know one another by then.
             self.at(1_500 + at, Event::Come { node });
+        }
+        if self.story.changes_schema {
+            self.within((1_500, 6_000), Event::ChangeSchema);
         }
         for (fault, (when, _, _)) in self.story.faults.clone().into_iter().enumerate() {
             if let When::At(at) = when {
@@ -89,6 +90,9 @@ impl World {
     /// A joiner has come to a point of the protocol.
     pub fn came_to(&mut self, node: usize, point: &'static str) {
         self.note(|| format!("{node} has come to {point}"));
+        if FROZEN_POINTS.contains(&point) {
+            self.check_frozen(node, point);
+        }
         if node != self.story.members && self.story.loser != Some(node) {
             return;
         }
@@ -128,6 +132,11 @@ impl World {
                 self.kill_postgres(self.who(who), lasts);
             }
             Fault::Cut(a, b) => self.cut_link(self.who(a), self.who(b), lasts),
+            Fault::Isolate(who) => {
+                for other in 0..self.nodes.len() {
+                    self.cut_link(self.who(who), other, lasts);
+                }
+            }
             Fault::Destroy if self.story.joiners.is_empty() => {}
             Fault::Destroy => self.destroy(self.story.members),
             Fault::Die(who, forgotten_after) => self.die(self.who(who), forgotten_after),
@@ -246,7 +255,8 @@ impl World {
             let what = self.left_of(node, *member)?;
             Some(format!("{what} of {node} is left on {member}"))
         });
-        let (pause, looks) = match (looks, self.rough, left) {
+        let is_early = self.rough || self.in_grace().is_some();
+        let (pause, looks) = match (looks, is_early, left) {
             (0, true, _) => (1_000, 0),
             (0, false, _) => (FORGOTTEN_AFTER, 1),
             (1, _, Some(_)) => (FORGOTTEN_AFTER, 2),

@@ -1,13 +1,17 @@
-//! The join under load, the real protocol in virtual time: against a model of PostgreSQL and
-//! pglogical with its flaws, with crashes, partitions and delays at every step.
+//! The join under load, the real protocol in virtual time: against a model of PostgreSQL,
+//! pglogical and the server module, with crashes, partitions and delays at every step.
 
+mod absent;
 mod agent;
+mod copy;
 mod host;
 mod look;
 mod member;
 mod mishap;
 mod parting;
 mod postgres;
+mod relay;
+mod schema;
 mod story;
 mod stream;
 mod verdict;
@@ -28,8 +32,9 @@ use world::{Event, World};
 /// 151, a lease that ran out went to the next joiner before the slots of the first were dropped;
 /// 182 and 331, an attempt that failed gave its leases back and left its slots;
 /// 732, a member that had just become ready answered with an older record, and no edge was made;
-/// 5424, two joiners took the same ordinal, one after the other.
-const KEPT: &[u64] = &[151, 182, 331, 732, 5424];
+/// 5424, two joiners took the same ordinal, one after the other;
+/// 68, 146 and 203, a joiner kept its leases to resume its copy, and a second joiner with a lower UUID denied it its own.
+const KEPT: &[u64] = &[68, 146, 151, 182, 203, 331, 732, 5424];
 
 /// The same, of members that are synchronised anew: 4618, one whose server had crashed was taken for
 /// a joiner when its lease ran out, and its slot was dropped. And seeds that fail when the drain
@@ -37,12 +42,18 @@ const KEPT: &[u64] = &[151, 182, 331, 732, 5424];
 const KEPT_ANEW: &[u64] = &[106, 170, 191, 217, 4618];
 
 /// The same, of members that go: 3 and 11, a member that left waited for a node that wanted to join,
-/// and that node for its lease.
-const KEPT_PARTING: &[u64] = &[3, 11];
+/// and that node for its lease; 108, like 68 above.
+const KEPT_PARTING: &[u64] = &[3, 11, 108];
+
+/// The same, of joins while a member is down: 96, the member returns with the lease of an interrupted copy.
+const KEPT_ABSENCE: &[u64] = &[96];
 
 /// Faults end at this time, ms; those that come later don't strike.
 const CALM_AT: u64 = FAULTS_BEFORE + 10_000;
-/// After it, everybody must be ready within this time, ms: leases have to run out, and a node
+/// Members keep the lease of an interrupted copy for so long at most, ms: the lease's 15 s, its grace of 300 s,
+/// and the outage of a member.
+const GRACE_WITHIN: u64 = 345_000;
+/// After that, everybody must be ready within this time, ms: leases have to run out, and a node
 /// that was destroyed has to be forgotten, before anybody can begin anew.
 const READY_WITHIN: u64 = 180_000;
 /// So long applications write on after that, ms.
@@ -69,6 +80,13 @@ fn nothing_is_lost_when_a_node_joins() {
         "answers lost",
         "slow rounds",
         "servers that lost what was not on disk",
+        "schema leases during a copy",
+        "freezes deferred",
+        "catch-ups resumed",
+        "changes relayed",
+        "changes forwarded",
+        "hand-overs at the joiner's origins",
+        "hand-overs at the source's positions",
     ];
     all_happened(&tally, &expected);
 }
@@ -124,6 +142,21 @@ fn nothing_is_lost_when_a_member_goes_while_a_node_joins() {
         "members destroyed",
         "members forgotten",
         "ready",
+    ];
+    all_happened(&tally, &expected);
+}
+
+#[test]
+fn nothing_is_lost_when_a_node_joins_while_a_member_is_down() {
+    let name = "nothing_is_lost_when_a_node_joins_while_a_member_is_down";
+    let tally = try_all(name, KEPT_ABSENCE, 300, |seed, traced| {
+        play_story(Story::of_absence(seed), seed, traced, Play::unfold)
+    });
+    let expected = [
+        "ready without a member",
+        "suspensions confirmed",
+        "late slots",
+        "routes changed",
     ];
     all_happened(&tally, &expected);
 }
@@ -189,12 +222,14 @@ impl Play {
             (!calm && !over).then(String::new)
         })?;
         self.world().rough = false;
+        self.until(GRACE_WITHIN, "expired", World::in_grace)?;
         self.until(READY_WITHIN, "ready", World::unready)?;
         let begun = self.world().now;
         self.until(WRITES_ON + LOOK, "written", |world| {
             (world.now < begun + WRITES_ON).then(String::new)
         })?;
         self.world().writes = false;
+        self.until(GRACE_WITHIN, "expired", World::in_grace)?;
         self.until(SETTLED_WITHIN, "settled", World::unsettled)?;
         let mut world = self.world();
         world.edges_are_sound();
@@ -323,6 +358,7 @@ impl World {
             Event::Told { node, roster } => self.merge(node, &roster),
             Event::Flush { node } => self.flush(node),
             Event::Write { node } => self.load(node),
+            Event::ChangeSchema => self.change_schema(),
             Event::Come { node } => self.come(node),
             Event::Break { fault } => self.break_something(fault),
             Event::Mend { broken } => self.mend(broken),

@@ -4,6 +4,7 @@
 //! What is applied is checked against the truth at once: every change carries the number its
 //! writer gave it, so a stream that skips one, or brings one twice, shows where it happens.
 
+use super::relay::Request;
 use pgaa_core::ids::NodeId;
 use pgaa_core::join::Forward;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,13 +19,22 @@ pub enum Change {
     Beat(u64),
 }
 
+/// The end of a commit in a node's WAL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Position {
+    pub node: usize,
+    pub end: u64,
+}
+
 /// A commit in a server's WAL.
 #[derive(Debug, Clone, Copy)]
 pub struct Record {
     pub begin: u64,
     pub end: u64,
-    /// From which provider it was applied, and where it ends in that provider's WAL.
-    pub origin: Option<(usize, u64)>,
+    /// The replication origin and the position under which it was applied.
+    pub origin: Option<Position>,
+    /// The position of that origin before this commit, as its receipt stores it.
+    pub previous: u64,
     /// When it was first committed, by the clock of whoever did; replication keeps it.
     pub time: u64,
     pub change: Change,
@@ -79,6 +89,14 @@ pub struct Subscription {
     /// The origin's progress in the provider's WAL; 0 when nothing was applied.
     pub progress: u64,
     pub worker: Worker,
+    /// What its last worker has requested; `None` if the stream has no marks.
+    pub request: Option<Request>,
+    /// When its last worker connected, ms.
+    pub connected_at: u64,
+    /// What its worker waits for, and since when.
+    pub awaited: Option<(Position, u64)>,
+    /// The provider that relays its transactions, while they don't come directly.
+    pub relayed_by: Option<usize>,
     /// Is the event that carries changes over on its way?
     pub pending: bool,
 }
@@ -102,6 +120,8 @@ pub struct Server {
     pub rows: BTreeMap<u32, Row>,
     pub beats: BTreeMap<usize, u64>,
     pub slots: BTreeMap<usize, Slot>,
+    /// The snapshots that backends hold for joiners. A crash ends them.
+    pub snapshots: BTreeMap<usize, Snapshot>,
     pub subscriptions: BTreeMap<usize, Subscription>,
     pub gate_open: bool,
     pub replicates: bool,
@@ -134,6 +154,7 @@ impl Server {
             rows: BTreeMap::new(),
             beats: BTreeMap::new(),
             slots: BTreeMap::new(),
+            snapshots: BTreeMap::new(),
             subscriptions: BTreeMap::new(),
             gate_open: false,
             replicates: true,
@@ -171,6 +192,7 @@ impl Server {
 
     /// The server is killed: what is not on disk is gone.
     pub fn crash(&mut self) -> usize {
+        self.snapshots.clear();
         let undone = std::mem::take(&mut self.unflushed);
         self.wal.truncate(self.wal.len() - undone.len());
         for undo in undone.iter().rev() {
@@ -183,8 +205,8 @@ impl Server {
             }
             restore(&mut self.arrived, undo.arrived.0, undo.arrived.1);
             let progress = undo.progress;
-            if let Some((provider, at)) = progress
-                && let Some(subscription) = self.subscriptions.get_mut(&provider)
+            if let Some((origin, at)) = progress
+                && let Some(subscription) = self.subscriptions.get_mut(&origin)
             {
                 subscription.progress = at;
             }
@@ -193,7 +215,7 @@ impl Server {
     }
 
     /// What is to be taken back when a commit is lost.
-    fn undo(&self, change: Change, writer: usize, provider: Option<usize>) -> Undo {
+    fn undo(&self, change: Change, writer: usize, origin: Option<usize>) -> Undo {
         let key = match change {
             Change::Insert(key, _) | Change::Update(key, _) | Change::Delete(key) => Some(key),
             Change::Beat(_) => None,
@@ -205,8 +227,21 @@ impl Server {
             row: key.map(|key| (key, self.rows.get(&key).copied())),
             beat: beat.then(|| (writer, self.beats.get(&writer).copied())),
             arrived: (writer, self.arrived.get(&writer).copied()),
-            progress: provider.and_then(progress),
+            progress: origin.and_then(progress),
         }
+    }
+
+    /// How far the origin of the subscription to a node is applied, if that subscription exists.
+    pub fn progress(&self, origin: usize) -> Option<u64> {
+        self.subscriptions.get(&origin).map(|it| it.progress)
+    }
+
+    /// Sets the start of a stream, durably. Like `subscription_advance.sql`, it never moves an origin backwards.
+    pub fn advance(&mut self, origin: usize, start: u64) -> Option<()> {
+        self.flush();
+        let subscription = self.subscriptions.get_mut(&origin)?;
+        subscription.progress = subscription.progress.max(start);
+        Some(())
     }
 
     /// Where the next record begins.
@@ -251,6 +286,7 @@ impl Server {
             begin: 0,
             end: 0,
             origin: None,
+            previous: 0,
             time,
             change,
             writer: me,
@@ -261,24 +297,24 @@ impl Server {
         }
     }
 
-    /// Applies a provider's commit, with last_update_wins. Fails when the truth says that one
+    /// Applies a commit under an origin, with last_update_wins. Fails when the truth says that one
     /// was skipped, unless there is a gap before it, or comes again.
-    pub fn apply(&mut self, provider: usize, record: &Record, gap: bool) -> Result<(), String> {
+    pub fn apply(&mut self, origin: Position, record: &Record, gap: bool) -> Result<(), String> {
         let had = self.arrived.get(&record.writer).copied().unwrap_or(0);
         // Heartbeats are written before anybody reads here; they have no number of their own.
         let beat = matches!(record.change, Change::Beat(_));
         if !beat && record.number != had + 1 && !gap {
             return Err(format!(
-                "the stream from {provider} brought change {} of {} after change {had}",
-                record.number, record.writer
+                "origin {} brought change {} of {} after change {had}",
+                origin.node, record.number, record.writer
             ));
         }
-        let undo = self.undo(record.change, record.writer, Some(provider));
+        let undo = self.undo(record.change, record.writer, Some(origin.node));
         self.unflushed.push(undo);
         if !beat {
             self.arrived.insert(record.writer, record.number);
         }
-        let via = Via::Stream(provider);
+        let via = Via::Stream(origin.node);
         let have = |rows: &BTreeMap<u32, Row>, key| rows.get(&key).copied();
         // Between equal origins pglogical resolves nothing; else the later one wins.
         let wins = |row: Row| row.via == via || record.time >= row.time;
@@ -302,11 +338,12 @@ impl Server {
             }
         }
         self.log(Record {
-            origin: Some((provider, record.end)),
+            origin: Some(origin),
+            previous: self.progress(origin.node).unwrap_or(0),
             ..*record
         });
-        if let Some(subscription) = self.subscriptions.get_mut(&provider) {
-            subscription.progress = record.end;
+        if let Some(subscription) = self.subscriptions.get_mut(&origin.node) {
+            subscription.progress = origin.end;
         }
         Ok(())
     }
@@ -327,14 +364,6 @@ impl Server {
         };
         self.slots.insert(subscriber, slot);
         self.end
-    }
-
-    pub fn snapshot(&self, position: u64) -> Snapshot {
-        Snapshot {
-            position,
-            rows: self.rows.clone(),
-            arrived: self.arrived.clone(),
-        }
     }
 
     /// Rows come in by COPY, under a copy origin and with an old time.
@@ -358,7 +387,8 @@ impl Server {
             .flushed()
             .iter()
             .filter(|record| record.begin >= since && record.end <= until);
-        records.filter_map(|record| record.origin).collect()
+        let origins = records.filter_map(|record| record.origin);
+        origins.map(|origin| (origin.node, origin.end)).collect()
     }
 }
 

@@ -42,6 +42,8 @@ pub enum Fault {
     Machine(Who),
     /// These two don't reach one another.
     Cut(Who, Who),
+    /// It reaches no other node, and its applications keep writing.
+    Isolate(Who),
     /// The joiner is destroyed for ever.
     Destroy,
     /// A member is destroyed for ever, and forgotten by an operator so many ms later.
@@ -68,6 +70,12 @@ pub struct Story {
     pub faults: Vec<(When, Fault, u64)>,
     /// The member that loses what it needs next, if one does.
     pub loser: Option<usize>,
+    /// Does the member that joiners prefer as their source run an old release?
+    pub has_old_source: bool,
+    /// Do the direct streams keep causal order? Only then can members relay for each other, and nodes join without one.
+    pub is_ordered: bool,
+    /// Do applications change the schema?
+    pub changes_schema: bool,
     /// One call in so many is lost, late, or comes twice; 0 for none.
     pub bad_calls: u32,
     /// One carrying of changes in so many stalls for a while; 0 for none.
@@ -91,6 +99,9 @@ impl Story {
             joiners: (0..joiners).map(|_| rng.random_range(0..3_000)).collect(),
             faults: (0..count).map(|_| fault(rng)).collect(),
             loser: None,
+            has_old_source: seed % 5 == 3,
+            is_ordered: false,
+            changes_schema: seed % 3 == 1,
             bad_calls: *[0, 0, 60, 15].choose(rng).unwrap(),
             stalls: *[0, 200, 40].choose(rng).unwrap(),
             write_every: *[20, 60, 200].choose(rng).unwrap(),
@@ -193,6 +204,33 @@ impl Story {
             false => Fault::Die(whom, rng.random_range(0..20_000)),
         };
         story.faults.push((when, what, 0));
+        story
+    }
+
+    /// A minority of the members is down for so long that nodes join without it.
+    pub fn of_absence(seed: u64) -> Story {
+        let mut story = Story::of(seed);
+        let mut rng = SmallRng::seed_from_u64(seed ^ 0xAB5E_47AB_5E47);
+        let rng = &mut rng;
+        story.members = rng.random_range(3..=5);
+        story.has_old_source = false;
+        story.is_ordered = true;
+        story.faults.retain(|(_, what, _)| *what != Fault::Destroy);
+        for member in 0..rng.random_range(1..=(story.members - 1) / 2) {
+            let whom = Who::Member(member);
+            let outages = [
+                Fault::Agent(whom),
+                Fault::Machine(whom),
+                Fault::Isolate(whom),
+            ];
+            let (at, lasts) = (
+                rng.random_range(1_200..3_000),
+                rng.random_range(12_000..45_000),
+            );
+            story
+                .faults
+                .push((When::At(at), *outages.choose(rng).unwrap(), lasts));
+        }
         story
     }
 

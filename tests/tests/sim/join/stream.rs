@@ -1,6 +1,7 @@
 //! Replication streams: workers that connect and carry changes over, each edge at its own pace.
 
-use super::postgres::{Change, Record, Subscription, Worker};
+use super::postgres::{Change, Position, Record, Subscription, Worker};
+use super::relay::Delivery;
 use super::world::{Event, World};
 use pgaa_core::join::Forward;
 use pgaa_core::life::Stage;
@@ -57,6 +58,7 @@ impl World {
         };
         let worker = std::mem::replace(&mut subscription.worker, Worker::Off);
         subscription.pending = false;
+        subscription.awaited = None;
         let Worker::Running { connection, .. } = worker else {
             return;
         };
@@ -130,7 +132,7 @@ impl World {
     /// A worker connects: where its origin is, but never before its slot.
     pub fn connect(&mut self, subscriber: usize, provider: usize, number: u64) {
         let waits = Worker::Waiting(number);
-        let serves = self.serves(subscriber, provider);
+        let (serves, now) = (self.admits(subscriber, provider), self.now);
         let up = self.nodes[subscriber].server.up;
         let progress = match self.subscription(subscriber, provider) {
             Some(subscription) if subscription.enabled && subscription.worker == waits => {
@@ -147,10 +149,17 @@ impl World {
         };
         slot.sender = Some(connection);
         let at = progress.max(slot.confirmed);
+        let request = self.request(subscriber, provider);
+        self.note(|| {
+            format!(
+                "{subscriber} reads {provider} from {at} (origin {progress}), relayed: {request:?}"
+            )
+        });
         if let Some(subscription) = self.subscription(subscriber, provider) {
             subscription.worker = Worker::Running { at, connection };
+            subscription.request = request;
+            subscription.connected_at = now;
         }
-        self.note(|| format!("{subscriber} reads {provider} from {at} (origin {progress})"));
         self.carry_soon(subscriber, provider);
     }
 
@@ -192,8 +201,7 @@ impl World {
             return;
         };
         subscription.pending = false;
-        let (forward, worker) = (subscription.forward, subscription.worker);
-        let Worker::Running { mut at, .. } = worker else {
+        let Worker::Running { mut at, .. } = subscription.worker else {
             return;
         };
         if !alive {
@@ -204,29 +212,61 @@ impl World {
         let from = wal.partition_point(|record| record.end <= at);
         let records: Vec<Record> = wal[from..].iter().take(batch).copied().collect();
         let more = wal.len() > from + records.len();
+        let mut awaited = None;
         for record in &records {
-            at = record.end;
-            if forward == Forward::All || record.origin.is_none() {
-                self.apply(subscriber, provider, record);
+            match self.delivery(subscriber, provider, record) {
+                Delivery::Skip => {}
+                Delivery::Apply(origin) => self.apply((subscriber, provider), origin, record),
+                Delivery::Await(cause) => {
+                    awaited = Some(cause);
+                    break;
+                }
+                Delivery::Refuse => {
+                    self.count("transactions refused");
+                    self.flush_soon(subscriber);
+                    return self.restart_worker(subscriber, provider, false);
+                }
             }
+            at = record.end;
         }
+        let now = self.now;
         if let Some(subscription) = self.subscription(subscriber, provider) {
             subscription.worker = Worker::Running { at, connection };
+            let before = subscription.awaited.filter(|(it, _)| Some(*it) == awaited);
+            subscription.awaited = before.or(awaited.map(|cause| (cause, now)));
         }
         self.flush_soon(subscriber);
-        if more {
+        if more && awaited.is_none() {
             self.carry_soon(subscriber, provider);
         }
     }
 
-    fn apply(&mut self, subscriber: usize, provider: usize, record: &Record) {
+    /// Wakes the workers that wait for an origin.
+    fn wake_waiters(&mut self, subscriber: usize, origin: usize) {
+        let subscriptions = self.nodes[subscriber].server.subscriptions.iter();
+        let waiting: Vec<usize> = subscriptions
+            .filter(|(_, it)| it.awaited.is_some_and(|(cause, _)| cause.node == origin))
+            .map(|(provider, _)| *provider)
+            .collect();
+        for provider in waiting {
+            self.carry_soon(subscriber, provider);
+        }
+    }
+
+    fn apply(&mut self, (subscriber, provider): (usize, usize), origin: Position, record: &Record) {
         let gap = self.tolerates(subscriber, provider, record);
         let server = &mut self.nodes[subscriber].server;
-        if let Err(text) = server.apply(provider, record, gap) {
-            self.accuse(format!("on {subscriber}: {text}"));
+        if let Err(text) = server.apply(origin, record, gap) {
+            self.accuse(format!("on {subscriber}, from {provider}: {text}"));
         }
+        self.wake_waiters(subscriber, origin.node);
         if !matches!(record.change, Change::Beat(_)) {
-            self.count("changes applied");
+            self.check_causes(subscriber, record);
+            self.count(match record.origin {
+                None => "changes applied",
+                Some(_) if origin.node == provider => "changes forwarded",
+                Some(_) => "changes relayed",
+            });
         }
     }
 
@@ -325,31 +365,28 @@ impl World {
         if server.subscriptions.remove(&provider).is_some() && self.serves(subscriber, provider) {
             self.drop_slot(provider, subscriber);
         }
+        self.wake_waiters(subscriber, provider);
         self.edges_are_sound();
     }
 
-    /// Makes a subscription, which starts where its slot does, or where it is told.
-    pub fn subscribe(
-        &mut self,
-        (subscriber, provider): (usize, usize),
-        forward: Forward,
-    ) -> Result<(), String> {
-        if !self.serves(subscriber, provider) {
-            return Err(format!("{provider} does not answer"));
-        }
+    /// Creates a subscription, disabled, unless it exists. That needs no connection to the provider.
+    pub fn subscribe(&mut self, (subscriber, provider): (usize, usize), forward: Forward) {
         let server = &mut self.nodes[subscriber].server;
-        if server.subscriptions.contains_key(&provider) {
-            return Err("there is such a subscription already".to_owned());
-        }
-        let made = Subscription {
-            enabled: false,
-            forward,
-            progress: 0,
-            worker: Worker::Off,
-            pending: false,
-        };
-        server.subscriptions.insert(provider, made);
-        Ok(())
+        server.flush();
+        server
+            .subscriptions
+            .entry(provider)
+            .or_insert(Subscription {
+                enabled: false,
+                forward,
+                progress: 0,
+                worker: Worker::Off,
+                request: None,
+                connected_at: 0,
+                awaited: None,
+                relayed_by: None,
+                pending: false,
+            });
     }
 
     pub fn enable(&mut self, subscriber: usize, provider: usize, enabled: bool) {

@@ -1,6 +1,6 @@
 //! What must hold at any time, and what must hold in the end.
 
-use super::postgres::{Change, Worker};
+use super::postgres::{Change, Record, Worker};
 use super::world::{Event, World};
 use pgaa_core::life::Stage;
 use pgaa_core::record::{EdgeState, JoinPhase};
@@ -41,12 +41,38 @@ impl World {
         let written = &mut self.nodes[node];
         written.server.write(node, change, time, true);
         written.written = written.server.arrived[&node];
+        if self.story.is_ordered {
+            written
+                .causes
+                .insert(written.written, written.server.arrived.clone());
+        }
         match (row, deletes) {
             (true, true) => written.ledger.remove(&key),
             (_, _) => written.ledger.insert(key, value),
         };
         self.count("writes");
         self.wake_readers(node);
+    }
+
+    /// A node has applied a change. It must have all that the writer had, unless it may still start over.
+    pub fn check_causes(&mut self, node: usize, record: &Record) {
+        let there = &self.nodes[node];
+        if there.agent.life.stage < Stage::Joining(JoinPhase::Linking) {
+            return;
+        }
+        let mut causes = self.nodes[record.writer]
+            .causes
+            .get(&record.number)
+            .into_iter()
+            .flatten();
+        let missing =
+            causes.find(|(writer, number)| there.server.arrived.get(writer) < Some(number));
+        if let Some((writer, number)) = missing {
+            self.accuse(format!(
+                "{node} has applied change {} of {} before change {number} of {writer}",
+                record.number, record.writer
+            ));
+        }
     }
 
     /// Every ordered pair of nodes that are ready, and not destroyed: subscriber and provider.
@@ -64,13 +90,17 @@ impl World {
         ready.iter().flat_map(others).collect()
     }
 
-    /// Between two ready nodes there is at any time a slot, and a subscription that reads it.
+    /// Between two ready nodes there is at any time a slot, and a subscription that reads it. A member that was absent
+    /// from a join creates its slot and its subscription later.
     pub fn edges_are_sound(&mut self) {
         for (subscriber, provider) in self.pairs() {
             let slot = self.nodes[provider].server.slots.contains_key(&subscriber);
             let subscription = &self.nodes[subscriber].server.subscriptions;
-            let reads = subscription.contains_key(&provider);
-            let slot = slot || self.lost.contains_key(&(subscriber, provider));
+            let reads =
+                subscription.contains_key(&provider) || self.is_absent(provider, subscriber);
+            let slot = slot
+                || self.lost.contains_key(&(subscriber, provider))
+                || self.owes_slot(subscriber, provider);
             if !slot || !reads {
                 self.accuse(format!(
                     "{subscriber} and {provider} are ready, and from {provider} there is: slot \
@@ -137,13 +167,29 @@ impl World {
         }
     }
 
+    /// A joiner enables its direct streams. It must have asked for their start positions only if its source can't relay.
+    pub fn count_hand_over(&mut self, joiner: usize, source: usize) {
+        let has_asked = self.nodes[joiner].agent.has_asked_positions;
+        if has_asked && self.can_relay(joiner, source) {
+            self.accuse(format!(
+                "{joiner} has asked {source} for positions, although {source} relays"
+            ));
+        }
+        self.count(match has_asked {
+            true => "hand-overs at the source's positions",
+            false => "hand-overs at the joiner's origins",
+        });
+    }
+
     /// A node is in another stage of its life.
     pub fn enter(&mut self, node: usize, stage: Stage) {
         self.note(|| format!("{node} enters {stage:?}"));
         if stage == Stage::Joining(JoinPhase::Linking) && self.tainted.contains(&node) {
             self.accuse(format!("{node} goes on with what has a gap"));
         }
-        self.nodes[node].agent.life.stage = stage;
+        let life = &mut self.nodes[node].agent.life;
+        life.joined |= life.stage.took_writes();
+        life.stage = stage;
         self.tick_soon(node);
     }
 
@@ -157,8 +203,26 @@ impl World {
             if !there.destroyed && (stage != Stage::Ready || !there.server.gate_open) {
                 return Some(format!("{node} is {stage:?}"));
             }
+            if !there.destroyed && !there.agent.life.joined_without.is_empty() {
+                return Some(format!("{node} has no edges with an absent member"));
+            }
         }
         None
+    }
+
+    /// A member that still keeps the lease of an interrupted copy, although the joiner won't return for it: it was
+    /// destroyed, or has joined without that member.
+    pub fn in_grace(&self) -> Option<String> {
+        let mut members = self.nodes.iter().enumerate();
+        members.find_map(|(member, node)| {
+            let lease = &node.agent.lease;
+            let joiner = self.of(lease.holder?)?;
+            let there = &self.nodes[joiner];
+            let is_over =
+                there.destroyed || self.story.is_ordered && there.agent.life.stage == Stage::Ready;
+            let is_kept = is_over && lease.allows_schema && !node.destroyed;
+            is_kept.then(|| format!("{member} keeps the lease of {joiner}"))
+        })
     }
 
     /// What is still missing when nobody writes any more.

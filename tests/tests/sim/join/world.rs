@@ -53,6 +53,8 @@ pub enum Event {
     Flush { node: usize },
     /// An application writes.
     Write { node: usize },
+    /// An application changes the schema.
+    ChangeSchema,
     /// A new machine comes.
     Come { node: usize },
     /// Something breaks, by its number in the story.
@@ -81,6 +83,8 @@ pub struct Node {
     pub epoch: DataEpoch,
     pub server: Server,
     pub agent: Agent,
+    /// It runs an old release, whose server forwards transactions and can't relay them.
+    pub is_old: bool,
     /// Gone for ever.
     pub destroyed: bool,
     /// It has left, in order: nothing of what it was told to store may go with it.
@@ -89,6 +93,8 @@ pub struct Node {
     pub ledger: BTreeMap<u32, u64>,
     /// The number of the last change of its applications.
     pub written: u64,
+    /// By the number of such a change: the last change of each writer that this node had then. Only in ordered stories.
+    pub causes: BTreeMap<u64, BTreeMap<usize, u64>>,
 }
 
 pub struct World {
@@ -112,6 +118,8 @@ pub struct World {
     pub lost: BTreeMap<(usize, usize), u64>,
     /// Joiners that took changes with something missing before them.
     pub tainted: BTreeSet<usize>,
+    /// Join leases that have expired and were not granted again: member, joiner.
+    pub lapsed: BTreeSet<(usize, usize)>,
     /// Which faults have struck.
     pub struck: BTreeSet<usize>,
     /// How often the first joiner has come to each point.
@@ -156,15 +164,19 @@ impl World {
                 subscription_name(subscriber, provider)
             )
         });
+        let source = ids[..story.members].iter().map(|(id, _)| *id).min();
+        let old = source.filter(|_| story.has_old_source);
         let nodes = ids.iter().map(|(id, epoch)| Node {
             id: *id,
             epoch: *epoch,
             server: Server::new(rng.random_range(1_000..1_000_000)),
             agent: Agent::default(),
+            is_old: old == Some(*id),
             destroyed: false,
             left: false,
             ledger: BTreeMap::new(),
             written: 0,
+            causes: BTreeMap::new(),
         });
         World {
             now: 0,
@@ -179,6 +191,7 @@ impl World {
             rough: true,
             lost: BTreeMap::new(),
             tainted: BTreeSet::new(),
+            lapsed: BTreeSet::new(),
             struck: BTreeSet::new(),
             reached: BTreeMap::new(),
             trace: traced.then(Vec::new),
@@ -253,6 +266,15 @@ impl World {
     /// Does `from` reach the PostgreSQL of `to`?
     pub fn serves(&self, from: usize, to: usize) -> bool {
         self.linked(from, to) && self.nodes[to].server.up
+    }
+
+    /// Does the PostgreSQL of `to` also accept the certificate of `from`?
+    pub fn admits(&self, from: usize, to: usize) -> bool {
+        self.serves(from, to)
+            && self.nodes[to]
+                .server
+                .admitted
+                .contains(&self.nodes[from].id)
     }
 
     /// Does `from` reach the agent of `to`?
