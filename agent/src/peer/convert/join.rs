@@ -261,3 +261,17 @@ fn facts_out(facts: &ServerFacts) -> wire::ServerFacts {
         untrusted_code: facts.untrusted_code.iter().map(said).collect(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn facts_list_any_number_of_tables() {
+        let sent = ServerFacts {
+            replicated: (0..10_000).map(|n| format!("public.t{n}")).collect(),
+            ..ServerFacts::default()
+        };
+        assert_eq!(facts(facts_out(&sent)).unwrap(), sent);
+    }
+}
