@@ -15,9 +15,10 @@ use std::time::Duration;
 /// Tables in one transaction, which holds a lock on each.
 const BATCH: u32 = 100;
 
-/// For the audits that follow a change of the schema.
-const SETTLING: Duration = Duration::from_secs(20);
-const REST: Duration = Duration::from_secs(40);
+/// For the audits that follow a change of the schema, and for autovacuum's work on the catalogs.
+const SETTLING: Duration = Duration::from_secs(90);
+/// One round of autovacuum.
+const REST: Duration = Duration::from_secs(60);
 
 const MIGRATION: &str =
     "alter table t0 add amount int not null default 0; create index on t0 (amount);
