@@ -425,13 +425,14 @@ fn lock(log: &Mutex<Log>) -> MutexGuard<'_, Log> {
 
 /// PostgreSQL on the home is killed, and comes back as systemd starts it.
 fn crash(cluster: &Cluster, members: &[&Node], writers: &Writers) -> Result<()> {
-    let (home, since) = (home(members)?, writers.clocks.mono());
-    home.kill9_postmaster()?;
-    home.start_postgres()?;
+    let (old, since) = (home(members)?, writers.clocks.mono());
+    old.kill9_postmaster()?;
+    old.start_postgres()?;
     let after = writers.clocks.mono();
     cluster.eventually(RECOVERY_MAX, "writes succeed", |c| {
         writers.progress(after, 50)?;
         c.assembled_among(members)?;
+        home(members)?;
         copies(members, 2)
     })?;
     writers.tell("PostgreSQL on the home was killed", since)
@@ -502,6 +503,7 @@ fn restart(cluster: &Cluster, members: &[&Node], writers: &Writers) -> Result<()
     cluster.eventually(RECOVERY_MAX, "the mesh is whole again", |c| {
         writers.progress(after, 50)?;
         c.assembled_among(members)?;
+        home(members)?;
         copies(members, 2)
     })?;
     writers.tell("PostgreSQL on the home was restarted", since)?;

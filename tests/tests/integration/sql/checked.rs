@@ -30,8 +30,9 @@ fn plpgsql_check_finds_no_error() -> Result<()> {
     play(1, |cluster| {
         let [a] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
-        a.sql("create extension plpgsql_check")?;
-        let found = a.sql_here(&format!("{FAULTY}; {ERRORS}"))?;
+        // Newer versions must be loaded before a PL/pgSQL function runs, such as an event trigger.
+        a.sql("load 'plpgsql_check'; create extension plpgsql_check")?;
+        let found = a.sql_here(&format!("load 'plpgsql_check'; {FAULTY}; {ERRORS}"))?;
         let is_real = |error: &&str| !FALSE_POSITIVES.iter().any(|it| error.starts_with(it));
         let errors: Vec<&str> = found.lines().filter(is_real).collect();
         ensure!(
