@@ -2,7 +2,7 @@
 //! and on a server of its own, in turn. All servers share the processors of one machine. Everything is measured twice: with
 //! `fsync = on`, as servers run, and with `fsync = off`, where no wait for the disk hides a cost.
 
-use crate::rates::{TABLE, USES, median_with_error, timed};
+use crate::rates::{TABLE, USES};
 use crate::{NEVER, median, report, script};
 use anyhow::{Context, Result};
 use pgaa_agent::clock::Clocks;
@@ -17,22 +17,8 @@ const ROUNDS: usize = 5;
 /// Tables in a round, with five statements each.
 const TABLES: usize = 60;
 
-/// Rates are compared in many short blocks of one session: the speed of a machine varies by a tenth from one second to
-/// the next. So many uses make a block, and four blocks make a round.
-const BLOCK: usize = 5;
-const RATE_ROUNDS: usize = 300;
-
 /// The uses that are compared with one server.
 const USES_ALONE: usize = 400;
-
-/// Lets the application change all event triggers; `%1$s` is the name of each.
-const ALTER_TRIGGERS: &str =
-    "create procedure public.alter_triggers(change text) language plpgsql security definer as $$
-    declare name text; begin
-        for name in select evtname from pg_event_trigger loop
-            execute format('alter event trigger %s ' || change, name);
-        end loop;
-    end $$";
 
 /// Measures and reports.
 pub fn measure() -> Result<()> {
@@ -75,9 +61,6 @@ fn measure_with(fsync: &str) -> Result<()> {
             node.application_sql(TABLE)?;
         }
         caught_up()?;
-        nodes[0].sql(ALTER_TRIGGERS)?;
-        // The agent would enable them again under their own names.
-        nodes[0].application_sql("call alter_triggers('rename to bench_%1$s')")?;
         USES.iter()
             .try_for_each(|(name, one)| compare_rates(name, one, &servers))
     })
@@ -154,23 +137,12 @@ fn migration(round: usize, at_once: bool) -> String {
     }
 }
 
-/// The rate on a member, as a share of that without its event triggers, and of that on one server.
+/// The rate on a member, as a share of that on one server.
 fn compare_rates(name: &str, one: &str, servers: &Servers<'_>) -> Result<()> {
     let text = one.repeat(USES_ALONE);
     let of_one = seconds(servers.alone, &text)? / seconds(servers.member, &text)?;
-    let round = ["enable", "disable", "disable", "enable"]
-        .map(|state| format!("call alter_triggers('{state}'); {}", timed(one, BLOCK)));
-    let times = run_script(servers.member, &round.concat().repeat(RATE_ROUNDS))?;
-    let times: Vec<f64> = times.lines().map(str::parse).collect::<Result<_, _>>()?;
-    let share = |round: &[f64]| (round[1] + round[2]) / (round[0] + round[3]);
-    let mut shares: Vec<f64> = times.chunks_exact(4).map(share).collect();
     report(
-        &format!("{name}: rate / without triggers"),
-        &median_with_error(&mut shares),
-        "0.95",
-    );
-    report(
-        "the same / on one server that replicates nothing",
+        &format!("{name}: rate / on one server"),
         &format!("{of_one:.2}"),
         "none",
     );

@@ -148,7 +148,7 @@ impl Drop for Demo {
 }
 
 /// A script for psql that prints the seconds of so many uses. One use before them fills the caches.
-pub fn timed(one: &str, times: usize) -> String {
+fn timed(one: &str, times: usize) -> String {
     format!(
         "{one} select now() as began \\gset
          {} select extract(epoch from now() - :'began') as took \\gset
@@ -158,7 +158,7 @@ pub fn timed(one: &str, times: usize) -> String {
 }
 
 /// The median, and the range that it lies in with a confidence of 95 %.
-pub fn median_with_error(values: &mut [f64]) -> String {
+fn median_with_error(values: &mut [f64]) -> String {
     values.sort_by(f64::total_cmp);
     let (middle, error) = (values.len() / 2, values.len().isqrt());
     let [low, median, high] = [middle - error, middle, middle + error].map(|place| values[place]);
