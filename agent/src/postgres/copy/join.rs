@@ -119,6 +119,8 @@ impl Copier {
         // The session is not used again, and its end rolls the extension back.
         let session = self.pool.open(Purpose::Long).await?;
         session.begin().await?;
+        let bypass = sql!("bypass_schema_freeze");
+        session.script(bypass.name, bypass.text).await?;
         session
             .execute_generated(&sql!(shared "extension_ddl"), &[&"pg_walinspect"])
             .await?;

@@ -8,6 +8,7 @@ use nix::unistd::Pid;
 use pgaa_core::ids::Ordinal;
 use pgaa_core::join::Forward;
 use pgaa_core::observed::Fact;
+use pgaa_core::time::Wall;
 use pgaa_tests::command::{as_server, run};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ fn an_edge_starts_exactly_moves_and_ends() -> Result<()> {
     play(2, async |mesh| {
         mesh.prepare().await?;
         starts_where_the_slot_starts(mesh).await?;
+        reads_positions_for_a_joiner(mesh).await?;
         moves(mesh).await?;
         ends(mesh).await?;
         sequences(mesh).await?;
@@ -70,6 +72,25 @@ async fn starts_where_the_slot_starts(mesh: &Mesh) -> Result<()> {
         !mesh.look(1).await?.subscriptions[&name].forwards_nothing,
         "forwarding unseen"
     );
+    Ok(())
+}
+
+/// A source reads from its WAL how far it has applied the others, while the join has frozen the schema.
+async fn reads_positions_for_a_joiner(mesh: &Mesh) -> Result<()> {
+    let source = &mesh.postgres(1).copier;
+    let since = source.insert_position().await?;
+    mesh.server(0)
+        .shop("insert into t values (4); delete from t where id = 4")?;
+    mesh.hears(1, 0).await?;
+    let applied = source.applied_origins().await?;
+    let until = source.insert_position().await?;
+    let frozen_until = Wall(mesh.clocks.wall().0 + 60_000);
+    source.guard_schema("joiner", frozen_until).await?;
+    let read = source.origin_positions(since, until).await?;
+    source.release_schema().await?;
+    ensure!(read.len() == 1 && read == applied, "{read:?}, {applied:?}");
+    let left = "select count(*) from pg_extension where extname = 'pg_walinspect'";
+    ensure!(mesh.server(1).shop(left)? == "0", "the extension stays");
     Ok(())
 }
 
