@@ -49,6 +49,7 @@ pub mod state;
 pub mod status;
 pub mod sweep;
 pub mod tables;
+pub mod text;
 pub mod time;
 pub mod unreplicated;
 pub mod untrusted;

@@ -237,14 +237,14 @@ fn rows_that_refer_to_nothing_are_told() -> Result<()> {
         cluster.net.heal()?;
         cluster.eventually(RECOVERY_MAX, "the node that deleted tells of it", |_| {
             let events = a.order(&["events"])?;
-            let told = "1 rows of public.tenants refer to rows of public.houses that don't exist";
+            let told = "public.tenants has 1 row that refers to missing rows of public.houses";
             let words: Vec<&str> = events.split_whitespace().collect();
             ensure!(words.join(" ").contains(told), "{events}");
             Ok(())
         })?;
         await_clean(cluster, &nodes)?;
         let events = a.order(&["events"])? + &b.order(&["events"])?;
-        ensure!(!events.contains("1 rows of public.orders"), "{events}");
+        ensure!(!events.contains("public.orders has"), "{events}");
         orphans_in_a_comparison(cluster, a, b)
     })
 }

@@ -3,6 +3,7 @@
 use super::{Page, Tint, backup, conflicts, members, proof, topology, unreplicated, words};
 use pgaa_core::status::causes::{self, Cause};
 use pgaa_core::status::{Finding, Health, LocalReport, Progress, StatusReport, shared};
+use pgaa_core::text::counted;
 
 /// With more nodes than this the matrix would crowd out everything else; `topology` has it.
 const MATRIX_NODES_MAX: usize = 7;
@@ -322,16 +323,19 @@ fn rows(page: &mut Page, report: &StatusReport) {
     }
     if rows.waiting > 0 {
         let text = format!(
-            "{} rows or tables are being compared with the other nodes",
-            rows.waiting
+            "{} being compared with the other nodes",
+            counted(rows.waiting, "row or table is", "rows or tables are")
         );
         page.paragraph("  ", Tint::Plain, &text);
     }
     if rows.repaired > 0 {
         let text = format!(
-            "{} rows were not the same on all nodes and were repaired since the agent started: \
-             select * from pgaa.repairs",
-            rows.repaired
+            "{} repaired since the agent started: select * from pgaa.repairs",
+            counted(
+                rows.repaired,
+                "row was not the same on all nodes and was",
+                "rows were not the same on all nodes and were"
+            )
         );
         page.paragraph("  ", Tint::Plain, &text);
     }

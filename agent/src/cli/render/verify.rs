@@ -1,6 +1,7 @@
 //! The outcome of a comparison of all nodes.
 
 use super::{Align, Page, Table, Tint, orphans, structure, unreplicated, words};
+use pgaa_core::text::counted;
 use pgaa_core::verify::{ComparisonReport, ComparisonResult, TableReport};
 
 /// Rows of one table that are shown at most; `-o json` has them all.
@@ -68,7 +69,11 @@ fn outcome(table: &TableReport) -> (String, Tint) {
     match (table.finding(), &table.problem) {
         (_, Some(_)) => ("could not be compared".to_owned(), Tint::Odd),
         (ComparisonResult::Equal, None) if differ > 0 => (
-            format!("{differ} rows differed and were repaired"),
+            counted(
+                differ,
+                "row differed and was repaired",
+                "rows differed and were repaired",
+            ),
             Tint::Good,
         ),
         (ComparisonResult::Equal, None) => ("equal".to_owned(), Tint::Good),
@@ -76,11 +81,8 @@ fn outcome(table: &TableReport) -> (String, Tint) {
             ("more rows may differ; stopped early".to_owned(), Tint::Odd)
         }
         (ComparisonResult::Open, None) => {
-            let count = table.undecided.len();
-            (
-                format!("{count} rows changed during every comparison"),
-                Tint::Odd,
-            )
+            let rows = counted(table.undecided.len(), "row", "rows");
+            (format!("{rows} changed during every comparison"), Tint::Odd)
         }
         (ComparisonResult::Different, None) if table.cut_short => (
             format!("at least {differ} rows differ; stopped early"),
@@ -89,8 +91,11 @@ fn outcome(table: &TableReport) -> (String, Tint) {
         (ComparisonResult::Different, None) => {
             let open = table.different.iter().filter(|row| !row.repaired).count() as u64;
             let text = match open == differ {
-                true => format!("{differ} rows differ"),
-                false => format!("{differ} rows differed, {open} still do"),
+                true => counted(differ, "row differs", "rows differ"),
+                false => format!(
+                    "{differ} rows differed, {}",
+                    counted(open, "still does", "still do")
+                ),
             };
             (text, Tint::Bad)
         }

@@ -9,6 +9,7 @@ use log::debug;
 use pgaa_core::join::UNSENT;
 use pgaa_core::life::Stage;
 use pgaa_core::roster::Roster;
+use pgaa_core::text::counted;
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -97,7 +98,10 @@ pub async fn purge(
         incidents,
     } = rows;
     let mut text = format!(
-        "{verb} {conflicts} conflicts, {repairs} repairs and {incidents} decided incidents"
+        "{verb} {}, {} and {}",
+        counted(conflicts, "conflict", "conflicts"),
+        counted(repairs, "repair", "repairs"),
+        counted(incidents, "decided incident", "decided incidents")
     );
     for file in &files {
         if !dry_run {

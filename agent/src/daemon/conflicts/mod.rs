@@ -24,6 +24,7 @@ use pgaa_core::clock::distrust::{Distrust, Pair};
 use pgaa_core::conflicts::Failure;
 use pgaa_core::conflicts::stuck::{SILENT_MAX, StuckEdges};
 use pgaa_core::ids::{Lsn, NodeId};
+use pgaa_core::text::counted;
 use pgaa_core::time::{Mono, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -270,8 +271,8 @@ impl ConflictReader {
                 .distrust_conflicts(pair.0, pair.1, from, period.until)
                 .await?;
             if marked > 0 {
-                let text =
-                    format!("{marked} conflicts were decided by clocks that can't be trusted");
+                let conflicts = counted(marked, "conflict was", "conflicts were");
+                let text = format!("{conflicts} decided by clocks that can't be trusted");
                 self.node.event(EventKind::ConflictsDistrusted, text);
                 self.dirty = true;
             }

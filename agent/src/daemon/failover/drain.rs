@@ -10,6 +10,7 @@ use crate::events::EventKind;
 use crate::telemetry::Told;
 use log::debug;
 use pgaa_core::status::StatusReport;
+use pgaa_core::text::counted;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -67,8 +68,9 @@ pub async fn drain(node: &Arc<FailoverContext>, because: &'static str) -> Draine
         node.event(EventKind::Draining, text);
         let left = move_away(node, patience).await;
         if left > 0 {
+            let sessions = counted(left, "session", "sessions");
             let text = format!(
-                "{because}: {left} sessions had a transaction for longer than network.drain_s, and end now"
+                "{because}: terminating {sessions} whose transaction has outlasted network.drain_s"
             );
             node.event(EventKind::TransactionsCut, text);
         }

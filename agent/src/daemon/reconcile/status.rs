@@ -16,6 +16,7 @@ use pgaa_core::state::NodeState;
 use pgaa_core::status::{
     AnsweredBy, Finding, FindingCode, FoundingReport, Health, HomeReport, StatusReport, WaitingOn,
 };
+use pgaa_core::text::counted;
 use pgaa_core::time::{Now, Wall};
 
 /// Collects it.
@@ -173,8 +174,8 @@ fn rows_findings(node: &DaemonContext) -> Vec<Finding> {
     let mut findings = view.incidents.findings();
     if let Some(why) = view.blocked_by() {
         let text = format!(
-            "{} rows or tables wait to be compared with the other nodes: {why}",
-            view.waiting
+            "{} to be compared with the other nodes: {why}",
+            counted(view.waiting, "row or table waits", "rows or tables wait")
         );
         findings.push(finding(
             FindingCode::RowsUnchecked,

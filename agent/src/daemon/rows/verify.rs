@@ -13,6 +13,7 @@ use crate::postgres::{Flush, LARGE_OBJECTS, QueuedRow};
 use futures_util::future::join_all;
 use log::warn;
 use pgaa_core::status::SCHEMA_VERSION;
+use pgaa_core::text::counted;
 use pgaa_core::verify::{
     ComparisonFailure, ComparisonProgress, ComparisonReport, ComparisonRequest, ComparisonResult,
     News, RepairMode, TableReport, UncomparedReport, Verdict, verify,
@@ -182,8 +183,8 @@ async fn compare_all(
     };
     if report.finding() == ComparisonResult::Different && wish.repair_mode != RepairMode::On {
         let rows: usize = report.tables.iter().map(|t| t.different.len()).sum();
-        let text =
-            format!("a comparison of all nodes found {rows} rows that differ: pgaa-agent verify");
+        let rows = counted(rows, "row that differs", "rows that differ");
+        let text = format!("a comparison of all nodes found {rows}: pgaa-agent verify");
         node.event(EventKind::RowsDiffer, text);
     }
     // Whoever asked has gone: the event stays.

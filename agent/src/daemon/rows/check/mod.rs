@@ -34,6 +34,7 @@ use pgaa_core::rows::{
     fate,
 };
 use pgaa_core::status::EdgeRow;
+use pgaa_core::text::counted;
 use pgaa_core::time::Mono;
 use pgaa_core::verify::{ComparisonFailure, Key};
 use queue::{by_table, canonical, comparable_now, name_beginnings, with_present_keys};
@@ -460,9 +461,9 @@ async fn conclude(
     let mut problems = Vec::new();
     for (table, round) in rounds {
         if !round.repaired.is_empty() {
-            let count = round.repaired.len();
+            let rows = counted(round.repaired.len(), "row", "rows");
             let text = format!(
-                "{count} rows of {table} were not the same on all nodes and were repaired: select * from pgaa.repairs"
+                "repaired {rows} of {table} that differed between nodes: select * from pgaa.repairs"
             );
             node.event(EventKind::RowsRepaired, text);
         }

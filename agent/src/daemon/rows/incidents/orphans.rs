@@ -9,6 +9,7 @@ use crate::postgres::Incident;
 use anyhow::anyhow;
 use log::warn;
 use pgaa_core::rows::CheckedTable;
+use pgaa_core::text::counted;
 use pgaa_core::verify::{Key, Orphans};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,10 +61,10 @@ async fn record(node: &RowsContext, orphans: &Orphans) -> anyhow::Result<()> {
             .collect();
         let more = if new.len() > NAMED_MAX { "; ..." } else { "" };
         let text = format!(
-            "{} rows of {} refer to rows of {} that don't exist ({}), on all nodes: {}{more}. Delete them, \
+            "{} has {} to missing rows of {} ({}), on all nodes: {}{more}. Delete the orphans, \
              or insert the missing rows",
-            new.len(),
             orphans.table,
+            counted(new.len(), "row that refers", "rows that refer"),
             orphans.parent,
             orphans.constraint,
             keys.join("; ")

@@ -1,0 +1,34 @@
+//! Grammar for the messages that users read.
+
+/// A number with the words that agree with it: `counted(1, "row differs", "rows differ")`.
+#[must_use]
+pub fn counted<N>(count: N, singular: &str, plural: &str) -> String
+where
+    N: std::fmt::Display + PartialEq + From<u8>,
+{
+    let words = if count == N::from(1) {
+        singular
+    } else {
+        plural
+    };
+    format!("{count} {words}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::counted;
+
+    #[test]
+    fn only_one_is_singular() {
+        let rows = [0, 1, 2, 11].map(|count: u64| counted(count, "row differs", "rows differ"));
+        assert_eq!(
+            rows,
+            [
+                "0 rows differ",
+                "1 row differs",
+                "2 rows differ",
+                "11 rows differ"
+            ]
+        );
+    }
+}
