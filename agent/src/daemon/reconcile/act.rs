@@ -221,6 +221,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             table,
             send_existing,
         } => {
+            crate::failpoint::reached("add_table").await;
             // No table enters the set of one member while another copies from it.
             let _free = node.for_join.join_lease.free().await?;
             done(sql.tables.add_table(table, *send_existing).await)

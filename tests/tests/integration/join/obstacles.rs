@@ -2,7 +2,7 @@
 
 use super::{join, mesh};
 use crate::resync::{drop_slot, slot, was_made_anew};
-use crate::{RECOVERY_MAX, seconds};
+use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_tests::scenario::play_unstarted;
 use std::thread::sleep;
@@ -66,6 +66,40 @@ fn an_extension_that_resets_the_search_path_joins_and_resynchronises() -> Result
         drop_slot(a, &slot(a, b)?)?;
         was_made_anew(cluster, b)?;
         ensure!(b.sql("select st_astext(spot) from place")? == "POINT(1 2)");
+        Ok(())
+    })
+}
+
+/// A founder with data is ready before it has put its tables into the replication set and taken its ordinal.
+#[test]
+fn nobody_copies_a_founder_that_has_yet_to_prepare_its_data() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        cluster.provision(&[a])?;
+        a.start_postgres()?;
+        cluster.eventually(seconds(30), "a has a database", |_| {
+            a.sql_in("postgres", "create database shop").map(drop)
+        })?;
+        // The limits are those of a range, as after a restore.
+        a.sql(
+            "create table note (id int primary key generated always as identity (minvalue 16777217 maxvalue 33554431));
+             insert into note default values",
+        )?;
+        a.hold("add_table")?;
+        a.start_agent()?;
+        cluster.boot(&[b])?;
+        cluster.eventually(seconds(60), "b waits for the founder", |_| {
+            ensure!(a.is_held("add_table") && b.agent_log().contains("still forming"));
+            Ok(())
+        })?;
+        a.let_go("add_table")?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        let copied = b.sql("select id from note")?;
+        ensure!(copied == "16777217", "b has {copied:?}");
+        for (node, expected) in [(a, "16777218"), (b, "33554433")] {
+            let key = node.sql("insert into note default values returning id")?;
+            ensure!(key == expected, "{} took {key}", node.name());
+        }
         Ok(())
     })
 }

@@ -14,6 +14,7 @@ use pgaa_core::join::{
     Fenced, Heard, Lease, LeaseAnswer, LeaseAsk, LeaseKind, LeaseVerdict, StepAnswer, StepAsk,
     relied_on,
 };
+use pgaa_core::life::Stage;
 use pgaa_core::roster::Roster;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +64,7 @@ pub async fn answer(
             .store(&mut lease, next)
             .map_err(|error| refusal(&error))?;
     }
-    let me = (node.id(), node.cluster.life().stage);
+    let me = (node.id(), stage_as_source(node, &roster));
     let heard = Heard::of(from, &roster);
     let mut verdict = lease.judge(me, (from, heard), &ask, now);
     let begins = matches!(ask.kind, LeaseKind::Acquire | LeaseKind::AcquireAnew);
@@ -102,6 +103,17 @@ pub async fn answer(
         epoch: lease.epoch,
         roster,
     })
+}
+
+/// A founder that has data is ready at once, but counts as founding until it has taken its ordinal, which is the last
+/// action of its first plan. An earlier copy would lack the rows of its tables, and share its sequence ranges.
+fn stage_as_source(node: &JoinContext, roster: &Roster) -> Stage {
+    let life = node.cluster.life();
+    let awaits_ordinal = life.ordinal.is_none() && roster.decree.member(node.id()).is_some();
+    match life.stage == Stage::Ready && awaits_ordinal {
+        true => Stage::Founding,
+        false => life.stage,
+    }
 }
 
 /// Waits a moment for the record of the node that asks, which is on its way beside the question.
