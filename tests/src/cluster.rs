@@ -227,7 +227,15 @@ impl Cluster {
     /// Waits until the cluster is assembled.
     pub fn await_assembly(&self, within: Duration) -> Result<Duration> {
         let what = format!("{} nodes are ready and fully meshed", self.nodes.len());
-        self.eventually(within, &what, Cluster::assembled)
+        self.eventually(within, &what, |cluster| {
+            cluster.assembled()?;
+            // Right after a restart of its server, an agent still reports what it saw before.
+            let mut servers = cluster
+                .nodes
+                .iter()
+                .filter(|node| node.has_started_postgres());
+            servers.try_for_each(|node| node.sql("select").map(drop))
+        })
     }
 
     /// An application changes the schema on the first node. Returns when all have the change.

@@ -513,6 +513,12 @@ impl Node {
         Ok(())
     }
 
+    /// Has PostgreSQL been started, and neither stopped nor killed since?
+    #[must_use]
+    pub fn has_started_postgres(&self) -> bool {
+        lock(&self.postgres).is_some()
+    }
+
     /// `kill -9` of the agent.
     pub fn kill9_agent(&self) -> Result<()> {
         lock(&self.agent)
