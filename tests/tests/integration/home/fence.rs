@@ -368,15 +368,19 @@ fn a_mesh_changes_to_home_mode_and_its_keys_go_on_above_all_ranges() -> Result<(
             node.start_agent()?;
         }
         await_home(cluster, members)?;
+        // The election may precede the third node's fence. It then leaves a gap in every sequence, as after a failure.
+        let first = anywhere(
+            host,
+            members,
+            "insert into unused default values returning id",
+        )?;
+        let gap = first.parse::<i64>()? - 1;
+        ensure!(gap == 0 || gap == 100_000, "the first key is {first}");
         // The recorded position is that in the WAL, which PostgreSQL writes 32 values ahead.
         let key: i64 = anywhere(host, members, INSERT)?.parse()?;
-        ensure!((highest + 1..=highest + 33).contains(&key), "{key}");
         ensure!(
-            anywhere(
-                host,
-                members,
-                "insert into unused default values returning id"
-            )? == "1"
+            (1..=33).contains(&(key - gap - highest)),
+            "{key} follows {highest}"
         );
         members[2].order(&["verify"])?;
 
