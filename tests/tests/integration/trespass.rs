@@ -327,7 +327,7 @@ fn written_back(cluster: &Cluster, a: &Node) -> Result<()> {
     for (table, original) in TABLES.into_iter().zip(original) {
         let (original, rows) = (original?, contents(a, table)?);
         ensure!(
-            (!rows.is_empty() && rows == original) || table == "public.users",
+            !rows.is_empty() && rows == original,
             "{table} has {rows}, not {original}:\n{said}"
         );
     }
