@@ -109,8 +109,8 @@ pub async fn answer(
 /// action of its first plan. An earlier copy would lack the rows of its tables, and share its sequence ranges.
 fn stage_as_source(node: &JoinContext, roster: &Roster) -> Stage {
     let life = node.cluster.life();
-    let awaits_ordinal = life.ordinal.is_none() && roster.decree.member(node.id()).is_some();
-    match life.stage == Stage::Ready && awaits_ordinal {
+    let has_founded = roster.decree.founder_holds_data && roster.decree.founder == node.id();
+    match has_founded && life.stage == Stage::Ready && life.ordinal.is_none() {
         true => Stage::Founding,
         false => life.stage,
     }
