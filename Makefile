@@ -173,11 +173,11 @@ install-test: deb
 sim:
 	SEEDS=$(SIM_SEEDS) $(RUN_TESTS) -p pgaa-tests --test sim
 
-# A debug build of the agent alone: the optimised one takes three times as long.
+# The agent alone, without optimisation or debug information: the demo needs neither.
 demo:
 	@.ci/install-packages $(BUILD_PACKAGES) $(SERVER_PACKAGES)
 	@echo "Building the agent."
-	cargo build -p pgaa-agent
+	CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 cargo build -p pgaa-agent
 	agent/module/build
 	$(TARGET)/debug/pgaa-agent demo
 
