@@ -27,6 +27,9 @@ const ABSENCE_MAX: Duration = Duration::from_secs(60);
 /// For the checkpoint, and the start. The command line waits a little longer.
 const RESTART_MAX: Duration = Duration::from_secs(540);
 
+/// Until systemd begins to stop the server. A request that has had no effect by then is repeated.
+const STOP_MAX: Duration = Duration::from_secs(10);
+
 /// Until the loop has observed the new server.
 const OBSERVED_MAX: Duration = Duration::from_secs(15);
 
@@ -117,13 +120,29 @@ async fn restart_drained(node: &ConfigContext) -> anyhow::Result<String> {
 
 /// The plan's restart of a node that has no rows yet. [`StartWatcher`] sees how one by systemd ends.
 pub async fn of_new_node(node: &Arc<ConfigContext>) -> anyhow::Result<()> {
-    let Ok(_busy) = node.config.busy.try_lock() else {
+    let Ok(busy) = node.config.busy.try_lock() else {
         return Ok(());
     };
     if let Err(error) = record_working(node).await {
         debug!("the working configuration was not recorded: {error:#}");
     }
+    let running = || {
+        let ready = Postmaster::of(&node.settings.postgres).filter(|it| it.is_ready);
+        ready.map(|it| it.identity)
+    };
+    let before = running();
     match blocking(node, postgres::restart).await {
+        // The next plan would ask again while the server runs, and systemd would restart it once more, perhaps after the join.
+        Ok(Restart::AskedFor) => {
+            drop(busy);
+            let stopping = async {
+                while before.is_some() && running() == before {
+                    sleep(POLL).await;
+                }
+            };
+            let _ = timeout(STOP_MAX, stopping).await;
+            Ok(())
+        }
         Err(_) if Postmaster::of(&node.settings.postgres).is_none() => {
             fall_back(node, false).await.map(drop)
         }
