@@ -171,7 +171,7 @@ install-test: deb
 	.ci/install-test cargo
 
 sim:
-	SEEDS=$(SIM_SEEDS) $(RUN_TESTS) -p pgaa-tests --test sim
+	SEEDS=$(SIM_SEEDS) $(RUN_TESTS) --workspace --test sim
 
 # The agent alone, without optimisation or debug information: the demo needs neither.
 demo:
@@ -185,7 +185,7 @@ bench:
 	@.ci/install-packages $(TEST_PACKAGES)
 	PGAA_EMBED_MODULES= cargo build --release -p pgaa-agent
 	agent/module/build --output $(TARGET)/release
-	cargo build -p pgaa-tests --bins
+	cargo build --workspace --bin pgaa-bench
 	PGAA_TEST_AGENT=$(abspath $(TARGET))/release/pgaa-agent $(TARGET)/debug/pgaa-bench
 
 fuzz:

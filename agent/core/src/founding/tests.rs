@@ -1,5 +1,5 @@
 //! Single rules of the founding protocol, by hand. Its schedules are searched by
-//! `tests/tests/sim`.
+//! `tests/sim`.
 
 use super::*;
 use crate::policy::{ConflictResolution, FoundingSet, Policy};

@@ -1,4 +1,4 @@
-//! Single rules, by hand. Their schedules are searched by `tests/tests/sim/membership`.
+//! Single rules, by hand. Their schedules are searched by `tests/sim/membership`.
 
 use super::proposer::{Proposer, Step, TooFew};
 use super::voter::{MemberVoterContext, Vote};

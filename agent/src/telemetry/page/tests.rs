@@ -1,4 +1,4 @@
-//! The page as text. `tests/tests/integration/monitoring/` shows it in a browser.
+//! The page as text. `tests/scenarios/integration/monitoring/` shows it in a browser.
 
 use super::history::BUCKETS;
 use super::*;

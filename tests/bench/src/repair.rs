@@ -1,0 +1,70 @@
+//! Repairing a million missing rows, against inserting and replicating them.
+
+use crate::{NEVER, report};
+use anyhow::{Context, Result, ensure};
+use pgaa_harness::cluster::Cluster;
+use pgaa_harness::node::Node;
+use pgaa_harness::scenario::play;
+
+const ROWS: u32 = 1_000_000;
+
+/// Measures and reports.
+pub fn measure() -> Result<()> {
+    play(3, |cluster| {
+        let [a, _, c] = cluster.each()?;
+        cluster.await_assembly(NEVER)?;
+        cluster.change_schema("create table bulk (id int primary key, note text)")?;
+        let clocks = pgaa_agent::clock::Clocks::start();
+        let began = clocks.mono();
+        a.application_sql(&format!(
+            "insert into bulk select i, md5(i::text) from generate_series(1, {ROWS}) as i"
+        ))?;
+        a.ask_within(600, &["wait", "--for=converged", "--timeout=10m"])?;
+        let replicated = clocks.mono().since(began);
+        have_all(cluster)?;
+        c.sql_unsent("delete from bulk")?;
+        c.sql_patiently("vacuum bulk")?;
+        let began = clocks.mono();
+        let done = a.ask_within(3600, &["verify", "--repair", "--no-throttle", "bulk"])?;
+        let repaired = clocks.mono().since(began);
+        ensure!(done.status.success(), "verify ended with {}", done.status);
+        have_all(cluster)?;
+        let ratio = repaired.div_duration_f64(replicated);
+        report(
+            "repair of a million rows",
+            &format!("{repaired:.0?}"),
+            "120 s",
+        );
+        report(
+            "against inserting and replicating them",
+            &format!("{ratio:.1}"),
+            "none",
+        );
+        for node in cluster.nodes() {
+            report(
+                &format!("peak memory of the agent of {}", node.name()),
+                &peak_memory(node)?,
+                "200 MB",
+            );
+        }
+        Ok(())
+    })
+}
+
+fn have_all(cluster: &Cluster) -> Result<()> {
+    for node in cluster.nodes() {
+        let found = node.sql("select count(*) from bulk where note = md5(id::text)")?;
+        ensure!(
+            found == ROWS.to_string(),
+            "{} has {found} rows",
+            node.name()
+        );
+    }
+    Ok(())
+}
+
+fn peak_memory(node: &Node) -> Result<String> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.agent_pid()?))?;
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    Ok(peak.context("no VmHWM")?.trim().to_owned())
+}

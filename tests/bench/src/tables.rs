@@ -1,0 +1,111 @@
+//! A schema of many tables, each with a sequence and one row: the mesh at rest, a migration, `verify`, and a join.
+//! `TABLES` asks for fewer than 10,000.
+
+use crate::processes::report_rest;
+use crate::{NEVER, number_or, report, seconds_of};
+use anyhow::{Result, ensure};
+use pgaa_core::verify::{ComparisonReport, ComparisonResult};
+use pgaa_harness::cluster::Cluster;
+use pgaa_harness::node::Node;
+use pgaa_harness::scenario::play_unstarted;
+use std::ops::Range;
+use std::thread::sleep;
+use std::time::Duration;
+
+/// Tables in one transaction, which holds a lock on each.
+const BATCH: u32 = 100;
+
+/// For the audits that follow a change of the schema, and for autovacuum's work on the catalogs.
+const SETTLING: Duration = Duration::from_secs(90);
+/// One round of autovacuum.
+const REST: Duration = Duration::from_secs(60);
+
+const MIGRATION: &str =
+    "alter table t0 add amount int not null default 0; create index on t0 (amount);
+    create table added (id bigserial primary key); drop table added; alter table t0 drop amount";
+
+/// Measures and reports, with a tenth of the tables and with all.
+pub fn measure() -> Result<()> {
+    let most = number_or("TABLES", 10_000)?;
+    play_unstarted(4, |cluster| {
+        let all @ [a, b, c, joiner] = cluster.each()?;
+        let members = [a, b, c];
+        for node in all {
+            node.configure_agent(&cluster.config(members.len()))?;
+            node.amend("postgresql.conf", "shared_buffers = 256MB\n")?;
+        }
+        cluster.boot(&members)?;
+        cluster.eventually(NEVER, "three nodes are a mesh", |it| {
+            it.assembled_among(&members)
+        })?;
+        for tables in [0..most / 10, most / 10..most] {
+            let count = tables.end;
+            let timed = |what: &str, job: &dyn Fn() -> Result<()>| {
+                report(
+                    &format!("{count} tables: {what}"),
+                    &format!("{:.2} s", seconds_of(job)?),
+                    "none",
+                );
+                anyhow::Ok(())
+            };
+            timed("created on all nodes", &|| create(a, tables.clone()))?;
+            sleep(SETTLING);
+            report_rest(&members, REST)?;
+            timed("a migration of five statements", &|| {
+                a.application_sql(MIGRATION).map(drop)
+            })?;
+            timed("until the others have it", &|| converge(a))?;
+            timed("verify", &|| verify(a, count))?;
+            if count == most {
+                timed("a join", &|| join(cluster, joiner))?;
+                verify(joiner, count)?;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Every fifth table has a foreign key to the one before it.
+fn create(node: &Node, tables: Range<u32>) -> Result<()> {
+    let table = |n: u32| {
+        let reference = if n % 5 == 4 {
+            format!("references t{}", n - 1)
+        } else {
+            String::new()
+        };
+        format!(
+            "create table t{n} (id bigserial primary key, note text, other bigint {reference}); insert into t{n} default values;"
+        )
+    };
+    for first in tables.clone().step_by(BATCH as usize) {
+        node.application_sql(
+            &(first..tables.end.min(first + BATCH))
+                .map(table)
+                .collect::<String>(),
+        )?;
+    }
+    converge(node)
+}
+
+fn converge(node: &Node) -> Result<()> {
+    let done = node.ask_within(1800, &["wait", "--for=converged", "--timeout=30m"])?;
+    ensure!(done.status.success(), "{done:?}");
+    Ok(())
+}
+
+fn verify(node: &Node, count: u32) -> Result<()> {
+    let said = node.ask_within(1800, &["verify", "--no-throttle", "-o", "json"])?;
+    ensure!(
+        said.status.success(),
+        "{}",
+        String::from_utf8_lossy(&said.stderr)
+    );
+    let found: ComparisonReport = serde_json::from_slice(&said.stdout)?;
+    ensure!(found.tables.len() == count as usize && found.finding() == ComparisonResult::Equal);
+    Ok(())
+}
+
+fn join(cluster: &Cluster, joiner: &Node) -> Result<()> {
+    cluster.boot(&[joiner])?;
+    cluster.await_assembly(NEVER * 15).map(drop)
+}

@@ -1,0 +1,615 @@
+//! Applications behind HAProxy while nodes fail: for how long no write succeeds, how many fail, and whether
+//! every commit that was acknowledged is still there. HAProxy and PgBouncer run with the packaged examples.
+
+use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
+use anyhow::{Context, Result, ensure};
+use pgaa_agent::clock::Clocks;
+use pgaa_core::home::HomePace;
+use pgaa_core::time::Mono;
+use pgaa_harness::cluster::Cluster;
+use pgaa_harness::command::{as_server_in, clean, run, server_directory, server_file};
+use pgaa_harness::node::{APPLICATION, DATABASE, Node};
+use pgaa_harness::process::Daemon;
+use pgaa_harness::scenario::play_unstarted;
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{JoinHandle, sleep};
+use std::time::Duration;
+use tokio::time::timeout;
+use tokio_postgres::NoTls;
+
+const HAPROXY: &str =
+    include_str!("../../../packaging/usr/share/doc/pgaa-agent/examples/haproxy.cfg");
+const PGBOUNCER: &str =
+    include_str!("../../../packaging/usr/share/doc/pgaa-agent/examples/pgbouncer.ini");
+
+/// The role of applications that log in with a password.
+const POOLED: &str = "pooled";
+
+/// Applications that write all the time, by each way.
+const WRITERS: usize = 3;
+
+/// How long an application waits for an answer.
+const STATEMENT_MAX: Duration = Duration::from_secs(10);
+
+/// Longer than any outage should be. A bound for "never".
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
+
+#[test]
+fn applications_behind_haproxy_lose_no_commit_when_nodes_fail() -> Result<()> {
+    while_all_write(|cluster, (members, host), writers| {
+        crash(cluster, members, &writers)?;
+        cut(cluster, members, &writers)?;
+        lose(cluster, members, host, writers)
+    })
+}
+
+#[test]
+fn no_transaction_fails_when_the_home_restarts_or_leaves() -> Result<()> {
+    while_all_write(|cluster, (members, _), writers| {
+        restart(cluster, members, &writers)?;
+        leave(cluster, members, writers)
+    })
+}
+
+/// How often the home dies; `KILLS` may ask for more.
+const KILLS: u32 = 3;
+
+#[test]
+fn no_commit_is_lost_however_often_the_home_burns_down() -> Result<()> {
+    let asked = std::env::var("KILLS").ok();
+    let kills = asked.map_or(Ok(KILLS), |kills| kills.parse())?;
+    while_all_write(|cluster, (members, _), writers| {
+        for kill in 1..=kills {
+            let (dead, since) = (home(members)?, writers.clocks.mono());
+            let left = others(members, dead);
+            if kill % 2 == 0 {
+                // What it acknowledged meanwhile would be lost.
+                for node in &left {
+                    cluster.net.cut(dead.name(), node.name())?;
+                }
+                sleep(Duration::from_millis(100) * (kill % 7));
+            }
+            dead.kill9_postmaster()?;
+            dead.kill9_agent()?;
+            moved(cluster, &left, &writers)?;
+            writers.tell(&format!("{kill}: {} burnt down", dead.name()), since)?;
+            none_is_missing(cluster, &left, &writers.acknowledged())?;
+            cluster.net.heal()?;
+            replace(cluster, members, dead)?;
+        }
+        each_has_all(cluster, members, &writers.stop()?)
+    })
+}
+
+/// A new machine takes the place of a dead one.
+fn replace(cluster: &Cluster, members: &[&Node], dead: &Node) -> Result<()> {
+    let left = others(members, dead);
+    cluster.eventually(seconds(20), "the dead node is removed", |_| {
+        left[0].order(&["node", "remove", dead.name()]).map(drop)
+    })?;
+    dead.replace_disk(&cluster.config(3))?;
+    configure(dead)?;
+    cluster.boot(&[dead])?;
+    cluster.eventually(RECOVERY_MAX, "the mesh is whole again", |c| {
+        c.assembled_among(members)?;
+        copies(members, 2)?;
+        home(members).map(drop)
+    })?;
+    // Until then there may be one copy only of what the dead node wrote last.
+    let said = left[0].ask_within(100, &["wait", "--for=converged", "--timeout=90s"])?;
+    let lacking = String::from_utf8_lossy(&said.stderr);
+    ensure!(said.status.success(), "{lacking}");
+    Ok(())
+}
+
+/// Applications write through HAProxy to a mesh of three in which two nodes have each commit.
+fn while_all_write(
+    scenario: impl FnOnce(&Cluster, (&[&Node], &Node), Writers) -> Result<()>,
+) -> Result<()> {
+    play_unstarted(4, |cluster| {
+        let nodes: [&Node; 4] = cluster.each()?;
+        // The fourth machine is that of the applications.
+        let (members, host) = (&nodes[..3], nodes[3]);
+        for node in members {
+            node.configure_agent(&cluster.config(3))?;
+            configure(node)?;
+        }
+        cluster.boot(members)?;
+        cluster.eventually(ASSEMBLY_MAX, "three nodes are a mesh", |c| {
+            c.assembled_among(members)
+        })?;
+        members[0].application_sql("create table public.written (id bigint primary key)")?;
+        cluster.await_schema_on(members[0], members)?;
+        cluster.eventually(seconds(10), "two nodes have each commit", |_| {
+            copies(members, 2)
+        })?;
+        let _haproxy = haproxy(cluster, host, members)?;
+        let _pgbouncer = pgbouncer(cluster, host, members)?;
+        let writers = Writers::start(host)?;
+        cluster.eventually(seconds(20), "all write through HAProxy", |_| {
+            writers.progress(Mono(0), 200)
+        })?;
+        // Who has seen the majority for less waits longer before it takes over.
+        sleep(HomePace::FAST.majority_min());
+        scenario(cluster, (members, host), writers)
+    })
+}
+
+/// What an operator adds to the configuration. The restart is the harness's, as it is systemd's elsewhere.
+fn configure(node: &Node) -> Result<()> {
+    let wanted = restart_wanted(node);
+    let command = format!(
+        "touch {0}; while [ -e {0} ]; do sleep 0.02; done",
+        wanted.display()
+    );
+    let text = fs::read_to_string(node.config_file())?;
+    let postgres = format!(
+        "[postgres]\nclients = [\"10.77.0.14/32\"]\nrestart_command = [\"sh\", \"-c\", {command:?}]\n"
+    );
+    let text = text.replace("[postgres]\n", &postgres);
+    server_file(&node.config_file(), &text, 0o644)?;
+    node.amend_agent("[network]\nprobes = \"0.0.0.0:7434\"\n\n[durability]\ncopies = 2\n")
+}
+
+fn restart_wanted(node: &Node) -> PathBuf {
+    node.file("run").join("restart-wanted")
+}
+
+fn copies(nodes: &[&Node], wanted: u16) -> Result<()> {
+    for node in nodes {
+        let report = node.status()?.durability;
+        let report = report.context("nothing is said of copies")?;
+        ensure!(report.copies == wanted, "{}: {report:?}", node.name());
+    }
+    Ok(())
+}
+
+/// The home that all of these agree on.
+fn home<'a>(nodes: &[&'a Node]) -> Result<&'a Node> {
+    let mut named = BTreeSet::new();
+    for node in nodes {
+        let report = node.status()?;
+        let home = report
+            .members
+            .iter()
+            .find(|m| Some(m.node) == report.home.mesh);
+        named.insert(home.map(|member| member.name.clone()));
+    }
+    let found = nodes
+        .iter()
+        .find(|n| named == BTreeSet::from([Some(n.name().to_owned())]));
+    found
+        .copied()
+        .with_context(|| format!("the home is {named:?}"))
+}
+
+fn others<'a>(members: &[&'a Node], than: &Node) -> Vec<&'a Node> {
+    let others = members.iter().filter(|node| node.name() != than.name());
+    others.copied().collect()
+}
+
+/// The packaged example, with the addresses of these nodes, and a door for the test itself: a Unix socket
+/// works across network namespaces.
+fn haproxy(cluster: &Cluster, host: &Node, members: &[&Node]) -> Result<Daemon> {
+    let doors = host.file("haproxy");
+    server_directory(&doors, 0o755)?;
+    let mut text = HAPROXY.to_owned();
+    for (number, node) in members.iter().enumerate() {
+        let example = format!("10.0.0.1{}:", number + 1);
+        text = text.replace(&example, &format!("{}:", node.address()));
+    }
+    let door = format!(
+        "bind *:5432\n    bind unix@{}/.s.PGSQL.5432 mode 777\n",
+        doors.display()
+    );
+    let text = text.replacen("bind *:5432\n", &door, 1);
+    let file = host.file("haproxy.cfg");
+    server_file(&file, &text, 0o644)?;
+    // It drops its privileges by itself.
+    let mut command = clean("ip");
+    command.args([
+        "netns",
+        "exec",
+        &cluster.net.namespace(host.name()),
+        "haproxy",
+    ]);
+    command.arg("-db").arg("-f").arg(&file);
+    Daemon::spawn("haproxy", &mut command, &host.file("haproxy.log"))
+}
+
+/// The packaged example on the machine of HAProxy, with a role that has a password.
+fn pgbouncer(cluster: &Cluster, host: &Node, members: &[&Node]) -> Result<Daemon> {
+    let role = format!(
+        "create role {POOLED} login password 'secret'; grant insert on public.written to {POOLED}"
+    );
+    members[0].sql(&role)?;
+    let secret = format!(
+        "select format('\"%s\" \"%s\"', rolname, rolpassword) from pg_authid where rolname = '{POOLED}'"
+    );
+    for node in members {
+        cluster.eventually(seconds(20), "the role is there", |_| {
+            ensure!(!node.sql(&secret)?.is_empty(), "not yet");
+            Ok(())
+        })?;
+    }
+    server_directory(&host.file("pgbouncer"), 0o755)?;
+    let at = |name: &str| host.file("pgbouncer").join(name).display().to_string();
+    let users = members[0].sql(&secret)?;
+    server_file(Path::new(&at("userlist.txt")), &users, 0o600)?;
+    let text = PGBOUNCER
+        .replace("/etc/pgbouncer/userlist.txt", &at("userlist.txt"))
+        .replace("/var/run/postgresql/pgbouncer.pid", &at("pid"))
+        .replace("/var/run/postgresql", &at(""))
+        .replace("/var/log/postgresql/pgbouncer.log", &at("log"));
+    server_file(Path::new(&at("pgbouncer.ini")), &text, 0o644)?;
+    let mut command = as_server_in(&cluster.net.namespace(host.name()), "pgbouncer");
+    command.arg(at("pgbouncer.ini"));
+    Daemon::spawn("pgbouncer", &mut command, Path::new(&at("output")))
+}
+
+/// How an application connects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Way {
+    /// To HAProxy.
+    Balanced,
+    /// To PgBouncer, which connects to HAProxy.
+    Pooled,
+}
+
+const WAYS: [Way; 2] = [Way::Balanced, Way::Pooled];
+
+impl Way {
+    fn config(self, host: &Node) -> tokio_postgres::Config {
+        let mut config = tokio_postgres::Config::new();
+        config.dbname(DATABASE);
+        match self {
+            Way::Balanced => config.host_path(host.file("haproxy")).user(APPLICATION),
+            Way::Pooled => {
+                let door = config.host_path(host.file("pgbouncer")).port(6432);
+                door.user(POOLED).password("secret")
+            }
+        };
+        config
+    }
+}
+
+/// When each write was acknowledged, and when one failed.
+#[derive(Debug, Default)]
+struct Log {
+    written: Vec<(Mono, i64, Way)>,
+    failed: Vec<(Mono, String, Way)>,
+}
+
+/// Applications that write, each on one connection for as long as that lasts.
+struct Writers {
+    clocks: Clocks,
+    log: Arc<Mutex<Log>>,
+    stop: Arc<AtomicBool>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Writers {
+    fn start(host: &Node) -> Result<Writers> {
+        let mut writers = Writers {
+            clocks: Clocks::start(),
+            log: Arc::default(),
+            stop: Arc::default(),
+            threads: Vec::new(),
+        };
+        let ways = WAYS.repeat(WRITERS);
+        for (number, way) in ways.into_iter().enumerate() {
+            let (log, stop, clocks) = (writers.log.clone(), writers.stop.clone(), writers.clocks);
+            let config = way.config(host);
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
+            let first = i64::try_from(number)? * 1_000_000;
+            writers.threads.push(std::thread::spawn(move || {
+                let mut next = first;
+                while !stop.load(Ordering::Relaxed) {
+                    let write = write(&config, &stop, &mut next, |id| {
+                        lock(&log).written.push((clocks.mono(), id, way));
+                    });
+                    if let Err(error) = runtime.block_on(write) {
+                        let failure = (clocks.mono(), format!("{error:#}"), way);
+                        lock(&log).failed.push(failure);
+                        sleep(Duration::from_millis(20));
+                    }
+                }
+            }));
+        }
+        Ok(writers)
+    }
+
+    /// Have so many writes succeeded since, by each way?
+    fn progress(&self, since: Mono, count: usize) -> Result<()> {
+        let log = lock(&self.log);
+        for way in WAYS {
+            let written = log.written.iter();
+            let written = written.filter(|(at, _, by)| *at > since && *by == way);
+            let written = written.count();
+            ensure!(written >= count, "{way:?}: {written} writes since");
+        }
+        Ok(())
+    }
+
+    /// Prints for how long no write succeeded since then, and how many failed.
+    fn tell(&self, what: &str, since: Mono) -> Result<()> {
+        for way in WAYS {
+            let log = lock(&self.log);
+            let written = log.written.iter().filter(|(.., by)| *by == way);
+            let mut times: Vec<Mono> = written.map(|(at, ..)| *at).collect();
+            times.sort_unstable();
+            let pairs = times.windows(2).filter(|pair| pair[1] > since);
+            let outage = pairs
+                .map(|pair| pair[1].since(pair[0]))
+                .max()
+                .unwrap_or_default();
+            drop(log);
+            eprintln!(
+                "{what}, {way:?}: no write succeeded for {:.1} s, {} failed",
+                outage.as_secs_f64(),
+                self.errors(way, since).len(),
+            );
+            ensure!(outage < OUTAGE_MAX, "that is too long");
+        }
+        Ok(())
+    }
+
+    fn errors(&self, way: Way, since: Mono) -> Vec<String> {
+        let log = lock(&self.log);
+        let failed = log.failed.iter();
+        let failed = failed.filter(|(at, _, by)| *at >= since && *by == way);
+        failed.map(|(_, error, _)| error.clone()).collect()
+    }
+
+    /// Applications behind PgBouncer have noticed nothing.
+    fn none_failed(&self, since: Mono) -> Result<()> {
+        let errors = self.errors(Way::Pooled, since);
+        ensure!(errors.is_empty(), "these failed: {errors:?}");
+        Ok(())
+    }
+
+    /// Ends them, and returns what was acknowledged.
+    fn stop(mut self) -> Result<BTreeSet<i64>> {
+        self.stop.store(true, Ordering::Relaxed);
+        for thread in self.threads.drain(..) {
+            ensure!(thread.join().is_ok(), "a writer panicked");
+        }
+        Ok(self.acknowledged())
+    }
+
+    fn acknowledged(&self) -> BTreeSet<i64> {
+        lock(&self.log)
+            .written
+            .iter()
+            .map(|(_, id, _)| *id)
+            .collect()
+    }
+}
+
+impl Drop for Writers {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Writes on one connection until it ends. Like a pool, it looks before each transaction whether it has.
+async fn write(
+    config: &tokio_postgres::Config,
+    stop: &AtomicBool,
+    next: &mut i64,
+    mut written: impl FnMut(i64),
+) -> Result<()> {
+    let (client, connection) = timeout(STATEMENT_MAX, config.connect(NoTls)).await??;
+    tokio::spawn(connection);
+    while !stop.load(Ordering::Relaxed) && !client.is_closed() {
+        // A write whose answer was lost may have happened: it isn't repeated.
+        *next += 1;
+        let id = *next;
+        let insert = format!("begin; insert into public.written values ({id}); commit");
+        timeout(STATEMENT_MAX, client.batch_execute(&insert)).await??;
+        written(id);
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    Ok(())
+}
+
+fn lock(log: &Mutex<Log>) -> MutexGuard<'_, Log> {
+    log.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// PostgreSQL on the home is killed, and comes back as systemd starts it.
+fn crash(cluster: &Cluster, members: &[&Node], writers: &Writers) -> Result<()> {
+    let (old, since) = (home(members)?, writers.clocks.mono());
+    old.kill9_postmaster()?;
+    old.start_postgres()?;
+    let after = writers.clocks.mono();
+    cluster.eventually(RECOVERY_MAX, "writes succeed", |c| {
+        writers.progress(after, 50)?;
+        c.assembled_among(members)?;
+        home(members)?;
+        copies(members, 2)
+    })?;
+    writers.tell("PostgreSQL on the home was killed", since)
+}
+
+/// The network of the home is cut, also that to the applications.
+fn cut(cluster: &Cluster, members: &[&Node], writers: &Writers) -> Result<()> {
+    let (old, since) = (home(members)?, writers.clocks.mono());
+    cluster.net.isolate(old.name())?;
+    moved(cluster, &others(members, old), writers)?;
+    writers.tell("the home's network was cut", since)?;
+    ensure!(
+        home(&[old]).is_err(),
+        "{} still calls itself the home",
+        old.name()
+    );
+    cluster.net.heal()?;
+    cluster.eventually(RECOVERY_MAX, "the mesh is whole again", |c| {
+        c.assembled_among(members)?;
+        copies(members, 2)
+    })?;
+    cluster.eventually(RECOVERY_MAX, "all agree on the home", |_| {
+        let stayed = home(members)?;
+        ensure!(
+            stayed.name() != old.name(),
+            "the home went back to {}",
+            old.name()
+        );
+        Ok(())
+    })?;
+    Ok(())
+}
+
+/// Somebody else is the home, and writes succeed there.
+fn moved(cluster: &Cluster, left: &[&Node], writers: &Writers) -> Result<()> {
+    cluster.eventually(seconds(30), "another node is the home", |_| {
+        home(left).map(drop)
+    })?;
+    let since = writers.clocks.mono();
+    cluster.eventually(seconds(30), "writes succeed", |_| {
+        writers.progress(since, 50)
+    })?;
+    Ok(())
+}
+
+/// PostgreSQL on the home is restarted by command.
+fn restart(cluster: &Cluster, members: &[&Node], writers: &Writers) -> Result<()> {
+    let (old, since) = (home(members)?, writers.clocks.mono());
+    std::thread::scope(|scope| {
+        let command = scope.spawn(|| old.order(&["node", "restart"]));
+        let wanted = restart_wanted(old);
+        cluster.eventually(seconds(20), "the agent restarts PostgreSQL", |_| {
+            ensure!(wanted.exists(), "not yet");
+            Ok(())
+        })?;
+        ensure!(
+            home(&others(members, old))?.name() != old.name(),
+            "the home has not moved before"
+        );
+        old.stop_postgres()?;
+        old.start_postgres()?;
+        fs::remove_file(&wanted)?;
+        command
+            .join()
+            .map_err(|_| anyhow::anyhow!("the command panicked"))?
+    })?;
+    let after = writers.clocks.mono();
+    cluster.eventually(RECOVERY_MAX, "the mesh is whole again", |c| {
+        writers.progress(after, 50)?;
+        c.assembled_among(members)?;
+        home(members)?;
+        copies(members, 2)
+    })?;
+    writers.tell("PostgreSQL on the home was restarted", since)?;
+    writers.none_failed(since)
+}
+
+/// The home leaves the mesh.
+fn leave(cluster: &Cluster, members: &[&Node], writers: Writers) -> Result<()> {
+    let (old, since) = (home(members)?, writers.clocks.mono());
+    old.order(&["node", "leave"])?;
+    let said = old.ask_within(70, &["wait", "--for=left", "--timeout=60s"])?;
+    ensure!(said.status.success(), "{said:?}");
+    let left = others(members, old);
+    moved(cluster, &left, &writers)?;
+    writers.tell("the home has left the mesh", since)?;
+    writers.none_failed(since)?;
+    each_has_all(cluster, &left, &writers.stop()?)
+}
+
+/// The home reaches only the applications for a second, then it dies and never comes back. What it acknowledged in
+/// that second would be lost.
+fn lose(cluster: &Cluster, members: &[&Node], host: &Node, writers: Writers) -> Result<()> {
+    let (dead, since) = (home(members)?, writers.clocks.mono());
+    let left = others(members, dead);
+    for node in &left {
+        cluster.net.cut(dead.name(), node.name())?;
+    }
+    sleep(seconds(1));
+    dead.kill9_postmaster()?;
+    dead.kill9_agent()?;
+    moved(cluster, &left, &writers)?;
+    writers.tell("the home was cut off for a second, and killed", since)?;
+    let acknowledged = writers.stop()?;
+    none_is_missing(cluster, &left, &acknowledged)?;
+    // The home has moved before gossip calls the node dead.
+    cluster.eventually(seconds(20), "the dead node is removed", |_| {
+        left[0].order(&["node", "remove", dead.name()]).map(drop)
+    })?;
+    let events = left[0].order(&["events"])?;
+    let told = events.lines().find(|line| line.contains("last_received"));
+    eprintln!(
+        "{}",
+        told.context("nothing is said of what the dead node had committed")?
+    );
+    each_has_all(cluster, &left, &acknowledged)?;
+    several_hosts(members, host)
+}
+
+/// Each acknowledged commit is on all of these nodes.
+fn each_has_all(cluster: &Cluster, nodes: &[&Node], acknowledged: &BTreeSet<i64>) -> Result<()> {
+    cluster.eventually(seconds(60), "each of them has all commits", |_| {
+        for node in nodes {
+            let lacks = lacking(node, acknowledged)?.len();
+            ensure!(lacks == 0, "{} lacks {lacks}", node.name());
+        }
+        Ok(())
+    })?;
+    Ok(())
+}
+
+/// Each acknowledged commit is on one of the nodes that are left.
+fn none_is_missing(cluster: &Cluster, left: &[&Node], acknowledged: &BTreeSet<i64>) -> Result<()> {
+    // Nothing of what the survivors have written is on its way any more.
+    cluster.eventually(seconds(20), "no acknowledged commit is missing", |_| {
+        let [one, other] = [
+            lacking(left[0], acknowledged)?,
+            lacking(left[1], acknowledged)?,
+        ];
+        let missing = one.intersection(&other).count();
+        ensure!(
+            missing == 0,
+            "{missing} of {} are missing",
+            acknowledged.len()
+        );
+        Ok(())
+    })?;
+    eprintln!(
+        "none of {} acknowledged commits is missing",
+        acknowledged.len()
+    );
+    Ok(())
+}
+
+fn lacking(node: &Node, acknowledged: &BTreeSet<i64>) -> Result<BTreeSet<i64>> {
+    let rows = node.sql("select id from public.written")?;
+    let rows: BTreeSet<i64> = rows.lines().map(str::parse).collect::<Result<_, _>>()?;
+    Ok(acknowledged.difference(&rows).copied().collect())
+}
+
+/// Without HAProxy: libpq passes over the dead node.
+fn several_hosts(members: &[&Node], host: &Node) -> Result<()> {
+    let addresses: Vec<String> = members
+        .iter()
+        .map(|node| node.address().to_string())
+        .collect();
+    let url = format!(
+        "postgresql://{APPLICATION}@{}/{DATABASE}?target_session_attrs=read-write&connect_timeout=3&sslmode=disable",
+        addresses.join(",")
+    );
+    let mut command = host.application(host, "psql");
+    run(command.args([
+        "-XqAt",
+        "-d",
+        &url,
+        "-c",
+        "insert into public.written values (-1)",
+    ]))
+    .map(drop)
+}

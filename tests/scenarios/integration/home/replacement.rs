@@ -1,0 +1,86 @@
+//! `cluster.replace_after_s`
+
+use super::await_answer;
+use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
+use anyhow::{Context, Result, ensure};
+use pgaa_core::state::NodeState;
+use pgaa_harness::command::server_file;
+use pgaa_harness::node::Node;
+use pgaa_harness::scenario::play_unstarted;
+use std::fs;
+use std::thread::sleep;
+
+#[test]
+fn a_new_machine_replaces_a_silent_member_which_returns_to_quarantine() -> Result<()> {
+    play_unstarted(4, |cluster| {
+        let [a, b, old, new]: [&Node; 4] = cluster.each()?;
+        for node in cluster.nodes() {
+            node.configure_agent(&cluster.config(3))?;
+            let text = fs::read_to_string(node.config_file())?;
+            server_file(
+                &node.config_file(),
+                &text.replace("[cluster]\n", "[cluster]\nreplace_after_s = 10\n"),
+                0o644,
+            )?;
+        }
+        cluster.boot(&[a, b, old])?;
+        cluster.eventually(ASSEMBLY_MAX, "three nodes are a mesh", |it| {
+            it.assembled_among(&[a, b, old])
+        })?;
+        old.application_sql(
+            "create table note (text text primary key); insert into note values ('sent')",
+        )?;
+        await_answer(cluster, &[a, b], "select text from note", "sent")?;
+        cluster.eventually(seconds(10), "the others say that they have it", |_| {
+            old.order(&["wait", "--for=converged"]).map(drop)
+        })?;
+        sleep(seconds(3));
+
+        // A member whose server answers is not dead.
+        old.kill9_agent()?;
+        cluster.boot(&[new])?;
+        sleep(seconds(15));
+        new.tells("join_problem", "doesn't answer")?;
+        ensure!(
+            a.status()?
+                .members
+                .iter()
+                .any(|member| member.name == old.name())
+        );
+
+        // Silence alone removes nobody.
+        new.stop_agent()?;
+        cluster.net.isolate(old.name())?;
+        old.application_sql("insert into note values ('stranded')")?;
+        sleep(seconds(3));
+        ensure!(
+            a.status()?
+                .members
+                .iter()
+                .any(|member| member.name == old.name())
+        );
+
+        new.start_agent()?;
+        cluster.eventually(RECOVERY_MAX, "the mesh is whole again", |it| {
+            it.assembled_among(&[a, b, new])
+        })?;
+        cluster.net.heal()?;
+        old.start_agent()?;
+        cluster.eventually(
+            RECOVERY_MAX,
+            "the old machine is quarantined, with its export",
+            |_| {
+                ensure!(old.status()?.node.state == NodeState::Quarantined);
+                let mut files = fs::read_dir(old.file("state").join("exports"))?;
+                let export = fs::read_to_string(files.next().context("no export")??.path())?;
+                ensure!(
+                    export.contains("'stranded'") && !export.contains("'sent'"),
+                    "{export}"
+                );
+                old.tells("changes_unsent", "was replaced")
+            },
+        )?;
+        old.refuses("insert into note values ('later')", "rejects connection")?;
+        await_answer(cluster, &[a, b, new], "select text from note", "sent")
+    })
+}

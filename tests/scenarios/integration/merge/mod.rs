@@ -1,0 +1,47 @@
+//! `@merge(add)`, `@merge(columns)` and `@merge(rows)`
+
+mod marks;
+mod pgbench;
+mod rows;
+mod same_rows;
+mod seen;
+
+use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
+use anyhow::{Result, ensure};
+use pgaa_harness::cluster::Cluster;
+use pgaa_harness::node::Node;
+use pgaa_harness::scenario::play;
+
+fn play_with(
+    schema: &str,
+    scenario: impl FnOnce(&Cluster, [&Node; 3]) -> Result<()>,
+) -> Result<()> {
+    play(3, |cluster| {
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        cluster.change_schema(schema)?;
+        scenario(cluster, cluster.each()?)
+    })
+}
+
+/// Runs these in their order, while the first two nodes hear of nothing.
+fn concurrently(cluster: &Cluster, writes: &[(&Node, &str)]) -> Result<()> {
+    cluster.net.isolate("a")?;
+    cluster.net.isolate("b")?;
+    for (node, statements) in writes {
+        node.application_sql(statements)?;
+    }
+    cluster.net.heal()
+}
+
+fn await_answer(cluster: &Cluster, query: &str, expected: &str) -> Result<()> {
+    let answers = |node: &Node| {
+        let found = node.sql(query)?;
+        ensure!(found == expected, "{}: {found}", node.name());
+        Ok(())
+    };
+    cluster
+        .eventually(RECOVERY_MAX * 2, query, |it| {
+            it.nodes().iter().try_for_each(answers)
+        })
+        .map(drop)
+}

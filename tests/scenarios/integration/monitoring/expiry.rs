@@ -1,0 +1,89 @@
+//! Copies of rows expire, unless they wait for a decision.
+
+use super::stage::{Stage, play_watched};
+use crate::RECOVERY_MAX;
+use anyhow::{Result, ensure};
+use pgaa_harness::command::{server_directory, server_file};
+
+const COUNTS: &str = "select (select count(*) > 0 from pgaa.conflict_history), (select count(*) from pgaa.repairs where rule !~ 'excludes') > 0,
+                             (select count(*) from pgaa.repairs where rule ~ 'excludes'), (select count(*) from pgaa.incident)";
+
+const AGE: &str =
+    "update pgaa.conflict_history set local_conflict_time = now() - interval '31 days';
+                   update pgaa.repairs set mended_at = now() - interval '31 days';
+                   update pgaa.incident_decision set decided_at = now() - interval '31 days'";
+
+/// Two rows with one unique value leave a conflict, a repair and an incident on the first node.
+fn collide(stage: &Stage<'_>, id: u32, incidents: &str) -> Result<()> {
+    let insert = |id: u32| {
+        format!(
+            "insert into person values ({id}, '{}@example.org')",
+            id / 10
+        )
+    };
+    stage.concurrently(&insert(id), &insert(id + 1))?;
+    stage.await_answer(
+        stage.members[0],
+        "select count(*) from pgaa.incident",
+        incidents,
+    )
+}
+
+#[test]
+fn copies_of_rows_expire_and_what_waits_for_a_decision_stays() -> Result<()> {
+    play_watched(
+        |_| Ok(()),
+        |stage| {
+            let [a, b, _] = stage.members;
+            stage.change_schema("create table person (id int primary key, mail text unique)")?;
+            collide(stage, 10, "1")?;
+            a.order(&["conflict", "accept", "--all"])?;
+            collide(stage, 20, "2")?;
+            a.sql("insert into pgaa.repairs (relation, key, rule) values ('public.person', '{9}', 'a schema change of another node excludes it')")?;
+            stage.await_answer(a, COUNTS, "t|t|1|2")?;
+            stage
+                .members
+                .iter()
+                .try_for_each(|node| node.sql_unsent(AGE).map(drop))?;
+
+            // An agent that has just begun to expire repairs leaves those of an earlier release.
+            a.stop_agent()?;
+            a.start_agent()?;
+            stage.await_answer(a, COUNTS, "f|t|1|2")?;
+            for node in stage.members {
+                node.stop_agent()?;
+                server_file(&node.file("state/expiry.json"), "0", 0o600)?;
+                node.start_agent()?;
+            }
+            stage.await_answer(a, COUNTS, "f|f|1|1")?;
+            stage
+                .cluster
+                .eventually(RECOVERY_MAX, "the undecided incident shows", |_| {
+                    b.tells("rows_removed", ": 1")
+                })?;
+
+            collide(stage, 30, "2")?;
+            stage.await_answer(a, COUNTS, "t|t|1|2")?;
+            let files = ["skipped/1.sql", "exports/1.dump", "exports/2.unsent"]
+                .map(|name| a.file("state").join(name));
+            for file in &files {
+                server_directory(file.parent().unwrap_or(file), 0o700)?;
+                server_file(file, "rows", 0o600)?;
+            }
+            let purge = |arguments: &[&str]| {
+                a.order(&[&["conflict", "purge", "--older-than"], arguments].concat())
+            };
+            let exist = || files.each_ref().map(|file| file.exists());
+            ensure!(purge(&["1h"])?.starts_with("removed 0 conflicts, 0 repairs and 0 decided"));
+            ensure!(purge(&["0", "--dry-run"])?.contains("skipped/1.sql"));
+            ensure!(a.sql(COUNTS)? == "t|t|1|2" && exist() == [true; 3]);
+            purge(&["0"])?;
+            ensure!(a.sql(COUNTS)? == "f|f|1|2" && exist() == [false, true, true]);
+            std::fs::remove_file(&files[2])?;
+            a.order(&["conflict", "accept", "--all"])?;
+            purge(&["0"])?;
+            ensure!(exist() == [false; 3]);
+            stage.await_answer(b, "select count(*) from pgaa.incident", "0")
+        },
+    )
+}

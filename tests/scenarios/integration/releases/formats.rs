@@ -1,0 +1,118 @@
+//! An agent meets a database or a mesh of another version.
+
+use super::{FIRST_RELEASE, await_health, has_schema_of, load_module, own_schema, set_up, upgrade};
+use crate::{ASSEMBLY_MAX, seconds};
+use anyhow::{Result, ensure};
+use pgaa_harness::command::{call, output, server_file};
+use pgaa_harness::node::Node;
+use pgaa_harness::release;
+use pgaa_harness::scenario::{play, play_unstarted};
+use std::fs;
+
+#[test]
+fn functions_are_reinstalled_when_they_differ_and_only_then() -> Result<()> {
+    play(1, |cluster| {
+        let [a] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        let restart = || {
+            a.stop_agent()?;
+            a.start_agent()?;
+            cluster.await_assembly(ASSEMBLY_MAX)
+        };
+        let writers = "select distinct xmin::text from pg_proc
+            where pronamespace = 'pgaa'::regnamespace and proname <> 'changes_before_lease'";
+        let (fresh, installed_by) = (own_schema(a)?, a.sql(writers)?);
+        restart()?;
+        ensure!(a.sql(writers)? == installed_by, "they were written again");
+        a.sql_here(
+            "create or replace function pgaa.range_width(type oid) returns int8 language sql as 'select 1'",
+        )?;
+        restart()?;
+        ensure!(own_schema(a)? == fresh, "the function is still wrong");
+        ensure!(
+            a.sql(writers)?.lines().count() == 1,
+            "a function has no file"
+        );
+        Ok(())
+    })
+}
+
+#[test]
+fn an_agent_that_is_too_old_changes_nothing() -> Result<()> {
+    play(1, |cluster| {
+        let [a] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        a.stop_agent()?;
+        a.sql_here(
+            "insert into pgaa.migration values (999, 'later');
+             alter function pgaa.range_width stable;
+             grant execute on function pgaa.range_width to public",
+        )?;
+        let contents = || anyhow::Ok((own_schema(a)?, a.sql("table pgaa.heartbeat")?));
+        let before = contents()?;
+        refuses_to_start(a)?;
+        // The server starts after the agent.
+        a.stop_postgres()?;
+        a.start_agent()?;
+        cluster.eventually(seconds(30), "the agent answers", |_| a.status().map(drop))?;
+        a.start_postgres()?;
+        cluster.eventually(seconds(30), "status says why nothing happens", |_| {
+            let report = serde_json::to_string(&a.status()?)?;
+            ensure!(report.contains("too old"), "{report}");
+            Ok(())
+        })?;
+        a.stop_agent()?;
+        ensure!(contents()? == before, "the database was changed");
+        a.stop_postgres()?;
+        server_file(&a.file("state/format.json"), "999", 0o600)?;
+        refuses_to_start(a)
+    })
+}
+
+fn refuses_to_start(node: &Node) -> Result<()> {
+    let state = node.file("state").display().to_string();
+    let files = || call("find", &[&state, "-printf", "%p %T@\\n"]);
+    let before = files()?;
+    let run = output(&mut node.agent_command(&["run"]))?;
+    let said = String::from_utf8_lossy(&run.stderr);
+    ensure!(
+        run.status.code() == Some(78) && said.contains("too old"),
+        "{run:?}"
+    );
+    ensure!(files()? == before, "the state directory was changed");
+    Ok(())
+}
+
+/// The second release fails in migration 12 on a database of the first.
+#[test]
+fn a_failed_upgrade_continues_and_a_joiner_waits_for_it() -> Result<()> {
+    play_unstarted(2, |cluster| {
+        let [a, b] = cluster.each()?;
+        set_up(cluster, a, FIRST_RELEASE, 1)?;
+        b.configure_agent(&cluster.config(1))?;
+        cluster.boot(&[a])?;
+        cluster.eventually(ASSEMBLY_MAX, "a is ready", |c| c.assembled_among(&[a]))?;
+        cluster.boot(&[b])?;
+        cluster.eventually(seconds(60), "b waits", |_| {
+            b.tells("join_problem", "upgrade pgaa-agent on a")
+        })?;
+        b.stop_agent()?;
+        a.stop_agent()?;
+        release::install(a, &release::built("e6dc4b3")?.join("pgaa-agent"))?;
+        let text = fs::read_to_string(a.config_file())?.replace("\nexpect", "\nbootstrap_expect");
+        server_file(&a.config_file(), &text, 0o644)?;
+        a.start_agent()?;
+        cluster.eventually(seconds(60), "migration 12 fails", |_| {
+            ensure!(a.agent_log().contains("refused 0012"));
+            Ok(())
+        })?;
+        upgrade(a)?;
+        load_module(cluster, a)?;
+        b.start_agent()?;
+        await_health(cluster, &[a, b])?;
+        // The last of our tables are replicated when each node has heard of the other's module.
+        cluster
+            .eventually(seconds(30), "both have one schema", |_| has_schema_of(a, b))
+            .map(drop)
+    })
+}

@@ -1,0 +1,95 @@
+//! Commits are delayed while a member that applies them falls behind, and only then.
+
+use super::{await_answer, play_with};
+use crate::seconds;
+use anyhow::{Result, ensure};
+use pgaa_core::flow::FlowReport;
+use pgaa_harness::cluster::Cluster;
+use pgaa_harness::load::{Load, Rate};
+use pgaa_harness::node::Node;
+use std::thread::sleep;
+
+const SCHEMA: &str =
+    "create table event (id bigserial primary key, at timestamptz default clock_timestamp())";
+
+/// The node applies at most 50 rows a second, however fast the machine is.
+const SLOW_TRIGGER: &str = "
+    create function public.slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.02); return new; end';
+    create trigger slow before insert on public.event for each row execute function public.slow();
+    alter table public.event enable replica trigger slow";
+
+fn await_flow(
+    cluster: &Cluster,
+    node: &Node,
+    what: &str,
+    holds: impl Fn(&FlowReport) -> bool,
+) -> Result<()> {
+    let check = |_: &Cluster| {
+        let flow = node.status()?.flow;
+        ensure!(holds(&flow), "{flow:?}");
+        Ok(())
+    };
+    cluster.eventually(seconds(60), what, check).map(drop)
+}
+
+fn rows(node: &Node) -> Result<i64> {
+    Ok(node.sql("select count(*) from event")?.parse()?)
+}
+
+#[test]
+fn a_slow_member_delays_commits_and_a_stuck_one_does_not() -> Result<()> {
+    play_with(SCHEMA, |cluster, all @ [a, _, c]| {
+        c.sql_here(SLOW_TRIGGER)?;
+        await_flow(cluster, a, "a new mesh has flow control", |it| {
+            it.max_lag_s == 3
+        })?;
+        let mut load = Load::default();
+        load.repeat(
+            a,
+            ("insert", "insert into event default values;"),
+            Rate::PerSecond(200),
+        )?;
+        let is_delayed = |it: &FlowReport| it.cause.as_deref() == Some("c") && it.delay_us > 0;
+        await_flow(cluster, a, "c delays commits", is_delayed)?;
+        cluster.eventually(seconds(30), "status says so", |_| {
+            a.tells("writes_delayed", "because c can't")
+        })?;
+        let applied = rows(c)? + 600;
+        cluster.eventually(
+            seconds(120),
+            "c has applied 600 more rows, and lacks few",
+            |_| {
+                let (here, there) = (rows(a)?, rows(c)?);
+                ensure!(
+                    there > applied && here - there < 3 * 50,
+                    "{there} of {here}"
+                );
+                Ok(())
+            },
+        )?;
+        let locks = "select count(*) from pg_stat_activity as s join pg_locks as l using (pid)
+                      where s.usename = 'app' and s.wait_event = 'Extension' and l.locktype = 'transactionid'
+                        and (select count(*) > 0 from event where xmin = l.transactionid)";
+        ensure!(a.sql(locks)? == "0", "a delayed commit holds its locks");
+
+        c.sql_here("create or replace function public.slow() returns trigger language plpgsql as 'begin perform pg_sleep(600); return new; end'")?;
+        await_flow(cluster, a, "c is stuck, and delays nobody", |it| {
+            it.delay_us == 0
+        })?;
+        for _ in 0..5 {
+            sleep(seconds(1));
+            ensure!(a.status()?.flow.delay_us == 0);
+        }
+        c.sql_here("create or replace function public.slow() returns trigger language plpgsql as 'begin return new; end'")?;
+        c.sql("select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'PgSleep'")?;
+        load.stop()?;
+        a.order(&["config", "set", "durability.max_lag_s=0"])?;
+        await_flow(cluster, a, "it is turned off", |it| it.max_lag_s == 0)?;
+        await_answer(
+            cluster,
+            &all,
+            "select count(*) from event",
+            &rows(a)?.to_string(),
+        )
+    })
+}

@@ -1,0 +1,249 @@
+//! The lease of the home in virtual time: cuts in one direction, messages that take seconds, agents that die or freeze,
+//! servers that crash, clocks that drift, and planned moves.
+
+mod executor;
+#[path = "../../../agent/module/src/session/home/lease.rs"]
+mod lease;
+mod machine;
+
+use crate::seeds::{Run, Tally, try_all};
+use machine::{Machine, Server, World, id};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+const TICK_MS: u64 = 10;
+const FAULTS: usize = 30;
+
+/// After the last fault has ended: promises of restarted agents, delayed messages, and failed elections.
+const SETTLED_MS: u64 = 30_000;
+
+struct Story {
+    world: Rc<World>,
+    /// Of each machine, the last commit that has returned.
+    acknowledged: Vec<u64>,
+    writer: Option<usize>,
+    tally: Tally,
+    trace: Vec<String>,
+}
+
+impl Story {
+    fn new(seed: u64, has_witness: bool) -> Story {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let count = if has_witness {
+            3
+        } else {
+            [2, 3, 3, 3, 4, 5][rng.random_range(0..6)]
+        };
+        let witness = has_witness.then(|| rng.random_range(0..count));
+        let machine = |number| Machine {
+            floor: Cell::default(),
+            is_witness: witness == Some(number),
+            commits_alone: Cell::default(),
+            agent: RefCell::default(),
+            server: RefCell::new((witness != Some(number)).then(Server::default)),
+            applied: RefCell::new(vec![0; count]),
+            stored: Cell::default(),
+            rate: rng.random_range(990..=1010),
+        };
+        let world = Rc::new(World {
+            machines: (0..count).map(machine).collect(),
+            executor: executor::Executor::default(),
+            cuts: RefCell::default(),
+            stalls: Cell::new(0.0),
+            rng: RefCell::new(rng),
+        });
+        (0..count).for_each(|machine| world.start_agent(machine));
+        Story {
+            world,
+            acknowledged: vec![0; count],
+            writer: None,
+            tally: Tally::new(),
+            trace: Vec::new(),
+        }
+    }
+
+    fn random(&self, below: usize) -> usize {
+        self.world.rng.borrow_mut().random_range(0..below)
+    }
+
+    fn note(&mut self, text: &str) {
+        self.trace
+            .push(format!("{:6} {text}", self.world.executor.now_ms()));
+    }
+
+    fn writers(&self) -> Vec<usize> {
+        let can_commit = |machine: &usize| {
+            let server = self.world.machines[*machine].server.borrow();
+            server
+                .as_ref()
+                .is_some_and(|it| it.lease.covers(it.lease.term(), self.world.clock(*machine)))
+        };
+        (0..self.acknowledged.len()).filter(can_commit).collect()
+    }
+
+    /// Applications write wherever they can, and streams lag.
+    fn run(&mut self, ms: u64) -> Result<(), String> {
+        let world = Rc::clone(&self.world);
+        let all = 0..world.machines.len();
+        for _ in 0..ms / TICK_MS {
+            world.executor.run_until(world.executor.now_ms() + TICK_MS);
+            let writers = self.writers();
+            if let [writer] = writers[..] {
+                self.write(writer)?;
+            } else if !writers.is_empty() {
+                return Err(format!("{writers:?} take writes at once"));
+            }
+            for (from, to) in all
+                .clone()
+                .flat_map(|from| all.clone().map(move |to| (from, to)))
+            {
+                let is_up = [from, to]
+                    .iter()
+                    .all(|it| world.machines[*it].server.borrow().is_some());
+                if from != to && is_up && world.is_linked(from, to) && self.random(8) == 0 {
+                    let written = world.machines[from].applied.borrow()[from];
+                    world.machines[to].applied.borrow_mut()[from] = written;
+                    if writers == [from] && world.is_linked(to, from) {
+                        self.acknowledged[from] = written;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// An acknowledged commit is on two machines, which is enough for every majority of three or four.
+    fn write(&mut self, writer: usize) -> Result<(), String> {
+        let world = Rc::clone(&self.world);
+        let mut applied = world.machines[writer].applied.borrow_mut();
+        applied[writer] += 1;
+        if world.machines[writer].commits_alone.get() {
+            self.acknowledged[writer] = applied[writer];
+            *self.tally.entry("commits without a copy").or_default() += 1;
+        }
+        if self.writer.replace(writer) != Some(writer) {
+            *self.tally.entry("homes").or_default() += 1;
+            self.note(&format!("{writer} writes"));
+        }
+        match applied.len() <= 4
+            && applied
+                .iter()
+                .zip(&self.acknowledged)
+                .any(|(has, needed)| has < needed)
+        {
+            true => Err(format!(
+                "{writer} writes with {applied:?}, but {:?} were acknowledged",
+                self.acknowledged
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn fault(&mut self) {
+        let (world, count) = (Rc::clone(&self.world), self.acknowledged.len());
+        let (any, other) = (self.random(count), self.random(count));
+        let victim = self.writer.filter(|_| self.random(2) == 0).unwrap_or(any);
+        let kind = self.random(12);
+        self.note(&format!("fault {kind} of {victim} and {other}"));
+        let others = (0..count).filter(|it| *it != victim);
+        match kind {
+            0 | 1 => world
+                .cuts
+                .borrow_mut()
+                .extend(others.flat_map(|it| [(it, victim), (victim, it)])),
+            2 => world
+                .cuts
+                .borrow_mut()
+                .extend(others.filter(|it| *it == other).map(|it| (it, victim))),
+            3 => world.stop_agent(victim, false),
+            4 => world.stop_agent(victim, true),
+            5 => drop(world.executor.frozen.borrow_mut().insert(victim)),
+            6 => drop(world.machines[victim].server.take()),
+            7 => world.stalls.set(0.05),
+            8 => {
+                let host = self
+                    .writer
+                    .filter(|home| *home != other)
+                    .and_then(|home| world.host(home));
+                host.inspect(|host| pgaa_core::home_lease::move_home(host, id(other)));
+            }
+            _ => self.heal(),
+        }
+    }
+
+    fn heal(&self) {
+        let world = &self.world;
+        world.cuts.borrow_mut().clear();
+        world.executor.frozen.borrow_mut().clear();
+        world.stalls.set(0.0);
+        for (number, machine) in world.machines.iter().enumerate() {
+            if !machine.is_witness {
+                machine.server.borrow_mut().get_or_insert_default();
+            }
+            if machine.agent.borrow().is_none() {
+                world.stop_agent(number, false);
+                world.start_agent(number);
+            }
+        }
+    }
+
+    fn play(&mut self) -> Result<(), String> {
+        for _ in 0..FAULTS {
+            let pause = [20, 300, 2_500, 6_000][self.random(4)];
+            self.run(self.random(pause) as u64)?;
+            self.fault();
+        }
+        self.heal();
+        self.run(SETTLED_MS)?;
+        let home = self.writers();
+        // It needs no agent of its own, and goes on while the others restart theirs.
+        for machine in 0..self.acknowledged.len() {
+            self.world.stop_agent(machine, home != [machine]);
+        }
+        for _ in 0..100 {
+            self.run(50)?;
+            if home.is_empty() || self.writers() != home {
+                return Err(format!(
+                    "in a healthy mesh the home was {home:?}, then {:?}",
+                    self.writers()
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn simulate(name: &str, has_witness: bool) -> Tally {
+    let tally = try_all(name, &[], 1000, |seed, _| {
+        let mut story = Story::new(seed, has_witness);
+        let verdict = story.play();
+        // Tasks hold the world that holds them.
+        story.world.executor.kill(|_| true);
+        Run {
+            verdict,
+            trace: story.trace,
+            tally: story.tally,
+        }
+    });
+    assert!(tally["homes"] > 1, "the home never moved");
+    tally
+}
+
+#[test]
+fn there_are_never_two_writers_and_each_has_all_acknowledged_commits() {
+    simulate(
+        "there_are_never_two_writers_and_each_has_all_acknowledged_commits",
+        false,
+    );
+}
+
+#[test]
+fn with_a_witness_a_home_commits_alone_and_no_returned_commit_is_lost() {
+    let tally = simulate(
+        "with_a_witness_a_home_commits_alone_and_no_returned_commit_is_lost",
+        true,
+    );
+    assert!(tally["commits without a copy"] > 0);
+}
