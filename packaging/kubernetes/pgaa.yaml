@@ -154,7 +154,7 @@ spec:
         # Creates the database cluster, or adapts its settings to the image. PostgreSQL doesn't run in a new
         # pod, but the number in a left postmaster.pid can be that of another process there.
         - name: provision
-          image: &image ghcr.io/OWNER/pgaa-agent:0.3.0     # yours
+          image: &image ghcr.io/OWNER/pgaa-agent:0.4.0     # yours
           command: [sh, -c, "rm -f /var/lib/postgresql/data/postmaster.pid && exec pgaa-agent provision"]
           # A new server is sized for this container's limit, so it has the server's.
           resources: &server-resources                     # yours

@@ -26,7 +26,9 @@ mod sixteen;
 mod soak;
 mod stream;
 mod tables;
+mod twin;
 mod verify;
+mod waits;
 
 use anyhow::{Context, Result, bail};
 use pgaa_agent::clock::Clocks;
@@ -44,7 +46,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone. `join` stands for [`JOIN_PARTS`].
-const PARTS: [(&str, Measure); 23] = [
+const PARTS: [(&str, Measure); 25] = [
     ("far", large_join::far),
     ("large", large_join::large),
     ("restore", restore::measure),
@@ -66,14 +68,16 @@ const PARTS: [(&str, Measure); 23] = [
     ("stream", stream::compare),
     ("order", order::measure),
     ("tables", tables::measure),
+    ("waits", waits::measure),
+    ("twin", twin::compare),
     ("soak", soak::measure),
     ("sixteen", sixteen::measure),
     ("rest", || in_mesh(rest::measure)),
     ("overhead", || in_mesh(overhead::measure)),
 ];
 
-/// It takes an hour.
-const ON_REQUEST: &str = "soak";
+/// Each takes up to an hour.
+const ON_REQUEST: [&str; 2] = ["soak", "twin"];
 
 const JOIN_PARTS: [&str; 4] = ["admission", "copy", "pause", "crossed"];
 
@@ -100,7 +104,7 @@ fn measure() -> Result<()> {
     PARTS
         .iter()
         .filter(|(name, _)| {
-            asked.is_empty() && *name != ON_REQUEST || asked.iter().any(|part| part == name)
+            asked.is_empty() && !ON_REQUEST.contains(name) || asked.iter().any(|part| part == name)
         })
         .try_for_each(|(_, measure)| measure())
 }

@@ -3,6 +3,7 @@
 //! Must not know any scenario.
 
 use crate::command::run;
+use crate::deadline::scaled;
 use crate::net::Network;
 use crate::node::{DATABASE, Node, NodeConfig};
 use crate::sites::site_of;
@@ -161,6 +162,12 @@ impl Cluster {
         &self.nodes
     }
 
+    /// The same, for a function that takes any nodes.
+    #[must_use]
+    pub fn all(&self) -> Vec<&Node> {
+        self.nodes.iter().collect()
+    }
+
     /// The nodes by position, for `let [a, b, c] = cluster.each()?`.
     pub fn each<const N: usize>(&self) -> Result<[&Node; N]> {
         let nodes: Vec<&Node> = self.nodes.iter().collect();
@@ -184,7 +191,7 @@ impl Cluster {
         what: &str,
         condition: impl Fn(&Cluster) -> Result<()>,
     ) -> Result<Duration> {
-        let start = self.clocks.mono();
+        let (start, within) = (self.clocks.mono(), scaled(within));
         loop {
             let asked = self.clocks.mono();
             let complaint = match condition(self) {

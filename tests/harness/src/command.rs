@@ -72,7 +72,7 @@ pub fn run(command: &mut Command) -> Result<String> {
 pub fn output(command: &mut Command) -> Result<Output> {
     let name = command.get_program().to_string_lossy().into_owned();
     command.output().with_context(|| {
-        format!("{name} can't be started; `make test` installs what the tests need")
+        format!("{name} can't be started; `make packages` installs what the tests need")
     })
 }
 

@@ -4,9 +4,11 @@
 //! Must not touch the host's own network, and must not end a process that it did not start.
 
 pub mod administrator;
+pub mod answers;
 pub mod attack;
 pub mod cluster;
 pub mod command;
+pub mod deadline;
 pub mod disk;
 pub mod load;
 mod module;
@@ -16,8 +18,10 @@ pub mod process;
 pub mod release;
 pub mod scenario;
 pub mod server;
+pub mod session;
 pub mod sites;
 pub mod stale;
 mod template;
 pub mod time;
+pub mod twin;
 pub mod workload;

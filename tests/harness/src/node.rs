@@ -6,6 +6,7 @@
 use crate::command::{
     as_server, as_server_in, clean, failure, output, run, server_directory, server_file, tail,
 };
+use crate::deadline::scaled_seconds;
 use crate::process::Daemon;
 use crate::server::SERVER_BIN;
 use anyhow::{Context, Result, bail, ensure};
@@ -26,6 +27,9 @@ pub const APPLICATION: &str = "app";
 
 /// What the sessions of the tests themselves are called in `pg_stat_activity`.
 pub const HARNESS: &str = "harness";
+
+/// `fsync = off` loses nothing here: kill -9 leaves the kernel's page cache alone.
+const SMALL_SERVER: &str = "fsync = off\nshared_buffers = 32MB\nmax_wal_size = 1GB\n";
 
 /// What the configuration file of a node says.
 #[derive(Debug, Clone)]
@@ -203,15 +207,24 @@ impl Node {
     /// Writes what an operator would have in place before the agent comes: the server's own
     /// settings, a line for applications, the agent's configuration and the token.
     pub fn configure(&self, config: &NodeConfig) -> Result<()> {
-        // `fsync = off` loses nothing here: kill -9 leaves the kernel's page cache alone.
         let settings = format!(
-            "unix_socket_directories = '{}'\nport = 5432\nfsync = off\nshared_buffers = 32MB\nmax_wal_size = 1GB\n",
+            "unix_socket_directories = '{}'\nport = 5432\n{SMALL_SERVER}",
             self.socket_directory().display()
         );
         self.amend("postgresql.conf", &settings)?;
         let line = format!("host all {APPLICATION} 10.77.0.0/24 trust\n");
         self.amend("pg_hba.conf", &line)?;
         self.configure_agent(config)
+    }
+
+    /// Takes back the settings that make a test's server cheap. Call it before the first boot.
+    pub fn use_packaged_settings(&self) -> Result<()> {
+        let path = self.data_directory().join("postgresql.conf");
+        server_file(
+            &path,
+            &fs::read_to_string(&path)?.replace(SMALL_SERVER, ""),
+            0o600,
+        )
     }
 
     /// Adds lines to a file of the data directory, as an operator does by hand.
@@ -319,7 +332,7 @@ impl Node {
     /// where the processors are busy.
     pub fn ask_within(&self, seconds: u32, arguments: &[&str]) -> Result<Output> {
         let mut command = as_server("timeout");
-        command.arg(seconds.to_string()).arg(&self.agent_binary);
+        command.arg(scaled_seconds(seconds)).arg(&self.agent_binary);
         command
             .arg("--socket")
             .arg(self.agent_socket())
@@ -412,30 +425,31 @@ impl Node {
 
     /// The same in another database.
     pub fn sql_in(&self, database: &str, statements: &str) -> Result<String> {
-        self.psql(database, statements, ("60s", HARNESS))
+        self.psql(database, statements, (60, HARNESS))
     }
 
     /// The same in the replicated database, for as long as it takes.
     pub fn sql_patiently(&self, statements: &str) -> Result<String> {
-        self.psql(DATABASE, statements, ("0", HARNESS))
+        self.psql(DATABASE, statements, (0, HARNESS))
     }
 
     /// The same in a session that has a name of its own in `pg_stat_activity`.
     pub fn sql_named(&self, program: &str, statements: &str) -> Result<String> {
-        self.psql(DATABASE, statements, ("60s", program))
+        self.psql(DATABASE, statements, (60, program))
     }
 
     fn psql(
         &self,
         database: &str,
         statements: &str,
-        (timeout, program): (&str, &str),
+        (seconds, program): (u32, &str),
     ) -> Result<String> {
         let mut command = as_server(format!("{SERVER_BIN}/psql"));
+        let timeout = scaled_seconds(seconds);
         // Whoever owns the database must not decide which functions this superuser runs.
-        let options = format!("-c statement_timeout={timeout} -c search_path=\"$user\",public");
+        let options = format!("-c statement_timeout={timeout}s -c search_path=\"$user\",public");
         command
-            .env("PGCONNECT_TIMEOUT", "5")
+            .env("PGCONNECT_TIMEOUT", scaled_seconds(5))
             .env("PGAPPNAME", program)
             .env("PGOPTIONS", options);
         command.args([
@@ -481,7 +495,7 @@ impl Node {
         let mut command = as_server_in(&self.namespace, format!("{SERVER_BIN}/{program}"));
         // libpq waits no less than two seconds.
         command
-            .env("PGCONNECT_TIMEOUT", "2")
+            .env("PGCONNECT_TIMEOUT", scaled_seconds(2))
             .env("PGHOST", server.address().to_string())
             .env("PGPORT", "5432")
             .env("PGUSER", APPLICATION)
@@ -564,6 +578,14 @@ impl Node {
         Ok(lock(&self.agent)
             .as_ref()
             .context("the agent does not run")?
+            .pid())
+    }
+
+    /// Process id of the postmaster.
+    pub fn postmaster_pid(&self) -> Result<u32> {
+        Ok(lock(&self.postgres)
+            .as_ref()
+            .context("PostgreSQL does not run")?
             .pid())
     }
 

@@ -13,6 +13,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use crate::command::log_file;
+use crate::deadline::scaled;
 use std::path::Path;
 
 /// How long a process may take to be gone after it was told to.
@@ -82,7 +83,7 @@ impl Daemon {
                 children
                     .iter()
                     .for_each(|pid| drop(send(*pid, Signal::SIGKILL)));
-                await_end(&children, END_MAX)
+                await_end(&children, scaled(END_MAX))
             })
             .with_context(|| format!("children of {} outlive it", self.name))
     }
@@ -100,13 +101,13 @@ impl Daemon {
         self.signal(signal)?;
         let clocks = Clocks::start();
         while self.is_running()? {
-            if clocks.mono().0 > u64::try_from(END_MAX.as_millis())? {
+            if clocks.mono().0 > u64::try_from(scaled(END_MAX).as_millis())? {
                 self.kill9()?;
                 bail!("a process did not end within {END_MAX:?} of {signal}");
             }
             sleep(LOOK_EVERY);
         }
-        await_end(&children, END_MAX).with_context(|| format!("children of {}", self.name))
+        await_end(&children, scaled(END_MAX)).with_context(|| format!("children of {}", self.name))
     }
 }
 

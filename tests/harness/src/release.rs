@@ -32,12 +32,6 @@ pub fn built(commit: &str) -> Result<PathBuf> {
 pub fn install(node: &Node, program: &Path) -> Result<()> {
     let next = node.file("pgaa-agent.new");
     fs::copy(program, &next)?;
-    let beside = fs::read_dir(program.parent().context("the program is in no directory")?)?;
-    for file in beside {
-        let name = file?.file_name().to_string_lossy().into_owned();
-        if name.starts_with("pgaa-module-") {
-            fs::copy(program.with_file_name(&name), node.file(&name))?;
-        }
-    }
+    crate::module::copy_libraries(program, &node.file(""))?;
     Ok(fs::rename(next, node.agent_program())?)
 }

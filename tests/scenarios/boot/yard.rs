@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
 use pgaa_harness::cluster::{full_mesh, waiting};
 use pgaa_harness::command::call;
+use pgaa_harness::deadline::scaled;
 use pgaa_harness::net::Network;
 use pgaa_harness::stale::{RunLock, lock, run_directory, run_name, sweep_after};
 use pgaa_harness::workload::token;
@@ -239,7 +240,7 @@ impl Yard {
     ) -> Result<Duration> {
         let start = self.clocks.mono();
         while let Err(complaint) = condition() {
-            if self.clocks.mono().since(start) > within {
+            if self.clocks.mono().since(start) > scaled(within) {
                 return Err(complaint.context(format!("not within {within:?}: {what}")));
             }
             sleep(LOOK_EVERY);

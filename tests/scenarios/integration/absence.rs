@@ -1,4 +1,5 @@
 //! A node is away for a minute and comes back. pglogical alone backs off for up to three minutes.
+//! `pgaa-bench waits` measures how soon it is.
 
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
@@ -7,11 +8,6 @@ use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
 use pgaa_harness::workload::{await_convergence, create_orders, write_orders};
 use std::thread::sleep;
-use std::time::Duration;
-
-/// The promise is 2 s; the bound leaves room for a machine that does other things as well. The
-/// time it took is printed.
-const RETURN_MAX: Duration = Duration::from_secs(5);
 
 #[test]
 fn a_node_replicates_soon_after_a_minute_without_network() -> Result<()> {
@@ -74,7 +70,7 @@ fn came_back(cluster: &Cluster, other: &Node, returned: &Node) -> Result<()> {
         );
         node.sql(&filter)
     };
-    let took = cluster.eventually(
+    cluster.eventually(
         RECOVERY_MAX,
         "rows flow to and from the returned node",
         |_| {
@@ -91,9 +87,5 @@ fn came_back(cluster: &Cluster, other: &Node, returned: &Node) -> Result<()> {
             Ok(())
         },
     )?;
-    ensure!(
-        took <= RETURN_MAX,
-        "it took {took:?} until rows flowed, not {RETURN_MAX:?}"
-    );
     Ok(())
 }

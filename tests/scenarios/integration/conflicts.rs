@@ -3,6 +3,7 @@
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::conflicts::report::ConflictReport;
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
@@ -12,15 +13,6 @@ const ITEMS: &str = "create table public.items (id int primary key, note text no
 
 /// Rows that both nodes write.
 const ROWS: u32 = 500;
-
-fn await_answer(cluster: &Cluster, node: &Node, query: &str, expected: &str) -> Result<()> {
-    let answers = |_: &Cluster| {
-        let found = node.sql(query)?;
-        ensure!(found == expected, "{}: {found}", node.name());
-        Ok(())
-    };
-    cluster.eventually(RECOVERY_MAX, query, answers).map(drop)
-}
 
 fn same_rows(cluster: &Cluster) -> Result<()> {
     let digest = |node: &Node| {
@@ -78,7 +70,7 @@ fn ordinary_updates(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
     for (node, expected) in [(a, "1000|0|0"), (b, "500|0|0")] {
         let counts = "select sum(lines), sum(conflicts) + sum(unsure), (select count(*) from pgaa.conflict_history)
                         from pgaa.conflict_tally";
-        await_answer(cluster, node, counts, expected)?;
+        await_admin_answer(cluster, &[node], counts, expected)?;
     }
     Ok(())
 }
@@ -112,23 +104,23 @@ fn outage(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
                           remote_tuple ->> 'note' = repeat('é', 20000) || E'\"\\\\\\n' || remote_node_name,
                           remote_tuple ->> 'odd name', clock_trusted
                      from pgaa.conflict_history where conflict_type = 'insert_insert'";
-    await_answer(
+    await_admin_answer(
         cluster,
-        a,
+        &[a],
         inserts,
         "id=9001|items_pkey|apply_remote|a|b|t|t|(not shown)|t",
     )?;
-    await_answer(
+    await_admin_answer(
         cluster,
-        b,
+        &[b],
         inserts,
         "id=9001|items_pkey|keep_local|b|a|t|t|(not shown)|t",
     )?;
     let missing = "select object_key, remote_tuple ->> 'note' from pgaa.conflict_history where conflict_type = 'update_missing'";
-    await_answer(cluster, b, missing, &format!("id=40|{}", "é".repeat(30)))?;
-    await_answer(
+    await_admin_answer(cluster, &[b], missing, &format!("id=40|{}", "é".repeat(30)))?;
+    await_admin_answer(
         cluster,
-        b,
+        &[b],
         "select note = repeat('é', 30) from public.items where id = 40",
         "t",
     )?;
@@ -137,7 +129,7 @@ fn outage(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
     let notes = "select count(*), count(*) filter (where id <= 20 and note = 'b'), count(*) filter (where note = 'firstbab'),
                         max(right(note, 1)) filter (where id = 9001)
                    from public.items";
-    await_answer(cluster, a, notes, "500|20|478|b")
+    await_admin_answer(cluster, &[a], notes, "500|20|478|b")
 }
 
 fn kinds(node: &Node, expected: &str) -> Result<()> {
@@ -212,23 +204,23 @@ fn what_was_counted_lasts(cluster: &Cluster, [a, b]: [&Node; 2]) -> Result<()> {
             cluster.net.heal()?;
         }
         a.start_postgres()?;
-        await_answer(cluster, a, UPDATES, "400")?;
+        await_admin_answer(cluster, &[a], UPDATES, "400")?;
     }
     a.start_agent()?;
     for node in [a, b] {
-        await_answer(
+        await_admin_answer(
             cluster,
-            node,
+            &[node],
             "select count(*) from public.items where note = 'won'",
             "400",
         )?;
-        await_answer(
+        await_admin_answer(
             cluster,
-            node,
+            &[node],
             "select sum(conflicts) from pgaa.conflict_tally",
             "423",
         )?;
-        await_answer(cluster, node, UPDATES, "400")?;
+        await_admin_answer(cluster, &[node], UPDATES, "400")?;
     }
     Ok(())
 }
@@ -242,24 +234,24 @@ fn a_missing_row_is_repaired_whatever_its_key_looks_like() -> Result<()> {
             "create table \"a b\" (k text primary key, v text);
              insert into \"a b\" values ('x v[text]:y'), (repeat('ü', 40)), ('(null)')",
         )?;
-        await_answer(cluster, b, "select count(*) from \"a b\"", "3")?;
+        await_admin_answer(cluster, &[b], "select count(*) from \"a b\"", "3")?;
         cluster.net.cut("a", "b")?;
         b.application_sql("delete from \"a b\"")?;
         a.application_sql("update \"a b\" set v = 'later'")?;
         cluster.net.heal()?;
         for node in nodes {
-            await_answer(
+            await_admin_answer(
                 cluster,
-                node,
+                &[node],
                 "select count(*) from \"a b\" where v = 'later'",
                 "3",
             )?;
         }
         let recorded = "select string_agg(coalesce(object_key, json_typeof(remote_tuple)), ' ' order by conflict_id)
                           from pgaa.conflict_history where conflict_type = 'update_missing'";
-        await_answer(
+        await_admin_answer(
             cluster,
-            b,
+            &[b],
             recorded,
             &format!("k=x v[text]:y k={} k=(null)", "ü".repeat(40)),
         )
@@ -279,14 +271,14 @@ fn the_later_write_wins_although_triggers_are_disabled() -> Result<()> {
         }
         cluster.net.heal()?;
         let note = "select note from public.items where id = 0";
-        await_answer(
+        await_admin_answer(
             cluster,
-            b,
+            &[b],
             "select conflict_resolution from pgaa.conflict_history",
             "keep_local",
         )?;
         nodes
             .iter()
-            .try_for_each(|node| await_answer(cluster, node, note, "newer"))
+            .try_for_each(|node| await_admin_answer(cluster, &[node], note, "newer"))
     })
 }

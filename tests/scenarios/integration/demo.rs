@@ -9,6 +9,7 @@ use pgaa_agent::clock::Clocks;
 use pgaa_core::status::StatusReport;
 use pgaa_harness::cluster::agent_binary;
 use pgaa_harness::command::{clean, failure, output, run};
+use pgaa_harness::deadline::scaled;
 use pgaa_harness::server::{SERVER_BIN, SERVER_MAJOR};
 use pgaa_harness::stale::{RunLock, lock, run_directory, run_name, sweep};
 use serde_json::Value;
@@ -165,7 +166,7 @@ fn eventually(what: &str, condition: impl Fn() -> Result<()>) -> Result<()> {
     let clocks = Clocks::start();
     let start = clocks.mono();
     while let Err(complaint) = condition() {
-        if clocks.mono().since(start) > ARRIVAL_MAX {
+        if clocks.mono().since(start) > scaled(ARRIVAL_MAX) {
             return Err(complaint.context(format!("not within {ARRIVAL_MAX:?}: {what}")));
         }
         sleep(LOOK_EVERY);

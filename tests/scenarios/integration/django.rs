@@ -68,7 +68,7 @@ fn django_migrates_on_any_node_while_others_write() -> Result<()> {
 fn django(cluster: &Cluster, node: &Node, arguments: &[&str]) -> Result<String> {
     ensure!(
         Path::new(PYTHON).exists(),
-        "Django is missing; `make test` installs what the tests need"
+        "Django is missing; `make packages` installs what the tests need"
     );
     let namespace = cluster.net.namespace(node.name());
     let mut command = clean("ip");

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{run, server_file};
+use pgaa_harness::deadline::scaled;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;
 use std::thread::scope;
@@ -162,7 +163,7 @@ fn conflicts(a: &Node, b: &Node) -> Result<()> {
     Ok(())
 }
 
-/// What isn't replicated is confirmed as well, and soon.
+/// What isn't replicated is confirmed as well. `pgaa-bench waits` measures how soon.
 fn other_databases(node: &Node) -> Result<()> {
     let clocks = Clocks::start();
     for _ in 0..5 {
@@ -171,8 +172,8 @@ fn other_databases(node: &Node) -> Result<()> {
     }
     let took = clocks.mono().since(pgaa_core::time::Mono(0)) / 10;
     eprintln!("a commit of something that isn't replicated takes {took:?}, with its session");
-    ensure!(took < Duration::from_millis(400), "that is too long");
-    Ok(())
+    ensure!(took < scaled(COMMIT_MAX), "nobody confirms it");
+    copies(node, 2)
 }
 
 /// Of three nodes one is enough to confirm; when both others are gone, writes go on and status says so.
@@ -182,11 +183,14 @@ fn one_after_the_other(cluster: &Cluster, [a, b, c]: [&Node; 3]) -> Result<()> {
         a.application_sql("update public.hot set n = n + 1 where id = 1")?;
         let took = clocks.mono().since(pgaa_core::time::Mono(0));
         eprintln!("{what}: a commit takes {took:?}, with its session");
-        ensure!(took < COMMIT_MAX, "that is too long");
+        ensure!(took < scaled(COMMIT_MAX), "that is too long");
         Ok(took)
     };
     b.kill9_postmaster()?;
-    ensure!(write("one of three is gone")? < seconds(3), "one is enough");
+    ensure!(
+        write("one of three is gone")? < scaled(seconds(3)),
+        "one is enough"
+    );
     c.kill9_postmaster()?;
     write("two of three are gone")?;
     cluster.eventually(seconds(10), "status says so", |_| {
@@ -194,7 +198,7 @@ fn one_after_the_other(cluster: &Cluster, [a, b, c]: [&Node; 3]) -> Result<()> {
         a.tells("copies_missing", "b and c confirm nothing")
     })?;
     ensure!(
-        write("a moment later")? < seconds(3),
+        write("a moment later")? < scaled(seconds(3)),
         "it waits for nobody any more"
     );
     let last: u32 = a.application_sql("select n from public.hot")?.parse()?;

@@ -1,11 +1,11 @@
 //! Forgetting: dead nodes, living ones, and each half of a partition the other.
 
-use crate::judge::session::Session;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::observed::Reach;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
+use pgaa_harness::session::Session;
 use pgaa_harness::workload::{create_orders, hold_orders, write_orders};
 
 fn refused(node: &Node, arguments: &[&str], with: &str) -> Result<()> {

@@ -1,9 +1,9 @@
 //! Keeps one node's changes from another while both reach all nodes. A cut link would not: a third
 //! node relays.
 
-use crate::judge::session::Session;
 use anyhow::Result;
 use pgaa_harness::node::Node;
+use pgaa_harness::session::Session;
 
 /// What [`hold`] needs on all nodes: a row for each sender.
 pub const SCHEMA: &str = "create table late_stream (sender text primary key);

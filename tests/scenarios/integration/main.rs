@@ -47,6 +47,7 @@ mod parser;
 mod partitions;
 mod provision;
 mod random;
+mod receiver;
 mod releases;
 mod repack;
 mod restore;

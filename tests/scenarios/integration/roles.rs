@@ -3,13 +3,14 @@
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, anyhow, ensure};
 use pgaa_core::state::NodeState;
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::run;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::{play, play_unstarted};
 
 /// How long a change may take to reach the other node. A bound for "never".
-const ARRIVES_WITHIN: u64 = 10;
+const ARRIVES_WITHIN: u64 = 30;
 
 /// Everything that should be the same, one line a role; the last one is the database's settings.
 const ROLES: &str = "
@@ -61,8 +62,8 @@ fn has(node: &Node, condition: &str) -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn roles_are_the_same_on_all_nodes() -> Result<()> {
+/// Plays a story on two nodes that have these roles. The third is ready to boot.
+fn play_with(roles: &str, story: impl FnOnce(&Cluster, [&Node; 3]) -> Result<()>) -> Result<()> {
     play_unstarted(3, |cluster| {
         let [a, b, c] = cluster.each()?;
         for node in cluster.nodes() {
@@ -76,25 +77,49 @@ fn roles_are_the_same_on_all_nodes() -> Result<()> {
         cluster.eventually(ASSEMBLY_MAX, "two nodes are a mesh", |c| {
             c.assembled_among(&[a, b])
         })?;
-        everything_travels(cluster, a, b)?;
-        a_role_comes_before_what_names_it(cluster, a, b)?;
-        grants_of_roles_are_revoked(cluster, a, b)?;
-        a_renamed_role_keeps_what_it_owns(cluster, a, b)?;
-        a_dropped_role_that_owns_something_waits(cluster, a, b)?;
-        changes_meet(cluster, a, b)?;
-        a_node_joins(cluster, [a, b], c)?;
-        a_node_is_down(cluster, [a, b], c)?;
-        nodes_begin_with_different_roles(cluster, a, b)
+        await_admin_answer(cluster, &[a, b], "select pgaa.roles_travel()", "t")?;
+        a.sql(roles)?;
+        equal(cluster, "both have the roles", &[a, b])?;
+        story(cluster, [a, b, c])
     })
 }
 
+#[test]
+fn attributes_and_grants_are_the_same_on_all_nodes() -> Result<()> {
+    play_with("", |cluster, [a, b, c]| {
+        everything_travels(cluster, a, b)?;
+        a_role_comes_before_what_names_it(cluster, a, b)?;
+        grants_of_roles_are_revoked(cluster, a, b)?;
+        a.sql("create role late createdb; create role later")?;
+        a_node_joins(cluster, [a, b], c)
+    })
+}
+
+#[test]
+fn owners_are_renamed_and_dropped() -> Result<()> {
+    play_with(
+        "create role clerk login password 'x'",
+        |cluster, [a, b, _]| {
+            a_renamed_role_keeps_what_it_owns(cluster, a, b)?;
+            a_dropped_role_that_owns_something_waits(cluster, a, b)
+        },
+    )
+}
+
+#[test]
+fn nodes_that_were_apart_agree_on_their_roles() -> Result<()> {
+    play_with(
+        "create role staff noinherit; create role late; create role later",
+        |cluster, [a, b, c]| {
+            changes_meet(cluster, a, b)?;
+            a_node_joins(cluster, [a, b], c)?;
+            a_node_is_down(cluster, [a, b], c)?;
+            nodes_begin_with_different_roles(cluster, a, b)
+        },
+    )
+}
+
 fn everything_travels(cluster: &Cluster, a: &Node, b: &Node) -> Result<()> {
-    cluster.eventually(seconds(ARRIVES_WITHIN), "roles travel", |_| {
-        for node in [a, b] {
-            ensure!(node.sql("select pgaa.roles_travel()")? == "t");
-        }
-        Ok(())
-    })?;
     a.sql(&format!(
         "create role {HOSTILE} login createdb password 'it''s' valid until '2031-02-03 04:05:06+07'
              connection limit 5;

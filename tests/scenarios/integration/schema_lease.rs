@@ -3,10 +3,12 @@
 
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_agent::clock::Clocks;
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
+use pgaa_harness::deadline::scaled;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
+use pgaa_harness::session::Session;
 use std::thread;
 use std::time::Duration;
 
@@ -36,17 +38,18 @@ fn change(node: &Node, seconds: f64) -> Result<u64> {
         .with_context(|| format!("not a number: {said}"))
 }
 
-/// Both change the schema, the second while the first is at it.
-fn at_once(first: &Node, second: &Node) -> Result<(u64, u64, Duration)> {
-    let clocks = Clocks::start();
+/// Both change the schema, the second while the first is at it. The second must wait for the first.
+fn at_once(cluster: &Cluster, first: &Node, second: &Node) -> Result<(u64, u64)> {
+    let holder = Session::open(first)?;
+    let earlier = holder.text("begin; select public.change(0)")?.parse()?;
     thread::scope(|scope| {
-        let running = scope.spawn(|| change(first, 3.0));
-        thread::sleep(seconds(1));
-        let start = clocks.mono();
-        let later = change(second, 0.0)?;
-        let took = clocks.mono().since(start);
-        let earlier = running.join().expect("it does not panic")?;
-        Ok((earlier, later, took))
+        let waiting = scope.spawn(|| change(second, 0.0));
+        let active = "select count(*) from pg_stat_activity where state = 'active' and query ^@ 'select public.change'";
+        await_admin_answer(cluster, &[second], active, "1")?;
+        thread::sleep(seconds(2));
+        ensure!(!waiting.is_finished(), "it has not waited");
+        holder.query("commit")?;
+        Ok((earlier, waiting.join().expect("it does not panic")?))
     })
 }
 
@@ -63,11 +66,8 @@ fn one_node_at_a_time_changes_the_schema() -> Result<()> {
             eprintln!("{}: {}", node.name(), String::from_utf8_lossy(&said.stderr));
             ensure!(said.status.success(), "it was refused");
         }
-        let (earlier, later, took) = at_once(a, b)?;
-        eprintln!("b waited {took:?} for a");
+        let (earlier, later) = at_once(cluster, a, b)?;
         ensure!(earlier < later, "{earlier} began before {later}");
-        // Not for the two seconds that a would keep the lease.
-        ensure!(took > seconds(1) && took < seconds(3), "b waited {took:?}");
         sees_it_in_every_isolation_level(a)?;
         a_minority_is_refused(cluster, c)?;
         one_dead_node_holds_up_nothing(cluster, a, c)
@@ -121,7 +121,7 @@ fn one_dead_node_holds_up_nothing(cluster: &Cluster, dead: &Node, living: &Node)
     let took = cluster.eventually(seconds(40), "the others change the schema", |_| {
         change(living, 0.0).map(drop)
     })?;
-    ensure!(took < seconds(30), "it took {took:?}");
+    ensure!(took < scaled(seconds(30)), "it took {took:?}");
     dead.start_postgres()?;
     dead.start_agent()?;
     cluster.eventually(seconds(60), "the dead node changes it as well", |_| {
@@ -135,7 +135,7 @@ fn of_two_nodes_one_alone_needs_its_operators_word() -> Result<()> {
     play(2, |cluster| {
         let [a, b] = cluster.each()?;
         prepare(cluster)?;
-        let (earlier, later, _) = at_once(b, a)?;
+        let (earlier, later) = at_once(cluster, b, a)?;
         ensure!(earlier < later, "{earlier} began before {later}");
         let too_early = a.order(&["schema", "allow-without", "b"]);
         ensure!(too_early.is_err(), "allowed although b answers");

@@ -2,21 +2,11 @@
 
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::{DATABASE, Node};
 use pgaa_harness::scenario::play;
 use std::thread;
-
-fn await_answer(cluster: &Cluster, query: &str, wanted: &str) -> Result<()> {
-    cluster.eventually(seconds(30), query, |_| {
-        for node in cluster.nodes() {
-            let found = node.sql(query)?;
-            ensure!(found == wanted, "{}: {found}", node.name());
-        }
-        Ok(())
-    })?;
-    Ok(())
-}
 
 /// The servers of a test share their files, so one only says that it has others. `.ci/major-upgrade` has real ones.
 #[test]
@@ -25,12 +15,12 @@ fn what_the_server_of_a_member_can_not_run_is_refused() -> Result<()> {
         let [a, b] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         let having = "select count(*) from pgaa.server where extensions ? 'hstore'";
-        await_answer(cluster, having, "2")?;
+        await_admin_answer(cluster, &cluster.all(), having, "2")?;
         b.sql("update pgaa.server set extensions = extensions - 'hstore' where name = 'b'")?;
-        await_answer(cluster, having, "1")?;
+        await_admin_answer(cluster, &cluster.all(), having, "1")?;
         a.refuses("create extension hstore", "hstore is not installed on b")?;
         b.sql("update pgaa.server set installed_at = '-infinity' where name = 'b'")?;
-        await_answer(cluster, having, "2")?;
+        await_admin_answer(cluster, &cluster.all(), having, "2")?;
         cluster.change_schema("create extension hstore version '1.7'; alter extension hstore update; create extension citext")?;
         let log = b.order(&["schema", "log"])?;
         for wanted in [
@@ -67,8 +57,9 @@ fn the_second_of_two_migrations_is_told_of_the_first() -> Result<()> {
             first.join().expect("it does not panic")?;
             second.join().expect("it does not panic")
         })?;
-        await_answer(
+        await_admin_answer(
             cluster,
+            &cluster.all(),
             "select count(*) from pg_constraint where conrelid = 'public.work'::regclass",
             "2",
         )
@@ -94,7 +85,7 @@ fn a_right_that_another_node_revokes_meanwhile_stops_no_stream() -> Result<()> {
              create role team; grant team to app; create schema shared authorization team"
         ))?;
         let owner = "select datdba::regrole from pg_database where datname = current_database()";
-        await_answer(cluster, owner, "keeper")?;
+        await_admin_answer(cluster, &cluster.all(), owner, "keeper")?;
         cluster.net.isolate("c")?;
         c.sql(&format!(
             "revoke team from app; revoke create on database {DATABASE} from app"
@@ -108,7 +99,7 @@ fn a_right_that_another_node_revokes_meanwhile_stops_no_stream() -> Result<()> {
         cluster.await_schema_within(seconds(60), a)?;
         let rights = "select pg_has_role('app', 'team', 'member'), has_database_privilege('app', current_database(), 'create'),
                              to_regclass('shared.work'), to_regnamespace('own')";
-        await_answer(cluster, rights, "f|f|shared.work|own")
+        await_admin_answer(cluster, &cluster.all(), rights, "f|f|shared.work|own")
     })
 }
 

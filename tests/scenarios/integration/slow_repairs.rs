@@ -1,12 +1,12 @@
 //! `status` is not "ok" while a row keeps waiting for its repair, even if nothing fails.
 
-use crate::judge::session::Session;
 use crate::keyless::await_ok;
 use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::scenario::play;
+use pgaa_harness::session::Session;
 use std::time::Duration;
 
 /// A bound for "never".

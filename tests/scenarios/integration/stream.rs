@@ -3,6 +3,7 @@
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_agent::clock::Clocks;
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::process::Daemon;
@@ -10,21 +11,10 @@ use pgaa_harness::scenario::play;
 use std::fs;
 use std::thread::sleep;
 
-fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str) -> Result<()> {
-    let answers = |node: &&Node| {
-        let found = node.sql(query)?;
-        ensure!(found == expected, "{}: {found}", node.name());
-        Ok(())
-    };
-    cluster
-        .eventually(seconds(120), query, |_| nodes.iter().try_for_each(answers))
-        .map(drop)
-}
-
 /// Waits until a node has decoded or skipped its WAL up to now.
 fn await_deletes_handled(cluster: &Cluster, node: &Node) -> Result<()> {
     let end = node.sql("select pg_current_wal_lsn()")?;
-    await_answer(
+    await_admin_answer(
         cluster,
         &[node],
         &format!(
@@ -111,15 +101,15 @@ fn routine_updates_are_counted_without_log_lines_and_conflicts_are_recorded() ->
         let nodes @ [a, b, c] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema("create table item (id int primary key, note text); insert into item select generate_series(1, 5000), 'a'")?;
-        await_answer(cluster, &nodes, "select count(*) from item", "5000")?;
+        await_admin_answer(cluster, &nodes, "select count(*) from item", "5000")?;
         b.application_sql("update item set note = repeat('b', id % 9000 * 3)")?;
-        await_answer(
+        await_admin_answer(
             cluster,
             &nodes,
             "select sum(length(note)) from item",
             "37507500",
         )?;
-        await_answer(
+        await_admin_answer(
             cluster,
             &[a, c],
             "select sum(lines), sum(conflicts) from pgaa.conflict_tally",
@@ -135,8 +125,8 @@ fn routine_updates_are_counted_without_log_lines_and_conflicts_are_recorded() ->
         })?;
         b.application_sql("update item set note = 'won' where id = 1")?;
         cluster.net.heal()?;
-        await_answer(cluster, &nodes, "select note from item where id = 1", "won")?;
-        await_answer(
+        await_admin_answer(cluster, &nodes, "select note from item where id = 1", "won")?;
+        await_admin_answer(
             cluster,
             &nodes,
             "select count(*) from pgaa.conflict_history where conflict_type = 'update_update'",
@@ -156,7 +146,7 @@ fn deletes_that_race_with_nothing_are_not_queued() -> Result<()> {
         record_queued_rows(a)?;
         await_skipping(cluster, a)?;
         a.application_sql("delete from job where id > 1")?;
-        await_answer(cluster, &nodes, "select id from job", "1")?;
+        await_admin_answer(cluster, &nodes, "select id from job", "1")?;
         await_deletes_handled(cluster, a)?;
         ensure!(a.sql("select count(*) from harness.queued where relation = 'public.job'")? == "0");
         Ok(())
@@ -178,10 +168,10 @@ fn slots_rest_during_a_long_transaction_and_release_its_wal_afterwards() -> Resu
         psql.args(["-Xqc", "insert into job values (3); select pg_sleep(600)"]);
         let _writer = Daemon::spawn("psql", &mut psql, &a.file("psql.log"))?;
         let sleepers = "from pg_stat_activity where wait_event = 'PgSleep' and usename = 'app'";
-        await_answer(cluster, &[a], &format!("select count(*) {sleepers}"), "1")?;
+        await_admin_answer(cluster, &[a], &format!("select count(*) {sleepers}"), "1")?;
         write_wal(a, 200)?;
         let passed = own_slot("confirmed_flush_lsn - restart_lsn > 125 << 20");
-        await_answer(cluster, &[a], &passed, "t")?;
+        await_admin_answer(cluster, &[a], &passed, "t")?;
 
         a.sql("alter system set max_wal_size = '32MB'")?;
         a.sql("select pg_reload_conf()")?;
@@ -196,7 +186,7 @@ fn slots_rest_during_a_long_transaction_and_release_its_wal_afterwards() -> Resu
         a.application_sql("delete from job where id = 2")?;
         b.application_sql("update job set id = 2 where id = 2")?;
         let queued = "select distinct key from harness.queued where relation = 'public.job'";
-        await_answer(cluster, &[a], queued, "{2}")?;
+        await_admin_answer(cluster, &[a], queued, "{2}")?;
         cluster.net.heal()?;
 
         a.sql(&format!("select pg_terminate_backend(pid) {sleepers}"))?;
@@ -207,7 +197,7 @@ fn slots_rest_during_a_long_transaction_and_release_its_wal_afterwards() -> Resu
             ensure!(a.sql(&released)? == "t");
             Ok(())
         })?;
-        await_answer(cluster, &nodes, "select id from job", "2")
+        await_admin_answer(cluster, &nodes, "select id from job", "2")
     })
 }
 
@@ -233,13 +223,13 @@ fn a_delete_that_hits_another_row_than_its_author_had_is_repaired() -> Result<()
         await_skipping(cluster, c)?;
         a.application_sql("insert into slow values ('a'); insert into job values (1, 'a')")?;
         b.application_sql("insert into slow values ('b'); insert into job values (1, 'b')")?;
-        await_answer(cluster, &[c], "select node from job", "a")?;
+        await_admin_answer(cluster, &[c], "select node from job", "a")?;
         c.application_sql("delete from job")?;
-        await_answer(cluster, &[a], "select count(*) from job", "0")?;
+        await_admin_answer(cluster, &[a], "select count(*) from job", "0")?;
         nodes
             .iter()
             .try_for_each(|node| node.sql("delete from harness.late").map(drop))?;
-        await_answer(cluster, &nodes, "select count(*) from slow", "2")?;
-        await_answer(cluster, &nodes, "select count(*) from job", "0")
+        await_admin_answer(cluster, &nodes, "select count(*) from slow", "2")?;
+        await_admin_answer(cluster, &nodes, "select count(*) from job", "0")
     })
 }

@@ -18,7 +18,7 @@ pub use crate::verify::ComparisonFailure;
 /// and those at the same moment share one reading.
 const BATCHES_AT_ONCE: usize = 4;
 
-/// A row's values: the text of each column by its name, without those that are generated.
+/// A row's values: the text of each stored column by its name.
 pub type RowValues = BTreeMap<String, Option<String>>;
 
 /// What a version contains, or who can tell.
@@ -123,6 +123,25 @@ pub struct Winner {
 }
 
 impl Repair {
+    /// Does it remove a row that nobody has deleted, until a later repair brings its newest version?
+    #[must_use]
+    pub fn is_temporary_removal(&self) -> bool {
+        self.has_rule(super::STALE_RIVAL)
+    }
+
+    /// Would nothing else show that it has changed a counter? A row that loses a collision is an incident already.
+    #[must_use]
+    pub fn must_check_counters(&self) -> bool {
+        !self.is_temporary_removal() && !self.has_rule(super::OLDER_RIVAL)
+    }
+
+    /// A long rule arrives from another node truncated.
+    fn has_rule(&self, rule: &str) -> bool {
+        const COMPARED_BYTES: usize = 48;
+        let own = self.rule.bytes().take(COMPARED_BYTES);
+        own.eq(rule.bytes().take(COMPARED_BYTES))
+    }
+
     /// How long after the look it may be carried out.
     #[must_use]
     pub fn order_max(&self) -> Duration {

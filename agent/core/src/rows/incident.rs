@@ -26,6 +26,8 @@ pub struct IncidentCounts {
     pub set_aside: u64,
     /// Merged rows that break a constraint.
     pub merged: u64,
+    /// Rows in which a repair has replaced the sum of a counter.
+    pub counter: u64,
 }
 
 impl IncidentCounts {
@@ -68,6 +70,12 @@ impl IncidentCounts {
                 Health::Degraded,
                 FindingCode::MergeViolation,
                 "merged rows that break a constraint",
+            ),
+            (
+                self.counter,
+                Health::Degraded,
+                FindingCode::CounterUnproven,
+                "repaired rows whose counters may lack increments",
             ),
             (
                 self.undone,

@@ -162,6 +162,9 @@ pub struct RowsView {
     /// The checks of such tables that have been failing for a while, and why.
     #[serde(default)]
     pub delayed: BTreeMap<String, String>,
+    /// For each table, the rows that a repair has removed here and not yet written again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub missing: BTreeMap<String, u64>,
     /// Incidents that nobody has decided yet.
     #[serde(default)]
     pub incidents: incident::IncidentCounts,

@@ -20,12 +20,13 @@ pub fn to_send(report: &StatusReport) -> Vec<Finding> {
 }
 
 /// Every node finds these itself, in its own words.
-const MESH_WIDE: [FindingCode; 10] = [
+const MESH_WIDE: [FindingCode; 11] = [
     FindingCode::BackupNoOwner,
     FindingCode::BackupOwnerGone,
     FindingCode::ClockApart,
     FindingCode::ClockOdd,
     FindingCode::ClockSource,
+    FindingCode::CounterUnproven,
     FindingCode::LateCommits,
     FindingCode::RowsOrphaned,
     FindingCode::RowsRemoved,

@@ -1,6 +1,6 @@
 //! Keeps the last errors of each apply worker in shared memory. The agent reports them, and the next worker takes more care.
 
-use super::retry;
+use super::retry::Failures;
 use super::transaction::{self, Step};
 use crate::mesh::json::{self, Json};
 use crate::mesh::{anomalies, worker};
@@ -30,7 +30,7 @@ struct Error {
     source: (u32, u32, bool),
     at: pg_sys::TimestampTz,
     /// That transaction's commit in the provider's WAL, and how often it has failed.
-    failed: (u64, u32),
+    failed: (u64, Failures),
     is_queue_full: bool,
     length: usize,
     json: [u8; JSON_BYTES_MAX],
@@ -50,7 +50,7 @@ static ERRORS: PgLwLock<Errors> = unsafe { PgLwLock::new(c"pgaa apply errors") }
 struct Past {
     /// The subscription's origin. A relayed transaction has another one.
     stream_origin: u16,
-    failed: (u64, u32),
+    failed: (u64, Failures),
     last_error_at: Option<pg_sys::TimestampTz>,
     is_retried_at_once: bool,
     is_queue_full: bool,
@@ -65,7 +65,7 @@ pub fn install() {
     const NONE: Error = Error {
         source: (0, 0, false),
         at: 0,
-        failed: (0, 0),
+        failed: (0, Failures::NONE),
         is_queue_full: false,
         length: 0,
         json: [0; JSON_BYTES_MAX],
@@ -120,9 +120,13 @@ extern "C-unwind" fn on_exit(code: c_int, _argument: pg_sys::Datum) {
 }
 
 /// How often earlier workers have failed at the transaction with this commit.
-pub fn count(commit_lsn: u64) -> u32 {
+pub fn count(commit_lsn: u64) -> Failures {
     let (failed_lsn, count) = PAST.get().failed;
-    if failed_lsn == commit_lsn { count } else { 0 }
+    if failed_lsn == commit_lsn {
+        count
+    } else {
+        Failures::NONE
+    }
 }
 
 /// Has a change of this stream raised an error lately?
@@ -150,7 +154,7 @@ struct Failed {
     step: Step,
     commit_lsn: u64,
     xid: u32,
-    count: u32,
+    count: Failures,
     relayed_end: Option<u64>,
     schema_change: Option<Json>,
 }
@@ -167,12 +171,19 @@ pub fn note_message(error: &pg_sys::ErrorData) {
     if worker::applies_for_mesh() {
         anomalies::note();
     }
+    // SAFETY: the name is null or terminated.
+    let function = unsafe { bytes(error.funcname) };
+    let (sqlstate, is_raised) = (
+        pg::sqlstate(error.sqlerrcode),
+        function == pg::RAISE.as_bytes(),
+    );
     let failed = transaction::try_with(|current| {
+        let at_commit = current.step.as_ref()?.table.is_none();
         Some(Failed {
             step: current.step.clone()?,
             commit_lsn: current.commit_lsn,
             xid: current.xid,
-            count: current.failures.saturating_add(1),
+            count: current.failures.with(&sqlstate, is_raised, at_commit),
             relayed_end: current
                 .mark
                 .as_ref()
@@ -182,7 +193,7 @@ pub fn note_message(error: &pg_sys::ErrorData) {
     });
     let is_retried_at_once = failed
         .as_ref()
-        .is_some_and(|it| retry::retries_at_once(&pg::sqlstate(error.sqlerrcode), it.count));
+        .is_some_and(|it| it.count.retries_at_once(&sqlstate));
     PAST.set(Past {
         is_retried_at_once,
         ..PAST.get()
@@ -204,9 +215,8 @@ pub fn note_message(error: &pg_sys::ErrorData) {
         .min_by_key(|place| (place.source != source, place.at))
     {
         (place.source, place.at, place.length) = (source, at, json.len());
-        // SAFETY: the name is null or terminated.
-        place.is_queue_full = unsafe { bytes(error.funcname) } == b"PreCommit_Notify";
-        place.failed = failed.map_or((0, 0), |it| (it.commit_lsn, it.count));
+        place.is_queue_full = function == b"PreCommit_Notify";
+        place.failed = failed.map_or((0, Failures::NONE), |it| (it.commit_lsn, it.count));
         place.json[..json.len()].copy_from_slice(&json);
     }
 }
@@ -249,7 +259,7 @@ fn describe(
         fields.extend([
             ("action", json::text(failed.step.action)),
             ("commit", commit),
-            ("attempts", json::plain(failed.count)),
+            ("attempts", json::plain(failed.count.total)),
         ]);
         fields.extend(
             failed

@@ -9,22 +9,39 @@ use super::writer::{self, Outcome};
 use super::{conflicts, deferred, failure, retry};
 use crate::mesh::own_table;
 use crate::pg::{self, CaughtError};
+use std::collections::BTreeMap;
 use std::mem::take;
 
-const BATCH_CHANGES_MAX: usize = 250;
-const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The changes and bytes of a batch.
+const BATCH_MAX: (usize, usize) = (250, 1 << 20);
+
+/// The same after a deferrable constraint has failed. It is checked after each batch, so that should be the whole transaction.
+const CHECKED_BATCH_MAX: (usize, usize) = (200_000, 64 << 20);
+
+/// A refused row keeps its old value, which may make another row collide. After so many rounds, rows are checked one by one.
+const ROUNDS_MAX: usize = 8;
+
+/// The changes that violate a deferrable constraint, by their index in the batch.
+type Violations = BTreeMap<usize, Reason>;
 
 /// Writes a change, now or at the next [`flush`].
 pub fn write(change: Change) {
-    let is_batched = transaction::with(|current| current.failures > 0 || !current.batch.is_empty());
+    let is_batched =
+        transaction::with(|current| current.failures.total > 0 || !current.batch.is_empty());
     if !is_batched && !failure::is_recent() {
         write_or_refuse(&change);
         return conflicts::store_if_many();
     }
     let is_full = transaction::with(|current| {
+        let is_checked = current.failures.checks_indexes_early();
+        let (changes_max, bytes_max) = if is_checked {
+            CHECKED_BATCH_MAX
+        } else {
+            BATCH_MAX
+        };
         current.batch_bytes += change.bytes();
         current.batch.push(change);
-        current.batch.len() >= BATCH_CHANGES_MAX || current.batch_bytes >= BATCH_BYTES_MAX
+        current.batch.len() >= changes_max || current.batch_bytes >= bytes_max
     });
     if is_full {
         flush(false);
@@ -40,23 +57,69 @@ pub fn flush(is_last: bool) {
     if batch.is_empty() {
         return;
     }
-    // An earlier check could refuse rows that a later change makes valid.
-    let checks = is_last || failures >= retry::CHECKS_EARLY_FROM;
-    if failures >= retry::CHECKS_EARLY_FROM {
+    if failures.fires_triggers_early() {
         pg::set_constraints_immediate();
     }
+    // An earlier check could refuse rows that a later change makes valid.
+    let checks = is_last || failures.checks_indexes_early();
     if let Err(error) = attempt(&batch, checks) {
-        raise_unless_refused(&error, failures);
-        for change in &batch {
-            write_alone(change, checks, failures);
+        raise_unless_refused(&error);
+        if !checks || !write_around_violations(&batch) {
+            batch.iter().for_each(|change| write_alone(change, checks));
         }
     }
     conflicts::store_if_many();
 }
 
-fn write_alone(change: &Change, checks: bool, failures: u32) {
+/// Refuses only the changes that violate a deferrable constraint when all others are written. Returns whether it has
+/// written the batch.
+fn write_around_violations(batch: &[Change]) -> bool {
+    let mut refused = Violations::new();
+    for _ in 0..ROUNDS_MAX {
+        let known = refused.len();
+        let round = all_or_nothing(|| {
+            let mut found = write_except(batch, &refused);
+            let first = found.keys().next().copied();
+            refused.append(&mut found);
+            first.inspect(|index| refused[index].raise());
+        });
+        match round {
+            Ok(()) => return true,
+            Err(error) if refused.len() == known => error.raise(),
+            Err(_) => failure::note_refusal(),
+        }
+    }
+    false
+}
+
+/// Writes the batch without the changes that are `refused`, and returns the violations of the others.
+fn write_except(batch: &[Change], refused: &Violations) -> Violations {
+    let mut first_entries = Vec::new();
+    for (index, change) in batch.iter().enumerate() {
+        first_entries.push(deferred::count());
+        match refused.get(&index) {
+            Some(reason) => refuse(change, reason),
+            None => write_alone(change, false),
+        }
+    }
+    let mut found = Violations::new();
+    for (index, first) in first_entries.into_iter().enumerate().rev() {
+        if deferred::count() > first
+            && let Err(error) = pg::in_subtransaction(|| deferred::check_since(first))
+        {
+            transaction::with(|current| current.step = Some(batch[index].step()));
+            raise_unless_refused(&error);
+            deferred::forget_since(first);
+            // The increments of a refused change keep the row's old values, which another change has taken.
+            found.extend((!refused.contains_key(&index)).then_some((index, error)));
+        }
+    }
+    found
+}
+
+fn write_alone(change: &Change, checks: bool) {
     if let Err(error) = attempt(std::slice::from_ref(change), checks) {
-        raise_unless_refused(&error, failures);
+        raise_unless_refused(&error);
         failure::note_refusal();
         refuse(change, &error);
     }
@@ -77,9 +140,8 @@ fn write_or_refuse(change: &Change) {
 fn refuse(change: &Change, reason: &Reason) {
     let rest = refusal::split_increments(change).and_then(|(increments, rest)| {
         let written = attempt(&[increments], false);
-        let failures = transaction::with(|current| current.failures);
         written
-            .inspect_err(|error| raise_unless_refused(error, failures))
+            .inspect_err(raise_unless_refused)
             .ok()
             .map(|()| rest)
     });
@@ -88,13 +150,18 @@ fn refuse(change: &Change, reason: &Reason) {
 
 /// Writes all of the changes or none.
 fn attempt(changes: &[Change], checks: bool) -> Result<(), CaughtError> {
-    let (records, unchecked) = (conflicts::count(), deferred::count());
-    let written = pg::in_subtransaction(|| {
+    let unchecked = deferred::count();
+    all_or_nothing(|| {
         changes.iter().for_each(write_or_refuse);
         if checks {
             deferred::check_since(unchecked);
         }
-    });
+    })
+}
+
+fn all_or_nothing(work: impl FnOnce()) -> Result<(), CaughtError> {
+    let (records, unchecked) = (conflicts::count(), deferred::count());
+    let written = pg::in_subtransaction(work);
     if written.is_err() {
         conflicts::forget_since(records);
         deferred::forget_since(unchecked);
@@ -102,9 +169,12 @@ fn attempt(changes: &[Change], checks: bool) -> Result<(), CaughtError> {
     written
 }
 
-fn raise_unless_refused(error: &CaughtError, failures: u32) {
-    let sqlstate = error.sqlstate();
-    let stops = !retry::refuses_row(&sqlstate, failures) && !is_skipped()
+fn raise_unless_refused(error: &CaughtError) {
+    let (sqlstate, failures) = (
+        error.sqlstate(),
+        transaction::with(|current| current.failures),
+    );
+    let stops = !failures.refuses_row(&sqlstate, error.is_raised) && !is_skipped()
         || retry::is_collision(&sqlstate) && stops_at_collision();
     if stops {
         error.raise();

@@ -5,9 +5,11 @@
 pub mod arrival;
 pub mod conflicts;
 pub mod continuity;
+mod deadlock;
 pub mod deferred;
 pub mod failure;
 mod guard;
+mod housekeeping;
 pub mod lock_policy;
 mod merge;
 pub mod order;
@@ -23,9 +25,11 @@ use pgrx::pg_sys::XactEvent;
 
 /// Prepares a process when it turns out to be an apply worker of the mesh.
 pub fn install() {
+    deadlock::install();
     pg::on_transaction(|event| {
         if event == XactEvent::XACT_EVENT_PRE_COMMIT && worker::recognise() {
             arrival::install();
+            deadlock::register_worker();
             failure::watch();
             mesh_settings::watch_reloads();
         }
@@ -37,7 +41,9 @@ pub fn install() {
 
 /// A listener that stays in a transaction fills the queue. That must not stop the stream, and `status` reports it.
 fn drop_notifications_without_room() {
-    if transaction::with(|current| current.failures > 0) || pg::notifications::queue_usage() > 0.5 {
+    if transaction::with(|current| current.failures.total > 0)
+        || pg::notifications::queue_usage() > 0.5
+    {
         pg::notifications::discard();
     }
 }

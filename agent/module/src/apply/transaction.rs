@@ -1,12 +1,13 @@
 //! The transaction that this worker is applying.
 
+use super::retry::Failures;
 use crate::mesh::json::Json;
 use crate::mesh::mark::Mark;
 use crate::rows::RowText;
 use pgrx::pg_sys::{self, Oid};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 use std::rc::Rc;
 
 /// A qualified name, quoted where necessary.
@@ -19,7 +20,7 @@ pub struct ApplyTransaction {
     pub commit_lsn: u64,
     pub xid: u32,
     /// How often earlier workers have failed at it.
-    pub failures: u32,
+    pub failures: Failures,
     /// `None` after the commit, and if the provider's module is too old.
     pub mark: Option<Mark>,
     /// `None` between two messages.
@@ -32,6 +33,8 @@ pub struct ApplyTransaction {
     /// The changes that will share a subtransaction, and their size.
     pub batch: Vec<Change>,
     pub batch_bytes: usize,
+    /// The logical messages of a late commit, until it is judged.
+    pub held_messages: Vec<(CString, Vec<u8>)>,
     /// The conflicts that are not stored yet, and their size.
     pub records: Vec<Json>,
     pub record_bytes: usize,

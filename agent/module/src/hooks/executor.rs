@@ -4,7 +4,7 @@
 //! fire. Tables of an upgraded mesh have one until the agent has dropped it.
 
 use crate::pg;
-use crate::rows::internal_trigger::{KEEP_NEWER, hide, send_last};
+use crate::rows::internal_trigger::{KEEP_NEWER, hide, only_ours_precede_updates, send_last};
 use crate::session::statement::{queried, snapshot};
 use crate::session::{builtins, home};
 use pgrx::pg_sys;
@@ -74,6 +74,11 @@ unsafe extern "C-unwind" fn start(query: *mut pg_sys::QueryDesc, flags: c_int) {
             if let Some(triggers) = (*target).ri_TrigDesc.as_mut() {
                 hide(triggers, &[KEEP_NEWER]);
                 send_last(triggers);
+                let is_update = (*query).operation == pg_sys::CmdType::CMD_UPDATE
+                    && !(*(*query).plannedstmt).hasModifyingCTE;
+                if is_update && only_ours_precede_updates(triggers) {
+                    pg::generated::skip_unaffected((*query).estate, target);
+                }
             }
         }
     }

@@ -29,6 +29,7 @@ fn named(name: &[u8]) -> Option<Function> {
         b"applied_commit_us" if worker::applies_for_mesh() => {
             crate::apply::order::applied_commit_us
         }
+        b"move_row" => writer::calls::move_row,
         b"read_row" => writer::calls::read_row,
         b"write_late_row" => writer::calls::write_late_row,
         b"unblock_index_builds" => crate::session::index_builds::unblock_index_builds,

@@ -2,10 +2,10 @@
 
 use crate::apply::lock_policy;
 use crate::pg::tree::Tree;
-use crate::session::{confine, home, large_objects, notify, scaffolding, statement};
+use crate::session::{analyze, confine, home, large_objects, notify, scaffolding, statement};
 use pgrx::pg_sys;
 use pgrx::pg_sys::NodeTag::{
-    T_AlterOwnerStmt, T_CommentStmt, T_GrantStmt, T_NotifyStmt, T_ReassignOwnedStmt,
+    T_AlterOwnerStmt, T_CommentStmt, T_GrantStmt, T_NotifyStmt, T_ReassignOwnedStmt, T_VacuumStmt,
 };
 use std::ffi::c_char;
 
@@ -78,6 +78,7 @@ unsafe extern "C-unwind" fn run(
         crate::session::copies::note_top_level(None);
     }
     match tag {
+        T_VacuumStmt => analyze::note_statement(tree, is_top_level),
         T_NotifyStmt => notify::note_statement(tree),
         T_AlterOwnerStmt | T_CommentStmt | T_GrantStmt | T_ReassignOwnedStmt => {
             large_objects::note_statement(tree);

@@ -10,6 +10,7 @@ use std::ffi::c_int;
 /// PostgreSQL uses the lowest three bits.
 const SHIFT: c_int = 24;
 const MASK: c_int = 7 << SHIFT;
+const REPLICA_ONLY: c_int = 8 << SHIFT;
 
 static AGENT_SESSION: GucSetting<bool> = GucSetting::<bool>::new(false);
 
@@ -59,6 +60,16 @@ impl Identity {
         Identity { role, context }
     }
 
+    /// The current context with the session's own role, for our functions that are called while a table's owner is current.
+    pub fn outer() -> Identity {
+        // SAFETY: copies a variable of this process.
+        let role = unsafe { pg_sys::GetOuterUserId() };
+        Identity {
+            role,
+            ..Identity::current()
+        }
+    }
+
     /// Makes it the current one. The caller restores the previous one, unless an error is raised.
     pub fn assume(self) {
         // SAFETY: sets two variables of this process.
@@ -85,6 +96,16 @@ impl Identity {
     pub fn within(self, scope: Scope) -> Identity {
         let context = self.context & !MASK | (scope as c_int) << SHIFT;
         Identity { context, ..self }
+    }
+
+    /// For an `ENABLE REPLICA` trigger, which the row's author has not run.
+    pub fn replica_only(self) -> Identity {
+        let context = self.context | REPLICA_ONLY;
+        Identity { context, ..self }
+    }
+
+    pub fn is_replica_only(self) -> bool {
+        self.context & REPLICA_ONLY != 0
     }
 
     /// As in a `SECURITY DEFINER` function: `SET ROLE` fails.

@@ -27,8 +27,17 @@ pub fn install() {
     });
 }
 
+/// Asks the other nodes to analyze the table with this quoted name, or without a name all tables.
+pub const ANALYZE: &CStr = c"pgaa.analyze";
+
+/// Is a message with this prefix ours, and not an application's?
+pub fn is_own(prefix: &CStr) -> bool {
+    prefix.to_bytes().starts_with(b"pgaa.")
+}
+
 /// Writes a transactional logical message.
-pub fn log(prefix: &CStr, text: &str) {
+pub fn log(prefix: &CStr, text: impl AsRef<[u8]>) {
+    let text = text.as_ref();
     // SAFETY: PostgreSQL copies both strings. The closure owns nothing that an error would have to drop.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
@@ -52,7 +61,7 @@ pub fn enter_trigger() -> bool {
         UNRELAYED_IN.set(Some(pg::subtransaction()));
         // SAFETY: a transaction is open.
         let top: u32 = unsafe { pg_sys::GetTopTransactionId() }.into();
-        log(mark::TRIGGER_BEGIN, &top.to_string());
+        log(mark::TRIGGER_BEGIN, top.to_string());
     }
     enters
 }

@@ -29,6 +29,9 @@ pub fn unreadable(table: &[u8], reason: &str) -> Vec<u8> {
     [UNREADABLE, table, b"\0", reason.as_bytes(), b"\0"].concat()
 }
 
+/// Like `SCHEMA_VERSION`. The prefix of a logical message, a zero and its content follow.
+pub const LOGICAL_MESSAGE: &[u8] = b"R\0\0\0\0\x06\x01\0\x01\0A\0\0";
+
 /// An `XLogData` message without a position, so that the subscriber confirms none for it.
 pub fn data(parts: &[&[u8]]) -> Vec<u8> {
     let mut message =

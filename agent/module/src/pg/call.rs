@@ -1,5 +1,6 @@
 //! Calls of SQL functions and triggers.
 
+use super::generated::ColumnSet;
 use super::{Relation, Row};
 use pgrx::pg_sys::{self, Datum, FunctionCallInfo, NullableDatum, Oid};
 use std::marker::PhantomData;
@@ -16,6 +17,8 @@ pub struct RowTrigger<'a> {
     pub row: Row<'a>,
     /// The new row of an update.
     pub new: Option<Row<'a>>,
+    /// The columns that an update sets, and the generated ones that it will compute.
+    pub updated: ColumnSet,
     pub is_internal: bool,
 }
 
@@ -67,6 +70,7 @@ impl<'a> Call<'a> {
                 table,
                 row: Row::new(table, data.tg_trigtuple),
                 new: is_update.then(|| Row::new(table, data.tg_newtuple)),
+                updated: ColumnSet(data.tg_updatedcols.cast_mut()),
                 is_internal: (*data.tg_trigger).tgisinternal,
             }
         }

@@ -1,5 +1,6 @@
 //! Writes and checks single rows as PostgreSQL's own apply worker does, in `worker.c`.
 
+use super::generated::{self, ColumnSet, Generator};
 use super::{Relation, Row};
 use pgrx::pg_sys::{self, TupleTableSlot};
 use std::ptr::null_mut;
@@ -45,6 +46,28 @@ impl<'a> Executor<'a> {
         }
     }
 
+    /// Names the columns that an update changes. They decide which `UPDATE OF` triggers fire, how those lock the row, and
+    /// which indexes remove old versions before they split a page.
+    pub fn set_updated(&mut self, columns: ColumnSet) {
+        // SAFETY: as create_edata_for_relation(). The entry is in the caller's memory context, which outlives the state.
+        unsafe {
+            let entry: *mut pg_sys::RangeTblEntry =
+                pg_sys::palloc0(size_of::<pg_sys::RangeTblEntry>()).cast();
+            (*entry).type_ = pg_sys::NodeTag::T_RangeTblEntry;
+            (*entry).rtekind = pg_sys::RTEKind::RTE_RELATION;
+            ((*entry).relid, (*entry).relkind) = (self.table.oid(), self.table.class().relkind);
+            (*entry).rellockmode = pg_sys::AccessShareLock as _;
+            #[cfg(feature = "pg15")]
+            let permissions = entry;
+            #[cfg(not(feature = "pg15"))]
+            let permissions =
+                pg_sys::addRTEPermissionInfo(&raw mut (*self.state).es_rteperminfos, entry);
+            (*permissions).updatedCols = columns.0;
+            (*self.state).es_range_table = pg_sys::lappend(null_mut(), entry.cast());
+            (*self.target).ri_RangeTableIndex = 1;
+        }
+    }
+
     /// This operation's own copy of the table's triggers.
     pub fn triggers(&mut self) -> Option<&mut pg_sys::TriggerDesc> {
         // SAFETY: the pointer is null or valid.
@@ -52,9 +75,17 @@ impl<'a> Executor<'a> {
     }
 
     /// Inserts, updates or deletes, with the latest snapshot. `old` must be locked. Returns a copy of the row that was stored.
-    pub fn write(self, old: Option<Row>, new: Option<Row>) -> Option<Row<'a>> {
-        // SAFETY: the state is valid.
-        unsafe { (*self.state).es_output_cid = pg_sys::GetCurrentCommandId(true) };
+    pub fn write(
+        self,
+        old: Option<Row>,
+        new: Option<Row>,
+        generator: Generator,
+    ) -> Option<Row<'a>> {
+        // SAFETY: the state is valid, and ends in this call.
+        unsafe {
+            (*self.state).es_output_cid = pg_sys::GetCurrentCommandId(true);
+            generated::substitute(self.state, self.target, generator);
+        }
         let [old, new] = [old, new].map(|row| {
             let (slot, tuple) = (self.slot(row?), row?.tuple());
             // SAFETY: both are valid.
@@ -122,11 +153,28 @@ impl<'a> Executor<'a> {
         // SAFETY: the state is freed at the end, and nothing uses it afterwards.
         unsafe {
             pg_sys::ExecOpenIndices(self.target, true);
-            let found = super::with_latest_snapshot(|| indexes.iter().find_map(rival_in));
+            let found = super::with_latest_snapshot(|| {
+                indexes
+                    .iter()
+                    .filter(|index| self.maintains(**index))
+                    .find_map(rival_in)
+            });
             pg_sys::ExecCloseIndices(self.target);
             pg_sys::ExecResetTupleTable((*self.state).es_tupleTable, true);
             pg_sys::FreeExecutorState(self.state);
             found
+        }
+    }
+
+    /// Does a write add an entry to this index? `REINDEX` and `DROP INDEX` with `CONCURRENTLY` retire one at any time.
+    fn maintains(&self, index: pg_sys::Oid) -> bool {
+        // SAFETY: both arrays have an entry for each open index.
+        unsafe {
+            let target = &*self.target;
+            (0..target.ri_NumIndices as usize).any(|number| {
+                (**target.ri_IndexRelationDescs.add(number)).rd_id == index
+                    && (**target.ri_IndexRelationInfo.add(number)).ii_ReadyForInserts
+            })
         }
     }
 

@@ -7,6 +7,8 @@ mod call;
 mod callbacks;
 mod catalog;
 mod executor;
+pub mod generated;
+pub mod lock_waits;
 pub mod notifications;
 pub mod parameters;
 pub mod patch;

@@ -7,11 +7,16 @@ use std::ffi::c_int;
 use std::panic::AssertUnwindSafe;
 use std::ptr::null;
 
+/// The function that reports the errors of PL/pgSQL's `RAISE`.
+pub const RAISE: &str = "exec_stmt_raise";
+
 /// An error that is not being raised. A code that PostgreSQL doesn't define becomes that of an internal error.
 pub struct CaughtError {
     pub code: PgSqlErrorCode,
     pub message: String,
     pub detail: String,
+    /// Does it come from a `RAISE`, which can give it any code?
+    pub is_raised: bool,
 }
 
 impl CaughtError {
@@ -65,6 +70,7 @@ fn copy(error: panic::CaughtError) -> CaughtError {
                 code: report.sql_error_code(),
                 message: report.message().to_owned(),
                 detail: report.detail().unwrap_or_default().to_owned(),
+                is_raised: report.function_name() == Some(RAISE),
             }
         }
         panic::CaughtError::RustPanic { .. } => error.rethrow(),

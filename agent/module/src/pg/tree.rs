@@ -112,6 +112,7 @@ nodes! {
     String(String) = T_String, strings(sval);
     Transaction(TransactionStmt) = T_TransactionStmt;
     Type(TypeName) = T_TypeName, nodes(names);
+    Vacuum(VacuumStmt) = T_VacuumStmt, nodes(options);
 }
 
 impl<'a, T> Typed<'a, T> {

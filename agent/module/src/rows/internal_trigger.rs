@@ -112,6 +112,15 @@ pub fn send_last(triggers: &mut pg_sys::TriggerDesc) {
     }
 }
 
+/// Are all `BEFORE UPDATE` row triggers ours, which change no row? False if there are none.
+pub fn only_ours_precede_updates(triggers: &mut pg_sys::TriggerDesc) -> bool {
+    let kind = pg_sys::TRIGGER_TYPE_BEFORE | pg_sys::TRIGGER_TYPE_ROW | pg_sys::TRIGGER_TYPE_UPDATE;
+    triggers.trig_update_before_row
+        && all(triggers)
+            .iter()
+            .all(|it| it.tgisinternal || it.tgtype as u32 & kind != kind)
+}
+
 /// Do the table's updates and deletes travel through `pgaa.row_change`?
 pub fn sends_changes(table: &Relation) -> bool {
     table

@@ -47,6 +47,14 @@ impl Access {
         })
     }
 
+    /// By the table's key. `None` if it has none, or a value is missing.
+    pub fn by_key(table: &Table, values: &Values<'_>) -> Option<Access> {
+        let attempt =
+            || super::shape::key_index(table.relation).map(|index| Access::by_index(index, values));
+        // Locking the index may reveal that REINDEX CONCURRENTLY has replaced it.
+        attempt()?.or_else(|| attempt()?)
+    }
+
     /// The access that probably reads the fewest rows.
     pub fn best(table: &Table, values: &Values<'_>) -> Access {
         let indexes = table.relation.indexes();

@@ -8,8 +8,9 @@ use super::merge;
 use super::message::{self, encode};
 use super::table::fits_partition;
 use super::table::{Table, Values};
+use crate::mesh::scope::{self, Identity, Scope};
 use crate::mesh::worker;
-use crate::pg::{self, Call, Row};
+use crate::pg::{self, Call, Row, RowTrigger};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::{CStr, CString};
 
@@ -45,9 +46,33 @@ pub extern "C-unwind" fn send_row_change(call: Call) -> pg_sys::Datum {
     let table = unsafe { Table::new(trigger.table) };
     // PostgreSQL turns an update that leaves the partition into a delete and an insert, which are sent as such.
     if sends && new.is_none_or(|new| fits_partition(&table, new)) {
-        send(&table, old, new);
+        send(&table, old, new.map(|new| as_stored(&table, &trigger, new)));
     }
     new.unwrap_or(old).tuple().into()
+}
+
+/// PostgreSQL computes generated values after the `BEFORE` triggers. This computes the same ones, as the statement will.
+fn as_stored<'a>(table: &Table<'a>, trigger: &RowTrigger, new: Row<'a>) -> Row<'a> {
+    let mut statement = Identity::current();
+    if !scope::is_mesh_process() {
+        statement = statement.within(Scope::Application);
+    }
+    let value = |number| {
+        if trigger.updated.contains(number) {
+            statement.run(|| pg::generated::compute(new, number))
+        } else {
+            trigger.row.datum(number)
+        }
+    };
+    let values: Values = table
+        .generated_columns()
+        .map(|column| (column, value(column.number)))
+        .collect();
+    if values.is_empty() {
+        new
+    } else {
+        table.form(&values, Some(new))
+    }
 }
 
 pub fn send(table: &Table, old: Row, new: Option<Row>) {
@@ -62,7 +87,8 @@ pub fn send(table: &Table, old: Row, new: Option<Row>) {
         table,
         frees_key,
         &table.values(old),
-        new.map(|new| table.values(new)).as_ref(),
+        new.map(|new| [table.values(new), table.derived_changes(old, new)].concat())
+            .as_ref(),
     );
 }
 

@@ -158,6 +158,12 @@ pub fn key_index(table: &Relation) -> Option<pg_sys::Oid> {
         .or_else(|| crate::rows::key_index(table.oid()))
 }
 
+/// The columns of that index.
+pub fn key_numbers(table: &Relation) -> Vec<i16> {
+    let index = key_index(table).map(|index| OpenRelation::index(index, pg_sys::AccessShareLock));
+    index.map_or_else(Vec::new, |index| index.key_columns().to_vec())
+}
+
 /// A key with `WITHOUT OVERLAPS` is not.
 fn is_btree(index: pg_sys::Oid) -> bool {
     let index = OpenRelation::any(index, pg_sys::AccessShareLock);

@@ -2,6 +2,7 @@
 
 use super::cache::{COLUMNS, cached};
 use super::message::RowText;
+use super::shape;
 use crate::mesh::own_table;
 use crate::pg::{self, Executor, Relation, Row};
 use pgrx::pg_sys;
@@ -26,6 +27,8 @@ pub struct Column {
     /// As `pg_attribute.attlen`; `None` for a type that is passed by value.
     length: Option<i16>,
     pub is_generated: bool,
+    /// The columns that a stored generated one reads; `None` for all others.
+    pub inputs: Option<Vec<i16>>,
     output: pg_sys::Oid,
     /// The function, and its second argument.
     input: (pg_sys::Oid, pg_sys::Oid),
@@ -49,7 +52,7 @@ impl<'t> Table<'t> {
             Some(
                 all.iter()
                     .filter(|one| !one.attisdropped)
-                    .map(Column::new)
+                    .map(|one| Column::new(relation, one))
                     .collect(),
             )
         };
@@ -63,24 +66,37 @@ impl<'t> Table<'t> {
         self.relation.oid()
     }
 
-    /// Without the generated ones.
+    /// Without the virtual ones.
     pub fn columns(&self) -> impl Iterator<Item = &Column> {
-        self.columns.iter().filter(|column| !column.is_generated)
+        self.columns
+            .iter()
+            .filter(|column| !column.is_generated || column.inputs.is_some())
     }
 
+    /// Is it generated, and no part of the key? Such a value identifies no row, and can be computed if it is missing.
+    pub fn is_derived(&self, column: &Column) -> bool {
+        column.is_generated && !shape::key_numbers(self.relation).contains(&column.number)
+    }
+
+    /// Without the derived ones.
+    pub fn base_columns(&self) -> impl Iterator<Item = &Column> {
+        self.columns().filter(|column| !self.is_derived(column))
+    }
+
+    /// Those of its base columns.
     pub fn values(&self, row: Row) -> Values<'_> {
-        self.columns()
+        self.base_columns()
             .map(|column| (column, row.datum(column.number)))
             .collect()
     }
 
     pub fn print(&self, row: Row) -> RowText {
-        self.columns()
+        self.base_columns()
             .map(|column| (column.name.clone(), column.text_in(row)))
             .collect()
     }
 
-    /// Leaves out the columns that the table doesn't have. A generated value serves searches, and is computed again for a write.
+    /// Leaves out the columns that the table doesn't have.
     pub fn parse(&self, row: &RowText) -> Values<'_> {
         let one = |(place, (name, text)): (usize, &(CString, Option<CString>))| {
             // Nodes normally have their columns in the same order.
@@ -124,7 +140,7 @@ impl<'t> Table<'t> {
         if values.len() == self.columns.len() {
             return values;
         }
-        for column in self.columns() {
+        for column in self.columns().filter(|column| !column.is_generated) {
             if values
                 .iter()
                 .all(|(given, _)| given.number != column.number)
@@ -162,7 +178,7 @@ impl<'t> Table<'t> {
 }
 
 impl Column {
-    fn new(attribute: &pg_sys::FormData_pg_attribute) -> Column {
+    fn new(table: &Relation, attribute: &pg_sys::FormData_pg_attribute) -> Column {
         let (mut output, mut modifier) = (pg_sys::InvalidOid, attribute.atttypmod);
         // An old row need not satisfy a domain's constraint that is NOT VALID.
         // SAFETY: a catalog lookup.
@@ -174,6 +190,8 @@ impl Column {
         unsafe { pg_sys::getTypeInputInfo(type_oid, &mut input.0, &mut input.1) };
         Column {
             is_generated: attribute.attgenerated != 0,
+            inputs: (attribute.attgenerated.to_ne_bytes() == [pg_sys::ATTRIBUTE_GENERATED_STORED])
+                .then(|| pg::generated::inputs(table, attribute.attnum)),
             input,
             number: attribute.attnum,
             name: pg::name(&attribute.attname).to_owned(),
@@ -205,18 +223,26 @@ impl Column {
 
     /// Have both the same bytes? Fetches no large value that an update has left alone.
     pub fn is_same(&self, one: Option<pg_sys::Datum>, other: Option<pg_sys::Datum>) -> bool {
-        let stored = |value: Option<pg_sys::Datum>| {
-            // SAFETY: a value of this length begins with its size.
-            value.map(|it| unsafe {
-                std::slice::from_raw_parts(
-                    it.cast_mut_ptr::<u8>(),
-                    pgrx::varsize_any(it.cast_mut_ptr()),
-                )
-            })
+        let (Some(left), Some(right), Some(length)) = (one, other, self.length) else {
+            return one == other;
         };
-        one == other
-            || self.length == Some(-1) && stored(one) == stored(other)
-            || self.image(one) == self.image(other)
+        // SAFETY: both have this column's type. A value of variable length begins with its size.
+        unsafe {
+            let stored = |value: pg_sys::Datum| {
+                let bytes = usize::try_from(length)
+                    .unwrap_or_else(|_| pgrx::varsize_any(value.cast_mut_ptr()));
+                std::slice::from_raw_parts(value.cast_mut_ptr::<u8>(), bytes)
+            };
+            stored(left) == stored(right)
+                || length == -1
+                    && pg_sys::toast_raw_datum_size(left) == pg_sys::toast_raw_datum_size(right)
+                    && self.image(one) == self.image(other)
+        }
+    }
+
+    /// Do two rows of its table differ in it?
+    pub fn differs(&self, one: Row, other: Row) -> bool {
+        !self.is_same(one.datum(self.number), other.datum(self.number))
     }
 
     pub fn text_in(&self, row: Row) -> Option<CString> {

@@ -6,6 +6,7 @@ mod flow;
 mod lag;
 mod ledger;
 mod marks;
+mod messages;
 mod pace;
 mod read_ahead;
 mod records;

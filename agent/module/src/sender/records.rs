@@ -1,7 +1,7 @@
 //! Reads the WAL records that the marks rest on, and lets the transactions of relayed authors pass pglogical's filter.
 
 use super::marks::STREAM;
-use super::{pace, sequences, truncate};
+use super::{messages, pace, sequences, truncate};
 use crate::mesh::mark;
 use crate::mesh::origins::Origin;
 use crate::mesh::record::Record;
@@ -169,6 +169,7 @@ unsafe fn start_filtering(context: *mut LogicalDecodingContext) {
     }
     // SAFETY: the caller's promise. pglogical's filter only compares the origin with 0 and with its options.
     let forwards_all = unsafe {
+        messages::install(&mut (*context).callbacks);
         truncate::install(&mut (*context).callbacks);
         sequences::install(&mut (*context).callbacks);
         NEXT_FILTER = (*context).callbacks.filter_by_origin_cb.replace(filter);

@@ -1,10 +1,10 @@
 //! Wraps built-in functions whose effects don't reach logical decoding: `setval()`, `pg_notify()` and those of large objects.
-//! Also the one that lists a publication's tables.
+//! Also those that emit a logical message and list a publication's tables.
 //!
 //! No hook sees their arguments, and libpq calls some without a query. So this changes their entries in the function manager's table.
 
 use super::scaffolding::publications;
-use super::{large_objects, notify, setval};
+use super::{large_objects, logical_messages, notify, setval};
 use crate::pg::{self, Call, patch};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, Datum, Oid};
@@ -30,7 +30,7 @@ unsafe extern "C" {
 }
 
 /// These OIDs are the same in all versions.
-const WRAPPERS: [(u32, Function); 14] = [
+const WRAPPERS: [(u32, Function); 16] = [
     (715, large_objects::create),
     (764, large_objects::import),
     (767, large_objects::import),
@@ -44,6 +44,8 @@ const WRAPPERS: [(u32, Function); 14] = [
     (3172, large_objects::truncate64),
     (3457, large_objects::from_bytea),
     (3460, large_objects::put),
+    (3577, logical_messages::emit_message),
+    (3578, logical_messages::emit_message),
     (6119, publications::list_tables),
 ];
 

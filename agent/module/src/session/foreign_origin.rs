@@ -130,7 +130,11 @@ extern "C-unwind" fn is_adopted(record: Record) -> bool {
         RmgrIds::RM_XACT_ID => record.commit().is_some_and(|commit| {
             ANNOUNCED.with_borrow_mut(|announced| announced.remove(&commit.xid))
         }),
-        RmgrIds::RM_LOGICALMSG_ID => {
+        RmgrIds::RM_LOGICALMSG_ID
+            if record
+                .message()
+                .is_none_or(|(prefix, _)| wal_message::is_own(prefix)) =>
+        {
             if matches!(record.message(), Some((prefix, _)) if prefix == IS_FOREIGN) {
                 ANNOUNCED.with_borrow_mut(|announced| announced.insert(xid));
             }

@@ -30,6 +30,8 @@ const PINNED_IN_WORKERS: &[(&CStr, &CStr)] = &[
     (c"idle_in_transaction_session_timeout", c"0"),
     (c"lock_timeout", c"0"),
     (c"statement_timeout", c"0"),
+    // The other waiters check instead: see `apply/deadlock.rs`.
+    (c"deadlock_timeout", c"1min"),
     // Our catalog queries have high estimates and few rows. Compiling one takes a fifth of a second.
     (c"jit", c"off"),
     // Values arrive as text.

@@ -1,5 +1,6 @@
 //! What runs in any session: the capture of schema changes, the home's fence, copies, and the confinement of users' code.
 
+pub mod analyze;
 pub mod builtins;
 pub mod confine;
 pub mod copies;
@@ -10,6 +11,7 @@ pub mod home;
 pub mod index_builds;
 pub mod jobs;
 pub mod large_objects;
+mod logical_messages;
 pub mod mesh_settings;
 pub mod notify;
 pub mod position;

@@ -213,6 +213,7 @@ pub fn mesh() -> StatusReport {
             unreplicated: unreplicated(),
         },
         rows: RowsView {
+            missing: Default::default(),
             differing: Default::default(),
             diverged: Default::default(),
             unverified: Default::default(),

@@ -172,6 +172,17 @@ fn rows_findings(node: &DaemonContext) -> Vec<Finding> {
         command: command.to_owned(),
     };
     let mut findings = view.incidents.findings();
+    findings.extend(view.missing.iter().map(|(table, count)| {
+        let text = format!(
+            "{table} lacks {} until a repair has finished",
+            counted(*count, "row", "rows")
+        );
+        finding(
+            FindingCode::RowsMissing,
+            text,
+            "pgaa-agent wait --for=converged",
+        )
+    }));
     if let Some(why) = view.blocked_by() {
         let text = format!(
             "{} to be compared with the other nodes: {why}",

@@ -10,6 +10,7 @@ mod owners;
 mod ranges;
 mod report;
 mod servers;
+mod statistics;
 mod structure;
 pub mod triggers;
 mod views;
@@ -27,6 +28,7 @@ pub async fn run_jobs(node: Arc<SchemaContext>) {
         owners::run(&node),
         ranges::run(&node),
         servers::run(&node),
+        statistics::run(&node),
         structure::run(&node),
         triggers::run(&node),
         views::run(&node)

@@ -8,6 +8,7 @@ use crate::postgres::source::LOADER;
 use crate::postgres::source::SourceTable;
 use bytes::Bytes;
 use futures_util::SinkExt;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
@@ -16,6 +17,8 @@ use tokio_postgres::CopyInSink;
 /// A session whose rows carry a copy origin and look old.
 pub struct CopySession {
     session: Session,
+    /// The generated columns of the table that is being loaded.
+    generated: Mutex<Vec<String>>,
 }
 
 /// A table that is being loaded.
@@ -32,6 +35,11 @@ impl CopySession {
             .script("emptying a table", &table.empty)
             .await?;
         self.show_checks(table, false).await?;
+        let generated = self
+            .session
+            .written(&sql!("generated_hide"), &[&table.name])
+            .await?;
+        *self.generated.lock() = generated;
         let sink = Box::pin(self.session.copy_in("copying in", &table.copy_in).await?);
         Ok(CopyInto { sink })
     }
@@ -39,6 +47,12 @@ impl CopySession {
     /// Commits the table, as a step of the copy under `snapshot`.
     pub async fn commit(&self, snapshot: &str, table: &SourceTable) -> Result<(), SqlError> {
         self.show_checks(table, true).await?;
+        let generated = std::mem::take(&mut *self.generated.lock());
+        if !generated.is_empty() {
+            self.session
+                .rows(&sql!("generated_show"), &[&table.name, &generated])
+                .await?;
+        }
         self.session
             .rows(&sql!("step_note"), &[&snapshot, &table.name])
             .await?;
@@ -76,7 +90,10 @@ impl Copier {
             .row(&sql!(shared "copy_session"), &[&origin])
             .await?;
         session.row(&sql!(shared "copy_origin"), &[&origin]).await?;
-        Ok(CopySession { session })
+        Ok(CopySession {
+            session,
+            generated: Mutex::default(),
+        })
     }
 
     /// Ends all such sessions, and those of `pg_restore`.

@@ -1,6 +1,7 @@
 //! Schema changes, and what else changes the catalogues: roles, sequences, indexes, views.
 
 pub(super) mod access;
+mod analyze_queue;
 pub(super) mod changes;
 pub(super) mod failed_statement;
 pub(super) mod indexes;
@@ -10,6 +11,7 @@ pub(super) mod order;
 pub(super) mod roles;
 pub(super) mod sequences;
 pub(super) mod view_queue;
+mod yielding;
 
 use crate::postgres::client::pool::Pool;
 use std::sync::Arc;

@@ -1,15 +1,12 @@
 //! Materialized views that other nodes have refreshed (`schema/functions/views/`).
 
 use super::Ddl;
+use super::yielding::YieldTo;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, SqlError, chain, column, sql};
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::time::Duration;
 use uuid::Uuid;
-
-/// For so long an apply worker may wait for the locks of a refresh.
-const YIELD_AFTER: Duration = Duration::from_secs(1);
 
 /// The requests for one view, which one refresh serves.
 #[derive(Debug)]
@@ -34,26 +31,14 @@ impl Ddl {
     /// functions may have left something in it.
     pub async fn refresh_view(&self, due: &DueRefresh) -> Result<(), SqlError> {
         let session = self.pool.open(Purpose::Copy).await?;
-        let (own, refresh) = (sql!("session_process"), sql!("view_refresh"));
-        let process: i32 = column(own.name, &session.row(&own, &[]).await?, 0)?;
-        let values: Params<'_> = &[&due.requests];
-        let mut work = pin!(session.rows(&refresh, values));
-        loop {
-            if let Ok(done) = tokio::time::timeout(YIELD_AFTER, &mut work).await {
-                return done.map(drop);
-            }
-            if let Err(error) = self.yield_refresh(process).await {
-                log::debug!("a refresh may hold up an apply worker: {error}");
-            }
-        }
-    }
-
-    async fn yield_refresh(&self, process: i32) -> Result<(), SqlError> {
-        self.pool
-            .pooled(Purpose::Look)
-            .rows(&sql!("view_yield"), &[&process])
-            .await?;
-        Ok(())
+        let (refresh, values): (_, Params<'_>) = (sql!("view_refresh"), &[&due.requests]);
+        self.run_yielding(
+            &session,
+            YieldTo::ApplyWorkers,
+            session.rows(&refresh, values),
+        )
+        .await
+        .map(drop)
     }
 
     /// Notes why a refresh has failed, and when it is tried again.

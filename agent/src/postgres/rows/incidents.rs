@@ -95,6 +95,7 @@ impl Rows {
             late: count(5)?,
             set_aside: count(6)?,
             merged: count(7)?,
+            counter: count(8)?,
         };
         Ok((counts, column(sql.name, &row, 4)?))
     }

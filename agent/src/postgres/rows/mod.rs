@@ -8,6 +8,7 @@ pub(super) mod foreign_keys;
 pub(super) mod hash_cursor;
 pub(super) mod incidents;
 pub(super) mod keyless;
+mod missing;
 pub(super) mod queries;
 pub(super) mod queue;
 pub(super) mod repair;

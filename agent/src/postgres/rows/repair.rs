@@ -313,7 +313,7 @@ impl Repairs {
         let at_us = known_us.unwrap_or(OLD_US);
         let lost = repair.collision.as_ref();
         let (key, rule) = (&repair.key, &repair.rule);
-        let params: [&(dyn ToSql + Sync); 11] = [
+        let params: [&(dyn ToSql + Sync); 12] = [
             key,
             &values,
             &seen,
@@ -325,6 +325,7 @@ impl Repairs {
             &until_us,
             &lost.map(|lost| &lost.winner),
             &lost.map(|lost| lost.lost_us),
+            &repair.must_check_counters(),
         ];
         match &values {
             Some(values) if self.queries.deferrable => {

@@ -80,6 +80,8 @@ const FILES: &[Sql] = files![
     "views/requests",
     "views/queue",
     "upkeep/invalid_indexes",
+    "upkeep/analyze",
+    "conflicts/repairs",
 ];
 
 /// Releases from this migration on have left a complete set of functions for schema changes.
@@ -105,9 +107,12 @@ const MODULE_FILES: &[Sql] = files![
     "capture/column_values",
     "capture/publish_change",
     "capture/event_triggers",
+    "capture/nested_types",
+    "late/nested_values",
     "late/route",
     "late/carry",
     "late/misfits",
+    "merge/references",
     "withdrawal/terms",
     "withdrawal/judge",
     "withdrawal/publish",

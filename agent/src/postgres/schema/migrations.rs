@@ -64,6 +64,7 @@ pub(super) const MIGRATIONS: &[Migration] = migrations![
     "0038_mesh_config",
     "0039_refused_rows",
     "0040_flow_control",
+    "0041_receivers",
 ];
 
 #[cfg(test)]

@@ -66,6 +66,8 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         | Code::BackupOwnerGone
         | Code::ChangesUnsent
         | Code::MergeViolation
+        | Code::CounterUnproven
+        | Code::RowsMissing
         | Code::Clock
         | Code::ClockApart
         | Code::ClockOdd

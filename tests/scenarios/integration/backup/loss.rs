@@ -147,7 +147,7 @@ fn an_owner_that_is_behind_promises_less_and_loses_the_backups() -> Result<()> {
     play_unstarted(3, |cluster| {
         let all @ [a, b, c] = cluster.each()?;
         start(cluster, 3, "")?;
-        let lock = crate::judge::session::Session::open(a)?;
+        let lock = pgaa_harness::session::Session::open(a)?;
         lock.query("begin; lock note in share mode")?;
         b.application_sql("insert into note values (1)")?;
         let written = now(b)?;

@@ -2,10 +2,10 @@
 
 use super::loss::{await_window, restored_notes, start, time};
 use super::{BACKUP_MAX, covered, posix, report, shared};
-use crate::writes::await_answer;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::status::Health;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{output, run, server_directory};
 use pgaa_harness::node::{Node, NodeConfig};

@@ -43,7 +43,7 @@ struct S3 {
 fn start(cluster: &Cluster, node: &Node) -> Result<S3> {
     ensure!(
         Path::new(PYTHON).exists(),
-        "moto is missing; `make test` installs what the tests need"
+        "moto is missing; `make packages` installs what the tests need"
     );
     let (ca, key) = (node.file("s3-ca.crt"), node.file("s3-key"));
     let namespace = cluster.net.namespace(node.name());

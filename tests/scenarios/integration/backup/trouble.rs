@@ -10,6 +10,7 @@ use pgaa_core::status::Health;
 use pgaa_core::time::Wall;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{clean, output, server_file};
+use pgaa_harness::deadline::scaled;
 use pgaa_harness::disk::SmallDisk;
 use pgaa_harness::load::{Load, Rate, Workload, await_equality, create_tables};
 use pgaa_harness::node::Node;
@@ -285,7 +286,7 @@ pub(super) fn stays_bounded(owner: &Node, away: Duration, words: &[&str]) -> Res
         match says(owner, Health::Critical, "wal_discarded", words) {
             Ok(()) if said.is_none() => said = Some(elapsed()),
             Ok(()) => {}
-            Err(error) => ensure!(elapsed() < seconds(60), "{error:#}"),
+            Err(error) => ensure!(elapsed() < scaled(seconds(60)), "{error:#}"),
         }
         sleep(PACE);
     }

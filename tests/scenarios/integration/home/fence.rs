@@ -1,10 +1,11 @@
 //! What the server refuses where, and for how long a home goes on.
 
-use super::{HOME_MODE, await_answer, await_home, conninfo, others, play_with};
+use super::{HOME_MODE, await_home, conninfo, others, play_with};
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::command::{run, server_file};
 use pgaa_harness::node::Node;
 use std::fs;

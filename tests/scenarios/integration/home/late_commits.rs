@@ -1,13 +1,14 @@
 //! A former home's unsent transactions arrive whole, or are withdrawn on all nodes.
 
-use super::{await_answer, await_home, others, play_with};
+use super::{await_home, others, play_with};
 use crate::RECOVERY_MAX;
-use crate::judge::session::Session;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
+use pgaa_harness::session::Session;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
@@ -37,7 +38,7 @@ const LATE: &[(&str, &str)] = &[
     ("insert into note values (3); insert into child values (3, 3)", "foreign key child_parent_fkey"),
     ("insert into note values (4); insert into child values (1, 1)", "foreign key child_parent_fkey"),
     ("insert into note values (5); delete from parent where id = 2", "foreign key child_parent_fkey"),
-    ("insert into note values (6); insert into person values (1, 'x')", "person_mail_key"),
+    ("select pg_logical_emit_message(true, 'outbox', 'withdrawn'); insert into note values (6); insert into person values (1, 'x')", "person_mail_key"),
     ("truncate scratch; insert into scratch values (7)", "public.scratch is part of"),
     (
         "update log set what = 'edited' where what = 'old'; update note set id = 8 where id = 101; delete from note where id = 100",
@@ -50,7 +51,7 @@ const LATE: &[(&str, &str)] = &[
          delete from log where ctid = (select min(ctid) from log where what = 'twice'); insert into log values ('whole')",
         "",
     ),
-    ("truncate spare; insert into spare values (2); update note set words = 'again' where id = 11", ""),
+    ("select pg_logical_emit_message(true, 'outbox', 'whole'); truncate spare; insert into spare values (2); update note set words = 'again' where id = 11", ""),
 ];
 
 const NEWER: &[&str] = &[
@@ -175,8 +176,12 @@ fn reunite(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
 #[test]
 fn a_late_commit_arrives_whole_or_is_withdrawn() -> Result<()> {
     play_with(ONE_COPY, |cluster, members, _| {
-        let [old, _] = fail_over(cluster, members)?;
+        let [old, new] = fail_over(cluster, members)?;
+        new.sql("select pg_create_logical_replication_slot('consumer', 'test_decoding')")?;
         reunite(cluster, members)?;
+        let messages = new.sql(
+            "select split_part(data, 'content:', 2) from pg_logical_slot_get_changes('consumer', null, null) where data ~ '^message.*prefix: outbox'")?;
+        ensure!(messages == "whole", "{messages}");
         old.order(&["conflict", "accept", "--all"])?;
         cluster.eventually(RECOVERY_MAX, "the mesh is whole", |it| {
             it.assembled_among(members)

@@ -86,17 +86,6 @@ fn others<'a>(members: &[&'a Node], than: &Node) -> Vec<&'a Node> {
         .collect()
 }
 
-fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str) -> Result<()> {
-    let answers = |node: &&Node| {
-        let found = node.application_sql(query)?;
-        ensure!(found == expected, "{}: {found}", node.name());
-        Ok(())
-    };
-    cluster
-        .eventually(RECOVERY_MAX, query, |_| nodes.iter().try_for_each(answers))
-        .map(drop)
-}
-
 /// Moves a node's tables to a disk of 64 MB. Its processes see the mounts that there were at their start, so it restarts.
 fn shrink_disk(node: &Node) -> Result<SmallDisk> {
     let (tables, moved) = (node.data_directory().join("base"), node.file("base"));

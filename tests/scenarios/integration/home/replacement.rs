@@ -1,9 +1,9 @@
 //! `cluster.replace_after_s`
 
-use super::await_answer;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::state::NodeState;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::command::server_file;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;

@@ -1,9 +1,10 @@
 //! Commits that lack their copies, a full disk, and the way back to `mode = "any"`.
 
-use super::{HOME_MODE, await_answer, await_home, others, play_with, shrink_disk};
-use crate::judge::session::Session;
+use super::{HOME_MODE, await_home, others, play_with, shrink_disk};
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
+use pgaa_harness::session::Session;
 use std::{fs, thread};
 
 #[test]

@@ -1,9 +1,10 @@
 //! One server in each of two sites, and a witness in a third.
 
-use super::{HOME_MODE, await_answer, await_home, others};
+use super::{HOME_MODE, await_home, others};
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_core::state::NodeState;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::{Node, NodeConfig};
 use pgaa_harness::scenario::play_unstarted;

@@ -4,12 +4,12 @@
 //! Must not kill a server during a transaction of the workload: every outcome has to be known.
 
 use super::catalog::Step;
-use super::session::Session;
 use super::tables::Table;
 use super::trial::{Trial, poll};
 use super::{checks, reads};
 use crate::RECOVERY_MAX;
 use anyhow::Result;
+use pgaa_harness::session::Session;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use std::thread::sleep;

@@ -4,6 +4,7 @@
 
 mod catalog;
 mod checks;
+mod concurrent;
 mod faults;
 mod journal;
 mod merges;
@@ -11,7 +12,6 @@ mod model;
 mod one_writer;
 mod reads;
 mod records;
-pub mod session;
 mod tables;
 mod trial;
 mod workload;

@@ -1,15 +1,15 @@
 //! The judge of a mesh with one writer and two copies: all nodes end with exactly the commits that one server would have.
 
-use super::session::Session;
 use super::{is_wrapped, seeds, wrap_around};
 use crate::home::{HOME_MODE, await_home};
-use crate::writes::await_answer;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::administrator::{self, Task};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;
+use pgaa_harness::session::Session;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};

@@ -8,7 +8,6 @@ use super::merges::Merges;
 use super::model::History;
 use super::model::order::{Claim, Commit, Commits, Receipt};
 use super::reads::{self, Reads};
-use super::session::Session;
 use super::tables::Tables;
 use super::workload::{Transaction, Workload};
 use crate::RECOVERY_MAX;
@@ -16,7 +15,9 @@ use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
 use pgaa_harness::administrator::{self, Task};
 use pgaa_harness::cluster::Cluster;
+use pgaa_harness::deadline::scaled;
 use pgaa_harness::node::{DATABASE, Node};
+use pgaa_harness::session::Session;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
@@ -365,7 +366,7 @@ pub fn poll<T>(within: Duration, mut attempt: impl FnMut() -> Result<T>) -> Resu
     loop {
         let before = clocks.mono();
         let outcome = attempt();
-        if outcome.is_ok() || clocks.mono().since(start) > within {
+        if outcome.is_ok() || clocks.mono().since(start) > scaled(within) {
             return outcome;
         }
         pause = (pause * 3 / 2)

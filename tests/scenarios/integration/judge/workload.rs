@@ -4,9 +4,9 @@
 
 use super::model::order::{self, Claim, Commit};
 use super::model::{Key, Row, Version, Write};
-use super::session::Session;
 use super::tables::{ROW_JSON, Table, Tables, spellings};
 use anyhow::{Context, Result};
+use pgaa_harness::session::Session;
 use rand::RngExt;
 use rand::rngs::StdRng;
 

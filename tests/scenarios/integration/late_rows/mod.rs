@@ -2,13 +2,13 @@
 
 mod partition;
 
-use crate::judge::session::Session;
 use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
+use pgaa_harness::session::Session;
 use std::thread;
 
 /// A change of the schema with a transaction that is open on another node meanwhile.

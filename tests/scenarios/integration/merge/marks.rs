@@ -1,7 +1,8 @@
 //! What the comments say, refuse and are suggested for.
 
-use super::{await_answer, concurrently, play_with};
+use super::{concurrently, play_with};
 use anyhow::{Context, Result, ensure};
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::command::output;
 use pgaa_harness::node::Node;
 
@@ -48,7 +49,7 @@ fn marks_are_confirmed_refused_and_suggested() -> Result<()> {
         };
         concurrently(cluster, &[(a, &write("title", 1)), (b, &write("body", 2))])?;
         let rows = r#"select distinct views, title, body, n from "Page", later"#;
-        await_answer(cluster, rows, "2||2|3")?;
+        await_admin_answer(cluster, &cluster.all(), rows, "2||2|3")?;
         let report: serde_json::Value =
             serde_json::from_str(&a.order(&["conflict", "list", "-o", "json"])?)?;
         ensure!(a.order(&["conflict", "list"])?.contains("@merge(columns)"));
@@ -67,9 +68,10 @@ fn marks_are_confirmed_refused_and_suggested() -> Result<()> {
         );
         cluster.await_schema(a)?;
         concurrently(cluster, &[(a, &write("title", 4)), (b, &write("body", 8))])?;
-        await_answer(cluster, rows, "14|4|8|15")?;
-        await_answer(
+        await_admin_answer(cluster, &cluster.all(), rows, "14|4|8|15")?;
+        await_admin_answer(
             cluster,
+            &cluster.all(),
             r#"select col_description('"Page"'::regclass, 2)"#,
             "It's read often. @merge(add)",
         )?;

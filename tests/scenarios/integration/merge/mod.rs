@@ -6,8 +6,8 @@ mod rows;
 mod same_rows;
 mod seen;
 
-use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
-use anyhow::{Result, ensure};
+use crate::ASSEMBLY_MAX;
+use anyhow::Result;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
@@ -31,17 +31,4 @@ fn concurrently(cluster: &Cluster, writes: &[(&Node, &str)]) -> Result<()> {
         node.application_sql(statements)?;
     }
     cluster.net.heal()
-}
-
-fn await_answer(cluster: &Cluster, query: &str, expected: &str) -> Result<()> {
-    let answers = |node: &Node| {
-        let found = node.sql(query)?;
-        ensure!(found == expected, "{}: {found}", node.name());
-        Ok(())
-    };
-    cluster
-        .eventually(RECOVERY_MAX * 2, query, |it| {
-            it.nodes().iter().try_for_each(answers)
-        })
-        .map(drop)
 }

@@ -1,8 +1,8 @@
 //! pgbench's own script on all nodes.
 
-use super::await_answer;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::command::run;
 use pgaa_harness::node::Node;
 use pgaa_harness::process::Daemon;
@@ -75,8 +75,9 @@ fn the_books_balance_across_three_sites_through_a_partition_a_crash_and_a_join()
                     Ok(())
                 },
             )?;
-            await_answer(
+            await_admin_answer(
                 cluster,
+                &cluster.all(),
                 "select (select count(*) from pgaa.conflict_history), (select count(*) from pgaa.repairs)",
                 "0|0",
             )
@@ -116,15 +117,16 @@ fn a_mark_that_is_set_under_load_loses_and_doubles_no_increment() -> Result<()> 
                 "select count(*) from (select from ledger group by tally having count(*) > {rows}) as t"
             )
         };
-        await_answer(cluster, &all_have("100"), "3")?;
+        await_admin_answer(cluster, &cluster.all(), &all_have("100"), "3")?;
         a.application_sql("comment on column tally.amount is '@merge(add)'")?;
-        await_answer(cluster, &all_have("300"), "4")?;
+        await_admin_answer(cluster, &cluster.all(), &all_have("300"), "4")?;
         runs.into_iter().try_for_each(Daemon::kill9)?;
         a.order(&["wait", "--for=converged"])?;
         let wrong = "select count(*) from tally as t where amount <> (select count(*) from ledger where tally = t.id)";
-        await_answer(cluster, wrong, "0")?;
-        await_answer(
+        await_admin_answer(cluster, &cluster.all(), wrong, "0")?;
+        await_admin_answer(
             cluster,
+            &cluster.all(),
             "select (select count(*) from pgaa.conflict_history), (select count(*) from pgaa.repairs)",
             "0|0",
         )

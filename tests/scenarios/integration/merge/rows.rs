@@ -1,8 +1,9 @@
 //! What concurrent changes make of a row.
 
-use super::{await_answer, concurrently, play_with};
+use super::{concurrently, play_with};
 use crate::RECOVERY_MAX;
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_admin_answer;
 
 const ACCOUNT: &str =
     "create table account (id int primary key, balance int not null, name text, mail text unique);
@@ -73,22 +74,34 @@ fn the_streams_alone_give_all_nodes_the_right_rows() -> Result<()> {
                 (c, "update customer set body = null where id = 1"),
             ],
         )?;
-        await_answer(
+        await_admin_answer(
             cluster,
+            &cluster.all(),
             &accounts("1, 2, 3, 4, 5, 15, 20"),
             "1:81:b 2:5:a 4:7:new 15:1:old 20:15:c",
         )?;
         let customers = "select string_agg(concat_ws(':', id, phone, city, length(body)), ' ' order by id) from customer";
-        await_answer(cluster, customers, "1:a:b 2:p:b:50000")?;
+        await_admin_answer(cluster, &cluster.all(), customers, "1:a:b 2:p:b:50000")?;
         let conflicts = "select string_agg(distinct object_name || ' ' || object_key, ', ') from pgaa.conflict_history where conflict_type = 'update_update'
                           and object_key <> 'id=5'";
-        await_answer(cluster, conflicts, "account id=1, customer_1 id=2")?;
-        await_answer(
+        await_admin_answer(
             cluster,
+            &cluster.all(),
+            conflicts,
+            "account id=1, customer_1 id=2",
+        )?;
+        await_admin_answer(
+            cluster,
+            &cluster.all(),
             "select (select count(*) from pgaa.suspects), (select count(*) from pgaa.repairs)",
             "0|0",
         )?;
-        await_answer(cluster, "select count(*) from pgaa.merge_state", "0")
+        await_admin_answer(
+            cluster,
+            &cluster.all(),
+            "select count(*) from pgaa.merge_state",
+            "0",
+        )
     })
 }
 
@@ -106,8 +119,9 @@ fn increments_survive_a_skipped_transaction_a_broken_constraint_and_a_migration(
                  insert into account values (20, 2)"),
             (c, "update account set balance = balance + 4 where id in (2, 3)"),
         ])?;
-        await_answer(
+        await_admin_answer(
             cluster,
+            &cluster.all(),
             &accounts("1, 2, 3, 4, 20"),
             "1:-50:old 2:107:old 3:107:old 4:100:old:same 20:3",
         )?;
@@ -127,14 +141,19 @@ fn increments_survive_a_skipped_transaction_a_broken_constraint_and_a_migration(
         })?;
 
         c.application_sql("update account set balance = 0 where id = 1")?;
-        await_answer(cluster, &accounts("1"), "1:0:old")?;
+        await_admin_answer(cluster, &cluster.all(), &accounts("1"), "1:0:old")?;
         cluster.net.isolate("b")?;
         b.application_sql("update account set balance = balance + 1 where id = 6")?;
         a.application_sql("update account set balance = balance + 2 where id = 6")?;
         a.application_sql("alter table account rename balance to cents; alter table account alter cents type bigint using cents * 100;
                            alter table account rename to wallet; update wallet set cents = cents + 4 where id = 6")?;
         cluster.net.heal()?;
-        await_answer(cluster, "select cents from wallet where id = 6", "10304")
+        await_admin_answer(
+            cluster,
+            &cluster.all(),
+            "select cents from wallet where id = 6",
+            "10304",
+        )
     })
 }
 
@@ -150,8 +169,13 @@ fn increments_count_on_top_of_updates_that_were_made_without_the_comment() -> Re
         c.application_sql("update account set balance = balance + 4")?;
         b.application_sql("update account set balance = balance + 8 where id = 2")?;
         cluster.net.heal()?;
-        await_answer(cluster, &accounts("1, 2"), "1:107 2:114")?;
-        await_answer(cluster, "select count(*) from pgaa.repairs", "0")?;
+        await_admin_answer(cluster, &cluster.all(), &accounts("1, 2"), "1:107 2:114")?;
+        await_admin_answer(
+            cluster,
+            &cluster.all(),
+            "select count(*) from pgaa.repairs",
+            "0",
+        )?;
 
         cluster.change_schema("comment on column account.balance is null")?;
         concurrently(
@@ -161,6 +185,6 @@ fn increments_count_on_top_of_updates_that_were_made_without_the_comment() -> Re
                 (b, "update account set balance = balance + 2"),
             ],
         )?;
-        await_answer(cluster, &accounts("1, 2"), "1:109 2:116")
+        await_admin_answer(cluster, &cluster.all(), &accounts("1, 2"), "1:109 2:116")
     })
 }

@@ -1,8 +1,9 @@
 //! `@merge(rows)`: rows with one unique value become one row, and leave nothing to decide.
 
-use super::{await_answer, concurrently, play_with};
+use super::{concurrently, play_with};
 use crate::writes::await_checked;
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate};
 use pgaa_harness::node::Node;
@@ -25,7 +26,12 @@ fn post(name: &str) -> String {
 
 fn leaves_nothing_to_decide(cluster: &Cluster, all: [&Node; 3]) -> Result<()> {
     await_checked(cluster, &all)?;
-    await_answer(cluster, "select count(*) from pgaa.open_incidents()", "0")?;
+    await_admin_answer(
+        cluster,
+        &cluster.all(),
+        "select count(*) from pgaa.open_incidents()",
+        "0",
+    )?;
     all[0].order(&["verify"]).map(drop)
 }
 
@@ -56,9 +62,10 @@ fn references_and_counters_follow_the_lower_key_also_through_a_relay_and_without
                 (c, "update tag set colour = 'red'"),
             ],
         )?;
-        await_answer(cluster, tags, "rust|4|red|4")?;
-        await_answer(
+        await_admin_answer(cluster, &cluster.all(), tags, "rust|4|red|4")?;
+        await_admin_answer(
             cluster,
+            &cluster.all(),
             "select count(*) from review join label using (tag, language) join tag on id = tag",
             "2",
         )?;
@@ -71,7 +78,7 @@ fn references_and_counters_follow_the_lower_key_also_through_a_relay_and_without
         }
         cluster.net.heal()?;
         cluster.net.cut("a", "c")?;
-        await_answer(cluster, tags, "go|3||3\nrust|4|red|4")?;
+        await_admin_answer(cluster, &cluster.all(), tags, "go|3||3\nrust|4|red|4")?;
         cluster.net.heal()?;
 
         concurrently(
@@ -82,7 +89,7 @@ fn references_and_counters_follow_the_lower_key_also_through_a_relay_and_without
                 (c, &post("'go'")),
             ],
         )?;
-        await_answer(cluster, tags, "golang|5||5\nrust|4|red|4")?;
+        await_admin_answer(cluster, &cluster.all(), tags, "golang|5||5\nrust|4|red|4")?;
         leaves_nothing_to_decide(cluster, all)
     })
 }
@@ -111,7 +118,7 @@ fn get_or_create_on_all_nodes_loses_no_reference_and_no_increment() -> Result<()
         all[0].order(&["wait", "--for=converged"])?;
         let wrong = "select count(*), (select count(*) > 10 from pgaa.merged_key)
                        from tag full join (select tag, count(*) from post group by 1) as p on p.tag = id where uses is distinct from count";
-        await_answer(cluster, wrong, "0|t")?;
+        await_admin_answer(cluster, &cluster.all(), wrong, "0|t")?;
         leaves_nothing_to_decide(cluster, all)
     })
 }
@@ -146,7 +153,7 @@ fn an_index_takes_the_mark_too_but_only_a_unique_one() -> Result<()> {
             &[(a, &hire("boss", "earlier")), (b, &hire("BOSS", "later"))],
         )?;
         let staff = "select b.name, count(*), (select count(*) from person) from person as p join person as b on b.id = p.boss group by 1";
-        await_answer(cluster, staff, "later|2|3")?;
+        await_admin_answer(cluster, &cluster.all(), staff, "later|2|3")?;
         leaves_nothing_to_decide(cluster, all)?;
 
         cluster.change_schema("comment on index mail is null")?;
@@ -157,7 +164,12 @@ fn an_index_takes_the_mark_too_but_only_a_unique_one() -> Result<()> {
                 (b, "insert into person (mail) values ('X')"),
             ],
         )?;
-        await_answer(cluster, "select kind from pgaa.open_incidents()", "removed")?;
+        await_admin_answer(
+            cluster,
+            &cluster.all(),
+            "select kind from pgaa.open_incidents()",
+            "removed",
+        )?;
         ensure!(a.sql("select mail from person where lower(mail) = 'x'")? == "X");
         Ok(())
     })

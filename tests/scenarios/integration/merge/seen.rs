@@ -1,8 +1,8 @@
 //! What an author had seen depends on positions in the WAL, also where commit times have another order.
 
-use super::await_answer;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::Result;
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::scenario::play_unstarted;
 use std::thread::sleep;
 
@@ -28,8 +28,9 @@ fn a_commit_after_the_clock_was_set_back_is_concurrent_like_any_other() -> Resul
         }
         b.application_sql(&upsert(10))?;
         cluster.net.heal()?;
-        await_answer(
+        await_admin_answer(
             cluster,
+            &cluster.all(),
             "select n, (select count(*) from pgaa.repairs) from hits",
             "11|0",
         )

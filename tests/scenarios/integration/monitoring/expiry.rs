@@ -3,6 +3,7 @@
 use super::stage::{Stage, play_watched};
 use crate::RECOVERY_MAX;
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::command::{server_directory, server_file};
 
 const COUNTS: &str = "select (select count(*) > 0 from pgaa.conflict_history), (select count(*) from pgaa.repairs where rule !~ 'excludes') > 0,
@@ -22,8 +23,9 @@ fn collide(stage: &Stage<'_>, id: u32, incidents: &str) -> Result<()> {
         )
     };
     stage.concurrently(&insert(id), &insert(id + 1))?;
-    stage.await_answer(
-        stage.members[0],
+    await_admin_answer(
+        stage.cluster,
+        &[stage.members[0]],
         "select count(*) from pgaa.incident",
         incidents,
     )
@@ -40,7 +42,7 @@ fn copies_of_rows_expire_and_what_waits_for_a_decision_stays() -> Result<()> {
             a.order(&["conflict", "accept", "--all"])?;
             collide(stage, 20, "2")?;
             a.sql("insert into pgaa.repairs (relation, key, rule) values ('public.person', '{9}', 'a schema change of another node excludes it')")?;
-            stage.await_answer(a, COUNTS, "t|t|1|2")?;
+            await_admin_answer(stage.cluster, &[a], COUNTS, "t|t|1|2")?;
             stage
                 .members
                 .iter()
@@ -49,13 +51,13 @@ fn copies_of_rows_expire_and_what_waits_for_a_decision_stays() -> Result<()> {
             // An agent that has just begun to expire repairs leaves those of an earlier release.
             a.stop_agent()?;
             a.start_agent()?;
-            stage.await_answer(a, COUNTS, "f|t|1|2")?;
+            await_admin_answer(stage.cluster, &[a], COUNTS, "f|t|1|2")?;
             for node in stage.members {
                 node.stop_agent()?;
                 server_file(&node.file("state/expiry.json"), "0", 0o600)?;
                 node.start_agent()?;
             }
-            stage.await_answer(a, COUNTS, "f|f|1|1")?;
+            await_admin_answer(stage.cluster, &[a], COUNTS, "f|f|1|1")?;
             stage
                 .cluster
                 .eventually(RECOVERY_MAX, "the undecided incident shows", |_| {
@@ -63,7 +65,7 @@ fn copies_of_rows_expire_and_what_waits_for_a_decision_stays() -> Result<()> {
                 })?;
 
             collide(stage, 30, "2")?;
-            stage.await_answer(a, COUNTS, "t|t|1|2")?;
+            await_admin_answer(stage.cluster, &[a], COUNTS, "t|t|1|2")?;
             let files = ["skipped/1.sql", "exports/1.dump", "exports/2.unsent"]
                 .map(|name| a.file("state").join(name));
             for file in &files {
@@ -83,7 +85,12 @@ fn copies_of_rows_expire_and_what_waits_for_a_decision_stays() -> Result<()> {
             a.order(&["conflict", "accept", "--all"])?;
             purge(&["0"])?;
             ensure!(exist() == [false; 3]);
-            stage.await_answer(b, "select count(*) from pgaa.incident", "0")
+            await_admin_answer(
+                stage.cluster,
+                &[b],
+                "select count(*) from pgaa.incident",
+                "0",
+            )
         },
     )
 }

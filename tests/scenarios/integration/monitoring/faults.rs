@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use pgaa_core::status::Finding;
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::command::server_file;
 use pgaa_harness::node::Node;
 use std::cell::RefCell;
@@ -418,7 +419,7 @@ fn each_fault_is_named_everywhere_and_its_remedy_works() -> Result<()> {
         if chosen.is_empty() {
             let rows = "select (select n from note), (select count(*) from fresh), (select count(*) from slow),
                 (select n from keyless), (select count(*) from person)";
-            stage.await_answer(stage.members[0], rows, "9|1|100|1|0")?;
+            await_admin_answer(stage.cluster, &[stage.members[0]], rows, "9|1|100|1|0")?;
         }
         stage.members[0]
             .order(&["verify", "note", "fresh", "slow", "keyless", "person"])

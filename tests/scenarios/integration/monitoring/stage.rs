@@ -4,6 +4,7 @@ use super::prometheus::Prometheus;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Result, ensure};
 use pgaa_core::status::{Finding, Health};
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{as_server_in, run};
 use pgaa_harness::node::Node;
@@ -94,18 +95,12 @@ impl Stage<'_> {
     /// An application runs these statements, and then keeps its transaction open.
     pub fn hold(&self, node: &Node, statements: &str) -> Result<()> {
         self.spawn(node, &format!("{statements}; select pg_sleep(600)"))?;
-        self.await_answer(node, "select count(*) from pg_stat_activity where wait_event = 'PgSleep' and usename = 'app'", "1")
-    }
-
-    pub fn await_answer(&self, node: &Node, query: &str, expected: &str) -> Result<()> {
-        let answers = |_: &Cluster| {
-            let found = node.sql(query)?;
-            ensure!(found == expected, "{}: {found}", node.name());
-            Ok(())
-        };
-        self.cluster
-            .eventually(RECOVERY_MAX, query, answers)
-            .map(drop)
+        await_admin_answer(
+            self.cluster,
+            &[node],
+            "select count(*) from pg_stat_activity where wait_event = 'PgSleep' and usename = 'app'",
+            "1",
+        )
     }
 
     pub fn await_health(&self) -> Result<()> {

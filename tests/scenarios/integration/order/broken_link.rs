@@ -1,12 +1,13 @@
 //! Two living nodes can't reach each other, and both reach a third.
 
 use super::{
-    BALANCED, BANK, TRANSFERS, all_transfer, await_answer, await_direct, await_relay,
-    ensure_nothing_recorded, play_with, transfer, watch,
+    BALANCED, BANK, TRANSFERS, all_transfer, await_direct, await_relay, ensure_nothing_recorded,
+    play_with, transfer, watch,
 };
 use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::scenario::{play, play_unstarted};
 use std::thread;
 

@@ -1,7 +1,8 @@
 //! A node that was down has two backlogs, and the shorter one depends on the longer one.
 
-use super::{await_answer, await_direct, ensure_nothing_recorded, play_with, watch};
+use super::{await_direct, ensure_nothing_recorded, play_with, watch};
 use anyhow::Result;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::node::Node;
 
 /// Makes this node's backlog the longer one.

@@ -1,11 +1,12 @@
 //! A node dies after its transfers have reached only one of its two peers.
 
 use super::{
-    BALANCED, BANK, TRANSFERS, all_transfer, await_answer, await_direct, ensure_nothing_recorded,
-    play_with, transfer, watch,
+    BALANCED, BANK, TRANSFERS, all_transfer, await_direct, ensure_nothing_recorded, play_with,
+    transfer, watch,
 };
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 

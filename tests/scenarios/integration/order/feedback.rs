@@ -1,7 +1,8 @@
 //! A subscriber confirms a transaction only after it has committed it.
 
-use super::{await_answer, play_with};
+use super::play_with;
 use anyhow::{Result, anyhow};
+use pgaa_harness::answers::await_answer;
 use std::thread;
 
 const SCHEMA: &str =

@@ -8,13 +8,14 @@ mod feedback;
 mod positions;
 mod waiting;
 
-use crate::judge::session::Session;
-use crate::writes::{await_answer, await_checked, play_with};
+use crate::writes::{await_checked, play_with};
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_agent::clock::Clocks;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
+use pgaa_harness::session::Session;
 use serde_json::Value;
 use std::thread::sleep;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! An application reads its own writes on another node.
 
-use super::{Session, await_answer, play_with};
+use super::{Session, play_with};
 use anyhow::{Context, Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use std::thread;

@@ -1,8 +1,9 @@
 //! A blocked stream holds up the streams that depend on it. Status names the first cause.
 
-use super::{Session, await_answer, edge, ensure_nothing_recorded, play_with};
+use super::{Session, edge, ensure_nothing_recorded, play_with};
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::node::Node;
 use std::thread::sleep;
 

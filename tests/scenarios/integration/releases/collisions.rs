@@ -1,9 +1,10 @@
 //! An upgrade while all nodes write rows that collide.
 
 use super::{set_up, upgrade};
-use crate::writes::{await_answer, await_checked};
+use crate::writes::await_checked;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::load::{Load, Rate};
 use pgaa_harness::release;
 use pgaa_harness::scenario::play_unstarted;

@@ -2,6 +2,7 @@
 
 mod collisions;
 mod formats;
+mod neglected;
 mod reindexed;
 mod shop;
 

@@ -1,11 +1,11 @@
 //! The upgrade heals what `REINDEX` has done to a mesh of 0.2.0.
 
 use super::{await_health, load_module, set_up, upgrade};
-use crate::judge::session::Session;
-use crate::writes::await_answer;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::scenario::play_unstarted;
+use pgaa_harness::session::Session;
 
 #[test]
 fn a_node_that_reindex_has_stopped_sends_everything_after_the_upgrade() -> Result<()> {

@@ -5,6 +5,7 @@ use crate::restore::backup;
 use crate::restore::backups::sql_at;
 use crate::seconds;
 use anyhow::{Context, Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use std::collections::BTreeSet;
@@ -34,18 +35,6 @@ pub const SALE: (&str, &str) = (
 
 const CONFLICTS: &str = "select conflict_id, conflict_type, local_tuple, remote_tuple
     from pgaa.conflict_history where object_name = 'prices' order by 1 limit 1";
-
-/// Waits until a query has this answer on all of these nodes.
-pub fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str) -> Result<()> {
-    let answers = |node: &&Node| {
-        let found = node.application_sql(query)?;
-        ensure!(found == expected, "{} has {found:.200}", node.name());
-        Ok(())
-    };
-    cluster
-        .eventually(seconds(60), query, |_| nodes.iter().try_for_each(answers))
-        .map(drop)
-}
 
 /// Creates the tables as the manual of that release says.
 pub fn create(cluster: &Cluster, nodes: &[&Node], release: &str) -> Result<()> {

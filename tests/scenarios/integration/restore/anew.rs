@@ -2,7 +2,6 @@
 
 use super::backups::repository_for;
 use super::{SUM, equal, now, open_shop, succeed, succeeded};
-use crate::judge::session::Session;
 use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
@@ -11,6 +10,7 @@ use pgaa_harness::cluster::{Cluster, waiting};
 use pgaa_harness::command::output;
 use pgaa_harness::node::{Node, NodeConfig};
 use pgaa_harness::scenario::play_unstarted;
+use pgaa_harness::session::Session;
 use pgaa_harness::workload::token;
 use std::process::Output;
 

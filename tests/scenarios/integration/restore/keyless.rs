@@ -3,9 +3,9 @@
 use super::backups::{Backups, repository_for};
 use super::{backup, now, report, succeed, table};
 use crate::ASSEMBLY_MAX;
-use crate::whole::await_answer;
 use anyhow::{Result, ensure};
 use pgaa_core::restore::proof::Proof;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::scenario::play_unstarted;
 
 const ROWS: &str =

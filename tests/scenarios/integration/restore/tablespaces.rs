@@ -1,8 +1,8 @@
 //! A restored copy stays out of the live server's tablespaces.
 
 use super::{backup, now, open_shop, report, succeed, table};
-use crate::writes::await_answer;
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::command::server_directory;
 use pgaa_harness::scenario::play_unstarted;
 

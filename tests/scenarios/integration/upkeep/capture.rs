@@ -2,8 +2,8 @@
 
 use super::{NOTE, NOTES, await_row, play_on};
 use crate::seconds;
-use crate::writes::await_answer;
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 
 #[test]
 fn a_plain_subscriber_gets_the_rows_of_all_nodes_and_none_of_ours() -> Result<()> {

@@ -1,9 +1,9 @@
 //! Databases that are dumped, restored or copied.
 
 use super::{NOTE, NOTES, await_event, play_on};
-use crate::writes::await_answer;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::run;
 use pgaa_harness::node::Node;

@@ -1,9 +1,9 @@
 //! Slots and origins that somebody else uses.
 
 use super::{NOTE, NOTES, await_row, has_event, play_on};
-use crate::writes::await_answer;
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 

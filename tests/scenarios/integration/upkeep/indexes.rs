@@ -1,9 +1,9 @@
 //! Indexes that are built concurrently.
 
 use super::{NOTES, await_event, await_row, has_event, play_on};
-use crate::judge::session::Session;
-use crate::writes::await_answer;
 use anyhow::{Context, Result, ensure};
+use pgaa_harness::answers::await_answer;
+use pgaa_harness::session::Session;
 use std::thread;
 
 const SCHEMA: &str = "create table note (id int primary key, mail text)";

@@ -1,13 +1,13 @@
 //! Maintenance that rewrites files or takes strong locks.
 
 use super::{NOTE, NOTES, await_event, await_row, has_event, play_on};
-use crate::judge::session::Session;
-use crate::writes::await_answer;
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_core::state::NodeState;
 use pgaa_harness::administrator::{self, LOCAL, REPLICATED, tool};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::command::run;
+use pgaa_harness::session::Session;
 
 #[test]
 fn a_lagging_node_gets_what_was_written_before_each_kind_of_maintenance() -> Result<()> {

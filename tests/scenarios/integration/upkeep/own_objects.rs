@@ -1,8 +1,8 @@
 //! Statements that would damage pgaa's own objects, or leave an object on one node.
 
 use super::{NOTE, NOTES, await_event, await_row, has_event, play_on};
-use crate::writes::await_answer;
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::node::Node;
 
 fn has_expected_objects(node: &Node) -> Result<()> {

@@ -1,10 +1,10 @@
 //! Physical copies of a node.
 
 use super::{NOTE, NOTES, await_row, has_event, play_on};
-use crate::writes::await_answer;
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_harness::administrator::tool;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::command::run;
 use std::fs;
 

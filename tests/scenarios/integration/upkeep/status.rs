@@ -3,10 +3,10 @@
 use super::{NOTE, NOTES, play_on};
 use crate::home::{HOME_MODE, await_home};
 use crate::keyless::await_ok;
-use crate::writes::await_answer;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::status::Health;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::call;
 use pgaa_harness::node::Node;

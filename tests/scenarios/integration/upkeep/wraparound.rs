@@ -2,8 +2,8 @@
 
 use crate::ASSEMBLY_MAX;
 use crate::judge::wrap_around;
-use crate::writes::await_answer;
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::scenario::play_unstarted;
 
 const SCHEMA: &str = "create table profile (id int primary key, town text, mood text);

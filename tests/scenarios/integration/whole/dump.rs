@@ -1,8 +1,9 @@
 //! `pgaa-agent dump` gives a plain server the database.
 
-use super::{await_answer, grow};
+use super::grow;
 use crate::RECOVERY_MAX;
 use anyhow::{Context, Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::command::{as_server, output, run, server_file};
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;

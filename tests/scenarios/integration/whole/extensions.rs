@@ -1,12 +1,12 @@
 //! Debian's PostGIS, pg_partman and pg_cron work as on one server.
 
-use super::await_answer;
 use crate::home::{HOME_MODE, await_home};
 use crate::keyless::await_ok;
 use crate::verify::verify;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Result, ensure};
 use pgaa_core::verify::ComparisonResult;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;

@@ -1,11 +1,12 @@
 //! Large objects replicate, through SQL and through libpq's functions.
 
-use super::{await_answer, grow, psql};
+use super::{grow, psql};
 use crate::RECOVERY_MAX;
 use crate::keyless::await_ok;
 use crate::verify::verify;
 use anyhow::{Result, ensure};
 use pgaa_core::verify::ComparisonResult;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::command::server_file;
 use pgaa_harness::scenario::play_unstarted;
 

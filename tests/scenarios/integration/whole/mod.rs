@@ -6,26 +6,11 @@ mod large_objects;
 mod move_in;
 mod notify;
 
-use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
+use crate::ASSEMBLY_MAX;
 use anyhow::{Result, ensure};
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::{output, server_file};
 use pgaa_harness::node::Node;
-
-pub fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str) -> Result<()> {
-    let answers = |node: &&Node| {
-        let found = node.application_sql(query)?;
-        ensure!(
-            found == expected,
-            "{}: {found}, not {expected}",
-            node.name()
-        );
-        Ok(())
-    };
-    cluster
-        .eventually(RECOVERY_MAX, query, |_| nodes.iter().try_for_each(answers))
-        .map(drop)
-}
 
 /// Boots these nodes, and waits until they are one mesh with those that run.
 fn grow(cluster: &Cluster, founders: usize, new: &[&Node], all: &[&Node]) -> Result<()> {

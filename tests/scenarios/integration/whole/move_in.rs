@@ -1,9 +1,9 @@
 //! Rows under a foreign replication origin reach all nodes, so `docs/move-in.md` works as written.
 
-use super::await_answer;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::command::{as_server_in, run, server_file};
 use pgaa_harness::node::{APPLICATION, DATABASE, Node};
 use pgaa_harness::process::Daemon;

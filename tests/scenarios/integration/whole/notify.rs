@@ -1,8 +1,9 @@
 //! `NOTIFY` reaches the listeners on all nodes.
 
-use super::{await_answer, psql};
+use super::psql;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::command::server_file;
 use pgaa_harness::node::Node;

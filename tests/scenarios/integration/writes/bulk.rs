@@ -1,7 +1,8 @@
 //! A repair has no limit that data reaches.
 
-use super::{await_answer, play_with};
+use super::play_with;
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 
 #[test]
 fn many_rows_and_many_large_ones_are_all_repaired() -> Result<()> {

@@ -1,8 +1,9 @@
 //! A row that can't be written stops nothing, and collisions are settled while applications write.
 
-use super::{await_answer, await_checked, play_with};
+use super::{await_checked, play_with};
 use crate::seconds;
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::load::{Load, Rate};
 use pgaa_harness::node::Node;
 

@@ -1,8 +1,9 @@
 //! The nodes that answer agree without the one that doesn't.
 
-use super::{await_answer, await_checked, play_with};
+use super::{await_checked, play_with};
 use crate::RECOVERY_MAX;
 use anyhow::Result;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 

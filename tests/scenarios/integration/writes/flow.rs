@@ -1,9 +1,10 @@
 //! Commits are delayed while a member that applies them falls behind, and only then.
 
-use super::{await_answer, play_with};
+use super::play_with;
 use crate::seconds;
 use anyhow::{Result, ensure};
 use pgaa_core::flow::FlowReport;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate};
 use pgaa_harness::node::Node;

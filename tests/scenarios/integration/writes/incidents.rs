@@ -1,10 +1,11 @@
 //! Conflicts whose outcome a person has to judge are recorded in full, and shown on every node.
 
-use super::{await_answer, await_checked, play_with};
+use super::{await_checked, play_with};
 use crate::seconds;
 use anyhow::{Context, Result, ensure};
 use pgaa_core::rows::incident::IncidentCounts;
 use pgaa_core::status::Health;
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use serde_json::Value;
@@ -21,6 +22,7 @@ fn concurrently(cluster: &Cluster, on_a: &str, on_b: &str) -> Result<()> {
 /// Waits until every node reports so many removed, undone, orphaned and split rows.
 fn await_incidents(cluster: &Cluster, [removed, undone, orphan, split]: [u64; 4]) -> Result<()> {
     let expected = IncidentCounts {
+        counter: 0,
         removed,
         undone,
         orphan,

@@ -9,6 +9,7 @@ mod ranges;
 
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
+use pgaa_harness::answers::await_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
@@ -25,18 +26,6 @@ pub fn play_with(
         nodes[0].order(&["wait", "--for=converged"])?;
         scenario(cluster, nodes)
     })
-}
-
-/// Waits until an application gets this answer on all of these nodes.
-pub fn await_answer(cluster: &Cluster, nodes: &[&Node], query: &str, expected: &str) -> Result<()> {
-    let answers = |node: &&Node| {
-        let found = node.application_sql(query)?.replace('\n', " ");
-        ensure!(found == expected, "{} has {found}", node.name());
-        Ok(())
-    };
-    cluster
-        .eventually(seconds(90), query, |_| nodes.iter().try_for_each(answers))
-        .map(drop)
 }
 
 /// Waits until these nodes have compared all queued rows.

@@ -3,7 +3,7 @@
 use crate::apply::order;
 use crate::apply::transaction::{self, Change, LateCommit, Lateness};
 use crate::mesh::own_function::{call_with, find_own_function, own_function};
-use crate::mesh::{origins, schema_version, worker};
+use crate::mesh::{origins, schema_version, wal_message, worker};
 use crate::pg::scratch::Scratch;
 use crate::pg::text;
 use crate::rows::encode;
@@ -104,7 +104,7 @@ pub fn release() {
 pub fn finish() {
     if let Lateness::Late(commit) = lateness() {
         // With the same rows as the home had, this node comes to the same result.
-        if commit.home != 0 && !IS_HOME_SILENT.get() {
+        if commit.held > 0 && commit.home != 0 && !IS_HOME_SILENT.get() {
             IS_HOME_SILENT.set(!order::await_dependant(HOME_FIRST_MS));
         }
         judge(commit, false);
@@ -117,11 +117,24 @@ fn judge(commit: LateCommit, must_apply: bool) {
         commit.commit_lsn.into(),
         must_apply.into(),
     ];
-    // SAFETY: the arguments have these types, and the function returns nothing.
+    // SAFETY: the arguments have these types, and the second function returns a boolean.
     unsafe {
         Scratch::new(c"pgaa late commit").run(|| {
             let function = own_function(c"judge_late_commit", &[INT8OID, INT8OID, BOOLOID]);
             call_with(function, &arguments);
+            let messages = transaction::with(|current| std::mem::take(&mut current.held_messages));
+            let is_withdrawn = || {
+                let answer = call_with(
+                    own_function(c"is_withdrawn", &[INT8OID, INT8OID]),
+                    &arguments[..2],
+                );
+                answer.is_some_and(|answer| answer.value() != 0)
+            };
+            if !messages.is_empty() && !is_withdrawn() {
+                messages
+                    .iter()
+                    .for_each(|(prefix, content)| wal_message::log(prefix, content));
+            }
         });
     }
 }

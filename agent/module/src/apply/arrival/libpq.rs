@@ -1,7 +1,7 @@
 //! Stands between pglogical and its connection to the provider.
 
 use crate::apply::continuity::{self, Feedback};
-use crate::apply::transaction;
+use crate::apply::{deadlock, housekeeping, transaction};
 use crate::mesh::wire::PAYLOAD;
 use pgrx::pg_guard;
 use std::ffi::{CStr, c_int, c_void};
@@ -41,6 +41,7 @@ unsafe extern "C-unwind" fn next_message(
     // SAFETY: passes the call on.
     let length = unsafe { GET_COPY_DATA.map_or(-2, |next| next(connection, buffer, is_async)) };
     if length > 0 {
+        deadlock::watch();
         // SAFETY: libpq has returned so many bytes.
         let message = unsafe { std::slice::from_raw_parts_mut(*buffer, length as usize) };
         if message[0] != b'w' {
@@ -49,7 +50,11 @@ unsafe extern "C-unwind" fn next_message(
             // pglogical ignores messages of unknown kinds.
             message[0] = 0;
         }
-    } else if let Some(feedback) = continuity::overdue() {
+        return length;
+    }
+    deadlock::pause();
+    housekeeping::between_transactions();
+    if let Some(feedback) = continuity::overdue() {
         // SAFETY: the connection is pglogical's, which notices a failure at its next read.
         unsafe {
             put(connection, &feedback);

@@ -5,12 +5,13 @@
 pub mod domains;
 mod late_commit;
 mod libpq;
+mod messages;
 mod protocol;
 pub mod route;
 mod unreadable;
 
 use super::transaction::{self, ApplyTransaction, Change, Step, TableName};
-use super::{continuity, failure, guard, order};
+use super::{continuity, failure, guard, housekeeping, order};
 use crate::mesh::json;
 use crate::mesh::mark::Mark;
 use crate::mesh::own_function::{call_with, find_own_function};
@@ -19,7 +20,6 @@ use crate::pg::patch;
 use crate::pg::scratch::Scratch;
 use crate::rows::cache::{CHECKED, cached};
 use crate::rows::{RowText, decode};
-use crate::session::mesh_settings;
 use pgrx::pg_sys;
 use protocol::{Reader, RemoteTable, RowChange};
 use std::cell::RefCell;
@@ -76,7 +76,7 @@ extern "C-unwind" fn skip_apply_delay(_microseconds: c_long) {}
 
 /// Returns whether the module has applied one of pglogical's messages itself.
 fn take(message: &[u8]) -> bool {
-    if take_mark(message) || unreadable::take(message) {
+    if take_mark(message) || unreadable::take(message) || messages::take(message) {
         return true;
     }
     let mut reader = Reader(message);
@@ -95,7 +95,7 @@ fn take(message: &[u8]) -> bool {
 }
 
 fn begin((commit_lsn, xid): (u64, u32)) {
-    mesh_settings::reload_if_asked();
+    housekeeping::between_transactions();
     let failures = failure::count(commit_lsn);
     transaction::with(|current| {
         *current = ApplyTransaction {

@@ -76,7 +76,7 @@ impl<'a> Merger<'a> {
         let check = |row: Row<'a>| find_rival(row).map_or(Ok(()), |rival| Err((row, rival)));
         let is_known = |insert: &Version| knowledge(*insert) != Knowledge::Unseen;
         let knows_row = self.state.inserts.iter().any(is_known);
-        let (action, sent, (relayed_old, relayed_new)) = match change {
+        let (action, sent, (relayed_old, mut relayed_new)) = match change {
             Change::Insert(new) => {
                 let is_concurrent = self
                     .state
@@ -96,7 +96,8 @@ impl<'a> Merger<'a> {
                 return Ok(());
             }
             Change::Update { old, new } if local.differs_in_key(table.form(new, Some(local))) => {
-                return check(table.form(new, Some(local))).map(|()| self.replace(old, Some(new)));
+                return check(table.complete(new, Some(local)))
+                    .map(|()| self.replace(old, Some(new)));
             }
             Change::Update { old, new } => (Action::Update, new, self.update(old, new)),
             Change::Delete(old) => {
@@ -104,9 +105,13 @@ impl<'a> Merger<'a> {
                 return Ok(());
             }
         };
-        check(table.form(&self.merged, Some(local)))?;
+        let accepted = self.accepted_generated(sent);
+        relayed_new.extend(accepted.iter().filter(|_| action == Action::Update));
+        self.merged.extend(accepted);
+        let result = table.complete(&self.merged, Some(local));
+        check(result)?;
         emit_change(table, false, &relayed_old, Some(&relayed_new));
-        self.finish(action, sent);
+        self.finish(action, sent, result);
         Ok(())
     }
 
@@ -122,11 +127,37 @@ impl<'a> Merger<'a> {
         let values = table.values(row);
         self.insert(&values, true);
         self.merged.extend(key);
-        let result = table.form(&self.merged, Some(self.local));
+        let result = table.complete(&self.merged, Some(self.local));
         if result.differs_in_key(self.local) {
             std::mem::replace(&mut self.entry, Entry::of(table, rules, result)).remove();
         }
-        self.finish(Action::Insert, &values);
+        self.finish(Action::Insert, &values, result);
+    }
+
+    /// Replaces the row by one that refers to another key. That is nobody's write, so the state stays.
+    pub fn move_to(self, moved: Row) {
+        self.entry.remove();
+        Entry::of(self.table, self.rules, moved).save(&self.state);
+        write_unchecked(self.table, self.local, moved);
+    }
+
+    /// The author's derived values whose inputs the merge has left as the author had them. The others are computed.
+    fn accepted_generated(&self, sent: &Values<'a>) -> Values<'a> {
+        let mut accepted = sent.clone();
+        accepted.retain(|(column, _)| column.is_generated && !self.rules.is_key(column));
+        if accepted.is_empty() {
+            return accepted;
+        }
+        let [merged, authors] =
+            [&self.merged, sent].map(|values| self.table.form(values, Some(self.local)));
+        let is_authors = |input: &Column| {
+            !input.differs(merged, authors)
+                && (self.rules.is_key(input)
+                    || self.rules.is_counter(input)
+                    || knowledge(self.state.version_of(input.number)) != Knowledge::Unseen)
+        };
+        accepted.retain(|(column, _)| self.table.inputs_of(column).all(is_authors));
+        accepted
     }
 
     /// Concurrent inserts add up, as upserts do on one server.
@@ -154,7 +185,10 @@ impl<'a> Merger<'a> {
             .iter()
             .all(|(column, _)| rules.is_key(column) || rules.is_counter(column));
         let (mut relayed_old, mut relayed_new) = (Vec::new(), Vec::new());
-        for &(column, given) in new.iter().filter(|(column, _)| !column.is_generated) {
+        for &(column, given) in new
+            .iter()
+            .filter(|(column, _)| !column.is_generated || rules.is_key(column))
+        {
             let before = value_in(old, column).filter(|_| has_increments);
             if rules.is_key(column) {
                 relayed_old.push((column, given));
@@ -190,7 +224,8 @@ impl<'a> Merger<'a> {
         }
         emit_change(self.table, true, old, None);
         conflicts::queue([self.local].into_iter());
-        self.finish(Action::Delete, old);
+        let result = self.table.complete(&self.merged, Some(self.local));
+        self.finish(Action::Delete, old, result);
     }
 
     /// A delete or a change of the key defeats concurrent updates, whatever the times are. Its node discards them as well.
@@ -201,7 +236,7 @@ impl<'a> Merger<'a> {
             local,
             ..
         } = self;
-        let remote = new.map(|new| table.form(new, Some(local)));
+        let remote = new.map(|new| table.complete(new, Some(local)));
         let action = remote.map_or(Action::Delete, |_| Action::Update);
         let age = commits::age(local);
         let verdict = Verdict {
@@ -273,14 +308,14 @@ impl<'a> Merger<'a> {
     }
 
     /// The row is stored even if it breaks a constraint: refusing it would leave each node with another one.
-    fn finish(self, action: Action, sent: &Values<'a>) {
+    fn finish(self, action: Action, sent: &Values<'a>, result: Row) {
         let Merger { table, local, .. } = self;
         if let Some((verdict, age)) = self.conflict {
             let remote = Some(table.form(sent, Some(local)));
             self.note_conflict(action, verdict, age, remote);
         }
         self.entry.save(&self.state);
-        if let Some(stored) = write_unchecked(table, local, table.form(&self.merged, Some(local))) {
+        if let Some(stored) = write_unchecked(table, local, result) {
             constraints::report(table, local, stored, &self.overflows);
         }
     }

@@ -40,11 +40,8 @@ pub fn report(table: &Table, before: Row, after: Row, overflows: &[&Column]) {
         c"record_broken_row",
         &[OIDOID, TEXTARRAYOID, TEXTOID, INT8OID],
     );
-    let mut outer = Identity::current();
-    // SAFETY: copies a variable of this process.
-    outer.role = unsafe { pg_sys::GetOuterUserId() };
     // SAFETY: the arguments have these types.
-    outer.run(|| unsafe { call_with(function, &arguments) });
+    Identity::outer().run(|| unsafe { call_with(function, &arguments) });
 }
 
 /// The names of the table's checks, and of those of its numeric columns' domains, that a row fails.

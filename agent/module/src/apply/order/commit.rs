@@ -58,7 +58,7 @@ fn write_receipt(origin: u16) {
         provenance: receive::with_mark(|mark| mark.provenance.clone()),
     };
     // The message also gives the transaction an ID, and so a commit record.
-    log(mark::RECEIPT, &receipt.text());
+    log(mark::RECEIPT, receipt.text());
     if let Some(end) = receive::relayed_end() {
         // SAFETY: a variable of this process, which the commit record takes.
         unsafe { pg_sys::replorigin_session_origin_lsn = end };

@@ -1,6 +1,7 @@
 //! An apply worker's wait for another node's transactions. The deadlock detector can't see it, so the worker waits outside of any
 //! transaction, without a lock or a snapshot.
 
+use crate::apply::deadlock;
 use crate::mesh::mark::Node;
 use crate::mesh::origins::{self, Origin};
 use crate::mesh::progress;
@@ -26,6 +27,7 @@ pub fn until_applied(node: Node, position: u64) {
     // SAFETY: sets a variable of this process. The agent reads it as the start of the wait.
     unsafe { pg_sys::SetCurrentStatementStartTimestamp() };
     let mut is_reported = false;
+    deadlock::pause();
     while !sleep(origin, position) {
         if !std::mem::replace(&mut is_reported, true) {
             let (high, low) = (position >> 32, position as u32);
@@ -39,6 +41,7 @@ pub fn until_applied(node: Node, position: u64) {
             None => break,
         }
     }
+    deadlock::watch();
     if is_reported {
         report(String::new());
     }

@@ -1,12 +1,13 @@
 //! The SQL functions through which late and waiting changes reach the writer.
 
 use super::store::as_owner;
-use super::{Outcome, Source, write_change};
+use super::{Outcome, Source, same_rows, write_change};
 use crate::mesh::rule::{Age, Commit};
+use crate::mesh::scope::Identity;
 use crate::pg::{self, Call, Row};
-use crate::rows::scan::{Access, find_and_lock};
+use crate::rows::scan::{self, Access, find_and_lock};
 use crate::rows::search::History;
-use crate::rows::{RowText, commits, decode, encode, key_index};
+use crate::rows::{RowText, Table, commits, decode, encode};
 use pgrx::{pg_guard, pg_sys};
 use std::ffi::CString;
 
@@ -66,6 +67,27 @@ pub unsafe extern "C-unwind" fn write_late_row(call: Call) -> pg_sys::Datum {
     call.result(rest.map(|rest| encode(&rest)))
 }
 
+/// `pgaa.move_row(relation, place, new_values)`
+///
+/// # Safety
+///
+/// The arguments must have the types of the SQL declaration.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn move_row(call: Call) -> pg_sys::Datum {
+    pg::require_superuser();
+    let relation = super::store::open((call.value(0).value() as u32).into(), c"a referring table");
+    // SAFETY: the function is strict, and takes a tid and a text[]. The relation is a heap.
+    let (table, place, values) = unsafe {
+        let place = pgrx::itemptr::item_pointer_get_both(*call.value(1).cast_mut_ptr());
+        (Table::new(&relation), place, decode(call.value(2)))
+    };
+    if let Some(local) = scan::lock(&table, place) {
+        let owner = Identity::current().with_role(relation.class().relowner);
+        owner.run(|| same_rows::move_row(&table, local, &table.parse_all(&values)));
+    }
+    pg_sys::Datum::null()
+}
+
 /// `pgaa.read_row(relation, wanted, locks)`
 ///
 /// # Safety
@@ -78,7 +100,7 @@ pub unsafe extern "C-unwind" fn read_row(call: Call) -> pg_sys::Datum {
     let found = as_owner((oid.value() as u32).into(), |table| {
         // SAFETY: the function is strict, and the argument is a text[].
         let wanted = table.parse(&unsafe { decode(wanted) });
-        let key = key_index(table.oid()).and_then(|index| Access::by_index(index, &wanted));
+        let key = Access::by_key(table, &wanted);
         let with_age = |row: Row| (table.print(row), commits::age(row));
         match key {
             Some(key) if locks.value() == 0 => {

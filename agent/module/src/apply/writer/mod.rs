@@ -1,6 +1,7 @@
 //! Writes every replicated change of a user's row: see `docs/design/conflicts.md`.
 
 pub mod calls;
+mod incidents;
 mod same_rows;
 pub mod store;
 pub mod verdict;
@@ -82,6 +83,11 @@ pub fn write_change<'a>(
     mut new: Option<Values<'a>>,
 ) -> Outcome {
     let writer = Writer { table, source };
+    // A schema change may have replaced the expressions since the author evaluated them.
+    let is_late = matches!(source, Source::Late { .. } | Source::Repeated(_));
+    for values in old.iter_mut().chain(new.iter_mut().filter(|_| is_late)) {
+        values.retain(|(column, _)| !table.is_derived(column));
+    }
     if writer.resolves_conflicts() {
         same_rows::follow_merged_keys(table, &mut old, &mut new);
     }
@@ -114,7 +120,7 @@ impl<'a> Writer<'a> {
     }
 
     fn insert(&self, values: &Values<'a>) -> Outcome {
-        let row = self.table.form(values, None);
+        let row = self.table.complete(values, None);
         if self.leaves_partition(row) {
             return Outcome::Moved(self.table.print(row));
         }
@@ -136,6 +142,9 @@ impl<'a> Writer<'a> {
         {
             return outcome;
         }
+        if !rival.is_key && shape::key_index(self.table.relation).is_none() {
+            return self.displace(row, rival);
+        }
         match verdict::allows(rival.row, Some(row), Some(&rival.index)) {
             true => self.replace(rival.row, row),
             false if rival.row.differs_in_key(row) => Outcome::Replaced,
@@ -143,10 +152,33 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Inserts into a table without a key, where the row check can't decide a collision: the older row is removed at once.
+    fn displace(&self, row: Row<'a>, first: Rival<'a>) -> Outcome {
+        let others = std::iter::from_fn(|| find_rival(self.table, None, row));
+        let mut removed = None;
+        for rival in [first].into_iter().chain(others) {
+            // A replica trigger has kept it, so the insert fails.
+            if removed.replace(rival.row.place()) == Some(rival.row.place()) {
+                break;
+            }
+            let wins = verdict::allows(rival.row, Some(row), Some(&rival.index));
+            incidents::record_collision(self.table, rival.row, row, wins);
+            if !wins {
+                return Outcome::Settled;
+            }
+            self.store(Some(rival.row), None);
+        }
+        self.store(None, Some(row));
+        Outcome::Settled
+    }
+
     fn change(&self, old: &Values<'a>, new: Option<&Values<'a>>) -> Outcome {
         let table = self.table;
-        let key = shape::key_index(table.relation).filter(|_| self.resolves_conflicts());
-        let Some(key) = key.and_then(|index| Access::by_index(index, old)) else {
+        let Some(key) = self
+            .resolves_conflicts()
+            .then(|| Access::by_key(table, old))
+            .flatten()
+        else {
             return self.change_by_values(old, new);
         };
         let Some(local) = find_and_lock(table, || key.clone().find(table, |_| true)) else {
@@ -166,11 +198,11 @@ impl<'a> Writer<'a> {
         }
         // Its author has merged this table and sent only some columns, or a relay has refused the change.
         let is_partial = self.source == (Source::Stream { is_message: true })
-            && old.len() < table.columns().count();
+            && old.len() < table.base_columns().count();
         if is_partial && !transaction::is_of_home() {
             conflicts::queue([local].into_iter());
         }
-        let remote = new.map(|new| table.form(new, Some(local)));
+        let remote = new.map(|new| table.complete(new, Some(local)));
         match (verdict::allows(local, remote, None), remote) {
             (true, Some(remote)) => return self.replace(local, remote),
             (true, None) => _ = self.store(Some(local), None),
@@ -196,12 +228,12 @@ impl<'a> Writer<'a> {
             self.source == Source::Decided
                 || verdict::decide_for(Action::Delete, commits::age(row), commit).applies
         };
-        let is_identified = !old.is_empty() || table.columns().next().is_none();
+        let is_identified = !old.is_empty() || table.base_columns().next().is_none();
         let find = || with_history(table.oid(), |history| history.find(table, old, is_older));
         let Some(local) = is_identified.then(find).flatten() else {
             return Outcome::Missing;
         };
-        let remote = new.map(|new| table.form(new, Some(local)));
+        let remote = new.map(|new| table.complete(new, Some(local)));
         if let Some(outcome) = remote.and_then(|remote| self.divert(local, remote)) {
             return outcome;
         }
@@ -257,6 +289,7 @@ impl<'a> Writer<'a> {
             code: PgSqlErrorCode::ERRCODE_UNIQUE_VIOLATION,
             message: format!("the new row conflicts with another one in index \"{index}\""),
             detail: conflicts::describe_rival(rival.row),
+            is_raised: false,
         })
     }
 

@@ -7,11 +7,12 @@ use crate::apply::conflicts::{self, Meeting};
 use crate::apply::merge::{self, Merger};
 use crate::mesh::own_function::{call_with, own_function};
 use crate::mesh::rule::{Action, Verdict};
+use crate::mesh::scope::Identity;
 use crate::mesh::wal_message;
 use crate::pg::{self, OpenRelation, Row, RowLock};
 use crate::rows::same_rows::{self, Reference};
 use crate::rows::scan::Access;
-use crate::rows::unique::Rival;
+use crate::rows::unique::{Rival, find_rival};
 use crate::rows::{Column, RowText, Table, Values, commits, encode, shape, value_in};
 use pgrx::pg_sys::{self, OIDOID, Oid, TEXTARRAYOID};
 use std::ffi::CString;
@@ -49,7 +50,9 @@ pub fn merge_rows<'a>(
             Some(rules) => Merger::new(table, rules, rival.row).absorb(row, local, &key),
             None => keep_later(table, local, row, rival, &key),
         }
-        move_references(table, &lost_key, &kept_key);
+        if !rival.is_key {
+            move_references(table, &lost_key, &kept_key);
+        }
     });
     Outcome::Replaced
 }
@@ -70,7 +73,7 @@ fn keep_later(table: &Table, local: Option<Row>, row: Row, rival: &Rival, key: &
         index: Some(&rival.index),
         collides: true,
     });
-    let merged = table.form(key, Some(if verdict.applies { row } else { rival.row }));
+    let merged = table.complete(key, Some(if verdict.applies { row } else { rival.row }));
     if local.is_some() {
         store::write(table, local, None);
     }
@@ -97,8 +100,26 @@ fn move_references(table: &Table, lost: &[CString], kept: &[CString]) {
         .collect();
     let function = own_function(c"move_references", &[OIDOID, TEXTARRAYOID]);
     // SAFETY: the arguments have these types, and the function returns nothing.
-    unsafe { call_with(function, &[own.root.into(), encode(&pairs)]) };
+    Identity::outer().run(|| unsafe { call_with(function, &[own.root.into(), encode(&pairs)]) });
     pg::next_command();
+}
+
+/// Makes a row refer to the surviving key. It keeps its merge state. If another row has its new key, both become one.
+pub fn move_row<'a>(table: &'a Table<'a>, local: Row<'a>, values: &Values<'a>) {
+    let moved = table.complete(values, Some(local));
+    if shape::key_index(table.relation).is_some() {
+        conflicts::queue([moved].into_iter());
+    }
+    if let Some(rival) =
+        find_rival(table, Some(local), moved).filter(|it| it.is_key || it.merges_rows)
+    {
+        merge_rows(table, Some(local), moved, &rival);
+        return;
+    }
+    match merge::rules(table.oid()) {
+        Some(rules) => Merger::new(table, &rules, local).move_to(moved),
+        None => _ = store::write(table, Some(local), Some(moved)),
+    }
 }
 
 /// Replaces the keys of merged rows in a change whose author had not merged them yet.
@@ -127,7 +148,11 @@ pub fn follow_merged_keys<'a>(
             if let (Some(row), Some(kept)) = (row, key.and_then(|key| present_key(reference, key)))
             {
                 let names = columns.iter().map(|column| column.name.clone());
-                row.retain(|(column, _)| !reference.columns.contains(&column.number));
+                let is_replaced = |column: &Column| reference.columns.contains(&column.number);
+                row.retain(|(column, _)| {
+                    !(is_replaced(column)
+                        || table.is_derived(column) && table.inputs_of(column).any(is_replaced))
+                });
                 row.extend(table.parse(&names.zip(kept.into_iter().map(Some)).collect()));
                 is_changed = true;
             }
@@ -171,9 +196,7 @@ fn lock_key(table: Oid, key: &[CString]) -> bool {
         .into_iter()
         .map(|column| column.name.clone());
     let values = table.parse(&names.zip(key.iter().cloned().map(Some)).collect());
-    let Some(access) =
-        shape::key_index(&relation).and_then(|index| Access::by_index(index, &values))
-    else {
+    let Some(access) = Access::by_key(&table, &values) else {
         return false;
     };
     while let Some(place) = access.clone().find(&table, |_| true) {
@@ -187,10 +210,9 @@ fn lock_key(table: Oid, key: &[CString]) -> bool {
 }
 
 fn key_columns<'a>(table: &'a Table) -> Vec<&'a Column> {
-    let index = shape::key_index(table.relation)
-        .map(|index| OpenRelation::index(index, pg_sys::AccessShareLock));
-    let numbers = index.iter().flat_map(|index| index.key_columns());
-    numbers
-        .filter_map(|number| table.columns().find(|column| column.number == *number))
+    let column = |number| table.columns().find(|column| column.number == number);
+    shape::key_numbers(table.relation)
+        .into_iter()
+        .filter_map(column)
         .collect()
 }

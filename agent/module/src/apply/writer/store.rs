@@ -1,33 +1,53 @@
-//! Writes one row as PostgreSQL's own logical replication does: with constraints, generated columns, indexes and
-//! replica triggers.
+//! Writes one row as PostgreSQL's own logical replication does: with constraints, indexes and replica triggers.
+//! The row brings its generated values: see `rows/generated.rs`.
 
 use crate::mesh::scope::Identity;
+use crate::pg::generated::ColumnSet;
 use crate::pg::{self, Executor, OpenRelation, Row};
 use crate::rows::internal_trigger;
-use crate::rows::table::Table;
+use crate::rows::table::{Table, Values};
 use pgrx::pg_sys;
 use std::ffi::CStr;
 
 /// Inserts, updates or deletes. `old` must be locked. Returns the row that was stored.
 pub fn write<'a>(table: &Table<'a>, old: Option<Row>, new: Option<Row>) -> Option<Row<'a>> {
-    execute(Executor::new(table.relation), old, new)
+    execute(table, Executor::new(table.relation), old, new)
 }
 
 /// An update that no `CHECK` constraint refuses.
 pub fn write_unchecked<'a>(table: &Table<'a>, old: Row, new: Row) -> Option<Row<'a>> {
     let mut executor = Executor::new(table.relation);
     executor.skip_checks();
-    execute(executor, Some(old), Some(new))
+    execute(table, executor, Some(old), Some(new))
 }
 
-fn execute<'a>(mut executor: Executor<'a>, old: Option<Row>, new: Option<Row>) -> Option<Row<'a>> {
+fn execute<'a>(
+    table: &Table<'a>,
+    mut executor: Executor<'a>,
+    old: Option<Row>,
+    new: Option<Row>,
+) -> Option<Row<'a>> {
     if let Some(triggers) = executor.triggers() {
         internal_trigger::hide(
             triggers,
             &[internal_trigger::KEEP_NEWER, internal_trigger::SEND],
         );
     }
-    let stored = executor.write(old, new);
+    let new = old.zip(new).map_or(new, |(old, new)| {
+        // The other columns keep their stored form, so a large value isn't written again.
+        let changed = table.columns().filter(|column| column.differs(old, new));
+        let changed: Values = changed
+            .map(|column| (column, new.datum(column.number)))
+            .collect();
+        executor.set_updated(ColumnSet::of(
+            changed.iter().map(|(column, _)| column.number),
+        ));
+        Some(table.form(&changed, Some(old)))
+    });
+    // A replica trigger may have changed an input.
+    let stored = executor.write(old, new, &|row, number| {
+        table.generated_value(table.columns().find(|it| it.number == number)?, row, new)
+    });
     pg::next_command();
     stored
 }

@@ -20,9 +20,10 @@ pub fn parts<'a>(table: &'a Table, rules: &Rules, old: Row, new: Option<Row>) ->
         entry.remove();
         return None;
     };
-    let differs =
-        |column: &&Column| !column.is_same(old.datum(column.number), new.datum(column.number));
-    let changed: Vec<&Column> = table.columns().filter(differs).collect();
+    let changed: Vec<&Column> = table
+        .base_columns()
+        .filter(|column| column.differs(old, new))
+        .collect();
     if changed.iter().any(|column| rules.is_key(column)) {
         entry.remove();
         Entry::of(table, rules, new).save(&State::new(Version::Own, true));
@@ -36,10 +37,23 @@ pub fn parts<'a>(table: &'a Table, rules: &Rules, old: Row, new: Option<Row>) ->
             new: Vec::new(),
         },
     );
-    for column in table.columns() {
+    let derived = table.derived_changes(old, new);
+    for column in table.base_columns() {
         let [before, after] = [old, new].map(|row| row.datum(column.number));
         let is_changed = changed.iter().any(|it| it.number == column.number);
-        if rules.is_key(column) {
+        // The receiver takes a derived value only if it has the same sums.
+        let is_input = || {
+            derived
+                .iter()
+                .flat_map(|(it, _)| it.inputs.iter().flatten())
+                .any(|it| *it == column.number)
+        };
+        if rules.is_key(column)
+            || rules.is_counter(column)
+                && !is_changed
+                && is_input()
+                && amount(column, after).is_some()
+        {
             parts.old.push((column, before));
         } else if !is_changed && (!writes_all || rules.is_counter(column)) {
             continue;
@@ -54,6 +68,7 @@ pub fn parts<'a>(table: &'a Table, rules: &Rules, old: Row, new: Option<Row>) ->
         }
         parts.new.push((column, after));
     }
+    parts.new.extend(derived);
     entry.save(&state);
     Some(parts)
 }

@@ -107,8 +107,15 @@ unsafe extern "C-unwind" fn enter(info: pg_sys::FunctionCallInfo) -> Saved {
         Scope::Own | Scope::Vouched => 0,
         _ => settings::enter(&function, callee.role, callee.role != caller.role),
     };
-    callee.assume();
     let is_user_trigger = fired_for.is_some() && function.kind != Kind::Own;
+    // SAFETY: it is the call of a trigger.
+    let enabled =
+        || unsafe { (*(*(*info).context.cast::<pg_sys::TriggerData>()).tg_trigger).tgenabled };
+    if is_user_trigger && enabled().to_ne_bytes() == [pg_sys::TRIGGER_FIRES_ON_REPLICA] {
+        callee.replica_only().assume();
+    } else {
+        callee.assume();
+    }
     if is_user_trigger {
         // It may suppress a delete.
         anomalies::note_if_applying();

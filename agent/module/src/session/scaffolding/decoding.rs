@@ -2,7 +2,7 @@
 
 use super::{is_own_schema, publications};
 use crate::mesh::record::Record;
-use crate::mesh::scope;
+use crate::mesh::{scope, wal_message};
 use crate::pg::scratch::Scratch;
 use crate::pg::tree::Tree;
 use crate::pg::{self, Relation};
@@ -47,7 +47,7 @@ unsafe extern "C-unwind" fn decode(
         {
             if record
                 .message()
-                .is_some_and(|(prefix, _)| prefix.to_bytes().starts_with(b"pgaa."))
+                .is_some_and(|(prefix, _)| wal_message::is_own(prefix))
             {
                 return;
             }

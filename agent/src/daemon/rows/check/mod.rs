@@ -7,6 +7,7 @@ mod backlog;
 mod large;
 mod manual;
 mod mesh;
+mod missing;
 mod queue;
 mod whole_tables;
 
@@ -105,7 +106,7 @@ pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::R
             CheckAnswer::Part(sql.rows.value_part(table, &version, &column, from).await?)
         }
         CheckAsk::Repair(repairs) => {
-            CheckAnswer::Repaired(large::repair(node, table, repairs).await?)
+            CheckAnswer::Repaired(missing::repair_and_track(node, table, repairs).await?)
         }
         CheckAsk::Keyless(ask) => {
             CheckAnswer::Keyless(super::keyless::answer(node, table, ask).await?)
@@ -263,6 +264,7 @@ async fn check_queue(
     let node = participants.node();
     let mut named = node.postgres.rows.suspects(ROUND_MAX).await?;
     let waiting = waiting(node, named.len()).await?;
+    missing::refresh_counts(node).await?;
     let lost = node.postgres.rows.has_lost_suspects().await?;
     node.rows
         .update_view(|view| view.set_waiting(waiting, lost));

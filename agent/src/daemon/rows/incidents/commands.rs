@@ -72,6 +72,12 @@ fn summary(incident: &Incident) -> String {
     );
     let reason = incident.reason.as_deref().unwrap_or_default();
     let what = match incident.kind.as_str() {
+        "removed" if incident.other_key.is_none() => {
+            "lost a row: a newer one has its unique value".to_owned()
+        }
+        "counter" => format!(
+            "was repaired, and may lack increments: {reason}; check it, and correct it with SQL"
+        ),
         "removed" => format!("was removed: ({other}) has its unique value"),
         "undone" => format!("lost an update: ({other}) has the unique value"),
         "orphan" => format!("refers to a row of {other_table} that doesn't exist"),
@@ -100,7 +106,11 @@ fn summary(incident: &Incident) -> String {
 }
 
 fn is_restorable(incident: &Incident) -> bool {
-    incident.lost_row.is_some() && !matches!(incident.kind.as_str(), "late_delete" | "late_doubt")
+    incident.lost_row.is_some()
+        && !matches!(
+            incident.kind.as_str(),
+            "late_delete" | "late_doubt" | "counter"
+        )
 }
 
 async fn list(node: &RowsContext) -> anyhow::Result<ActOutcome> {
@@ -205,7 +215,7 @@ async fn show(node: &RowsContext, incident: &Incident) -> anyhow::Result<ActOutc
             "To write the lost version back: pgaa-agent conflict restore {id} --value COLUMN=TEXT"
         ));
     }
-    if incident.kind == "removed" {
+    if incident.kind == "removed" && incident.other_key.is_some() {
         lines.push(format!(
             "If both rows mean the same thing: pgaa-agent conflict merge {id}"
         ));

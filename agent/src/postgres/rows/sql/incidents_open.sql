@@ -3,7 +3,7 @@
 SELECT pg_catalog.json_build_object(
            'id', i.id, 'kind', i.kind, 'recorded_at', i.recorded_at, 'table', pgaa.present_name(i.relation), 'key', i.key,
            'other_table', pgaa.present_name(i.other_relation), 'other_key', i.other_key,
-           'reason', CASE WHEN i.kind ^@ 'late_' OR i.kind IN ('withdrawn', 'merged', 'unreadable') THEN i.kept_row ->> 'reason' END,
+           'reason', CASE WHEN i.kind ^@ 'late_' OR i.kind IN ('withdrawn', 'merged', 'counter', 'unreadable') THEN i.kept_row ->> 'reason' END,
            'lost_row', CASE WHEN i.id = $1::int8 AND i.kind <> 'withdrawn' THEN i.lost_row END,
            'changes', ARRAY(SELECT pg_catalog.json_build_object('table', w.relation, 'old_row', w.old_row, 'new_row', w.new_row)
                               FROM pgaa.withdrawn_change AS w WHERE w.incident = $1::int8 AND w.place > 0 ORDER BY w.place LIMIT 20000))::text

@@ -10,14 +10,14 @@
       JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
      WHERE c.oid = pg_catalog.to_regclass($1) AND c.relkind = 'r'
 ), cols AS (
-    SELECT pg_catalog.string_agg(pg_catalog.format('t.%I', a.attname), ', ' ORDER BY a.attname) AS list,
+    SELECT pg_catalog.string_agg(pg_catalog.format('t.%I', a.attname), ', ' ORDER BY a.attname) FILTER (WHERE a.attgenerated = '') AS list,
            pg_catalog.string_agg(pg_catalog.format(
                ', %1$L, CASE WHEN pg_catalog.num_nulls(t.%1$I) = 0 THEN pg_catalog.concat(t.%1$I) COLLATE "C" END', a.attname),
                '' ORDER BY a.attname) AS pairs,
            pg_catalog.string_agg(pg_catalog.concat_ws(' ', a.attname,
-               pg_catalog.format_type(a.atttypid, a.atttypmod)), ', ' ORDER BY a.attname) AS shape
+               pg_catalog.format_type(a.atttypid, a.atttypmod)), ', ' ORDER BY a.attname) FILTER (WHERE a.attgenerated = '') AS shape
       FROM it
-      JOIN columns AS a ON a.attrelid = it.oid AND a.attgenerated = ''
+      JOIN columns AS a ON a.attrelid = it.oid AND a.attgenerated <> 'v'
 ), chosen(rows) AS (
     SELECT pg_catalog.format('(SELECT * FROM (SELECT t.ctid AS place, '
                'pg_catalog.hashtextextended(pg_catalog.concat(ROW(%s)) COLLATE "C", 0) & 9223372036854775807 AS hash '

@@ -9,25 +9,25 @@
 --   versions ($1 as for look): keys, hashes, xmin, commit time in us, origin's number;
 --   canonical ($1 as for look): the same keys as this server itself would write them;
 --   begins ($1 as for look, $2 a number): the keys, $2 at most, whose values begin like these;
---   values ($1 as for look, $2 a number): keys, xmin, all values but generated ones by their columns'
+--   values ($1 as for look, $2 a number): keys, xmin, all stored values by their columns'
 --     names, or NULL where their texts have more than $2 bytes;
 --   rivals ($1 values by their columns' names, $2 key): the keys of other rows, the newest first, that
 --     can't exist beside this one, by a unique index or an exclusion constraint, whatever it is on: its
---     expressions and its predicate are evaluated for the row that is given as well, but where they read a
---     generated column;
+--     expressions and its predicate are evaluated for the row that is given as well;
 --   part ($1 key, $2 a column, a character's number from 1, how many): xmin, this part of the value;
 --   lock ($1 key): xmin of the row, which it locks;
 --   insert, update (NULL for a table that has only its key) and delete, which repair one row: see below;
 --   insert_many (NULL where rules, deferrable constraints or code of users need single rows): like insert, for
 --     rows of one commit. $1 is a JSON array of their values, $2 to $7 are $4 to $9 of insert. Returns their keys;
--- then the names of the columns of its key, and of all columns but generated ones; and whether it has a
+-- then the names of the columns of its key, and of all stored columns; and whether it has a
 -- deferrable unique or exclusion constraint, which sessions that repair rows don't check.
 -- What repairs is one statement and so one transaction, which compares, sets, and notes both versions
 -- in pgaa.repairs: $1 text[] key, $2 text[] values as $1 of rivals, $3 text[] the row's xmin as it was
 -- seen, $4 text the table, $5 text rule, $6 uuid whose version stays, $7 int8 when that was committed
 -- (for the note), $8 int8 the commit time that it gets, $9 int8 when it is too late (all microseconds
 -- since 1970); of a row that has lost a collision $10 text[] the key of the winner, and $11 int8 when the losing
--- version was committed. It tells how many rows it has repaired. A row that is locked, or is another one by now, is
+-- version was committed; $12 boolean whether a counter that changes is an incident.
+-- It tells how many rows it has repaired. A row that is locked, or is another one by now, is
 -- left alone, and nobody is waited for: what is behind it in the queue is not to become too late.
 -- A row is hashed by its columns in the order of their names. What is no plain value of
 -- PostgreSQL's own types is hashed as text: numeric 1.0 and 1.00 are equal by their hashes, the
@@ -124,7 +124,7 @@
       FROM columns AS a
       JOIN it ON it.oid = a.attrelid
 ), settable AS (
-    SELECT a.attname, a.attnum, a.attidentity,
+    SELECT a.attname, a.attnum, a.attidentity, a.attgenerated <> '' AS is_generated,
            pg_catalog.format(a.written, pg_catalog.quote_ident(a.attname)) AS text,
            pg_catalog.format(a.read, pg_catalog.format('($1::text[])[%s]', a.place)) AS given,
            pg_catalog.format(a.read, pg_catalog.format('($2::text[])[%s]', a.place)) AS repaired,
@@ -132,7 +132,7 @@
       FROM (SELECT c.*, pg_catalog.row_number() OVER (ORDER BY c.attname) AS place
               FROM columns AS c
               JOIN it ON it.oid = c.attrelid
-             WHERE c.attgenerated = '') AS a
+             WHERE c.attgenerated <> 'v') AS a
 ), parts_of_row AS (
     SELECT pg_catalog.string_agg(s.text, ', ' ORDER BY s.attname) AS texts,
            pg_catalog.string_agg(pg_catalog.format('coalesce(pg_catalog.octet_length(%s), 0)::int8',
@@ -140,11 +140,14 @@
            pg_catalog.string_agg(pg_catalog.format('WHEN %L THEN %s', s.attname, s.text), ' ')
                AS named_texts,
            pg_catalog.string_agg(pg_catalog.quote_ident(s.attname), ', '
-               ORDER BY s.attname) AS names,
-           pg_catalog.string_agg(s.repaired, ', ' ORDER BY s.attname) AS repaired,
-           pg_catalog.string_agg(s.listed, ', ' ORDER BY s.attname) AS listed,
+               ORDER BY s.attname) FILTER (WHERE NOT s.is_generated) AS names,
+           pg_catalog.string_agg(s.repaired, ', ' ORDER BY s.attname) FILTER (WHERE NOT s.is_generated) AS repaired,
+           pg_catalog.string_agg(s.listed, ', ' ORDER BY s.attname) FILTER (WHERE NOT s.is_generated) AS listed,
+           -- Only the server module can store a given value in a generated column.
+           pg_catalog.bool_or(s.is_generated)
+               AND coalesce(pg_catalog.current_setting('pgaa.module_version', true), '') NOT IN ('', '1', '2', '3', '4', '5') AS by_module,
            pg_catalog.string_agg(pg_catalog.format('%I = %s', s.attname, s.repaired), ', '
-               ORDER BY s.attname) FILTER (WHERE s.attidentity <> 'a' AND NOT EXISTS (
+               ORDER BY s.attname) FILTER (WHERE s.attidentity <> 'a' AND NOT s.is_generated AND NOT EXISTS (
                    SELECT FROM pg_catalog.pg_index AS x
                     WHERE x.indexrelid = it.key
                       AND s.attnum = ANY (x.indkey[0:x.indnkeyatts - 1]))) AS sets,
@@ -198,14 +201,6 @@
                      JOIN pg_catalog.pg_namespace AS h ON h.oid = q.oprnamespace AND h.nspname <> 'pg_catalog'
                     WHERE x.indisunique AND y.oid = x.indclass[p.place - 1]) AS f ON true
              WHERE (x.indisexclusion OR x.indisunique) AND x.indexrelid <> it.key
-               -- What is generated is not among the values.
-               AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS d
-                                 JOIN pg_catalog.pg_attribute AS a
-                                   ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
-                                WHERE d.classid = 'pg_catalog.pg_class'::regclass
-                                  AND d.objid = x.indexrelid
-                                  AND d.refclassid = 'pg_catalog.pg_class'::regclass
-                                  AND d.refobjid = x.indrelid AND a.attgenerated <> '')
              GROUP BY x.indexrelid, w.holds, g.row) AS u
 ), pk AS (
     SELECT pg_catalog.string_agg(pg_catalog.quote_ident(a.attname), ', ' ORDER BY k.place) AS list,
@@ -237,7 +232,7 @@
                                     x.indnkeyatts) AS value) AS y
      WHERE k.place <= x.indnkeyatts
 ), parts AS (
-    SELECT it.name, it.owner, code.of_users, code.replaces, ruled.so AS ruled, cols.list, cols.shape, cols.shown, uniques.same,
+    SELECT it.oid, r.by_module, it.name, it.owner, code.of_users, code.replaces, ruled.so AS ruled, cols.list, cols.shape, cols.shown, uniques.same,
            coalesce(uniques.deferrable, false) AS deferrable,
            pk.list AS key, pk.compared, pk.texts, pk.names AS key_names, pk.named, pk.begins, pk.canonical,
            r.texts AS values, r.bytes, r.named_texts, r.names, r.repaired, r.listed, r.sets, r.list AS columns,
@@ -310,12 +305,15 @@
       FROM parts AS p
      CROSS JOIN held AS h
      CROSS JOIN LATERAL (VALUES
-       (1, pg_catalog.format('INSERT INTO %s AS pgaa_row (%s) OVERRIDING SYSTEM VALUE '
+       (1, CASE WHEN p.by_module THEN pg_catalog.format('SELECT ARRAY[NULL::text] WHERE %s AND $3::text[] IS NULL '
+           'AND NOT EXISTS (SELECT FROM ONLY %s WHERE %s)', p.due, p.name, p.keyed)
+           ELSE pg_catalog.format('INSERT INTO %s AS pgaa_row (%s) OVERRIDING SYSTEM VALUE '
            'SELECT %s WHERE %s AND $3::text[] IS NULL %s '
            'RETURNING ARRAY[NULL, %s]', p.name, p.names, p.repaired, p.due,
            CASE WHEN p.ruled THEN pg_catalog.format('AND NOT EXISTS (SELECT FROM ONLY %s WHERE %s)', p.name, p.keyed)
-                ELSE pg_catalog.format('ON CONFLICT (%s) DO NOTHING', p.key) END, p.shown)),
-       (2, CASE WHEN p.replaces AND NOT p.ruled THEN pg_catalog.format('WITH pgaa_old AS (DELETE FROM ONLY %1$s AS pgaa_row '
+                ELSE pg_catalog.format('ON CONFLICT (%s) DO NOTHING', p.key) END, p.shown) END),
+       (2, CASE WHEN p.by_module THEN 'SELECT ARRAY[pgaa_held.pgaa_was] FROM ' || h.row
+           WHEN p.replaces AND NOT p.ruled THEN pg_catalog.format('WITH pgaa_old AS (DELETE FROM ONLY %1$s AS pgaa_row '
            'USING %2$s WHERE %3$s AND pgaa_row.ctid = pgaa_held.pgaa_place RETURNING pgaa_held.pgaa_was) '
            'INSERT INTO %1$s AS pgaa_row (%4$s) OVERRIDING SYSTEM VALUE SELECT %5$s FROM pgaa_old '
            'RETURNING ARRAY[(TABLE pgaa_old), %6$s]', p.name, h.row, p.keyed, p.names, p.repaired, p.shown)
@@ -348,9 +346,11 @@
                '''0/1'', ''epoch''::timestamptz + $8::int8 * interval ''1 microsecond'') '
                'WHERE pg_catalog.clock_timestamp() '
                '< ''epoch''::timestamptz + $9::int8 * interval ''1 microsecond''), done(was_is) AS ('
-           || CASE WHEN m.query IS NULL OR NOT p.of_users THEN m.query ELSE pg_catalog.format(
-                  'SELECT pgaa.run_as(%L, NULL, %L, $1::text[], $2::text[], $3::text[]) FROM stamp',
-                  p.owner, m.query) END
+           || CASE WHEN p.by_module AND m.place < 3 THEN pg_catalog.format(
+                  'SELECT ARRAY[f.was[1], pg_catalog.jsonb_object(%1$L::text[], $2::text[])::text] FROM (%2$s OFFSET 0) AS f(was) '
+                  'WHERE pgaa.write_repair(%3$L::oid, CASE WHEN f.was[1] IS NOT NULL THEN pg_catalog.jsonb_object(%4$L::text[], $1::text[]) END, '
+                  'pg_catalog.jsonb_object(%1$L::text[], $2::text[]))', p.columns, q.query, p.oid, p.key_names)
+                   ELSE q.query END
            || '), noted AS (INSERT INTO pgaa.repairs '
                '(relation, key, rule, before, after, author, committed_at) '
                'SELECT $4::text, $1::text[], $5::text, '
@@ -363,10 +363,14 @@
                'd.was_is[1]::json, d.was_is[2]::json, $4::text, $10::text[] FROM done AS d CROSS JOIN LATERAL '
                '(SELECT CASE WHEN d.was_is[2] IS NULL THEN ''removed'' ELSE ''undone'' END) AS k(kind) '
                'WHERE $10::text[] IS NOT NULL ON CONFLICT DO NOTHING) '
-               'SELECT pg_catalog.count(*) FROM done'
-      FROM parts AS p, repairing AS m
+               'SELECT pg_catalog.count(pgaa.check_counters($4::text, $1::text[], '
+               'CASE WHEN $12::boolean THEN d.was_is[1] END, d.was_is[2], $8::int8)) FROM done AS d'
+      FROM parts AS p, repairing AS m,
+           LATERAL (SELECT CASE WHEN m.query IS NULL OR NOT p.of_users THEN m.query ELSE pg_catalog.format(
+                               'SELECT pgaa.run_as(%L, NULL, %L, $1::text[], $2::text[], $3::text[]) FROM stamp',
+                               p.owner, m.query) END) AS q(query)
     UNION ALL
-    SELECT 'repairing', 4, CASE WHEN NOT (p.of_users OR p.ruled OR p.deferrable) THEN pg_catalog.format(
+    SELECT 'repairing', 4, CASE WHEN NOT (p.of_users OR p.ruled OR p.deferrable OR p.by_module) THEN pg_catalog.format(
            'WITH stamp AS MATERIALIZED (SELECT pg_catalog.pg_replication_origin_xact_setup('
                '''0/1'', ''epoch''::timestamptz + $6::int8 * interval ''1 microsecond'')), '
            'done(key, shown) AS (INSERT INTO %s AS pgaa_row (%s) OVERRIDING SYSTEM VALUE '

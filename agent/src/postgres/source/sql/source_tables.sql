@@ -1,8 +1,8 @@
 -- source_tables
 -- Run on the source of a join, under its snapshot: the replicated tables, largest first,
 -- with what has become of them since, and the statements that copy them out, and empty the new table and copy them in. The
--- catalogs show the snapshot's names; regclass and pg_identify_object_as_address() give those of now. Generated
--- columns are made anew. In binary, which is faster, unless a column's binary form carries the OID
+-- catalogs show the snapshot's names; regclass and pg_identify_object_as_address() give those of now. Stored generated
+-- values are copied too. In binary, which is faster, unless a column's binary form carries the OID
 -- of something that is not PostgreSQL's own (arrays and composites of such types do, and regclass and the like):
 -- the same has another OID here. Frozen: else whoever reads the rows first would write every page once more,
 -- and a vacuum would later. pglogical takes a frozen row for older than any change. Reads only.
@@ -37,7 +37,8 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
            c.oid::regclass, c.oid, pg_catalog.pg_relation_filenode(c.oid), coalesce(k.is_renamed, 'false'),
            CASE WHEN k.has_own_type THEN 'EXISTS (SELECT FROM pg_catalog.pg_enum AS e '
                                          'WHERE pg_catalog.pg_xact_commit_timestamp(nullif(e.xmax, ''0''::xid)) IS NOT NULL)' ELSE 'false' END))
-       || CASE WHEN x.condition IS NULL THEN pg_catalog.format('COPY %s %s TO STDOUT (FORMAT %s)', c.oid::regclass, '(' || k.present || ')', f.format)
+       || CASE WHEN x.condition IS NULL AND k.has_generated IS NOT TRUE
+               THEN pg_catalog.format('COPY %s %s TO STDOUT (FORMAT %s)', c.oid::regclass, '(' || k.present || ')', f.format)
                ELSE pg_catalog.format('COPY (SELECT %s FROM ONLY %s %s) TO STDOUT (FORMAT %s)', k.present, c.oid::regclass, x.condition, f.format) END,
        CASE WHEN x.condition IS NULL THEN pg_catalog.format('TRUNCATE ONLY %I.%I', n.nspname, c.relname)
             ELSE pg_catalog.format('DELETE FROM ONLY %1$I.%2$I WHERE ctid IN (SELECT ctid FROM ONLY %1$I.%2$I %3$s)',
@@ -63,11 +64,11 @@ SELECT pg_catalog.format('%I.%I', n.nspname, c.relname),
                  '(pg_catalog.pg_identify_object_as_address(%s::oid, %s::oid, %s)).object_names[3] IS DISTINCT FROM %L',
                  c.tableoid, c.oid, a.attnum, o.object_names[3]), ' OR ') AS is_renamed,
              pg_catalog.bool_or(pg_catalog.has_column_privilege(c.oid, a.attnum, 'SELECT') IS NULL) AS lacks_column,
-             pg_catalog.bool_or(a.atttypid >= 16384) AS has_own_type,
+             pg_catalog.bool_or(a.atttypid >= 16384) AS has_own_type, pg_catalog.bool_or(a.attgenerated <> '') AS has_generated,
              pg_catalog.bool_or(a.atttypid = ANY ((TABLE carries)::oid[])) AS carries_oids
         FROM pg_catalog.pg_attribute AS a
        CROSS JOIN LATERAL pg_catalog.pg_identify_object_as_address(c.tableoid, c.oid, a.attnum) AS o
-       WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
+       WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 'v'
       ) AS k
  CROSS JOIN LATERAL (
       SELECT CASE WHEN k.carries_oids

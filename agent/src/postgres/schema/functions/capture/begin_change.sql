@@ -14,7 +14,8 @@ BEGIN
     IF pgaa.schema_is_local() THEN
         RETURN;
     END IF;
-    PERFORM pgaa.remember('outer', tag), pgaa.remember('rewritten', ''), pgaa.remember('unsent', ''), pgaa.remember('dropped', '');
+    PERFORM pgaa.remember('outer', tag), pgaa.remember('rewritten', ''), pgaa.remember('unsent', ''), pgaa.remember('dropped', ''),
+            pgaa.remember('dropped_fields', '');
     -- If it changes a permanent object after all, it waits for the lease at its end.
     IF facts ?| '{temporary, mentions_temporary}' THEN
         RETURN;

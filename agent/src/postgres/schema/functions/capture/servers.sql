@@ -41,6 +41,18 @@ BEGIN
 END
 $function$;
 
+-- The lowest version of the members' server modules; 0 if one has none, or hasn't published it. The module also calls this
+-- within users' functions.
+CREATE OR REPLACE FUNCTION pgaa.oldest_module() RETURNS int4
+    LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    RETURN (SELECT pg_catalog.min(coalesce(nullif(s.extensions -> 'pgaa module' ->> 0, '')::int4, 0))
+              FROM pgaa.local AS l
+             CROSS JOIN LATERAL pg_catalog.unnest(l.members || l.node) AS m(node)
+              LEFT JOIN pgaa.server AS s ON s.node = m.node);
+END
+$function$;
+
 -- A newer major version of PostgreSQL accepts statements that an older one doesn't.
 CREATE OR REPLACE FUNCTION pgaa.refuse_on_newer_server() RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE

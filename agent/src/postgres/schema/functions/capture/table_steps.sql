@@ -5,6 +5,7 @@
 --   dropped, emptied  the table is gone; its rows are replaced by the author's
 --   drops, renames    a column; the old and the new name of one
 --   converts, types   an expression for each of some columns; the types of the columns that these read
+--   edits, path       a column that contains a changed type: see nested_types.sql
 --   adds              a column, with its `value` or the `default` that computes it. `varies`: each node may get another one
 
 CREATE OR REPLACE FUNCTION pgaa.name_of(relation oid) RETURNS text LANGUAGE sql STABLE
@@ -35,6 +36,9 @@ BEGIN
                 CASE o.object_type WHEN 'table' THEN 'dropped' ELSE 'drops' END, o.address_names[3])))
        FROM pg_catalog.pg_event_trigger_dropped_objects() AS o
       WHERE o.object_type IN ('table', 'table column') AND NOT o.is_temporary;
+    PERFORM pgaa.remember_more('dropped_fields', pg_catalog.jsonb_agg(pg_catalog.concat(o.objid, '.', o.objsubid)))
+       FROM pg_catalog.pg_event_trigger_dropped_objects() AS o
+      WHERE o.objsubid > 0;
 END
 $function$;
 
@@ -136,7 +140,7 @@ $function$;
 -- After a statement: its steps as a JSON array, or NULL.
 CREATE OR REPLACE FUNCTION pgaa.table_steps(tag text, facts jsonb, objects oid[]) RETURNS jsonb LANGUAGE plpgsql AS $function$
 DECLARE
-    dropped jsonb := nullif(pgaa.remembered('dropped'), '');
+    dropped jsonb := nullif(coalesce(nullif(pgaa.remembered('dropped'), ''), '[]')::jsonb || pgaa.nested_steps(tag, facts), '[]');
     steps jsonb[] := '{}';
     command record;
     tables oid[];
@@ -183,7 +187,7 @@ CREATE OR REPLACE FUNCTION pgaa.pause_writers(tag text, steps jsonb) RETURNS voi
 DECLARE
     relation regclass;
 BEGIN
-    IF tag NOT IN ('ALTER SCHEMA', 'ALTER TYPE', 'ALTER DOMAIN', 'ALTER INDEX') THEN
+    IF tag NOT IN ('ALTER SCHEMA', 'ALTER TYPE', 'ALTER DOMAIN', 'ALTER INDEX') AND NOT steps @? '$[*].edits' THEN
         RETURN;
     END IF;
     FOR relation IN

@@ -4,6 +4,8 @@ CREATE OR REPLACE FUNCTION pgaa.refuse_unreplicable(objects oid[]) RETURNS void
 DECLARE
     deferred record;
 BEGIN
+    PERFORM pgaa.refuse_local_hash(p) FROM pg_catalog.pg_partitioned_table AS p
+      WHERE p.partrelid = ANY (objects) AND p.partstrat = 'h' AND pg_catalog.age(p.xmin) <= 0;
     SELECT x.indexrelid::pg_catalog.regclass AS index, x.indrelid::pg_catalog.regclass AS relation
       INTO deferred
       FROM pg_catalog.pg_index AS x
@@ -15,6 +17,39 @@ BEGIN
         RAISE EXCEPTION 'the constraint % of % is deferrable, and needs the current server module on %',
                         deferred.index, deferred.relation, pgaa.nodes_without_module()
             USING ERRCODE = 'feature_not_supported', HINT = 'Upgrade pgaa-agent there, and run pgaa-agent node restart.';
+    END IF;
+END
+$function$;
+
+-- An enum, a regclass and the like are hashed by OIDs, which differ between nodes. So a row would belong to another partition
+-- on each. An operator class of the user's own may do better.
+CREATE OR REPLACE FUNCTION pgaa.refuse_local_hash(parent pg_catalog.pg_partitioned_table) RETURNS void LANGUAGE plpgsql AS $function$
+DECLARE
+    hashed regtype;
+BEGIN
+    WITH RECURSIVE part(type) AS (
+        SELECT t.type
+          FROM pg_catalog.generate_series(0, parent.partnatts - 1) AS k(place)
+          JOIN pg_catalog.pg_opclass AS o ON o.oid = parent.partclass[k.place] AND o.oid < 16384
+          JOIN pg_catalog.pg_type AS i ON i.oid = o.opcintype AND (i.typtype = 'p' OR i.typname = 'oid')
+         CROSS JOIN LATERAL (
+               SELECT a.atttypid FROM pg_catalog.pg_attribute AS a WHERE a.attrelid = parent.partrelid AND a.attnum = parent.partattrs[k.place]
+                UNION ALL
+               SELECT m.found[1]::oid FROM pg_catalog.regexp_matches(parent.partexprs::text, 'type(?:id)? ([0-9]+)', 'g') AS m(found)
+                WHERE parent.partattrs[k.place] = 0) AS t(type)
+         UNION
+        SELECT n.type
+          FROM part AS p
+          JOIN pg_catalog.pg_type AS t ON t.oid = p.type
+          LEFT JOIN pg_catalog.pg_range AS r ON t.oid IN (r.rngtypid, r.rngmultitypid)
+          LEFT JOIN pg_catalog.pg_attribute AS a ON a.attrelid = t.typrelid AND a.attnum > 0
+         CROSS JOIN LATERAL (VALUES (t.typbasetype), (t.typelem), (r.rngsubtype), (a.atttypid)) AS n(type)
+    )
+    SELECT t.oid INTO hashed FROM part AS p JOIN pg_catalog.pg_type AS t ON t.oid = p.type
+     WHERE t.typtype = 'e' OR t.oid < 16384 AND t.typname ~ '^reg';
+    IF FOUND THEN
+        RAISE EXCEPTION '% can''t be partitioned by a hash of the type %, which differs between nodes', parent.partrelid::regclass, hashed
+            USING ERRCODE = 'feature_not_supported', HINT = 'Use PARTITION BY LIST, or hash a column of another type.';
     END IF;
 END
 $function$;

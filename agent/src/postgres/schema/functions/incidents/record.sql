@@ -13,3 +13,15 @@ SELECT i.*
         SELECT * FROM pgaa.incident_outbox AS o WHERE NOT EXISTS (SELECT FROM pgaa.incident AS p WHERE p.id = o.id)) AS i
  WHERE NOT EXISTS (SELECT FROM pgaa.incident_decision AS d WHERE d.id = i.id)
 $function$;
+
+-- The module calls it for a row of a table without a key that has lost a unique value. `occasion` is its commit.
+CREATE OR REPLACE FUNCTION pgaa.record_removed_row(relation oid, fields text[], occasion int8) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+    name text := pgaa.name_of(relation);
+BEGIN
+    INSERT INTO pgaa.incident_outbox (id, kind, relation, key, lost_row, other_relation)
+    VALUES (pgaa.incident_id('removed', name, fields, occasion::text), 'removed', name, '{}', pg_catalog.json_object(fields), name)
+        ON CONFLICT DO NOTHING;
+END
+$function$;

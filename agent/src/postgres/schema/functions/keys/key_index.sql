@@ -12,16 +12,17 @@ BEGIN
               FROM pg_catalog.pg_index AS x
              CROSS JOIN LATERAL (
                    SELECT pg_catalog.array_agg(a.attname ORDER BY k.place) AS names,
-                          pg_catalog.count(DISTINCT a.attnum) AS usable
+                          pg_catalog.count(DISTINCT a.attnum) AS usable, pg_catalog.bool_or(a.attgenerated <> '') AS is_generated
                      FROM pg_catalog.generate_series(0, x.indnkeyatts - 1) AS k(place)
                      JOIN pg_catalog.pg_attribute AS a ON a.attrelid = relation AND a.attnum = x.indkey[k.place]
                      JOIN pg_catalog.pg_opclass AS o ON o.oid = x.indclass[k.place]
-                    WHERE a.attnotnull AND a.attgenerated = '' AND o.opcdefault
+                    WHERE a.attnotnull AND o.opcdefault
                       AND a.attcollation = x.indcollation[k.place]) AS c
              WHERE x.indrelid = relation AND x.indisunique AND x.indimmediate AND x.indisvalid AND x.indpred IS NULL
                -- A key WITHOUT OVERLAPS is no B-tree.
                AND NOT x.indisexclusion AND c.usable = x.indnkeyatts
-             ORDER BY x.indisreplident DESC, x.indnkeyatts, c.names, x.indexrelid
+             -- Earlier releases choose no generated column.
+             ORDER BY c.is_generated, x.indisreplident DESC, x.indnkeyatts, c.names, x.indexrelid
              LIMIT 1);
 END
 $function$;

@@ -105,6 +105,11 @@ BEGIN
             CONTINUE WHEN NOT fields ? (step #>> '{renames, 0}');
             fields := fields - (step #>> '{renames, 0}')
                       || pg_catalog.jsonb_build_object(step #>> '{renames, 1}', fields -> (step #>> '{renames, 0}'));
+        ELSIF step ? 'edits' THEN
+            CONTINUE WHEN fields ->> (step ->> 'edits') IS NULL;
+            is_trimmed := is_trimmed OR step -> 'dropped_fields' <> '[]';
+            fields := fields || pg_catalog.jsonb_build_object(
+                step ->> 'edits', pgaa.edit_value(fields ->> (step ->> 'edits'), step -> 'path', step));
         ELSIF step ? 'converts' THEN
             fields := coalesce(pgaa.evaluate_columns(step, (
                 SELECT pg_catalog.jsonb_object_agg(e.key, e.value) FROM pg_catalog.jsonb_each(step -> 'converts') AS e

@@ -106,35 +106,6 @@ BEGIN
 END
 $function$;
 
--- The module calls it after a merge. `pairs` has each value of the key that was lost, and then the survivor's. The rows that move are
--- queued for comparison.
-CREATE OR REPLACE FUNCTION pgaa.move_references(root oid, pairs text[]) RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-    one record;
-BEGIN
-    FOR one IN
-        SELECT pgaa.name_of(h.leaf) AS name, pg_catalog.pg_get_userbyid(t.relowner) AS owner, c.sets, c.condition,
-               (SELECT pg_catalog.string_agg(pg_catalog.format('pg_catalog.concat(t.%I) COLLATE "default"', k.name), ', ' ORDER BY k.place)
-                  FROM pg_catalog.unnest(pgaa.key_columns(h.leaf)) WITH ORDINALITY AS k(name, place)) AS key
-          FROM pgaa.key_holders(root) AS h
-          JOIN pg_catalog.pg_class AS t ON t.oid = h.leaf
-         CROSS JOIN LATERAL (
-               SELECT pg_catalog.string_agg(pg_catalog.format('%I = %L', n.name, pairs[2 * n.place]), ', ') AS sets,
-                      pg_catalog.string_agg(pg_catalog.format('t.%I = %L', n.name, pairs[2 * n.place - 1]), ' AND ') AS condition
-                 FROM pg_catalog.unnest(h.columns) WITH ORDINALITY AS n(name, place)) AS c
-         WHERE NOT h.is_own_key
-    LOOP
-        INSERT INTO pgaa.conflict_inbox (entry, suspects)
-        SELECT 'changes', pg_catalog.json_agg(pg_catalog.json_build_object('table', one.name, 'key', r.key, 'cut', false, 'by', 'conflict'))
-          FROM pgaa.run_as(one.owner, NULL, pg_catalog.format('UPDATE ONLY %s AS t SET %s WHERE %s RETURNING ARRAY[%s]::text[]',
-                               one.name, one.sets, one.condition, one.key), '{}', '{}', '{}') AS r(key)
-         WHERE r.key <> '{}'
-        HAVING pg_catalog.count(*) > 0;
-    END LOOP;
-END
-$function$;
-
 -- After a COMMENT on indexes or constraints of these tables, on every node. Workers then read the marks again.
 CREATE OR REPLACE FUNCTION pgaa.follow_index_comments(tables oid[], is_author boolean) RETURNS void LANGUAGE plpgsql AS $function$
 DECLARE

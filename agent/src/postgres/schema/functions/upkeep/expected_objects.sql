@@ -78,6 +78,7 @@ VALUES
     ('stream_route', 'stream_route_pkey', NULL, 'PRIMARY KEY (subscription)'),
     ('suspects', 'suspects_in_order', NULL, 'CREATE INDEX suspects_in_order ON pgaa.suspects USING btree (((cardinality(key) = 0)), ((named_by = ''schema''::text)), named_at) WHERE (NOT parked)'),
     ('suspects', 'suspects_lost', NULL, 'CREATE INDEX suspects_lost ON pgaa.suspects USING btree (named_by) WHERE (named_by = ''lost''::text)'),
+    ('suspects', 'suspects_missing', NULL, 'CREATE INDEX suspects_missing ON pgaa.suspects USING btree (relation) WHERE is_missing'),
     ('suspects', 'suspects_pkey', NULL, 'PRIMARY KEY (relation, digest)'),
     ('undecided', 'undecided_pkey', NULL, 'PRIMARY KEY (conflict_id)'),
     ('unsent_large_object', 'unsent_large_object_pkey', NULL, 'PRIMARY KEY (object)'),

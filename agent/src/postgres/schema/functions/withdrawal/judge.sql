@@ -181,8 +181,7 @@ BEGIN
     END IF;
     DELETE FROM pgaa.held_change AS h WHERE h.incident = judged;
 EXCEPTION WHEN OTHERS OR assert_failure THEN
-    -- A deadlock means that an application is writing the same rows.
-    IF must_apply OR pgaa.is_transient(SQLSTATE) AND SQLSTATE <> '40P01' THEN
+    IF must_apply OR pgaa.is_transient(SQLSTATE) THEN
         RAISE;
     END IF;
     UPDATE pgaa.held_change AS h SET reason = SQLERRM WHERE h.incident = judged AND h.place = one.place RETURNING h.* INTO one;
@@ -190,5 +189,14 @@ EXCEPTION WHEN OTHERS OR assert_failure THEN
     IF (pgaa.latest_home()).origin = 0 THEN
         PERFORM pgaa.record_withdrawal(one);
     END IF;
+END
+$function$;
+
+-- The module calls it afterwards, and drops the logical messages of such a commit.
+CREATE OR REPLACE FUNCTION pgaa.is_withdrawn(author int8, commit_lsn int8) RETURNS boolean
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    RETURN EXISTS (SELECT FROM pgaa.withdrawn_commit AS w
+                    WHERE w.incident = pgaa.incident_id('withdrawn', author::text, '{}', commit_lsn::text));
 END
 $function$;

@@ -1,0 +1,38 @@
+//! Records a row that has lost a collision in a table without a key.
+
+use crate::apply::transaction;
+use crate::mesh::own_function::{call_with, own_function};
+use crate::mesh::rule::Age;
+use crate::mesh::worker;
+use crate::pg::Row;
+use crate::rows::{Table, commits, encode};
+use pgrx::pg_sys::{INT8OID, OIDOID, TEXTARRAYOID};
+
+/// Every node that meets both rows records the same incident.
+pub fn record_collision(table: &Table, local: Row, remote: Row, remote_wins: bool) {
+    // Of two equal rows nothing is lost. A late commit's row is recorded when that commit is withdrawn.
+    if transaction::is_of_home()
+        || !table
+            .base_columns()
+            .any(|column| column.differs(local, remote))
+    {
+        return;
+    }
+    let (lost, committed_at) = match commits::age(local) {
+        _ if !remote_wins => (remote, worker::remote_commit().at),
+        Age::Exact(commit) => (local, commit.at),
+        Age::NotAfter(_) | Age::Unknown => (local, 0),
+    };
+    let function = own_function(c"record_removed_row", &[OIDOID, TEXTARRAYOID, INT8OID]);
+    // SAFETY: the arguments have these types, and the function returns nothing.
+    unsafe {
+        call_with(
+            function,
+            &[
+                table.oid().into(),
+                encode(&table.print(lost)),
+                committed_at.into(),
+            ],
+        )
+    };
+}

@@ -1,0 +1,57 @@
+//! Wraps `pg_logical_emit_message()`, so that a consumer gets each message once.
+//!
+//! A receiver repeats its author's `ENABLE ALWAYS` triggers and schema changes, whose messages also come in the stream.
+
+use crate::mesh::own_function::{call_with, find_own_function};
+use crate::mesh::scope::Identity;
+use crate::mesh::{wal_message, worker};
+use crate::pg::{self, Call};
+use pgrx::pg_guard;
+use pgrx::pg_sys::{self, Datum};
+
+/// The first server module that sends logical messages.
+const SENT_SINCE: usize = 6;
+
+// Not pgrx's wrapper, which would raise errors again without their position and context.
+unsafe extern "C-unwind" {
+    fn pg_logical_emit_message_bytea(call: Call) -> Datum;
+}
+
+/// Both forms of the function, which PostgreSQL implements alike.
+pub unsafe extern "C-unwind" fn emit_message(call: Call) -> Datum {
+    // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        if is_duplicate(call) {
+            return pg_sys::XactLastRecEnd.into();
+        }
+        pg_logical_emit_message_bytea(call)
+    }
+}
+
+/// Also refuses a message that would make the agents analyze another role's tables.
+///
+/// # Safety
+///
+/// The call must be one of that function.
+#[pg_guard]
+unsafe extern "C-unwind" fn is_duplicate(call: Call) -> bool {
+    // SAFETY: the function is strict, and the prefix is a text.
+    let prefix = unsafe { pg::c_string(call.value(1)) };
+    if prefix == wal_message::ANALYZE {
+        pgrx::error!(
+            "this prefix is reserved for pgaa; choose one that doesn't begin with \"pgaa.\""
+        );
+    }
+    worker::applies_for_mesh()
+        && call.value(0).value() != 0
+        && !wal_message::is_own(prefix)
+        && !Identity::current().is_replica_only()
+        && do_all_members_send()
+}
+
+fn do_all_members_send() -> bool {
+    // SAFETY: the function takes no argument, and returns an integer.
+    let oldest = find_own_function(c"oldest_module", &[])
+        .and_then(|function| unsafe { call_with(function, &[]) });
+    oldest.is_some_and(|version| version.value() >= SENT_SINCE)
+}

@@ -1,0 +1,166 @@
+//! A persistent, blocking connection to a node. Must not know any workload.
+
+use crate::command::SERVER_USER;
+use crate::deadline::scaled;
+use crate::node::{APPLICATION, DATABASE, HARNESS, Node};
+use anyhow::{Context, Result, anyhow};
+use nix::sched::{CloneFlags, setns};
+use nix::unistd::User;
+use nix::{errno::Errno, libc};
+use std::fs::File;
+use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
+use std::thread;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::timeout;
+use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
+
+const CONNECT_MAX: Duration = Duration::from_secs(10);
+const STATEMENT_MAX: Duration = Duration::from_secs(60);
+
+/// Dropping it closes the connection.
+pub struct Session {
+    client: Client,
+    runtime: Runtime,
+    statement_max: Duration,
+}
+
+impl Session {
+    /// Connects as an application on the node: over TCP, as an ordinary role.
+    pub fn open(node: &Node) -> Result<Session> {
+        let socket = connect(node)?;
+        socket.set_nonblocking(true)?;
+        socket.set_nodelay(true)?;
+        Session::start(Config::new().user(APPLICATION), || {
+            tokio::net::TcpStream::from_std(socket)
+        })
+    }
+
+    /// Connects as the superuser, like [`Node::sql`].
+    pub fn open_as_admin(node: &Node) -> Result<Session> {
+        let socket = connect_locally(node)?;
+        socket.set_nonblocking(true)?;
+        let mut config = Config::new();
+        config
+            .user("postgres")
+            .application_name(HARNESS)
+            .options("-c search_path=\"$user\",public");
+        Session::start(&mut config, || tokio::net::UnixStream::from_std(socket))
+    }
+
+    fn start<S>(config: &mut Config, socket: impl FnOnce() -> std::io::Result<S>) -> Result<Session>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let client = runtime.block_on(async {
+            let connecting = config.dbname(DATABASE).connect_raw(socket()?, NoTls);
+            let (client, connection) = timeout(scaled(CONNECT_MAX), connecting).await??;
+            tokio::spawn(connection);
+            anyhow::Ok(client)
+        })?;
+        Ok(Session {
+            client,
+            runtime,
+            statement_max: STATEMENT_MAX,
+        })
+    }
+
+    /// Gives its statements an hour.
+    #[must_use]
+    pub fn for_long_statements(self) -> Session {
+        Session {
+            statement_max: Duration::from_secs(3600),
+            ..self
+        }
+    }
+
+    /// Returns the rows of all statements. A null is an empty text.
+    pub fn rows(&self, statements: &str) -> Result<Vec<Vec<String>>> {
+        let answer = async {
+            anyhow::Ok(
+                timeout(
+                    scaled(self.statement_max),
+                    self.client.simple_query(statements),
+                )
+                .await??,
+            )
+        };
+        let mut rows = Vec::new();
+        for message in self
+            .runtime
+            .block_on(answer)
+            .with_context(|| statements.to_owned())?
+        {
+            if let SimpleQueryMessage::Row(row) = message {
+                rows.push(
+                    (0..row.len())
+                        .map(|at| row.get(at).unwrap_or_default().to_owned())
+                        .collect(),
+                );
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Returns the first column of those rows.
+    pub fn query(&self, statements: &str) -> Result<Vec<String>> {
+        let rows = self.rows(statements)?.into_iter();
+        Ok(rows
+            .map(|row| row.into_iter().next().unwrap_or_default())
+            .collect())
+    }
+
+    /// Returns those rows as `psql -At` prints them.
+    pub fn text(&self, statements: &str) -> Result<String> {
+        let lines: Vec<String> = self
+            .rows(statements)?
+            .iter()
+            .map(|row| row.join("|"))
+            .collect();
+        Ok(lines.join("\n").trim_end().to_owned())
+    }
+}
+
+/// The code of an error that the server has sent.
+#[must_use]
+pub fn sqlstate(error: &anyhow::Error) -> Option<&str> {
+    Some(
+        error
+            .downcast_ref::<tokio_postgres::Error>()?
+            .code()?
+            .code(),
+    )
+}
+
+/// Peer authentication sees the thread that connects, so only a short-lived one takes the servers' account.
+#[expect(unsafe_code, reason = "the C library would change all threads")]
+fn connect_locally(node: &Node) -> Result<UnixStream> {
+    let path = node.socket_directory().join(".s.PGSQL.5432");
+    let account = User::from_name(SERVER_USER)?
+        .context("the servers have no account")?
+        .uid;
+    let connecting = thread::spawn(move || {
+        // SAFETY: the call takes only numbers. -1 keeps an ID.
+        Errno::result(unsafe { libc::syscall(libc::SYS_setresuid, -1, account.as_raw(), -1) })?;
+        anyhow::Ok(UnixStream::connect(path)?)
+    });
+    connecting
+        .join()
+        .map_err(|_| anyhow!("the connecting thread panicked"))?
+}
+
+/// A socket stays in the namespace in which it was created, so only a short-lived thread enters it.
+fn connect(node: &Node) -> Result<TcpStream> {
+    let namespace = File::open(format!("/run/netns/{}", node.namespace()))?;
+    let address = node.address();
+    let connecting = thread::spawn(move || {
+        setns(namespace, CloneFlags::CLONE_NEWNET)?;
+        anyhow::Ok(TcpStream::connect((address, 5432))?)
+    });
+    connecting
+        .join()
+        .map_err(|_| anyhow!("the connecting thread panicked"))?
+}
