@@ -1,13 +1,14 @@
-# `make test` and `make demo` work on a fresh Debian 12 or 13 with Rust: each says what it installs.
+# `make demo`, `make test` and `make check` work on a fresh Debian 12 or 13 with Rust: each says what it installs.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 
-# How many seeds the simulation plays where SEEDS says nothing: in `make test`, in `make test-all`, and
+# How many seeds the simulation plays where SEEDS says nothing: in `make test`, `make check`, `make test-all`, and
 # in `make sim`.
-TEST_SEEDS = $(or $(SEEDS),300)
+TEST_SEEDS = $(or $(SEEDS),30)
+CHECK_SEEDS = $(or $(SEEDS),300)
 ALL_SEEDS = $(or $(SEEDS),1000)
 SIM_SEEDS = $(or $(SEEDS),10000)
 # Where cargo puts what it builds.
@@ -28,11 +29,13 @@ BUILD_PACKAGES := gcc libc6-dev libclang-dev postgresql-server-dev-$(MAJOR)
 # headers are installed.
 MAJORS ?= $(sort 15 17 $(notdir $(wildcard /usr/include/postgresql/1[68])))
 SERVER_PACKAGES := postgresql-$(MAJOR) postgresql-$(MAJOR)-pglogical
-# iproute2 and nftables make the tests' networks, libfaketime shifts clocks, curl and openssl attack.
+# What the scenarios of `make test` need. iproute2 and nftables make their networks.
+CORE_PACKAGES := $(SERVER_PACKAGES) pgbackrest iproute2 nftables procps
+# libfaketime shifts clocks, curl and openssl attack.
 # Chromium shows the page, and Prometheus evaluates the alerts.
 MONITORING_PACKAGES := chromium chromium-driver python3-selenium fonts-dejavu-core prometheus
 EXTENSION_PACKAGES := $(addprefix postgresql-$(MAJOR)-,cron partman plpgsql-check postgis-3 postgis-3-scripts repack)
-SCENARIO_PACKAGES := $(SERVER_PACKAGES) $(MONITORING_PACKAGES) $(EXTENSION_PACKAGES) pgbackrest haproxy pgbouncer ssl-cert iproute2 nftables libfaketime curl openssl procps
+SCENARIO_PACKAGES := $(CORE_PACKAGES) $(MONITORING_PACKAGES) $(EXTENSION_PACKAGES) haproxy pgbouncer ssl-cert libfaketime curl openssl
 TEST_PACKAGES := $(BUILD_PACKAGES) $(SCENARIO_PACKAGES) git python3
 # mmdebstrap bakes the machines' image, systemd-nspawn boots it.
 # libfaketime shifts the clock of one program.
@@ -41,24 +44,29 @@ BOOT_PACKAGES := $(TEST_PACKAGES) mmdebstrap systemd-container libfaketime
 NEXTEST := $(shell command -v cargo-nextest)
 ifdef NEXTEST
 RUN_SHORT = .ci/tests short
-RUN_TESTS = cargo nextest run
+RUN_CHECK = .ci/tests stage check
+RUN_TESTS = cargo nextest run --profile unlimited
 # The whole workspace, as `build` builds it: one package alone has other features, and would be
 # compiled again.
 RUN_BOOT = cargo nextest run --workspace --ignore-default-filter --test boot
 else
-# Without nextest the same tests run, one after another.
-RUN_SHORT = cargo test --workspace --lib --bins --test sim --test surface && cargo test --workspace --test integration -- \
-    --test-threads 1 --exact $$(sed -n 's/^integration //p' tests/essential)
+# Without nextest the same tests run, but a run can't be resumed.
+RUN_STAGE = cargo test --workspace --test integration -- --test-threads 2 --exact $$(sed -n 's/^$(1) //p' tests/essential)
+RUN_SHORT = cargo test --workspace --lib --test architecture --test sim --test surface && $(call RUN_STAGE,test)
+RUN_CHECK = $(call RUN_STAGE,check)
 RUN_TESTS = cargo test
 # One thread: the scenarios share one machine.
 RUN_BOOT = cargo test --workspace --test boot -- --test-threads 1 --nocapture
 endif
 
-.PHONY: help test test-all packages scenario-packages module build releases format lint check-tests nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test assert-test test-16 deb demo bench sim fuzz
+.PHONY: help test check test-all test-resume test-report agent packages scenario-packages module build releases format lint nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test assert-test test-16 deb demo bench sim fuzz
 
 help:
-	@echo "make test         what every change has to pass: build, format, lints, tests, the essential scenarios on real servers (root)"
-	@echo "make test-all     all tests there are; PART=3/8 is the third of eight parts; it continues after an interruption"
+	@echo "make test         unit tests, the simulation, and ten scenarios on real servers (root)"
+	@echo "make check        what else a change has to pass: linters, and the other essential scenarios (root)"
+	@echo "make test-all     all tests; FILTER=regex selects scenarios, PART=3/8 is the third of eight parts (root)"
+	@echo "make test-resume  what has not passed in the last run, with that run's programs (root)"
+	@echo "make test-report  each scenario's last passing commit"
 	@echo "make boot-test    whole machines with systemd and cloud-init, from one image to a mesh (root)"
 	@echo "make boot-soak    twenty such boots in a row"
 	@echo "make assert-test  the essential scenarios and both judges on a PostgreSQL that is built with assertions (root)"
@@ -72,7 +80,16 @@ help:
 	@echo "make bench        replication, formation, joins, verify and more, as ratios in one run (root)"
 	@echo "make fuzz         each fuzz target for FUZZ_SECONDS (nightly Rust)"
 
-test: packages format build lint check-tests
+test:
+	@.ci/install-packages $(BUILD_PACKAGES) $(CORE_PACKAGES) git python3
+	@$(MAKE) --no-print-directory agent
+	SEEDS=$(TEST_SEEDS) $(RUN_SHORT)
+
+check: packages format lint
+	@.ci/release $(NEWEST_RELEASE) >/dev/null
+	SEEDS=$(CHECK_SEEDS) $(RUN_TESTS) --workspace --test sim
+	cargo test --workspace --doc
+	$(RUN_CHECK)
 
 packages:
 	@.ci/install-packages $(TEST_PACKAGES)
@@ -86,8 +103,13 @@ scenario-packages:
 module:
 	agent/module/build
 
-build: module
+# The whole workspace decides the dependencies' features, so the demo and the tests share this build. Each of the two
+# builds has long stretches on one core.
+agent:
 	@echo "== build"
+	@agent/module/build & cargo build --workspace --bin pgaa-agent || { wait; exit 1; }; wait $$!
+
+build: agent
 	cargo build --workspace --all-targets
 
 # The agents and packages of the released commits, which scenarios upgrade from.
@@ -99,32 +121,34 @@ format:
 	cargo fmt --check
 
 # plpgsql_check needs a server with the schema, which the built agent installs.
-lint: build
+lint: agent
 	@echo "== lints"
 	cargo clippy --workspace --all-targets -- -D warnings
 	agent/module/build --check
 	cargo test --workspace --test integration -- --exact sql::checked::plpgsql_check_finds_no_error
 
-# The scenarios start the agent's binary, which `build` makes.
-check-tests: build
-	@.ci/release $(NEWEST_RELEASE) >/dev/null
-	@echo "== tests, simulation with $(TEST_SEEDS) seeds, essential scenarios on real servers"
-	SEEDS=$(TEST_SEEDS) $(RUN_SHORT)
-	cargo test --workspace --doc
-
 nextest:
 	@command -v cargo-nextest >/dev/null || \
 	    { echo "This needs cargo-nextest: cargo install --locked cargo-nextest" >&2; exit 1; }
 
-test-all: nextest packages format boot-image lint
-	SEEDS=$(ALL_SEEDS) .ci/tests all $(PART)
-	cargo test --workspace --doc
+# A filter reaches the runner as it was typed.
+override FILTER := $(value FILTER)
+export FILTER
+
+test-all: nextest packages agent
+	@SEEDS=$(ALL_SEEDS) .ci/tests $(if $(FILTER),scenarios,all) $(or $(PART),1/1)
+
+test-resume: nextest
+	@.ci/tests resume
+
+test-report: nextest
+	@.ci/tests report
 
 boot-packages:
 	@.ci/install-packages $(BOOT_PACKAGES)
 
 # What the machines boot from. They get the package of the agent that was just built, not optimised.
-boot-image: boot-packages build releases
+boot-image: boot-packages agent releases
 	@.ci/boot-image >/dev/null
 	@.ci/postgres-minors >/dev/null
 	@.ci/timesyncd >/dev/null
@@ -149,14 +173,14 @@ upgrade-test: boot-packages build
 
 # The judges are among the essential scenarios. JUDGE_SEEDS=0..20 gives them more seeds.
 assert-test: nextest packages build releases
-	.ci/with-assertions .ci/tests essential
+	.ci/with-assertions .ci/tests stage test check
 
 # The release is first built outside the namespace, so that its cache has the module for this machine's PostgreSQL.
 test-16: nextest packages build
 	@.ci/release $(NEWEST_RELEASE) >/dev/null
 	.ci/with-postgres-16 agent/module/build 16
 	@.ci/with-postgres-16 .ci/release $(NEWEST_RELEASE) 16 >/dev/null
-	.ci/with-postgres-16 .ci/tests essential
+	.ci/with-postgres-16 .ci/tests stage test check
 
 deb:
 	@.ci/install-packages $(BUILD_PACKAGES)
@@ -173,12 +197,9 @@ install-test: deb
 sim:
 	SEEDS=$(SIM_SEEDS) $(RUN_TESTS) --workspace --test sim
 
-# The agent alone, without optimisation or debug information: the demo needs neither.
 demo:
 	@.ci/install-packages $(BUILD_PACKAGES) $(SERVER_PACKAGES)
-	@echo "Building the agent."
-	CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 cargo build -p pgaa-agent
-	agent/module/build
+	@$(MAKE) --no-print-directory agent
 	$(TARGET)/debug/pgaa-agent demo
 
 bench:

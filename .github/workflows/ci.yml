@@ -1,4 +1,4 @@
-# What has to pass before a change is taken: `make test`, the booted machines, licences and packaging.
+# What has to pass before a change is taken: `make test`, `make check`, the booted machines, licences and packaging.
 # `.ci/run` also runs a rotating part of the other scenarios, on PostgreSQL 15 and 17.
 name: CI
 
@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, boot-test]
+        target: [test, check, boot-test]
     container:
       image: debian:bookworm
       # Network namespaces, mounts, and control groups for the machines that are booted.

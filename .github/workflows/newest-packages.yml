@@ -1,5 +1,5 @@
 # The server module changes internals of PostgreSQL and pglogical, so an update of their packages can break it
-# without any commit of ours. This runs `make test` with the packages that Debian has today, and
+# without any commit of ours. This runs `make test check` with the packages that Debian has today, and
 # `make test-16` with conda-forge's newest PostgreSQL 16.
 name: Newest packages
 
@@ -20,7 +20,7 @@ jobs:
       fail-fast: false
       matrix:
         release: [bookworm, trixie]
-        target: [test]
+        target: [test, check]
         include:
           - { release: bookworm, target: test-16 }
     container:

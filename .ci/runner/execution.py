@@ -1,0 +1,77 @@
+"""Runs frozen tests with nextest, and remembers which have passed."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+
+from . import history
+from .frozen import Frozen
+from .places import ROOT
+from .selection import Test, filters
+
+# A killed server leaks its shared memory, and the kernel allows 4,096 System V segments. These namespaces
+# release it when the run ends.
+PRIVATE_SHM = ["unshare", "--ipc", "--mount", "sh", "-euc", 'mount -t tmpfs tmpfs /dev/shm; exec "$@"', "tests"]
+# They decide what a test covers, so a resumed run takes them over.
+KEPT_VARIABLES = ("SEEDS", "JUDGE_SEEDS", "UPGRADE_FROM", "PGAA_TEST_RELEASE", "PGAA_TEST_AGENT")
+
+
+def start(frozen: Frozen, tests: list[Test]) -> int:
+    if unknown := set(tests) - set(frozen.tests()):
+        sys.exit(f"These tests don't exist: {sorted(test.name for test in unknown)}")
+    variables = {name: os.environ[name] for name in KEPT_VARIABLES if name in os.environ}
+    (frozen.path / "passed").touch()
+    plan = {"tests": tests, "variables": variables, "server": history.server()}
+    (frozen.path / "plan.json").write_text(json.dumps(plan))
+    return resume(frozen)
+
+
+def resume(frozen: Frozen) -> int:
+    plan = json.loads((frozen.path / "plan.json").read_text())
+    os.environ.update(plan["variables"])
+    if plan["server"] != history.server():
+        sys.exit(f"That run used another server. Continue it with .ci/with-{plan['server']} make test-resume")
+    passed = {Test(*line.split()) for line in (frozen.path / "passed").read_text().splitlines()}
+    left = [test for test in map(Test._make, plan["tests"]) if test not in passed]
+    print(f"== {len(left)} of {len(plan['tests'])} tests, built from {frozen.commit()}", flush=True)
+    code, failed = run(frozen, left) if left else (0, [])
+    if failed:
+        history.print_last_passes(failed)
+    if code:
+        print("`make test-resume` runs what has not passed, with the same programs.")
+    else:
+        frozen.remove()
+    return code
+
+
+def run(frozen: Frozen, tests: list[Test]) -> tuple[int, list[Test]]:
+    """Returns nextest's exit code, and the scenarios that failed."""
+    command = [*frozen.nextest("run"), "--message-format=libtest-json", *filters(tests)]
+    environment = {**os.environ, "NEXTEST_EXPERIMENTAL_LIBTEST_JSON": "1"}
+    if os.environ.get("PGAA_TEST_TIMEOUT_SCALE", "1") != "1" or "JUDGE_SEEDS" in os.environ:
+        command.append("--profile=unlimited")
+    if release := os.environ.get("PGAA_TEST_RELEASE"):
+        runner = json.dumps([str(ROOT / ".ci/server-versions"), release, "test"])
+        command += ["--config", f"target.'cfg(all())'.runner = {runner}"]
+    if os.geteuid() == 0:
+        command = [*PRIVATE_SHM, *command]
+    failed = []
+    with subprocess.Popen(command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, text=True) as nextest:
+        # An interruption reaches nextest as well, which still reports what has passed.
+        for number in signal.SIGINT, signal.SIGTERM:
+            signal.signal(number, lambda number, _: number == signal.SIGTERM and nextest.terminate())
+        for event in map(json.loads, nextest.stdout or []):
+            if event["type"] != "test" or event["event"] not in ("ok", "failed"):
+                continue
+            binary, _, name = event["name"].partition("$")
+            test = Test(binary.rpartition("::")[2], name)
+            if test.is_scenario():
+                history.record(test, frozen.commit(), event["event"], event.get("exec_time", 0))
+            if event["event"] == "ok":
+                with (frozen.path / "passed").open("a") as passed:
+                    print(*test, file=passed)
+            elif test.is_scenario():
+                failed.append(test)
+    return nextest.returncode, failed

@@ -1,0 +1,56 @@
+"""The outcome of each scenario that has run on this machine, and reports of them."""
+
+import datetime
+import os
+from typing import NamedTuple
+
+from .places import NOTES
+from .selection import Test
+
+HISTORY = NOTES / "history"
+RECENT = NOTES / "recent"
+
+
+class Outcome(NamedTuple):
+    day: str
+    commit: str
+    server: str
+    result: str
+    seconds: str
+    binary: str
+    name: str
+
+
+def server() -> str:
+    return os.environ.get("PGAA_TEST_RELEASE") or os.environ.get("PGAA_TEST_SERVER") or "host"
+
+
+def record(test: Test, commit: str, result: str, seconds: float) -> None:
+    day = datetime.datetime.now(datetime.UTC).date().isoformat()
+    for path in HISTORY, RECENT:
+        with path.open("a") as file:
+            print(*Outcome(day, commit, server(), result, f"{seconds:.0f}", *test), file=file)
+
+
+def read(recent: bool = False) -> list[Outcome]:
+    path = RECENT if recent else HISTORY
+    return [Outcome(*line.split()) for line in path.read_text().splitlines()] if path.exists() else []
+
+
+def print_last_passes(scenarios: list[Test]) -> None:
+    outcomes = [outcome for outcome in read() if outcome.server == server()]
+    last = {Test(it.binary, it.name): it for it in outcomes}
+    passed = {Test(it.binary, it.name): it for it in outcomes if it.result == "ok"}
+    print(f"{'LAST PASSED':<27} SCENARIO")
+    for test in scenarios:
+        when = f"{passed[test].day} {passed[test].commit}" if test in passed else "never"
+        since = f"  (FAILED at {last[test].commit})" if last.get(test) != passed.get(test) else ""
+        print(f"{when:<27} {test.name}{since}")
+
+
+def print_durations() -> None:
+    outcomes = sorted(read(recent=True), key=lambda it: -int(it.seconds))
+    for it in outcomes:
+        print(f"{it.seconds:>7} s  {'' if it.result == 'ok' else 'FAILED '}{it.name} ({it.server})")
+    failed = sum(it.result != "ok" for it in outcomes)
+    print(f"{len(outcomes) - failed} scenarios passed, {failed} failed")
