@@ -12,8 +12,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use thiserror::Error;
-use tokio::sync::watch;
-use tokio::task::AbortHandle;
+use tokio::sync::{oneshot, watch};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, CopyInSink, NoTls, Row, Statement};
@@ -236,15 +235,28 @@ pub(in crate::postgres) struct Session {
     statements: Mutex<HashMap<&'static str, Statement>>,
     /// For whoever uses the session next.
     pub(in crate::postgres) cache: tokio::sync::Mutex<Option<Box<dyn Any + Send>>>,
-    driver: AbortHandle,
+    _in_use: oneshot::Sender<()>,
     /// Ends with the connection.
     alive: watch::Receiver<()>,
 }
 
-impl Drop for Session {
-    fn drop(&mut self) {
-        // A server that hangs would otherwise keep the driver waiting for ever.
-        self.driver.abort();
+/// Runs a connection until it ends. After its session is dropped, it gets a moment to terminate in order, so that the server
+/// logs nothing. A server that hangs would keep it waiting for ever.
+async fn drive(
+    connection: impl Future<Output = Result<(), tokio_postgres::Error>>,
+    dropped: oneshot::Receiver<()>,
+) {
+    const TERMINATE_MAX: Duration = Duration::from_millis(250);
+    let overdue = async {
+        let _ = dropped.await;
+        tokio::time::sleep(TERMINATE_MAX).await;
+    };
+    tokio::select! {
+        biased;
+        ended = connection => if let Err(error) = ended {
+            log::debug!("a connection to PostgreSQL ended: {error}");
+        },
+        () = overdue => {}
     }
 }
 
@@ -286,10 +298,9 @@ impl Session {
         })?;
         // The task ends with the connection; its error reaches whoever waits on a statement.
         let (living, alive) = watch::channel(());
-        let driver = tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                log::debug!("a connection to PostgreSQL ended: {error}");
-            }
+        let (in_use, dropped) = oneshot::channel();
+        tokio::spawn(async move {
+            drive(connection, dropped).await;
             drop(living);
         });
         let statements = Mutex::default();
@@ -299,7 +310,7 @@ impl Session {
             is_patient: AtomicBool::new(false),
             statements,
             cache: tokio::sync::Mutex::default(),
-            driver: driver.abort_handle(),
+            _in_use: in_use,
             alive,
         })
     }
