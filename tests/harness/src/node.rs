@@ -249,13 +249,15 @@ impl Node {
 
     /// A program of this node, in its namespace, as the servers' account, with its clock.
     fn program(&self, program: &Path) -> Command {
+        // The scheduler shares the processors among sessions, and each backend has its own. In the test's session, all
+        // agents together would get the share of one backend.
+        let mut command = as_server_in(&self.namespace, "setsid");
         let clock = self.file("clock");
-        if !clock.exists() {
-            return as_server_in(&self.namespace, program);
+        if clock.exists() {
+            // Set by `env`, which is no longer root: what the library shares is the account's own.
+            command.arg("env").args(crate::time::shifted_by(&clock));
         }
-        // Set by `env`, which is no longer root: what the library shares is the account's own.
-        let mut command = as_server_in(&self.namespace, "env");
-        command.args(crate::time::shifted_by(&clock)).arg(program);
+        command.arg(program);
         command
     }
 

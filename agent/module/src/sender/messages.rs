@@ -10,6 +10,7 @@ pub fn install(callbacks: &mut pg_sys::OutputPluginCallbacks) {
 }
 
 #[pg_guard]
+#[expect(clippy::too_many_arguments, reason = "PostgreSQL's callback")]
 unsafe extern "C-unwind" fn send_message(
     context: *mut pg_sys::LogicalDecodingContext,
     _transaction: *mut pg_sys::ReorderBufferTXN,

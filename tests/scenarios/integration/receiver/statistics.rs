@@ -35,3 +35,19 @@ fn streams_repairs_and_joins_are_counted_and_analyze_reaches_all_nodes() -> Resu
         await_admin_answer(cluster, &[c], own, "t")
     })
 }
+
+/// PostgreSQL counts and logs a connection that just ends.
+#[test]
+fn the_agents_abandon_no_session() -> Result<()> {
+    play_with(
+        "create table job (id int primary key)",
+        |_, all @ [a, _]| {
+            verify(a, &[])?;
+            for node in all {
+                let abandoned = node.sql("select sum(sessions_abandoned) from pg_stat_database")?;
+                anyhow::ensure!(abandoned == "0", "{}: {abandoned}", node.name());
+            }
+            Ok(())
+        },
+    )
+}
