@@ -94,14 +94,18 @@ fn delay(records: u64) {
             && (&raw const pg_sys::QueryCancelPending).read_volatile() == 0
             && (&raw const pg_sys::ProcDiePending).read_volatile() == 0
         {
-            let events = pg_sys::WL_TIMEOUT | pg_sys::WL_EXIT_ON_PM_DEATH;
-            pg_sys::WaitLatch(
+            // An exit here would try to abort the committed transaction, and panic.
+            let events = pg_sys::WL_TIMEOUT | pg_sys::WL_POSTMASTER_DEATH;
+            let occurred = pg_sys::WaitLatch(
                 null_mut(),
                 events as _,
                 left_ms.min(SLICE_MS) as _,
                 pg_sys::PG_WAIT_EXTENSION,
             );
             now = now_us();
+            if occurred.cast_unsigned() & pg_sys::WL_POSTMASTER_DEATH != 0 {
+                break;
+            }
         }
     }
     shared.delay_us.fetch_add(now - began, Relaxed);
