@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 
 from . import history
 from .frozen import Frozen
@@ -46,6 +47,20 @@ def resume(frozen: Frozen) -> int:
     return code
 
 
+def forward_interruptions(nextest: subprocess.Popen[str]) -> threading.Event:
+    """Lets nextest end the run, so that it still reports what has passed. Ctrl-C reaches it by itself."""
+    interrupted = threading.Event()
+
+    def handle(number: int, _frame: object) -> None:
+        interrupted.set()
+        if number == signal.SIGTERM:
+            nextest.terminate()
+
+    signal.signal(signal.SIGINT, handle)
+    signal.signal(signal.SIGTERM, handle)
+    return interrupted
+
+
 def run(frozen: Frozen, tests: list[Test]) -> tuple[int, list[Test]]:
     """Returns nextest's exit code, and the scenarios that failed."""
     command = [*frozen.nextest("run"), "--message-format=libtest-json", *filters(tests)]
@@ -59,15 +74,16 @@ def run(frozen: Frozen, tests: list[Test]) -> tuple[int, list[Test]]:
         command = [*PRIVATE_SHM, *command]
     failed = []
     with subprocess.Popen(command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, text=True) as nextest:
-        # An interruption reaches nextest as well, which still reports what has passed.
-        for number in signal.SIGINT, signal.SIGTERM:
-            signal.signal(number, lambda number, _: number == signal.SIGTERM and nextest.terminate())
+        interrupted = forward_interruptions(nextest)
         for event in map(json.loads, nextest.stdout or []):
             if event["type"] != "test" or event["event"] not in ("ok", "failed"):
                 continue
+            if event["event"] == "failed" and interrupted.is_set():
+                continue
             binary, _, name = event["name"].partition("$")
             test = Test(binary.rpartition("::")[2], name)
-            if test.is_scenario():
+            # Another agent says nothing about this commit.
+            if test.is_scenario() and "PGAA_TEST_AGENT" not in os.environ:
                 history.record(test, frozen.commit(), event["event"], event.get("exec_time", 0))
             if event["event"] == "ok":
                 with (frozen.path / "passed").open("a") as passed:
