@@ -21,6 +21,11 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "the text of a comment",
     ),
     (
+        "unreplicable.sql",
+        "calls type without its schema",
+        "a regular expression",
+    ),
+    (
         "same_rows.sql",
         "calls merge without its schema",
         "the text of a message",
