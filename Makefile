@@ -148,13 +148,14 @@ boot-packages:
 	@.ci/install-packages $(BOOT_PACKAGES)
 
 # What the machines boot from. They get the package of the agent that was just built, not optimised.
-boot-image: boot-packages agent releases
+boot-image: boot-packages agent
 	@.ci/boot-image >/dev/null
 	@.ci/postgres-minors >/dev/null
 	@.ci/timesyncd >/dev/null
 	@.ci/image-packages haproxy pgbouncer ssl-cert >/dev/null
 
 boot-test: boot-image
+	@.ci/release $(NEWEST_RELEASE) >/dev/null
 	@echo "== whole machines"
 	$(RUN_BOOT)
 

@@ -1,5 +1,6 @@
 """Which tests a command means."""
 
+import os
 import re
 import sys
 from typing import NamedTuple
@@ -43,3 +44,16 @@ def matching(tests: list[Test], pattern: str) -> list[Test]:
 def filters(tests: list[Test]) -> list[str]:
     """nextest's options for exactly these."""
     return [f"--filterset=binary(={binary}) & test(={name})" for binary, name in tests] or ["--filterset=none()"]
+
+
+def releases_for(test: Test) -> set[str]:
+    """The released commits that a scenario's source file refers to. Each takes minutes to build."""
+    commits = [line for line in (ROOT / "tests/releases/commits").read_text().splitlines() if line[0] != "#"]
+    if "of_older_releases" in test.name:
+        return set(os.environ.get("UPGRADE_FROM", "").split() or commits[:-1])
+    if "of_the_newest_release" in test.name:
+        return {commits[-1]}
+    module = ROOT.joinpath("tests/scenarios", test.binary, *test.name.split("::")[:-1])
+    source = "".join(path.read_text() for path in (module.with_suffix(".rs"), module / "mod.rs") if path.exists())
+    names = {"FIRST_RELEASE": commits[0], "release::newest": commits[-1]} | {commit: commit for commit in commits}
+    return {commit for name, commit in names.items() if name in source}

@@ -113,6 +113,17 @@ fn one_invalid_row_takes_no_renumbered_row_with_it() -> Result<()> {
             &[b],
             "select place - id, count(*) from item group by 1",
             "1|3000",
+        )?;
+
+        b.sql_unsent("insert into item values (5000, -1)")?;
+        a.application_sql(
+            "update item set place = place + 1 where id > 0; insert into item values (6000, -1)",
+        )?;
+        await_answer(
+            cluster,
+            &[b],
+            "select place - id, count(*) from item group by 1 order by 1",
+            "-5001|1 2|3000",
         )
     })
 }

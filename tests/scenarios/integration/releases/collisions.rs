@@ -1,4 +1,4 @@
-//! An upgrade while all nodes write rows that collide.
+//! An upgrade from 0.2.0, which has no flow control, while all nodes write rows that collide.
 
 use super::{set_up, upgrade};
 use crate::writes::await_checked;
@@ -6,7 +6,6 @@ use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::await_answer;
 use pgaa_harness::load::{Load, Rate};
-use pgaa_harness::release;
 use pgaa_harness::scenario::play_unstarted;
 use std::thread::sleep;
 
@@ -24,7 +23,7 @@ fn a_mesh_upgrades_under_a_colliding_load() -> Result<()> {
     play_unstarted(3, |cluster| {
         let all @ [a, ..] = cluster.each::<3>()?;
         all.iter()
-            .try_for_each(|node| set_up(cluster, node, release::newest()?, 3))?;
+            .try_for_each(|node| set_up(cluster, node, "c45505d", 3))?;
         cluster.boot(&all)?;
         cluster.await_assembly(ASSEMBLY_MAX)?;
         cluster.change_schema(SCHEMA)?;
