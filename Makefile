@@ -45,7 +45,7 @@ NEXTEST := $(shell command -v cargo-nextest)
 ifdef NEXTEST
 RUN_SHORT = .ci/tests short
 RUN_CHECK = .ci/tests stage check
-RUN_TESTS = cargo nextest run --profile unlimited
+RUN_TESTS = cargo nextest run
 # The whole workspace, as `build` builds it: one package alone has other features, and would be
 # compiled again.
 RUN_BOOT = cargo nextest run --workspace --ignore-default-filter --test boot
@@ -85,9 +85,10 @@ test:
 	@$(MAKE) --no-print-directory agent
 	SEEDS=$(TEST_SEEDS) $(RUN_SHORT)
 
+# The simulation of gossip ignores SEEDS, so `make test` has run all of it.
 check: packages format lint
 	@.ci/release $(NEWEST_RELEASE) >/dev/null
-	SEEDS=$(CHECK_SEEDS) $(RUN_TESTS) --workspace --test sim
+	SEEDS=$(CHECK_SEEDS) $(RUN_TESTS) --workspace --test sim -- --skip gossip::
 	cargo test --workspace --doc
 	$(RUN_CHECK)
 

@@ -26,6 +26,18 @@ const SHOWN: usize = 12;
 /// What `SEEDS` counts in: an experiment that plays fewer by default plays fewer always.
 const USUAL: u64 = 2_000;
 
+/// The seeds of `make check` reach the rare cases too.
+const COVERING: u64 = 300;
+
+fn number(variable: &str) -> Option<u64> {
+    env::var(variable).ok()?.parse().ok()
+}
+
+/// Are there enough seeds to assert that a rare case has occurred?
+pub fn expects_coverage() -> bool {
+    number("SEED").is_none() && number("SEEDS").is_none_or(|seeds| seeds >= COVERING)
+}
+
 /// Runs `experiment(seed, traced)` for the kept seeds and then for `SEEDS` more (`many` of them
 /// by default, which stand for [`USUAL`]), or for the one that `SEED` names. Panics when one fails.
 pub fn try_all(
@@ -34,11 +46,6 @@ pub fn try_all(
     many: u64,
     experiment: impl Fn(u64, bool) -> Run + Sync,
 ) -> Tally {
-    let number = |name: &str| {
-        env::var(name)
-            .ok()
-            .and_then(|text| text.parse::<u64>().ok())
-    };
     if let Some(seed) = number("SEED") {
         return replay(seed, experiment);
     }

@@ -451,7 +451,7 @@ impl Node {
         // Whoever owns the database must not decide which functions this superuser runs.
         let options = format!("-c statement_timeout={timeout}s -c search_path=\"$user\",public");
         command
-            .env("PGCONNECT_TIMEOUT", scaled_seconds(5))
+            .env("PGCONNECT_TIMEOUT", scaled_seconds(20))
             .env("PGAPPNAME", program)
             .env("PGOPTIONS", options);
         command.args([
@@ -495,9 +495,10 @@ impl Node {
     #[must_use]
     pub fn application(&self, server: &Node, program: &str) -> Command {
         let mut command = as_server_in(&self.namespace, format!("{SERVER_BIN}/{program}"));
-        // libpq waits no less than two seconds.
+        // Another node may be cut off, and libpq waits no less than two seconds. This one can only be busy.
+        let timeout = if server.name == self.name { 20 } else { 2 };
         command
-            .env("PGCONNECT_TIMEOUT", scaled_seconds(2))
+            .env("PGCONNECT_TIMEOUT", scaled_seconds(timeout))
             .env("PGHOST", server.address().to_string())
             .env("PGPORT", "5432")
             .env("PGUSER", APPLICATION)

@@ -44,7 +44,7 @@ fn at_most_one_founding_whatever_happens() {
         "quarantined",
         "late decrees",
     ] {
-        if std::env::var_os("SEED").is_none() {
+        if crate::seeds::expects_coverage() {
             assert!(
                 tally.get(what).is_some_and(|n| *n > 0),
                 "no run in which somebody {what}"
@@ -62,7 +62,7 @@ fn contested_promises_never_found_twice() {
         2_000,
         play,
     );
-    if std::env::var_os("SEED").is_none() {
+    if crate::seeds::expects_coverage() {
         let often = |what| tally.get(what).copied().unwrap_or_default();
         assert!(
             4 * often("withdrawn") > often("founded"),

@@ -76,7 +76,7 @@ impl Case {
 #[test]
 fn no_peer_fills_a_disk() {
     let tally = try_all("no_peer_fills_a_disk", &[], 300, play);
-    if std::env::var_os("SEED").is_none() {
+    if crate::seeds::expects_coverage() {
         for what in ["given up", "kept"] {
             assert!(tally.get(what).is_some_and(|n| *n > 0), "none {what}");
         }
