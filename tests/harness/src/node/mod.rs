@@ -3,19 +3,21 @@
 //! Speaks to the server with psql and to the agent with its own command line, as an operator
 //! does. Must not look into the agent's files.
 
+mod commands;
+mod sql;
+
 use crate::command::{
-    as_server, as_server_in, clean, failure, output, run, server_directory, server_file, tail,
+    as_server, as_server_in, clean, failure, output, server_directory, server_file, tail,
 };
-use crate::deadline::scaled_seconds;
 use crate::process::Daemon;
 use crate::server::SERVER_BIN;
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
-use pgaa_core::status::StatusReport;
+use pgaa_agent::control::client::Client;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output};
+use std::process::{Child, Command};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The database every cluster of the tests replicates.
@@ -59,6 +61,8 @@ pub struct Node {
     agent_binary: PathBuf,
     agent: Mutex<Option<Daemon>>,
     postgres: Mutex<Option<Daemon>>,
+    /// The connection of the last [`Node::status`].
+    control: Mutex<Option<Client>>,
 }
 
 /// The directories of a node besides the data directory, and their modes.
@@ -95,6 +99,7 @@ impl Node {
             agent_binary: link,
             agent: Mutex::new(None),
             postgres: Mutex::new(None),
+            control: Mutex::new(None),
         })
     }
 
@@ -323,194 +328,6 @@ impl Node {
             .arg(self.config_file())
             .args(arguments);
         command
-    }
-
-    /// `pgaa-agent --socket PATH <arguments>`, as the server's account.
-    pub fn ask(&self, arguments: &[&str]) -> Result<Output> {
-        self.ask_within(30, arguments)
-    }
-
-    /// Like [`Node::ask`], with so many seconds for the answer: a comparison rests most of the time
-    /// where the processors are busy.
-    pub fn ask_within(&self, seconds: u32, arguments: &[&str]) -> Result<Output> {
-        let mut command = as_server("timeout");
-        command.arg(scaled_seconds(seconds)).arg(&self.agent_binary);
-        command
-            .arg("--socket")
-            .arg(self.agent_socket())
-            .args(arguments);
-        output(&mut command)
-    }
-
-    /// The agent's program.
-    #[must_use]
-    pub fn agent_program(&self) -> &Path {
-        &self.agent_binary
-    }
-
-    /// The socket that can do everything.
-    #[must_use]
-    pub fn agent_socket(&self) -> PathBuf {
-        self.directory.join("run/agent.sock")
-    }
-
-    /// Like [`Node::ask`], where only success will do.
-    pub fn order(&self, arguments: &[&str]) -> Result<String> {
-        let output = self.ask(arguments)?;
-        let said = String::from_utf8_lossy(&output.stdout)
-            .trim_end()
-            .to_owned();
-        ensure!(
-            output.status.success(),
-            "{}: pgaa-agent {} ended with {}\n{said}\n{}",
-            self.name,
-            arguments.join(" "),
-            output.status,
-            String::from_utf8_lossy(&output.stderr)
-        );
-        Ok(said)
-    }
-
-    /// What the agent reports. Exit codes 0 to 2 tell how well it goes, and come with a report.
-    pub fn status(&self) -> Result<StatusReport> {
-        let output = self.ask(&["status", "-o", "json"])?;
-        if !matches!(output.status.code(), Some(0..=2)) {
-            bail!(
-                "{}: status ended with {}: {}",
-                self.name,
-                output.status,
-                String::from_utf8_lossy(&output.stderr).trim()
-            );
-        }
-        serde_json::from_slice(&output.stdout)
-            .with_context(|| format!("{}: status is not what the core calls a report", self.name))
-    }
-
-    /// Fails unless status has a finding with this code and these words.
-    pub fn tells(&self, code: &str, words: &str) -> Result<()> {
-        let found = self.status()?.findings;
-        let mut named = found.iter().filter(|f| f.code == code);
-        ensure!(
-            named.any(|f| f.text.contains(words)),
-            "{}: no {code} with {words:?}: {found:?}",
-            self.name
-        );
-        Ok(())
-    }
-
-    /// Runs SQL as an administrator: the superuser on the server's Unix socket, which works across
-    /// network namespaces and passes the gate. Columns are separated by `|`. What an application does
-    /// belongs into [`Node::application_sql`].
-    pub fn sql(&self, statements: &str) -> Result<String> {
-        self.sql_in(DATABASE, statements)
-    }
-
-    /// Changes the schema on this node alone, as only a superuser can.
-    pub fn sql_here(&self, statements: &str) -> Result<String> {
-        self.sql(&format!("set pgaa.replicate_schema = off; {statements}"))
-    }
-
-    /// Changes rows on this node alone: what carries an origin with the agent's prefix is not sent to others.
-    pub fn sql_unsent(&self, statements: &str) -> Result<String> {
-        self.sql_patiently(&format!(
-            "select case when pg_replication_origin_oid('pgaa_unsent') is null
-                    then pg_replication_origin_create('pgaa_unsent') end;
-             select pg_replication_origin_session_setup('pgaa_unsent');
-             begin;
-             select pg_replication_origin_xact_setup('0/1', now());
-             set local session_replication_role = replica;
-             {statements};
-             commit;
-             select pg_replication_origin_session_reset()"
-        ))
-    }
-
-    /// The same in another database.
-    pub fn sql_in(&self, database: &str, statements: &str) -> Result<String> {
-        self.psql(database, statements, (60, HARNESS))
-    }
-
-    /// The same in the replicated database, for as long as it takes.
-    pub fn sql_patiently(&self, statements: &str) -> Result<String> {
-        self.psql(DATABASE, statements, (0, HARNESS))
-    }
-
-    /// The same in a session that has a name of its own in `pg_stat_activity`.
-    pub fn sql_named(&self, program: &str, statements: &str) -> Result<String> {
-        self.psql(DATABASE, statements, (60, program))
-    }
-
-    fn psql(
-        &self,
-        database: &str,
-        statements: &str,
-        (seconds, program): (u32, &str),
-    ) -> Result<String> {
-        let mut command = as_server(format!("{SERVER_BIN}/psql"));
-        let timeout = scaled_seconds(seconds);
-        // Whoever owns the database must not decide which functions this superuser runs.
-        let options = format!("-c statement_timeout={timeout}s -c search_path=\"$user\",public");
-        command
-            .env("PGCONNECT_TIMEOUT", scaled_seconds(20))
-            .env("PGAPPNAME", program)
-            .env("PGOPTIONS", options);
-        command.args([
-            "-XqAt",
-            "-v",
-            "ON_ERROR_STOP=1",
-            "-p",
-            "5432",
-            "-U",
-            "postgres",
-            "-h",
-        ]);
-        command
-            .arg(self.socket_directory())
-            .args(["-d", database, "-c", statements]);
-        run(&mut command).with_context(|| format!("{}: SQL failed", self.name))
-    }
-
-    /// Runs SQL as an application on this node does: over TCP, as an ordinary role.
-    pub fn application_sql(&self, statements: &str) -> Result<String> {
-        self.remote_sql(self, statements)
-    }
-
-    /// An application runs statements that must fail, with these words.
-    pub fn refuses(&self, statements: &str, words: &str) -> Result<()> {
-        let error = self.application_sql(statements).err();
-        let said = format!(
-            "{:#}",
-            error.with_context(|| format!("not refused: {statements}"))?
-        );
-        ensure!(said.contains(words), "{said}");
-        Ok(())
-    }
-
-    /// Does an application on this node reach the server of another?
-    pub fn reaches(&self, other: &Node) -> Result<()> {
-        self.remote_sql(other, "select 1").map(drop)
-    }
-
-    /// A program of PostgreSQL's that works on the database of `server` as an application on this node.
-    #[must_use]
-    pub fn application(&self, server: &Node, program: &str) -> Command {
-        let mut command = as_server_in(&self.namespace, format!("{SERVER_BIN}/{program}"));
-        // Another node may be cut off, and libpq waits no less than two seconds. This one can only be busy.
-        let timeout = if server.name == self.name { 20 } else { 2 };
-        command
-            .env("PGCONNECT_TIMEOUT", scaled_seconds(timeout))
-            .env("PGHOST", server.address().to_string())
-            .env("PGPORT", "5432")
-            .env("PGUSER", APPLICATION)
-            .env("PGDATABASE", DATABASE);
-        command
-    }
-
-    fn remote_sql(&self, server: &Node, statements: &str) -> Result<String> {
-        let mut command = self.application(server, "psql");
-        command.args(["-XqAt", "-v", "ON_ERROR_STOP=1", "-c", statements]);
-        run(&mut command)
-            .with_context(|| format!("an application on {} at {}", self.name, server.name))
     }
 
     /// Starts the agent.
