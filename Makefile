@@ -85,10 +85,9 @@ test:
 	@$(MAKE) --no-print-directory agent
 	SEEDS=$(TEST_SEEDS) $(RUN_SHORT)
 
-# The simulation of gossip ignores SEEDS, so `make test` has run all of it.
 check: packages format lint
 	@.ci/release $(NEWEST_RELEASE) >/dev/null
-	SEEDS=$(CHECK_SEEDS) $(RUN_TESTS) --workspace --test sim -- --skip gossip::
+	SEEDS=$(CHECK_SEEDS) $(RUN_TESTS) --workspace --test sim
 	cargo test --workspace --doc
 	$(RUN_CHECK)
 

@@ -3,6 +3,7 @@
 
 mod world;
 
+use crate::seeds::share_of;
 use pgaa_agent::gossip::member::Liveness;
 use std::time::Duration;
 use world::{Net, World};
@@ -17,7 +18,7 @@ fn secs(n: u64) -> Duration {
 
 /// Runs a scenario over several seeds and prints what came out, sorted.
 fn measure(what: &str, seeds: u64, limit: Duration, run: impl Fn(u64) -> Option<Duration>) {
-    let mut times = Vec::new();
+    let (seeds, mut times) = (share_of(seeds), Vec::new());
     for seed in 0..seeds {
         let time = run(seed);
         assert!(time.is_some(), "{what}: not within the limit, seed {seed}");
@@ -109,7 +110,9 @@ fn a_dead_node_is_noticed_by_all() {
 
 /// Hours of virtual time without a fault but lost datagrams and stopped processes.
 fn sim_hours() -> u64 {
-    std::env::var("SIM_HOURS").map_or(2, |hours| hours.parse().expect("SIM_HOURS is a number"))
+    std::env::var("SIM_HOURS").map_or(share_of(2), |hours| {
+        hours.parse().expect("SIM_HOURS is a number")
+    })
 }
 
 /// Whom somebody has declared down.

@@ -38,6 +38,13 @@ pub fn expects_coverage() -> bool {
     number("SEED").is_none() && number("SEEDS").is_none_or(|seeds| seeds >= COVERING)
 }
 
+/// The share of `count` rounds that a run with few seeds plays.
+pub fn share_of(count: u64) -> u64 {
+    number("SEEDS").map_or(count, |seeds| {
+        (count * seeds.min(COVERING) / COVERING).max(1)
+    })
+}
+
 /// Runs `experiment(seed, traced)` for the kept seeds and then for `SEEDS` more (`many` of them
 /// by default, which stand for [`USUAL`]), or for the one that `SEED` names. Panics when one fails.
 pub fn try_all(
