@@ -35,7 +35,7 @@ CORE_PACKAGES := $(SERVER_PACKAGES) pgbackrest iproute2 nftables procps
 # Chromium shows the page, and Prometheus evaluates the alerts.
 MONITORING_PACKAGES := chromium chromium-driver python3-selenium fonts-dejavu-core prometheus
 EXTENSION_PACKAGES := $(addprefix postgresql-$(MAJOR)-,cron partman plpgsql-check postgis-3 postgis-3-scripts repack)
-SCENARIO_PACKAGES := $(CORE_PACKAGES) $(MONITORING_PACKAGES) $(EXTENSION_PACKAGES) haproxy pgbouncer ssl-cert libfaketime curl openssl
+SCENARIO_PACKAGES := $(CORE_PACKAGES) $(MONITORING_PACKAGES) $(EXTENSION_PACKAGES) haproxy pgbouncer ssl-cert libfaketime curl openssl e2fsprogs
 TEST_PACKAGES := $(BUILD_PACKAGES) $(SCENARIO_PACKAGES) git python3
 # mmdebstrap bakes the machines' image, systemd-nspawn boots it.
 # libfaketime shifts the clock of one program.
@@ -173,7 +173,8 @@ upgrade-test: boot-packages build
 	.ci/major-upgrade trixie
 
 # The judges are among the essential scenarios. JUDGE_SEEDS=0..20 gives them more seeds.
-assert-test: nextest packages build releases
+assert-test: nextest packages agent
+	@.ci/release $(NEWEST_RELEASE) >/dev/null
 	.ci/with-assertions .ci/tests stage test check
 
 # The release is first built outside the namespace, so that its cache has the module for this machine's PostgreSQL.

@@ -42,9 +42,10 @@ const POSTGRES: [&str; 17] = [
     "client",
 ];
 
-const MODULE: [&str; 8] = [
+const MODULE: [&str; 9] = [
     "hooks",
     "background",
+    "receiver",
     "apply",
     "session",
     "sender",

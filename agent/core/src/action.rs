@@ -122,6 +122,15 @@ pub enum Action {
         /// Why, for people.
         because: &'static str,
     },
+    /// The same without interrupting its worker, which has a spool to apply.
+    ReconnectReceiver {
+        /// The provider.
+        provider: NodeId,
+        /// The subscription's name.
+        subscription: String,
+        /// Why, for people.
+        because: &'static str,
+    },
     /// End the sender that still serves a connection its subscriber has lost.
     EndStaleSender {
         /// The subscriber that came back.
@@ -203,6 +212,9 @@ impl fmt::Display for Action {
             Action::SetRoutes { summary, .. } => f.write_str(summary),
             Action::KickSubscription {
                 provider, because, ..
+            }
+            | Action::ReconnectReceiver {
+                provider, because, ..
             } => {
                 write!(f, "reconnect to {} ({because})", provider.short())
             }
@@ -249,6 +261,7 @@ impl Action {
             | Action::Quarantine { .. }
             | Action::SetRoutes { .. }
             | Action::KickSubscription { .. }
+            | Action::ReconnectReceiver { .. }
             | Action::EndStaleSender { .. }
             | Action::AddTable { .. }
             | Action::DeclareReady

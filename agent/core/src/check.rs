@@ -113,6 +113,7 @@ fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), Flaw> {
         | Action::DisableSubscription { .. }
         | Action::SetRoutes { .. }
         | Action::KickSubscription { .. }
+        | Action::ReconnectReceiver { .. }
         | Action::EndStaleSender { .. }
         | Action::AddTable { .. }
         | Action::DeclareReady

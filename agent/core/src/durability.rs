@@ -30,6 +30,20 @@ pub struct DurabilityPolicy {
     pub trusts_witness: bool,
     /// How long nodes may confirm nothing before commits no longer wait for them.
     pub wait: Duration,
+    /// When they confirm; `None` leaves it to [`DurabilityPolicy::confirm_among`].
+    pub confirm: Option<Confirm>,
+    /// How much of one provider's changes may wait on this node's disk.
+    pub spool_mb: u32,
+}
+
+/// When a node confirms another's commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "snake_case")]
+pub enum Confirm {
+    /// When it is on its disk.
+    Stored,
+    /// When it is visible there too.
+    Applied,
 }
 
 impl Default for DurabilityPolicy {
@@ -40,11 +54,24 @@ impl Default for DurabilityPolicy {
             strict: false,
             trusts_witness: false,
             wait: Duration::from_secs(5),
+            confirm: None,
+            spool_mb: 16 << 10,
         }
     }
 }
 
 impl DurabilityPolicy {
+    /// Where every server has each commit, programs that were written for 0.3 may read it on any of them.
+    #[must_use]
+    pub fn confirm_among(&self, subscribers: &Subscribers) -> Confirm {
+        let covers_all = self.others() >= subscribers.len();
+        self.confirm.unwrap_or(if covers_all {
+            Confirm::Applied
+        } else {
+            Confirm::Stored
+        })
+    }
+
     /// How many other nodes must have a commit.
     #[must_use]
     pub fn others(&self) -> usize {
@@ -102,8 +129,8 @@ pub fn reaches_other_site(subscribers: &Subscribers, confirming: &BTreeSet<NodeI
 pub struct SubscriberProgress {
     /// The end of the WAL.
     pub wal: Lsn,
-    /// Up to where each connected subscriber has applied it.
-    pub applied: BTreeMap<NodeId, Lsn>,
+    /// Up to where each connected subscriber has confirmed it.
+    pub confirmed: BTreeMap<NodeId, Lsn>,
 }
 
 /// Who confirms what this node commits, as observed over time.
@@ -139,8 +166,8 @@ impl Confirmations {
                 counts: true,
             });
             let in_time = now.since(awaited.since) <= wait;
-            let applied = progress.applied.get(node);
-            if applied.is_some_and(|applied| *applied >= awaited.position) {
+            let confirmed = progress.confirmed.get(node);
+            if confirmed.is_some_and(|confirmed| *confirmed >= awaited.position) {
                 *awaited = AwaitedConfirmation {
                     position: progress.wal,
                     since: now,
@@ -241,7 +268,10 @@ pub struct LastReceived {
 #[must_use]
 pub fn last_received(roster: &Roster, lost: NodeId, me: NodeId, own: Lsn) -> LastReceived {
     let others = roster.records.values().filter(|record| record.node != me);
-    let theirs = others.filter_map(|record| Some((record.edges.get(&lost)?.position, record.node)));
+    let theirs = others.filter_map(|record| {
+        let edge = record.edges.get(&lost)?;
+        Some((edge.position.max(edge.spool.received), record.node))
+    });
     let (position, by) = theirs
         .filter(|(position, _)| *position > own)
         .max()
@@ -367,13 +397,15 @@ mod tests {
             }
         }
 
-        fn second(&mut self, wal: u64, applied: [Option<u64>; 2]) -> usize {
+        fn second(&mut self, wal: u64, confirmed: [Option<u64>; 2]) -> usize {
             self.now_s += 1;
             let nodes = [node(2), node(3)];
-            let applied = nodes.into_iter().zip(applied);
+            let confirmed = nodes.into_iter().zip(confirmed);
             let progress = SubscriberProgress {
                 wal: Lsn(wal),
-                applied: applied.filter_map(|(n, at)| Some((n, Lsn(at?)))).collect(),
+                confirmed: confirmed
+                    .filter_map(|(n, at)| Some((n, Lsn(at?))))
+                    .collect(),
             };
             let now = Mono(self.now_s * 1_000);
             self.seen.note(&nodes.into(), &progress, now, WAIT);

@@ -251,7 +251,8 @@ impl Memory {
                 .edges
                 .get(&me)
                 .filter(|edge| edge.state != EdgeState::Replicating)?;
-            (!is_away(&me) && !is_away(&record.node)).then_some((record.node, edge.position))
+            (!is_away(&me) && !is_away(&record.node))
+                .then_some((record.node, edge.position.max(edge.spool.received)))
         });
         note_positions(&mut self.unreached, stalled, now);
     }

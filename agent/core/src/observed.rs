@@ -268,6 +268,27 @@ pub enum Route {
     Relayed(String),
     /// This node refuses them or can't apply them, and no stream waits for them.
     Refused,
+    /// Only those in its spool are still applied: it was removed, or is distrusted.
+    Closed,
+}
+
+/// The process that writes a stream to its spool. An older server module has none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ReceiverFacts {
+    /// Does it run?
+    pub runs: bool,
+    /// Does the worker read from the provider itself, for lack of a process?
+    pub is_bypassed: bool,
+    /// For how long it has taken nothing from its connection; `None` without one.
+    pub silent_for: Option<Duration>,
+    /// The subscription's position once the spool is applied.
+    pub received: Lsn,
+    /// Has the spool anything that is not applied? That may be the only copy of a commit.
+    pub has_backlog: bool,
+    /// What the worker has not read of it.
+    pub unread_bytes: u64,
+    /// Does the provider wait for room in it?
+    pub is_full: bool,
 }
 
 /// What an apply worker must have before its next transaction.
@@ -290,12 +311,14 @@ pub struct OrderFacts {
     pub has_gap: bool,
     /// The pglogical nodes that its last worker has asked the provider to relay; `None` if it has asked for no marks.
     pub requested: Option<BTreeSet<String>>,
-    /// What its worker waits for.
+    /// What its receiver waits for, or else its worker.
     pub awaited: Option<AwaitedPosition>,
     /// Is its worker in a transaction, waiting or not?
     pub is_in_transaction: bool,
     /// For how long its worker has run.
     pub worker_age: Duration,
+    /// Its receiver and spool.
+    pub receiver: ReceiverFacts,
 }
 
 /// One slot on the local node.

@@ -229,6 +229,7 @@ fn settled(record: &NodeRecord) -> NodeRecord {
     for edge in settled.edges.values_mut() {
         edge.lag_ms = None;
         edge.heartbeat = 0;
+        (edge.spool.received, edge.spool.bytes) = (Lsn(0), 0);
         // Without a worker it stands still, and is what a provider that comes back has to hear:
         // one that shows less was rolled back. Members wait for the position of a removed node's edge.
         if !matches!(edge.state, EdgeState::Down | EdgeState::Disabled) {

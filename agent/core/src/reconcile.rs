@@ -125,7 +125,9 @@ pub fn note_outcome(
     now: Mono,
 ) {
     for action in &outcome.done {
-        if let Action::KickSubscription { subscription, .. } = action {
+        if let Action::KickSubscription { subscription, .. }
+        | Action::ReconnectReceiver { subscription, .. } = action
+        {
             memory.note_kick(subscription, now);
         } else if let Action::EndStaleSender { subscriber, .. } = action {
             memory.note_sender_ended(*subscriber, roster, now);

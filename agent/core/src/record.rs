@@ -97,6 +97,20 @@ pub struct EdgeReport {
     /// The peer through which the provider's transactions come instead.
     #[serde(default)]
     pub relayed_by: Option<NodeId>,
+    /// What has arrived, applied or not.
+    #[serde(default)]
+    pub spool: SpoolReport,
+}
+
+/// The changes of a provider that wait on a subscriber's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SpoolReport {
+    /// Do more arrive, or wait only for room?
+    pub is_receiving: bool,
+    /// The last commit, in the provider's WAL.
+    pub received: Lsn,
+    /// Their size.
+    pub bytes: u64,
 }
 
 impl EdgeReport {
@@ -112,6 +126,7 @@ impl EdgeReport {
             position: Lsn(0),
             refused: false,
             relayed_by: None,
+            spool: SpoolReport::default(),
         }
     }
 }

@@ -286,6 +286,7 @@ fn edge_rows(inputs: &Inputs<'_>, roster: &Roster, around: &StatusInputs) -> Vec
             |row: &&mut EdgeRow| row.provider == inputs.me && row.subscriber == held.subscriber;
         if let Some(row) = rows.iter_mut().find(own) {
             row.applied = row.applied.max(held.confirmed);
+            row.received = row.received.max(row.applied);
             row.retained_bytes = Some(held.judged.held_bytes);
             row.budget_bytes = Some(held.judged.budget_bytes);
             row.full_in_s = held.judged.full_within.map(|within| within.as_secs());
@@ -322,6 +323,11 @@ fn edge_row(
         detail: report.map(|r| r.detail.clone()).unwrap_or_default(),
         command: report.map(|r| r.command.clone()).unwrap_or_default(),
         applied: report.map(|r| r.position).unwrap_or_default(),
+        received: report
+            .map(|r| r.position.max(r.spool.received))
+            .unwrap_or_default(),
+        receiving: report.is_some_and(|r| r.spool.is_receiving),
+        spool_bytes: report.map_or(0, |r| r.spool.bytes),
         relayed_by: report.and_then(|r| r.relayed_by),
         age_ms: around
             .ages_ms

@@ -42,6 +42,8 @@ pub struct StreamProcess {
     pub blocked: Option<(Duration, LockOwner)>,
     /// The table that it waits for, or else one that it writes.
     pub table: Option<String>,
+    /// The command tag of the schema change that it runs.
+    pub statement: Option<String>,
     /// The age of its transaction.
     pub transaction_age: Duration,
     /// Does it wait to receive, or to send?
@@ -131,9 +133,12 @@ impl LateEdge {
 
     fn large(&self, worker: &StreamProcess) -> Option<Finding> {
         (worker.transaction_age >= LARGE_MIN).then(|| {
+            let work = worker.statement.as_ref().map_or_else(
+                || "smaller transactions keep the lag low".to_owned(),
+                |statement| format!("it runs {statement}"),
+            );
             let text = format!(
-                "one transaction of {}{} has been applying for {} s, and all later ones wait; smaller transactions \
-                 keep the lag low",
+                "one transaction of {}{} has been applying for {} s, and all later ones wait; {work}",
                 self.provider,
                 on_table(worker),
                 worker.transaction_age.as_secs()

@@ -321,6 +321,15 @@ pub struct EdgeRow {
     /// How far the subscriber has applied the provider's WAL.
     #[serde(default)]
     pub applied: Lsn,
+    /// How far it has received that, applied or not.
+    #[serde(default)]
+    pub received: Lsn,
+    /// Do changes arrive in its spool, whatever its apply worker does?
+    #[serde(default)]
+    pub receiving: bool,
+    /// The size of those that wait there.
+    #[serde(default)]
+    pub spool_bytes: u64,
     /// The peer through which the provider's transactions come instead.
     #[serde(default)]
     pub relayed_by: Option<NodeId>,
@@ -335,6 +344,14 @@ pub struct EdgeRow {
     /// when it doesn't grow, or where the reporting node isn't the provider.
     #[serde(default)]
     pub full_in_s: Option<u64>,
+}
+
+impl EdgeRow {
+    /// Is it late only because its apply worker is busy?
+    #[must_use]
+    pub fn is_applying(&self) -> bool {
+        self.state == EdgeState::Connecting && self.receiving && self.received > self.applied
+    }
 }
 
 /// How far the members' clocks are apart.

@@ -1,6 +1,6 @@
 //! The library that pgaa preloads into PostgreSQL: see `docs/design/server-module.md`.
 //!
-//! A fault here takes the database down. So it has no threads and no network, and never waits
+//! A fault here takes the database down. So it has no threads, no network beyond the streams, and never waits
 //! for the agent. Each hook calls its predecessor outside of `pg_guard`, which would rewrite that one's errors.
 
 mod apply;
@@ -8,6 +8,7 @@ mod background;
 mod hooks;
 mod mesh;
 mod pg;
+mod receiver;
 mod rows;
 mod sender;
 mod session;
@@ -41,6 +42,11 @@ pub extern "C-unwind" fn _PG_init() {
     );
     session::flow::install();
     mesh::flow::install();
+    mesh::confirm::install();
+    mesh::streams::install();
+    pg::background_worker::install();
+    receiver::install();
+    session::rewrites::install();
     mesh::catalog_changes::install();
     apply::order::install();
     mesh::wal_message::install();

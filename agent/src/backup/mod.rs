@@ -188,6 +188,8 @@ impl PgBackRest {
             stanza_option(own),
             format!("--type={}", short(kind)),
             "--start-fast".to_owned(),
+            // A restored server has no subscriptions.
+            "--exclude=pgaa_spool".to_owned(),
             // Of the files, each with its share of the whole, when it has been copied.
             "--log-level-stderr=detail".to_owned(),
         ];

@@ -277,6 +277,10 @@ impl Check<'_> {
                 && !insists
                 && self.text("writes.mode").as_deref() == Some("home"),
             wait: Duration::from_secs(self.number("durability.wait_s")),
+            confirm: self
+                .text("durability.confirm")
+                .and_then(|word| word.parse().ok()),
+            spool_mb: self.number("durability.spool_mb"),
         }
     }
 

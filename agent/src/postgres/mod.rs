@@ -36,7 +36,9 @@ pub use home::HomeConnection;
 pub use instance::gate::{admit, refresh_access, set_gate};
 pub use instance::hba::Gate;
 pub use instance::inspect::Inspector;
-pub use instance::provision::{archive_file, provision, standbys_file, wal_disk, write_conf};
+pub use instance::provision::{
+    archive_file, confirm_stored_file, provision, standbys_file, wal_disk, write_conf,
+};
 pub use instance::server::{Restart, is_instance, restart, start_by_systemd};
 pub use prepare::DatabaseIdentity;
 pub use replication::durability::{CommitWaits, WaitingCommit};

@@ -238,6 +238,11 @@ impl Observer {
                 false => Ok(None),
             }
         };
+        // Before the subscriptions: the position of one whose spool is drained includes all of that.
+        let receivers = match self.pool.migrated.load(Ordering::Relaxed) {
+            true => super::replication::receivers::read(session, true).await?,
+            false => BTreeMap::new(),
+        };
         let changes = catalog_changes(session, self.pool.migrated.load(Ordering::Relaxed));
         let (ours, local, slots, subscriptions, routes, heartbeats, activity, changes) = tokio::try_join!(
             server(session, &mut facts),
@@ -268,6 +273,11 @@ impl Observer {
         for (name, route) in routes.unwrap_or_default() {
             if let Some(subscription) = facts.subscriptions.get_mut(&name) {
                 (subscription.order.route, subscription.order.has_gap) = route;
+            }
+        }
+        for (name, receiver) in receivers {
+            if let Some(subscription) = facts.subscriptions.get_mut(&name) {
+                receiver.add_to(&mut subscription.order);
             }
         }
         facts.heartbeats = heard(&mut watch.heard, heartbeats, glance.now);

@@ -265,6 +265,11 @@ fn edges(text: &mut Scrape, report: &StatusReport) {
         "The state of the edge from this provider; always 1.",
         &states,
     );
+    text.metric(
+        "edge_spool_bytes",
+        "Changes of this provider that are received here, and wait to be applied.",
+        &samples(&|edge| Some(edge.spool_bytes as f64)),
+    );
     let lags = samples(&|edge| edge.lag_ms.map(|lag| lag as f64));
     text.metric(
         "edge_lag_ms",

@@ -71,7 +71,7 @@ fn pgbench(node: &Node, waits: bool) -> Command {
 }
 
 /// The number behind `name = ` in what pgbench has said.
-fn number(said: &str, name: &str) -> Result<f64> {
+pub fn number(said: &str, name: &str) -> Result<f64> {
     let behind = |line: &str| {
         line.strip_prefix(name)?
             .strip_prefix(" = ")

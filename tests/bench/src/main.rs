@@ -24,6 +24,7 @@ mod restore;
 mod script;
 mod sixteen;
 mod soak;
+mod standby;
 mod stream;
 mod tables;
 mod twin;
@@ -46,7 +47,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone. `join` stands for [`JOIN_PARTS`].
-const PARTS: [(&str, Measure); 25] = [
+const PARTS: [(&str, Measure); 26] = [
     ("far", large_join::far),
     ("large", large_join::large),
     ("restore", restore::measure),
@@ -63,6 +64,7 @@ const PARTS: [(&str, Measure); 25] = [
     ("conflicts", conflicts::measure),
     ("keyless", keyless::measure),
     ("copies", copies::measure),
+    ("standby", standby::compare),
     ("migration", migration::measure),
     ("rates", rates::compare),
     ("stream", stream::compare),

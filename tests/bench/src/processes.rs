@@ -11,7 +11,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 /// The beginnings of the titles of the server's processes, and what they are.
-const KINDS: [(&str, &str); 6] = [
+const KINDS: [(&str, &str); 7] = [
+    ("postgres: pgaa receiver", "receivers"),
     ("postgres: walsender", "WAL senders"),
     ("postgres: pglogical apply", "apply workers"),
     ("postgres: logical replication worker", "apply workers"),

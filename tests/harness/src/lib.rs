@@ -14,6 +14,7 @@ pub mod load;
 mod module;
 pub mod net;
 pub mod node;
+pub mod power;
 pub mod process;
 pub mod release;
 pub mod scenario;

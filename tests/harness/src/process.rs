@@ -72,13 +72,18 @@ impl Daemon {
 
     /// `kill -9`; then what is left of its descendants goes too, as systemd clears a unit's
     /// control group before it starts the unit again.
-    pub fn kill9(mut self) -> Result<()> {
+    pub fn kill9(self) -> Result<()> {
+        self.kill9_tree(Duration::from_secs(2))
+    }
+
+    /// The same, with so much time for the descendants to end by themselves.
+    pub fn kill9_tree(mut self, grace: Duration) -> Result<()> {
         // It must start no child while they are listed.
         self.signal(Signal::SIGSTOP)?;
         let children = descendants(self.pid())?;
         self.signal(Signal::SIGKILL)?;
         self.child.wait()?;
-        await_end(&children, Duration::from_secs(2))
+        await_end(&children, grace)
             .or_else(|_| {
                 children
                     .iter()

@@ -67,6 +67,7 @@ mod settings;
 mod setval;
 mod slots;
 mod slow_repairs;
+mod spool;
 mod sql;
 mod statements;
 mod strategies;

@@ -31,6 +31,11 @@ pub struct Machine {
     pub server: RefCell<Option<Server>>,
     /// How far it has the changes of each machine, and its own.
     pub applied: RefCell<Vec<u64>>,
+    /// What it has of them after a power cut: in its tables, and in its spools.
+    pub flushed: RefCell<Vec<u64>>,
+    pub spooled: RefCell<Vec<u64>>,
+    /// Its workers run a long statement until then.
+    pub busy_until: Cell<u64>,
     pub stored: Cell<Vote>,
     pub floor: Cell<Option<Floor>>,
     /// It never has a server.
@@ -410,6 +415,18 @@ impl Host for Agent {
                 .filter(|(author, _)| *author != me);
             others
                 .map(|(author, position)| (id(author), Lsn(*position)))
+                .collect()
+        };
+        self.world.query((me, me), query).await
+    }
+
+    async fn spooled(&self) -> Option<Positions> {
+        let (me, world) = (self.machine, Rc::clone(&self.world));
+        let query = move |_: &mut Server, _: &mut Vec<u64>, _| {
+            let spooled = world.machines[me].spooled.borrow();
+            let others = (0..spooled.len()).filter(|author| *author != me);
+            others
+                .map(|author| (id(author), Lsn(spooled[author])))
                 .collect()
         };
         self.world.query((me, me), query).await

@@ -1,5 +1,5 @@
 //! The lease of the home in virtual time: cuts in one direction, messages that take seconds, agents that die or freeze,
-//! servers that crash, clocks that drift, and planned moves.
+//! servers that lose power, spools that take long to apply, clocks that drift, and planned moves.
 
 mod executor;
 #[path = "../../../agent/module/src/session/home/lease.rs"]
@@ -44,6 +44,9 @@ impl Story {
             agent: RefCell::default(),
             server: RefCell::new((witness != Some(number)).then(Server::default)),
             applied: RefCell::new(vec![0; count]),
+            flushed: RefCell::new(vec![0; count]),
+            spooled: RefCell::new(vec![0; count]),
+            busy_until: Cell::default(),
             stored: Cell::default(),
             rate: rng.random_range(990..=1010),
         };
@@ -99,12 +102,13 @@ impl Story {
                 .clone()
                 .flat_map(|from| all.clone().map(move |to| (from, to)))
             {
+                self.apply(from, to);
                 let is_up = [from, to]
                     .iter()
                     .all(|it| world.machines[*it].server.borrow().is_some());
                 if from != to && is_up && world.is_linked(from, to) && self.random(8) == 0 {
                     let written = world.machines[from].applied.borrow()[from];
-                    world.machines[to].applied.borrow_mut()[from] = written;
+                    world.machines[to].spooled.borrow_mut()[from] = written;
                     if writers == [from] && world.is_linked(to, from) {
                         self.acknowledged[from] = written;
                     }
@@ -112,6 +116,31 @@ impl Story {
             }
         }
         Ok(())
+    }
+
+    /// A worker needs no connection. Its own commits reach the disk later.
+    fn apply(&self, author: usize, on: usize) {
+        let machine = &self.world.machines[on];
+        let mut applied = machine.applied.borrow_mut();
+        if author == on || self.random(20) == 0 {
+            machine.flushed.borrow_mut()[author] = applied[author];
+        } else if machine.server.borrow().is_some()
+            && self.world.executor.now_ms() >= machine.busy_until.get()
+        {
+            applied[author] = machine.spooled.borrow()[author];
+        }
+    }
+
+    fn cut_power(&self, machine: usize) {
+        let machine = &self.world.machines[machine];
+        machine.server.take();
+        machine.applied.replace(machine.flushed.borrow().clone());
+    }
+
+    fn occupy_workers(&self, machine: usize, ms: u64) {
+        self.world.machines[machine]
+            .busy_until
+            .set(self.world.executor.now_ms() + ms);
     }
 
     /// An acknowledged commit is on two machines, which is enough for every majority of three or four.
@@ -145,7 +174,7 @@ impl Story {
         let (world, count) = (Rc::clone(&self.world), self.acknowledged.len());
         let (any, other) = (self.random(count), self.random(count));
         let victim = self.writer.filter(|_| self.random(2) == 0).unwrap_or(any);
-        let kind = self.random(12);
+        let kind = self.random(15);
         self.note(&format!("fault {kind} of {victim} and {other}"));
         let others = (0..count).filter(|it| *it != victim);
         match kind {
@@ -160,7 +189,7 @@ impl Story {
             3 => world.stop_agent(victim, false),
             4 => world.stop_agent(victim, true),
             5 => drop(world.executor.frozen.borrow_mut().insert(victim)),
-            6 => drop(world.machines[victim].server.take()),
+            6 => self.cut_power(victim),
             7 => world.stalls.set(0.05),
             8 => {
                 let host = self
@@ -169,6 +198,8 @@ impl Story {
                     .and_then(|home| world.host(home));
                 host.inspect(|host| pgaa_core::home_lease::move_home(host, id(other)));
             }
+            9 => others.for_each(|it| self.occupy_workers(it, self.random(12_000) as u64)),
+            10 => (0..count).for_each(|it| self.cut_power(it)),
             _ => self.heal(),
         }
     }
@@ -246,4 +277,38 @@ fn with_a_witness_a_home_commits_alone_and_no_returned_commit_is_lost() {
         true,
     );
     assert!(tally["commits without a copy"] > 0);
+}
+
+/// The home is lost for good while the others need a minute for what it has sent. One of them takes longer.
+#[test]
+fn a_failover_waits_for_a_long_replay_in_one_term() -> Result<(), String> {
+    let stories = (0..).map(|seed| Story::new(seed, false));
+    for (round, mut story) in stories
+        .filter(|it| it.acknowledged.len() == 3)
+        .take(6)
+        .enumerate()
+    {
+        story.run(10_000)?;
+        let (world, home) = (Rc::clone(&story.world), story.writer.ok_or("no home")?);
+        let quickest = (home + 1 + round % 2) % 3;
+        (0..3)
+            .for_each(|it| story.occupy_workers(it, if it == quickest { 60_000 } else { 600_000 }));
+        story.run(1_000)?;
+        world.stop_agent(home, false);
+        story.cut_power(home);
+        for other in &world.machines {
+            other.spooled.borrow_mut()[home] = story.acknowledged[home];
+        }
+        story.run(10_000)?;
+        let vote = world.machines[quickest].stored.get();
+        story.run(45_000)?;
+        assert_eq!(
+            (story.writers(), world.machines[quickest].stored.get()),
+            (vec![], vote)
+        );
+        story.run(20_000)?;
+        assert_eq!(story.writers(), [quickest]);
+        world.executor.kill(|_| true);
+    }
+    Ok(())
 }

@@ -430,7 +430,8 @@ impl World {
             Action::EnableSubscription { provider, .. } => {
                 self.enable(node, number(self, provider), true);
             }
-            Action::KickSubscription { provider, .. } => {
+            Action::KickSubscription { provider, .. }
+            | Action::ReconnectReceiver { provider, .. } => {
                 self.restart_worker(node, number(self, provider), true);
             }
             Action::EndStaleSender { subscriber, .. } => {

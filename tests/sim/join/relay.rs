@@ -78,7 +78,7 @@ impl World {
         for (author, subscription) in &mut self.nodes[node].server.subscriptions {
             subscription.relayed_by = match routes.get(&names[*author]) {
                 Some(Route::Relayed(peer)) => names.iter().position(|name| name == peer),
-                Some(Route::Direct | Route::Refused) | None => None,
+                Some(Route::Direct | Route::Refused | Route::Closed) | None => None,
             };
         }
     }

@@ -119,7 +119,8 @@ fn one(
             agent.persist(turn);
             return Deed::Changed;
         }
-        Action::KickSubscription { subscription, .. } => {
+        Action::KickSubscription { subscription, .. }
+        | Action::ReconnectReceiver { subscription, .. } => {
             turn.shared.kicks += 1;
             servers.restart_worker(machine, subscription, now, turn.links);
         }

@@ -76,13 +76,9 @@ impl Answers {
     /// The most that any of them has of each voter, and the floor. Its author's own fence replaces that.
     pub(super) fn furthest(&self) -> Positions {
         let mut furthest = Positions::new();
-        for (author, position) in self
-            .of
-            .values()
-            .flat_map(|answer| answer.positions.iter().flatten())
-        {
-            let known = furthest.entry(*author).or_default();
-            *known = (*position).max(*known);
+        for (author, position) in self.of.values().filter_map(Answer::held).flatten() {
+            let known = furthest.entry(author).or_default();
+            *known = position.max(*known);
         }
         let is_fenced = |author: NodeId| {
             let positions = self
@@ -98,15 +94,28 @@ impl Answers {
             *known = floor.position.max(*known);
         }
         furthest.retain(|author, _| self.voters.contains(author));
+        // Removing the former home must not end the wait for what is left of it in the spools.
+        for (author, position) in self.of.values().flat_map(|it| &it.spooled) {
+            let known = furthest.entry(*author).or_default();
+            *known = (*position).max(*known);
+        }
         furthest
     }
 
     /// A voter whose server is down, and of whose changes `node` has less than another member.
     pub(super) fn lost_author(&self, node: NodeId) -> Option<NodeId> {
-        let positions = |of: &NodeId| self.of.get(of)?.positions.as_ref();
+        lacking(node, &self.of.get(&node)?.held()?, &self.of_lost_authors())
+    }
+
+    fn of_lost_authors(&self) -> Positions {
         let mut furthest = self.furthest();
-        furthest.retain(|author, _| positions(author).is_none());
-        lacking(node, positions(&node)?, &furthest)
+        furthest.retain(|author, _| self.of.get(author).is_none_or(|it| it.positions.is_none()));
+        furthest
+    }
+
+    fn has_applied(&self, node: NodeId, needed: &Positions) -> bool {
+        let applied = self.of.get(&node).and_then(|it| it.positions.as_ref());
+        applied.is_some_and(|applied| lacking(node, applied, needed).is_none())
     }
 
     /// Those that could be the home, the best first.
@@ -117,7 +126,13 @@ impl Answers {
                 .is_some_and(|it| it.able && it.positions.is_some())
         };
         let mut candidates: Vec<NodeId> = self.voters.iter().copied().filter(can).collect();
-        candidates.sort_by_key(|candidate| self.lost_author(*candidate).is_some());
+        let lost = self.of_lost_authors();
+        candidates.sort_by_key(|it| {
+            (
+                self.lost_author(*it).is_some(),
+                !self.has_applied(*it, &lost),
+            )
+        });
         candidates
     }
 }
@@ -150,6 +165,25 @@ pub(super) async fn catch_up<F: Future<Output = Option<Positions>>>(
         }
         host.sleep(RETRY).await;
     }
+}
+
+/// A position stands still during one long transaction. Is this node applying a spool that it needs, which no other candidate has
+/// applied already?
+async fn is_replay_worthwhile(host: &impl Host, needed: &Positions) -> bool {
+    let polled = Answers::gather(host, Ask::Poll).await;
+    let is_replaying = polled.of.get(&host.me()).is_some_and(|own| {
+        let within_reach = own
+            .spooled
+            .iter()
+            .filter_map(|(author, spooled)| Some((*author, *needed.get(author)?.min(spooled))));
+        !polled.has_applied(host.me(), &within_reach.collect())
+    });
+    polled.has_applied(host.me(), needed)
+        || is_replaying
+            && !polled
+                .candidates()
+                .iter()
+                .any(|it| polled.has_applied(*it, needed))
 }
 
 /// The positions of another member.
@@ -232,7 +266,16 @@ async fn open(
     {
         return Err(Obstacle::Alone(*author));
     }
-    let complete = catch_up(host, me, &needed, own);
+    let complete = async {
+        loop {
+            let outcome = catch_up(host, me, &needed, own).await;
+            if !matches!(outcome, Err(Obstacle::Behind { .. }))
+                || !is_replay_worthwhile(host, &needed).await
+            {
+                return outcome;
+            }
+        }
+    };
     join(complete, await_followers(host, &fences)).await.0?;
     host.voter(|voter| voter.note_floor(fences.floor()));
     let fenced = |voter: &NodeId| {

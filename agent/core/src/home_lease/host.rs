@@ -80,12 +80,26 @@ pub struct Answer {
     pub able: bool,
     /// Missing if its server doesn't answer, and in answers to votes.
     pub positions: Option<Positions>,
+    /// See [`Host::spooled`]. After a fence `positions` include these, because an older candidate reads only those.
+    pub spooled: Positions,
     /// Its clock.
     pub clock: Wall,
     /// The values of its sequences, as its server writes them; only after a fence.
     pub sequences: String,
     /// The greatest that it has stored.
     pub floor: Option<Floor>,
+}
+
+impl Answer {
+    /// How far it has each member's changes, applied or not.
+    pub(super) fn held(&self) -> Option<Positions> {
+        let mut held = self.positions.clone()?;
+        for (author, position) in &self.spooled {
+            let known = held.entry(*author).or_default();
+            *known = (*position).max(*known);
+        }
+        Some(held)
+    }
 }
 
 /// What comes of a request.
@@ -186,8 +200,10 @@ pub trait Host {
     async fn await_writers(&self, at_most: Duration);
     /// How long a planned move waits for them.
     fn drain_time(&self) -> Duration;
-    /// How far this node has the others' changes.
+    /// How far this node has applied the others' changes.
     async fn positions(&self) -> Option<Positions>;
+    /// How far it has received them. It applies those without their authors.
+    async fn spooled(&self) -> Option<Positions>;
     /// A position behind all commits of this node, which its subscribers will reach, and the values of its sequences.
     async fn fence(&self) -> Option<(Lsn, String)>;
     /// Marks the commits of former homes that follow as late, and advances the local sequences to these values. With `gap` also

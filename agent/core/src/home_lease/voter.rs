@@ -142,7 +142,7 @@ pub async fn answer(host: &impl Host, from: NodeId, ask: Ask) -> Answer {
     }
     match ask {
         Ask::Poll => {
-            answer.positions = host.positions().await;
+            read_positions(host, &mut answer).await;
             answer.granted =
                 !is_serving && host.voter(|voter| voter.is_free(host.now())) == Some(true);
         }
@@ -160,9 +160,11 @@ pub async fn answer(host: &impl Host, from: NodeId, ask: Ask) -> Answer {
                 && (from == host.me() || close_own(host, vote).await);
         }
         Ask::Fence => {
-            if let (Some((own, sequences)), Some(mut positions)) =
-                (host.fence().await, host.positions().await)
-            {
+            let fence = host.fence().await;
+            read_positions(host, &mut answer).await;
+            let held = answer.held();
+            answer.positions = None;
+            if let Some(((own, sequences), mut positions)) = fence.zip(held) {
                 positions.insert(host.me(), own);
                 (answer.positions, answer.sequences) = (Some(positions), sequences);
             }
@@ -182,6 +184,12 @@ pub async fn answer(host: &impl Host, from: NodeId, ask: Ask) -> Answer {
     answer.is_home &= answer.term == before.term;
     answer.clock = host.wall();
     answer
+}
+
+async fn read_positions(host: &impl Host, answer: &mut Answer) {
+    if let Some(spooled) = host.spooled().await {
+        (answer.spooled, answer.positions) = (spooled, host.positions().await);
+    }
 }
 
 /// Renews the lease of the node that `vote` names. Never returns: drop it when the vote changes.

@@ -4,12 +4,12 @@ use super::history::distrusted;
 use super::late::is_pending;
 use super::relays::Inbound;
 use super::resync::{Loss, diverged, has_diverged, loss};
-use super::{HEARTBEAT_FRESH, Inputs, Plan, View, reach};
+use super::{HEARTBEAT_FRESH, Inputs, Plan, View, reach, spools};
 use crate::action::Action;
 use crate::beats;
 use crate::ids::{DataEpoch, Lsn, NodeId, subscription_name};
 use crate::life::Stage;
-use crate::observed::{PostgresFacts, Reach, Route, SubscriptionFacts};
+use crate::observed::{OrderFacts, PostgresFacts, Reach, Route, SubscriptionFacts};
 use crate::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord};
 use crate::roster::Roster;
 use crate::schema::order::Diverged;
@@ -144,15 +144,8 @@ fn keep(
         .or_else(undecided)
         .or_else(relayed)
     {
-        if facts.enabled {
-            let because = format!("{}: {because}", record.name);
-            let subscription = name.to_owned();
-            plan.actions.push(Action::DisableSubscription {
-                subscription,
-                because,
-            });
-        }
-        return;
+        let because = format!("{}: {because}", record.name);
+        return spools::wind_down(view, plan, provider, (name, facts), because);
     }
     if let Some(dsn) = view.inputs.dsns.get(&provider)
         && *dsn != facts.dsn
@@ -167,7 +160,7 @@ fn keep(
     if is_pending(view.inputs, provider) {
         return;
     }
-    if !record.slots_for.contains(&view.inputs.me) {
+    if !record.slots_for.contains(&view.inputs.me) && !spools::must_drain(view, provider, facts) {
         let text = format!("the slot for this node on {}", record.name);
         plan.waiting.push(WaitingOn::new("slot", text));
         return;
@@ -183,8 +176,18 @@ fn keep(
         }
         return;
     }
-    if let Some(because) = kick_reason(view, provider, name, facts) {
-        let subscription = name.to_owned();
+    let (receiver, subscription) = (facts.order.receiver, name.to_owned());
+    if reach(view.inputs, provider) != Reach::Up {
+        return;
+    }
+    let silence = silence(view, provider, name, facts);
+    if let Some(because) = silence.filter(|_| receiver.runs && receiver.has_backlog) {
+        plan.actions.push(Action::ReconnectReceiver {
+            provider,
+            subscription,
+            because,
+        });
+    } else if let Some(because) = silence.or_else(|| outage(view, name)) {
         plan.actions.push(Action::KickSubscription {
             provider,
             subscription,
@@ -193,17 +196,15 @@ fn keep(
     }
 }
 
-/// Why an enabled subscription should be reconnected now, if it should.
-fn kick_reason(
+/// Why the connection of an enabled subscription counts as lost, if it does.
+fn silence(
     view: &View<'_>,
     provider: NodeId,
     name: &str,
     facts: &SubscriptionFacts,
 ) -> Option<&'static str> {
     let Inputs { now, memory, .. } = *view.inputs;
-    if reach(view.inputs, provider) != Reach::Up {
-        return None;
-    }
+    let receiver = facts.order.receiver;
     let returned = memory
         .returned
         .get(&provider)
@@ -215,15 +216,27 @@ fn kick_reason(
             .heartbeats
             .get(&provider)
             .is_some_and(|(_, _, seen)| seen > at);
+        // Heartbeats may come from the spool, or wait there.
+        let heard_since = match receiver.runs {
+            true => receiver
+                .silent_for
+                .is_some_and(|time| time < now.since(*at)),
+            false => heard_since,
+        };
         if !kicked_since && !heard_since && now.since(*at) >= SILENCE_AFTER_RETURN {
             return Some("it was unreachable, and its stream has been silent since");
         }
     }
-    if facts.worker {
-        return (kicked.is_none() && silent_since_start(view.inputs, provider, name))
-            .then_some("it has delivered nothing since the agent started");
-    }
-    let down_since = memory.down_since.get(name)?;
+    let is_silent =
+        !spools::report(receiver).is_receiving && silent_since_start(view.inputs, provider, name);
+    (facts.worker && kicked.is_none() && is_silent)
+        .then_some("it has delivered nothing since the agent started")
+}
+
+/// Why an enabled subscription should get a worker now, if it should.
+fn outage(view: &View<'_>, name: &str) -> Option<&'static str> {
+    let Inputs { now, memory, .. } = *view.inputs;
+    let (down_since, kicked) = (memory.down_since.get(name)?, memory.kicked.get(name));
     if now.since(*down_since) < DOWN_BEFORE_KICK {
         return None;
     }
@@ -384,6 +397,9 @@ fn edge_report(inputs: &Inputs<'_>, record: &NodeRecord) -> EdgeReport {
         refused: state != EdgeState::Replicating
             && diverged(inputs, record) == Some(Diverged::Provider),
         relayed_by: None,
+        spool: facts
+            .map(|facts| spools::report(facts.order.receiver))
+            .unwrap_or_default(),
     }
 }
 
@@ -410,6 +426,17 @@ fn judge(
         ),
         Some(facts) if !facts.enabled => (EdgeState::Disabled, ""),
         Some(facts) if !facts.worker => (EdgeState::Down, "no apply worker runs"),
+        Some(SubscriptionFacts {
+            order: OrderFacts { receiver: it, .. },
+            ..
+        }) if it.runs && it.has_backlog && it.silent_for.is_none() => (
+            EdgeState::Down,
+            "it is not connected, and applies what it has received",
+        ),
+        Some(facts) if !beats.fresh && facts.order.receiver.received > facts.position => (
+            EdgeState::Connecting,
+            "it has not applied all that it has received",
+        ),
         // "A worker runs" is not enough: pglogical says "replicating" over gaps.
         Some(_) if !beats.fresh => (EdgeState::Connecting, "no fresh heartbeat has arrived"),
         Some(_) if !beats.vouched => (
@@ -448,7 +475,10 @@ pub(super) fn findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Plan) 
         if !down && report.relayed_by.or(inbound.awaited_by(provider)).is_some() {
             continue;
         }
-        if let Some(finding) = edge_finding(&name, report.state, ready, down) {
+        let is_behind = report.spool.is_receiving && report.spool.received > report.position;
+        if is_behind && !down && matches!(report.state, EdgeState::Connecting | EdgeState::Down) {
+            plan.findings.push(spools::behind(&name, report.spool));
+        } else if let Some(finding) = edge_finding(&name, report.state, ready, down) {
             plan.findings.push(finding);
         }
     }

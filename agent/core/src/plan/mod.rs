@@ -17,6 +17,7 @@ mod removed;
 mod resync;
 mod settings;
 mod slots;
+mod spools;
 #[cfg(test)]
 mod tests;
 mod witness;
@@ -219,6 +220,7 @@ fn member(view: &View<'_>, plan: &mut Plan) {
     readiness::advance(view, plan);
     relays::findings(&inbound, plan);
     edges::findings(view, &inbound, plan);
+    spools::findings(view, &inbound, plan);
     readers::findings(view, plan);
     outbound::findings(view, plan);
     slots::findings(view, plan);

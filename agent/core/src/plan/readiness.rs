@@ -348,6 +348,11 @@ fn leaving(view: &View<'_>, plan: &mut Plan) {
         observed,
         ..
     } = view.inputs;
+    if let Some(gone) = super::removed::held_only_here(view).filter(|_| !life.leave_by_force) {
+        let text = format!("the other members to get the last changes of {gone} from this node");
+        plan.waiting.push(WaitingOn::new("drain", text));
+        drained = false;
+    }
     // What it has deleted nobody else can tell later.
     let settled = memory
         .stage_since

@@ -2,7 +2,7 @@
 
 use super::history::distrusted;
 use super::resync::diverged;
-use super::{Plan, View};
+use super::{Plan, View, spools};
 use crate::action::Action;
 use crate::ids::{NodeId, pglogical_node_name};
 use crate::life::Stage;
@@ -26,7 +26,7 @@ const SPELL_DOUBLINGS_MAX: u32 = 5;
 /// This node's subscriptions to members and to removed nodes, by provider.
 pub(super) struct Inbound<'a> {
     view: View<'a>,
-    subscriptions: BTreeMap<NodeId, (&'a String, &'a SubscriptionFacts)>,
+    pub(super) subscriptions: BTreeMap<NodeId, (&'a String, &'a SubscriptionFacts)>,
     pub(super) streams: Streams,
 }
 
@@ -94,20 +94,36 @@ impl<'a> Inbound<'a> {
         (wait.time >= STILL).then(|| relay::first_cause(&self.streams, provider))
     }
 
+    /// The streams, without the waits for what is in a spool: those need no relay.
+    fn unspooled(&self) -> Streams {
+        let is_spooled = |wait: &mut Wait| {
+            let author = self.subscriptions.get(&wait.author);
+            author.is_some_and(|(_, facts)| wait.position <= facts.order.receiver.received)
+        };
+        let mut streams = self.streams.clone();
+        for stream in streams.values_mut() {
+            stream.is_applying |= stream.wait.take_if(is_spooled).is_some();
+        }
+        streams
+    }
+
     /// The routes that aren't direct, by subscription.
     fn routes(&self, relay: Option<&Relay>) -> BTreeMap<String, Route> {
         let through = relay.and_then(|relay| Some((relay, self.subscriptions.get(&relay.peer)?.0)));
-        let route = |provider: &NodeId| {
+        let route = |provider: &NodeId, facts| {
             let record = self.view.roster.records.get(provider);
             match through.filter(|(relay, _)| relay.authors.contains(provider)) {
                 Some((_, peer)) => Some(Route::Relayed(peer.clone())),
+                None if spools::is_closed(&self.view, *provider, facts) => Some(Route::Closed),
                 // One of the two is resynchronised, which needs the other edges to replicate.
                 None => diverged(self.view.inputs, record?).map(|_| Route::Refused),
             }
         };
         let routes = self.subscriptions.iter();
         routes
-            .filter_map(|(provider, (name, _))| Some(((*name).clone(), route(provider)?)))
+            .filter_map(|(provider, (name, facts))| {
+                Some(((*name).clone(), route(provider, facts)?))
+            })
             .collect()
     }
 
@@ -189,6 +205,11 @@ fn supply(
             link == Some(&Link::Free) && lasts(spell.and_then(|spell| spell.since.as_ref()), least)
         }
         _ if stuck.is_some() => return Supply::Held,
+        _ if spools::report(facts.order.receiver).is_receiving
+            && facts.order.receiver.has_backlog =>
+        {
+            true
+        }
         _ if !facts.worker => !lasts(inputs.memory.down_since.get(name), STILL),
         _ => {
             facts.order.is_in_transaction || stream.still_for.min(facts.order.worker_age) < IDLE_MAX
@@ -210,7 +231,7 @@ pub(super) fn route(inbound: &Inbound<'_>, plan: &mut Plan) -> bool {
     if !(life.stage == Stage::Ready || is_linking) || !view.postgres.is_ordered {
         return true;
     }
-    let relay = relay::choose(&inbound.streams, inbound.current().as_ref());
+    let relay = relay::choose(&inbound.unspooled(), inbound.current().as_ref());
     let routes = inbound.routes(relay.as_ref());
     let stored = view
         .postgres
@@ -240,7 +261,7 @@ pub(super) fn route(inbound: &Inbound<'_>, plan: &mut Plan) -> bool {
     true
 }
 
-/// A worker tells its provider what to relay when it connects. The authors' own workers must have ended by then.
+/// A worker without a receiver tells its provider what to relay when it connects. The authors' own workers must have ended by then.
 fn renew_request(
     view: &View<'_>,
     plan: &mut Plan,
@@ -253,7 +274,11 @@ fn renew_request(
         .filter(|it| matches!(&it.order.route, Route::Relayed(peer) if peer == name))
         .collect();
     let wanted: BTreeSet<String> = authors.iter().map(|it| it.provider.clone()).collect();
-    if !facts.enabled || !facts.worker || facts.order.requested.as_ref() == Some(&wanted) {
+    if !facts.enabled
+        || !facts.worker
+        || facts.order.receiver.runs
+        || facts.order.requested.as_ref() == Some(&wanted)
+    {
         return;
     }
     let kicked = view.inputs.memory.kicked.get(name);

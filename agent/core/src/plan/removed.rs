@@ -2,7 +2,7 @@
 //! stops its subscription, gets the rest by relay, and drops it when all have the same position.
 
 use super::relays::Inbound;
-use super::{Inputs, Plan, View, reach};
+use super::{Inputs, Plan, View, reach, spools};
 use crate::action::Action;
 use crate::ids::{Lsn, NodeId, pglogical_node_name};
 use crate::life::Stage;
@@ -23,7 +23,7 @@ enum Duty {
     Drop,
     /// Have all tables compared, and drop it.
     Compare,
-    /// Stop it, and wait for the position of these members.
+    /// Drain and stop it, and wait for the position of these members.
     Equalise(Vec<NodeId>),
     /// Wait for others to drop theirs.
     Await,
@@ -37,7 +37,9 @@ pub(super) fn forget(view: &View<'_>, plan: &mut Plan) {
                 Duty::Drop => None,
                 Duty::Compare => Some(tombstone.name.to_string()),
                 Duty::Equalise(members) => {
-                    equalise(view, plan, subscription, facts, tombstone, &members);
+                    let because = format!("{} was removed", tombstone.name);
+                    spools::wind_down(view, plan, *node, (subscription, facts), because);
+                    report_wait(view, plan, tombstone, &members);
                     continue;
                 }
                 Duty::Await => continue,
@@ -62,20 +64,7 @@ fn remnants<'a>(
         .filter(move |(_, subscription)| subscription.provider == provider)
 }
 
-fn equalise(
-    view: &View<'_>,
-    plan: &mut Plan,
-    subscription: &str,
-    facts: &SubscriptionFacts,
-    gone: &Tombstone,
-    members: &[NodeId],
-) {
-    if facts.enabled {
-        plan.actions.push(Action::DisableSubscription {
-            subscription: subscription.to_owned(),
-            because: format!("{} was removed", gone.name),
-        });
-    }
+fn report_wait(view: &View<'_>, plan: &mut Plan, gone: &Tombstone, members: &[NodeId]) {
     let mut names: Vec<String> = members
         .iter()
         .map(|member| view.roster.name_of(*member))
@@ -97,7 +86,11 @@ fn equalise(
 
 fn duty(view: &View<'_>, gone: NodeId, tombstone: &Tombstone, facts: &SubscriptionFacts) -> Duty {
     // One that has left without force was drained.
-    if view.inputs.life.stage != Stage::Ready || tombstone.left && !tombstone.unsettled {
+    let is_drained = tombstone.left && !tombstone.unsettled;
+    let must_relay = view.inputs.life.stage == Stage::Leaving && is_awaited(view, gone, facts);
+    if !is_drained && (must_relay || spools::must_drain(view, gone, facts)) {
+        return Duty::Equalise(Vec::new());
+    } else if is_drained || view.inputs.life.stage != Stage::Ready {
         return Duty::Drop;
     }
     let records = view.roster.records.values();
@@ -123,7 +116,7 @@ fn duty(view: &View<'_>, gone: NodeId, tombstone: &Tombstone, facts: &Subscripti
     };
     if unequal.iter().any(is_ahead) && relay_has_failed(view, gone) {
         Duty::Compare
-    } else if facts.enabled || facts.worker || !unequal.is_empty() {
+    } else if is_running(facts) || !unequal.is_empty() {
         Duty::Equalise(unequal.iter().map(|(member, _)| *member).collect())
     } else if tombstone.left {
         // It took its queue of rows with it.
@@ -131,6 +124,33 @@ fn duty(view: &View<'_>, gone: NodeId, tombstone: &Tombstone, facts: &Subscripti
     } else {
         Duty::Drop
     }
+}
+
+/// A removed node of which this one has received more than a member has applied.
+pub(super) fn held_only_here(view: &View<'_>) -> Option<String> {
+    let is_ahead = |(gone, tombstone): &(&NodeId, &Tombstone)| {
+        remnants(view.postgres, **gone, tombstone).any(|(_, facts)| is_awaited(view, **gone, facts))
+    };
+    view.roster
+        .tombstones
+        .iter()
+        .find(is_ahead)
+        .map(|(_, it)| it.name.to_string())
+}
+
+fn is_awaited(view: &View<'_>, gone: NodeId, facts: &SubscriptionFacts) -> bool {
+    let others = view
+        .roster
+        .records
+        .values()
+        .filter(|it| it.node != view.inputs.me && follows(it, gone));
+    others
+        .filter_map(|it| it.edges.get(&gone))
+        .any(|edge| edge.position < facts.order.receiver.received)
+}
+
+fn is_running(facts: &SubscriptionFacts) -> bool {
+    facts.enabled || facts.worker || facts.order.receiver.runs
 }
 
 fn relay_has_failed(view: &View<'_>, gone: NodeId) -> bool {
@@ -179,7 +199,9 @@ pub(super) fn edge_reports(inputs: &Inputs<'_>) -> BTreeMap<NodeId, EdgeReport> 
     let report = |(node, tombstone): (&NodeId, &Tombstone)| {
         let (state, position) = match inputs.observed.postgres.known() {
             Some(postgres) => match remnants(postgres, *node, tombstone).next()?.1 {
-                facts if facts.enabled || facts.worker => (EdgeState::Connecting, facts.position),
+                facts if is_running(facts) || facts.order.receiver.has_backlog => {
+                    (EdgeState::Connecting, facts.position)
+                }
                 facts => (EdgeState::Disabled, facts.position),
             },
             // While the server can't be seen it may be there.

@@ -175,7 +175,7 @@ fn unread(view: &View<'_>, record: &NodeRecord, slot: &str) -> bool {
     let says_so = record
         .edges
         .get(&view.inputs.me)
-        .is_some_and(|edge| edge.state == EdgeState::Down);
+        .is_some_and(|edge| edge.state == EdgeState::Down && !edge.spool.is_receiving);
     let answers = view.inputs.observed.peers.get(&record.node) == Some(&Reach::Up);
     let long = |since: Mono| now.since(since) >= UNREAD_BEFORE_END;
     let (Some(unread), Some((_, serves_since))) =

@@ -72,9 +72,11 @@ const OF_ITS_EDGES: [Code; 9] = [
 const OF_THE_MESH: [Code; 2] = [Code::CommitsUnsent, Code::CopiesMissing];
 
 /// These say why one edge is down or slow.
-const EDGE_FAULTS: [Code; 6] = [
+const EDGE_FAULTS: [Code; 8] = [
     Code::ApplyBlocked,
     Code::ApplyStuck,
+    Code::LargeTransaction,
+    Code::SpoolFull,
     Code::ProviderUnreachable,
     Code::SchemaWaits,
     Code::SenderBlocked,

@@ -2,6 +2,7 @@
 //!
 //! The agent's sessions also call the writer, for changes that had to wait.
 
+mod activity;
 pub mod arrival;
 pub mod conflicts;
 pub mod continuity;

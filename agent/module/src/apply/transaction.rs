@@ -23,6 +23,8 @@ pub struct ApplyTransaction {
     pub failures: Failures,
     /// `None` after the commit, and if the provider's module is too old.
     pub mark: Option<Mark>,
+    /// Another stream has applied it, so its changes are left out.
+    pub is_duplicate: bool,
     /// `None` between two messages.
     pub step: Option<Step>,
     pub lateness: Lateness,

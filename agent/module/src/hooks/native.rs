@@ -35,6 +35,8 @@ fn named(name: &[u8]) -> Option<Function> {
         b"unblock_index_builds" => crate::session::index_builds::unblock_index_builds,
         b"control_flow" => crate::session::flow::control_flow,
         b"catalog_changes" => crate::mesh::catalog_changes::catalog_changes,
+        b"receivers" => crate::mesh::streams::catalog::receivers,
+        b"reconnect_receiver" => crate::mesh::streams::catalog::reconnect_receiver,
         b"has_gap" => crate::apply::continuity::has_gap,
         b"flush_wal" => crate::session::position::flush_wal,
         b"await_origin" => crate::session::position::await_origin,

@@ -199,6 +199,13 @@ impl Receipt {
     }
 }
 
+/// The value that [`parse_request`] reads.
+pub fn request(authors: impl Iterator<Item = (Node, u64)>) -> String {
+    authors.fold(VERSION.to_owned(), |text, (node, position)| {
+        format!("{text},{node:08x}.{position:x}")
+    })
+}
+
 /// Reads the parameter `pgaa.stream` of a subscriber: the authors to relay, each with the position that it has of them.
 pub fn parse_request(text: &str) -> Option<Vec<(Node, u64)>> {
     let (version, authors) = text.split_once(',').unwrap_or((text, ""));

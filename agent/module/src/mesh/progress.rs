@@ -125,6 +125,12 @@ pub fn durable_at() -> u64 {
     applied_end().load(SeqCst)
 }
 
+/// Afterwards no crash takes back what [`visible`] has returned.
+pub fn flush() {
+    // SAFETY: the position is the end of a record, or 0.
+    unsafe { pg_sys::XLogFlush(durable_at()) }
+}
+
 /// Only the holder of the origin calls it, and [`end_commit`] afterwards.
 pub fn begin_commit(origin: u16, before: u64) {
     of(origin).committing.store(before + 1, SeqCst);
@@ -151,7 +157,17 @@ pub fn has_gap(origin: u16) -> bool {
     committed(origin) < of(origin).gap_end.load(SeqCst)
 }
 
-fn wake(origin: u16) {
+/// Runs `wait`, during which progress of the origin sets this process's latch.
+pub fn listening<T>(origin: u16, wait: impl FnOnce() -> T) -> T {
+    // SAFETY: the variable is initialised. After an error the exit cancels the sleep.
+    unsafe { pg_sys::ConditionVariablePrepareToSleep(signal(origin)) };
+    let result = wait();
+    // SAFETY: the same.
+    unsafe { pg_sys::ConditionVariableCancelSleep() };
+    result
+}
+
+pub fn wake(origin: u16) {
     // SAFETY: the variable is initialised, and the function raises no error.
     unsafe { pg_sys::ConditionVariableBroadcast(signal(origin)) }
 }

@@ -14,6 +14,8 @@ pub struct CommitRecord {
     /// Its end and time at its author, if it was applied.
     pub origin_end: u64,
     pub origin_at: i64,
+    /// Has its session set `synchronous_commit = remote_apply`?
+    pub awaits_apply: bool,
 }
 
 /// `xl_logical_message` of `replication/message.h`. The prefix and the message follow.
@@ -71,6 +73,7 @@ impl<'a> Record<'a> {
             end: self.0.EndRecPtr,
             origin_end: if is_here { parsed.origin_lsn } else { 0 },
             origin_at: parsed.origin_timestamp,
+            awaits_apply: parsed.xinfo & pg_sys::XACT_COMPLETION_APPLY_FEEDBACK != 0,
         })
     }
 

@@ -130,6 +130,8 @@ unsafe fn search_index(
     // SAFETY: the first column of the index is a uuid.
     let scan = unsafe {
         pg_sys::ScanKeyInit(&mut key, 1, less, function, below.as_ptr().into());
+        // Older minor releases forget this, and then refuse the scan while a running transaction is decoded.
+        pg_sys::bsysscan = true;
         pg_sys::systable_beginscan_ordered(log.as_ptr(), index.as_ptr(), snapshot, 1, &mut key)
     };
     let backward = pg_sys::ScanDirection::BackwardScanDirection;
@@ -141,7 +143,10 @@ unsafe fn search_index(
         ))
     }));
     // SAFETY: the scan is open.
-    unsafe { pg_sys::systable_endscan_ordered(scan) };
+    unsafe {
+        pg_sys::systable_endscan_ordered(scan);
+        pg_sys::bsysscan = false;
+    }
     found
 }
 

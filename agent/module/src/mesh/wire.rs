@@ -1,6 +1,8 @@
 //! The messages that a sender adds to pglogical's stream, in its native protocol. Knows nothing of PostgreSQL.
 
 use super::mark::Mark;
+use std::ffi::CStr;
+use std::ops::Range;
 
 /// Where pglogical's message begins in one of the kind `XLogData`.
 pub const PAYLOAD: usize = 25;
@@ -16,6 +18,9 @@ const SEQUENCE_TABLE: [u8; 4] = 4_u32.to_be_bytes();
 
 /// Describes a table without a name or columns. pglogical ignores the version that follows.
 pub const SCHEMA_VERSION: &[u8] = b"R\0\0\0\0\x03\x01\0\x01\0A\0\0";
+
+/// The number of that table.
+pub const VERSION_TABLE: u32 = 3;
 
 pub fn schema_version(version: &str) -> Vec<u8> {
     [SCHEMA_VERSION, version.as_bytes()].concat()
@@ -60,6 +65,16 @@ pub fn insert_mark(mark: &Mark, skipped: Option<&[u8]>) -> Vec<u8> {
     message
 }
 
+/// Reads what follows [`MARK`].
+pub fn read_mark(values: &[u8]) -> Option<Mark> {
+    Mark::parse(
+        CStr::from_bytes_until_nul(values.get(5..)?)
+            .ok()?
+            .to_str()
+            .ok()?,
+    )
+}
+
 /// pglogical's messages that describe the table, and insert these names into it as a `text[]`.
 pub fn truncate(names: &[Vec<u8>]) -> [Vec<u8>; 2] {
     let quoted = |name: &Vec<u8>| {
@@ -100,13 +115,17 @@ fn push_value(message: &mut Vec<u8>, value: Option<&[u8]>) {
     message.push(0);
 }
 
-/// `BEGIN` and `COMMIT` of a transaction that ends at a position, and has no ID.
-pub fn empty_transaction(end: u64, at: i64) -> (Vec<u8>, Vec<u8>) {
-    let (end, at) = (end.to_be_bytes(), at.to_be_bytes());
-    (
-        data(&[b"B\0", &end, &at, &[0; 4]]),
-        data(&[b"C\0", &end, &end, &at]),
-    )
+/// pglogical's `BEGIN` and `COMMIT` of the transaction with this commit record.
+pub fn brackets(record: Range<u64>, at: i64, xid: u32) -> [Vec<u8>; 2] {
+    let (start, end, at) = (
+        record.start.to_be_bytes(),
+        record.end.to_be_bytes(),
+        at.to_be_bytes(),
+    );
+    [
+        [&b"B\0"[..], &start, &at, &xid.to_be_bytes()].concat(),
+        [&b"C\0"[..], &start, &end, &at].concat(),
+    ]
 }
 
 /// The position and time of a keepalive.
@@ -127,4 +146,145 @@ pub fn read_start(message: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(
         message.strip_prefix(b"g")?.try_into().ok()?,
     ))
+}
+
+/// Begins the message with which a receiver ends its worker. The reason follows.
+pub const FAILURE: &[u8] = b"x";
+
+/// pglogical's part of an `XLogData` message; empty for other kinds.
+pub fn payload(message: &[u8]) -> &[u8] {
+    message
+        .strip_prefix(b"w")
+        .and_then(|it| it.get(PAYLOAD - 1..))
+        .unwrap_or_default()
+}
+
+/// The 64-bit number at an offset, or 0.
+pub fn number_at(message: &[u8], offset: usize) -> u64 {
+    message
+        .get(offset..)
+        .and_then(<[u8]>::first_chunk)
+        .map_or(0, |it| u64::from_be_bytes(*it))
+}
+
+/// Where the change of an `XLogData` message is in the provider's WAL, or 0.
+pub fn position(message: &[u8]) -> u64 {
+    number_at(message, 1)
+}
+
+/// What a message has to do with the table of this number.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Subject {
+    Description(u32),
+    Row(u32),
+    Other,
+}
+
+impl Subject {
+    pub fn of(message: &[u8]) -> Subject {
+        let payload = payload(message);
+        let Some([kind, _flags, table @ ..]) = payload.first_chunk::<6>() else {
+            return Subject::Other;
+        };
+        match kind {
+            b'I' | b'U' | b'D' => Subject::Row(u32::from_be_bytes(*table)),
+            b'R' if !payload.starts_with(UNREADABLE) && !payload.starts_with(LOGICAL_MESSAGE) => {
+                Subject::Description(u32::from_be_bytes(*table))
+            }
+            _ => Subject::Other,
+        }
+    }
+}
+
+/// Appends a message of PostgreSQL's protocol.
+pub fn push_message(output: &mut Vec<u8>, kind: u8, content: &[u8]) {
+    output.push(kind);
+    output.extend((content.len() as u32 + 4).to_be_bytes());
+    output.extend_from_slice(content);
+}
+
+pub fn push_copy_data(output: &mut Vec<u8>, message: &[u8]) {
+    push_message(output, b'd', message);
+}
+
+/// Takes the kind and the content of the first such message, if it is complete.
+pub fn split_message<'a>(input: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
+    let ([kind, length @ ..], rest) = input.split_first_chunk::<5>()?;
+    let (content, rest) =
+        rest.split_at_checked((u32::from_be_bytes(*length) as usize).checked_sub(4)?)?;
+    *input = rest;
+    Some((*kind, content))
+}
+
+/// The messages about a transaction that travels while it runs, with its ID. Only receivers get them.
+#[derive(Debug)]
+pub enum Running {
+    /// Some of its changes follow, up to `Pause`.
+    Resume(u32),
+    Pause,
+    /// Its changes at these positions were rolled back to a savepoint.
+    Undo(u32, Range<u64>),
+    Abort(u32),
+    /// Stands for all its changes, between its `BEGIN` and `COMMIT`.
+    Changes(u32),
+}
+
+impl Running {
+    pub const RESUME: u8 = b'(';
+    pub const PAUSE: u8 = b')';
+
+    pub fn payload(self) -> Vec<u8> {
+        let (kind, xid, range) = match self {
+            Running::Resume(xid) => (Running::RESUME, xid, 0..0),
+            Running::Pause => (Running::PAUSE, 0, 0..0),
+            Running::Undo(xid, range) => (b'<', xid, range),
+            Running::Abort(xid) => (b'!', xid, 0..0),
+            Running::Changes(xid) => (b'*', xid, 0..0),
+        };
+        [kind]
+            .into_iter()
+            .chain(
+                [xid.into(), range.start, range.end]
+                    .into_iter()
+                    .flat_map(u64::to_be_bytes),
+            )
+            .collect()
+    }
+
+    pub fn parse(payload: &[u8]) -> Option<Running> {
+        let xid = number_at(payload, 1) as u32;
+        Some(match *payload.first()? {
+            Running::RESUME => Running::Resume(xid),
+            Running::PAUSE => Running::Pause,
+            b'<' => Running::Undo(xid, number_at(payload, 9)..number_at(payload, 17)),
+            b'!' => Running::Abort(xid),
+            b'*' => Running::Changes(xid),
+            _ => return None,
+        })
+    }
+}
+
+/// What a provider's commits wait for. pglogical ignores this kind of message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Demand {
+    Nothing,
+    Stored,
+    /// The same, but some sessions use `synchronous_commit = remote_apply`.
+    SometimesApplied,
+    Applied,
+}
+
+impl Demand {
+    pub fn message(self) -> Vec<u8> {
+        vec![b'm', self as u8]
+    }
+
+    pub fn parse(message: &[u8]) -> Option<Demand> {
+        Some(match message.strip_prefix(b"m")? {
+            [0] => Demand::Nothing,
+            [1] => Demand::Stored,
+            [2] => Demand::SometimesApplied,
+            _ => Demand::Applied,
+        })
+    }
 }

@@ -3,11 +3,14 @@
 //! A type that owns a resource releases it when it is dropped, except while an error unwinds: then the rollback does.
 //! A frame that an error may jump over must not hold such a value. Catalog lookups need a transaction.
 
+pub mod background_worker;
 mod call;
 mod callbacks;
 mod catalog;
+pub mod disk;
 mod executor;
 pub mod generated;
+pub mod libpq;
 pub mod lock_waits;
 pub mod notifications;
 pub mod parameters;
@@ -16,6 +19,7 @@ mod relation;
 mod row;
 pub mod scratch;
 mod session;
+pub mod sockets;
 mod subtransaction;
 pub mod timer;
 pub mod tree;

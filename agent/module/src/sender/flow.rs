@@ -17,6 +17,7 @@ thread_local! {
 #[pg_guard]
 pub extern "C-unwind" fn tick() {
     let now = now_us();
+    super::shutdown::check(now);
     // The variable is gone while the process exits.
     let _ = FOLLOWER.try_with(|state| {
         let (follower, due) = &mut *state.borrow_mut();
@@ -29,9 +30,9 @@ pub extern "C-unwind" fn tick() {
 
 fn sample(follower: &mut Follower, now: u64) {
     let shared = flow::shared();
-    // SAFETY: only this process writes its `WalSnd`. pglogical reports a position as written when it has committed it.
+    // SAFETY: only this process writes its `WalSnd`.
     let (pid, confirmed, position) = unsafe {
-        let confirmed = pg_sys::MyWalSnd.as_ref().map_or(0, |sender| sender.write);
+        let confirmed = pg_sys::MyWalSnd.as_ref().map_or(0, |sender| sender.apply);
         (pg_sys::MyProcPid, confirmed, pg_sys::GetXLogInsertRecPtr())
     };
     let Some(own) = shared.senders.iter().find(|it| it.pid.load(Relaxed) == pid) else {

@@ -215,6 +215,7 @@ mod tests {
             end,
             origin_end,
             origin_at: origin_end.cast_signed() * 10,
+            awaits_apply: false,
         }
     }
 

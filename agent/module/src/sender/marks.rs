@@ -2,9 +2,11 @@
 
 use super::batch::{Methods, PqCommMethods};
 use super::ledger::Ledger;
+use super::{running, shutdown};
+use crate::mesh::confirm::{self, Confirm};
 use crate::mesh::mark::Mark;
 use crate::mesh::record::CommitRecord;
-use crate::mesh::wire::{self, PAYLOAD};
+use crate::mesh::wire::{self, Demand, PAYLOAD, Running};
 use pgrx::{pg_guard, pg_sys};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_char;
@@ -20,13 +22,15 @@ pub struct Stream {
     /// Its `BEGIN`, until the next message shows whether it has rows.
     begin: Option<Vec<u8>>,
     knows_mark_table: bool,
+    /// What the subscriber was told last.
+    demand: Option<Demand>,
 }
 
 static mut NEXT: *const Methods = std::ptr::null();
 
 thread_local! {
     pub static STREAM: RefCell<Stream> = RefCell::default();
-    /// Between a mark and its commit, when all messages pass unchanged.
+    /// Between a mark and its commit, and within a part of a running transaction, when all messages pass unchanged.
     static IS_IN_TRANSACTION: Cell<bool> = const { Cell::new(false) };
     static HAS_STARTED: Cell<bool> = const { Cell::new(false) };
 }
@@ -54,8 +58,13 @@ unsafe extern "C-unwind" fn putmessage_noblock(
             if !IS_IN_TRANSACTION.get() && !precede(message, length) {
                 return;
             }
-            if action(std::slice::from_raw_parts(message.cast(), length)) == Some(b'C') {
-                IS_IN_TRANSACTION.set(false);
+            let message = std::slice::from_raw_parts(message.cast(), length);
+            running::note_message(message);
+            match action(message) {
+                Some(b'C' | Running::PAUSE) => IS_IN_TRANSACTION.set(false),
+                Some(Running::RESUME) => IS_IN_TRANSACTION.set(true),
+                Some(_) => shutdown::note_progress(),
+                None => {}
             }
         }
         ((*NEXT).putmessage_noblock)(kind, message, length);
@@ -63,10 +72,7 @@ unsafe extern "C-unwind" fn putmessage_noblock(
 }
 
 fn action(message: &[u8]) -> Option<u8> {
-    message
-        .get(PAYLOAD)
-        .copied()
-        .filter(|_| message.first() == Some(&b'w'))
+    wire::payload(message).first().copied()
 }
 
 /// Sends what must come before a message. Returns whether that one is sent now.
@@ -74,8 +80,9 @@ fn action(message: &[u8]) -> Option<u8> {
 unsafe extern "C-unwind" fn precede(message: *const c_char, length: usize) -> bool {
     // SAFETY: the caller passes `length` bytes.
     let message = unsafe { std::slice::from_raw_parts(message.cast(), length) };
-    let (added, passes) = STREAM.with_borrow_mut(|stream| stream.precede(message));
-    for message in start().iter().chain(&added) {
+    let (demand, (added, passes)) =
+        STREAM.with_borrow_mut(|stream| (stream.new_demand(), stream.precede(message)));
+    for message in start().iter().chain(&demand).chain(&added) {
         let (start, length) = (message.as_ptr().cast(), message.len());
         // SAFETY: PostgreSQL copies the message. The closure owns nothing that an error would have to drop.
         unsafe {
@@ -97,6 +104,23 @@ fn start() -> Option<Vec<u8>> {
 }
 
 impl Stream {
+    /// The message that says what commits wait for, if that has changed.
+    fn new_demand(&mut self) -> Option<Vec<u8>> {
+        // An administrator may have named the subscriber in `synchronous_standby_names`.
+        // SAFETY: only this process writes its `WalSnd`.
+        let is_named =
+            unsafe { pg_sys::MyWalSnd.as_ref() }.is_some_and(|it| it.sync_standby_priority > 0);
+        let awaits_apply = self.demand == Some(Demand::SometimesApplied)
+            || self.commit.is_some_and(|it| it.awaits_apply);
+        let demand = match confirm::get() {
+            Confirm::Off if !is_named => Demand::Nothing,
+            Confirm::Stored if awaits_apply => Demand::SometimesApplied,
+            Confirm::Stored => Demand::Stored,
+            Confirm::Off | Confirm::Applied => Demand::Applied,
+        };
+        (self.demand.replace(demand) != Some(demand)).then(|| demand.message())
+    }
+
     fn precede(&mut self, message: &[u8]) -> (Vec<Vec<u8>>, bool) {
         match action(message) {
             Some(b'B') => {
@@ -124,7 +148,8 @@ impl Stream {
     fn announce(&mut self, message: &[u8]) -> Option<Vec<Vec<u8>>> {
         let (position, at) = wire::keepalive(message)?;
         let mark = self.ledger.announcement(position)?;
-        let (begin, commit) = wire::empty_transaction(position, at);
+        let [begin, commit] =
+            wire::brackets(position..position, at, 0).map(|it| wire::data(&[&it]));
         let mut messages = self.marked(begin, &mark, None);
         messages.push(commit);
         Some(messages)

@@ -25,6 +25,8 @@ unsafe extern "C-unwind" fn send_message(
         let prefix = CStr::from_ptr(prefix);
         if is_transactional && (!wal_message::is_own(prefix) || prefix == wal_message::ANALYZE) {
             let content = std::slice::from_raw_parts(content.cast(), length);
+            // PostgreSQL gives it the end of its record, where a subtransaction may begin.
+            (*context).write_location -= 1;
             super::emit(
                 context,
                 &[wire::LOGICAL_MESSAGE, prefix.to_bytes_with_nul(), content].concat(),

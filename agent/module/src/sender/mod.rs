@@ -3,6 +3,7 @@
 
 mod batch;
 mod flow;
+pub mod key_columns;
 mod lag;
 mod ledger;
 mod marks;
@@ -10,7 +11,9 @@ mod messages;
 mod pace;
 mod read_ahead;
 mod records;
+mod running;
 mod sequences;
+mod shutdown;
 mod truncate;
 mod version;
 
@@ -22,6 +25,7 @@ use pgrx::pg_sys;
 /// Call it once, in a transaction of a WAL sender of the mesh.
 pub fn install() {
     batch::install();
+    key_columns::install();
     read_ahead::install();
     let request = pg::setting(c"pgaa.stream");
     // A subscriber with an older module asks for nothing, and can't read marks.
@@ -38,17 +42,29 @@ pub fn install() {
 
 /// Adds one of pglogical's messages to the stream.
 ///
-/// It is never marked as the callback's last write, so it has no position. In the commit callback that would be the
+/// It has a position only within a part of a running transaction. In the commit callback that would be the
 /// transaction's end, and the subscriber could confirm it before it has committed.
 ///
 /// # Safety
 ///
 /// Call it from a callback of the output plug-in.
 unsafe fn emit(context: *mut pg_sys::LogicalDecodingContext, message: &[u8]) {
+    // SAFETY: the caller's promise.
+    unsafe { emit_at(context, message, running::is_in_part()) }
+}
+
+/// # Safety
+///
+/// As for [`emit`].
+unsafe fn emit_at(
+    context: *mut pg_sys::LogicalDecodingContext,
+    message: &[u8],
+    has_position: bool,
+) {
     // SAFETY: PostgreSQL copies the message.
     unsafe {
-        pg_sys::OutputPluginPrepareWrite(context, false);
+        pg_sys::OutputPluginPrepareWrite(context, has_position);
         pg_sys::appendBinaryStringInfo((*context).out, message.as_ptr().cast(), message.len() as _);
-        pg_sys::OutputPluginWrite(context, false);
+        pg_sys::OutputPluginWrite(context, has_position);
     }
 }

@@ -1,7 +1,7 @@
 //! Reads the WAL records that the marks rest on, and lets the transactions of relayed authors pass pglogical's filter.
 
 use super::marks::STREAM;
-use super::{messages, pace, sequences, truncate};
+use super::{messages, pace, running, sequences, truncate};
 use crate::mesh::mark;
 use crate::mesh::origins::Origin;
 use crate::mesh::record::Record;
@@ -76,6 +76,8 @@ unsafe extern "C-unwind" fn before(context: *mut LogicalDecodingContext) -> bool
         // SAFETY: the record isn't used any more.
         pace::note_commit(unsafe { &mut *(*context).reader });
         STREAM.with_borrow_mut(|stream| (stream.commit, stream.is_sent) = (Some(commit), false));
+        // SAFETY: the caller's promise.
+        unsafe { running::precede_commit(context, &commit) };
         return true;
     }
     let record = current.decoded();
@@ -172,6 +174,7 @@ unsafe fn start_filtering(context: *mut LogicalDecodingContext) {
         messages::install(&mut (*context).callbacks);
         truncate::install(&mut (*context).callbacks);
         sequences::install(&mut (*context).callbacks);
+        running::install(&mut *context);
         NEXT_FILTER = (*context).callbacks.filter_by_origin_cb.replace(filter);
         NEXT_FILTER.is_none_or(|next| !next(context, 1))
     };
@@ -192,5 +195,9 @@ unsafe extern "C-unwind" fn filter(
     });
     // SAFETY: passes the call on. This frame owns nothing, and nothing in it panics.
     let next = || unsafe { NEXT_FILTER.is_some_and(|next| next(context, origin)) };
-    passes.map_or_else(next, |passes| !passes)
+    let is_unwanted = passes.map_or_else(next, |passes| !passes);
+    match STREAM.with_borrow(|stream| stream.commit) {
+        Some(commit) => running::may_drop(commit.xid, is_unwanted),
+        None => is_unwanted,
+    }
 }

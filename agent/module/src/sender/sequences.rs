@@ -106,7 +106,7 @@ unsafe extern "C-unwind" fn on_commit(
 ///
 /// Call it from a callback of the output plug-in.
 #[pg_guard]
-unsafe extern "C-unwind" fn send_unsent(context: *mut LogicalDecodingContext) {
+pub unsafe extern "C-unwind" fn send_unsent(context: *mut LogicalDecodingContext) {
     let mut unsent = UNSENT.take();
     if unsent.is_empty() {
         return;

@@ -37,9 +37,9 @@ pub unsafe extern "C-unwind" fn announce(context: *mut LogicalDecodingContext, t
     if READ_WITH.get() == identity || is_ours() {
         return;
     }
-    READ_WITH.set(identity);
     // SAFETY: the snapshot is historic, and the result is Rust's own value.
     let version = unsafe { Scratch::new(c"pgaa version").run(|| schema_version::read(snapshot)) };
+    READ_WITH.set(identity);
     if SENT.replace(version.clone()) != version {
         // SAFETY: the caller's promise.
         unsafe { super::emit(context, &wire::schema_version(&version)) };

@@ -1,11 +1,12 @@
 //! A commit's wait for its synchronous standbys. With `durability.strict`, a commit whose wait is cancelled gets no answer.
 //!
 //! One that may hold an `ACCESS EXCLUSIVE` lock waits after it has released its locks.
-//! PostgreSQL waits before. But pglogical's WAL senders lock the indexes of a table whose rows they send, so they could
-//! never send a transaction that has created, altered or truncated a table and written to it. So does one that notifies: it takes
+//! PostgreSQL waits before. But WAL senders lock catalogs and the composite types of the rows that they send, so they
+//! could never send a transaction that holds such a lock. So does one that notifies: it takes
 //! a server-wide lock, which an apply worker needs to deliver another node's notification.
 
 use super::home;
+use crate::mesh::confirm::{self, Confirm};
 use crate::mesh::scope;
 use crate::pg::tree::{Node, Tree};
 use crate::pg::{self, bytes};
@@ -44,6 +45,7 @@ pub fn install() {
 
 /// Call it before each utility statement. The transaction that runs `COMMIT PREPARED` waits instead of the prepared one.
 pub fn note_statement(statement: Tree) {
+    choose_position();
     let kind = pg_sys::TransactionStmtKind::TRANS_STMT_COMMIT_PREPARED;
     if matches!(statement.node(), Node::Transaction(it) if it.kind == kind)
         // SAFETY: reads the state of this process.
@@ -63,6 +65,28 @@ pub fn note_top_level(statement: Option<NodeTag>) {
     ];
     IS_MAINTAINING
         .set(statement.is_some_and(|tag| maintenance.contains(&tag)) && !pg::has_written());
+}
+
+/// `on` waits for a standby's flush position, which here is how far it has applied the stream. What it has on disk is its write position.
+fn choose_position() {
+    unsafe extern "C" {
+        fn assign_synchronous_commit(level: c_int, extra: *mut std::ffi::c_void);
+    }
+    const ON: c_int = SyncCommitLevel::SYNCHRONOUS_COMMIT_REMOTE_FLUSH as c_int;
+    const WRITE: c_int = SyncCommitLevel::SYNCHRONOUS_COMMIT_REMOTE_WRITE as c_int;
+    // SAFETY: the parameter's hook only sets a variable of this process.
+    unsafe {
+        if pg_sys::synchronous_commit == ON {
+            assign_synchronous_commit(
+                if confirm::get() == Confirm::Off {
+                    ON
+                } else {
+                    WRITE
+                },
+                std::ptr::null_mut(),
+            );
+        }
+    }
 }
 
 fn will_wait() -> bool {
@@ -107,6 +131,7 @@ fn on_transaction(event: XactEvent::Type) {
     const EXCLUSIVE: c_int = pg_sys::XACT_FLAGS_ACQUIREDACCESSEXCLUSIVELOCK as c_int;
     match event {
         XactEvent::XACT_EVENT_PRE_COMMIT => {
+            choose_position();
             if IS_STRICT.get() && !scope::is_mesh_process() {
                 log_warnings();
             }

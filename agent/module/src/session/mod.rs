@@ -16,6 +16,7 @@ pub mod mesh_settings;
 pub mod notify;
 pub mod position;
 pub mod raw_text;
+pub mod rewrites;
 pub mod row_time;
 pub mod run_as;
 pub mod scaffolding;

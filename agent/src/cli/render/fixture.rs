@@ -77,6 +77,9 @@ fn member(n: u8, state: NodeState, reach: Reach, age_ms: u64) -> MemberReport {
 
 fn edge(subscriber: u8, provider: u8, state: EdgeState) -> EdgeRow {
     EdgeRow {
+        received: Default::default(),
+        receiving: state == EdgeState::Replicating,
+        spool_bytes: 0,
         relayed_by: None,
         subscriber: node(subscriber),
         provider: node(provider),

@@ -49,6 +49,7 @@ fn cell(edge: Option<&&EdgeRow>) -> (String, Tint) {
         (EdgeState::Replicating, Some(lag)) => words::lag(lag),
         (EdgeState::Replicating, None) => "ok".to_owned(),
         (EdgeState::Unknown, _) => "?".to_owned(),
+        (EdgeState::Connecting, _) if edge.is_applying() => "applying".to_owned(),
         (EdgeState::Connecting, _) => "starting".to_owned(),
         (EdgeState::NeedsResync, _) => "resync!".to_owned(),
         (EdgeState::Missing | EdgeState::Disabled | EdgeState::Down, _) => {
@@ -144,7 +145,11 @@ pub fn differing(report: &StatusReport, wanted: impl Fn(&EdgeRow) -> bool) -> Ve
                 "{} <- {} is {}, should be {}{detail}{}",
                 name(edge.subscriber),
                 name(edge.provider),
-                word(edge.state),
+                if edge.is_applying() {
+                    "applying"
+                } else {
+                    word(edge.state)
+                },
                 word(edge.desired),
                 edge.detail
             )

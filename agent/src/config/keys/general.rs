@@ -388,6 +388,25 @@ pub(super) const KEYS: &[ConfigKey] = &[
          replication is asynchronous.",
     ),
     key(
+        "durability.confirm",
+        KeyKind::Word(&["stored", "applied"]),
+        Default::Unset("applied if durability.copies covers all servers, and else stored"),
+        "\"stored\"",
+        "When another node confirms a commit: when it is stored on its disk, or when it is also applied and visible \
+         there. With applied, commits wait for long statements and locks on that node.",
+    ),
+    key(
+        "durability.spool_mb",
+        KeyKind::Integer {
+            min: 16,
+            max: 1 << 30,
+        },
+        Default::Integer(16 << 10),
+        "16384",
+        "How much of each other node's changes may wait on a node's disk to be applied, in MiB. At that size the other \
+         node waits.",
+    ),
+    key(
         "durability.sites",
         KeyKind::Integer { min: 1, max: 2 },
         Default::Integer(1),

@@ -1,7 +1,7 @@
 //! Keeps `synchronous_standby_names` right while members join, leave, die and come back, and lets no commit
 //! that waits for other nodes block replication.
 //!
-//! Two nodes that change one row at once would wait for each other for ever: a commit keeps its locks until
+//! If copies are confirmed when they are applied, two nodes that change one row at once would wait for each other for ever: a commit keeps its locks until
 //! it is confirmed, and the other node's change needs them. PostgreSQL can't see that. So a commit that
 //! replication waits for is released after a moment.
 
@@ -15,8 +15,8 @@ use crate::events::EventKind;
 use crate::postgres::{self, CommitWaits, Flush, WaitingCommit};
 use log::{debug, warn};
 use pgaa_core::durability::{
-    Confirmations, DurabilityPolicy, DurabilityReport, Standbys, SubscriberProgress, Subscribers,
-    reaches_other_site, subscribers,
+    Confirm, Confirmations, DurabilityPolicy, DurabilityReport, Standbys, SubscriberProgress,
+    Subscribers, reaches_other_site, subscribers,
 };
 use pgaa_core::home_lease::{Commits, FloorKeeper, Host};
 use pgaa_core::ids::NodeId;
@@ -71,6 +71,7 @@ pub async fn begin(node: &Arc<FailoverContext>) -> anyhow::Result<()> {
     if written(node)? != standbys {
         write(&node.agent, &standbys).await?;
     }
+    keep_confirm(&node.agent, &subscribers).await?;
     if policy.copies > 1 && node.failover.durability().is_none() {
         let keeper = DurabilityKeeper::new(Arc::clone(node), policy);
         let report = keeper.observed(&subscribers, &all, None);
@@ -166,7 +167,7 @@ impl DurabilityKeeper {
         let kept = self.decide(&subscribers, &confirming, &waits).await;
         self.report(&subscribers, &waits, now);
         self.release(&waits, now).await?;
-        kept
+        kept.and(keep_confirm(&self.node.agent, &subscribers).await)
     }
 
     async fn decide(
@@ -403,13 +404,30 @@ fn standbys(
 }
 
 fn progress(waits: &CommitWaits, subscribers: &Subscribers) -> SubscriberProgress {
-    let applied = subscribers
+    let confirmed = subscribers
         .iter()
-        .filter_map(|(node, it)| Some((*node, *waits.applied.get(&it.name)?)));
+        .filter_map(|(node, it)| Some((*node, *waits.confirmed.get(&it.name)?)));
     SubscriberProgress {
         wal: waits.wal,
-        applied: applied.collect(),
+        confirmed: confirmed.collect(),
     }
+}
+
+/// Unless `durability.confirm` is set, it follows the number of members.
+async fn keep_confirm(node: &Arc<AgentState>, subscribers: &Subscribers) -> anyhow::Result<()> {
+    let (policy, file) = (
+        node.settings.policy.durability,
+        postgres::confirm_stored_file(&node.settings),
+    );
+    match (
+        policy.copies > 1 && policy.confirm_among(subscribers) == Confirm::Stored,
+        file.exists(),
+    ) {
+        (true, false) => durable::write(&file, b"", 0o600)?,
+        (false, true) => durable::remove(&file)?,
+        (true, true) | (false, false) => return Ok(()),
+    }
+    write_settings(node).await
 }
 
 fn written(node: &AgentState) -> anyhow::Result<String> {

@@ -216,6 +216,9 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
         Action::KickSubscription { subscription, .. } => {
             done(sql.replication.kick(subscription).await)
         }
+        Action::ReconnectReceiver { subscription, .. } => {
+            done(sql.replication.reconnect_receiver(subscription).await)
+        }
         Action::EndStaleSender { slot, .. } => done(sql.replication.end_sender(slot).await),
         Action::AddTable {
             table,

@@ -96,16 +96,20 @@ pub(in crate::peer) fn home_ask_out(ask: Ask, mode: WriteMode) -> wire::HomeLeas
 }
 
 pub(in crate::peer) fn home_answer(reply: wire::HomeLeaseReply) -> Taken<Answer> {
-    let positions = counted("home_lease.positions", reply.positions)?.into_iter();
-    let positions =
-        positions.map(|it| Ok((node("home_lease.positions", &it.author)?, Lsn(it.lsn))));
-    let positions = positions.collect::<Taken<_>>()?;
+    let read = |what, positions: Vec<wire::AppliedPosition>| {
+        let positions = counted(what, positions)?.into_iter();
+        positions
+            .map(|it| Ok((node(what, &it.author)?, Lsn(it.lsn))))
+            .collect::<Taken<_>>()
+    };
+    let positions = read("home_lease.positions", reply.positions)?;
     Ok(Answer {
         granted: reply.granted,
         term: term(reply.term)?,
         is_home: reply.is_home,
         able: reply.able,
         positions: reply.has_positions.then_some(positions),
+        spooled: read("home_lease.spooled", reply.spooled)?,
         clock: Wall(reply.clock_ms),
         sequences: reply.sequences,
         floor: reply.floor.as_ref().map(floor).transpose()?,
@@ -129,6 +133,7 @@ pub(in crate::peer) fn home_answer_out(answer: Answer) -> wire::HomeLeaseReply {
             .flatten()
             .map(position)
             .collect(),
+        spooled: answer.spooled.into_iter().map(position).collect(),
         clock_ms: answer.clock.0,
         sequences: answer.sequences,
         floor: answer.floor.map(floor_out),

@@ -10,7 +10,7 @@ use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerWish};
 use pgaa_core::backup::repository::Gap;
 use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::ids::{DataEpoch, KeyPrint, Lsn, NodeId};
-use pgaa_core::record::{EdgeReport, LateEdges, NodeRecord, Versions};
+use pgaa_core::record::{EdgeReport, LateEdges, NodeRecord, SpoolReport, Versions};
 use pgaa_core::status::shared::SHARED_MAX;
 use pgaa_core::status::{Finding, Health, ReportedCode};
 use pgaa_core::time::Wall;
@@ -285,6 +285,11 @@ fn edge(edge: wire::Edge) -> Taken<(NodeId, EdgeReport)> {
         detail: text("edge.detail", edge.detail, TEXT_BYTES_MAX)?,
         command: text("edge.command", edge.command, TEXT_BYTES_MAX)?,
         position: Lsn(edge.position),
+        spool: SpoolReport {
+            is_receiving: edge.is_receiving,
+            received: Lsn(edge.received),
+            bytes: edge.spool_bytes,
+        },
         refused: edge.refused,
         relayed_by: (!edge.relayed_by.is_empty())
             .then(|| node("edge.relayed_by", &edge.relayed_by))
@@ -302,6 +307,9 @@ fn edge_out(provider: NodeId, edge: &EdgeReport) -> wire::Edge {
         detail: text_out(&edge.detail, TEXT_BYTES_MAX),
         command: text_out(&edge.command, TEXT_BYTES_MAX),
         position: edge.position.0,
+        is_receiving: edge.spool.is_receiving,
+        received: edge.spool.received.0,
+        spool_bytes: edge.spool.bytes,
         refused: edge.refused,
         relayed_by: edge.relayed_by.map(node_out).unwrap_or_default(),
     }

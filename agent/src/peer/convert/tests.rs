@@ -142,6 +142,11 @@ impl Maker {
             position: Lsn(self.0.random()),
             refused: self.0.random(),
             relayed_by: None,
+            spool: pgaa_core::record::SpoolReport {
+                is_receiving: true,
+                received: Lsn(77),
+                bytes: 5,
+            },
         }
     }
 

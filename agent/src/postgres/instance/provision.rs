@@ -258,6 +258,12 @@ pub fn standbys_file(settings: &Settings) -> PathBuf {
     settings.paths.state_dir.join("synchronous-standbys")
 }
 
+/// The file that exists while other nodes confirm commits before they have applied them.
+#[must_use]
+pub fn confirm_stored_file(settings: &Settings) -> PathBuf {
+    settings.paths.state_dir.join("confirm-stored")
+}
+
 /// The file that exists while this node admits applications only with the server module.
 #[must_use]
 pub fn module_required_file(settings: &Settings) -> PathBuf {
@@ -297,6 +303,9 @@ pub fn needed_with(
     Ok(needed(SettingInputs {
         settings,
         standbys: &String::from_utf8_lossy(&standbys),
+        confirms_stored: server
+            .owner()
+            .act(|| confirm_stored_file(settings).exists())?,
         archive: Some(archive.trim()).filter(|command| !command.is_empty()),
         tls: &TlsFiles::below(&settings.paths.state_dir),
         kind: server.kind(),

@@ -16,8 +16,8 @@ pub struct CommitWaits {
     pub wal: Lsn,
     /// `synchronous_standby_names`, as it is in force.
     pub standbys: String,
-    /// Up to where each connected subscriber has applied the WAL, by the name of its subscription.
-    pub applied: BTreeMap<String, Lsn>,
+    /// Up to where each connected subscriber has confirmed the WAL, by the name of its subscription.
+    pub confirmed: BTreeMap<String, Lsn>,
     /// Commits that wait while replication or the agent waits for their locks.
     pub in_the_way: Vec<WaitingCommit>,
 }
@@ -49,7 +49,7 @@ impl Replication {
         let waits = CommitWaits {
             wal: Lsn(column::<PgLsn>(sql.name, &row, 0)?.into()),
             standbys: column(sql.name, &row, 1)?,
-            applied: applied(&session).await?,
+            confirmed: confirmed(&session).await?,
             in_the_way: in_the_way(&session, senders_only).await?,
         };
         self.pool.give_back(session);
@@ -72,8 +72,8 @@ impl Replication {
     }
 }
 
-async fn applied(session: &Session) -> Result<BTreeMap<String, Lsn>, SqlError> {
-    let sql = sql!("subscribers_applied");
+async fn confirmed(session: &Session) -> Result<BTreeMap<String, Lsn>, SqlError> {
+    let sql = sql!("subscribers_confirmed");
     let rows = session.rows(&sql, &[]).await?;
     let one = |row| {
         let position: PgLsn = column(sql.name, row, 1)?;

@@ -5,6 +5,7 @@ pub(super) mod edges;
 mod flow;
 pub(super) mod heartbeat;
 pub(super) mod own_slots;
+pub(super) mod receivers;
 pub(super) mod routes;
 pub(super) mod slot_times;
 pub mod streams;

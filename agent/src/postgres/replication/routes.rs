@@ -5,7 +5,7 @@
 use super::Replication;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
-use pgaa_core::observed::{AwaitedPosition, OrderFacts, Route};
+use pgaa_core::observed::{AwaitedPosition, OrderFacts, ReceiverFacts, Route};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio_postgres::Row;
@@ -18,6 +18,7 @@ pub(in crate::postgres) async fn read(
     let route = |row: &Row| {
         let route = match (column(sql.name, row, 1)?, column(sql.name, row, 2)?) {
             (_, Some(relay)) => Route::Relayed(relay),
+            (true, None) if column(sql.name, row, 4)? => Route::Closed,
             (true, None) => Route::Refused,
             (false, None) => Route::Direct,
         };
@@ -46,6 +47,7 @@ pub(in crate::postgres) fn order_facts(
     Ok(OrderFacts {
         route: Route::Direct,
         has_gap: false,
+        receiver: ReceiverFacts::default(),
         requested: request.map(|request| request.split(',').filter_map(author).collect()),
         awaited: activity
             .and_then(|activity| awaited(&activity, transaction_age.unwrap_or_default())),
@@ -67,17 +69,18 @@ fn awaited(activity: &str, time: Duration) -> Option<AwaitedPosition> {
 }
 
 impl Replication {
-    /// Replaces all routes that aren't direct. Workers read them when they start.
+    /// Replaces all routes that aren't direct. Receivers follow them from the next observation on.
     pub async fn set_routes(&self, routes: &BTreeMap<String, Route>) -> Result<(), SqlError> {
         let relay = |route: &Route| match route {
             Route::Relayed(peer) => Some(peer.clone()),
-            Route::Direct | Route::Refused => None,
+            Route::Direct | Route::Refused | Route::Closed => None,
         };
         let subscriptions: Vec<&String> = routes.keys().collect();
         let relays: Vec<Option<String>> = routes.values().map(relay).collect();
+        let closed: Vec<bool> = routes.values().map(|it| *it == Route::Closed).collect();
         let session = self.pool.pooled(Purpose::Change);
         session
-            .rows(&sql!("routes_set"), &[&subscriptions, &relays])
+            .rows(&sql!("routes_set"), &[&subscriptions, &relays, &closed])
             .await
             .map(drop)
     }

@@ -85,7 +85,7 @@ impl Replication {
     }
 
     /// A server without the module confirms positions that it doesn't store, so the stored ones would later suggest a gap
-    /// (`agent/module/src/apply/continuity/store.rs`).
+    /// (`agent/module/src/mesh/position_file.rs`).
     pub(in crate::postgres) async fn forget_stream_positions(&self) {
         let directory = self.slot_times.lock().await.data_dir.join("pgaa_streams");
         if directory.exists()

@@ -30,6 +30,7 @@ struct StreamRow {
     waits_for_network: bool,
     blocked_ms: Option<i64>,
     table: Option<String>,
+    statement: Option<String>,
     holder: Option<i32>,
     role: Option<String>,
     state: Option<String>,
@@ -50,6 +51,7 @@ impl StreamRow {
         self.runs.then(|| StreamProcess {
             blocked: self.blocked_ms.map(millis).zip(owner),
             table: self.table,
+            statement: self.statement,
             transaction_age: millis(self.transaction_ms.unwrap_or(0)),
             waits_for_network: self.waits_for_network,
             backlog_bytes: self.backlog_bytes,

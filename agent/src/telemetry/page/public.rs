@@ -94,6 +94,8 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         | Code::PeerUnreachable
         | Code::PlainSequence
         | Code::ProviderUnreachable
+        | Code::ReceiverMissing
+        | Code::SpoolFull
         | Code::ReplicaTrigger
         | Code::RestartPending
         | Code::RolledBack

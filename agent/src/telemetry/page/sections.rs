@@ -37,6 +37,7 @@ pub(super) fn member_state(member: &MemberReport) -> (Tone, String) {
 pub(super) fn edge_state(edge: &EdgeRow) -> (Tone, String) {
     let word = || edge.state.word().replace('_', " ");
     match (edge.state, edge.lag_ms) {
+        _ if edge.is_applying() => (Tone::Odd, "applying".to_owned()),
         (EdgeState::Down, _) if edge.relayed_by.is_some() => (Tone::Odd, "relayed".to_owned()),
         (EdgeState::Replicating, Some(lag)) => (
             if lag < SLOW_MS { Tone::Good } else { Tone::Odd },

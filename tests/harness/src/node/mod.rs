@@ -369,6 +369,15 @@ impl Node {
             .kill9()
     }
 
+    /// `kill -9` of all its processes.
+    pub fn kill9_all(&self) -> Result<()> {
+        let daemons = [&self.agent, &self.postgres].map(|it| lock(it).take());
+        daemons
+            .into_iter()
+            .flatten()
+            .try_for_each(|it| it.kill9_tree(std::time::Duration::ZERO))
+    }
+
     /// Ends the agent with SIGTERM, as `systemctl stop` does. That is no leave.
     pub fn stop_agent(&self) -> Result<()> {
         lock(&self.agent)

@@ -9,7 +9,7 @@ mod watch;
 
 pub use application::Workload;
 pub use figures::{Figures, TableFigures};
-pub use servers::{NAMES, Twin};
+pub use servers::{NAMES, Twin, start_control};
 pub use watch::Peaks;
 
 use crate::scenario::play_unstarted;

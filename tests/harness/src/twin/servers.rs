@@ -86,7 +86,8 @@ impl<'a> Twin<'a> {
     }
 }
 
-fn start_control(cluster: &Cluster, primary: &Node, standby: &Node) -> Result<()> {
+/// Starts a primary with the application's database, and its physical standby.
+pub fn start_control(cluster: &Cluster, primary: &Node, standby: &Node) -> Result<()> {
     primary.amend("postgresql.conf", "listen_addresses = '*'")?;
     primary.start_postgres()?;
     cluster.eventually(START_MAX, "the primary runs", |_| {

@@ -10,7 +10,7 @@ use std::{fs, thread};
 #[test]
 fn a_commit_returns_only_with_its_copies() -> Result<()> {
     play_with(
-        "[durability]\ncopies = 2\nstrict = true\n",
+        "[durability]\ncopies = 2\nstrict = true\nconfirm = \"applied\"\n",
         |cluster, members, _| {
             let writer = members[0];
             writer.stop_postgres()?;

@@ -10,6 +10,7 @@ mod journal;
 mod merges;
 mod model;
 mod one_writer;
+mod power;
 mod reads;
 mod records;
 mod tables;

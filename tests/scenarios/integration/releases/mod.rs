@@ -37,12 +37,18 @@ fn meshes_of_older_releases_upgrade_under_load() -> Result<()> {
 }
 
 fn upgrade_from(release: &str) -> Result<()> {
+    let copies = if release == release::newest()? {
+        "[durability]\ncopies = 2\n"
+    } else {
+        ""
+    };
     play_unstarted(4, |cluster| {
         let all @ [a, b, c, d] = cluster.each()?;
         let members = [a, b, c];
         for node in members {
             set_up(cluster, node, release, 3)?;
             keep_backups(node, a)?;
+            node.amend_agent(copies)?;
         }
         cluster.boot(&members)?;
         cluster.eventually(ASSEMBLY_MAX, "the release forms a mesh", |c| {
@@ -73,6 +79,7 @@ fn upgrade_from(release: &str) -> Result<()> {
         config.token.clone_from(&stored.token);
         d.configure_agent(&config)?;
         keep_backups(d, a)?;
+        d.amend_agent(copies)?;
         cluster.boot(&[d])?;
         cluster.await_assembly(seconds(180))?;
         loads[3].repeat(d, shop::SALE, RATE)?;

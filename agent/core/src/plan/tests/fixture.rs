@@ -156,6 +156,7 @@ impl World {
                 let edge = EdgeReport {
                     refused: false,
                     relayed_by: None,
+                    spool: Default::default(),
                     state: EdgeState::Replicating,
                     lag_ms: Some(1),
                     heartbeat: 7,

@@ -2,6 +2,7 @@
 //!
 //! pglogical has no hook for that, so its calls into libpq lead here. It still applies the rows of our own tables, and commits.
 
+pub mod connect;
 pub mod domains;
 mod late_commit;
 mod libpq;
@@ -11,11 +12,11 @@ pub mod route;
 mod unreadable;
 
 use super::transaction::{self, ApplyTransaction, Change, Step, TableName};
-use super::{continuity, failure, guard, housekeeping, order};
+use super::{activity, continuity, failure, guard, housekeeping, order};
 use crate::mesh::json;
 use crate::mesh::mark::Mark;
 use crate::mesh::own_function::{call_with, find_own_function};
-use crate::mesh::wire::{MARK, SCHEMA_VERSION};
+use crate::mesh::wire::{LOGICAL_MESSAGE, MARK, SCHEMA_VERSION, UNREADABLE};
 use crate::pg::patch;
 use crate::pg::scratch::Scratch;
 use crate::rows::cache::{CHECKED, cached};
@@ -50,7 +51,12 @@ fn redirections() -> impl Iterator<Item = (*const (), *const ())> {
 /// Raises an error unless [`install`] will work. Call it once all libraries are loaded.
 pub fn check_pglogical() {
     if patch::is_pglogical_loaded() {
-        redirections().for_each(|(function, _)| require(patch::find_import(function).map(drop)));
+        redirections()
+            .chain([
+                connect::redirection(),
+                crate::sender::key_columns::redirection(),
+            ])
+            .for_each(|(function, _)| require(patch::find_import(function).map(drop)));
     }
 }
 
@@ -76,6 +82,12 @@ extern "C-unwind" fn skip_apply_delay(_microseconds: c_long) {}
 
 /// Returns whether the module has applied one of pglogical's messages itself.
 fn take(message: &[u8]) -> bool {
+    let is_change = matches!(message.first(), Some(b'I' | b'U' | b'D'))
+        || message.starts_with(UNREADABLE)
+        || message.starts_with(LOGICAL_MESSAGE);
+    if is_change && transaction::with(|current| current.is_duplicate) {
+        return true;
+    }
     if take_mark(message) || unreadable::take(message) || messages::take(message) {
         return true;
     }
@@ -243,6 +255,10 @@ fn precede_own_row(kind: u8, table: TableName, schema_change: Option<RowText>) {
         let change = json::object(ordering.map(|(name, value)| (name.as_bytes(), text(value))));
         transaction::with(|current| current.schema_change = Some(change));
         late_commit::release();
+        // Not its text, which may have a password.
+        if let Some((_, Some(tag))) = row.iter().find(|(name, _)| **name == *c"tag") {
+            activity::report(format!("running {}", tag.to_string_lossy()));
+        }
     }
     require_triggers(&table);
 }

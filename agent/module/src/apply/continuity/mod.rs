@@ -3,9 +3,9 @@
 //! The worker confirms only positions that this node would know after a crash. So a slot that starts further on has a gap.
 
 mod bound;
-mod store;
 
-use crate::mesh::{progress, wire, worker};
+use crate::mesh::wire::{self, Demand};
+use crate::mesh::{position_file, progress, worker};
 use crate::pg::{self, Call};
 use bound::Bound;
 use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
@@ -25,6 +25,8 @@ struct Stream {
     feedback: Option<Feedback>,
     /// A provider that shuts down asks for replies until everything is confirmed.
     is_reply_requested: bool,
+    /// The worker has no receiver, and the provider's commits wait for its feedback.
+    is_awaited: bool,
 }
 
 thread_local! {
@@ -34,8 +36,8 @@ thread_local! {
 /// Call it once, before the worker's first message.
 pub fn install() {
     let origin = worker::remote_commit().origin;
-    let file = store::path(worker::subscription().unwrap_or(0), origin);
-    let bound = store::read(&file).map(|stored| {
+    let file = position_file::path(worker::subscription().unwrap_or(0), origin);
+    let bound = position_file::read(&file).map(|stored| {
         let mut bound = Bound::default();
         // SAFETY: the function takes its own locks. It flushes the origin's last commit.
         bound.raise(stored.max(unsafe { pg_sys::replorigin_get_progress(origin, true) }));
@@ -51,18 +53,29 @@ pub fn install() {
 
 /// Call it with each message of the provider that carries no change. Ends the worker at a gap.
 pub fn receive(message: &[u8]) {
-    let gap = STREAM.with_borrow_mut(|stream| {
+    let checked = STREAM.with_borrow_mut(|stream| {
         stream.is_reply_requested |= matches!(message, [b'k', .., 1]);
-        stream.start_at(wire::read_start(message)?)
+        stream.is_awaited =
+            Demand::parse(message).map_or(stream.is_awaited, |it| it > Demand::Nothing);
+        wire::read_start(message).map_or(Ok(()), |start| stream.start_at(start))
     });
-    if let Some(bytes) = gap {
+    if let Err(gap) = checked {
         pgrx::ereport!(
             ERROR,
             PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-            format!(
-                "the stream has a gap: another reader has consumed {bytes} bytes of this node's slot"
-            )
+            gap
         );
+    }
+}
+
+/// Notes whether a slot starts beyond what this node `has`, and fails if so.
+pub fn check_start(origin: u16, start: u64, has: u64) -> Result<(), String> {
+    progress::set_gap_end(origin, if start > has { start } else { 0 });
+    match start.saturating_sub(has) {
+        0 => Ok(()),
+        bytes => Err(format!(
+            "the stream has a gap: another reader has consumed {bytes} bytes of this node's slot"
+        )),
     }
 }
 
@@ -89,20 +102,19 @@ pub fn overdue() -> Option<Feedback> {
 }
 
 impl Stream {
-    /// Returns the length of the gap. The first start of a subscription is trusted.
-    fn start_at(&mut self, start: u64) -> Option<u64> {
+    /// The first start of a subscription is trusted.
+    fn start_at(&mut self, start: u64) -> Result<(), String> {
         let Some(bound) = &self.bound else {
             self.store(start);
-            return None;
+            return Ok(());
         };
-        let gap = start
-            .checked_sub(bound.durable())
-            .filter(|bytes| *bytes > 0);
-        progress::set_gap_end(self.origin, gap.map_or(0, |_| start));
-        gap
+        check_start(self.origin, start, bound.durable())
     }
 
     fn limit(&mut self, mut feedback: Feedback) -> Feedback {
+        if self.is_awaited || self.is_reply_requested {
+            progress::flush();
+        }
         self.feedback = Some(feedback);
         let (now, flushed) = (
             pg::now(),
@@ -122,7 +134,7 @@ impl Stream {
     /// Returns whether it has. After a failure the slot only retains more WAL.
     fn store(&mut self, position: u64) -> bool {
         // SAFETY: copies a variable of this process.
-        let stored = store::write(&self.file, position, unsafe { pg_sys::enableFsync });
+        let stored = position_file::write(&self.file, position, unsafe { pg_sys::enableFsync });
         match &stored {
             Ok(()) => self.bound.get_or_insert_default().raise(position),
             Err(error) => pgrx::warning!("{} can't be written: {error}", self.file.display()),

@@ -2,6 +2,7 @@
 //! wait for it.
 
 use super::receive;
+use crate::apply::arrival::connect;
 use crate::apply::transaction;
 use crate::mesh::mark::{self, Receipt};
 use crate::mesh::own_function::call_own_function;
@@ -30,7 +31,12 @@ fn on_transaction(event: XactEvent::Type) {
         termination::watch_termination();
         // SAFETY: a variable of this process. This transaction began before the worker's settings were pinned.
         unsafe { pg_sys::XactReadOnly = false };
-        call_own_function(c"request_stream");
+        call_own_function(c"refuse_copy");
+        connect::install();
+        if connect::own_stream().is_none() {
+            // The database may still have the functions of an earlier release.
+            call_own_function(c"request_stream");
+        }
     }
     let origin = worker::remote_commit().origin;
     if origin != 0 && scope::is_mesh_process() && advances_origin() {

@@ -2,11 +2,13 @@
 //!
 //! The WAL sender's part is `sender/marks.rs`.
 
+mod claim;
 mod commit;
 mod receive;
 mod wait;
 
 use crate::mesh::progress;
+pub use claim::return_origin;
 pub use receive::{
     applied_by_author, applied_commit_us, authorship, await_dependant, is_unseen, knowledge,
     receive_mark,

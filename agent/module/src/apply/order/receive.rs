@@ -1,14 +1,14 @@
 //! Receives a mark: waits for the transaction's causes, begins it, and switches to its author's origin.
 
-use super::{Knowledge, wait};
+use super::{Knowledge, claim, wait};
 use crate::apply::transaction;
-use crate::mesh::mark::{Authorship, Mark, Relayed};
+use crate::mesh::mark::{Authorship, Mark};
 use crate::mesh::own_function::{call_with, own_function};
 use crate::mesh::rule::Commit;
 use crate::mesh::{origins, progress, worker};
 use crate::pg::Call;
 use crate::rows::backdated;
-use pgrx::{PgSqlErrorCode, pg_guard, pg_sys};
+use pgrx::{pg_guard, pg_sys};
 use std::cell::Cell;
 use std::ffi::CStr;
 
@@ -105,7 +105,7 @@ pub fn await_dependant(time_ms: i64) -> bool {
 }
 
 /// Call it in place of pglogical's insert into `pgaa.stream_mark`. pglogical commits the transaction that it begins.
-pub fn receive_mark(mark: Mark, skipped: Option<&CStr>) {
+pub fn receive_mark(mut mark: Mark, skipped: Option<&CStr>) {
     let provider = PROVIDER.get().unwrap_or(worker::remote_commit().origin);
     PROVIDER.set(Some(provider));
     // The provider may have applied earlier transactions of a relayed author before it could relay them.
@@ -113,58 +113,27 @@ pub fn receive_mark(mark: Mark, skipped: Option<&CStr>) {
     for (node, position) in mark.after.iter().chain(&earlier) {
         wait::until_applied(*node, *position);
     }
+    let is_duplicate = match mark.relayed {
+        Some(relayed) => !claim::borrow_origin(relayed),
+        None => mark.provenance.is_some() && progress::committed(provider) >= mark.reached,
+    };
     transaction::open();
-    adopt_author(&mark, provider);
-    transaction::with(|current| current.mark = Some(mark));
+    if is_duplicate {
+        (mark.provenance, mark.relayed) = (None, None);
+    }
+    if mark.relayed.is_some() {
+        claim::use_borrowed_origin();
+    } else if mark.provenance.is_none() {
+        // Without a commit of its own pglogical would confirm this position before what it has waited for is on disk.
+        // SAFETY: a variable of this process, which only pglogical reads here.
+        unsafe { pg_sys::XactLastCommitEnd = progress::durable_at() };
+    }
+    transaction::with(|current| (current.mark, current.is_duplicate) = (Some(mark), is_duplicate));
     // Only an earlier release sends these.
-    if let Some(rows) = skipped {
+    if let Some(rows) = skipped.filter(|_| !is_duplicate) {
         let queue = own_function(c"queue_rows", &[pg_sys::TEXTOID]);
         // SAFETY: the function takes one text.
         unsafe { call_with(queue, &[crate::pg::text(rows)]) };
         crate::pg::next_command();
     }
-}
-
-fn adopt_author(mark: &Mark, provider: u16) {
-    match mark.relayed {
-        Some(Relayed { author, end, .. }) => {
-            match origins::by_node(author).filter(|origin| origin.number != 0) {
-                Some(origin) => claim(origin.number, end),
-                None => refuse("this node no longer subscribes to its author"),
-            }
-        }
-        None if mark.provenance.is_some() => claim(provider, mark.reached),
-        // Without a commit of its own pglogical would confirm this position before what it has waited for is on disk.
-        // SAFETY: a variable of this process, which only pglogical reads here.
-        None => unsafe { pg_sys::XactLastCommitEnd = progress::durable_at() },
-    }
-}
-
-/// Takes an origin for the transaction that ends at `end`. An origin has one user, so nobody else applies it meanwhile.
-fn claim(origin: u16, end: u64) {
-    if worker::remote_commit().origin != origin {
-        // SAFETY: the transaction has written nothing yet, and the session has no origin while it has no state for one.
-        unsafe {
-            pg_sys::replorigin_session_reset();
-            pg_sys::replorigin_session_origin = 0;
-            pg_sys::replorigin_session_setup(
-                origin,
-                #[cfg(not(feature = "pg15"))]
-                0,
-            );
-            pg_sys::replorigin_session_origin = origin;
-        }
-    }
-    if progress::committed(origin) >= end {
-        refuse("it has arrived through another stream");
-    }
-}
-
-/// Ends the worker. The next one asks for what is missing then.
-fn refuse(why: &str) {
-    pgrx::ereport!(
-        ERROR,
-        PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-        format!("the stream reconnects, because a transaction must not be applied: {why}")
-    );
 }

@@ -1,16 +1,19 @@
 //! An apply worker's wait for another node's transactions. The deadlock detector can't see it, so the worker waits outside of any
 //! transaction, without a lock or a snapshot.
 
-use crate::apply::deadlock;
+use crate::apply::arrival::connect;
+use crate::apply::{activity, deadlock};
 use crate::mesh::mark::Node;
 use crate::mesh::origins::{self, Origin};
-use crate::mesh::progress;
 use crate::mesh::termination::is_terminated;
+use crate::mesh::{progress, streams};
 use pgrx::pg_sys;
-use std::ffi::CString;
 
 /// How often a waiting worker checks whether it has to end, and whether it still subscribes to the awaited node.
 const CHECK_MS: i64 = 100;
+
+/// After so many checks, a cause that is in no spool counts as lost.
+const LOST_AFTER: u32 = 20;
 
 /// The origin of a node, if this one has to get its transactions from elsewhere.
 fn awaitable(node: Node) -> Option<Origin> {
@@ -19,8 +22,38 @@ fn awaitable(node: Node) -> Option<Origin> {
 
 /// Returns when a position of a node is visible here, or is no longer expected. Call it between two transactions.
 pub fn until_applied(node: Node, position: u64) {
-    let is_missing = |origin: &Origin| progress::visible(origin.number) < position;
-    let Some(mut origin) = awaitable(node).filter(is_missing) else {
+    let mut checks = 0;
+    until_applied_or(node, position, |_| {
+        checks += 1;
+        if checks > LOST_AFTER {
+            restart_if_lost(node, position);
+        }
+        false
+    });
+}
+
+/// A spool has only transactions whose causes were stored. But a power cut can take those, unless the transaction was confirmed.
+/// It must then be received again, so that a relay can put them before it.
+fn restart_if_lost(node: Node, position: u64) {
+    let report = |stream: &mut streams::Stream| {
+        stream.lost_cause = stream.requested.is_none().then_some((node, position));
+        stream.lost_cause
+    };
+    if streams::missing(node, position, false).is_some()
+        && connect::own_stream()
+            .and_then(|id| streams::with(id, report)?)
+            .is_some()
+    {
+        // SAFETY: no transaction is open.
+        unsafe { pg_sys::proc_exit(0) };
+    }
+}
+
+/// The same, but it also returns when `is_done` says so.
+pub fn until_applied_or(node: Node, position: u64, mut is_done: impl FnMut(Origin) -> bool) {
+    let mut is_missing =
+        |origin: &Origin| progress::visible(origin.number) < position && !is_done(*origin);
+    let Some(mut origin) = awaitable(node).filter(&mut is_missing) else {
         return;
     };
     progress::announce_wait(origin.number, position);
@@ -31,20 +64,18 @@ pub fn until_applied(node: Node, position: u64) {
     while !sleep(origin, position) {
         if !std::mem::replace(&mut is_reported, true) {
             let (high, low) = (position >> 32, position as u32);
-            report(format!(
+            activity::report(format!(
                 "waiting for pgaa_{node:08x} to reach {high:X}/{low:X}"
             ));
         }
         origins::read();
-        match awaitable(node) {
+        match awaitable(node).filter(&mut is_missing) {
             Some(current) => origin = current,
             None => break,
         }
     }
     deadlock::watch();
-    if is_reported {
-        report(String::new());
-    }
+    activity::clear();
 }
 
 /// Returns whether the position is visible.
@@ -54,14 +85,4 @@ fn sleep(origin: Origin, position: u64) -> bool {
         unsafe { pg_sys::proc_exit(0) };
     }
     progress::await_visible(origin.number, position, CHECK_MS)
-}
-
-/// Sets `pg_stat_activity.query`, where the agent reads it.
-fn report(activity: String) {
-    let activity = CString::new(activity).unwrap_or_default();
-    // SAFETY: PostgreSQL copies the string. The parameter is a variable of this process.
-    unsafe {
-        pg_sys::pgstat_track_activities = true;
-        pg_sys::pgstat_report_activity(pg_sys::BackendState::STATE_RUNNING, activity.as_ptr());
-    }
 }

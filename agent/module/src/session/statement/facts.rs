@@ -204,6 +204,7 @@ impl Facts {
                     self.add_partition("detaches", "removes", detached.name());
                 }
                 (Kind::AT_DropConstraint, _) => self.add_name("removes", command.name()),
+                (Kind::AT_ValidateConstraint, _) => self.add_name("validates", command.name()),
                 (Kind::AT_ChangeOwner, _) => self.flag("sets_owner", true),
                 (Kind::AT_SetLogged, _) => self.flag("sets_logged", true),
                 _ => {}

@@ -16,6 +16,7 @@ use pgaa_core::life::Stage;
 use pgaa_core::membership::voters;
 use pgaa_core::roster::Roster;
 use pgaa_core::time::{Mono, Wall};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -58,6 +59,38 @@ impl<'a> LeaseHost<'a> {
             node,
             connection: Mutex::default(),
         }
+    }
+
+    /// Takes positions by the providers' names in pglogical. Removed nodes count while any member subscribes to them.
+    fn by_member(
+        &self,
+        positions: &BTreeMap<String, Lsn>,
+        when_dropped: Option<Lsn>,
+    ) -> Option<Positions> {
+        self.node.cluster.with_roster(|roster| {
+            let position = |author: NodeId| {
+                let streamed = positions.get(&pglogical_node_name(author, roster.epoch(author)?));
+                Some((author, *streamed?))
+            };
+            let removed = roster.tombstones.iter().filter_map(|(author, it)| {
+                let streamed = positions
+                    .get(&pglogical_node_name(*author, it.epoch))
+                    .copied();
+                Some((*author, streamed.or(when_dropped)?))
+            });
+            let recent = removed.filter(|(author, _)| {
+                roster
+                    .records
+                    .values()
+                    .any(|it| it.edges.contains_key(author))
+            });
+            roster
+                .members()
+                .into_iter()
+                .filter_map(position)
+                .chain(recent)
+                .collect()
+        })
     }
 
     async fn renew_once(
@@ -259,13 +292,22 @@ impl Host for LeaseHost<'_> {
             "reading positions",
             self.node.postgres.home.applied_positions().await,
         )?;
-        self.node.cluster.with_roster(|roster| {
-            let position = |author: NodeId| {
-                let streamed = applied.get(&pglogical_node_name(author, roster.epoch(author)?));
-                Some((author, *streamed?))
-            };
-            roster.members().into_iter().filter_map(position).collect()
-        })
+        // A subscription to a removed node is dropped when there is no more to get.
+        self.by_member(&applied, Some(Lsn(u64::MAX)))
+    }
+
+    async fn spooled(&self) -> Option<Positions> {
+        let policy = &self.node.settings.policy;
+        if policy.is_witness {
+            return Some(Positions::new());
+        }
+        // Without copies nothing was promised, so a transaction that keeps failing blocks no election.
+        let spooled = self
+            .node
+            .postgres
+            .replication
+            .spooled_positions(policy.durability.copies > 1);
+        self.by_member(&logged("reading the spools", spooled.await)?, None)
     }
 
     async fn fence(&self) -> Option<(Lsn, String)> {

@@ -37,6 +37,26 @@ pub(super) fn in_words(node: &AgentState, obstacle: Obstacle) -> String {
     }
 }
 
+/// How far this node is, if it has won the election and still applies its spools.
+fn replay(node: &FailoverContext) -> Option<String> {
+    let is_elected = node.home_lease.watch_vote().borrow().home == Some(node.id());
+    let facts = node.server.last_facts().filter(|_| is_elected)?;
+    let behind = facts
+        .subscriptions
+        .values()
+        .filter(|it| it.order.receiver.received > it.position);
+    let bytes = behind
+        .map(|it| it.order.receiver.unread_bytes)
+        .reduce(|sum, bytes| sum + bytes)?;
+    let rest = match bytes {
+        0 => "the last transactions are being applied".to_owned(),
+        _ => format!("{} are left", pgaa_core::guard::in_words(bytes)),
+    };
+    Some(format!(
+        "it is elected, and first applies what it has received; {rest}"
+    ))
+}
+
 #[must_use]
 pub fn findings(node: &FailoverContext) -> Vec<Finding> {
     let (standing, since) = node.home_lease.standing();
@@ -55,7 +75,7 @@ pub fn findings(node: &FailoverContext) -> Vec<Finding> {
         });
     }
     if standing.home.is_none() && node.clocks.mono().since(since) > VACANCY_MAX {
-        let why = why.unwrap_or_else(|| {
+        let why = replay(node).or(why).unwrap_or_else(|| {
             "the home's server doesn't answer, or an election is under way".to_owned()
         });
         findings.push(Finding {

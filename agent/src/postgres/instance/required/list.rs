@@ -200,9 +200,9 @@ impl<'a> List<'a> {
         self.at_least(
             "max_worker_processes",
             8,
-            // Supervisor and a manager per database that is looked at, apply and sync workers.
+            // Supervisor and a manager per database that is looked at, apply workers and receivers.
             2 + 2 * others + WORKERS_SPARE,
-            "pglogical runs two per peer beside its own; the rest is for parallel queries",
+            "an apply worker and a receiver per peer, and pglogical's own; the rest is for parallel queries",
         );
     }
 
@@ -221,6 +221,12 @@ impl<'a> List<'a> {
 
     /// Commits that wait for other nodes (`durability.copies`).
     fn durability(&mut self) {
+        let spool_mb = self.inputs.settings.policy.durability.spool_mb;
+        self.exactly(
+            "pgaa.max_spool_size",
+            &spool_mb.to_string(),
+            "durability.spool_mb",
+        );
         if self.inputs.settings.policy.durability.copies < 2 {
             return;
         }
@@ -234,12 +240,18 @@ impl<'a> List<'a> {
             self.note("durability", why, remedy);
             return;
         }
-        self.exactly(
+        self.add(
             "synchronous_commit",
-            "remote_write",
-            "subscribers confirm a commit when they have applied it; with \"on\" they would confirm half a second \
-             later, after the flush",
+            Some("remote_write".to_owned()),
+            Rule::OneOf(["remote_write", "on"].map(String::from).to_vec()),
+            "commits wait for their copies",
         );
+        let confirm = if self.inputs.confirms_stored {
+            "stored"
+        } else {
+            "applied"
+        };
+        self.exactly("pgaa.confirm", confirm, "durability.confirm");
         if self.inputs.settings.policy.durability.strict {
             self.exactly(
                 "pgaa.strict_copies",

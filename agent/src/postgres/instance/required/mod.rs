@@ -146,6 +146,8 @@ pub struct SettingInputs<'a> {
     pub archive: Option<&'a str>,
     /// Whom commits wait for; empty: nobody.
     pub standbys: &'a str,
+    /// Do they confirm a commit before they have applied it?
+    pub confirms_stored: bool,
     /// What the operator's files say.
     pub foreign: &'a BTreeMap<String, Assigned>,
     /// The `max_slot_wal_keep_size` that was written before, bytes: it stays while it is near

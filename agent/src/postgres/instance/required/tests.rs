@@ -78,6 +78,7 @@ fn with_all(
             .collect(),
         archive: None,
         standbys: "",
+        confirms_stored: false,
         foreign: &lines.collect(),
         backstop_bytes,
     })

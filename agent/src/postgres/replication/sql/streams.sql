@@ -26,6 +26,7 @@ WITH RECURSIVE activity AS MATERIALIZED (
 SELECT pg_catalog.json_build_object(
            'slot', s.slot, 'subscription', s.subscription, 'runs', a.pid IS NOT NULL, 'backlog_bytes', s.backlog,
            'transaction_ms', (extract(epoch FROM pg_catalog.clock_timestamp() - a.xact_start) * 1000)::int8,
+           'statement', pg_catalog.substring(a.query, '^running ([A-Z ]+)$'),
            'waits_for_network', coalesce(a.wait_event IN ('Extension', 'WalSenderWriteData'), false),
            'blocked_ms', (SELECT (extract(epoch FROM pg_catalog.clock_timestamp() - pg_catalog.min(l.waitstart)) * 1000)::int8
                             FROM locks AS l WHERE l.pid = s.pid AND NOT l.granted),

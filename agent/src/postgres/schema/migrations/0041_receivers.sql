@@ -1,4 +1,4 @@
--- Migration 41: receivers keep their statistics, and report rows that a repair has removed. Runs once, in a transaction.
+-- Migration 41: receivers keep their statistics, drain spools, and report rows that a repair has removed. Runs once, in a transaction.
 
 -- Not replicated: the tables that the agent is to analyze. It has no key, so that workers never wait for each other.
 CREATE TABLE pgaa.pending_analyze (
@@ -12,6 +12,9 @@ INSERT INTO pgaa.pending_analyze (relation, needs_vacuum)
 SELECT c.oid, c.relkind = 'r' FROM pg_catalog.pg_class AS c
  WHERE (c.relkind = 'r' OR c.relkind = 'p' AND NOT c.relispartition) AND c.relpersistence = 'p'
    AND EXISTS (SELECT FROM pglogical.local_node);
+
+-- `is_closed`: nothing more is received from the provider, but its spool is still applied.
+ALTER TABLE pgaa.stream_route ADD is_closed boolean NOT NULL DEFAULT false;
 
 -- `is_missing`: a repair has removed an outdated version here, and the newest one is still to come.
 ALTER TABLE pgaa.suspects ADD is_missing boolean NOT NULL DEFAULT false;

@@ -31,6 +31,9 @@ BEGIN
     IF facts ? 'renames_tables' THEN
         PERFORM pgaa.keep_former_names(facts);
     END IF;
+    IF facts ? 'validates' THEN
+        PERFORM pgaa.adopt_validation(facts);
+    END IF;
     -- A sequence without a range of this node is the same on all nodes.
     IF change.tag = 'ALTER SEQUENCE' OR facts ? 'identity' THEN
         keeps_range := EXISTS (SELECT FROM pgaa.altered_sequences(facts) AS a WHERE a.name = '' OR facts -> 'identity' ? a.name);

@@ -30,7 +30,7 @@ CREATE OR REPLACE FUNCTION pgaa.stream_origins() RETURNS int8[]
 BEGIN
     RETURN ARRAY(
         SELECT pg_catalog.unnest(ARRAY[n.origin::int8, ('x' || n.digits)::bit(32)::int8,
-                                       (r.subscription IS NOT NULL AND r.relay IS NULL)::int4::int8,
+                                       (r.subscription IS NOT NULL AND r.relay IS NULL AND NOT r.is_closed)::int4::int8,
                                        coalesce(n.created::text::int8, 0)])
           FROM pgaa.stream_nodes() AS n
           LEFT JOIN pgaa.stream_route AS r ON r.subscription = n.subscription);
@@ -52,8 +52,20 @@ SELECT pg_catalog.concat_ws(' ', pg_catalog.left(pg_catalog.pg_walfile_name(pg_c
                             pg_catalog.current_setting('data_directory'))
 $function$;
 
--- An apply worker calls it before it reads its subscription. It asks the provider for marks, and for the transactions of
--- other nodes behind the positions that are here now. A joining node gets those of all nodes from its source.
+-- An apply worker calls it when it starts.
+CREATE OR REPLACE FUNCTION pgaa.refuse_copy() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+    IF EXISTS (SELECT FROM pglogical.subscription AS s JOIN pgaa.stream_nodes() AS n ON n.subscription = s.sub_name
+                WHERE s.sub_id::text = pg_catalog.split_part(pg_catalog.current_setting('application_name'), ':', 2))
+       AND EXISTS (SELECT FROM pgaa.local AS l WHERE l.server <> pgaa.server_identity()) THEN
+        RAISE EXCEPTION 'this server is a copy of a node, and must not subscribe to the mesh'
+            USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'If it is the node itself, start pgaa-agent beside it.';
+    END IF;
+END
+$function$;
+
+-- Until a server with module 5 or earlier restarts, its workers call this before they read their subscriptions. It writes into
+-- the connection string what stream_sources() tells later ones.
 CREATE OR REPLACE FUNCTION pgaa.request_stream() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
     own pglogical.subscription;
@@ -61,10 +73,7 @@ DECLARE
 BEGIN
     own := (SELECT s FROM pglogical.subscription AS s JOIN pgaa.stream_nodes() AS n ON n.subscription = s.sub_name
              WHERE s.sub_id::text = pg_catalog.split_part(pg_catalog.current_setting('application_name'), ':', 2));
-    IF own.sub_id IS NOT NULL AND EXISTS (SELECT FROM pgaa.local AS l WHERE l.server <> pgaa.server_identity()) THEN
-        RAISE EXCEPTION 'this server is a copy of a node, and must not subscribe to the mesh'
-            USING ERRCODE = 'object_not_in_prerequisite_state', HINT = 'If it is the node itself, start pgaa-agent beside it.';
-    END IF;
+    PERFORM pgaa.refuse_copy();
     SELECT pg_catalog.format(' -c pgaa.stream=1%s''', pg_catalog.string_agg(
                pg_catalog.format(',%s.%s', n.digits, pg_catalog.to_hex((coalesce(t.remote_lsn, '0/0') - '0/0'::pg_lsn)::int8)),
                '' ORDER BY n.digits))

@@ -48,6 +48,7 @@ $function$;
 --   relations               those that it alters, indexes, drops, inserts into or grants rights on, quoted
 --   names                   all its identifiers and keywords
 --   defines, removes        constraints, indexes, partitions and types, without their schema
+--   validates               constraints of VALIDATE CONSTRAINT
 --   added, retyped          columns of ALTER TABLE
 --   to_integer, to_bigint   retyped columns with smallint or integer, and with bigint; '' for ALTER SEQUENCE ... AS
 --   calls, reads_state      the functions of USING; whether it has CURRENT_DATE, CURRENT_USER or the like

@@ -1,0 +1,104 @@
+//! What is received but not applied. A spool may have the only copy of a commit, so its subscription runs until it is drained.
+
+use super::history::distrusted;
+use super::relays::Inbound;
+use super::{HEARTBEAT_FRESH, Plan, View};
+use crate::action::Action;
+use crate::guard::in_words;
+use crate::ids::NodeId;
+use crate::life::Stage;
+use crate::observed::{ReceiverFacts, Route, SubscriptionFacts};
+use crate::record::SpoolReport;
+use crate::status::{Finding, FindingCode, Health};
+
+/// Has the spool changes that this node has to apply?
+pub(super) fn must_drain(view: &View<'_>, provider: NodeId, facts: &SubscriptionFacts) -> bool {
+    let (life, failure) = (view.inputs.life, view.inputs.observed.stuck.get(&provider));
+    facts.order.receiver.has_backlog
+        && life.stage.took_writes()
+        && life.quarantined.is_none()
+        && failure.is_none_or(|it| it.diverged.is_none())
+}
+
+/// Must the receiver stay away from its provider, although the subscription runs?
+pub(super) fn is_closed(view: &View<'_>, provider: NodeId, facts: &SubscriptionFacts) -> bool {
+    let record = view.roster.records.get(&provider);
+    record.is_none_or(|record| distrusted(view.inputs, record).is_some())
+        && (must_drain(view, provider, facts)
+            || facts.order.route == Route::Closed && facts.enabled)
+}
+
+/// Disables a subscription once its spool is drained.
+pub(super) fn wind_down(
+    view: &View<'_>,
+    plan: &mut Plan,
+    provider: NodeId,
+    (name, facts): (&str, &SubscriptionFacts),
+    because: String,
+) {
+    let halts = view
+        .inputs
+        .observed
+        .stuck
+        .get(&provider)
+        .is_some_and(|it| it.halts);
+    let has_route = facts.order.route != Route::Direct || view.inputs.life.stage != Stage::Ready;
+    let subscription = name.to_owned();
+    match (facts.enabled, must_drain(view, provider, facts) && !halts) {
+        (true, false) => plan.actions.push(Action::DisableSubscription {
+            subscription,
+            because,
+        }),
+        (false, true) if has_route => plan.actions.push(Action::EnableSubscription {
+            provider,
+            subscription,
+        }),
+        _ => {}
+    }
+}
+
+pub(super) fn report(receiver: ReceiverFacts) -> SpoolReport {
+    SpoolReport {
+        is_receiving: receiver
+            .silent_for
+            .is_some_and(|time| receiver.is_full || time < HEARTBEAT_FRESH),
+        received: receiver.received,
+        bytes: receiver.unread_bytes,
+    }
+}
+
+/// For an edge that is late although its changes arrive.
+pub(super) fn behind(name: &str, spool: SpoolReport) -> Finding {
+    let waiting = match spool.bytes {
+        0 => String::new(),
+        bytes => format!(": {} wait on this node's disk", in_words(bytes)),
+    };
+    Finding {
+        severity: Health::Degraded,
+        code: FindingCode::EdgeSlow.into(),
+        text: format!("changes from {name} are received, but not applied yet{waiting}"),
+        command: "pgaa-agent wait --for=converged".to_owned(),
+    }
+}
+
+pub(super) fn findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Plan) {
+    for (provider, (_, facts)) in &inbound.subscriptions {
+        let (name, receiver) = (view.roster.name_of(*provider), facts.order.receiver);
+        if receiver.is_full {
+            plan.findings.push(Finding {
+                severity: Health::Degraded,
+                code: FindingCode::SpoolFull.into(),
+                text: format!("{name} waits, because its changes fill this node's spool or disk; nothing is lost"),
+                command: "free space in the data directory, or raise durability.spool_mb".to_owned(),
+            });
+        }
+        if receiver.is_bypassed {
+            plan.findings.push(Finding {
+                severity: if view.inputs.policy.durability.copies > 1 { Health::Degraded } else { Health::Ok },
+                code: FindingCode::ReceiverMissing.into(),
+                text: format!("no receiver could be started for {name}, so its changes are confirmed only once they are applied"),
+                command: "raise max_worker_processes, then pgaa-agent node restart".to_owned(),
+            });
+        }
+    }
+}

@@ -1,0 +1,385 @@
+//! Moves a stream from its provider into the spool, and from there to its worker. Times are those of [`now_us`].
+//!
+//! While the spool has a backlog, each of the two connections outlives the other. Without one they end together, so that
+//! pglogical and the agent see a provider that is down as a worker that fails.
+
+use super::bound::Room;
+use super::feed::{Feed, Request};
+use super::unwritable;
+use super::upstream::Upstream;
+use crate::mesh::flow::now_us;
+use crate::mesh::progress;
+use crate::mesh::spool::{Cursor, Spool, Transaction};
+use crate::mesh::streams::{self, Inline, Reception, Stream, StreamId};
+use crate::mesh::wire::{self, Demand};
+use crate::pg::sockets::{self, READABLE, WRITABLE, Waiter};
+use crate::session::mesh_settings;
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixListener;
+
+/// Between two ticks, which do all that no commit waits for; and the same while nothing happens.
+const TICK_US: u64 = 100_000;
+const IDLE_TICK_US: u64 = 1_000_000;
+
+/// Between two attempts to connect.
+const RETRY_US: u64 = 1_000_000;
+
+/// How long it waits for the next worker. pglogical replaces one that has failed within three minutes.
+const AFTER_EXIT_US: u64 = 5_000_000;
+const AFTER_FAILURE_US: u64 = 200_000_000;
+
+pub struct Receiver {
+    id: StreamId,
+    spool: Spool,
+    listener: UnixListener,
+    waiter: Waiter,
+    upstream: Option<Upstream>,
+    /// Why there is none, and when that was.
+    failure: Option<(String, u64)>,
+    feed: Option<Feed>,
+    /// Has the worker to be told where the slot starts?
+    is_first_start: bool,
+    /// When the process ends unless the stream has a worker.
+    deadline: u64,
+    /// What is applied and on disk.
+    flushed: u64,
+    room: Room,
+    unread_bytes: u64,
+    ticks_at: u64,
+}
+
+impl Receiver {
+    pub fn new(id: StreamId, spool: Spool, listener: UnixListener) -> Receiver {
+        Receiver {
+            id,
+            spool,
+            listener,
+            waiter: Waiter::default(),
+            upstream: None,
+            failure: None,
+            feed: None,
+            is_first_start: false,
+            deadline: now_us() + AFTER_EXIT_US,
+            flushed: 0,
+            room: Room::Plenty,
+            unread_bytes: 0,
+            ticks_at: 0,
+        }
+    }
+
+    pub fn run(mut self) -> io::Result<()> {
+        let mut is_called = false;
+        loop {
+            pgrx::check_for_interrupts!();
+            mesh_settings::reload_if_asked();
+            let now = now_us();
+            let Some(stream) = streams::with(self.id, |it| Stream {
+                lost_cause: it.lost_cause.take(),
+                ..*it
+            }) else {
+                return Ok(());
+            };
+            self.listen(stream.worker, is_called, now);
+            if stream.worker != 0 && self.feed.is_none() && self.has_backlog() {
+                self.deadline = self.deadline.max(now + AFTER_EXIT_US);
+            }
+            if self.feed.is_none() && (now >= self.deadline || !stream.source.is_enabled)
+                || stream.requested.is_some()
+            {
+                self.disconnect();
+                while self.spool.release(self.flushed)? {}
+                return Ok(());
+            }
+            if stream
+                .lost_cause
+                .is_some_and(|(node, position)| streams::missing(node, position, false).is_some())
+            {
+                self.start_over("a crash has lost what its next transaction depends on")?;
+            }
+            self.turn(&stream, now)?;
+            is_called = self.wait();
+        }
+    }
+
+    fn has_backlog(&self) -> bool {
+        self.spool.stored().end > progress::visible(self.id.origin)
+    }
+
+    fn has_room(&self) -> bool {
+        self.room == Room::Plenty || self.room == Room::AtBound && !self.has_backlog()
+    }
+
+    fn turn(&mut self, stream: &Stream, now: u64) -> io::Result<()> {
+        let is_tick = now >= self.ticks_at;
+        let received = self.receive(stream, now);
+        if let Err(reason) = self.spool.write().map_err(unwritable).and(received) {
+            self.fail(reason, now);
+        }
+        let must_sync = self.publish(stream.stored.end);
+        self.send(is_tick)?;
+        let end = self.spool.stored().end;
+        if must_sync && stream.synced != end {
+            self.spool.sync();
+            streams::with(self.id, |stream| stream.synced = end);
+            progress::wake(self.id.origin);
+        }
+        if let Some(Err(reason)) = self
+            .upstream
+            .as_mut()
+            .map(|it| it.reply(self.flushed, is_tick, now))
+        {
+            self.fail(reason, now);
+        }
+        if is_tick {
+            self.tick(now);
+        }
+        let uncommitted = self
+            .upstream
+            .as_ref()
+            .map_or(0, |it| it.intake.uncommitted_bytes());
+        self.room = Room::for_spool(self.spool.bytes() + uncommitted);
+        if !self.upstream.as_ref().is_some_and(Upstream::is_settled) || self.room != Room::Plenty {
+            self.ticks_at = self.ticks_at.min(now + TICK_US);
+        }
+        Ok(())
+    }
+
+    fn tick(&mut self, now: u64) {
+        let has_garbage = self.spool.release(self.flushed).unwrap_or_else(|error| {
+            pgrx::warning!("a file of the spool can't be removed: {error}");
+            false
+        });
+        self.ticks_at = now + if has_garbage { 0 } else { IDLE_TICK_US };
+        self.unread_bytes = match self.feed.as_ref().and_then(|it| it.cursor.as_ref()) {
+            Some(cursor) => cursor.unread_bytes(&self.spool),
+            None => Cursor::after(progress::visible(self.id.origin)).unread_bytes(&self.spool),
+        };
+    }
+
+    fn receive(&mut self, stream: &Stream, now: u64) -> Result<(), String> {
+        if !stream.source.is_direct || !stream.source.is_enabled {
+            return Err("this node no longer reads the provider's own stream".to_owned());
+        }
+        if self
+            .upstream
+            .as_ref()
+            .is_some_and(|it| it.generation != stream.generation)
+        {
+            self.disconnect();
+        }
+        let is_due = self
+            .failure
+            .as_ref()
+            .is_none_or(|(_, at)| now >= at + RETRY_US);
+        if self.upstream.is_none() && is_due && !stream.command.get().is_empty() {
+            // A relay may have overtaken the spool.
+            self.spool
+                .append(Transaction::default(), self.id.durable_position())
+                .and_then(|()| self.spool.write())
+                .map_err(unwritable)?;
+            let upstream = Upstream::connect(stream, self.spool.stored().end, now);
+            self.upstream =
+                Some(upstream.ok_or("the subscription has no usable connection string")?);
+        }
+        let has_room = self.has_room();
+        let Some(upstream) = &mut self.upstream else {
+            return Ok(());
+        };
+        if !upstream.is_streaming() {
+            self.waiter.forget();
+        }
+        upstream.read(&mut self.spool, has_room, now)
+    }
+
+    fn disconnect(&mut self) {
+        if let Some(upstream) = self.upstream.take() {
+            upstream.intake.abandon(&mut self.spool);
+        }
+    }
+
+    fn fail(&mut self, reason: String, now: u64) {
+        // Without a backlog the worker reports it.
+        if self
+            .failure
+            .as_ref()
+            .is_none_or(|(last, _)| *last != reason)
+            && self.has_backlog()
+        {
+            pgrx::log!(
+                "the receiver of subscription {} is disconnected: {reason}",
+                self.id.subscription
+            );
+        }
+        self.disconnect();
+        self.failure = Some((reason, now));
+    }
+
+    /// Returns whether the spool has to be on disk. Another stream's commits may depend on it.
+    fn publish(&self, published_end: u64) -> bool {
+        let mut reception = Reception {
+            unread_bytes: self.unread_bytes,
+            is_full: !self.has_room(),
+            ..Reception::default()
+        };
+        self.upstream
+            .iter()
+            .for_each(|it| it.describe(&mut reception));
+        let must_sync = streams::with_all(|all| {
+            for stream in all.iter_mut().filter(|it| it.id == self.id) {
+                (stream.stored, stream.reception) = (self.spool.stored(), reception);
+            }
+            all.iter().any(|it| it.reception.is_awaited)
+        });
+        if published_end != self.spool.stored().end {
+            progress::wake(self.id.origin);
+        }
+        must_sync || reception.is_awaited
+    }
+
+    /// Takes what the worker has said, and accepts the next one.
+    fn listen(&mut self, worker: i32, is_called: bool, now: u64) {
+        for request in self.feed.as_mut().map(Feed::requests).unwrap_or_default() {
+            match request {
+                Request::Start(command) => self.start(&command),
+                Request::Feedback { applied, flushed } => {
+                    // A stream without marks has no other way to tell.
+                    if self.spool.stored().commit == 0 {
+                        progress::reach(self.id.origin, applied);
+                    }
+                    self.flushed = self.flushed.max(flushed);
+                }
+                Request::End { has_failed } => self.detach(has_failed, now),
+            }
+        }
+        if worker == 0 {
+            self.detach(true, now);
+        }
+        while is_called && let Ok((socket, _)) = self.listener.accept() {
+            if sockets::peer(socket.as_raw_fd()) == streams::with(self.id, |it| it.worker) {
+                self.detach(true, now);
+                self.feed = Feed::new(socket).ok();
+                self.waiter.forget();
+            }
+        }
+    }
+
+    fn start(&mut self, command: &[u8]) {
+        streams::with(self.id, |stream| {
+            stream.command = Inline::new(command);
+            stream.wake_receiver();
+        });
+        let position = self.id.durable_position();
+        progress::reach(self.id.origin, position);
+        (self.flushed, self.is_first_start) = (position, self.id.noted_position().is_none());
+        self.feed
+            .iter_mut()
+            .for_each(|feed| feed.cursor = Some(Cursor::after(position)));
+    }
+
+    fn detach(&mut self, has_failed: bool, now: u64) {
+        if self.feed.take().is_none() {
+            return;
+        }
+        self.deadline = now
+            + if has_failed {
+                AFTER_FAILURE_US
+            } else {
+                AFTER_EXIT_US
+            };
+        if !self.has_backlog() {
+            self.disconnect();
+            (self.deadline, self.failure) = (now, None);
+        }
+    }
+
+    fn send(&mut self, is_tick: bool) -> io::Result<()> {
+        let failure = self
+            .failure
+            .as_ref()
+            .filter(|_| self.upstream.is_none() && !self.has_backlog());
+        let Some(feed) = &mut self.feed else {
+            return Ok(());
+        };
+        failure.inspect(|(reason, _)| feed.fail(reason));
+        if let Some(upstream) = self.upstream.as_ref().filter(|_| feed.cursor.is_some()) {
+            if let Some(start) = upstream
+                .slot_start
+                .filter(|_| std::mem::take(&mut self.is_first_start))
+            {
+                feed.push(&wire::start(start));
+            }
+            if is_tick && upstream.intake.is_reply_requested {
+                feed.push_keepalive(true);
+            }
+        }
+        match feed.send(&self.spool) {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::InvalidData | ErrorKind::NotFound | ErrorKind::UnexpectedEof
+                ) =>
+            {
+                self.start_over(&error.to_string())
+            }
+            sent => sent,
+        }
+    }
+
+    /// Replaces a spool whose next transaction can't be applied. The provider's slot still has all of it.
+    fn start_over(&mut self, reason: &str) -> io::Result<()> {
+        let text = format!(
+            "the spool of subscription {} is received again: {reason}",
+            self.id.subscription
+        );
+        pgrx::warning!("{text}");
+        self.disconnect();
+        self.feed.iter_mut().for_each(|feed| feed.fail(&text));
+        streams::with(self.id, |stream| {
+            (stream.stored, stream.synced) = Default::default()
+        });
+        // Relays have left out what was in it.
+        streams::with_all(|all| {
+            all.iter_mut()
+                .filter(|it| !it.source.relayed.get().is_empty())
+                .for_each(Stream::reconnect)
+        });
+        self.id.directory().remove()?;
+        self.spool = Spool::open(self.id.directory(), self.id.durable_position())?;
+        Ok(())
+    }
+
+    /// Returns whether a worker is connecting.
+    fn wait(&mut self) -> bool {
+        let (listener, upstream) = (self.listener.as_raw_fd(), self.upstream.as_ref());
+        let (mut interests, mut time_ms) = (
+            vec![(listener, READABLE)],
+            self.ticks_at.saturating_sub(now_us()).div_ceil(1000),
+        );
+        if let Some((interest, is_due)) = upstream.and_then(|it| it.interest(self.has_room())) {
+            interests.push(interest);
+            time_ms *= u64::from(!is_due);
+        }
+        if let Some(feed) = &self.feed {
+            // Otherwise its feedback waits for the next turn, which saves a wake-up for each commit.
+            let is_awaited = feed.cursor.is_none()
+                || self.room != Room::Plenty
+                || upstream.is_none_or(|it| it.demand() > Demand::Stored);
+            let events = (READABLE * u32::from(is_awaited))
+                | (WRITABLE * u32::from(feed.has_output(&self.spool)));
+            interests.extend((events != 0).then_some((feed.socket.as_raw_fd(), events)));
+        }
+        let ready = match upstream.and_then(Upstream::awaited) {
+            None => self.waiter.wait(interests, time_ms),
+            Some((node, position, on_disk)) => {
+                let missing = || streams::missing(node, position, on_disk);
+                // The check is repeated after it has begun to listen, so that no wake-up is lost.
+                progress::listening(missing().unwrap_or(0), || {
+                    self.waiter
+                        .wait(interests, missing().map_or(0, |_| time_ms))
+                })
+            }
+        };
+        ready.contains(&listener)
+    }
+}

@@ -1,0 +1,43 @@
+//! Describes a table without locking its indexes, as PostgreSQL's own plug-in does.
+//!
+//! pglogical would wait for a migration or a `REINDEX` of that table, and all commits that need a copy would wait with it.
+
+use crate::pg::patch;
+use pgrx::pg_sys::{self, Bitmapset, IndexAttrBitmapKind};
+
+// Not pgrx's wrappers, which have other addresses.
+unsafe extern "C-unwind" {
+    fn RelationGetIndexAttrBitmap(
+        table: pg_sys::Relation,
+        kind: IndexAttrBitmapKind::Type,
+    ) -> *mut Bitmapset;
+    fn RelationGetIdentityKeyBitmap(table: pg_sys::Relation) -> *mut Bitmapset;
+    fn HistoricSnapshotActive() -> bool;
+}
+
+/// The function that pglogical imports, with its replacement.
+pub fn redirection() -> (*const (), *const ()) {
+    (RelationGetIndexAttrBitmap as _, columns as _)
+}
+
+/// The start of the server has checked that this works.
+pub fn install() {
+    let (function, replacement) = redirection();
+    // SAFETY: both have the same signature.
+    let _ = unsafe { patch::redirect(function, replacement) };
+}
+
+unsafe extern "C-unwind" fn columns(
+    table: pg_sys::Relation,
+    kind: IndexAttrBitmapKind::Type,
+) -> *mut Bitmapset {
+    // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
+    unsafe {
+        match kind == IndexAttrBitmapKind::INDEX_ATTR_BITMAP_IDENTITY_KEY
+            && HistoricSnapshotActive()
+        {
+            true => RelationGetIdentityKeyBitmap(table),
+            false => RelationGetIndexAttrBitmap(table, kind),
+        }
+    }
+}

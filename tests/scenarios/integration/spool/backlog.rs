@@ -1,0 +1,77 @@
+//! A spool has the only copy of commits.
+
+use super::{COUNT, STORED, await_finding, block_workers, destroy, fill, play_with};
+use crate::home::await_home;
+use crate::{RECOVERY_MAX, seconds};
+use anyhow::{Result, ensure};
+use pgaa_harness::answers::{await_admin_answer, await_answer};
+use std::thread::sleep;
+
+#[test]
+fn a_failover_waits_for_the_replay_and_says_so() -> Result<()> {
+    play_with(
+        &format!("[writes]\nmode = \"home\"\n{STORED}"),
+        |cluster, [home, ahead, behind]| {
+            let locks = block_workers(home, &[ahead, behind])?;
+            cluster.net.cut(home.name(), behind.name())?;
+            let expected = fill(home, 50, 100)?;
+            destroy(cluster, home)?;
+            let replays = || ahead.tells("no_home", "first applies what it has received");
+            cluster.eventually(RECOVERY_MAX, "the failover shows its replay", |_| replays())?;
+            // Longer than any timeout of an election.
+            for _ in 0..20 {
+                sleep(seconds(1));
+                replays()?;
+            }
+            ahead.refuses("insert into item values (0)", "read-only")?;
+            drop(locks);
+            ensure!(await_home(cluster, &[ahead, behind])?.sql(COUNT)? == expected);
+            await_answer(cluster, &[ahead, behind], COUNT, &expected)
+        },
+    )
+}
+
+#[test]
+fn the_removal_of_its_author_drops_nothing() -> Result<()> {
+    play_with(STORED, |cluster, [a, b, c]| {
+        let locks = block_workers(a, &[b, c])?;
+        cluster.net.cut(a.name(), c.name())?;
+        let expected = fill(a, 50, 10)?;
+        destroy(cluster, a)?;
+        cluster.eventually(RECOVERY_MAX, "a is removed", |_| {
+            c.order(&["node", "remove", "a"]).map(drop)
+        })?;
+        sleep(seconds(10));
+        b.kill9_postmaster()?;
+        drop(locks);
+        b.start_postgres()?;
+        await_answer(cluster, &[b, c], COUNT, &expected)?;
+        await_admin_answer(
+            cluster,
+            &[b, c],
+            "select count(*) from pglogical.subscription",
+            "1",
+        )?;
+        await_admin_answer(
+            cluster,
+            &[b, c],
+            "select count(*) from pg_ls_dir('pgaa_spool')",
+            "1",
+        )
+    })
+}
+
+#[test]
+fn a_provider_restarts_while_its_changes_wait() -> Result<()> {
+    play_with(STORED, |cluster, [a, b]| {
+        let locks = block_workers(a, &[b])?;
+        fill(a, 9, 1)?;
+        await_finding(cluster, b, "apply_blocked", "blocker")?;
+        a.stop_postgres()?;
+        a.start_postgres()?;
+        await_answer(cluster, &[a], COUNT, "9|45")?;
+        pgaa_harness::session::Session::open(a)?.query("insert into item values (10)")?;
+        drop(locks);
+        await_answer(cluster, &[a, b], COUNT, "10|55")
+    })
+}
