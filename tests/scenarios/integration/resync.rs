@@ -11,6 +11,7 @@ use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate, Workload, await_equality, create_tables};
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
+use pgaa_harness::session::Session;
 use pgaa_harness::workload::{create_orders, write_orders};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -52,12 +53,15 @@ pub(crate) fn drop_slot(provider: &Node, slot: &str) -> Result<()> {
 /// what it was told is stored.
 pub(crate) fn write_notes(node: &Node, over: &AtomicBool) -> BTreeSet<String> {
     let mut stored = BTreeSet::new();
+    let mut session = Session::open(node);
     while !over.load(Ordering::Relaxed) {
         let insert = "insert into public.notes values (gen_random_uuid()) returning id";
         // Its gate is shut meanwhile, and its tables are gone for a moment.
-        if let Ok(id) = node.application_sql(insert) {
-            stored.insert(id);
+        match session.as_ref().map(|it| it.query(insert)) {
+            Ok(Ok(ids)) => stored.extend(ids),
+            _ => session = Session::open(node),
         }
+        thread::sleep(Duration::from_millis(50));
     }
     stored
 }
