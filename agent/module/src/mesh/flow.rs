@@ -29,6 +29,8 @@ pub struct Flow {
     pub limited_until_us: AtomicU64,
     /// When the limit will have paid for all commits so far, nanoseconds.
     pub paid_at_ns: AtomicU64,
+    /// The sessions that are being delayed.
+    pub delayed: AtomicU64,
     /// The totals of applications' writing commits.
     pub commits: AtomicU64,
     pub records: AtomicU64,

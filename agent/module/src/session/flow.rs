@@ -9,14 +9,12 @@ use std::cell::Cell;
 use std::ptr::null_mut;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The longest delay of a commit.
+/// The shortest and the longest delay of a commit.
+const DELAY_MIN_NS: u64 = 1_000_000;
 const DELAY_MAX_NS: u64 = 5_000_000_000;
 
 /// Writers may be so far ahead of the limit without a delay.
 const BURST_NS: u64 = 20_000_000;
-
-/// A commit waits for no more than so many of its own size. So a small one doesn't pay for a large one.
-const AHEAD_MAX: u64 = 256;
 
 /// Between two checks for a cancellation.
 const SLICE_MS: u64 = 50;
@@ -83,9 +81,11 @@ fn delay(records: u64) {
             .min(now_ns + DELAY_MAX_NS)
     };
     let paid_ns = shared.paid_at_ns.update(Relaxed, Relaxed, after);
+    // The delayed sessions share the rate equally, so a small commit doesn't queue behind a large one.
+    let sessions = shared.delayed.fetch_add(1, Relaxed) + 1;
     let wait_ns = (after(paid_ns) - now_ns)
         .saturating_sub(BURST_NS)
-        .min(cost_ns.saturating_mul(AHEAD_MAX));
+        .min(cost_ns.saturating_mul(sessions).max(DELAY_MIN_NS));
     let mut now = began;
     // SAFETY: reads variables of this process. The wait uses no latch.
     unsafe {
@@ -108,6 +108,7 @@ fn delay(records: u64) {
             }
         }
     }
+    shared.delayed.fetch_sub(1, Relaxed);
     shared.delay_us.fetch_add(now - began, Relaxed);
 }
 
