@@ -22,6 +22,10 @@ use std::os::unix::net::UnixListener;
 const TICK_US: u64 = 100_000;
 const IDLE_TICK_US: u64 = 1_000_000;
 
+/// A sender whose commits wait for their copies doesn't batch them. So they accumulate here for this long, which saves the worker
+/// a wake-up for each.
+const BATCH_US: u64 = 5000;
+
 /// Between two attempts to connect.
 const RETRY_US: u64 = 1_000_000;
 
@@ -47,6 +51,8 @@ pub struct Receiver {
     room: Room,
     unread_bytes: u64,
     ticks_at: u64,
+    /// The worker gets nothing before this time.
+    feeds_at: u64,
 }
 
 impl Receiver {
@@ -65,6 +71,7 @@ impl Receiver {
             room: Room::Plenty,
             unread_bytes: 0,
             ticks_at: 0,
+            feeds_at: 0,
         }
     }
 
@@ -117,7 +124,9 @@ impl Receiver {
             self.fail(reason, now);
         }
         let must_sync = self.publish(stream.stored.end);
-        self.send(is_tick)?;
+        if is_tick || now >= self.feeds_at {
+            self.send(is_tick, now)?;
+        }
         let end = self.spool.stored().end;
         if must_sync && stream.synced != end {
             self.spool.sync();
@@ -293,7 +302,7 @@ impl Receiver {
         }
     }
 
-    fn send(&mut self, is_tick: bool) -> io::Result<()> {
+    fn send(&mut self, is_tick: bool, now: u64) -> io::Result<()> {
         let failure = self
             .failure
             .as_ref()
@@ -313,7 +322,17 @@ impl Receiver {
                 feed.push_keepalive(true);
             }
         }
-        match feed.send(&self.spool) {
+        let (had_output, sent) = (feed.has_output(&self.spool), feed.send(&self.spool));
+        if had_output
+            && !feed.has_output(&self.spool)
+            && self
+                .upstream
+                .as_ref()
+                .is_some_and(|it| it.demand() == Demand::Stored)
+        {
+            self.feeds_at = now + BATCH_US;
+        }
+        match sent {
             Err(error)
                 if matches!(
                     error.kind(),
@@ -365,8 +384,12 @@ impl Receiver {
             let is_awaited = feed.cursor.is_none()
                 || self.room != Room::Plenty
                 || upstream.is_none_or(|it| it.demand() > Demand::Stored);
-            let events = (READABLE * u32::from(is_awaited))
-                | (WRITABLE * u32::from(feed.has_output(&self.spool)));
+            let mut events = READABLE * u32::from(is_awaited);
+            match self.feeds_at.saturating_sub(now_us()) {
+                _ if !feed.has_output(&self.spool) => {}
+                0 => events |= WRITABLE,
+                left_us => time_ms = time_ms.min(left_us.div_ceil(1000)),
+            }
             interests.extend((events != 0).then_some((feed.socket.as_raw_fd(), events)));
         }
         let ready = match upstream.and_then(Upstream::awaited) {

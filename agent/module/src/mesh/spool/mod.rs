@@ -24,6 +24,9 @@ use std::path::PathBuf;
 /// A segment ends with the write that takes it beyond this size.
 pub const SEGMENT_BYTES: u64 = 4 << 20;
 
+/// A new segment grows by so many zeros at once, because flushing a file that has grown also flushes the file system's journal.
+const RESERVE_BYTES: usize = 256 << 10;
+
 /// A file is removed in steps of this size, because removing gigabytes takes seconds.
 const SHRINK_BYTES: u64 = 32 << 20;
 
@@ -169,6 +172,16 @@ impl Spool {
     /// Afterwards no power cut loses a row that is [`Spool::stored`].
     pub fn sync(&mut self) {
         if self.is_dirty {
+            if self
+                .file
+                .metadata()
+                .is_ok_and(|it| it.len() == self.last.bytes)
+            {
+                // A failure only makes the next flush slower.
+                let _ = self
+                    .file
+                    .write_all_at(&vec![0; RESERVE_BYTES], self.last.bytes);
+            }
             self.directory.sync(&self.file);
             self.is_dirty = !self.unwritten.is_empty();
         }
