@@ -46,7 +46,7 @@ pub extern "C-unwind" fn _PG_init() {
     mesh::streams::install();
     pg::background_worker::install();
     receiver::install();
-    session::rewrites::install();
+    session::heap_writes::install();
     mesh::catalog_changes::install();
     apply::order::install();
     mesh::wal_message::install();

@@ -2,9 +2,13 @@
 
 use super::{COUNT, STORED, await_finding, block_workers, destroy, fill, play_with};
 use crate::home::await_home;
+use crate::resync::{drop_slot, event, slot};
 use crate::{RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::{await_admin_answer, await_answer};
+use pgaa_harness::cluster::Cluster;
+use pgaa_harness::node::Node;
+use pgaa_harness::session::Session;
 use std::thread::sleep;
 
 #[test]
@@ -31,16 +35,22 @@ fn a_failover_waits_for_the_replay_and_says_so() -> Result<()> {
     )
 }
 
+/// Removes the dead `a` while its last commits are only in the spool of `b`. Returns the locks that keep them there, and the answer to [`COUNT`].
+fn remove_author(cluster: &Cluster, [a, b, c]: [&Node; 3]) -> Result<(Vec<Session>, String)> {
+    let locks = block_workers(a, &[b, c])?;
+    cluster.net.cut(a.name(), c.name())?;
+    let expected = fill(a, 50, 10)?;
+    destroy(cluster, a)?;
+    cluster.eventually(RECOVERY_MAX, "a is removed", |_| {
+        c.order(&["node", "remove", "a"]).map(drop)
+    })?;
+    Ok((locks, expected))
+}
+
 #[test]
 fn the_removal_of_its_author_drops_nothing() -> Result<()> {
-    play_with(STORED, |cluster, [a, b, c]| {
-        let locks = block_workers(a, &[b, c])?;
-        cluster.net.cut(a.name(), c.name())?;
-        let expected = fill(a, 50, 10)?;
-        destroy(cluster, a)?;
-        cluster.eventually(RECOVERY_MAX, "a is removed", |_| {
-            c.order(&["node", "remove", "a"]).map(drop)
-        })?;
+    play_with(STORED, |cluster, all @ [_, b, c]| {
+        let (locks, expected) = remove_author(cluster, all)?;
         sleep(seconds(10));
         b.kill9_postmaster()?;
         drop(locks);
@@ -62,6 +72,21 @@ fn the_removal_of_its_author_drops_nothing() -> Result<()> {
 }
 
 #[test]
+fn the_resynchronisation_of_its_holder_drops_nothing() -> Result<()> {
+    play_with(STORED, |cluster, all @ [_, b, c]| {
+        let (locks, expected) = remove_author(cluster, all)?;
+        drop_slot(c, &slot(c, b)?)?;
+        sleep(seconds(20));
+        drop(locks);
+        cluster.eventually(RECOVERY_MAX * 3, "b is resynchronised", |_| {
+            ensure!(event(b, "exported")?);
+            cluster.assembled_among(&[b, c])
+        })?;
+        await_answer(cluster, &[b, c], COUNT, &expected)
+    })
+}
+
+#[test]
 fn a_provider_restarts_while_its_changes_wait() -> Result<()> {
     play_with(STORED, |cluster, [a, b]| {
         let locks = block_workers(a, &[b])?;
@@ -70,7 +95,7 @@ fn a_provider_restarts_while_its_changes_wait() -> Result<()> {
         a.stop_postgres()?;
         a.start_postgres()?;
         await_answer(cluster, &[a], COUNT, "9|45")?;
-        pgaa_harness::session::Session::open(a)?.query("insert into item values (10)")?;
+        Session::open(a)?.query("insert into item values (10)")?;
         drop(locks);
         await_answer(cluster, &[a, b], COUNT, "10|55")
     })

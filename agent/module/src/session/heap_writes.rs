@@ -1,0 +1,65 @@
+//! Wraps the functions that write a row to a table, so that a large job holds up no stream: see `docs/design/spool.md`.
+
+use super::job_pace::keep_pace;
+use crate::mesh::flow;
+use crate::pg::{self, patch};
+use pgrx::pg_sys::{self, CommandId, Relation, TM_Result};
+use std::ffi::{c_int, c_void};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// An argument that is only passed on.
+type Pointer = *mut c_void;
+
+/// Replaces an entry of the heap's access method with a function that runs a block first.
+macro_rules! wrap {
+    ($entry:ident($($name:ident: $kind:ty),*) $(-> $result:ty)? { $($first:tt)* }) => {{
+        type Entry = Option<unsafe extern "C-unwind" fn($($kind),*) $(-> $result)?>;
+        static mut NEXT: Entry = None;
+        unsafe extern "C-unwind" fn wrapper($($name: $kind),*) $(-> $result)? {
+            keep_pace();
+            $($first)*
+            // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
+            unsafe { NEXT.unwrap_unchecked()($($name),*) }
+        }
+        // SAFETY: runs once, in the postmaster's only thread. The heap has all entries, with these signatures.
+        unsafe {
+            let entry = &raw const (*pg_sys::GetHeapamTableAmRoutine()).$entry;
+            NEXT = *entry.cast::<Entry>();
+            patch::overwrite(entry.cast(), wrapper as _)
+        }
+    }};
+}
+
+pub fn install() {
+    let outcomes = [
+        wrap!(tuple_insert(table: Relation, row: Pointer, command: CommandId, options: c_int, bulk: Pointer) {
+            // SAFETY: the caller has opened the table.
+            let options = options | rewrite_options(unsafe { &*(*table).rd_rel });
+        }),
+        wrap!(tuple_insert_speculative(table: Relation, row: Pointer, command: CommandId, options: c_int, bulk: Pointer, token: u32) {}),
+        wrap!(multi_insert(table: Relation, rows: Pointer, count: c_int, command: CommandId, options: c_int, bulk: Pointer) {}),
+        wrap!(tuple_update(
+            table: Relation, place: Pointer, row: Pointer, command: CommandId, snapshot: Pointer, crosscheck: Pointer, waits: bool,
+            failure: Pointer, lock: Pointer, indexes: Pointer
+        ) -> TM_Result::Type {}),
+        wrap!(tuple_delete(
+            table: Relation, place: Pointer, command: CommandId, snapshot: Pointer, crosscheck: Pointer, waits: bool, failure: Pointer,
+            moves: bool
+        ) -> TM_Result::Type {}),
+    ];
+    if let Some(error) = outcomes.into_iter().find_map(Result::err) {
+        pgrx::error!("pgaa's server module doesn't support this build of PostgreSQL: {error}");
+    }
+}
+
+/// Keeps the rows of a table rewrite out of logical decoding, as `VACUUM FULL` does. Each node rewrites its own table, and a sender
+/// would buffer all those rows before it found out that it must discard them.
+fn rewrite_options(table: &pg_sys::FormData_pg_class) -> c_int {
+    let is_rewrite = table.relrewrite != pg_sys::InvalidOid
+        && flow::shared().database.load(Relaxed) == pg::database().to_u32();
+    if is_rewrite {
+        pg_sys::TABLE_INSERT_NO_LOGICAL.cast_signed()
+    } else {
+        0
+    }
+}
