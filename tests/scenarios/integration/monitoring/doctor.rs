@@ -70,11 +70,12 @@ fn doctor_finds_what_status_does_not_and_its_remedies_work() -> Result<()> {
             stage.await_health()?;
             // As an earlier release leaves a large object.
             b.sql("insert into pgaa.unsent_large_object select lo_create(0)")?;
-            b.sql("select pg_create_physical_replication_slot('forgotten', true)")?;
             a.order(&["config", "set", "logical_decoding_work_mem=64kB"])?;
             c.sql("alter system set timezone = 'Asia/Tokyo'")?;
             c.sql("select pg_reload_conf()")?;
+            b.sql("select pg_create_logical_replication_slot('forgotten', 'test_decoding')")?;
             b.application_sql("select pg_sleep(1); insert into wide select i, repeat('x', 200) from generate_series(1, 20000) as i")?;
+            b.sql("select count(*) from pg_logical_slot_peek_changes('forgotten', null, null)")?;
             let lasting = [
                 "keys",
                 "large_objects",
@@ -102,6 +103,17 @@ fn doctor_finds_what_status_does_not_and_its_remedies_work() -> Result<()> {
                         Some(command) => b.order(&command.split(' ').collect::<Vec<_>>())?,
                         None => b.sql(step)?,
                     };
+                }
+                // The last remedy drops the slot, which would end this warning too.
+                if check == "logical_decoding_work_mem" {
+                    await_failing(&[
+                        "keys",
+                        "large_objects",
+                        "conflicts",
+                        "settings",
+                        "slots",
+                        "backups",
+                    ])?;
                 }
             }
             await_failing(&["keys", "large_objects", "conflicts", "settings", "backups"])?;

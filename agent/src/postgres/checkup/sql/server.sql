@@ -47,5 +47,7 @@ SELECT pg_catalog.jsonb_build_object(
  CROSS JOIN (SELECT coalesce(pg_catalog.sum(t.total_bytes), 0)::int8, coalesce(pg_catalog.sum(t.spill_bytes), 0)::int8,
                     coalesce(pg_catalog.sum(t.spill_txns), 0)::int8
                FROM pg_catalog.pg_stat_replication_slots AS t
-               JOIN pg_catalog.pg_replication_slots AS s ON s.slot_name::text = t.slot_name AND s.plugin = 'pglogical_output'
+               JOIN pg_catalog.pg_replication_slots AS s ON s.slot_name::text = t.slot_name
+              -- The mesh's senders send large transactions in parts, whatever the parameter is.
+              WHERE s.plugin <> 'pglogical_output' AND s.slot_name !~ '^pgaa_'
             ) AS d(decoded, spilled, transactions)
