@@ -34,6 +34,7 @@ struct Fault {
 const SCHEMA: &str = "
     create table note (id int primary key, n int); insert into note values (1, 0);
     create table fresh (id int primary key);
+    create table wrapper (id int primary key, content fresh);
     create table slow (id int primary key);
     create table keyless (n int); insert into keyless values (0);
     create table person (id int primary key, mail text unique);
@@ -67,7 +68,7 @@ const FAULTS: [Fault; 20] = [
         remedy: Printed,
     },
     Fault {
-        name: "a lock on the provider's table",
+        name: "a lock on a row type of the provider",
         code: "sender_blocked",
         words: "on public.fresh that role app",
         inject: |stage, [a, _, _]| {
@@ -80,7 +81,9 @@ const FAULTS: [Fault; 20] = [
             };
             signal(Signal::SIGSTOP)?;
             let held = a
-                .application_sql("insert into fresh values (1)")
+                .application_sql(
+                    "insert into fresh values (1); insert into wrapper values (1, row(1))",
+                )
                 .and_then(|_| stage.hold(a, "truncate fresh"));
             signal(Signal::SIGCONT).and(held)
         },
