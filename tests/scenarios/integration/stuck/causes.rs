@@ -284,6 +284,12 @@ fn differ(cluster: &Cluster, nodes: &[&Node; 3]) -> Result<()> {
             &format!("behind a row for public.{table}"),
         )?;
     }
+    // The row check may drop its entry while the table isn't replicated.
+    cluster.eventually(RECOVERY_MAX, "the refusal is processed", |_| {
+        ensure!(b.sql("select count(*) from pgaa.conflict_inbox")? == "0");
+        Ok(())
+    })?;
+    b.sql("delete from pgaa.suspects where relation = 'public.lost'")?;
     b.sql_here(
         "set role app;
          alter table public.more drop column size;
