@@ -42,9 +42,10 @@ const POSTGRES: [&str; 17] = [
     "client",
 ];
 
-const MODULE: [&str; 9] = [
+const MODULE: [&str; 10] = [
     "hooks",
     "background",
+    "prefetcher",
     "receiver",
     "apply",
     "session",

@@ -8,6 +8,7 @@ mod background;
 mod hooks;
 mod mesh;
 mod pg;
+mod prefetcher;
 mod receiver;
 mod rows;
 mod sender;
@@ -44,6 +45,7 @@ pub extern "C-unwind" fn _PG_init() {
     mesh::flow::install();
     mesh::confirm::install();
     mesh::streams::install();
+    mesh::prefetch::install();
     pg::background_worker::install();
     receiver::install();
     session::heap_writes::install();

@@ -12,6 +12,7 @@ pub mod origins;
 pub mod own_function;
 pub mod own_table;
 pub mod position_file;
+pub mod prefetch;
 pub mod progress;
 pub mod record;
 pub mod rule;

@@ -91,6 +91,13 @@ impl Procedure {
         name(&self.proname)
     }
 
+    /// Is it written in C? Only a superuser can create such a function.
+    pub fn is_compiled(&self) -> bool {
+        const INTERNAL_LANGUAGE: u32 = 12;
+        const C_LANGUAGE: u32 = 13;
+        [INTERNAL_LANGUAGE, C_LANGUAGE].contains(&self.prolang.to_u32())
+    }
+
     pub fn entry(&self) -> &CacheEntry {
         &self.0
     }

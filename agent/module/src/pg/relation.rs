@@ -64,6 +64,10 @@ impl Relation {
         self.class().relkind.to_ne_bytes() == [pg_sys::RELKIND_RELATION]
     }
 
+    pub fn is_temporary(&self) -> bool {
+        self.class().relpersistence.to_ne_bytes() == [pg_sys::RELPERSISTENCE_TEMP]
+    }
+
     /// Only such a table of users can be read as of an earlier time.
     pub fn is_user_catalog(&self) -> bool {
         // SAFETY: the options of a table are null or have this type.
@@ -205,6 +209,16 @@ impl OpenRelation {
         // SAFETY: the result is null or open.
         let relation = unsafe { pg_sys::try_relation_open(oid, lock as LOCKMODE) };
         (!relation.is_null()).then(|| OpenRelation::new(relation, lock))
+    }
+
+    /// For reading, unless that would wait for a lock.
+    pub fn if_unlocked(oid: Oid) -> Option<OpenRelation> {
+        // SAFETY: any OID can be locked.
+        let is_locked =
+            unsafe { pg_sys::ConditionalLockRelationOid(oid, pg_sys::AccessShareLock as LOCKMODE) };
+        let mut relation = is_locked.then(|| OpenRelation::if_exists(oid, pg_sys::NoLock))??;
+        relation.released = pg_sys::AccessShareLock;
+        Some(relation)
     }
 
     /// Pins the cache entry without taking a lock, which the caller has.

@@ -10,6 +10,7 @@ mod upstream;
 
 use crate::mesh::spool::Spool;
 use crate::mesh::streams::{self, Reception, StreamId};
+use crate::pg::background_worker;
 use crate::session::mesh_settings;
 use main_loop::Receiver;
 use pgrx::{pg_guard, pg_sys};
@@ -18,26 +19,16 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
-use std::ptr::null;
 
 pub use bound::install;
-
-// Not pgrx's wrapper, which must not run in a signal handler.
-unsafe extern "C" {
-    fn die(signal: c_int);
-}
 
 #[pg_guard]
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn pgaa_receiver_main(origin: pg_sys::Datum) {
     mesh_settings::watch_reloads();
-    // SAFETY: as PostgreSQL's replication launcher starts. Without a database the process still shows in pg_stat_activity.
-    unsafe {
-        libc::signal(libc::SIGTERM, die as unsafe extern "C" fn(c_int) as usize);
-        pg_sys::BackgroundWorkerUnblockSignals();
-        pg_sys::BackgroundWorkerInitializeConnection(null(), null(), 0);
-        pg_sys::on_shmem_exit(Some(on_exit), 0.into());
-    }
+    background_worker::initialise(pg_sys::InvalidOid);
+    // SAFETY: the callback takes no argument.
+    unsafe { pg_sys::on_shmem_exit(Some(on_exit), 0.into()) };
     if let Some(id) = claim(origin.value() as u16)
         && let Err(error) = run(id)
     {

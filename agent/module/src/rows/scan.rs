@@ -86,28 +86,39 @@ impl Access {
 }
 
 /// The condition that a key column of a B-tree has this value.
-fn equality(index: &Relation, place: usize, value: Option<pg_sys::Datum>) -> pg_sys::ScanKeyData {
+pub fn equality(
+    index: &Relation,
+    place: usize,
+    value: Option<pg_sys::Datum>,
+) -> pg_sys::ScanKeyData {
     let number = index.key_columns()[place];
     let flags = value.map_or(pg_sys::SK_ISNULL | pg_sys::SK_SEARCHNULL, |_| 0);
     let mut key = pg_sys::ScanKeyData::default();
     // SAFETY: the index's arrays have an entry for each key column.
     unsafe {
-        let index = index.as_ptr();
-        let family = *(*index).rd_opfamily.add(place);
-        let operand = *(*index).rd_opcintype.add(place);
-        let operator = pg_sys::get_opfamily_member(family, operand, operand, EQUAL as i16);
         pg_sys::ScanKeyEntryInitialize(
             &mut key,
             flags as i32,
             number,
             EQUAL,
             pg_sys::InvalidOid,
-            *(*index).rd_indcollation.add(place),
-            pg_sys::get_opcode(operator),
+            *(*index.as_ptr()).rd_indcollation.add(place),
+            equality_function(index, place),
             value.unwrap_or(0.into()),
         );
     }
     key
+}
+
+/// The function of that condition.
+pub fn equality_function(index: &Relation, place: usize) -> pg_sys::Oid {
+    // SAFETY: the index's arrays have an entry for each key column.
+    unsafe {
+        let family = *(*index.as_ptr()).rd_opfamily.add(place);
+        let operand = *(*index.as_ptr()).rd_opcintype.add(place);
+        let operator = pg_sys::get_opfamily_member(family, operand, operand, EQUAL as i16);
+        pg_sys::get_opcode(operator)
+    }
 }
 
 /// A copy of the row at this place, locked. `None` if it was updated or deleted.

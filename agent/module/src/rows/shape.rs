@@ -7,7 +7,7 @@ use pgrx::pg_sys;
 use std::cmp::Ordering;
 
 /// The number of a B-tree's comparison function (`BTORDER_PROC`).
-const COMPARISON: u16 = 1;
+pub const COMPARISON: u16 = 1;
 
 /// The names of a table.
 pub struct Shape {

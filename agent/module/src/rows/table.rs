@@ -257,7 +257,7 @@ impl Column {
         )
     }
 
-    fn parse(&self, text: &CStr) -> pg_sys::Datum {
+    pub fn parse(&self, text: &CStr) -> pg_sys::Datum {
         let (input, parameter) = self.input;
         // SAFETY: an input function takes any string. It gets a copy, which it may change or keep.
         unsafe {

@@ -165,7 +165,7 @@ fn is_kept(name: &[u8]) -> bool {
 }
 
 /// As an override it survives a reload and `RESET ALL`. A replicated statement can still set its author's value.
-fn pin((name, value): &(&CStr, &CStr)) {
+pub fn pin((name, value): &(&CStr, &CStr)) {
     let (context, source) = (GucContext::PGC_SUSET, GucSource::PGC_S_OVERRIDE);
     // SAFETY: PostgreSQL copies the strings.
     unsafe { pg_sys::SetConfigOption(name.as_ptr(), value.as_ptr(), context, source) }

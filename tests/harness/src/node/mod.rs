@@ -12,6 +12,7 @@ use crate::command::{
 use crate::process::Daemon;
 use crate::server::SERVER_BIN;
 use anyhow::{Context, Result, ensure};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::sys::signal::Signal;
 use pgaa_agent::control::client::Client;
 use std::fs;
@@ -237,6 +238,21 @@ impl Node {
         let path = self.data_directory().join(file);
         let text = fs::read_to_string(&path)?;
         server_file(&path, &format!("{text}\n{lines}"), 0o600)
+    }
+
+    /// Removes the files of a stopped server from the kernel's cache.
+    pub fn evict_files(&self) -> Result<()> {
+        let mut pending = vec![self.data_directory()];
+        while let Some(path) = pending.pop() {
+            if let Ok(entries) = fs::read_dir(&path) {
+                pending.extend(entries.flatten().map(|it| it.path()));
+                continue;
+            }
+            let file = fs::File::open(&path)?;
+            file.sync_data()?;
+            posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+        }
+        Ok(())
     }
 
     /// Adds a section to the agent's configuration.

@@ -4,6 +4,7 @@ mod counters;
 mod generated;
 mod locks;
 mod messages;
+mod prefetch;
 mod statistics;
 mod twin;
 mod types;

@@ -1,5 +1,6 @@
 //! Stands between pglogical and its connection, which leads to the receiver or else to the provider.
 
+use super::look_ahead;
 use crate::apply::continuity::{self, Feedback};
 use crate::apply::{activity, deadlock, housekeeping, order, transaction};
 use crate::mesh::wire::{FAILURE, PAYLOAD};
@@ -19,13 +20,17 @@ pub fn replacements() -> [(*const (), *const ()); 2] {
 unsafe extern "C-unwind" fn next_message(
     connection: *mut c_void,
     buffer: *mut *mut u8,
-    is_async: c_int,
+    _is_async: c_int,
 ) -> c_int {
     transaction::with(|current| current.step = None);
     activity::clear();
     order::return_origin();
-    // SAFETY: passes the call on.
-    let length = unsafe { (LIBPQ.get_copy_data)(connection, buffer, is_async) };
+    // SAFETY: pglogical passes its connection, and a place for the result. It never waits in this call.
+    let length = unsafe {
+        let (message, length) = look_ahead::next_message(connection);
+        *buffer = message;
+        length
+    };
     if length > 0 {
         deadlock::watch();
         // SAFETY: libpq has returned so many bytes.

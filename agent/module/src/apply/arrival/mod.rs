@@ -6,8 +6,9 @@ pub mod connect;
 pub mod domains;
 mod late_commit;
 mod libpq;
+mod look_ahead;
 mod messages;
-mod protocol;
+pub mod protocol;
 pub mod route;
 mod unreadable;
 
@@ -200,7 +201,7 @@ fn take_row(mut reader: Reader) -> bool {
 }
 
 /// The change in a row of `pgaa.row_change`. An empty old row stands for an insert, unless the table has no columns.
-fn unwrap_message(message: RowText) -> Change {
+pub fn unwrap_message(message: RowText) -> Change {
     let value = |name: &CStr| message.iter().find(|(it, _)| **it == *name)?.1.as_deref();
     // SAFETY: array_in() raises an error unless the text is an array, and returns a text[].
     let parse = |text: &CStr| unsafe {

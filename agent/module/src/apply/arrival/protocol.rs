@@ -105,6 +105,47 @@ impl Reader<'_> {
     }
 }
 
+/// A change whose pages a prefetcher is to read.
+pub struct Job {
+    pub table: RemoteTable,
+    pub change: RowChange,
+}
+
+impl Job {
+    /// A longer value fits into no B-tree, unless it is compressed.
+    const VALUE_BYTES_MAX: usize = 2704;
+
+    /// Joins the messages of a table and of its row. Large values are left out, like those that an update hasn't changed.
+    pub fn encode(description: &[u8], row: &[u8]) -> Option<Vec<u8>> {
+        let mut reader = Reader(row);
+        let mut job = [description, reader.0.split_off(..6)?].concat();
+        while let Some(head @ [_which, _, high, low]) = reader.0.split_off(..4) {
+            job.extend(head);
+            for _ in 0..u16::from_be_bytes([*high, *low]) {
+                let start = reader.0;
+                if reader.byte()? == b't' {
+                    let length = reader.number(4)?;
+                    reader.0.split_off(..length)?;
+                }
+                let value = &start[..start.len() - reader.0.len()];
+                job.extend(if value.len() > Job::VALUE_BYTES_MAX {
+                    b"u"
+                } else {
+                    value
+                });
+            }
+        }
+        Some(job)
+    }
+
+    pub fn parse(job: &[u8]) -> Option<Job> {
+        let mut reader = Reader(job);
+        let (_, table, (kind, _)) = (reader.header()?, reader.table()?, reader.header()?);
+        let change = reader.change(kind, &table)?;
+        Some(Job { table, change })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,5 +162,15 @@ mod tests {
         let message = b"NT\0\x03t\0\0\0\x027\0un";
         assert_eq!(read(message), Some(wanted));
         assert_eq!(read(&message[..message.len() - 1]), None);
+    }
+
+    #[test]
+    fn a_job_has_no_large_value() {
+        let described = b"R\0\0\0\0\x09\x02s\0\x02t\0A\0\x02C\0N\0\x02a\0C\x01N\0\x02k\0";
+        let (head, key) = (b"I\0\0\0\0\x09NT\0\x02t\0\0\x10\0", b"\0t\0\0\0\x027\0");
+        let row = [&head[..], &[b'x'; 4095], key].concat();
+        let job = Job::encode(described, &row).and_then(|job| Job::parse(&job));
+        let key = (c"k".to_owned(), Some(c"7".to_owned()));
+        assert_eq!(job.and_then(|it| it.change.new), Some(vec![key]));
     }
 }

@@ -33,7 +33,7 @@ SELECT pg_catalog.count(*) + 2 * (SELECT pg_catalog.count(*) FROM pglogical.subs
        < pg_catalog.current_setting('max_worker_processes')::int4
   FROM pg_catalog.pg_stat_activity AS a
  WHERE a.backend_type !~ '^(client backend|parallel worker|autovacuum|wal|background writer|checkpointer|archiver|io worker)'
-   AND a.backend_type !~ '^(pglogical apply|pgaa receiver)'
+   AND a.backend_type !~ '^(pglogical apply|pgaa receiver|pgaa prefetcher)'
 $function$;
 
 -- The module replaces the next two bodies. This one returns a JSON object with the state of each subscription's receiver. With
