@@ -40,7 +40,8 @@ pub struct ApplyTransaction {
     /// The conflicts that are not stored yet, and their size.
     pub records: Vec<Json>,
     pub record_bytes: usize,
-    pub has_recorded: bool,
+    /// Has it queued rows for comparison?
+    pub has_anomaly: bool,
     /// The columns that give its latest schema change its place among the others.
     pub schema_change: Option<Json>,
     /// The origin that its commit is advancing.

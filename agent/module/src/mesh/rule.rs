@@ -50,11 +50,12 @@ pub fn decide(action: Action, local: Age, was_seen: Option<bool>, remote: Commit
     let is_recorded = was_seen.map_or(!is_plain, |was_seen| !was_seen);
     // This node wrote its own row before the change arrived, and after that was committed.
     let by_time = (is_newer && origin == Some(0)).then_some(true);
+    // All nodes take the later of two updates by themselves.
+    let has_lost_update = action == Action::Update && is_newer && was_seen == Some(false);
     Verdict {
         applies: was_seen == Some(true) || !is_newer,
         is_recorded,
-        // All nodes take the later of two updates by themselves.
-        is_queued: !is_plain || is_recorded && action == Action::Delete,
+        is_queued: !is_plain && !has_lost_update || is_recorded && action == Action::Delete,
         concurrent: was_seen.map(|was_seen| !was_seen).or(by_time),
     }
 }
@@ -125,7 +126,7 @@ mod tests {
             assert_eq!(outcome(action, exact(100, 0), Some(false)), [true; 3]);
             assert_eq!(
                 outcome(action, exact(101, 2), Some(false)),
-                [false, true, true]
+                [false, true, is_queued]
             );
         }
     }

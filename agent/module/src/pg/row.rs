@@ -53,6 +53,11 @@ impl<'a> Row<'a> {
         u32::from(self.header().t_infomask) & pg_sys::HEAP_UPDATED != 0
     }
 
+    /// Is one of its values stored out of line? An update that leaves such a value alone doesn't send it.
+    pub fn has_external_values(self) -> bool {
+        u32::from(self.header().t_infomask) & pg_sys::HEAP_HASEXTERNAL != 0
+    }
+
     pub fn is_frozen(self) -> bool {
         u32::from(self.header().t_infomask) & pg_sys::HEAP_XMIN_FROZEN == pg_sys::HEAP_XMIN_FROZEN
     }

@@ -15,6 +15,22 @@ pub struct UniqueIndex {
     columns: Option<Vec<i16>>,
 }
 
+impl UniqueIndex {
+    /// May two rows have different entries in it?
+    fn may_differ(&self, table: &Table, one: Row, other: Row) -> bool {
+        self.columns.as_ref().is_none_or(|numbers| {
+            let mut columns = table.columns().filter(|it| numbers.contains(&it.number));
+            columns.any(|column| column.differs(one, other))
+        })
+    }
+}
+
+/// May two rows differ in their key, or in another unique value?
+pub fn differs(table: &Table, one: Row, other: Row) -> bool {
+    let all = cached(&UNIQUE_INDEXES, table.oid(), || Some(read(table))).unwrap_or_default();
+    one.differs_in_key(other) || all.iter().any(|index| index.may_differ(table, one, other))
+}
+
 pub struct Rival<'a> {
     /// It is locked.
     pub row: Row<'a>,
@@ -28,14 +44,8 @@ pub struct Rival<'a> {
 /// The row that `new` would meet. `old` is the stored row that it is to replace.
 pub fn find_rival<'a>(table: &Table<'a>, old: Option<Row>, new: Row) -> Option<Rival<'a>> {
     let all = cached(&UNIQUE_INDEXES, table.oid(), || Some(read(table)))?;
-    let is_kept = |number: &i16, old: Row| {
-        let column = table.columns().find(|column| column.number == *number);
-        column.is_some_and(|column| column.is_same(old.datum(*number), new.datum(*number)))
-    };
-    let may_collide = |index: &&UniqueIndex| match index.columns.as_ref().zip(old) {
-        Some((columns, old)) => !columns.iter().all(|number| is_kept(number, old)),
-        None => true,
-    };
+    let may_collide =
+        |index: &&UniqueIndex| old.is_none_or(|old| index.may_differ(table, old, new));
     let searched: Vec<Oid> = all
         .iter()
         .filter(may_collide)

@@ -108,8 +108,7 @@ impl World {
             self.name(to, key, None);
         }
         let is_doubtful = action == Action::Delete && was_seen != Some(true);
-        self.nodes[to].ordering.anomalies +=
-            u64::from(verdict.is_recorded || verdict.is_queued || is_doubtful);
+        self.nodes[to].ordering.anomalies += u64::from(verdict.is_queued || is_doubtful);
         verdict.applies
     }
 

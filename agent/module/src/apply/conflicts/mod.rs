@@ -45,8 +45,10 @@ pub fn install() {
 
 /// Records or queues a change that has met a row, as its verdict says.
 pub fn note(meeting: &Meeting<'_>) {
-    if meeting.verdict.is_recorded || meeting.verdict.is_queued {
+    if meeting.verdict.is_queued {
         add(|| entry::meeting(meeting));
+    } else if meeting.verdict.is_recorded {
+        add_settled(|| entry::meeting(meeting));
     }
 }
 
@@ -65,12 +67,20 @@ pub fn queue<'a>(rows: impl Iterator<Item = Row<'a>>) {
     add(|| entry::queued(rows));
 }
 
-/// The agent's sessions queue their rows themselves.
+/// Adds an entry after which the nodes may differ.
 fn add(entry: impl FnOnce() -> Json) {
+    if worker::applies_for_mesh() {
+        anomalies::note();
+        transaction::with(|current| current.has_anomaly = true);
+    }
+    add_settled(entry);
+}
+
+/// The agent's sessions queue their rows themselves.
+fn add_settled(entry: impl FnOnce() -> Json) {
     if !worker::applies_for_mesh() {
         return;
     }
-    anomalies::note();
     let entry = with_own_memory(entry);
     transaction::with(|current| {
         current.record_bytes += entry.len();
@@ -115,7 +125,7 @@ fn on_transaction(event: XactEvent::Type) {
     if event == XactEvent::XACT_EVENT_PRE_COMMIT {
         store_routine();
         store();
-    } else if transaction::try_with(|current| Some(take(&mut current.has_recorded))) == Some(true) {
+    } else if transaction::try_with(|current| Some(take(&mut current.has_anomaly))) == Some(true) {
         // The agent can read the entries only now.
         anomalies::note();
     }
@@ -144,7 +154,7 @@ fn store_routine() {
 
 fn store() {
     let records = transaction::with(|current| {
-        current.has_recorded |= take(&mut current.record_bytes) > 0;
+        current.record_bytes = 0;
         take(&mut current.records)
     });
     if !records.is_empty() {

@@ -6,7 +6,7 @@ use crate::apply::transaction;
 use crate::mesh::rule::{self, Action, Age, Commit, Verdict};
 use crate::mesh::{anomalies, worker};
 use crate::pg::{Call, Row};
-use crate::rows::commits;
+use crate::rows::{Table, commits, unique};
 use pgrx::{pg_guard, pg_sys};
 use std::ptr::null_mut;
 
@@ -40,6 +40,7 @@ pub fn allows(local: Row, remote: Option<Row>, index: Option<&[u8]>) -> bool {
     // Two rows collide on a unique value. Both are queued, and the row check decides between them.
     let mut collides = index.is_some() && remote.is_some_and(|remote| local.differs_in_key(remote));
     verdict.is_recorded |= collides;
+    verdict.is_queued |= !verdict.applies && remote.is_some_and(|lost| may_outlive(lost, local));
     // The local row is of a late commit, which will be undone. The row check would spread it before that.
     if transaction::is_of_home() && verdict.concurrent == Some(true) {
         (verdict.applies, verdict.is_queued, collides) = (true, false, false);
@@ -63,6 +64,14 @@ pub fn allows(local: Row, remote: Option<Row>, index: Option<&[u8]>) -> bool {
         conflicts::count_routine(local, commit.origin);
     }
     verdict.applies && !collides
+}
+
+/// May an effect of an update that has lost stay on its author? The winner may have omitted a large value, or have another key.
+/// And the loser's unique values may have got referring rows.
+fn may_outlive(lost: Row, winner: Row) -> bool {
+    // SAFETY: both are rows of the table, which the writer has found to be a heap.
+    winner.has_external_values()
+        || unique::differs(&unsafe { Table::new(winner.table()) }, lost, winner)
 }
 
 /// A row that vacuum has frozen since the remote commit keeps its age: this may be the last copy of a newer version.
