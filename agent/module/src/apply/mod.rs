@@ -14,6 +14,7 @@ mod housekeeping;
 pub mod lock_policy;
 mod merge;
 pub mod order;
+mod orphans;
 mod refusal;
 mod retry;
 mod transaction;
@@ -21,6 +22,7 @@ pub mod writer;
 
 use crate::mesh::worker;
 use crate::pg;
+use crate::rows::references;
 use crate::session::mesh_settings;
 use pgrx::pg_sys::XactEvent;
 
@@ -32,7 +34,11 @@ pub fn install() {
             arrival::install();
             deadlock::register_worker();
             failure::watch();
+            references::begin_tracking();
             mesh_settings::watch_reloads();
+        }
+        if event == XactEvent::XACT_EVENT_PRE_COMMIT && worker::applies_for_mesh() {
+            orphans::check();
         }
         if event == XactEvent::XACT_EVENT_PRE_COMMIT && failure::was_queue_full() {
             drop_notifications_without_room();

@@ -129,11 +129,23 @@ impl Relation {
 
     /// Does a foreign key refer to it?
     pub fn is_referenced(&self) -> bool {
+        self.foreign_key_triggers(pg_sys::RI_TRIGGER_PK)
+            .next()
+            .is_some()
+    }
+
+    /// The tables that its foreign keys refer to, some of them more than once.
+    pub fn referenced_tables(&self) -> impl Iterator<Item = Oid> {
+        self.foreign_key_triggers(pg_sys::RI_TRIGGER_FK)
+            .map(|it| it.tgconstrrelid)
+    }
+
+    fn foreign_key_triggers(&self, side: u32) -> impl Iterator<Item = &pg_sys::Trigger> {
         // SAFETY: only compares the OID.
-        let kind = |function| unsafe { pg_sys::RI_FKey_trigger_type(function) };
+        let side_of = |function| unsafe { pg_sys::RI_FKey_trigger_type(function) };
         self.triggers()
             .iter()
-            .any(|it| kind(it.tgfoid) == pg_sys::RI_TRIGGER_PK as i32)
+            .filter(move |it| side_of(it.tgfoid) == side as i32)
     }
 
     pub fn indexes(&self) -> impl Iterator<Item = Oid> {

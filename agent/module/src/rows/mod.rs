@@ -7,6 +7,7 @@ mod generated;
 pub mod internal_trigger;
 pub mod merge;
 pub mod message;
+pub mod references;
 pub mod same_rows;
 pub mod scan;
 pub mod search;

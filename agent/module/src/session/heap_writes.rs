@@ -1,8 +1,10 @@
-//! Wraps the functions that write a row to a table, so that a large job holds up no stream: see `docs/design/spool.md`.
+//! Wraps the functions that write a row to a table, to know what a transaction writes, and so that a large job holds up no
+//! stream: see `docs/design/spool.md`.
 
 use super::job_pace::keep_pace;
-use crate::mesh::flow;
+use crate::mesh::{flow, worker};
 use crate::pg::{self, patch};
+use crate::rows::references;
 use pgrx::pg_sys::{self, CommandId, Relation, TM_Result};
 use std::ffi::{c_int, c_void};
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,14 +14,15 @@ type Pointer = *mut c_void;
 
 /// Replaces an entry of the heap's access method with a function that runs a block first.
 macro_rules! wrap {
-    ($entry:ident($($name:ident: $kind:ty),*) $(-> $result:ty)? { $($first:tt)* }) => {{
-        type Entry = Option<unsafe extern "C-unwind" fn($($kind),*) $(-> $result)?>;
+    ($entry:ident($table:ident: Relation, $($name:ident: $kind:ty),*) $(-> $result:ty)? { $($first:tt)* }) => {{
+        type Entry = Option<unsafe extern "C-unwind" fn(Relation, $($kind),*) $(-> $result)?>;
         static mut NEXT: Entry = None;
-        unsafe extern "C-unwind" fn wrapper($($name: $kind),*) $(-> $result)? {
-            keep_pace();
+        unsafe extern "C-unwind" fn wrapper($table: Relation, $($name: $kind),*) $(-> $result)? {
+            // SAFETY: the caller has opened the table.
+            before_write(unsafe { pg::Relation::from_ptr($table) });
             $($first)*
             // SAFETY: passes the call on. This frame owns nothing, so an error may jump over it.
-            unsafe { NEXT.unwrap_unchecked()($($name),*) }
+            unsafe { NEXT.unwrap_unchecked()($table, $($name),*) }
         }
         // SAFETY: runs once, in the postmaster's only thread. The heap has all entries, with these signatures.
         unsafe {
@@ -49,6 +52,14 @@ pub fn install() {
     ];
     if let Some(error) = outcomes.into_iter().find_map(Result::err) {
         pgrx::error!("pgaa's server module doesn't support this build of PostgreSQL: {error}");
+    }
+}
+
+/// Raises no error.
+fn before_write(table: &pg::Relation) {
+    if !worker::applies_for_mesh() {
+        keep_pace();
+        references::note_write(table);
     }
 }
 

@@ -11,7 +11,7 @@ use crate::mesh::progress;
 pub use claim::return_origin;
 pub use receive::{
     applied_by_author, applied_commit_us, authorship, await_dependant, is_unseen, knowledge,
-    receive_mark,
+    receive_mark, seen_position,
 };
 
 /// Had the author of a transaction applied a row version when it committed?

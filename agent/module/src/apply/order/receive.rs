@@ -55,7 +55,7 @@ fn seen_until(origin: u16) -> Option<pg_sys::TimestampTz> {
 }
 
 /// How far that author had applied the origin. An older module doesn't say so.
-fn seen_position(origin: u16) -> Option<u64> {
+pub fn seen_position(origin: u16) -> Option<u64> {
     let origin = origins::by_number(origin)?;
     with_mark(|mark| {
         let mut positions = mark.provenance.as_ref()?.positions.iter();

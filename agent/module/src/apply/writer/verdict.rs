@@ -2,7 +2,7 @@
 
 use crate::apply::conflicts::{self, Meeting};
 use crate::apply::order::{self, Knowledge};
-use crate::apply::transaction;
+use crate::apply::{orphans, transaction};
 use crate::mesh::rule::{self, Action, Age, Commit, Verdict};
 use crate::mesh::{anomalies, worker};
 use crate::pg::{Call, Row};
@@ -45,9 +45,8 @@ pub fn allows(local: Row, remote: Option<Row>, index: Option<&[u8]>) -> bool {
     if transaction::is_of_home() && verdict.concurrent == Some(true) {
         (verdict.applies, verdict.is_queued, collides) = (true, false, false);
     }
-    // A concurrent transaction may have added a row that refers to this one.
     if local.table().is_referenced() && remote.is_none_or(|remote| local.differs_in_key(remote)) {
-        anomalies::note();
+        orphans::note_removed_key(local.table().oid());
     }
     conflicts::note(&Meeting {
         action,
