@@ -240,6 +240,8 @@ pub enum CompareAnswer {
 pub enum CheckAsk {
     /// What it knows of these keys.
     Look(Vec<Key>),
+    /// The same, but it need not read its latest deletes if it has all these rows.
+    Versions(Vec<Key>),
     /// All keys that begin like these.
     Begins(Vec<Key>),
     /// What these versions contain.

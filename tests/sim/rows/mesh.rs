@@ -47,6 +47,27 @@ async fn others() {
     .await;
 }
 
+impl Mesh {
+    async fn read(
+        &self,
+        of: NodeId,
+        keys: &[Key],
+        needs_deletes: bool,
+    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+        others().await;
+        let mut world = held(&self.world);
+        answers(&world, place(of))?;
+        let is_missing = |key: &Key| world.seen(place(of), key).row.is_none();
+        if needs_deletes || keys.iter().any(is_missing) {
+            world.decode(place(of));
+        }
+        let (first, now_us) = (&self.looked_us, world.now_us);
+        let _ = first.compare_exchange(0, now_us, Ordering::Relaxed, Ordering::Relaxed);
+        let seen = keys.iter().map(|key| world.seen(place(of), key)).collect();
+        Ok((world.moment(), seen))
+    }
+}
+
 impl Rows for Mesh {
     fn me(&self) -> NodeId {
         id(self.at)
@@ -62,14 +83,16 @@ impl Rows for Mesh {
         _: &str,
         keys: &[Key],
     ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
-        others().await;
-        let mut world = held(&self.world);
-        answers(&world, place(of))?;
-        world.decode(place(of));
-        let (first, now_us) = (&self.looked_us, world.now_us);
-        let _ = first.compare_exchange(0, now_us, Ordering::Relaxed, Ordering::Relaxed);
-        let seen = keys.iter().map(|key| world.seen(place(of), key)).collect();
-        Ok((world.moment(), seen))
+        self.read(of, keys, true).await
+    }
+
+    async fn read_versions(
+        &self,
+        of: NodeId,
+        _: &str,
+        keys: &[Key],
+    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+        self.read(of, keys, false).await
     }
 
     async fn ordering(&self, _: &str, keys: &[Key], _: Duration) -> Result<(), ComparisonFailure> {

@@ -2,11 +2,11 @@
 
 use super::changing::missed;
 use super::repair::{Wrong, repair_all};
-use super::rule::{Reason, Ruling, follow, judge};
+use super::rule::{Reason, Ruling, depends_on_deletes, follow, judge};
 use super::{LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Stamp};
 use crate::ids::NodeId;
 use crate::verify::{KEYS_MAX, Key, TABLES_AT_ONCE, batches};
-use futures_util::future::try_join_all;
+use futures_util::future::{Either, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::iter::Peekable;
@@ -176,6 +176,15 @@ pub trait Rows: Sync {
         table: &str,
         keys: &[Key],
     ) -> impl Future<Output = Result<(Moment, Vec<Seen>), ComparisonFailure>> + Send;
+    /// The same, but a node that has all these rows need not know its latest deletes. Reading those from its WAL is expensive.
+    fn read_versions(
+        &self,
+        node: NodeId,
+        table: &str,
+        keys: &[Key],
+    ) -> impl Future<Output = Result<(Moment, Vec<Seen>), ComparisonFailure>> + Send {
+        self.look(node, table, keys)
+    }
     /// Returns when everything that was committed on any node before the call has arrived on all.
     fn fence(&self) -> impl Future<Output = Result<(), ComparisonFailure>> + Send;
     /// What these versions (see [`Version::token`]) contain, as far as the node still has them. A row of a merged
@@ -319,7 +328,7 @@ async fn first_look<'a, H: Rows>(
     keys: &[Key],
 ) -> Result<TableCheck<'a>, ComparisonFailure> {
     let (mut round, mut unlike) = (CheckedTable::default(), Sightings::new());
-    match look(host, table, keys).await {
+    match read_with_few_deletes(host, table, keys).await {
         Err(failure) => round.fail(host, failure).await?,
         Ok(looked) => {
             let nodes = host.nodes();
@@ -336,6 +345,29 @@ async fn first_look<'a, H: Rows>(
         round,
         unlike,
     })
+}
+
+/// Reads the deletes only for equal rows that a delete could still remove. Rows that differ are read again anyway.
+async fn read_with_few_deletes<H: Rows>(
+    host: &H,
+    table: &str,
+    keys: &[Key],
+) -> Result<BTreeMap<Key, Looked>, ComparisonFailure> {
+    let nodes = host.nodes();
+    let mut rows = read_batches(host, table, keys, Deletes::Optional).await?;
+    let is_doubtful =
+        |seen: &[Seen]| judge(&nodes, seen) == Ruling::Equal && depends_on_deletes(&nodes, seen);
+    let doubtful = rows.iter().filter(|(_, (_, seen))| is_doubtful(seen));
+    let doubtful: Vec<Key> = doubtful.map(|(key, _)| key.clone()).collect();
+    rows.extend(look(host, table, &doubtful).await?);
+    Ok(rows)
+}
+
+/// Whether a reading has to have each node's latest deletes.
+#[derive(Clone, Copy)]
+enum Deletes {
+    Required,
+    Optional,
 }
 
 /// What each node holds, in the order of [`Rows::nodes`].
@@ -397,9 +429,20 @@ pub(super) async fn look<H: Rows>(
     table: &str,
     keys: &[Key],
 ) -> Result<BTreeMap<Key, Looked>, ComparisonFailure> {
+    read_batches(host, table, keys, Deletes::Required).await
+}
+
+async fn read_batches<H: Rows>(
+    host: &H,
+    table: &str,
+    keys: &[Key],
+    deletes: Deletes,
+) -> Result<BTreeMap<Key, Looked>, ComparisonFailure> {
     let mut sightings = BTreeMap::new();
     for some in batches(keys).chunks(BATCHES_AT_ONCE) {
-        let looks = some.iter().map(|batch| look_at_batch(host, table, batch));
+        let looks = some
+            .iter()
+            .map(|batch| look_at_batch(host, table, batch, deletes));
         sightings.extend(try_join_all(looks).await?.into_iter().flatten());
     }
     Ok(sightings)
@@ -409,9 +452,14 @@ async fn look_at_batch<H: Rows>(
     host: &H,
     table: &str,
     batch: &[Key],
+    deletes: Deletes,
 ) -> Result<Vec<(Key, Looked)>, ComparisonFailure> {
     let nodes = host.nodes();
-    let all = try_join_all(nodes.iter().map(|n| host.look(*n, table, batch))).await?;
+    let read = |node: NodeId| match deletes {
+        Deletes::Required => Either::Left(host.look(node, table, batch)),
+        Deletes::Optional => Either::Right(host.read_versions(node, table, batch)),
+    };
+    let all = try_join_all(nodes.into_iter().map(read)).await?;
     let moments: Vec<Moment> = all.iter().map(|(moment, _)| *moment).collect();
     let one = |(place, key): (usize, &Key)| {
         let seen = all.iter().map(|(_, seen)| seen.get(place).copied());

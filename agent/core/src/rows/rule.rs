@@ -83,6 +83,12 @@ pub fn judge(nodes: &[NodeId], seen: &[Seen]) -> Ruling {
     }
 }
 
+/// Could a delete remove a row that is equal on all nodes? Not if its newest version is live, or has no known age.
+pub(super) fn depends_on_deletes(nodes: &[NodeId], seen: &[Seen]) -> bool {
+    let newest = seen.iter().filter_map(|one| one.row?.stamp).max();
+    newest.is_some_and(|stamp| !at_author(nodes, seen, stamp))
+}
+
 /// Judges a row by what the node at this place holds.
 pub(super) fn follow(chosen: usize, seen: &[Seen]) -> Ruling {
     let hash = |one: &Seen| one.row.map(|row| row.hash);

@@ -172,6 +172,7 @@ pub(in crate::peer) fn check_ask(request: wire::CheckRequest) -> Taken<(String, 
         return bad("check.table", "is too long");
     }
     let ask = match required("check.ask", request.ask)? {
+        Ask::Look(asked) if request.deletes_are_optional => CheckAsk::Versions(keys(asked)?),
         Ask::Look(asked) => CheckAsk::Look(keys(asked)?),
         Ask::Begins(asked) => CheckAsk::Begins(keys(asked)?),
         Ask::Values(wire::KeyVersions { versions }) => {
@@ -197,8 +198,9 @@ pub(in crate::peer) fn check_ask(request: wire::CheckRequest) -> Taken<(String, 
 
 /// A question about rows for the wire.
 pub(in crate::peer) fn check_ask_out(table: &str, ask: &CheckAsk) -> wire::CheckRequest {
+    let deletes_are_optional = matches!(ask, CheckAsk::Versions(_));
     let ask = match ask {
-        CheckAsk::Look(keys) => Ask::Look(keys_out(keys.iter())),
+        CheckAsk::Look(keys) | CheckAsk::Versions(keys) => Ask::Look(keys_out(keys.iter())),
         CheckAsk::Begins(keys) => Ask::Begins(keys_out(keys.iter())),
         CheckAsk::Values(versions) => {
             let versions = versions.iter().map(version_out).collect();
@@ -217,6 +219,7 @@ pub(in crate::peer) fn check_ask_out(table: &str, ask: &CheckAsk) -> wire::Check
         CheckAsk::Referrers(of) => Ask::Referrers(key_out(of)),
     };
     wire::CheckRequest {
+        deletes_are_optional,
         table: table.to_owned(),
         ask: Some(ask),
     }

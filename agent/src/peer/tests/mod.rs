@@ -329,7 +329,7 @@ impl MeshHost for Host {
 
     async fn check_rows(&self, _table: &str, ask: CheckAsk) -> Result<CheckAnswer, Refusal> {
         Ok(match ask {
-            CheckAsk::Look(keys) => {
+            CheckAsk::Look(keys) | CheckAsk::Versions(keys) => {
                 CheckAnswer::Seen(moment(), keys.iter().map(|_| seen()).collect())
             }
             CheckAsk::Begins(keys) => CheckAnswer::Keys(keys.into_iter().collect()),

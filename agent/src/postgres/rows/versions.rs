@@ -58,13 +58,14 @@ async fn origins(
 impl Rows {
     /// What this node, `me`, knows of these keys, in their order; and how many rows and tables were
     /// named on the way, because it has deleted them itself. `senders` says whose changes come under
-    /// which number of an origin.
+    /// which number of an origin. Unless it `needs_deletes`, the WAL is read only if a row is missing.
     pub async fn row_versions(
         &self,
         me: NodeId,
         table: &str,
         keys: &[Key],
         senders: &BTreeMap<u32, NodeId>,
+        needs_deletes: bool,
     ) -> Result<(Vec<Seen>, usize), SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let queries = queries(&session, table).await?;
@@ -82,10 +83,12 @@ impl Rows {
         self.pool.give_back(session);
         // After the rows: a delete that is not in the list yet is one after this look.
         // Batches share one reading for each fence: a later delete makes the two looks of a check differ.
-        let named = match keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
-            true => 0,
-            false => self.name_deletes(None).await?.named,
-        };
+        let is_needless = !needs_deletes && keys.iter().all(|key| rows.contains_key(key));
+        let named =
+            match is_needless || keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
+                true => 0,
+                false => self.name_deletes(None).await?.named,
+            };
         let session = self.pool.take(Purpose::Queue).await?;
         let deleted = own_deletes(&session, table, &keys).await?;
         let known = sql!("deletes_known");

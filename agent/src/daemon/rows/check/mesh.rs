@@ -19,6 +19,28 @@ impl<'a> MemberRows<'a> {
         MemberRows(participants, Mutex::default())
     }
 
+    async fn read(
+        &self,
+        of: NodeId,
+        table: &str,
+        keys: &[Key],
+        request: fn(Vec<Key>) -> CheckAsk,
+    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+        let answer = self.0.check(of, table, request(keys.to_vec())).await?;
+        let CheckAnswer::Seen(at, mut seen) = answer else {
+            return Err(self.0.unfit(of));
+        };
+        // What a member wrote that isn't asked now (it is synchronised anew, or set apart) may be
+        // deleted there: it must not be taken for one that is gone.
+        for row in seen.iter_mut().filter_map(|one| one.row.as_mut()) {
+            row.stamp = row.stamp.filter(|stamp| !self.0.is_absent(stamp.author));
+        }
+        match seen.len() == keys.len() {
+            true => Ok((at, seen)),
+            false => Err(self.0.unfit(of)),
+        }
+    }
+
     /// Nodes create an index `CONCURRENTLY` at different times, and a key would then mean another row on each.
     async fn agree_on_key(&self, table: &str, any: Option<&Key>) -> Result<(), ComparisonFailure> {
         let empty = Range {
@@ -57,22 +79,16 @@ impl Rows for MemberRows<'_> {
         table: &str,
         keys: &[Key],
     ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
-        let answer = self
-            .0
-            .check(of, table, CheckAsk::Look(keys.to_vec()))
-            .await?;
-        let CheckAnswer::Seen(at, mut seen) = answer else {
-            return Err(self.0.unfit(of));
-        };
-        // What a member wrote that isn't asked now (it is synchronised anew, or set apart) may be
-        // deleted there: it must not be taken for one that is gone.
-        for row in seen.iter_mut().filter_map(|one| one.row.as_mut()) {
-            row.stamp = row.stamp.filter(|stamp| !self.0.is_absent(stamp.author));
-        }
-        match seen.len() == keys.len() {
-            true => Ok((at, seen)),
-            false => Err(self.0.unfit(of)),
-        }
+        self.read(of, table, keys, CheckAsk::Look).await
+    }
+
+    async fn read_versions(
+        &self,
+        of: NodeId,
+        table: &str,
+        keys: &[Key],
+    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+        self.read(of, table, keys, CheckAsk::Versions).await
     }
 
     async fn fence(&self) -> Result<(), ComparisonFailure> {

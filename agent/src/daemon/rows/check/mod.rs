@@ -83,13 +83,14 @@ pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::R
     if node.settings.writes.mode == WriteMode::Home && sql.rows.is_withdrawing().await? {
         bail!("a late commit of a former home is being withdrawn");
     }
+    let needs_deletes = !matches!(ask, CheckAsk::Versions(_));
     Ok(match ask {
-        CheckAsk::Look(keys) => {
+        CheckAsk::Look(keys) | CheckAsk::Versions(keys) => {
             // Before the look: what is ordered by it is valid from then on.
             let (looked, senders) = (moment(node), origins::read(node, &sql.conflicts).await?);
             let (seen, named) = sql
                 .rows
-                .row_versions(node.id(), table, &keys, &senders)
+                .row_versions(node.id(), table, &keys, &senders, needs_deletes)
                 .await?;
             let oid = sql.rows.table_oid(table).await?;
             node.rows.note_table(table, oid, node.clocks.mono());
