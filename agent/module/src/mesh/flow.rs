@@ -8,15 +8,45 @@ use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering::Relaxed};
 /// More than the peers of the largest mesh.
 const SENDERS_MAX: usize = 64;
 
+/// So many kinds of transactions can have a weight of their own.
+pub const WEIGHTS_MAX: usize = 8;
+
+/// The log has so many of the latest commits, which is more than a busy node's permitted lag.
+pub const LOGGED_MAX: u64 = 1 << 15;
+
+/// An application's commit.
+pub struct LoggedCommit {
+    /// The end of its record.
+    pub end: AtomicU64,
+    /// Stands for the set of tables that it has written.
+    pub kind: AtomicU64,
+    pub records: AtomicU64,
+}
+
 /// A WAL sender whose subscriber may slow writers.
 #[derive(Default)]
 pub struct Sender {
     /// 0 if this place is free.
     pub pid: AtomicI32,
-    /// WAL records per second.
+    /// WAL records of average cost per second.
     pub rate: AtomicU64,
     pub until_us: AtomicU64,
     pub lag_ms: AtomicU64,
+    /// Kinds of transactions with the bits of their weights as `f64`. The kind of a free place is 0.
+    pub weights: [(AtomicU64, AtomicU64); WEIGHTS_MAX],
+    /// The weight of all other kinds.
+    pub default_weight: AtomicU64,
+}
+
+impl Sender {
+    /// How much of its limit a commit takes, nanoseconds.
+    pub fn cost_ns(&self, kind: u64, records: u64) -> u64 {
+        let mut weights = self.weights.iter();
+        let own = weights.find(|(it, _)| kind != 0 && it.load(Relaxed) == kind);
+        let weight = own.map_or(&self.default_weight, |(_, weight)| weight);
+        let work = records as f64 * f64::from_bits(weight.load(Relaxed));
+        (work * 1e9 / self.rate.load(Relaxed).max(1) as f64) as u64
+    }
 }
 
 pub struct Flow {
@@ -35,6 +65,8 @@ pub struct Flow {
     pub commits: AtomicU64,
     pub records: AtomicU64,
     pub delay_us: AtomicU64,
+    /// A ring, which `commits` indexes.
+    log: [LoggedCommit; LOGGED_MAX as usize],
 }
 
 // SAFETY: it has no pointers.
@@ -60,16 +92,21 @@ pub fn shared() -> &'static Flow {
 }
 
 impl Flow {
-    /// The sender with the lowest limit in force.
+    /// The senders whose limits are in force.
+    pub fn limiting(&self, now_us: u64) -> impl Iterator<Item = &Sender> {
+        let has_limit = self.limited_until_us.load(Relaxed) > now_us;
+        let senders = self.senders.iter().take_while(move |_| has_limit);
+        senders.filter(move |it| it.until_us.load(Relaxed) > now_us)
+    }
+
+    /// Of those, the one with the lowest.
     pub fn slowest(&self, now_us: u64) -> Option<&Sender> {
-        if self.limited_until_us.load(Relaxed) <= now_us {
-            return None;
-        }
-        let limiting = self
-            .senders
-            .iter()
-            .filter(|it| it.until_us.load(Relaxed) > now_us);
-        limiting.min_by_key(|it| it.rate.load(Relaxed))
+        self.limiting(now_us).min_by_key(|it| it.rate.load(Relaxed))
+    }
+
+    /// The place in the log of the commit with this number.
+    pub fn logged(&self, number: u64) -> &LoggedCommit {
+        &self.log[(number % LOGGED_MAX) as usize]
     }
 }
 

@@ -50,6 +50,7 @@ pub struct Follower {
     apply_rate: Option<f64>,
     /// The backlog that an outage has left. Only more than that slows writers.
     excused: f64,
+    is_behind: bool,
 }
 
 impl Follower {
@@ -64,7 +65,8 @@ impl Follower {
             let large = (next.work - applied.work) / LARGE_RATE;
             self.stalls_at = now.at + STALL + large.min(LARGE_TIME_MAX);
         }
-        if is_away || lag < max_lag / 10.0 {
+        self.is_behind = !is_away && lag >= max_lag / 10.0;
+        if !self.is_behind {
             self.excused = if is_away { backlog } else { 0.0 };
             (self.window, self.apply_rate) = ((now.at, applied.work), None);
             return None;
@@ -88,6 +90,11 @@ impl Follower {
             until: self.stalls_at,
             lag,
         })
+    }
+
+    /// Was the subscriber behind at the last note, and not stuck?
+    pub fn is_behind(&self) -> bool {
+        self.is_behind
     }
 
     fn measure(&mut self, now: f64, applied: f64, max_lag: f64) {

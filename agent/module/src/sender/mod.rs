@@ -2,6 +2,7 @@
 //! decode several records at a time.
 
 mod batch;
+mod costs;
 mod flow;
 pub mod key_columns;
 mod lag;

@@ -2,7 +2,7 @@
 
 use crate::mesh::flow::{self, now_us};
 use crate::mesh::scope;
-use crate::pg::{self, Call};
+use crate::pg::{self, Call, Relation};
 use pgrx::pg_sys::{self, XactEvent};
 use pgrx::{IntoDatum, pg_getarg, pg_guard};
 use std::cell::Cell;
@@ -22,58 +22,82 @@ const SLICE_MS: u64 = 50;
 thread_local! {
     /// The WAL records that this process had written when its last transaction ended.
     static RECORDS_BEFORE: Cell<u64> = const { Cell::new(0) };
-    /// Those of the transaction that has just committed.
-    static OWED: Cell<u64> = const { Cell::new(0) };
+    /// Stands for the set of tables that it has written since.
+    static KIND: Cell<u64> = const { Cell::new(0) };
+    /// Has it prepared a transaction since? The next commit pays for that, which is normally its `COMMIT PREPARED`.
+    static HAS_PREPARED: Cell<bool> = const { Cell::new(false) };
+    /// The kind and the records of the transaction that has just committed.
+    static OWED: Cell<Option<(u64, u64)>> = const { Cell::new(None) };
+    /// The delays that were too short to sleep.
+    static CARRIED_NS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Call it before the others whose callbacks complete a commit: the first one runs last.
 pub fn install() {
     pg::on_transaction(on_transaction);
     pg::on_locks_released(|_| {
-        if OWED.get() > 0 {
-            delay(OWED.take());
+        if let Some((kind, records)) = OWED.take() {
+            delay(kind, records);
         }
     });
 }
 
+/// Call it before a row is written.
+pub fn note_write(table: &Relation) {
+    if !table.is_temporary() {
+        // Three bits of a Bloom filter, by Fibonacci hashing.
+        let hash = u64::from(table.oid().to_u32()).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let bits = [58, 52, 46].map(|shift| 1 << (hash >> shift & 63));
+        KIND.set(KIND.get() | bits[0] | bits[1] | bits[2]);
+    }
+}
+
 fn on_transaction(event: XactEvent::Type) {
-    if !matches!(
-        event,
-        XactEvent::XACT_EVENT_COMMIT | XactEvent::XACT_EVENT_ABORT
-    ) {
-        return;
+    match event {
+        XactEvent::XACT_EVENT_PREPARE => return HAS_PREPARED.set(true),
+        XactEvent::XACT_EVENT_COMMIT | XactEvent::XACT_EVENT_ABORT => {}
+        _ => return,
     }
     // SAFETY: copies variables of this process.
-    let (total, kind) = unsafe { (pg_sys::pgWalUsage.wal_records as u64, pg_sys::MyBackendType) };
+    let (total, process) =
+        unsafe { (pg_sys::pgWalUsage.wal_records as u64, pg_sys::MyBackendType) };
     let records = total.saturating_sub(RECORDS_BEFORE.replace(total));
+    let (kind, has_prepared) = (KIND.take(), HAS_PREPARED.take());
     let is_writer = matches!(
-        kind,
+        process,
         pg_sys::BackendType::B_BACKEND | pg_sys::BackendType::B_BG_WORKER
     );
     if event == XactEvent::XACT_EVENT_COMMIT
         && is_writer
-        && pg::has_written()
+        && (has_prepared || pg::has_written())
         && !scope::is_mesh_process()
+        && flow::shared().database.load(Relaxed) == pg::database().to_u32()
     {
-        let shared = flow::shared();
-        if shared.database.load(Relaxed) == pg::database().to_u32() {
-            shared.commits.fetch_add(1, Relaxed);
-            shared.records.fetch_add(records, Relaxed);
-            OWED.set(records);
-        }
+        log_commit(kind, records);
+        OWED.set(Some((kind, records)));
     }
 }
 
+fn log_commit(kind: u64, records: u64) {
+    let shared = flow::shared();
+    let logged = shared.logged(shared.commits.fetch_add(1, Relaxed));
+    // SAFETY: copies a variable of this process. After `COMMIT PREPARED` it is this commit's too.
+    logged
+        .end
+        .store(unsafe { pg_sys::XactLastCommitEnd }, Relaxed);
+    logged.kind.store(kind, Relaxed);
+    logged.records.store(records, Relaxed);
+    shared.records.fetch_add(records, Relaxed);
+}
+
 /// The transaction is visible and has released its locks. It can't fail any more, so an interrupt only ends the delay.
-fn delay(records: u64) {
+fn delay(kind: u64, records: u64) {
     let (shared, began) = (flow::shared(), now_us());
-    let Some(slowest) = shared.slowest(began) else {
+    let costs = shared.limiting(began).map(|it| it.cost_ns(kind, records));
+    let Some(cost_ns) = costs.max() else {
         return;
     };
-    let (now_ns, cost_ns) = (
-        began * 1000,
-        records.saturating_mul(1_000_000_000) / slowest.rate.load(Relaxed).max(1),
-    );
+    let now_ns = began * 1000;
     let after = |paid_ns: u64| {
         paid_ns
             .max(now_ns)
@@ -85,7 +109,9 @@ fn delay(records: u64) {
     let sessions = shared.delayed.fetch_add(1, Relaxed) + 1;
     let wait_ns = (after(paid_ns) - now_ns)
         .saturating_sub(BURST_NS)
-        .min(cost_ns.saturating_mul(sessions).max(DELAY_MIN_NS));
+        .min(cost_ns.saturating_mul(sessions))
+        + CARRIED_NS.take();
+    CARRIED_NS.set(wait_ns % DELAY_MIN_NS);
     let mut now = began;
     // SAFETY: reads variables of this process. The wait uses no latch.
     unsafe {

@@ -60,6 +60,7 @@ fn before_write(table: &pg::Relation) {
     if !worker::applies_for_mesh() {
         keep_pace();
         references::note_write(table);
+        super::flow::note_write(table);
     }
 }
 

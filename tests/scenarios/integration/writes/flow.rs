@@ -94,3 +94,66 @@ fn a_slow_member_delays_commits_and_a_stuck_one_does_not() -> Result<()> {
         )
     })
 }
+
+/// Each transaction of `cause` takes c about a fifth of a second.
+fn only_the_cause_is_delayed(cluster: &Cluster, [a, _, c]: [&Node; 3], cause: &str) -> Result<()> {
+    let mut load = Load::default();
+    load.repeat(a, ("cause", cause), Rate::PerSecond(20))?;
+    load.repeat(
+        a,
+        ("insert", "insert into event default values;"),
+        Rate::PerSecond(100),
+    )?;
+    await_flow(cluster, a, "c delays commits", |it| it.delay_us > 0)?;
+    // A delayed session waits for this event, so samples of it show who is delayed without measuring a time.
+    let samples = "create temp table sample (is_cause bool); do $$ begin for i in 1..300 loop
+            perform pg_stat_clear_snapshot(), pg_sleep(0.01);
+            insert into sample select query !~ 'event' from pg_stat_activity where usename = 'app' and wait_event = 'Extension';
+        end loop; end $$; select count(*) filter (where is_cause) > 300 and count(*) filter (where not is_cause) < 30 from sample";
+    cluster.eventually(seconds(60), "only the cause is delayed", |_| {
+        ensure!(a.sql(samples)? == "t");
+        Ok(())
+    })?;
+    load.stop()?;
+    c.sql(
+        "select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'pgbench'",
+    )?;
+    await_answer(
+        cluster,
+        &[c],
+        "select count(*) from event",
+        &rows(a)?.to_string(),
+    )
+}
+
+#[test]
+fn a_row_lock_on_a_member_delays_only_the_writers_of_that_table() -> Result<()> {
+    let schema = format!(
+        "{SCHEMA}; create table hot (id int primary key, n int); insert into hot values (1, 0)"
+    );
+    play_with(&schema, |cluster, all @ [_, _, c]| {
+        let mut locks = Load::default();
+        let lock = "begin; select from hot for update; select pg_sleep(0.2); commit;";
+        locks.repeat(c, ("lock", lock), Rate::PerSecond(1000))?;
+        only_the_cause_is_delayed(cluster, all, "update hot set n = n + 1;")
+    })
+}
+
+#[test]
+fn a_small_commit_does_not_pay_for_a_prepared_batch() -> Result<()> {
+    let schema = format!("{SCHEMA}; create table batch (id bigserial primary key)");
+    play_with(&schema, |cluster, all @ [a, _, c]| {
+        a.sql("alter system set max_prepared_transactions = 4")?;
+        a.stop_postgres()?;
+        a.start_postgres()?;
+        cluster.await_assembly(crate::ASSEMBLY_MAX)?;
+        c.sql_here(
+            &SLOW_TRIGGER
+                .replace("public.event", "public.batch")
+                .replace("0.02", "0.004"),
+        )?;
+        let batch = "begin; insert into batch select from generate_series(1, 40);
+            prepare transaction 'batch:client_id'; commit prepared 'batch:client_id';";
+        only_the_cause_is_delayed(cluster, all, batch)
+    })
+}
