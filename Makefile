@@ -208,7 +208,7 @@ bench:
 	@.ci/install-packages $(TEST_PACKAGES)
 	PGAA_EMBED_MODULES= cargo build --release -p pgaa-agent
 	agent/module/build --output $(TARGET)/release
-	cargo build --workspace --bin pgaa-bench
+	cargo build --workspace --bin pgaa-bench --example slow_disk
 	PGAA_TEST_AGENT=$(abspath $(TARGET))/release/pgaa-agent $(TARGET)/debug/pgaa-bench
 
 fuzz:

@@ -4,6 +4,7 @@
 //! numbers stand beside their goals. Arguments name the parts to measure: see [`PARTS`]. Must not decide whether anything
 //! passed: machines differ.
 
+mod cold;
 mod conflicts;
 mod copies;
 mod cpu;
@@ -47,7 +48,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone. `join` stands for [`JOIN_PARTS`].
-const PARTS: [(&str, Measure); 26] = [
+const PARTS: [(&str, Measure); 27] = [
     ("far", large_join::far),
     ("large", large_join::large),
     ("restore", restore::measure),
@@ -68,6 +69,7 @@ const PARTS: [(&str, Measure); 26] = [
     ("migration", migration::measure),
     ("rates", rates::compare),
     ("stream", stream::compare),
+    ("cold", cold::compare),
     ("order", order::measure),
     ("tables", tables::measure),
     ("waits", waits::measure),

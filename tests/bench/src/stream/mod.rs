@@ -3,7 +3,7 @@
 //!
 //! `SCALE=10` makes the jobs ten times as large. `ROUNDS=1`, `SYSTEMS=Mesh` and `JOBS=insert,tpcb-like` choose less.
 
-mod systems;
+pub mod systems;
 
 use crate::processes::Times;
 use crate::{await_true, median, number_or, report, seconds_of};

@@ -49,9 +49,10 @@ impl System {
             cluster.await_assembly(NEVER)?;
             return cluster.change_schema(TABLES);
         }
-        nodes
-            .iter()
-            .try_for_each(|node| System::start_by_hand(cluster, node))?;
+        nodes.iter().try_for_each(|node| {
+            start_by_hand(cluster, node)?;
+            node.application_sql(TABLES).map(drop)
+        })?;
         let [provider, subscribers @ ..] = nodes;
         provider.sql("create publication everything for all tables")?;
         for subscriber in subscribers {
@@ -68,28 +69,6 @@ impl System {
         cluster
             .eventually(NEVER, "the streams run", streams)
             .map(drop)
-    }
-
-    fn start_by_hand(cluster: &Cluster, node: &Node) -> Result<()> {
-        let mut openssl = as_server("openssl");
-        openssl.args(
-            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bench"
-                .split(' '),
-        );
-        run(openssl.current_dir(node.data_directory()).args([
-            "-keyout",
-            "server.key",
-            "-out",
-            "server.crt",
-        ]))?;
-        node.amend("postgresql.conf", BY_HAND)?;
-        node.amend("pg_hba.conf", "hostssl all postgres 10.77.0.0/24 trust\n")?;
-        node.start_postgres()?;
-        cluster.eventually(NEVER, "the server runs", |_| {
-            node.sql_in("postgres", "create role app login").map(drop)
-        })?;
-        node.sql_in("postgres", "create database shop owner app")?;
-        node.application_sql(TABLES).map(drop)
     }
 
     /// Waits until the agents have read or skipped all WAL and logs up to now, and have compared all rows.
@@ -118,7 +97,29 @@ impl System {
     }
 }
 
-fn dsn(node: &Node) -> String {
+/// Starts a server without an agent, ready to publish.
+pub fn start_by_hand(cluster: &Cluster, node: &Node) -> Result<()> {
+    let mut openssl = as_server("openssl");
+    openssl.args(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bench".split(' '),
+    );
+    run(openssl.current_dir(node.data_directory()).args([
+        "-keyout",
+        "server.key",
+        "-out",
+        "server.crt",
+    ]))?;
+    node.amend("postgresql.conf", BY_HAND)?;
+    node.amend("pg_hba.conf", "hostssl all postgres 10.77.0.0/24 trust\n")?;
+    node.start_postgres()?;
+    cluster.eventually(NEVER, "the server runs", |_| {
+        node.sql_in("postgres", "create role app login").map(drop)
+    })?;
+    node.sql_in("postgres", "create database shop owner app")
+        .map(drop)
+}
+
+pub fn dsn(node: &Node) -> String {
     format!(
         "host={} dbname=shop user=postgres sslmode=require",
         node.address()

@@ -356,8 +356,18 @@ impl Node {
 
     /// Starts PostgreSQL; returns at once.
     pub fn start_postgres(&self) -> Result<()> {
-        let mut command = self.program(Path::new(&format!("{SERVER_BIN}/postgres")));
-        command.arg("-D").arg(self.data_directory());
+        self.start_postgres_by(&[])
+    }
+
+    /// The same through a program such as `env`, which replaces itself with the server.
+    pub fn start_postgres_by(&self, launcher: &[&str]) -> Result<()> {
+        let server = format!("{SERVER_BIN}/postgres");
+        let words = [launcher, &[&server]].concat();
+        let mut command = self.program(Path::new(words[0]));
+        command
+            .args(&words[1..])
+            .arg("-D")
+            .arg(self.data_directory());
         let log = self.directory.join("postgres.log");
         *lock(&self.postgres) = Some(Daemon::spawn("postgres", &mut command, &log)?);
         Ok(())
