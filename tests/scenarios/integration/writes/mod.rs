@@ -6,6 +6,7 @@ mod dead_node;
 mod flow;
 mod incidents;
 mod ranges;
+mod settled;
 
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Result, ensure};

@@ -1,0 +1,105 @@
+//! The row check rests after what the streams settle by themselves, and only then.
+
+use super::{await_checked, play_with};
+use anyhow::{Result, ensure};
+use pgaa_harness::answers::{await_admin_answer, await_answer};
+use pgaa_harness::node::Node;
+use pgaa_harness::session::Session;
+
+/// Each node's count of the events after which the agents decode their WAL and compare rows.
+fn anomalies(nodes: &[&Node]) -> Result<Vec<String>> {
+    nodes
+        .iter()
+        .map(|node| node.sql("show pgaa.anomalies"))
+        .collect()
+}
+
+/// Runs both statements before either commits. The second commits last.
+fn race(writes: [(&Node, &str); 2]) -> Result<()> {
+    let begin = |(node, statement): (&Node, &str)| {
+        let session = Session::open(node)?;
+        session
+            .query(&format!("begin; {statement}"))
+            .map(|_| session)
+    };
+    let [first, second] = writes.map(begin);
+    [first?, second?]
+        .iter()
+        .try_for_each(|it| it.query("commit").map(drop))
+}
+
+#[test]
+fn an_update_conflict_is_compared_only_if_the_loser_may_have_left_something() -> Result<()> {
+    let schema = "create table page (id int primary key, title text, body text); alter table page alter body set storage external;
+        insert into page values (1, '', 'small'), (2, '', repeat('o', 10000))";
+    play_with(schema, |cluster, all @ [a, b, _]| {
+        let before = anomalies(&all)?;
+        race([
+            (a, "update page set body = 'lost' where id = 1"),
+            (b, "update page set title = 'won' where id = 1"),
+        ])?;
+        await_admin_answer(
+            cluster,
+            &all,
+            "select count(*) from pgaa.conflict_history",
+            "1",
+        )?;
+        await_answer(
+            cluster,
+            &all,
+            "select title, body from page where id = 1",
+            "won|small",
+        )?;
+        ensure!(anomalies(&all)? == before);
+
+        race([
+            (a, "update page set body = repeat('n', 10000) where id = 2"),
+            (b, "update page set title = 'won' where id = 2"),
+        ])?;
+        await_answer(
+            cluster,
+            &all,
+            "select title, left(body, 1) from page where id = 2",
+            "won|o",
+        )?;
+        await_checked(cluster, &all)
+    })
+}
+
+#[test]
+fn a_delete_is_an_anomaly_only_beside_a_referring_row_that_its_author_had_not_seen() -> Result<()> {
+    let schema = "create table parent (id int primary key) partition by range (id);
+        create table parent_all partition of parent default;
+        create table child (id int primary key, parent int references parent on delete cascade) partition by range (id);
+        create table child_all partition of child default;
+        create table other (id int primary key); insert into parent select generate_series(1, 4)";
+    play_with(schema, |cluster, all @ [a, b, _]| {
+        b.application_sql("insert into child values (1, 1)")?;
+        await_answer(cluster, &all, "select count(*) from child", "1")?;
+        let before = anomalies(&all)?;
+        a.application_sql("delete from parent where id = 1")?;
+        race([
+            (b, "insert into other values (1)"),
+            (a, "delete from parent where id = 2"),
+        ])?;
+        await_answer(
+            cluster,
+            &all,
+            "select (select sum(id) from parent), (select count(*) from child)",
+            "7|0",
+        )?;
+        ensure!(anomalies(&all)? == before);
+
+        // The delete waits on b for the transaction that refers to its row.
+        race([
+            (a, "delete from parent where id = 3"),
+            (b, "insert into child values (3, 3)"),
+        ])?;
+        await_admin_answer(
+            cluster,
+            &all,
+            "select kind, key from pgaa.incident",
+            "orphan|{3}",
+        )
+    })
+}
