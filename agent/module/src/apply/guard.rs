@@ -9,6 +9,7 @@ use super::writer::{self, Outcome};
 use super::{conflicts, deferred, failure, retry};
 use crate::mesh::own_table;
 use crate::pg::{self, CaughtError};
+use crate::rows::executors;
 use std::collections::BTreeMap;
 use std::mem::take;
 
@@ -50,6 +51,7 @@ pub fn write(change: Change) {
 
 /// Writes the batch. Call it before anything else that the transaction does; `is_last` before its commit.
 pub fn flush(is_last: bool) {
+    executors::release();
     let (batch, failures) = transaction::with(|current| {
         current.batch_bytes = 0;
         (take(&mut current.batch), current.failures)

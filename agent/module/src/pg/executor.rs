@@ -8,29 +8,43 @@ use std::ptr::null_mut;
 /// A minor release of PostgreSQL can enlarge `ResultRelInfo`, as 15.9 did.
 const SPARE_BYTES: usize = 256;
 
-/// The executor's state for one operation on a table, which consumes it. After an error the rollback frees it.
-#[must_use]
+/// The executor's state for a table, with its indexes open. Dropping it frees the state, as does a rollback.
 pub struct Executor<'a> {
     table: &'a Relation,
     state: *mut pg_sys::EState,
     target: *mut pg_sys::ResultRelInfo,
+    /// For the old and the new row.
+    slots: [*mut TupleTableSlot; 2],
 }
 
 impl<'a> Executor<'a> {
+    /// The state is a child of the current memory context.
     pub fn new(table: &'a Relation) -> Executor<'a> {
         let size = size_of::<pg_sys::ResultRelInfo>() + SPARE_BYTES;
-        // SAFETY: the table is open. The target lives as long as the state.
-        let (state, target) = unsafe {
+        // SAFETY: the table is open. All else lives as long as the state.
+        unsafe {
             let state = pg_sys::CreateExecutorState();
-            let target = pg_sys::MemoryContextAllocZero((*state).es_query_cxt, size).cast();
+            let outer = pg_sys::MemoryContextSwitchTo((*state).es_query_cxt);
+            let target = pg_sys::palloc0(size).cast();
             pg_sys::InitResultRelInfo(target, table.as_ptr(), 0, null_mut(), 0);
-            (state, target)
-        };
-        Executor {
-            table,
-            state,
-            target,
+            pg_sys::ExecOpenIndices(target, false);
+            let slots = [(); 2].map(|()| {
+                pg_sys::table_slot_create(table.as_ptr(), &raw mut (*state).es_tupleTable)
+            });
+            pg_sys::MemoryContextSwitchTo(outer);
+            Executor {
+                table,
+                state,
+                target,
+                slots,
+            }
         }
+    }
+
+    /// Fires none of the table's triggers.
+    pub fn skip_triggers(&mut self) {
+        // SAFETY: the target is valid.
+        unsafe { (*self.target).ri_TrigDesc = null_mut() }
     }
 
     /// Lets a row pass all `CHECK` constraints.
@@ -49,90 +63,109 @@ impl<'a> Executor<'a> {
     /// Names the columns that an update changes. They decide which `UPDATE OF` triggers fire, how those lock the row, and
     /// which indexes remove old versions before they split a page.
     pub fn set_updated(&mut self, columns: ColumnSet) {
-        // SAFETY: as create_edata_for_relation(). The entry is in the caller's memory context, which outlives the state.
+        // SAFETY: the set outlives the next write, which is the only one to read it. Each open index has its entry.
         unsafe {
+            if (*self.state).es_range_table.is_null() {
+                self.add_range_table();
+            }
+            (*self.target).ri_RangeTableIndex = 1;
+            #[cfg(feature = "pg15")]
+            let permissions: *mut pg_sys::RangeTblEntry =
+                super::cells((*self.state).es_range_table)[0]
+                    .ptr_value
+                    .cast();
+            #[cfg(not(feature = "pg15"))]
+            let permissions: *mut pg_sys::RTEPermissionInfo =
+                super::cells((*self.state).es_rteperminfos)[0]
+                    .ptr_value
+                    .cast();
+            (*permissions).updatedCols = columns.0;
+            for (_, info) in self.indexes() {
+                (*info).ii_CheckedUnchanged = false;
+            }
+        }
+    }
+
+    /// As `create_edata_for_relation()`.
+    fn add_range_table(&mut self) {
+        // SAFETY: the entry and its lists are in the state's memory.
+        unsafe {
+            let outer = pg_sys::MemoryContextSwitchTo((*self.state).es_query_cxt);
             let entry: *mut pg_sys::RangeTblEntry =
                 pg_sys::palloc0(size_of::<pg_sys::RangeTblEntry>()).cast();
             (*entry).type_ = pg_sys::NodeTag::T_RangeTblEntry;
             (*entry).rtekind = pg_sys::RTEKind::RTE_RELATION;
             ((*entry).relid, (*entry).relkind) = (self.table.oid(), self.table.class().relkind);
             (*entry).rellockmode = pg_sys::AccessShareLock as _;
-            #[cfg(feature = "pg15")]
-            let permissions = entry;
             #[cfg(not(feature = "pg15"))]
-            let permissions =
-                pg_sys::addRTEPermissionInfo(&raw mut (*self.state).es_rteperminfos, entry);
-            (*permissions).updatedCols = columns.0;
+            pg_sys::addRTEPermissionInfo(&raw mut (*self.state).es_rteperminfos, entry);
             (*self.state).es_range_table = pg_sys::lappend(null_mut(), entry.cast());
-            (*self.target).ri_RangeTableIndex = 1;
+            pg_sys::MemoryContextSwitchTo(outer);
         }
     }
 
-    /// This operation's own copy of the table's triggers.
+    /// Its own copy of the table's triggers.
     pub fn triggers(&mut self) -> Option<&mut pg_sys::TriggerDesc> {
         // SAFETY: the pointer is null or valid.
         unsafe { (*self.target).ri_TrigDesc.as_mut() }
     }
 
     /// Inserts, updates or deletes, with the latest snapshot. `old` must be locked. Returns a copy of the row that was stored.
+    ///
+    /// Call it only once if the table has stored generated columns, because the state keeps the generator.
     pub fn write(
-        self,
+        &mut self,
         old: Option<Row>,
         new: Option<Row>,
         generator: Generator,
     ) -> Option<Row<'a>> {
-        // SAFETY: the state is valid, and ends in this call.
+        // SAFETY: the state is valid, and the caller's promise covers the generator.
         unsafe {
             (*self.state).es_output_cid = pg_sys::GetCurrentCommandId(true);
             generated::substitute(self.state, self.target, generator);
         }
-        let [old, new] = [old, new].map(|row| {
-            let (slot, tuple) = (self.slot(row?), row?.tuple());
-            // SAFETY: both are valid.
-            unsafe { (*slot).tts_tid = (*tuple).t_self };
-            Some(slot)
-        });
-        // SAFETY: the snapshot is active until the state is freed. The row is copied before that.
-        super::with_latest_snapshot(|| unsafe {
+        let [old, new] = [(0, old), (1, new)].map(|(place, row)| Some(self.slot(place, row?)));
+        // SAFETY: the snapshot is active until the triggers have fired. The row is copied before that.
+        let stored = super::with_latest_snapshot(|| unsafe {
             (*self.state).es_snapshot = pg_sys::GetActiveSnapshot();
+            let has_triggers = !(*self.target).ri_TrigDesc.is_null();
+            if has_triggers {
+                pg_sys::AfterTriggerBeginQuery();
+            }
             self.modify(old, new);
             // A replica trigger may have skipped the row.
             let stored = new
                 .filter(|slot| (**slot).tts_tid.ip_posid != 0)
                 .map(|slot| {
-                    let tuple = pg_sys::heap_copytuple(pg_sys::ExecFetchSlotHeapTuple(
-                        slot,
-                        false,
-                        null_mut(),
-                    ));
+                    let stored = pg_sys::ExecFetchSlotHeapTuple(slot, false, null_mut());
+                    let tuple = pg_sys::heap_copytuple(stored);
                     (*tuple).t_self = (*slot).tts_tid;
                     Row::new(self.table, tuple)
                 });
-            self.finish();
+            if has_triggers {
+                pg_sys::AfterTriggerEndQuery(self.state);
+            }
             stored
-        })
+        });
+        self.end_row();
+        stored
     }
 
     /// Does the row satisfy the table's partition constraint?
     pub fn fits_partition(self, row: Row) -> bool {
         // SAFETY: the slot and the compiled constraint end with the state.
-        unsafe {
-            let fits = pg_sys::ExecPartitionCheck(self.target, self.slot(row), self.state, false);
-            pg_sys::ExecResetTupleTable((*self.state).es_tupleTable, true);
-            pg_sys::FreeExecutorState(self.state);
-            fits
-        }
+        unsafe { pg_sys::ExecPartitionCheck(self.target, self.slot(1, row), self.state, false) }
     }
 
     /// The first of these unique indexes or exclusion constraints in which the row would meet another one than `own`, and
     /// that one's place. This is the check of `INSERT ... ON CONFLICT`, which waits for concurrent writers.
     pub fn find_rival(
-        self,
+        &mut self,
         row: Row,
         own: Option<Row>,
         indexes: &[pg_sys::Oid],
     ) -> Option<(pg_sys::Oid, (u32, u16))> {
-        let slot = self.slot(row);
+        let slot = self.slot(1, row);
         let rival_in = |index: &pg_sys::Oid| {
             let mut other = pg_sys::ItemPointerData::default();
             // SAFETY: the slot holds a row of the table. PostgreSQL raises an error for an index that it can't use.
@@ -150,59 +183,62 @@ impl<'a> Executor<'a> {
             let place = (!is_free).then(|| pgrx::itemptr::item_pointer_get_both(other))?;
             (Some(place) != own.map(Row::place)).then_some((*index, place))
         };
-        // SAFETY: the state is freed at the end, and nothing uses it afterwards.
+        let mut searched = indexes.iter().filter(|index| self.prepare_search(**index));
+        let found = super::with_latest_snapshot(|| searched.find_map(rival_in));
+        self.end_row();
+        found
+    }
+
+    /// Returns false if a write adds no entry to this index. `REINDEX` and `DROP INDEX` with `CONCURRENTLY` retire one at any time.
+    fn prepare_search(&self, oid: pg_sys::Oid) -> bool {
+        // SAFETY: both are valid. The operators are allocated in the state's memory, as by `ExecOpenIndices()`.
         unsafe {
-            pg_sys::ExecOpenIndices(self.target, true);
-            let found = super::with_latest_snapshot(|| {
-                indexes
-                    .iter()
-                    .filter(|index| self.maintains(**index))
-                    .find_map(rival_in)
-            });
-            pg_sys::ExecCloseIndices(self.target);
-            pg_sys::ExecResetTupleTable((*self.state).es_tupleTable, true);
-            pg_sys::FreeExecutorState(self.state);
-            found
+            let found = self.indexes().find(|(index, _)| (**index).rd_id == oid);
+            let Some((index, info)) = found.filter(|(_, info)| (**info).ii_ReadyForInserts) else {
+                return false;
+            };
+            if (*info).ii_ExclusionOps.is_null() && (*info).ii_UniqueOps.is_null() {
+                let outer = pg_sys::MemoryContextSwitchTo((*self.state).es_query_cxt);
+                pg_sys::BuildSpeculativeIndexInfo(index, info);
+                pg_sys::MemoryContextSwitchTo(outer);
+            }
+            true
         }
     }
 
-    /// Does a write add an entry to this index? `REINDEX` and `DROP INDEX` with `CONCURRENTLY` retire one at any time.
-    fn maintains(&self, index: pg_sys::Oid) -> bool {
+    fn indexes(&self) -> impl Iterator<Item = (pg_sys::Relation, *mut pg_sys::IndexInfo)> {
+        let target = self.target;
         // SAFETY: both arrays have an entry for each open index.
         unsafe {
-            let target = &*self.target;
-            (0..target.ri_NumIndices as usize).any(|number| {
-                (**target.ri_IndexRelationDescs.add(number)).rd_id == index
-                    && (**target.ri_IndexRelationInfo.add(number)).ii_ReadyForInserts
+            (0..(*target).ri_NumIndices as usize).map(move |number| {
+                let index = *(*target).ri_IndexRelationDescs.add(number);
+                (index, *(*target).ri_IndexRelationInfo.add(number))
             })
         }
     }
 
-    fn slot(&self, row: Row) -> *mut TupleTableSlot {
+    /// Puts a copy of the row into the slot for old rows (0) or new ones (1).
+    fn slot(&self, place: usize, row: Row) -> *mut TupleTableSlot {
         if row.table().oid() != self.table.oid() {
             pgrx::error!("the row belongs to another table");
         }
-        // SAFETY: the row is one of this table. The slot ends with the state.
+        let slot = self.slots[place];
+        // SAFETY: the row is one of this table.
         unsafe {
-            let slot = pg_sys::table_slot_create(
-                self.table.as_ptr(),
-                &raw mut (*self.state).es_tupleTable,
-            );
             pg_sys::ExecForceStoreHeapTuple(row.tuple(), slot, false);
-            slot
+            (*slot).tts_tid = (*row.tuple()).t_self;
         }
+        slot
     }
 
     /// # Safety
     ///
-    /// The slots must be this state's. Call it once, and [`Self::finish`] afterwards.
+    /// The slots must be this state's.
     unsafe fn modify(&self, old: Option<*mut TupleTableSlot>, new: Option<*mut TupleTableSlot>) {
         let Executor { state, target, .. } = *self;
         let recheck = &mut pg_sys::EPQState::default();
         // SAFETY: the caller's promise. A locked row needs no recheck, so that state stays unused.
         unsafe {
-            pg_sys::AfterTriggerBeginQuery();
-            pg_sys::ExecOpenIndices(target, false);
             match (old, new) {
                 (Some(old), Some(new)) => {
                     pg_sys::ExecSimpleRelationUpdate(target, state, recheck, old, new)
@@ -214,12 +250,26 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Fires the `AFTER` triggers of a modification, and frees the state.
-    fn finish(self) {
+    /// Forgets the updated columns, and frees what the table's expressions have computed.
+    fn end_row(&mut self) {
+        // SAFETY: the pointer is null or valid, and nothing refers to that memory any more.
+        unsafe {
+            (*self.target).ri_RangeTableIndex = 0;
+            if let Some(context) = (*self.state).es_per_tuple_exprcontext.as_ref() {
+                pg_sys::MemoryContextReset(context.ecxt_per_tuple_memory);
+            }
+        }
+    }
+}
+
+impl Drop for Executor<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            return;
+        }
         // SAFETY: nothing uses the state afterwards.
         unsafe {
             pg_sys::ExecCloseIndices(self.target);
-            pg_sys::AfterTriggerEndQuery(self.state);
             pg_sys::ExecCloseResultRelations(self.state);
             pg_sys::ExecResetTupleTable((*self.state).es_tupleTable, false);
             pg_sys::FreeExecutorState(self.state);

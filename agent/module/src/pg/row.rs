@@ -68,6 +68,25 @@ impl<'a> Row<'a> {
         pgrx::itemptr::item_pointer_get_both(unsafe { (*self.tuple).t_self })
     }
 
+    /// The values of all columns, also of dropped ones. Reading each with [`Row::datum`] can take quadratic time.
+    pub fn datums(self) -> Vec<Option<Datum>> {
+        let count = self.table.column_count();
+        let (mut values, mut nulls) = (vec![Datum::null(); count], vec![true; count]);
+        let descriptor = self.table.descriptor();
+        // SAFETY: both vectors have room for all columns.
+        unsafe {
+            pg_sys::heap_deform_tuple(
+                self.tuple,
+                descriptor,
+                values.as_mut_ptr(),
+                nulls.as_mut_ptr(),
+            )
+        };
+        let all = values.into_iter().zip(nulls);
+        all.map(|(value, is_null)| (!is_null).then_some(value))
+            .collect()
+    }
+
     /// `None` for null, and if the table has no such column.
     pub fn datum(self, column: i16) -> Option<Datum> {
         let column = NonZeroUsize::new(column.try_into().ok()?)

@@ -20,6 +20,15 @@ pub fn subtransaction() -> pg_sys::SubTransactionId {
     unsafe { pg_sys::GetCurrentSubTransactionId() }
 }
 
+pub fn is_in_subtransaction() -> bool {
+    // Not pgrx's wrapper, because this runs for each row.
+    unsafe extern "C" {
+        fn IsSubTransaction() -> bool;
+    }
+    // SAFETY: reads a variable of this process.
+    unsafe { IsSubTransaction() }
+}
+
 /// Has the top-level transaction got an ID?
 pub fn has_written() -> bool {
     // SAFETY: reads a variable of this process.

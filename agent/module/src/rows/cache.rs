@@ -18,6 +18,7 @@ type Cache<T> = RefCell<HashMap<pg_sys::Oid, Option<T>>>;
 // Any call into PostgreSQL may run the callbacks, so none is made while one of these is borrowed.
 thread_local! {
     static KEYS: Cache<pg_sys::Oid> = RefCell::default();
+    pub static IDENTITIES: Cache<pg_sys::Oid> = RefCell::default();
     pub static MERGE_RULES: Cache<Rc<Rules>> = RefCell::default();
     pub static COLUMNS: Cache<Rc<[Column]>> = RefCell::default();
     pub static UNIQUE_INDEXES: Cache<Rc<[UniqueIndex]>> = RefCell::default();
@@ -96,8 +97,10 @@ extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, table: pg_sys::Oi
             table => drop(all.borrow_mut().remove(&table)),
         }
     }
+    super::executors::invalidate(table);
     // These fail only while the process exits.
     let _ = KEYS.try_with(|all| forget(all, table));
+    let _ = IDENTITIES.try_with(|all| forget(all, table));
     let _ = MERGE_RULES.try_with(|all| forget(all, table));
     let _ = COLUMNS.try_with(|all| forget(all, table));
     let _ = UNIQUE_INDEXES.try_with(|all| forget(all, table));

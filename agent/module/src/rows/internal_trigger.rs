@@ -129,6 +129,22 @@ pub fn sends_changes(table: &Relation) -> bool {
         .any(|trigger| is_named(trigger, SEND))
 }
 
+/// Would the writer fire one of the table's triggers in this session? It hides two of ours.
+pub fn has_replica_triggers(table: &Relation) -> bool {
+    // SAFETY: copies a setting.
+    let is_replica = unsafe { pg_sys::SessionReplicationRole }
+        == pg_sys::SESSION_REPLICATION_ROLE_REPLICA as i32;
+    let is_silent = |trigger: &pg_sys::Trigger| {
+        let [enabled] = trigger.tgenabled.to_ne_bytes();
+        enabled == pg_sys::TRIGGER_DISABLED
+            || is_replica && enabled == pg_sys::TRIGGER_FIRES_ON_ORIGIN
+            || [KEEP_NEWER, SEND]
+                .iter()
+                .any(|name| is_named(trigger, name))
+    };
+    !table.triggers().iter().all(is_silent)
+}
+
 fn all(triggers: &mut pg_sys::TriggerDesc) -> &mut [pg_sys::Trigger] {
     // SAFETY: PostgreSQL makes a descriptor only for one trigger or more.
     unsafe { std::slice::from_raw_parts_mut(triggers.triggers, triggers.numtriggers as usize) }

@@ -3,6 +3,7 @@
 pub mod backdated;
 pub mod cache;
 pub mod commits;
+pub mod executors;
 mod generated;
 pub mod internal_trigger;
 pub mod merge;

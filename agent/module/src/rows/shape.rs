@@ -2,6 +2,7 @@
 //!
 //! Texts are bytes in the database's encoding, which need not be UTF-8.
 
+use super::cache::{IDENTITIES, cached};
 use crate::pg::{self, OpenRelation, Relation, Row, bytes};
 use pgrx::pg_sys;
 use std::cmp::Ordering;
@@ -149,6 +150,10 @@ impl Row<'_> {
 
 /// The index that identifies the rows of a table.
 pub fn key_index(table: &Relation) -> Option<pg_sys::Oid> {
+    cached(&IDENTITIES, table.oid(), || find_key_index(table))
+}
+
+fn find_key_index(table: &Relation) -> Option<pg_sys::Oid> {
     let identity = table.identity_index();
     // SAFETY: the table is open, and the previous call has filled this field.
     let primary = unsafe { (*table.as_ptr()).rd_pkindex };

@@ -165,15 +165,24 @@ impl<'t> Table<'t> {
 
     /// A row with these values. Its other columns are those of `base`, or null.
     pub fn form(&self, values: &Values<'_>, base: Option<Row>) -> Row<'t> {
-        let mut all = vec![None; self.relation.column_count()];
-        let kept = self
-            .columns()
-            .map(|column| (column, base.and_then(|row| row.datum(column.number))));
-        for (column, value) in kept.chain(values.iter().copied()) {
-            all[column.number as usize - 1] = value;
+        let mut all = match base {
+            Some(base) => base.datums(),
+            None => vec![None; self.relation.column_count()],
+        };
+        for (column, value) in values {
+            all[column.number as usize - 1] = *value;
         }
+        self.form_from(&all)
+    }
+
+    /// A row with a value for each column's number. Those of dropped and virtual columns are ignored.
+    pub fn form_from(&self, values: &[Option<pg_sys::Datum>]) -> Row<'t> {
+        let mut stored = self.columns().peekable();
+        let values = (1..)
+            .zip(values)
+            .map(|(number, value)| stored.next_if(|column| column.number == number).and(*value));
         // SAFETY: there is one value for each column, of that column's type.
-        unsafe { own_table::form(self.relation, all.into_iter()) }
+        unsafe { own_table::form(self.relation, values) }
     }
 }
 

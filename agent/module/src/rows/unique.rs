@@ -1,8 +1,8 @@
 //! Finds the row that keeps another one out of a table, before a write would fail on it.
 
 use super::cache::{UNIQUE_INDEXES, cached};
-use super::{Table, same_rows, scan, shape};
-use crate::pg::{Executor, OpenRelation, Row};
+use super::{Table, executors, same_rows, scan, shape};
+use crate::pg::{OpenRelation, Row};
 use pgrx::pg_sys::{self, Oid};
 use std::rc::Rc;
 
@@ -56,7 +56,8 @@ pub fn find_rival<'a>(table: &Table<'a>, old: Option<Row>, new: Row) -> Option<R
     }
     loop {
         pgrx::check_for_interrupts!();
-        let (oid, place) = Executor::new(table.relation).find_rival(new, old, &searched)?;
+        let (oid, place) =
+            executors::with(table.relation, |it| it.find_rival(new, old, &searched))?;
         if let Some(row) = scan::lock(table, place) {
             let found = all.iter().find(|index| index.oid == oid)?;
             let index = OpenRelation::index(oid, pg_sys::AccessShareLock)

@@ -19,7 +19,7 @@ use crate::rows::scan::{Access, find_and_lock};
 use crate::rows::send::send;
 use crate::rows::table::fits_partition;
 use crate::rows::unique::{Rival, find_rival};
-use crate::rows::{RowText, Table, Values, commits, internal_trigger, shape};
+use crate::rows::{RowText, Table, Values, commits, executors, internal_trigger, shape};
 use pgrx::PgSqlErrorCode;
 
 /// How a change has come here.
@@ -55,6 +55,7 @@ pub fn write_arrived(change: &Change) -> Outcome {
     let write = || {
         let relation = store::open(change.oid, &change.table);
         arrival::domains::skip_unvalidated_checks();
+        executors::keep(&relation);
         // SAFETY: the relation is a heap, and all values are parsed by this table.
         let table = unsafe { Table::new(&relation) };
         let [old, new] = [&change.old, &change.new].map(|row| Some(table.parse_all(row.as_ref()?)));

@@ -4,26 +4,28 @@
 use crate::mesh::scope::Identity;
 use crate::pg::generated::ColumnSet;
 use crate::pg::{self, Executor, OpenRelation, Row};
-use crate::rows::internal_trigger;
-use crate::rows::table::{Table, Values};
+use crate::rows::table::Table;
+use crate::rows::{executors, internal_trigger};
 use pgrx::pg_sys;
 use std::ffi::CStr;
 
 /// Inserts, updates or deletes. `old` must be locked. Returns the row that was stored.
 pub fn write<'a>(table: &Table<'a>, old: Option<Row>, new: Option<Row>) -> Option<Row<'a>> {
-    execute(table, Executor::new(table.relation), old, new)
+    executors::with(table.relation, |executor| {
+        execute(table, executor, old, new)
+    })
 }
 
 /// An update that no `CHECK` constraint refuses.
 pub fn write_unchecked<'a>(table: &Table<'a>, old: Row, new: Row) -> Option<Row<'a>> {
     let mut executor = Executor::new(table.relation);
     executor.skip_checks();
-    execute(table, executor, Some(old), Some(new))
+    execute(table, &mut executor, Some(old), Some(new))
 }
 
 fn execute<'a>(
     table: &Table<'a>,
-    mut executor: Executor<'a>,
+    executor: &mut Executor<'a>,
     old: Option<Row>,
     new: Option<Row>,
 ) -> Option<Row<'a>> {
@@ -35,14 +37,16 @@ fn execute<'a>(
     }
     let new = old.zip(new).map_or(new, |(old, new)| {
         // The other columns keep their stored form, so a large value isn't written again.
-        let changed = table.columns().filter(|column| column.differs(old, new));
-        let changed: Values = changed
-            .map(|column| (column, new.datum(column.number)))
-            .collect();
-        executor.set_updated(ColumnSet::of(
-            changed.iter().map(|(column, _)| column.number),
-        ));
-        Some(table.form(&changed, Some(old)))
+        let (mut values, wanted, mut changed) = (old.datums(), new.datums(), Vec::new());
+        for column in table.columns() {
+            let place = column.number as usize - 1;
+            if !column.is_same(values[place], wanted[place]) {
+                values[place] = wanted[place];
+                changed.push(column.number);
+            }
+        }
+        executor.set_updated(ColumnSet::of(changed.into_iter()));
+        Some(table.form_from(&values))
     });
     // A replica trigger may have changed an input.
     let stored = executor.write(old, new, &|row, number| {
