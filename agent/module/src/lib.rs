@@ -53,7 +53,7 @@ pub extern "C-unwind" fn _PG_init() {
     apply::order::install();
     mesh::wal_message::install();
     rows::backdated::install();
-    rows::references::install();
+    rows::local_writes::install();
     background::restored_copy::install();
     session::mesh_settings::install();
     background::supervisor::install();

@@ -14,7 +14,6 @@ mod housekeeping;
 pub mod lock_policy;
 mod merge;
 pub mod order;
-mod orphans;
 mod refusal;
 mod retry;
 mod transaction;
@@ -22,7 +21,7 @@ pub mod writer;
 
 use crate::mesh::worker;
 use crate::pg;
-use crate::rows::references;
+use crate::rows::local_writes;
 use crate::session::mesh_settings;
 use pgrx::pg_sys::XactEvent;
 
@@ -34,11 +33,11 @@ pub fn install() {
             arrival::install();
             deadlock::register_worker();
             failure::watch();
-            references::begin_tracking();
+            local_writes::begin_tracking();
             mesh_settings::watch_reloads();
         }
         if event == XactEvent::XACT_EVENT_PRE_COMMIT && worker::applies_for_mesh() {
-            orphans::check();
+            local_writes::check_removals(|| order::seen_position(0));
         }
         if event == XactEvent::XACT_EVENT_PRE_COMMIT && failure::was_queue_full() {
             drop_notifications_without_room();

@@ -6,7 +6,7 @@ use crate::mesh::mark::Mark;
 use crate::rows::RowText;
 use pgrx::pg_sys::{self, Oid};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
 use std::rc::Rc;
 
@@ -42,8 +42,6 @@ pub struct ApplyTransaction {
     pub record_bytes: usize,
     /// Has it queued rows for comparison?
     pub has_anomaly: bool,
-    /// The tables in which it has removed a key that rows may refer to.
-    pub referenced: BTreeSet<u32>,
     /// The columns that give its latest schema change its place among the others.
     pub schema_change: Option<Json>,
     /// The origin that its commit is advancing.

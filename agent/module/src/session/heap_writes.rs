@@ -4,7 +4,7 @@
 use super::job_pace::keep_pace;
 use crate::mesh::{flow, worker};
 use crate::pg::{self, patch};
-use crate::rows::references;
+use crate::rows::local_writes;
 use pgrx::pg_sys::{self, CommandId, Relation, TM_Result};
 use std::ffi::{c_int, c_void};
 use std::sync::atomic::Ordering::Relaxed;
@@ -55,11 +55,10 @@ pub fn install() {
     }
 }
 
-/// Raises no error.
 fn before_write(table: &pg::Relation) {
     if !worker::applies_for_mesh() {
         keep_pace();
-        references::note_write(table);
+        local_writes::note_write(table);
         super::flow::note_write(table);
     }
 }

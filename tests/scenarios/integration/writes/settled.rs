@@ -98,8 +98,36 @@ fn a_delete_is_an_anomaly_only_beside_a_referring_row_that_its_author_had_not_se
         await_admin_answer(
             cluster,
             &all,
-            "select kind, key from pgaa.incident",
+            "select distinct kind, key from pgaa.incident",
             "orphan|{3}",
         )
     })
+}
+
+#[test]
+fn a_truncate_is_an_anomaly_only_beside_a_write_that_its_author_had_not_seen() -> Result<()> {
+    play_with(
+        "create table job (id int primary key)",
+        |cluster, all @ [a, b, _]| {
+            b.application_sql("insert into job values (1)")?;
+            await_answer(cluster, &all, "select sum(id) from job", "1")?;
+            let before = anomalies(&all)?;
+            a.application_sql("truncate job; insert into job values (2)")?;
+            await_answer(cluster, &all, "select sum(id) from job", "2")?;
+            ensure!(anomalies(&all)? == before);
+
+            race([(a, "truncate job"), (b, "insert into job values (3)")])?;
+            await_admin_answer(
+                cluster,
+                &[b],
+                &format!(
+                    "select current_setting('pgaa.anomalies') <> '{}'",
+                    before[1]
+                ),
+                "t",
+            )?;
+            await_answer(cluster, &all, "select sum(id) from job", "3")?;
+            await_checked(cluster, &all)
+        },
+    )
 }

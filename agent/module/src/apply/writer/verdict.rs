@@ -2,11 +2,11 @@
 
 use crate::apply::conflicts::{self, Meeting};
 use crate::apply::order::{self, Knowledge};
-use crate::apply::{orphans, transaction};
+use crate::apply::transaction;
 use crate::mesh::rule::{self, Action, Age, Commit, Verdict};
 use crate::mesh::{anomalies, worker};
 use crate::pg::{Call, Row};
-use crate::rows::{Table, commits, unique};
+use crate::rows::{Table, commits, local_writes, unique};
 use pgrx::{pg_guard, pg_sys};
 use std::ptr::null_mut;
 
@@ -46,7 +46,7 @@ pub fn allows(local: Row, remote: Option<Row>, index: Option<&[u8]>) -> bool {
         (verdict.applies, verdict.is_queued, collides) = (true, false, false);
     }
     if local.table().is_referenced() && remote.is_none_or(|remote| local.differs_in_key(remote)) {
-        orphans::note_removed_key(local.table().oid());
+        local_writes::note_removal(local.table().oid());
     }
     conflicts::note(&Meeting {
         action,

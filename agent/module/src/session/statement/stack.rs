@@ -5,11 +5,12 @@ use super::portable::PortableText;
 use super::session::{self, Settings};
 use super::temporary::{self, Subject};
 use super::{adapt, clock, event_triggers, parser, role_clause, volatility};
-use crate::mesh::anomalies;
 use crate::mesh::own_function::call_own_function;
 use crate::mesh::scope::{self, Identity, Scope};
+use crate::mesh::worker;
 use crate::pg::tree::{Node, Tree};
 use crate::pg::{self, bytes};
+use crate::rows::local_writes;
 use crate::session::{index_builds, large_objects};
 use pgrx::pg_guard;
 use pgrx::pg_sys::{self, NodeTag, Oid};
@@ -380,8 +381,8 @@ unsafe extern "C-unwind" fn on_access(
         large_objects::note_access(access, object);
     }
     // It also removes rows that its author didn't have.
-    if access == pg_sys::ObjectAccessType::OAT_TRUNCATE {
-        anomalies::note_if_applying();
+    if access == pg_sys::ObjectAccessType::OAT_TRUNCATE && worker::applies_for_mesh() {
+        local_writes::note_removal(object);
     }
 }
 

@@ -1,0 +1,160 @@
+//! Remembers when this node has last written rows of each table, or rows that refer to it: see `docs/design/row-check.md`.
+//!
+//! A replicated delete can leave an orphan, and a `TRUNCATE` a difference, only if its author hadn't seen such a write. The node
+//! that has made the write notices that, so other nodes' writes need no tracking.
+
+use crate::mesh::{anomalies, scope, worker};
+use crate::pg::{self, Relation};
+use pgrx::pg_sys::{self, Oid, XactEvent};
+use pgrx::{PGRXSharedMemory, PgAtomic, pg_guard, pg_shmem_init};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::SeqCst};
+
+/// Tables share so many slots, which costs only a needless anomaly. OIDs come in regular steps, so it is a prime.
+const SLOTS: u32 = 127;
+
+unsafe extern "C-unwind" {
+    fn get_partition_ancestors(partition: Oid) -> *mut pg_sys::List;
+    static max_prepared_xacts: std::ffi::c_int;
+}
+
+/// A bit for each slot.
+type Slots = u128;
+
+#[derive(Default)]
+struct Slot {
+    /// The transactions that may be visible, but haven't stored their position yet.
+    committing: AtomicU32,
+    /// The end of the last commit record.
+    committed: AtomicU64,
+}
+
+struct Writes {
+    slots: [Slot; SLOTS as usize],
+    /// Nothing is known of the WAL before this position; 0 until an apply worker starts.
+    known_from: AtomicU64,
+}
+
+impl Default for Writes {
+    fn default() -> Writes {
+        Writes {
+            slots: std::array::from_fn(|_| Slot::default()),
+            known_from: AtomicU64::new(0),
+        }
+    }
+}
+
+// SAFETY: it has no pointers.
+unsafe impl PGRXSharedMemory for Writes {}
+
+// SAFETY: nothing else in the server has this name.
+static WRITES: PgAtomic<Writes> = unsafe { PgAtomic::new(c"pgaa local writes") };
+
+thread_local! {
+    /// The table that this transaction has written last, and all that it has written or its rows may refer to.
+    static WRITTEN: Cell<(Oid, Slots)> = const { Cell::new((Oid::INVALID, 0)) };
+    static COMMITTING: Cell<Slots> = const { Cell::new(0) };
+    /// In an apply worker: see [`note_removal`].
+    static REMOVED: Cell<(Oid, Slots)> = const { Cell::new((Oid::INVALID, 0)) };
+}
+
+/// Call it before those whose callbacks write rows at a commit.
+#[expect(unexpected_cfgs, reason = "in pgrx's macro")]
+pub fn install() {
+    pg_shmem_init!(WRITES = Writes::default());
+    pg::on_transaction(on_transaction);
+}
+
+/// Call it when an apply worker starts.
+pub fn begin_tracking() {
+    // SAFETY: the function takes its own lock.
+    let position = unsafe { pg_sys::GetXLogInsertRecPtr() };
+    let known_from = &WRITES.get().known_from;
+    let _ = known_from.compare_exchange(0, position, SeqCst, SeqCst);
+}
+
+/// Call it before a local transaction writes a row.
+#[pg_guard]
+pub extern "C-unwind" fn note_write(table: &Relation) {
+    let (last, known) = WRITTEN.get();
+    // A heartbeat is nearly always in transit.
+    let is_ours = || scope::is_mesh_process() && table.schema() == worker::own_schema();
+    if last != table.oid() && !is_ours() {
+        let all = table
+            .referenced_tables()
+            .fold(known, |all, it| all | bit(it));
+        WRITTEN.set((table.oid(), all | bit(table.oid())));
+    }
+}
+
+/// Call it when a replicated change truncates a table, or removes a key that rows may refer to.
+#[pg_guard]
+pub extern "C-unwind" fn note_removal(table: Oid) {
+    let (last, known) = REMOVED.get();
+    if !worker::applies_for_mesh() {
+        return anomalies::note();
+    } else if last == table {
+        return;
+    }
+    // A foreign key refers to the partitioned table.
+    // SAFETY: a catalog lookup, whose result is a new list of OIDs.
+    let parents = unsafe {
+        let look_up = || pg_sys::ffi::pg_guard_ffi_boundary(|| get_partition_ancestors(table));
+        pg::oids(
+            pg_sys::get_rel_relispartition(table)
+                .then(look_up)
+                .unwrap_or_default(),
+        )
+    };
+    REMOVED.set((
+        table,
+        parents.fold(known | bit(table), |all, it| all | bit(it)),
+    ));
+}
+
+/// Counts an anomaly if the current transaction's removals may have raced with a local write. `seen` is how far its author had
+/// applied this node's WAL. Call it at the commit: by then the removals have waited for the writers that were in progress.
+pub fn check_removals(seen: impl FnOnce() -> Option<u64>) {
+    let (_, removed) = REMOVED.replace((Oid::INVALID, 0));
+    let has_seen_all = |seen: u64| {
+        // In this order: a commit stores its position before it stops counting.
+        let is_seen =
+            |it: &Slot| it.committing.load(SeqCst) == 0 && it.committed.load(SeqCst) <= seen;
+        // A prepared transaction commits in any session, even after a restart.
+        // SAFETY: copies a setting.
+        let may_be_prepared = unsafe { max_prepared_xacts } > 0;
+        !may_be_prepared
+            && seen >= WRITES.get().known_from.load(SeqCst)
+            && slots(removed).all(is_seen)
+    };
+    if removed != 0 && !seen().is_some_and(has_seen_all) {
+        anomalies::note();
+    }
+}
+
+fn bit(table: Oid) -> Slots {
+    1 << (table.to_u32() % SLOTS)
+}
+
+fn slots(mut bits: Slots) -> impl Iterator<Item = &'static Slot> {
+    std::iter::from_fn(move || {
+        let index = (bits != 0).then(|| bits.trailing_zeros())?;
+        bits &= bits - 1;
+        Some(&WRITES.get().slots[index as usize])
+    })
+}
+
+fn on_transaction(event: XactEvent::Type) {
+    let (_, written) = WRITTEN.replace((Oid::INVALID, 0));
+    if event == XactEvent::XACT_EVENT_PRE_COMMIT {
+        COMMITTING.set(written);
+        slots(written).for_each(|slot| _ = slot.committing.fetch_add(1, SeqCst));
+        return;
+    }
+    for slot in slots(COMMITTING.take()) {
+        // SAFETY: copies a variable of this process. After an abort it is that of an earlier commit.
+        slot.committed
+            .fetch_max(unsafe { pg_sys::XactLastCommitEnd }, SeqCst);
+        slot.committing.fetch_sub(1, SeqCst);
+    }
+}
