@@ -254,8 +254,14 @@ impl Observer {
             activity(session),
             changes,
         )?;
-        facts.catalog_changes = changes.as_ref().map(|(count, _)| *count);
         let known = watch.committed.take();
+        let is_copying = self.pool.is_copying.load(Ordering::Relaxed);
+        let before = known
+            .as_ref()
+            .filter(|_| is_copying)
+            .and_then(|it| it.catalog_changes.as_ref());
+        let changes = changes.map(|(count, loaded)| (before.map_or(count, |it| it.0), loaded));
+        facts.catalog_changes = changes.as_ref().map(|(count, _)| *count);
         let committed = self
             .committed(session, known, (activity, changes), glance.now)
             .await?;

@@ -492,10 +492,13 @@ impl Host for Joiner<'_> {
     }
 
     async fn adopt_tables(&self, tables: BTreeSet<String>) -> Done<()> {
-        for table in &tables {
-            let adopted = self.0.postgres.tables.add_table(table, false).await;
-            adopted.map_err(failed)?;
-        }
+        let names: Vec<&str> = tables.iter().map(String::as_str).collect();
+        self.0
+            .postgres
+            .tables
+            .adopt_tables(&names)
+            .await
+            .map_err(failed)?;
         self.0.postgres.ddl.note_owners().await.map_err(failed)?;
         self.0.postgres.ddl.take_own_ranges().await.map_err(failed)
     }

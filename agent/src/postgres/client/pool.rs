@@ -27,6 +27,8 @@ pub(in crate::postgres) struct Pool {
     pub(in crate::postgres) trust_table_owners: bool,
     /// Have all migrations run since the agent started?
     pub(in crate::postgres) migrated: AtomicBool,
+    /// Is a join copying the database? Each of its steps changes the catalog.
+    pub(in crate::postgres) is_copying: AtomicBool,
     /// The newest migration that this agent knows.
     known_format: u32,
     is_changed: AtomicBool,
@@ -59,6 +61,7 @@ impl Pool {
             excluded_schemas: settings.policy.excluded_schemas.clone(),
             stops_at_collision: settings.policy.conflict_resolution == ConflictResolution::Error,
             trust_table_owners: settings.trust_table_owners,
+            is_copying: AtomicBool::new(false),
             migrated: AtomicBool::new(false),
             known_format,
             is_changed: AtomicBool::new(false),

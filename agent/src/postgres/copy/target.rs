@@ -11,6 +11,7 @@ use futures_util::SinkExt;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio_postgres::CopyInSink;
 
@@ -81,7 +82,24 @@ impl CopyInto {
     }
 }
 
+/// See [`Copier::suspend_schema_observation`].
+pub struct SuspendedObservation<'a>(&'a AtomicBool);
+
+impl Drop for SuspendedObservation<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Relaxed);
+    }
+}
+
 impl Copier {
+    /// Until the result is dropped, changes of the catalog don't make the agent read the schema again. With thousands of tables
+    /// that would take as long as the copy.
+    #[must_use]
+    pub fn suspend_schema_observation(&self) -> SuspendedObservation<'_> {
+        self.pool.is_copying.store(true, Relaxed);
+        SuspendedObservation(&self.pool.is_copying)
+    }
+
     /// A session that copies under `origin`, which no other session may use meanwhile.
     pub async fn copy_session(&self, origin: &str) -> Result<CopySession, SqlError> {
         let session = self.pool.open(Purpose::Copy).await?;

@@ -267,8 +267,8 @@ impl Tables {
         };
         if !replicated {
             let enter = sql!("table_into_set");
-            let values: crate::postgres::client::session::Params<'_> = &[&oid];
-            let separate = session.maybe(&sql!("upgrade_keyless"), values).await?;
+            let values: crate::postgres::client::session::Params<'_> = &[&vec![oid]];
+            let separate = session.maybe(&sql!("upgrade_keyless"), &[&oid]).await?;
             if send_existing && separate.is_none() {
                 session
                     .execute_generated(&sql!("table_lock"), &[&oid])
@@ -288,6 +288,28 @@ impl Tables {
         self.pool.give_back(session);
         self.pool.note_change();
         Ok(!replicated)
+    }
+
+    /// Puts tables into the replication sets that fit them, without sending their rows. Fails if one is missing.
+    pub async fn adopt_tables(&self, names: &[&str]) -> Result<(), SqlError> {
+        // A transaction locks each table that it adds.
+        const BATCH: usize = 100;
+        let (session, sql) = (
+            self.pool.take(Purpose::Long).await?,
+            sql!("tables_outside_set"),
+        );
+        let mut oids = Vec::new();
+        for row in session.rows(&sql, &[&names, &USER_SET]).await? {
+            let (name, oid): (&str, Option<u32>) =
+                (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
+            oids.push(oid.ok_or_else(|| no_such_table(name))?);
+        }
+        for batch in oids.chunks(BATCH) {
+            session.rows(&sql!("table_into_set"), &[&batch]).await?;
+        }
+        self.pool.give_back(session);
+        self.pool.note_change();
+        Ok(())
     }
 
     /// Takes a table out of the replication set; returns false when it was not in it. Its rows

@@ -29,7 +29,13 @@ const DEFINITIONS_PERIOD: Duration = Duration::from_millis(100);
 /// Statements in one transaction, whose locks are limited.
 const STATEMENTS_AT_ONCE: usize = 100;
 
+/// The dump of some hundred tables. It is restored before the schema may change again, because a migration that rewrites a table
+/// before it is copied makes the join start over. A larger one would keep migrations waiting for too long.
+const SMALL_DUMP_BYTES: usize = 512 << 10;
+
 /// The names of steps. Those of tables have a dot.
+const DUMPED: &str = "dumped";
+const RESTORING: &str = "restoring";
 const STRUCTURE: &str = "structure";
 const ROWS: &str = "rows";
 const INDEXES: &str = "indexes";
@@ -154,7 +160,7 @@ pub async fn plan(node: &JoinContext, source: &OtherMember) -> anyhow::Result<Co
     })
 }
 
-/// Restores what precedes the rows. `dump`: the structure, if the source has dumped it.
+/// Reads the structure and the roles, while the schema is frozen. `dump`: the structure, if the source has dumped it.
 pub async fn structure(
     node: &JoinContext,
     source: &OtherMember,
@@ -174,17 +180,36 @@ pub async fn structure(
         .copier
         .finish_copy_step(&plan.snapshot, "settings", &plan.settings)
         .await?;
-    server.restore_tables(&plan, &file(node, "dump")).await?;
-    node.postgres
-        .copier
-        .finish_copy_step(&plan.snapshot, STRUCTURE, &[])
-        .await?;
+    if dump.len() <= SMALL_DUMP_BYTES {
+        restore_structure(node, &server, &plan).await?;
+    } else {
+        node.postgres
+            .copier
+            .finish_copy_step(&plan.snapshot, DUMPED, &[])
+            .await?;
+    }
     let checkpoint = Checkpoint {
         source: source.node,
         members: members(node),
         plan,
     };
     Ok(durable::write_json(&file(node, "json"), &checkpoint)?)
+}
+
+/// Restores what precedes the rows. That can't be resumed.
+async fn restore_structure(
+    node: &JoinContext,
+    server: &Source,
+    plan: &CopyPlan,
+) -> anyhow::Result<()> {
+    let copier = &node.postgres.copier;
+    copier
+        .finish_copy_step(&plan.snapshot, RESTORING, &[])
+        .await?;
+    server.restore_tables(plan, &file(node, "dump")).await?;
+    Ok(copier
+        .finish_copy_step(&plan.snapshot, STRUCTURE, &[])
+        .await?)
 }
 
 /// Does the steps that are left. Returns the position in the source's WAL from which changes go on.
@@ -209,10 +234,14 @@ async fn complete_steps(
 ) -> anyhow::Result<()> {
     let (sql, snapshot) = (&node.postgres, plan.snapshot.as_str());
     let done = sql.copier.copy_steps(snapshot).await?;
-    ensure!(
-        done.contains(STRUCTURE),
-        "this server has lost the copied structure"
-    );
+    let _resting = sql.copier.suspend_schema_observation();
+    if !done.contains(STRUCTURE) {
+        ensure!(
+            done.contains(DUMPED) && !done.contains(RESTORING),
+            "this server has lost the copied structure, or has only a part of it"
+        );
+        restore_structure(node, server, plan).await?;
+    }
     if done.contains(COMPLETE) {
         return Ok(());
     }
@@ -265,6 +294,15 @@ async fn build(
     sql.ddl
         .replicate_schema(false, node.cluster.life().ordinal)
         .await?;
+    // The hand-over repeats these three while the schema is frozen, and then finds little left to do.
+    let steps = sql.copier.copy_steps(snapshot).await?;
+    let is_users_table = |step: &&str| step.contains('.') && !step.starts_with("pgaa.");
+    let tables: Vec<&str> = steps
+        .iter()
+        .map(String::as_str)
+        .filter(is_users_table)
+        .collect();
+    sql.tables.adopt_tables(&tables).await?;
     sql.ddl.note_owners().await?;
     Ok(sql.ddl.take_own_ranges().await?)
 }

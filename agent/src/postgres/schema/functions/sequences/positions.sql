@@ -20,6 +20,12 @@ $function$;
 -- Within a range a position never goes back, because others decide by it what is free. Without ranges it is the latest one.
 CREATE OR REPLACE FUNCTION pgaa.note_position(noted pgaa.sequence_position) RETURNS void LANGUAGE plpgsql AS $function$
 BEGIN
+    -- Each node sends all its positions whenever a stream starts, and most are known.
+    IF EXISTS (SELECT FROM pgaa.sequence_position AS p
+                WHERE (p.sequence, p.node, p.low, p.high, p.given) = (noted.sequence, noted.node, noted.low, noted.high, noted.given)
+                  AND p.is_current AND (noted.first IS NULL OR p.first <= noted.first)) THEN
+        RETURN;
+    END IF;
     -- A node that is without a range again starts far from where it stopped. The values between stay free.
     IF NOT pgaa.is_range(noted.low, noted.high) AND noted.node >= 0 THEN
         WITH earlier AS (
@@ -40,7 +46,8 @@ BEGIN
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION pgaa.note_positions(positions jsonb) RETURNS void LANGUAGE plpgsql AS $function$
+CREATE OR REPLACE FUNCTION pgaa.note_positions(positions jsonb) RETURNS void
+    LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $function$
 BEGIN
     PERFORM pgaa.note_position(ROW(s.seqrelid, (e.one ->> 1)::int8, (e.one ->> 2)::int8, (e.one ->> 3)::int8, (e.one ->> 4)::int8,
                                    (e.one ->> 5)::int8, true))

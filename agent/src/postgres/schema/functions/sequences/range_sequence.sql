@@ -59,6 +59,7 @@ DECLARE
     own pg_catalog.pg_sequence;
     first int8;
     last int8;
+    given int8;
     next int8;
 BEGIN
     IF pgaa.shares_sequences() THEN
@@ -117,7 +118,15 @@ BEGIN
         RETURN;
     END IF;
     -- Other nodes give the values of a stepped sequence anywhere, and a moment longer.
-    next := pgaa.next_in_range(own, pgaa.given_value(sequence), first, last, CASE WHEN made.stepped THEN 1280000 ELSE 0 END);
+    given := pgaa.given_value(sequence);
+    next := pgaa.next_in_range(own, given, first, last, CASE WHEN made.stepped THEN 1280000 ELSE 0 END);
+    -- A join comes here twice for each sequence, the second time while the schema is frozen.
+    IF start IS NOT NULL AND (own.seqmin, own.seqmax) = (first, last) AND NOT made.stepped AND (made.place = ANY (made.taken)) IS NOT TRUE
+       AND coalesce(next, given + 1) = given + 1
+       AND EXISTS (SELECT FROM pgaa.sequence_position AS p
+                    WHERE (p.sequence, p.node, p.low, p.high) = (sequence, (SELECT pgaa.own_number()), first, last) AND p.is_current) THEN
+        RETURN;
+    END IF;
     IF NOT (made.is_held OR made.is_lifted) THEN
         PERFORM pgaa.leave_limits(own);
     END IF;

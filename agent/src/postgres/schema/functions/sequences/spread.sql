@@ -45,7 +45,10 @@ SELECT pgaa.align_sequence(t.sequence) FROM pgaa.stepped_sequence AS t WHERE pga
 $function$;
 
 CREATE OR REPLACE FUNCTION pgaa.take_ranges_of(sequences oid[]) RETURNS void
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp
+    SET plan_cache_mode = force_generic_plan
+    SET enable_hashjoin = off SET enable_mergejoin = off SET enable_seqscan = off SET jit = off
+AS $function$
 SELECT pgaa.range_sequence(s.seqrelid, coalesce(r.base, l.source - (s.seqmin / w.width)::int4), true, coalesce(r.start, 1))
   FROM pg_catalog.pg_sequence AS s
   LEFT JOIN pgaa.sequence_range AS r ON r.sequence = s.seqrelid
