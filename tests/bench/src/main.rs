@@ -48,7 +48,7 @@ const NEVER: Duration = Duration::from_secs(120);
 type Measure = fn() -> Result<()>;
 
 /// What can be measured alone. `join` stands for [`JOIN_PARTS`].
-const PARTS: [(&str, Measure); 27] = [
+const PARTS: [(&str, Measure); 28] = [
     ("far", large_join::far),
     ("large", large_join::large),
     ("restore", restore::measure),
@@ -72,6 +72,7 @@ const PARTS: [(&str, Measure); 27] = [
     ("cold", cold::compare),
     ("order", order::measure),
     ("tables", tables::measure),
+    ("tables-join", tables::measure_join),
     ("waits", waits::measure),
     ("twin", twin::compare),
     ("soak", soak::measure),

@@ -4,10 +4,14 @@
 use crate::processes::report_rest;
 use crate::{NEVER, number_or, report, seconds_of};
 use anyhow::{Result, ensure};
+use pgaa_agent::clock::Clocks;
+use pgaa_core::state::NodeState;
 use pgaa_core::verify::{ComparisonReport, ComparisonResult};
 use pgaa_harness::cluster::Cluster;
+use pgaa_harness::command::run;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play_unstarted;
+use pgaa_harness::session::Session;
 use std::ops::Range;
 use std::thread::sleep;
 use std::time::Duration;
@@ -19,6 +23,9 @@ const BATCH: u32 = 100;
 const SETTLING: Duration = Duration::from_secs(90);
 /// One round of autovacuum.
 const REST: Duration = Duration::from_secs(60);
+
+/// `pg_dump` locks all tables at once.
+const SETTINGS: &str = "shared_buffers = 256MB\nmax_locks_per_transaction = 256\n";
 
 const MIGRATION: &str =
     "alter table t0 add amount int not null default 0; create index on t0 (amount);
@@ -32,7 +39,7 @@ pub fn measure() -> Result<()> {
         let members = [a, b, c];
         for node in all {
             node.configure_agent(&cluster.config(members.len()))?;
-            node.amend("postgresql.conf", "shared_buffers = 256MB\n")?;
+            node.amend("postgresql.conf", SETTINGS)?;
         }
         cluster.boot(&members)?;
         cluster.eventually(NEVER, "three nodes are a mesh", |it| {
@@ -57,11 +64,29 @@ pub fn measure() -> Result<()> {
             timed("until the others have it", &|| converge(a))?;
             timed("verify", &|| verify(a, count))?;
             if count == most {
-                timed("a join", &|| join(cluster, joiner))?;
+                compare_join(cluster, &members, joiner)?;
                 verify(joiner, count)?;
             }
         }
         Ok(())
+    })
+}
+
+/// Only the join, to one member. Creating the tables on three takes much longer.
+pub fn measure_join() -> Result<()> {
+    let count = number_or("TABLES", 10_000)?;
+    play_unstarted(2, |cluster| {
+        let all @ [member, joiner] = cluster.each()?;
+        for node in all {
+            node.configure_agent(&cluster.config(1))?;
+            node.amend("postgresql.conf", SETTINGS)?;
+        }
+        cluster.boot(&[member])?;
+        cluster.eventually(NEVER, "one node is a mesh", |it| {
+            it.assembled_among(&[member])
+        })?;
+        create(member, 0..count)?;
+        compare_join(cluster, &[member], joiner)
     })
 }
 
@@ -105,7 +130,51 @@ fn verify(node: &Node, count: u32) -> Result<()> {
     Ok(())
 }
 
-fn join(cluster: &Cluster, joiner: &Node) -> Result<()> {
+/// The control restores the same tables into a database without pgaa's objects, on the first member's server.
+fn compare_join(cluster: &Cluster, members: &[&Node], joiner: &Node) -> Result<()> {
+    let (source, clocks) = (members[0], Clocks::start());
+    source.sql("vacuum analyze")?;
+    let (session, began) = (Session::open_as_admin(source)?, clocks.mono());
+    let (mut frozen, mut longest, mut sampled) = (Duration::ZERO, Duration::ZERO, began);
     cluster.boot(&[joiner])?;
-    cluster.await_assembly(NEVER * 15).map(drop)
+    while !joiner
+        .status()
+        .is_ok_and(|it| it.node.state == NodeState::Ready)
+    {
+        ensure!(sampled.since(began) < NEVER * 15, "the join doesn't end");
+        sleep(Duration::from_millis(250));
+        let is_frozen =
+            session.text("select exists (select from pgaa.joining where until > now())")? == "t";
+        let before = std::mem::replace(&mut sampled, clocks.mono());
+        frozen = if is_frozen {
+            frozen + sampled.since(before)
+        } else {
+            Duration::ZERO
+        };
+        longest = longest.max(frozen);
+    }
+    let ours = sampled.since(began).as_secs_f64();
+    source.sql_in("postgres", "create database control owner app")?;
+    let control = seconds_of(|| {
+        let dump = source.file("control.dump");
+        run(source
+            .application(source, "pg_dump")
+            .args(["-Fc", "--table=public.t*", "-f"])
+            .arg(&dump))?;
+        run(source
+            .application(source, "pg_restore")
+            .args(["-j2", "-d", "control"])
+            .arg(&dump))
+    })?;
+    report(
+        "a join / a dump and restore",
+        &format!("{ours:.0} s / {control:.0} s = {:.2}", ours / control),
+        "2",
+    );
+    report(
+        "the schema's longest freeze",
+        &format!("{longest:.1?}"),
+        "10 s",
+    );
+    Ok(())
 }

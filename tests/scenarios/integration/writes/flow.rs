@@ -109,9 +109,15 @@ fn only_the_cause_is_delayed(cluster: &Cluster, [a, _, c]: [&Node; 3], cause: &s
     let samples = "create temp table sample (is_cause bool); do $$ begin for i in 1..300 loop
             perform pg_stat_clear_snapshot(), pg_sleep(0.01);
             insert into sample select query !~ 'event' from pg_stat_activity where usename = 'app' and wait_event = 'Extension';
-        end loop; end $$; select count(*) filter (where is_cause) > 300 and count(*) filter (where not is_cause) < 30 from sample";
+        end loop; end $$; select count(*) filter (where is_cause), count(*) filter (where not is_cause) from sample";
     cluster.eventually(seconds(60), "only the cause is delayed", |_| {
-        ensure!(a.sql(samples)? == "t");
+        let counts = a.sql(samples)?;
+        let (causes, others) = counts.split_once('|').unwrap_or_default();
+        eprintln!("{counts} {:?}", a.status()?.flow);
+        ensure!(
+            causes.parse::<u32>()? > 300 && others.parse::<u32>()? < 30,
+            "{counts}"
+        );
         Ok(())
     })?;
     load.stop()?;
