@@ -17,8 +17,11 @@ const PRIOR_TIME: f64 = 0.05;
 /// Further kinds count as one.
 const KINDS_MAX: usize = 1024;
 
-/// Sessions log their commits in about the order of the WAL. So many are sorted.
-const SORTED: usize = 64;
+/// So many commits of the backlog are known.
+const UPCOMING_MAX: usize = 1 << 16;
+
+/// A kind that costs less than this part of the average isn't the cause of the lag, and is never delayed.
+const HARMLESS: f64 = 0.5;
 
 /// Stands for the set of tables that a transaction has written.
 pub type Kind = u64;
@@ -37,9 +40,11 @@ struct Usage {
     work: f64,
 }
 
-/// What a unit of work costs, relative to the average.
+/// What a unit of work costs.
 #[derive(Debug)]
 pub struct Weights {
+    /// The work per second at which the subscriber will apply its backlog. The weights are relative to that.
+    pub rate: f64,
     /// Those that take the most time come first.
     pub kinds: Vec<(Kind, f64)>,
     pub others: f64,
@@ -68,9 +73,13 @@ impl Costs {
             (usage.time, usage.work) = (usage.time * decay, usage.work * decay);
             usage.work > 0.01 || usage.time > 0.01
         });
-        while self.current.is_none_or(|it| it.end <= confirmed) {
-            let room = SORTED - self.upcoming.len();
+        loop {
+            // Sessions log their commits only roughly in the order of the WAL.
+            let room = UPCOMING_MAX - self.upcoming.len();
             self.upcoming.extend(log.by_ref().take(room).map(Reverse));
+            if self.current.is_some_and(|it| it.end > confirmed) {
+                break;
+            }
             self.current = self.upcoming.pop().map(|it| it.0);
             let Some(next) = self.current else {
                 return;
@@ -105,15 +114,41 @@ impl Costs {
         let (time, work) = sum(&all);
         let average = (time > 0.0 && work > 0.0).then(|| time / work)?;
         let named = all.partition_point(|it| it.1.time >= TIME_MIN).min(count);
-        let weight = |(time, work): (f64, f64)| time / average / work;
         let (time, work) = sum(&all[named..]);
-        let kinds = all[..named].iter();
+        let others = (time + PRIOR_TIME) / (work + PRIOR_TIME / average);
+        let kinds = all[..named]
+            .iter()
+            .map(|(kind, it)| (*kind, it.time / it.work));
+        let kinds: Vec<(Kind, f64)> = kinds.collect();
+        let rate = self.backlog_rate(|kind| {
+            let own = kinds.iter().find(|it| it.0 == kind);
+            own.map_or(others, |it| it.1)
+        })?;
+        let weight = |price: f64| {
+            if price < HARMLESS * average {
+                0.0
+            } else {
+                price * rate
+            }
+        };
         Some(Weights {
-            kinds: kinds
-                .map(|(kind, it)| (*kind, weight((it.time, it.work))))
-                .collect(),
-            others: weight((time + PRIOR_TIME, work + PRIOR_TIME / average)),
+            rate,
+            kinds: kinds.iter().map(|it| (it.0, weight(it.1))).collect(),
+            others: weight(others),
         })
+    }
+
+    /// `price` gives the seconds for a unit of a kind's work. `None` without a backlog.
+    fn backlog_rate(&self, price: impl Fn(Kind) -> f64) -> Option<f64> {
+        let backlog = self.upcoming.iter().map(|it| it.0).chain(self.current);
+        let add = |(time, work), it: Commit| {
+            (
+                time + price(it.kind) * it.work as f64,
+                work + it.work as f64,
+            )
+        };
+        let (time, work) = backlog.fold((0.0, 0.0), add);
+        (time > 0.0).then(|| work / time)
     }
 }
 
@@ -148,7 +183,7 @@ mod tests {
         pattern.push((2, 2, 0.3));
         let (kinds, others) = weights(&pattern);
         assert!((25.0..35.0).contains(&kinds[&2]), "{kinds:?}");
-        assert!(kinds.len() == 1 && others < 0.05, "{kinds:?}, {others}");
+        assert!(kinds.len() == 1 && others == 0.0, "{kinds:?}, {others}");
     }
 
     #[test]

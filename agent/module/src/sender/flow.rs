@@ -55,12 +55,14 @@ impl Subscriber {
             work: shared.records.load(Relaxed) as f64,
         };
         let max_lag = shared.max_lag_s.load(Relaxed).max(1).into();
-        let limit = self.follower.note(sample, confirmed, max_lag);
         self.charge((now - self.sampled_at_us) as f64 / 1e6, confirmed);
+        let weights = self.costs.weights(WEIGHTS_MAX);
+        let rate = weights.as_ref().map(|it| it.rate);
+        let limit = self.follower.note(sample, confirmed, rate, max_lag);
         if let Some(limit) = limit {
             own.rate.store(limit.rate as u64, Relaxed);
             own.lag_ms.store((limit.lag * 1e3) as u64, Relaxed);
-            publish(own, self.costs.weights(WEIGHTS_MAX));
+            publish(own, weights);
         }
         let until_us = limit.map_or(0, |limit| (limit.until * 1e6) as u64);
         own.until_us.store(until_us, Relaxed);

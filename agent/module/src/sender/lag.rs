@@ -54,8 +54,15 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Notes that the subscriber has applied the WAL up to `confirmed`.
-    pub fn note(&mut self, now: Sample, confirmed: u64, max_lag: f64) -> Option<Limit> {
+    /// Notes that the subscriber has applied the WAL up to `confirmed`. `expected_rate` is the one for its backlog, if the kinds of
+    /// that are known. Otherwise its recent rate stands for it.
+    pub fn note(
+        &mut self,
+        now: Sample,
+        confirmed: u64,
+        expected_rate: Option<f64>,
+        max_lag: f64,
+    ) -> Option<Limit> {
         let elapsed = self.samples.back().map_or(0.0, |last| now.at - last.at);
         let (applied, next) = self.locate(now, confirmed);
         let (lag, backlog) = (now.at - applied.at, now.work - applied.work);
@@ -75,7 +82,8 @@ impl Follower {
             self.measure(now.at, applied.work, max_lag);
         }
         self.excused = self.excused.min(backlog);
-        let rate = self.apply_rate.filter(|rate| *rate > 0.0)?;
+        let recent_rate = self.apply_rate.filter(|rate| *rate > 0.0)?;
+        let rate = expected_rate.unwrap_or(recent_rate);
         // The lag that a commit of this moment will have. The present lag would follow a limit only seconds later.
         let load = (backlog - self.excused) / rate / max_lag;
         if load < 1.0 / 3.0 || lag < max_lag / 5.0 {
@@ -164,7 +172,9 @@ mod tests {
                     position: self.written as u64,
                     work: self.written,
                 };
-                self.limit = self.follower.note(sample, self.applied as u64, MAX_LAG);
+                self.limit = self
+                    .follower
+                    .note(sample, self.applied as u64, None, MAX_LAG);
                 worst = worst.max((self.written - self.applied) / capacity);
             }
             ((self.written - before) / demand / f64::from(seconds), worst)

@@ -94,7 +94,7 @@ fn log_commit(kind: u64, records: u64) {
 fn delay(kind: u64, records: u64) {
     let (shared, began) = (flow::shared(), now_us());
     let costs = shared.limiting(began).map(|it| it.cost_ns(kind, records));
-    let Some(cost_ns) = costs.max() else {
+    let Some(cost_ns @ 1..) = costs.max() else {
         return;
     };
     let now_ns = began * 1000;

@@ -113,7 +113,6 @@ fn only_the_cause_is_delayed(cluster: &Cluster, [a, _, c]: [&Node; 3], cause: &s
     cluster.eventually(seconds(60), "only the cause is delayed", |_| {
         let counts = a.sql(samples)?;
         let (causes, others) = counts.split_once('|').unwrap_or_default();
-        eprintln!("{counts} {:?}", a.status()?.flow);
         ensure!(
             causes.parse::<u32>()? > 300 && others.parse::<u32>()? < 30,
             "{counts}"
