@@ -24,7 +24,7 @@ const IDLE_TICK_US: u64 = 1_000_000;
 
 /// A sender whose commits wait for their copies doesn't batch them. So they accumulate here for this long, which saves the worker
 /// a wake-up for each.
-const BATCH_US: u64 = 5000;
+const BATCH_US: u64 = 20_000;
 
 /// Between two attempts to connect.
 const RETRY_US: u64 = 1_000_000;
