@@ -20,6 +20,9 @@ const BYTES_MAX: usize = 1 << 20;
 /// pglogical sends its feedback only when it gets no message. So it gets none after about as much as libpq reads at once.
 const RUN_BYTES: usize = 16 << 10;
 
+/// Within a large transaction there is no progress to report, and pglogical's wait for the socket takes several system calls.
+const LARGE_RUN_BYTES: usize = 1 << 20;
+
 /// A wait for the disk takes about as long as prefetching for so many rows.
 const ROWS_PER_STALL: u32 = 64;
 
@@ -67,6 +70,8 @@ struct LookAhead {
     bytes: usize,
     /// What pglogical has got since it last got nothing.
     run_bytes: usize,
+    /// The same since its last commit.
+    transaction_bytes: usize,
     current: Option<Current>,
     credit: Credit,
     /// The count of pages that this process has read, and for how many more rows it watches for stalls.
@@ -97,24 +102,39 @@ pub unsafe fn next_message(connection: Handle) -> (*mut u8, c_int) {
 
 impl LookAhead {
     unsafe fn next(&mut self, connection: Handle) -> Message {
+        let is_large = self.transaction_bytes > RUN_BYTES;
+        let is_run_over = self.run_bytes >= if is_large { LARGE_RUN_BYTES } else { RUN_BYTES };
         // SAFETY: the callers pass an open connection. The latch is this process's.
-        unsafe {
+        let message = unsafe {
             if self.credit.suffices() && self.rows <= ROWS_MAX * 7 / 8 && prefetch::size() > 0 {
                 self.fill(connection);
             }
-            if self.run_bytes >= RUN_BYTES && !self.messages.is_empty() && !self.has_ended() {
-                self.run_bytes = 0;
+            if is_run_over && !self.messages.is_empty() && !self.has_ended() {
                 pg_sys::SetLatch(pg_sys::MyLatch);
-                return Message::NONE;
+                Message::NONE
+            } else if let Some(message) = self.messages.pop_front() {
+                self.rows -= usize::from(message.is_row);
+                self.bytes -= message.bytes().len();
+                message
+            } else {
+                self.read(connection, is_large && !is_run_over)
             }
-            let Some(message) = self.messages.pop_front() else {
-                return self.read(connection);
-            };
-            self.rows -= usize::from(message.is_row);
-            self.bytes -= message.bytes().len();
-            self.run_bytes += message.bytes().len();
-            message
-        }
+        };
+        let (bytes, is_commit) = (
+            message.bytes().len(),
+            wire::payload(message.bytes()).starts_with(b"C"),
+        );
+        self.run_bytes = if bytes == 0 {
+            0
+        } else {
+            self.run_bytes + bytes
+        };
+        self.transaction_bytes = if is_commit {
+            0
+        } else {
+            self.transaction_bytes + bytes
+        };
+        message
     }
 
     fn has_ended(&self) -> bool {
@@ -122,19 +142,12 @@ impl LookAhead {
     }
 
     unsafe fn fill(&mut self, connection: Handle) {
-        let mut has_consumed = false;
         while self.rows < ROWS_MAX && self.bytes < BYTES_MAX && !self.has_ended() {
             // SAFETY: the callers pass an open connection.
-            let mut message = unsafe { self.read(connection) };
+            let mut message = unsafe { self.read(connection, true) };
             if message.length == 0 {
-                // SAFETY: the same. After a failure the next read ends the stream.
-                if has_consumed || unsafe { (LIBPQ.consume_input)(connection) } == 0 {
-                    return;
-                }
-                has_consumed = true;
-                continue;
+                return;
             }
-            has_consumed = false;
             // The worker comes to the first row before any prefetcher could.
             if message.is_row && self.rows > 0 {
                 message.ticket = self.request(message.bytes());
@@ -145,10 +158,16 @@ impl LookAhead {
         }
     }
 
-    unsafe fn read(&mut self, connection: Handle) -> Message {
+    /// If libpq has no whole message and it `consumes`, it tries the socket. pglogical notices a failure of that.
+    unsafe fn read(&mut self, connection: Handle, consumes: bool) -> Message {
         let mut message = Message::NONE;
         // SAFETY: the callers pass an open connection.
-        message.length = unsafe { (LIBPQ.get_copy_data)(connection, &raw mut message.buffer, 1) };
+        unsafe {
+            message.length = (LIBPQ.get_copy_data)(connection, &raw mut message.buffer, 1);
+            if message.length == 0 && consumes && (LIBPQ.consume_input)(connection) == 1 {
+                message.length = (LIBPQ.get_copy_data)(connection, &raw mut message.buffer, 1);
+            }
+        }
         match Subject::of(message.bytes()) {
             Subject::Description(table) => self.describe(table, wire::payload(message.bytes())),
             Subject::Row(table) => message.is_row = self.tables.contains_key(&table),
