@@ -5,7 +5,7 @@
 mod disk;
 
 use crate::processes::Times;
-use crate::stream::systems::{dsn, start_by_hand};
+use crate::stream::systems::{await_quiet, dsn, start_by_hand};
 use crate::{NEVER, await_true, number_or, report, seconds_of};
 use anyhow::Result;
 use disk::Disk;
@@ -68,6 +68,8 @@ pub fn compare() -> Result<()> {
             provider.sql("select").and(subscriber.sql("select"))?;
             it.assembled_among(&[a, b])
         })?;
+        // After a restart the agents decode the WAL that their slots still hold, until two fences have passed.
+        await_quiet(&[a, b])?;
         for (name, script) in LOADS {
             compare_rates(all, name, &sized(script))?;
         }

@@ -73,28 +73,28 @@ impl System {
 
     /// Waits until the agents have read or skipped all WAL and logs up to now, and have compared all rows.
     pub fn await_quiet(self, cluster: &Cluster) -> Result<()> {
-        if self != System::Mesh {
-            return Ok(());
+        match self {
+            System::Mesh => await_quiet(&cluster.all()),
+            System::Native => Ok(()),
         }
-        let ends = cluster
-            .nodes()
-            .iter()
-            .map(|node| node.sql("select pg_current_wal_lsn()"));
-        for (node, end) in cluster
-            .nodes()
-            .iter()
-            .zip(ends.collect::<Result<Vec<_>>>()?)
-        {
-            // The last heartbeats don't matter.
-            let is_read = format!(
-                "not exists (select from pg_replication_slots where slot_name = 'pgaa_deletes' and confirmed_flush_lsn < '{end}'::pg_lsn - 65536)"
-            );
-            await_true(node, &is_read)?;
-            await_true(node, "not exists (select from pgaa.suspects)")?;
-            await_true(node, "not exists (select from pgaa.conflict_inbox)")?;
-        }
-        Ok(())
     }
+}
+
+/// See [`System::await_quiet`].
+pub fn await_quiet(nodes: &[&Node]) -> Result<()> {
+    let ends = nodes
+        .iter()
+        .map(|node| node.sql("select pg_current_wal_lsn()"));
+    for (node, end) in nodes.iter().zip(ends.collect::<Result<Vec<_>>>()?) {
+        // The last heartbeats don't matter.
+        let is_read = format!(
+            "not exists (select from pg_replication_slots where slot_name = 'pgaa_deletes' and confirmed_flush_lsn < '{end}'::pg_lsn - 65536)"
+        );
+        await_true(node, &is_read)?;
+        await_true(node, "not exists (select from pgaa.suspects)")?;
+        await_true(node, "not exists (select from pgaa.conflict_inbox)")?;
+    }
+    Ok(())
 }
 
 /// Starts a server without an agent, ready to publish.

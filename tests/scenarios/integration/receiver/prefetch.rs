@@ -26,8 +26,9 @@ const UPDATE: &str = "do $$ declare one record; begin for one in select id, step
 
 const PREFETCHERS: &str = "pg_stat_activity where backend_type = 'pgaa prefetcher'";
 
-/// Starts a node's server with empty caches.
+/// Starts a node's server with empty caches, which can hold the whole table.
 fn restart_cold(cluster: &Cluster, node: &Node) -> Result<()> {
+    node.sql("alter system set shared_buffers = '128MB'")?;
     node.stop_postgres()?;
     node.evict_files()?;
     node.start_postgres()?;
@@ -100,7 +101,6 @@ fn pages_are_read_a_bounded_distance_ahead_without_a_trace() -> Result<()> {
 #[test]
 fn cached_pages_need_no_prefetcher_and_a_killed_one_costs_no_row() -> Result<()> {
     play_with(SCHEMA, |cluster, [a, b]| {
-        b.sql("alter system set shared_buffers = '128MB'")?;
         restart_cold(cluster, b)?;
         let holder = Session::open(b)?;
         holder.query("begin; lock table other")?;

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ffi::c_int;
 use std::ptr::null_mut;
 
-/// How far it reads ahead. Pages that are read much earlier may be evicted again.
+/// How far it reads ahead.
 const ROWS_MAX: usize = 256;
 const BYTES_MAX: usize = 1 << 20;
 
@@ -100,13 +100,20 @@ pub unsafe fn next_message(connection: Handle) -> (*mut u8, c_int) {
     })
 }
 
+/// In rows. With few buffers, the pages that are read much earlier would be evicted again.
+fn distance() -> usize {
+    const BUFFERS_PER_ROW: usize = 64;
+    // SAFETY: copies a setting.
+    (unsafe { pg_sys::NBuffers } as usize / BUFFERS_PER_ROW).clamp(16, ROWS_MAX)
+}
+
 impl LookAhead {
     unsafe fn next(&mut self, connection: Handle) -> Message {
         let is_large = self.transaction_bytes > RUN_BYTES;
         let is_run_over = self.run_bytes >= if is_large { LARGE_RUN_BYTES } else { RUN_BYTES };
         // SAFETY: the callers pass an open connection. The latch is this process's.
         let message = unsafe {
-            if self.credit.suffices() && self.rows <= ROWS_MAX * 7 / 8 && prefetch::size() > 0 {
+            if self.credit.suffices() && self.rows <= distance() * 7 / 8 && prefetch::size() > 0 {
                 self.fill(connection);
             }
             if is_run_over && !self.messages.is_empty() && !self.has_ended() {
@@ -142,7 +149,7 @@ impl LookAhead {
     }
 
     unsafe fn fill(&mut self, connection: Handle) {
-        while self.rows < ROWS_MAX && self.bytes < BYTES_MAX && !self.has_ended() {
+        while self.rows < distance() && self.bytes < BYTES_MAX && !self.has_ended() {
             // SAFETY: the callers pass an open connection.
             let mut message = unsafe { self.read(connection, true) };
             if message.length == 0 {
