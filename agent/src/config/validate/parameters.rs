@@ -46,6 +46,9 @@ const OURS: [(&[&str], &str); 6] = [
     ),
 ];
 
+/// The server module's only parameter that is the operator's.
+const PREFETCH_WORKERS: &str = "pgaa.max_prefetch_workers";
+
 impl Check<'_> {
     pub(super) fn parameters(&mut self) -> Parameters {
         let mut parameters = Parameters::new();
@@ -78,7 +81,8 @@ fn check(name: &str, value: &str) -> Result<(), String> {
         return Err("must be one line".to_owned());
     }
     let is_ours = |names: &[&str]| names.iter().any(|ours| name.starts_with(ours));
-    if let Some((_, why)) = OURS.iter().find(|(names, _)| is_ours(names)) {
+    let reserved = OURS.iter().find(|(names, _)| is_ours(names));
+    if let Some((_, why)) = reserved.filter(|_| name != PREFETCH_WORKERS) {
         return Err(format!("can't be set here: {why}"));
     }
     if name == "max_connections" && value.parse().is_ok_and(|it: u64| it <= OWN_CONNECTIONS) {

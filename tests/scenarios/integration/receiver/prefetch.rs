@@ -4,6 +4,7 @@ use super::play_with;
 use anyhow::{Result, ensure};
 use pgaa_harness::answers::{await_admin_answer, await_answer};
 use pgaa_harness::cluster::Cluster;
+use pgaa_harness::command::run;
 use pgaa_harness::node::Node;
 use pgaa_harness::session::Session;
 
@@ -122,6 +123,9 @@ fn cached_pages_need_no_prefetcher_and_a_killed_one_costs_no_row() -> Result<()>
             await_answer(cluster, &[b], "select sum(n) from item", sum)?;
         }
         ensure!(b.sql(&format!("select count(*) from {PREFETCHERS}"))? == "0");
-        Ok(())
+
+        let setting = "parameters.pgaa.max_prefetch_workers=24";
+        run(&mut a.agent_command(&["config", "set", setting]))?;
+        await_answer(cluster, &[a, b], "show pgaa.max_prefetch_workers", "24")
     })
 }
