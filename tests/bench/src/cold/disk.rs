@@ -16,19 +16,16 @@ pub enum Disk {
 
 impl Disk {
     pub fn start(&mut self, node: &Node) -> Result<()> {
-        let Disk::Real(megabytes, groups) = self else {
+        let Disk::Real(_, groups) = self else {
             let built = std::env::current_exe()?.with_file_name("examples/libslow_disk.so");
             let library = node.file("slow_disk.so");
             fs::copy(built, &library)
                 .context("build it: cargo build --workspace --example slow_disk")?;
             return node.start_postgres_by(&["env", &format!("LD_PRELOAD={}", library.display())]);
         };
-        let (parent, limit) = own_memory_group()?;
-        let group = parent.join(node.namespace());
+        let group = own_memory_group()?.0.join(node.namespace());
         fs::create_dir(&group)?;
         groups.push(group.clone());
-        fs::write(group.join(limit), format!("{megabytes}M"))
-            .with_context(|| format!("{} can't limit memory", parent.display()))?;
         node.evict_files()?;
         node.start_postgres()?;
         let postmaster = node.postmaster_pid()?;
@@ -38,6 +35,18 @@ impl Disk {
             let _ = fs::write(group.join("cgroup.procs"), child.to_string());
         }
         Ok(())
+    }
+
+    /// Call it when the agents are quiet: decoding the initial load takes more memory than the limit.
+    pub fn limit_memory(&self) -> Result<()> {
+        let Disk::Real(megabytes, groups) = self else {
+            return Ok(());
+        };
+        let (parent, limit) = own_memory_group()?;
+        groups
+            .iter()
+            .try_for_each(|group| fs::write(group.join(limit), format!("{megabytes}M")))
+            .with_context(|| format!("{} can't limit memory to {megabytes} MB", parent.display()))
     }
 }
 

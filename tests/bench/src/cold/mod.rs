@@ -1,6 +1,6 @@
 //! Writes to a table of five times the cache: a mesh of two, one server, and a subscriber of PostgreSQL's own logical replication.
 //!
-//! The disk is a model with 1 ms a read. `MEMORY_MB=100` takes the real one instead, and limits each server's memory.
+//! The disk is a model with 1 ms a read. `MEMORY_MB=300 ROWS=2000000` takes the real one instead, and limits each server's memory.
 
 mod disk;
 
@@ -70,6 +70,7 @@ pub fn compare() -> Result<()> {
         })?;
         // After a restart the agents decode the WAL that their slots still hold, until two fences have passed.
         await_quiet(&[a, b])?;
+        disk.limit_memory()?;
         for (name, script) in LOADS {
             compare_rates(all, name, &sized(script))?;
         }
