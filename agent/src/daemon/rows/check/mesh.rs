@@ -30,8 +30,8 @@ impl<'a> MemberRows<'a> {
         let CheckAnswer::Seen(at, mut seen) = answer else {
             return Err(self.0.unfit(of));
         };
-        // What a member wrote that isn't asked now (it is synchronised anew, or set apart) may be
-        // deleted there: it must not be taken for one that is gone.
+        // A row whose author isn't asked now (it is being resynchronized, or is excluded) may have been
+        // deleted there, so that author must not be treated as a removed member.
         for row in seen.iter_mut().filter_map(|one| one.row.as_mut()) {
             row.stamp = row.stamp.filter(|stamp| !self.0.is_absent(stamp.author));
         }
