@@ -12,6 +12,7 @@ use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::state::NodeState;
+use pgaa_harness::answers::await_admin_answer;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate, Workload, await_equality, create_tables};
 use pgaa_harness::node::{DATABASE, Node};
@@ -208,6 +209,12 @@ fn a_node_joins_through_a_source_that_lags() -> Result<()> {
         let mut locks = 0;
         while d.status().is_err() || d.status()?.node.state != NodeState::Ready {
             source.sql(LOCK)?;
+            // Flow control delays nobody for a node that waits for a lock, so without a pause its lag would only grow.
+            let released = source.sql("select now()")?;
+            let behind = format!(
+                "select count(*) from pgaa.heartbeat where sent_at < '{released}'::timestamptz - interval '2 s'"
+            );
+            await_admin_answer(cluster, &[source], &behind, "0")?;
             locks += 1;
             ensure!(
                 locks < 40,
