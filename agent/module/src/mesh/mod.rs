@@ -9,6 +9,7 @@ pub mod json;
 pub mod mark;
 pub mod origin;
 pub mod origins;
+mod own_deletes;
 pub mod own_function;
 pub mod own_table;
 pub mod position_file;

@@ -3,7 +3,7 @@
 //! PostgreSQL stores such values: a `bytea` whose hex form exceeds 1 GB, or a row of a type that was altered meanwhile.
 //! A WAL sender reports the row to its subscriber instead (`apply/arrival/unreadable.rs`).
 
-use super::worker;
+use super::{own_deletes, worker};
 use crate::pg::Relation;
 use pgrx::pg_sys::panic::CaughtError;
 use pgrx::pg_sys::{self, LogicalDecodingContext, ReorderBufferChange, ReorderBufferTXN};
@@ -92,7 +92,7 @@ unsafe extern "C-unwind" fn write_what_is_readable(
             table,
             change,
         };
-        if try_write(next, decoded).is_ok() {
+        if !own_deletes::select_change(decoded) || try_write(next, decoded).is_ok() {
             return;
         }
         (*change).data.tp.newtuple = null_mut();

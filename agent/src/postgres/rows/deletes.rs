@@ -32,6 +32,11 @@ const CHANGES: i32 = 100_000;
 /// Deletes of one reading that are named. With more the tables are compared as a whole.
 const GONE_MAX: i64 = 100_000;
 
+/// Each reading begins at the oldest open transaction, so beside a long one they would take quadratic time. Periodic readings are
+/// therefore paced to 4 MB a second, with pauses of up to a minute.
+const BYTES_PER_MS: u64 = 4 << 10;
+const PAUSE_MS_MAX: u64 = 60_000;
+
 /// With more WAL than this to read, the server is busy.
 const BUSY_BYTES: u64 = 1 << 20;
 
@@ -59,6 +64,8 @@ pub(in crate::postgres) struct DeleteCounters {
     watch: DeleteWatch,
     /// A skip that the slot has not followed yet: the slot's position, and where the skipped WAL ends.
     deferred: Option<(PgLsn, PgLsn)>,
+    /// Until then, only a row that is being judged has the WAL decoded.
+    paused_until: Option<Mono>,
     /// Relations that were dropped, and when they were many.
     dropped: Option<i64>,
     churned: Option<Mono>,
@@ -173,6 +180,12 @@ impl Rows {
         let deferred = delete_counters.deferred.filter(|(at, _)| *at == confirmed);
         let mut read = deferred.map_or(confirmed, |(_, skipped)| skipped);
         let end: PgLsn = column(slot.name, &row, 2)?;
+        if self.pool.is_copying.load(Ordering::Relaxed) {
+            // No application writes to a node that is being copied.
+            own_slots::release(&session, DELETES_SLOT, end).await?;
+            self.pool.give_back(session);
+            return Ok(deletes);
+        }
         let unread = u64::from(end).saturating_sub(read.into());
         let retains_too_much = unread > column::<i64>(slot.name, &row, 3)?.unsigned_abs()
             && own_slots::is_advance_due(&session, DELETES_SLOT, end).await?;
@@ -181,7 +194,8 @@ impl Rows {
             let wal = Lsn(read.into())..Lsn(inserted.into());
             delete_counters.watch.step(me, now, wal, mesh)
         });
-        if step != WalStep::Decode && !deletes.churn && !retains_too_much {
+        let is_paused = at_rest.is_some_and(|(_, now, _)| Some(now) < delete_counters.paused_until);
+        if (step != WalStep::Decode || is_paused) && !deletes.churn && !retains_too_much {
             if let WalStep::Skip(upto) = step {
                 let upto = PgLsn::from(upto.0);
                 let advanced = own_slots::release(&session, DELETES_SLOT, upto).await?;
@@ -189,6 +203,11 @@ impl Rows {
             }
             self.pool.give_back(session);
             return Ok(deletes);
+        }
+        if let Some((_, now, _)) = at_rest {
+            let restart: PgLsn = column(slot.name, &row, 5)?;
+            let pause_ms = u64::from(end).saturating_sub(restart.into()) / BYTES_PER_MS;
+            delete_counters.paused_until = Some(Mono(now.0 + pause_ms.min(PAUSE_MS_MAX)));
         }
         if read > confirmed {
             own_slots::advance(&session, DELETES_SLOT, read).await?;
