@@ -9,6 +9,7 @@ use super::rule::Ruling;
 use super::{ANY_VERSION, LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Version};
 use crate::verify::Key;
 use futures_util::future::{join_all, try_join_all};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A row that is not the same everywhere, and what is to be done about it.
@@ -109,6 +110,8 @@ async fn resolve_all<H: Rows>(
     round: &mut CheckedTable,
 ) -> Result<(), ComparisonFailure> {
     let lockstep = Lockstep::new(host, table);
+    // Only the newest row's turn decides anything, and it saves the turns of the rows that lose to it.
+    collisions.sort_by_key(|(one, _)| Reverse(one.winner().and_then(|(_, it)| it.stamp)));
     while !collisions.is_empty() {
         let mut taken = BTreeSet::new();
         let is_disjoint = |(one, blocked): &mut (&Wrong, Vec<Blocked<'_>>)| {
@@ -129,12 +132,15 @@ async fn resolve_all<H: Rows>(
             .iter()
             .map(|(one, blocked)| resolve(&lockstep, table, one, blocked))
             .collect();
-        let resolutions = lockstep.run(join_all(resolutions));
-        let mut failed = Ok(());
-        for (resolution, (one, _)) in resolutions.await.into_iter().zip(&some) {
+        let resolutions = lockstep.run(join_all(resolutions)).await;
+        let (mut failed, mut unfinished) = (Ok(()), Vec::new());
+        for (resolution, (one, mut blocked)) in resolutions.into_iter().zip(some) {
             match resolution {
                 Ok(Resolution::Resolved { loser, winner }) => {
-                    drop(round.outlived.insert(loser, winner))
+                    // On another node a third row may have the same value.
+                    blocked.retain(|it| winner == one.key && it.rival != loser);
+                    unfinished.extend((!blocked.is_empty()).then_some((one, blocked)));
+                    round.outlived.insert(loser, winner);
                 }
                 Ok(Resolution::Refused(why)) => drop(round.problems.insert(one.key.clone(), why)),
                 Ok(Resolution::Open) => {}
@@ -142,6 +148,7 @@ async fn resolve_all<H: Rows>(
             }
         }
         failed?;
+        collisions.splice(..0, unfinished);
     }
     Ok(())
 }
