@@ -33,12 +33,19 @@ SELECT o.objid, o.classid, o.xmin
    AND o.dbid = (SELECT d.oid FROM pg_catalog.pg_database AS d WHERE d.datname = pg_catalog.current_database())
 $function$;
 
+-- The same for some objects. The planner applies an equality to both sides of a join, but not ANY.
+CREATE OR REPLACE FUNCTION pgaa.changed_owners_among(objects oid[]) RETURNS TABLE (object oid, class oid, changed_by xid)
+    LANGUAGE sql STABLE AS $function$
+SELECT c.object, c.class, c.changed_by
+  FROM (SELECT DISTINCT pg_catalog.unnest(objects)) AS w(object)
+ CROSS JOIN LATERAL (SELECT * FROM pgaa.changed_owners() AS c WHERE c.object = w.object OFFSET 0) AS c
+$function$;
+
 -- Do the other nodes have to be told of one of these objects?
 CREATE OR REPLACE FUNCTION pgaa.have_new_owners(objects oid[]) RETURNS boolean LANGUAGE plpgsql STABLE AS $function$
 BEGIN
-    RETURN EXISTS (SELECT FROM pgaa.changed_owners() AS c
-                    WHERE c.object = ANY (objects)
-                      AND NOT EXISTS (SELECT FROM pgaa.schema_owner AS o
+    RETURN EXISTS (SELECT FROM pgaa.changed_owners_among(objects) AS c
+                    WHERE NOT EXISTS (SELECT FROM pgaa.schema_owner AS o
                                        WHERE o.object = c.object AND o.changed_by = c.changed_by));
 END
 $function$;
@@ -63,7 +70,7 @@ BEGIN
     -- With OR, each ALTER ... OWNER would read all objects.
     SELECT c.object, c.class, c.changed_by FROM pgaa.changed_owners() AS c WHERE objects IS NULL
      UNION ALL
-    SELECT c.object, c.class, c.changed_by FROM pgaa.changed_owners() AS c WHERE c.object = ANY (objects)
+    SELECT c.object, c.class, c.changed_by FROM pgaa.changed_owners_among(objects) AS c
         ON CONFLICT ON CONSTRAINT schema_owner_pkey DO UPDATE SET changed_by = excluded.changed_by
      WHERE o.changed_by <> excluded.changed_by;
 END

@@ -44,8 +44,9 @@ UPDATE pgaa.local SET former_positions = '[]';
 SELECT pgaa.align_sequence(t.sequence) FROM pgaa.stepped_sequence AS t WHERE pgaa.is_stepped(t.sequence)
 $function$;
 
+-- Each change of session_replication_role discards all cached plans, so enter_range() must find it set already.
 CREATE OR REPLACE FUNCTION pgaa.take_ranges_of(sequences oid[]) RETURNS void
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp SET session_replication_role = replica
     SET plan_cache_mode = force_generic_plan
     SET enable_hashjoin = off SET enable_mergejoin = off SET enable_seqscan = off SET jit = off
 AS $function$
