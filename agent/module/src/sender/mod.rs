@@ -14,7 +14,7 @@ mod read_ahead;
 mod records;
 mod running;
 mod sequences;
-mod shutdown;
+pub mod shutdown;
 mod truncate;
 mod version;
 

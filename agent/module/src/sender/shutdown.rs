@@ -1,9 +1,13 @@
 //! Ends a sender that would hold up the server's shutdown.
 //!
-//! PostgreSQL waits until all is sent, or the subscriber times out. A receiver whose spool is full never does.
+//! PostgreSQL waits until all is sent, or the subscriber times out. A receiver whose spool is full never does, and neither
+//! does a consumer that answers but confirms nothing. Their slots keep what they lack.
 
+use super::batch::{Methods, PqCommMethods};
+use crate::mesh::flow::now_us;
 use pgrx::pg_sys;
 use std::cell::Cell;
+use std::ffi::c_int;
 
 /// How long a stream may stand still.
 const STILL_MAX_US: u64 = 10_000_000;
@@ -14,13 +18,35 @@ thread_local! {
     static CHECKED: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
 }
 
+static mut SOCKET: *const Methods = std::ptr::null();
+
+/// Call it once in a WAL sender that is not the mesh's.
+pub fn watch_consumer() {
+    // SAFETY: variables of this process. Both tables live as long as it does.
+    unsafe {
+        SOCKET = PqCommMethods;
+        PqCommMethods = Box::leak(Box::new(Methods {
+            flush_if_writable,
+            ..*SOCKET
+        }));
+    }
+}
+
+/// The sender calls it in each of its loops.
+unsafe extern "C-unwind" fn flush_if_writable() -> c_int {
+    check(now_us());
+    // SAFETY: passes the call on.
+    unsafe { ((*SOCKET).flush_if_writable)() }
+}
+
 /// Call it when a change is sent.
 pub fn note_progress() {
     HAS_SENT.set(true);
 }
 
 /// Call it whenever the sender is awake. A receiver replies every few seconds.
-pub fn check(now_us: u64) {
+#[pgrx::pg_guard]
+pub extern "C-unwind" fn check(now_us: u64) {
     if now_us < CHECKED.get().1 + STILL_MAX_US {
         return;
     }

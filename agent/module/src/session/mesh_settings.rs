@@ -73,8 +73,12 @@ fn on_transaction(event: pg_sys::XactEvent::Type) {
     }
     let is_worker = is_mesh_worker();
     let is_sender = is_mesh_sender();
+    // SAFETY: copies a variable of this process.
+    let is_any_sender = unsafe { pg_sys::am_walsender };
     if is_sender {
         sender::install();
+    } else if is_any_sender {
+        sender::shutdown::watch_consumer();
     }
     if !is_worker && (is_sender || scope::is_mesh_process()) {
         crate::session::foreign_origin::adopt_transactions();
