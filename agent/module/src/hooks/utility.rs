@@ -46,6 +46,9 @@ unsafe extern "C-unwind" fn run(
     // SAFETY: the statement outlives this call.
     let tree = unsafe { Tree::new((*planned).utilityStmt) };
     home::fence_utility(tree);
+    if scaffolding::dumps::is_skipped(tree) {
+        return;
+    }
     crate::session::copies::note_statement(tree);
     let is_top_level = context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
     if is_top_level {

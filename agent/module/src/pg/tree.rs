@@ -80,7 +80,7 @@ nodes! {
     CreateFunction(CreateFunctionStmt) = T_CreateFunctionStmt, nodes(options);
     CreateIndex(IndexStmt) = T_IndexStmt, nodes(relation), strings(idxname);
     CreatePolicy(CreatePolicyStmt) = T_CreatePolicyStmt, nodes(roles);
-    CreateSchema(CreateSchemaStmt) = T_CreateSchemaStmt, nodes(authrole, schemaElts);
+    CreateSchema(CreateSchemaStmt) = T_CreateSchemaStmt, nodes(authrole, schemaElts), strings(schemaname);
     CreateSequence(CreateSeqStmt) = T_CreateSeqStmt, nodes(sequence);
     CreateTable(CreateStmt) = T_CreateStmt, nodes(relation, tableElts, partbound);
     CreateTableAs(CreateTableAsStmt) = T_CreateTableAsStmt;
@@ -109,6 +109,7 @@ nodes! {
     Set(VariableSetStmt) = T_VariableSetStmt, strings(name);
     SetConstraints(ConstraintsSetStmt) = T_ConstraintsSetStmt;
     SetSchema(AlterObjectSchemaStmt) = T_AlterObjectSchemaStmt, nodes(relation);
+    Signature(ObjectWithArgs) = T_ObjectWithArgs, nodes(objname);
     String(String) = T_String, strings(sval);
     Transaction(TransactionStmt) = T_TransactionStmt;
     Type(TypeName) = T_TypeName, nodes(names);

@@ -27,7 +27,12 @@ fn no_key_is_repeated_after_a_restore() -> Result<()> {
                 &format!("{rows}|{rows}"),
             )
         };
-        for (from, to, option) in [(a, a, "--clean"), (b, c, "--clean"), (a, b, "--data-only")] {
+        for (from, to, option, scope) in [
+            (a, a, "--clean", "-npublic"),
+            (b, c, "--clean", "-npublic"),
+            (c, a, "--clean", "--single-transaction"),
+            (a, b, "--data-only", "-npublic"),
+        ] {
             insert_everywhere()?;
             run(from
                 .application(from, "pg_dump")
@@ -40,7 +45,7 @@ fn no_key_is_repeated_after_a_restore() -> Result<()> {
             }
             run(to
                 .application(to, "pg_restore")
-                .args([option, "-n", "public", "-d", "shop"])
+                .args([option, scope, "-d", "shop"])
                 .arg(&dump))?;
             to.order(&["wait", "--for=converged"])?;
         }

@@ -2,6 +2,7 @@
 //! `docs/design/maintenance.md`.
 
 pub mod decoding;
+pub mod dumps;
 pub mod guard;
 pub mod publications;
 pub mod tablespaces;
