@@ -71,7 +71,7 @@ impl Ddl {
         name: &str,
         members: &BTreeSet<NodeId>,
     ) -> Result<(), SqlError> {
-        let session = self.pool.take(Purpose::Look).await?;
+        let session = self.pool.take(Purpose::Change).await?;
         let members: Vec<_> = members.iter().map(|member| member.0).collect();
         session
             .rows(&sql!("server_publish"), &[&name, &members])

@@ -27,6 +27,8 @@ SELECT pg_catalog.current_setting('server_version_num')::int4,
                             pg_catalog.clock_timestamp() - a.xact_start)))
                FROM pg_catalog.pg_stat_activity AS a
               WHERE a.backend_xid IS NOT NULL
+                -- A commit that waits for its copies may be waiting for this very join.
+                AND a.wait_event IS DISTINCT FROM 'SyncRep'
                 AND a.xact_start < pg_catalog.clock_timestamp() - pg_catalog.make_interval(secs => $2)),
        ARRAY(SELECT pg_catalog.format('%s, of %s', p.gid, p.owner)
                FROM pg_catalog.pg_prepared_xacts AS p),
