@@ -151,14 +151,8 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
         }
         Action::Checkpoint => done(sql.instance.checkpoint().await),
         Action::EnsureLocalNode => {
-            let epoch = node
-                .server
-                .summary()
-                .epoch
-                .context("the database has no epoch yet")?;
             let dsn = node.postgres.replication.local_conninfo()?;
-            let name = pglogical_node_name(node.id(), epoch);
-            done(sql.replication.ensure_local_node(&name, &dsn).await)
+            done(sql.replication.ensure_local_node(node.id(), &dsn).await)
         }
         Action::CreateSlot { subscription, .. } => done(create_slot(node, subscription).await),
         Action::CreateLateSlot {

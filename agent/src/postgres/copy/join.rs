@@ -314,9 +314,10 @@ impl Copier {
                 ),
             });
         }
-        session.rows(&sql!("node_drop"), &[]).await?;
+        // First, because that waits for a concurrent creation of the pglogical node.
         let sql = sql!("epoch_renew");
         let renewed = session.row(&sql, &[]).await?;
+        session.rows(&sql!("node_drop"), &[]).await?;
         session.commit().await?;
         session
             .rows(&sql!(shared "slot_drop"), &[&DELETES_SLOT])

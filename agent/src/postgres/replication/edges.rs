@@ -15,7 +15,7 @@ use crate::postgres::{OWN_SET, SUBSCRIBED_SETS};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use pgaa_core::ids::Lsn;
+use pgaa_core::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name};
 use pgaa_core::join::Forward;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -65,11 +65,16 @@ fn lsn(position: PgLsn) -> Lsn {
 
 impl Replication {
     /// Creates the local pglogical node and our replication set, or corrects the DSN the node
-    /// announces. Idempotent.
-    pub async fn ensure_local_node(&self, name: &str, dsn: &str) -> Result<(), SqlError> {
+    /// announces. Idempotent. The name depends on the data epoch, which a `node reinit` may have renewed since it was observed.
+    pub async fn ensure_local_node(&self, node: NodeId, dsn: &str) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Change).await?;
         let find = sql!("node_find");
         session.begin().await?;
+        let lock = sql!("epoch_lock");
+        let name = pglogical_node_name(
+            node,
+            DataEpoch(column(lock.name, &session.row(&lock, &[]).await?, 0)?),
+        );
         match session.maybe(&find, &[]).await? {
             None => {
                 session.row(&sql!("node_create"), &[&name, &dsn]).await?;

@@ -94,7 +94,10 @@ impl Mesh {
         let name = self.node_name(provider);
         postgres
             .replication
-            .ensure_local_node(&name, &postgres.replication.local_conninfo()?)
+            .ensure_local_node(
+                self.who[provider].0,
+                &postgres.replication.local_conninfo()?,
+            )
             .await?;
         let mut positions = Vec::new();
         for subscriber in (0..self.len()).filter(|other| *other != provider) {
