@@ -366,7 +366,15 @@ impl DurabilityReport {
             text: format!("{what}: {}", self.in_words()),
             command: match self.overridden {
                 Some(_) => "pgaa-agent provision names the file".to_owned(),
-                None => "pgaa-agent topology".to_owned(),
+                None => format!(
+                    "start or replace the missing nodes (pgaa-agent topology); or do with fewer: pgaa-agent config set durability.copies={}{}",
+                    self.copies,
+                    if self.lacks_other_site {
+                        " durability.sites=1"
+                    } else {
+                        ""
+                    }
+                ),
             },
         })
     }

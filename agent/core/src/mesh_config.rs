@@ -4,7 +4,7 @@
 //! a setting means.
 
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The most that names, values and files may take together: every exchange of records carries them.
@@ -49,6 +49,9 @@ pub struct AppliedConfig {
     pub version: u64,
     /// The parameters that wait for a restart of its server.
     pub restart_pending: Vec<String>,
+    /// Why it is unknown whether any do.
+    #[serde(default)]
+    pub audit_error: Option<String>,
     /// Has its server failed to start with them?
     pub has_failed_start: bool,
     /// Why settings have no effect there.
@@ -85,56 +88,5 @@ impl MeshConfig {
     /// The names of all that is set.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.values.keys().chain(self.files.keys())
-    }
-
-    /// What `next` changes, as lines that begin with `-` and `+`.
-    #[must_use]
-    pub fn difference(&self, next: &MeshConfig) -> Vec<String> {
-        let names: BTreeSet<&String> = self.names().chain(next.names()).collect();
-        let mut lines = Vec::new();
-        for name in names {
-            let (before, after) = (self.shown(name), next.shown(name));
-            if before != after {
-                lines.extend(before.map(|value| format!("- {name} = {value}")));
-                lines.extend(after.map(|value| format!("+ {name} = {value}")));
-            }
-        }
-        lines
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_difference_names_each_change_and_no_secret() {
-        let config = |version, values: &[(&str, &str)]| MeshConfig {
-            version,
-            values: values
-                .iter()
-                .map(|&(name, value)| (name.into(), value.into()))
-                .collect(),
-            files: [(
-                "key_file".to_owned(),
-                MeshFile {
-                    since: version,
-                    content: SecretText("hunter2".to_owned()),
-                },
-            )]
-            .into(),
-        };
-        let before = config(1, &[("a", "1"), ("b", "2"), ("c", "3")]);
-        let after = config(2, &[("a", "1"), ("b", "5"), ("d", "4")]);
-        let expected = [
-            "- b = 2",
-            "+ b = 5",
-            "- c = 3",
-            "+ d = 4",
-            "- key_file = \"/(the file of version 1)\"",
-            "+ key_file = \"/(the file of version 2)\"",
-        ];
-        assert_eq!(before.difference(&after), expected);
-        assert!(!format!("{after:?}").contains("hunter2"));
     }
 }

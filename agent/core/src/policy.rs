@@ -11,6 +11,8 @@ use std::time::Duration;
 /// The validated wishes of the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
+    /// `cluster.replace_after_s`: after which silence a new machine takes a member's place.
+    pub replace_after: Option<Duration>,
     /// The cluster's name; the same on every node.
     pub cluster_name: Name,
     /// The one database that is replicated.

@@ -131,6 +131,17 @@ fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
         state = *founding;
         because.clone_from(why);
     }
+    if state == NodeState::Ready && !inputs.policy.is_witness {
+        if around.home.is_reader(inputs.me) {
+            "in the mesh, serving reads".clone_into(&mut because);
+        } else if around
+            .durability
+            .as_ref()
+            .is_some_and(DurabilityReport::blocks)
+        {
+            "in the mesh, but commits wait for other nodes".clone_into(&mut because);
+        }
+    }
     let postgres = inputs.observed.postgres.known();
     LocalReport {
         state,

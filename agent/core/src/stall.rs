@@ -160,10 +160,7 @@ impl LateEdge {
                 format!("write less on {name}, or give this node faster processors or disks"),
             ),
             (true, false) if sender.backlog_bytes > 0 => (
-                format!(
-                    "it has {} of WAL to decode, as for a large transaction",
-                    in_words(sender.backlog_bytes)
-                ),
+                format!("it has {} of WAL to decode", in_words(sender.backlog_bytes)),
                 "pgaa-agent wait --for=converged".to_owned(),
             ),
             (true, false) => return None,

@@ -200,6 +200,30 @@ pub struct HomeReport {
     pub mesh: Option<NodeId>,
     /// That of the answering node's site.
     pub site: Option<NodeId>,
+    /// Who can write only there.
+    #[serde(default)]
+    pub enforced_for: EnforcedFor,
+}
+
+impl HomeReport {
+    /// Does this node refuse all writes, because it is not the home?
+    #[must_use]
+    pub fn is_reader(&self, node: NodeId) -> bool {
+        self.enforced_for == EnforcedFor::AllRoles && self.mesh != Some(node)
+    }
+}
+
+/// The roles that can write only on the home.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EnforcedFor {
+    /// The home is only advice for load balancers.
+    #[default]
+    Nobody,
+    /// Those of `writes.home_roles`.
+    SomeRoles,
+    /// The mesh has one writer.
+    AllRoles,
 }
 
 /// How far something long has come.

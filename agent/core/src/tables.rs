@@ -124,6 +124,9 @@ fn settled(
         let record = roster.records.get(node);
         let same = record.is_none_or(|record| record.schema_changes == changes);
         let catalog = match same {
+            _ if record.is_some_and(|it| it.state == crate::state::NodeState::Quarantined) => {
+                Fact::Unknown("it is quarantined".to_owned())
+            }
             true => catalog.clone(),
             false => Fact::Unknown("schema changes are in transit".to_owned()),
         };

@@ -9,6 +9,7 @@ use super::{ASK_MAX, PgBackRest};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use pgaa_core::backup::Stanza;
 use pgaa_core::backup::coverage::Coverage;
+use serde::Serialize;
 use std::fs::File;
 use std::io::{self, Seek};
 
@@ -20,9 +21,9 @@ fn raw() -> [String; 1] {
     ["--raw".to_owned()]
 }
 
-fn in_memory(coverage: &Coverage) -> io::Result<File> {
+fn in_memory(content: &impl Serialize) -> io::Result<File> {
     let mut file = File::from(memfd_create("coverage", MFdFlags::MFD_CLOEXEC)?);
-    serde_json::to_writer(&mut file, coverage)?;
+    serde_json::to_writer(&mut file, content)?;
     file.rewind()?;
     Ok(file)
 }
@@ -38,12 +39,25 @@ impl PgBackRest {
         if super::info::directories(&self.list(&format!("archive/{own}")).await?)?.is_empty() {
             return Err(BackupError::Nonsense(format!("nothing of {own}")));
         }
-        let input = in_memory(coverage).map_err(|source| BackupError::Program {
+        let coverage = Coverage {
+            archive_timeout_s: Some(self.settings.backup.archive_timeout_s),
+            ..coverage.clone()
+        };
+        self.put(&path(own), &coverage).await
+    }
+
+    /// Writes a small file outside of the stanzas.
+    pub(super) async fn put(
+        &self,
+        path: &str,
+        content: &impl Serialize,
+    ) -> Result<(), BackupError> {
+        let input = in_memory(content).map_err(|source| BackupError::Program {
             program: self.program.clone(),
             source,
         })?;
-        let (config, path, options) = (self.config_file(), path(own), raw());
-        let arguments = ["repo-put", &path];
+        let (config, options) = (self.config_file(), raw());
+        let arguments = ["repo-put", path];
         let invocation = Invocation {
             held: Some(input),
             ..self.invocation(&config, &arguments, &options, Priority::Usual)

@@ -54,6 +54,23 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    /// After a wrong pass phrase pgBackRest quotes the noise that it has decrypted. That is cut off.
+    pub(super) fn refused(command: String, code: i32, mut text: String) -> BackupError {
+        let cause = Cause::of(code, &text);
+        let noise = text
+            .find(" at line ")
+            .or(text.find(char::REPLACEMENT_CHARACTER));
+        if let Some(start) = noise.filter(|_| cause == Cause::Cipher) {
+            text.truncate(start);
+        }
+        BackupError::Refused {
+            command,
+            code,
+            cause,
+            text,
+        }
+    }
+
     /// What it means, where pgBackRest has said.
     #[must_use]
     pub fn cause(&self) -> Option<Cause> {

@@ -2,7 +2,7 @@
 //!
 //! Fields that are missing, or of another type than documented, are an error and never a guess.
 
-use super::error::{BackupError, Cause};
+use super::error::BackupError;
 use pgaa_core::backup::meshes::MeshLabel;
 use pgaa_core::backup::repository::{BackupSet, StanzaContents};
 use pgaa_core::backup::{BackupKind, Stanza};
@@ -21,6 +21,9 @@ pub const NOTE_GAP: &str = "gap-since-ms";
 const NOTE_MESH: &str = "mesh";
 const NOTE_ANCESTORS: &str = "ancestors";
 
+/// The note with the `[restore]` section that has founded the mesh.
+const NOTE_RESTORE: &str = "restore-request";
+
 /// What a backup is annotated with.
 #[derive(Debug, Clone)]
 pub struct BackupNotes {
@@ -30,6 +33,8 @@ pub struct BackupNotes {
     pub mesh: MeshLabel,
     /// The start of the gap that it ends.
     pub gap_since: Option<Wall>,
+    /// See [`StanzaContents::restore_request`].
+    pub restore_request: Option<String>,
 }
 
 impl BackupNotes {
@@ -40,6 +45,11 @@ impl BackupNotes {
         mesh_options(&self.mesh)
             .chain([option(NOTE_NODE, &self.node)])
             .chain(gap)
+            .chain(
+                self.restore_request
+                    .as_ref()
+                    .map(|it| option(NOTE_RESTORE, it)),
+            )
     }
 }
 
@@ -191,12 +201,11 @@ pub fn read(text: &str) -> Result<Vec<StanzaContents>, BackupError> {
             .chars()
             .take(600)
             .collect();
-        return Err(BackupError::Refused {
-            command: "info".to_owned(),
-            code: i32::try_from(UNREAD).unwrap_or_default(),
-            cause: Cause::of(0, &text),
+        return Err(BackupError::refused(
+            "info".to_owned(),
+            i32::try_from(UNREAD).unwrap_or_default(),
             text,
-        });
+        ));
     }
     let ours = stanzas
         .into_iter()
@@ -206,6 +215,10 @@ pub fn read(text: &str) -> Result<Vec<StanzaContents>, BackupError> {
 
 fn contents(name: Stanza, wire: WireStanza) -> Result<StanzaContents, BackupError> {
     let mesh = wire.backup.iter().rev().find_map(mesh_of);
+    let restore_request = wire
+        .backup
+        .iter()
+        .find_map(|it| it.annotation.get(NOTE_RESTORE).cloned());
     let backups: Result<Vec<BackupSet>, BackupError> =
         wire.backup.into_iter().map(backup).collect();
     let mut backups = backups?;
@@ -220,6 +233,7 @@ fn contents(name: Stanza, wire: WireStanza) -> Result<StanzaContents, BackupErro
         major: wire.db.last().and_then(|db| db.version.parse().ok()),
         problem: problem.then_some(wire.status.message),
         running: wire.status.lock.is_some_and(|lock| lock.backup.held),
+        restore_request,
         mesh,
         coverage: None,
     })
@@ -274,6 +288,7 @@ pub fn time_of(text: &str, segment: &str) -> Result<Option<Wall>, BackupError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::Cause;
 
     const STANZA: &str = "pgaa-00000000000000000000000000000007-6b024c1ea5e80001";
 

@@ -9,6 +9,7 @@ mod error;
 mod info;
 mod listing;
 mod run;
+mod trial;
 mod version;
 
 pub use conf::BackupConfError;

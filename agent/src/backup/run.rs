@@ -3,7 +3,7 @@
 //! Its output comes from a program that can be missing, old, slow or stuck: it is bounded, timed,
 //! and never trusted to be complete.
 
-use super::error::{BackupError, Cause};
+use super::error::BackupError;
 use crate::postgres::client::pinned;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -101,6 +101,8 @@ impl Invocation<'_> {
 pub struct ProgramOutput {
     /// Its standard output.
     pub stdout: String,
+    /// Its first complaint about the configuration file, such as an option that it has ignored.
+    pub config_warning: Option<String>,
 }
 
 /// A file of a running backup or restore has been copied.
@@ -147,8 +149,12 @@ pub async fn run(
     };
     let (stdout, said, status) = ended.map_err(not_run)?;
     ending.0 = None;
+    let config_warning = said.config_warning.clone();
     judge(&invocation, status, said)?;
-    Ok(ProgramOutput { stdout })
+    Ok(ProgramOutput {
+        stdout,
+        config_warning,
+    })
 }
 
 fn judge(invocation: &Invocation<'_>, status: ExitStatus, said: Said) -> Result<(), BackupError> {
@@ -175,12 +181,7 @@ fn refusal(invocation: &Invocation<'_>, exit: i32, said: Said) -> BackupError {
         "" => "exited without a message".to_owned(),
         words => words.to_owned(),
     };
-    BackupError::Refused {
-        command: invocation.name(),
-        code,
-        cause: Cause::of(code, &text),
-        text,
-    }
+    BackupError::refused(invocation.name(), code, text)
 }
 
 async fn read(
@@ -232,6 +233,7 @@ const SET_IN: &str = "      ";
 /// What its log says of a failure.
 #[derive(Debug, Default)]
 struct Said {
+    config_warning: Option<String>,
     code: Option<i32>,
     words: String,
     /// Does the message go on in the next line?
@@ -242,6 +244,9 @@ impl Said {
     /// Takes in a line: "ERROR: [103]: words", and lines that are set in below it.
     fn hear(&mut self, line: &str) {
         let line = line.trim_end();
+        if line.starts_with("WARN: configuration file") {
+            self.config_warning.get_or_insert_with(|| line.to_owned());
+        }
         if let Some((_, rest)) = line.split_once("ERROR: [") {
             // The first is the cause; what follows tells that the command is given up.
             self.open = self.code.is_none();
@@ -297,6 +302,7 @@ fn step(line: &str) -> Option<CopyProgress> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::Cause;
 
     fn hear(text: &str) -> Said {
         let mut said = Said::default();

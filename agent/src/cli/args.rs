@@ -420,12 +420,14 @@ pub enum Decision {
 /// Conditions to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Goal {
-    /// Applications can write on this node
+    /// This node admits applications; with one writer it may serve only reads
     Ready,
     /// This node belongs to a cluster
     Member,
     /// Every node is ready and replicates to all others, and all of them have what this one has committed
     Converged,
+    /// The mesh has converged, and no node has rows left to compare or repair
+    Repaired,
     /// This node has left the mesh
     Left,
 }

@@ -222,8 +222,9 @@ fn node(global: &Global, command: NodeCommand) -> Result<Exit, CommandFailure> {
             compromised,
         },
         NodeCommand::Reinit { node } => Act::Rejoin { node },
-        NodeCommand::Restart { force: false } => Act::RestartPostgres,
-        NodeCommand::Restart { force: true } => Act::Config(ConfigAct::ForceRestart),
+        NodeCommand::Restart { force } => {
+            return drive(config::restart::restart_this_node(global, force));
+        }
         NodeCommand::AllowWithoutModule => Act::Config(ConfigAct::AllowWithoutModule),
         NodeCommand::Drain { before_stop } => {
             if let Some(instance) = before_stop

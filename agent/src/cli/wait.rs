@@ -5,6 +5,7 @@ use super::exit::{CommandFailure, Exit};
 use super::reading::read;
 use super::session::connect;
 use super::terminal::print;
+use crate::control::Act;
 use pgaa_core::ids::Lsn;
 use pgaa_core::record::EdgeState;
 use pgaa_core::state::NodeState;
@@ -45,7 +46,11 @@ pub async fn wait(global: &Global, goal: Goal, time_max: Duration) -> Result<Exi
 /// With a time of zero: is it so now?
 async fn check_once(global: &Global, goal: Goal) -> Result<Exit, CommandFailure> {
     let json = connect(global).await?.status().await?;
-    if let Err(lacking) = reached(goal, &read(&json)?) {
+    let outcome = match reached(goal, &read(&json)?) {
+        Ok(()) if goal == Goal::Repaired => check_repairs(global).await?,
+        outcome => outcome,
+    };
+    if let Err(lacking) = outcome {
         let text = format!("not {} now: {lacking}; see pgaa-agent status", said(goal));
         return Err(CommandFailure::new(Exit::TimedOut, text));
     }
@@ -80,17 +85,25 @@ async fn attempt(
     lacking: &mut String,
 ) -> Result<bool, CommandFailure> {
     let mut client = connect(global).await?;
-    if goal == Goal::Converged {
+    if matches!(goal, Goal::Converged | Goal::Repaired) {
         sleep(NOTICED).await;
     }
     let mut documents = client.watch_status().await?;
     while let Some(json) = client.next(&mut documents).await? {
         let report = read(&json)?;
         let so = match goal {
-            Goal::Converged => reached(goal, &report).and_then(|()| arrived(&report, written)),
+            Goal::Converged | Goal::Repaired => {
+                reached(goal, &report).and_then(|()| arrived(&report, written))
+            }
             Goal::Ready | Goal::Member | Goal::Left => reached(goal, &report),
         };
         match so {
+            Ok(()) if goal == Goal::Repaired => {
+                return Ok(check_repairs(global)
+                    .await?
+                    .map_err(|why| *lacking = why)
+                    .is_ok());
+            }
             Ok(()) => return Ok(true),
             Err(why) => *lacking = why,
         }
@@ -98,11 +111,22 @@ async fn attempt(
     Ok(false)
 }
 
+/// Asks all members: their records may be older than a conflict. The inner error says what is left.
+async fn check_repairs(global: &Global) -> Result<Result<(), String>, CommandFailure> {
+    let outcome = connect(global).await?.act(Act::CheckRepairs).await?;
+    Ok(if outcome.done {
+        Ok(())
+    } else {
+        Err(outcome.text)
+    })
+}
+
 fn said(goal: Goal) -> &'static str {
     match goal {
         Goal::Ready => "ready",
         Goal::Member => "member",
         Goal::Converged => "converged",
+        Goal::Repaired => "repaired",
         Goal::Left => "left",
     }
 }
@@ -131,7 +155,7 @@ fn reached(goal: Goal, report: &StatusReport) -> Result<(), String> {
             is((node.ordinal.is_some() || report.is_witness()) && node.state != NodeState::Left)
         }
         Goal::Left => is(node.state == NodeState::Left),
-        Goal::Converged => {
+        Goal::Converged | Goal::Repaired => {
             is(node.state == NodeState::Ready && (node.gate_open || report.is_witness()))?;
             converged(report)
         }

@@ -50,6 +50,13 @@ impl Loaded {
         Loaded::of(self.files.clone(), mesh.clone(), &self.machine, Vec::new())
     }
 
+    /// The same settings with a scratch directory as the state directory, to which the mesh's files are written.
+    pub fn for_trial(&self, directory: &Path) -> anyhow::Result<Settings> {
+        mesh::store_files(directory, &self.mesh)?;
+        let files = self.files.with_state_dir(directory);
+        Ok(Loaded::of(files, self.mesh.clone(), &self.machine, Vec::new())?.settings)
+    }
+
     fn of(
         files: Merged,
         mesh: MeshConfig,

@@ -24,8 +24,7 @@ pub struct Settings {
     pub token_files: Vec<PathBuf>,
     /// `cluster.late_joins_h`: how long after the founding further machines may join with that token.
     pub late_joins: Duration,
-    /// `cluster.replace_after_s`: after which silence a new machine takes a member's place.
-    pub replace_after: Option<Duration>,
+
     /// `cluster.notify`: do notifications reach all nodes? `None` leaves it to the release that has founded the mesh.
     pub notifies: Option<bool>,
     /// `durability.max_lag_s`; `None` leaves it to the release that has founded the mesh.

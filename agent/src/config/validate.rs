@@ -179,7 +179,7 @@ impl Check<'_> {
             schema_wait: Some(Duration::from_secs(self.number("postgres.schema_wait_s")))
                 .filter(|wait| !wait.is_zero()),
             late_joins: Duration::from_secs(3_600 * self.number::<u64>("cluster.late_joins_h")),
-            replace_after: self.replace_after(),
+
             notifies: self.text("cluster.notify").map(|word| word == "all"),
             max_lag_s: self
                 .merged
@@ -238,6 +238,7 @@ impl Check<'_> {
             );
         }
         Policy {
+            replace_after: self.replace_after(),
             cluster_name: cluster_name.unwrap_or_else(nameless),
             database,
             expect,

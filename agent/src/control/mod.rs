@@ -132,6 +132,8 @@ pub enum Act {
     },
     /// Change settings, or restart servers for them.
     Config(ConfigAct),
+    /// Refuse if any member has rows left to compare.
+    CheckRepairs,
     /// Restart PostgreSQL.
     RestartPostgres,
     /// Move applications to other nodes, because PostgreSQL stops.
@@ -269,6 +271,7 @@ impl From<Act> for wire::ActRequest {
                 routine,
                 ca: ca.map(|ca| ca.0.to_string()).unwrap_or_default(),
             }),
+            Act::CheckRepairs => Wire::CheckRepairs(wire::CheckRepairs {}),
             Act::Config(act) => Wire::Config(wire::Document {
                 json: serde_json::json!(act).to_string(),
             }),
@@ -354,6 +357,7 @@ fn read_act(request: wire::ActRequest) -> Result<Option<Act>, BadId> {
             routine,
             ca: (!ca.is_empty()).then(|| CaText(ca.into())),
         },
+        Wire::CheckRepairs(_) => Act::CheckRepairs,
         Wire::Config(document) => {
             return Ok(serde_json::from_str(&document.json).ok().map(Act::Config));
         }

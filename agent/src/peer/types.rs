@@ -252,6 +252,8 @@ pub enum CheckAsk {
     Repair(Vec<Repair>),
     /// Which rows refer to the one with this key.
     Referrers(Key),
+    /// How many rows of all tables are still to be compared?
+    Pending,
     /// About a table whose differences the row check can't decide.
     Keyless(KeylessAsk),
 }
@@ -299,6 +301,8 @@ pub enum CheckAnswer {
     Repaired(Vec<RepairOutcome>),
     /// The rows that refer to it.
     Referrers(Vec<Referrers>),
+    /// So many.
+    Pending(u64),
 }
 
 /// Keys of the cluster on their way from member to member. No `Debug`: they are secret.

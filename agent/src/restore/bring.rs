@@ -123,18 +123,10 @@ pub fn in_words(target: Target) -> String {
     }
 }
 
-/// Fails if the request can't be restored on this machine. Creates no copy.
-pub async fn check(
-    settings: &Settings,
-    wish: &RestoreRequest,
-    told: &mut (dyn FnMut(&str) + Send),
-) -> anyhow::Result<()> {
+/// Fails if the request can't be restored on this machine. Creates no copy, and returns what one may lack.
+pub async fn check(settings: &Settings, wish: &RestoreRequest) -> anyhow::Result<Option<String>> {
     let chosen = choose_startable(settings, &program_of(settings)?, wish).await?;
-    chosen
-        .warning(wish.source.target)
-        .iter()
-        .for_each(|text| told(text));
-    Ok(())
+    Ok(chosen.warning(wish.source.target))
 }
 
 async fn choose_startable(

@@ -127,12 +127,18 @@ fn naming<'a>(meshes: impl Iterator<Item = &'a MeshBackups>) -> String {
     )
 }
 
-/// A mesh's ID, and the times of its backups.
+/// A mesh's ID, the times of its backups, and its descent.
 #[must_use]
 pub fn mesh_in_words(mesh: &MeshBackups) -> String {
     let time = |at: Option<Wall>| words::time(at.unwrap_or_default(), &TimeZone::system());
+    let parent = mesh
+        .label
+        .ancestors
+        .first()
+        .map(|id| format!(", restored from {:.8}", id.to_string()));
+    let parent = parent.unwrap_or_default();
     format!(
-        "{} ({} to {})",
+        "{} ({} to {}{parent})",
         mesh.label.id,
         time(mesh.first()),
         time(mesh.last())

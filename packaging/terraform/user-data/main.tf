@@ -168,8 +168,8 @@ variable "restore" {
   default = null
 
   validation {
-    condition     = var.restore == null ? true : var.restore.target_time == "latest" || can(timeadd(var.restore.target_time, "0s"))
-    error_message = "`restore.target_time` is \"latest\", or a time such as 2026-11-21T20:10:00Z."
+    condition     = var.restore == null ? true : contains(["auto", "latest"], var.restore.target_time) || can(timeadd(var.restore.target_time, "0s"))
+    error_message = "`restore.target_time` is \"auto\", \"latest\", or a time such as 2026-11-21T20:10:00Z."
   }
 }
 
@@ -193,8 +193,8 @@ locals {
     "name = ${jsonencode(var.name)}\n",
     "${local.expect_setting} = ${try(local.expect_values[0], "")}\n",
     "seeds = ${jsonencode(var.seeds)}\n",
-    # The witness joins with the same token when the others have formed the cluster.
-    var.witness_site == null ? "" : "late_joins_h = 1\n",
+    # The witness joins with the same token when the others have formed the cluster. With "auto", machines do for ten years.
+    try(var.restore.target_time, "") == "auto" ? "late_joins_h = 87600\n" : var.witness_site == null ? "" : "late_joins_h = 1\n",
     "\n[postgres]\n",
     "database = ${jsonencode(coalesce(var.database, var.name))}\n",
     var.owner == null ? "" : "owner = ${jsonencode(var.owner)}\n",

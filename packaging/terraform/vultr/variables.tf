@@ -182,7 +182,7 @@ variable "restore" {
   default = null
 
   validation {
-    condition     = var.restore == null ? true : var.restore.target_time == "latest" || can(timeadd(var.restore.target_time, "0s"))
-    error_message = "`restore.target_time` is \"latest\", or a time such as 2026-11-21T20:10:00Z."
+    condition     = var.restore == null ? true : contains(["auto", "latest"], var.restore.target_time) || can(timeadd(var.restore.target_time, "0s"))
+    error_message = "`restore.target_time` is \"auto\", \"latest\", or a time such as 2026-11-21T20:10:00Z."
   }
 }

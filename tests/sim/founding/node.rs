@@ -174,6 +174,7 @@ pub struct Node {
 
 fn policy(setup: &Setup) -> Policy {
     Policy {
+        replace_after: None,
         is_witness: false,
         cluster_name: Name::new("shop").unwrap(),
         database: "shop".to_owned(),

@@ -126,6 +126,7 @@ pub fn endpoints(node: usize) -> Endpoints {
 
 pub fn policy() -> Policy {
     Policy {
+        replace_after: None,
         is_witness: false,
         cluster_name: Name::new("shop").unwrap(),
         database: "shop".to_owned(),

@@ -146,6 +146,7 @@ fn setup(rng: &mut SmallRng, machine: usize, machines: usize, founders: usize) -
         epoch: DataEpoch(Uuid::from_u128(rng.random())),
         name: Name::new(&format!("node-{machine}")).unwrap(),
         policy: Policy {
+            replace_after: None,
             is_witness: false,
             cluster_name: Name::new("shop").unwrap(),
             database: "shop".to_owned(),

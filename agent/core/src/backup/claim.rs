@@ -74,6 +74,7 @@ impl BackupAnnouncement {
     #[must_use]
     pub fn coverage(&self) -> Option<Coverage> {
         Some(Coverage {
+            archive_timeout_s: None,
             until: self.gap_since.or(self.archived_until)?,
             partial: self.partial.clone(),
         })

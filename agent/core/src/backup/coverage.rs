@@ -30,6 +30,9 @@ pub struct Coverage {
     /// When the owner lacked changes of some node.
     #[serde(default)]
     pub partial: Vec<Gap>,
+    /// How often the owner archives, if it does so regularly. Releases up to 0.3.0 don't store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive_timeout_s: Option<u32>,
 }
 
 impl Coverage {
@@ -185,6 +188,7 @@ mod tests {
         let mut contents = stanza(1, vec![backup(8_000, 10_000, None)], Some(99_000));
         assert_eq!(Restorable::of(&[contents.clone()]), Restorable::default());
         contents.coverage = Some(Coverage {
+            archive_timeout_s: None,
             until: Wall(90_000),
             partial: vec![span(0, 5_000), span(20_000, 40_000), span(70_000, OPEN.0)],
         });
@@ -216,6 +220,7 @@ mod tests {
             lag.note(Wall(from + 12_000), &[B].into(), &[].into());
         }
         let coverage = Coverage {
+            archive_timeout_s: None,
             until: OPEN,
             partial: lag.spans(),
         };

@@ -111,6 +111,13 @@ impl MeshBackups {
         ancestors.iter().position(is_meant)
     }
 
+    /// Is it one of these ancestors, or was it restored from one?
+    #[must_use]
+    pub fn is_related(&self, ancestors: &[ClusterId]) -> bool {
+        self.generation(ancestors).is_some()
+            || self.label.ancestors.iter().any(|id| ancestors.contains(id))
+    }
+
     /// Does it consist of stanzas without a label?
     #[must_use]
     pub fn is_unlabelled(&self) -> bool {
@@ -214,11 +221,32 @@ impl Meshes {
         Ok(history)
     }
 
+    /// The newest mesh that this `[restore]` section has founded, or that descends from such a mesh.
+    #[must_use]
+    pub fn newest_restored_by(&self, request: &str) -> Option<&MeshBackups> {
+        let has_request = |mesh: &&MeshBackups| {
+            mesh.stanzas
+                .iter()
+                .any(|it| it.restore_request.as_deref() == Some(request))
+        };
+        let founded: Vec<ClusterId> = self
+            .all
+            .iter()
+            .filter(has_request)
+            .map(|it| it.label.id)
+            .collect();
+        self.all
+            .iter()
+            .rfind(|mesh| mesh.ancestry().iter().any(|id| founded.contains(id)))
+    }
+
     /// Those that no restored mesh has succeeded. One that went on beside its descendant is the original of a drill.
+    /// A second restore from the same ancestor succeeds the first.
     fn heads(&self) -> Vec<&MeshBackups> {
         let is_succeeded = |mesh: &MeshBackups| {
-            self.all.iter().any(|later| {
-                mesh.generation(&later.label.ancestors).is_some() && mesh.last() <= later.first()
+            let mut others = self.all.iter().filter(|it| it.label.id != mesh.label.id);
+            others.any(|later| {
+                mesh.is_related(&later.label.ancestors) && mesh.last() <= later.first()
             })
         };
         self.all.iter().filter(|it| !is_succeeded(it)).collect()
@@ -328,6 +356,22 @@ mod tests {
         let original = seen_by(label(0xa, &[]));
         assert_eq!(ends(&original, None), Ok(vec![90]));
         assert_eq!(original.all()[1].relation, MeshRelation::Descendant);
+    }
+
+    #[test]
+    fn a_second_restore_succeeds_the_first_and_a_used_request_leads_to_its_newest_descendant() {
+        let mut first = of(2, Some(label(0xb, &[0xa])), 30, 40);
+        first.restore_request = Some("15".to_owned());
+        let contents = vec![
+            of(1, Some(label(0xa, &[])), 10, 20),
+            first,
+            of(3, Some(label(0xc, &[0xb, 0xa])), 50, 60),
+            of(4, Some(label(0xd, &[0xa])), 70, 80),
+        ];
+        let meshes = Meshes::new(contents, None);
+        assert_eq!(ends(&meshes, None), Ok(vec![80, 20]));
+        let newest = |request| meshes.newest_restored_by(request).map(|it| it.label.id);
+        assert_eq!((newest("15"), newest("16")), (Some(id(0xc)), None));
     }
 
     #[test]

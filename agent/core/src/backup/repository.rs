@@ -36,6 +36,9 @@ pub struct StanzaContents {
     /// What its owner guarantees, if that is known.
     #[serde(default)]
     pub coverage: Option<Coverage>,
+    /// The `[restore]` section by which its mesh was founded, in one word.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_request: Option<String>,
 }
 
 /// One backup.
@@ -183,7 +186,7 @@ pub fn window_at(windows: &[RestoreWindow], at: Wall) -> Option<&RestoreWindow> 
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::ids::NodeId;
     use uuid::Uuid;
@@ -215,6 +218,7 @@ pub(super) mod tests {
             running: false,
             mesh: None,
             coverage: None,
+            restore_request: None,
         }
     }
 

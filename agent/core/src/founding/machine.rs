@@ -139,6 +139,11 @@ impl Founding {
         self.ancestors = ancestors;
     }
 
+    /// With `restore.target_time = "auto"`, that depends on the repository.
+    pub fn set_restores(&mut self, restores: bool) {
+        self.restores = restores;
+    }
+
     /// Is this node the candidate, and has to restore the backup first?
     #[must_use]
     pub fn has_to_restore(&self) -> bool {

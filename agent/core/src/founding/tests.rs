@@ -42,6 +42,7 @@ fn hello(n: u128, data: DataHeld) -> Hello {
 
 fn policy(expect: u16, founding_set: FoundingSet) -> Policy {
     Policy {
+        replace_after: None,
         is_witness: false,
         cluster_name: Name::new("shop").unwrap(),
         database: "shop".to_owned(),

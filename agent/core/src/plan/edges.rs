@@ -478,7 +478,14 @@ pub(super) fn findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Plan) 
         let is_behind = report.spool.is_receiving && report.spool.received > report.position;
         if is_behind && !down && matches!(report.state, EdgeState::Connecting | EdgeState::Down) {
             plan.findings.push(spools::behind(&name, report.spool));
-        } else if let Some(finding) = edge_finding(&name, report.state, ready, down) {
+        } else if down
+            && matches!(
+                report.state,
+                EdgeState::Down | EdgeState::Disabled | EdgeState::Connecting
+            )
+        {
+            plan.findings.push(super::absence::finding(view, provider));
+        } else if let Some(finding) = edge_finding(&name, report.state, ready) {
             plan.findings.push(finding);
         }
     }
@@ -530,25 +537,15 @@ fn needs_resync(name: &str, diverged: bool, loss: &Loss) -> Finding {
     }
 }
 
-fn edge_finding(name: &str, state: EdgeState, ready: bool, down: bool) -> Option<Finding> {
-    let mut command = "pgaa-agent topology".to_owned();
+fn edge_finding(name: &str, state: EdgeState, ready: bool) -> Option<Finding> {
+    let command = "pgaa-agent topology".to_owned();
     let (severity, code, text) = match state {
         EdgeState::Missing if ready => (
             Health::Critical,
             FindingCode::EdgeMissing,
             format!("this node has no subscription to {name}"),
         ),
-        EdgeState::Down | EdgeState::Disabled | EdgeState::Connecting if down => {
-            command = format!(
-                "start {name} again; if it is lost for good, start a new machine with node.replaces = \"{name}\", \
-                 or pgaa-agent node remove {name}"
-            );
-            let text = format!(
-                "{name} does not answer; replication with it resumes when it is back, and pgaa-agent verify leaves \
-                 it out until then"
-            );
-            (Health::Degraded, FindingCode::PeerUnreachable, text)
-        }
+
         EdgeState::Down | EdgeState::Disabled | EdgeState::Connecting => (
             Health::Degraded,
             FindingCode::EdgeDown,

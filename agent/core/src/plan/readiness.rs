@@ -35,7 +35,7 @@ pub fn state_of(inputs: &Inputs<'_>) -> (NodeState, Option<JoinPhase>, String) {
         Stage::Joining(phase) => (
             NodeState::Joining,
             Some(phase),
-            format!("joining: {}", phase.word()),
+            "it admits applications when it has all rows and edges".to_owned(),
         ),
         Stage::Ready if inputs.policy.is_witness => (
             NodeState::Ready,

@@ -94,6 +94,13 @@ fn next_start(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
         plan.actions.push(Action::RestartPostgres { settings });
         return;
     }
+    let mut reported = inputs
+        .roster
+        .iter()
+        .flat_map(|it| it.records.values())
+        .filter(|it| it.node != inputs.me)
+        .flat_map(|it| &it.findings);
+    let has_failed_elsewhere = reported.any(|it| it.code.known() == Some(FindingCode::StartFailed));
     let has_peers = inputs.roster.is_some_and(|it| it.members().len() > 1);
     plan.findings.push(Finding {
         severity: Health::Degraded,
@@ -103,6 +110,7 @@ fn next_start(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
             postgres.restart_pending.join(", ")
         ),
         command: match has_peers {
+_ if has_failed_elsewhere => "don't restart it yet: another node has failed to start with its new settings (start_failed)",
             true => "pgaa-agent cluster restart; or for this node alone, pgaa-agent node restart",
             false => "pgaa-agent node restart, at a quiet time: it ends all connections",
         }

@@ -189,3 +189,19 @@ fn unread(view: &View<'_>, record: &NodeRecord, slot: &str) -> bool {
     });
     says_so && answers && long(unread.since) && long(*serves_since) && rested
 }
+
+/// Has a ready member's slot here been dropped or invalidated?
+pub(super) fn is_lost(view: &View<'_>, member: NodeId) -> bool {
+    let record = view
+        .roster
+        .records
+        .get(&member)
+        .filter(|it| it.state == crate::state::NodeState::Ready);
+    let slot = record.and_then(|it| slot_of(view, (member, it.epoch)));
+    slot.is_some_and(|name| {
+        view.postgres
+            .slots
+            .get(name)
+            .is_none_or(|it| it.wal_status == "lost")
+    })
+}

@@ -87,6 +87,9 @@ pub struct MeshRestoreState {
     /// The mesh's settings that the backup has.
     #[serde(default, skip_serializing_if = "MeshConfig::is_initial")]
     pub config: MeshConfig,
+    /// What the restored database may lack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 impl MeshRestoreState {
@@ -122,6 +125,7 @@ mod tests {
             mesh: None,
             typed: None,
             config: MeshConfig::default(),
+            warning: None,
         };
         assert_eq!(journey.left(), Role::Founder.steps());
         journey.finish(RestoreStep::Restore);

@@ -3,6 +3,7 @@
 //!
 //! Must not know how a backup is read or a server started: `agent/src/restore/` does.
 
+pub mod first_boot;
 pub mod found;
 pub mod lost;
 pub mod order;
@@ -223,6 +224,7 @@ mod tests {
             running: false,
             mesh: None,
             coverage: None,
+            restore_request: None,
         }
     }
 
@@ -284,6 +286,7 @@ mod tests {
         let [a, mut b] = stanzas();
         let (from, until) = (Wall(32_000), Wall(38_000));
         b.coverage = Some(Coverage {
+            archive_timeout_s: None,
             until: Wall(90_000),
             partial: vec![crate::backup::repository::Gap { from, until }],
         });

@@ -53,6 +53,7 @@ pub enum FindingCode {
     JoinProblem,
     LargeTransaction,
     LateCommits,
+    LoginsRejected,
     MemberProblem,
     MergeViolation,
     ModuleMissing,

@@ -65,7 +65,8 @@ pub struct RenderBackupArgs {
     /// A file with the CA certificate that verifies the repository's endpoint
     #[arg(long, value_name = "FILE", requires = "backup_config")]
     pub backup_ca_file: Option<PathBuf>,
-    /// Create the mesh from its backups, restored to this time or to "latest"
+    /// Create the mesh from its backups, restored to this time or to "latest". With "auto", machines join the mesh if it runs,
+    /// restore its latest state if it is lost, and start empty only if the repository has no backups
     #[arg(long, value_name = "TIME", requires = "backup_config")]
     pub restore: Option<String>,
     /// Which mesh to restore if the repository has several: its ID or the first digits

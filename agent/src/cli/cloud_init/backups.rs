@@ -16,6 +16,9 @@ const CIPHER_FILE: &str = "/etc/pgaa/backup-cipher";
 /// Where systemd puts the credential. Naming it makes the agent insist on encryption.
 const CIPHER_CREDENTIAL: &str = "/run/credentials/pgaa-agent.service/pgaa.backup-cipher";
 
+/// How long the token of `--restore auto` admits machines: ten years.
+const LIFETIME_H: i64 = 87_600;
+
 /// An item of `runcmd`, for an image without pgBackRest.
 pub(super) const INSTALL: &str = "  - \"command -v pgbackrest >/dev/null || { apt-get update; apt-get install --yes pgbackrest; }\"\n";
 
@@ -62,12 +65,17 @@ fn restore(document: &mut DocumentMut, arguments: &RenderArgs) -> Result<(), Com
     let Some(text) = &given.restore else {
         return Ok(());
     };
-    // The machines may have another time zone, and boot later.
-    let time = match target("--restore", text)? {
-        Target::Time(us) => Timestamp::from_microsecond(us)
-            .context("--restore")?
-            .to_string(),
-        Target::Latest | Target::Lsn(_) => "latest".to_owned(),
+    let time = if text.eq_ignore_ascii_case("auto") {
+        document["cluster"]["late_joins_h"] = value(LIFETIME_H);
+        "auto".to_owned()
+    } else {
+        // The machines may have another time zone, and boot later.
+        match target("--restore", text)? {
+            Target::Time(us) => Timestamp::from_microsecond(us)
+                .context("--restore")?
+                .to_string(),
+            Target::Latest | Target::Lsn(_) => "latest".to_owned(),
+        }
     };
     document["restore"] = table();
     document["restore"]["target_time"] = value(time);

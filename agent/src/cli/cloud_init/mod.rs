@@ -59,9 +59,14 @@ pub fn render(arguments: &RenderArgs) -> Result<Exit, CommandFailure> {
         }
     };
     print(&text)?;
+    let (_, configuration, _) = parts(&text).context("the template is damaged")?;
+    let validity = match config::check_text(&configuration)?.late_joins.as_secs() / 3600 {
+        0 => "until all expected machines have".to_owned(),
+        hours => format!("for {hours} hours (cluster.late_joins_h)"),
+    };
     let _ = writeln!(
         std::io::stderr(),
-        "pgaa-agent: {holder} can join the mesh until all expected machines have. Keep it out of logs \
+        "pgaa-agent: {holder} can join the mesh {validity}. Keep it out of logs \
          and repositories; later machines get one of their own from `pgaa-agent token create`"
     );
     for (name, file) in backups::secrets(arguments) {

@@ -166,6 +166,11 @@ fn conclude(members: &[MemberConfig], scope: &str) -> Result<Exit, CommandFailur
             "PostgreSQL must be restarted for {names}: pgaa-agent {scope} restart"
         ))?;
     }
+    for (name, why) in applied().filter_map(|(name, it)| Some((name, it.audit_error.as_ref()?))) {
+        say(&format!(
+            "{name} may need a restart, but can't be checked: {why}"
+        ))?;
+    }
     let problems = applied().flat_map(|(name, it)| {
         it.problems
             .iter()

@@ -22,7 +22,7 @@ pub enum ConfigCommand {
     /// Every node that answers checks the values first, and a majority of the agents must agree. Nodes that are down or join
     /// later get them too. They override the agents' files. For a setting that names a file, all nodes get its content.
     Set {
-        /// For example work_mem=16MB or backup.keep_full=4. NAME+=VALUE adds to a list
+        /// For example work_mem=16MB or backup.keep_full=4. NAME+=VALUE adds to a list, and NAME-=VALUE removes from it
         #[arg(required = true, value_name = "NAME=VALUE")]
         assignments: Vec<String>,
         /// Only check the values, and show the difference

@@ -1,18 +1,19 @@
 //! `cluster restart`: one server at a time, and the next only when the last replicates again.
 
 use super::{ask, say, states};
-use crate::cli::args::Global;
+use crate::cli::args::{Global, Output};
 use crate::cli::exit::{CommandFailure, Exit};
 use crate::cli::reading::read;
 use crate::cli::session::connect;
 use crate::clock::Clocks;
-use crate::control::{ConfigAct, MemberConfig};
+use crate::control::{Act, ConfigAct, MemberConfig};
 use pgaa_core::ids::NodeId;
 use pgaa_core::mesh_config::AppliedConfig;
 use pgaa_core::observed::Reach;
 use pgaa_core::record::EdgeState;
 use pgaa_core::state::NodeState;
 use pgaa_core::status::{EdgeRow, StatusReport};
+use std::io::{Write, stderr};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -25,6 +26,42 @@ const LAG_SLACK_MS: i64 = 2_000;
 
 async fn report(global: &Global) -> Result<StatusReport, CommandFailure> {
     read(&connect(global).await?.status().await?)
+}
+
+/// `node restart`
+pub async fn restart_this_node(global: &Global, force: bool) -> Result<Exit, CommandFailure> {
+    let report = report(global).await?;
+    warn_of_risks(&report, report.answered_by.node)?;
+    let act = if force {
+        Act::Config(ConfigAct::ForceRestart)
+    } else {
+        Act::RestartPostgres
+    };
+    crate::cli::acting::act(global, act, Output::Text).await
+}
+
+/// Says why applications may not be able to continue on other nodes.
+fn warn_of_risks(report: &StatusReport, node: NodeId) -> Result<(), CommandFailure> {
+    let warn = |text: String| writeln!(stderr(), "warning: {}", crate::cli::acting::lines(&text));
+    let others = report.members.iter().filter(|it| it.node != node);
+    for other in others.filter(|it| it.reach == Reach::Down || it.state != Some(NodeState::Ready)) {
+        warn(format!(
+            "{} is down or not ready, so writes may pause during the restart",
+            other.name
+        ))?;
+    }
+    let lags = report
+        .edges
+        .iter()
+        .filter(|it| it.provider == node)
+        .filter_map(|it| it.lag_ms);
+    if let Some(lag_ms) = lags.min().filter(|it| *it > LAG_SLACK_MS) {
+        warn(format!(
+            "all other nodes are at least {} s behind, so applications may wait or read old rows there",
+            lag_ms / 1_000
+        ))?;
+    }
+    Ok(())
 }
 
 /// With `all`, also the servers that need no restart.
@@ -41,6 +78,15 @@ pub async fn restart(global: &Global, all: bool) -> Result<Exit, CommandFailure>
         let row = first.members.iter().find(|it| it.node == member.node);
         let is_joining = row.is_some_and(|it| it.state == Some(NodeState::Joining));
         match &member.applied {
+            Ok(AppliedConfig {
+                audit_error: Some(why),
+                ..
+            }) if !all => {
+                skipped.push(format!(
+                    "{} (it may need a restart, but can't be checked: {why})",
+                    member.name
+                ));
+            }
             Ok(applied) if !all && applied.restart_pending.is_empty() => {}
             Ok(_) if is_joining => skipped.push(format!("{} (it is joining)", member.name)),
             Ok(applied) => due.push((member, applied)),
@@ -74,7 +120,10 @@ pub async fn restart(global: &Global, all: bool) -> Result<Exit, CommandFailure>
         }
     }
     if !skipped.is_empty() {
-        let text = format!("not restarted: {}; repeat this later", skipped.join(", "));
+        let text = format!(
+            "not restarted: {}; repeat this later, or run pgaa-agent node restart there",
+            skipped.join(", ")
+        );
         return Err(CommandFailure::new(
             Exit::Degraded,
             crate::cli::acting::lines(&text),
@@ -99,6 +148,7 @@ async fn restart_one(
         true => String::new(),
         false => format!(" for {}", applied.restart_pending.join(", ")),
     };
+    warn_of_risks(&before, node)?;
     say(&format!("{label}: draining and restarting{reason}"))?;
     let began = clocks.mono();
     ask(global, ConfigAct::Restart(node)).await?;

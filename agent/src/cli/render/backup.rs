@@ -58,7 +58,7 @@ pub fn write(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
             partial: backup.partial.clone(),
             gaps: backup.gaps.clone(),
         };
-        spans(page, &restorable, backup.last.is_some());
+        spans(page, &restorable, backup.last.is_some(), STATUS_SPANS_MAX);
     }
     waiting(page, backup, report);
     if let Some(why) = &backup.unread {
@@ -105,7 +105,10 @@ fn waiting(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
     page.paragraph("  WAL       ", Tint::Plain, &text);
 }
 
-fn spans(page: &mut Page, restorable: &Restorable, has_backup: bool) {
+/// `status` shows only the newest spans.
+const STATUS_SPANS_MAX: usize = 4;
+
+fn spans(page: &mut Page, restorable: &Restorable, has_backup: bool, shown_max: usize) {
     let Restorable {
         windows,
         partial,
@@ -130,13 +133,15 @@ fn spans(page: &mut Page, restorable: &Restorable, has_backup: bool) {
             )
         )
     };
-    for window in windows {
-        let text = span(page, window);
-        page.paragraph("  restore   ", Tint::Plain, &text);
-    }
+    let mut lines = Vec::new();
+    lines.extend(
+        windows
+            .iter()
+            .map(|it| (it.from, "  restore   ", Tint::Plain, span(page, it))),
+    );
     for window in partial {
         let text = format!("{}: may lack the commits of some node", span(page, window));
-        page.paragraph("  partial   ", Tint::Odd, &text);
+        lines.push((window.from, "  partial   ", Tint::Odd, text));
     }
     for gap in gaps {
         let text = format!(
@@ -144,7 +149,19 @@ fn spans(page: &mut Page, restorable: &Restorable, has_backup: bool) {
             words::time(gap.from, &page.zone),
             words::time(gap.until, &page.zone)
         );
-        page.paragraph("  gap       ", Tint::Odd, &text);
+        lines.push((gap.from, "  gap       ", Tint::Odd, text));
+    }
+    lines.sort_by_key(|(from, ..)| *from);
+    let omitted = lines.len().saturating_sub(shown_max);
+    if let Some((from, ..)) = lines.first().filter(|_| omitted > 0) {
+        let text = format!(
+            "{omitted} more since {}: pgaa-agent backup list",
+            words::time(*from, &page.zone)
+        );
+        page.paragraph("  earlier   ", Tint::Faint, &text);
+    }
+    for (_, label, tint, text) in lines.into_iter().skip(omitted) {
+        page.paragraph(label, tint, &text);
     }
 }
 
@@ -233,7 +250,7 @@ fn backups(page: &mut Page, stanzas: &[&StanzaContents], restorable: &Restorable
     }
     table.write(page);
     page.gap();
-    spans(page, restorable, has_backup);
+    spans(page, restorable, has_backup, usize::MAX);
     for contents in stanzas {
         let wal = contents
             .archived_at

@@ -181,6 +181,7 @@ pub fn mesh() -> StatusReport {
             ..local()
         },
         home: HomeReport {
+            enforced_for: pgaa_core::status::EnforcedFor::Nobody,
             mesh: Some(node(2)),
             site: None,
         },
@@ -404,6 +405,7 @@ pub fn stanza(n: u8, backups: &[(BackupKind, i64)]) -> StanzaContents {
         running: false,
         mesh: None,
         coverage: None,
+        restore_request: None,
     }
 }
 
@@ -418,6 +420,7 @@ pub fn repository() -> Vec<StanzaContents> {
     own.backups[1].damaged_pages = true;
     for contents in [&mut former, &mut own] {
         contents.coverage = contents.archived_at.map(|until| Coverage {
+            archive_timeout_s: None,
             until,
             partial: vec![Gap {
                 from: Wall(NOW.0 - 7_200_000),

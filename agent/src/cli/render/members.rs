@@ -88,6 +88,9 @@ pub fn write(page: &mut Page, report: &StatusReport) {
         let writes = match (member.reach, member.gate_open) {
             _ if report.witnesses.contains(member) => ("witness", Tint::Plain),
             (Reach::Down, _) => ("?", Tint::Odd),
+            (Reach::Up | Reach::Unknown, true) if report.home.is_reader(member.node) => {
+                ("read-only", Tint::Plain)
+            }
             (Reach::Up | Reach::Unknown, true) => ("open", Tint::Plain),
             (Reach::Up | Reach::Unknown, false) => ("shut", Tint::Odd),
         };

@@ -2,6 +2,7 @@
 
 use super::{Page, Tint, backup, conflicts, members, proof, topology, unreplicated, words};
 use pgaa_core::status::causes::{self, Cause};
+use pgaa_core::status::{EnforcedFor, FindingCode};
 use pgaa_core::status::{Finding, Health, LocalReport, Progress, StatusReport, shared};
 use pgaa_core::text::counted;
 
@@ -190,7 +191,18 @@ fn parts_shown(progress: &Progress) -> Vec<String> {
 }
 
 fn standing(report: &StatusReport, node: &LocalReport) -> String {
+    let refuses_logins = |it: &Finding| {
+        matches!(
+            it.code.known(),
+            Some(FindingCode::LoginsRejected | FindingCode::ConnectionsRefused)
+        )
+    };
     let gate = match node.gate_open {
+        true if report.findings.iter().any(refuses_logins) => "applications can't log in here",
+        true if report.home.is_reader(report.answered_by.node) => "applications can only read here",
+        true if report.durability.as_ref().is_some_and(|it| it.blocks()) => {
+            "applications can read here, and their commits wait"
+        }
         true => "applications can write here",
         false if report.is_witness() => "applications connect to the other nodes",
         false => "applications can't write here yet",
@@ -211,7 +223,22 @@ fn standing(report: &StatusReport, node: &LocalReport) -> String {
 fn serving(report: &StatusReport) -> Option<String> {
     let name = |home| report.members.iter().find(|member| member.node == home);
     let home = report.home.mesh.and_then(name);
-    let home = home.map(|member| format!("the home of the mesh is {}", member.name));
+    let home = match (home.map(|it| &it.name), report.home.enforced_for) {
+        (None, EnforcedFor::Nobody) => None,
+        (None, EnforcedFor::SomeRoles) => {
+            Some("there is no home, so the roles of writes.home_roles can't write".to_owned())
+        }
+        (None, EnforcedFor::AllRoles) => {
+            Some("there is no home, so no node takes writes".to_owned())
+        }
+        (Some(name), EnforcedFor::Nobody) => Some(format!("the home of the mesh is {name}")),
+        (Some(name), EnforcedFor::SomeRoles) => Some(format!(
+            "the home of the mesh is {name}, and the roles of writes.home_roles write only there"
+        )),
+        (Some(name), EnforcedFor::AllRoles) => {
+            Some(format!("the home of the mesh is {name}, the one writer"))
+        }
+    };
     let copies = report
         .durability
         .as_ref()

@@ -4,17 +4,17 @@ use super::tell;
 use crate::cli::exit::{CommandFailure, Exit};
 use crate::cli::terminal::print;
 use crate::clock::Clocks;
-use crate::config::Settings;
+use crate::config::{Loaded, Settings};
 use crate::restore::found::{MeshRestore, MeshRestoreRequest};
 use pgaa_core::restore::found::Role;
 
 /// Shows the steps, and does them where that was said.
 pub async fn anew(
-    settings: &Settings,
+    loaded: &Loaded,
     request: MeshRestoreRequest,
     yes: bool,
 ) -> Result<Exit, CommandFailure> {
-    let role = request.role;
+    let (role, settings) = (request.role, &loaded.settings);
     let restore = MeshRestore::plan(settings, request, Clocks::start().wall(), &mut tell).await?;
     if !yes {
         let steps = restore.in_words().into_iter();
@@ -26,9 +26,12 @@ pub async fn anew(
             }
         }));
     }
-    restore.finish(&mut tell).await.map_err(|error| {
+    let summary = restore.finish(loaded, &mut tell).await.map_err(|error| {
         anyhow::anyhow!("{error:#}\nRepeat the command, with other arguments if necessary, or undo it with --abandon")
     })?;
+    if role == Role::Founder {
+        print(&format!("restored {summary}\n"))?;
+    }
     print("done. Start it: systemctl restart pgaa-provision pgaa-agent\n")?;
     if role == Role::Founder {
         print(&format!(

@@ -85,14 +85,14 @@ pub fn cluster(
     join: bool,
     yes: bool,
 ) -> Result<Exit, CommandFailure> {
-    let settings = session::load(global)?.settings;
-    become_owner(&settings, None)?;
+    let loaded = session::load(global)?;
+    become_owner(&loaded.settings, None)?;
     let request = MeshRestoreRequest {
         role: if join { Role::Joiner } else { Role::Founder },
         source: source(past)?,
         typed: past.target_time.clone(),
     };
-    drive(anew::anew(&settings, request, yes))
+    drive(anew::anew(&loaded, request, yes))
 }
 
 /// `cluster restore --abandon`

@@ -10,7 +10,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Default::Unset("not set, so a new mesh starts empty"),
         "\"2026-11-21T20:10:00Z\"",
         "New machines create the mesh from the backups in [backup], restored to this time. Give a time with its \
-         zone, or \"latest\". Members ignore this setting, and so does a machine that finds a running mesh.",
+         zone, \"latest\", or \"auto\", which is the latest state if there are backups, and else an empty database. \
+         A time is restored only once: after another loss the mesh returns with its latest state. Members ignore this setting, and so does a machine that finds a running mesh.",
     ),
     key(
         "restore.mesh",

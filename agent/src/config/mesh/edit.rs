@@ -23,6 +23,8 @@ pub enum Edit {
     Set(String, String),
     /// Adds items to its list.
     Append(String, Vec<String>),
+    /// Removes items from its list.
+    Remove(String, Vec<String>),
     /// Gives every node a file with this content, and sets it to that file's path.
     File(String, SecretText),
     /// Leaves it to each node's files.
@@ -76,17 +78,18 @@ fn value_of(name: &str, text: &str) -> Result<SettingValue, String> {
     value.map_err(|why| format!("{name}: {why}"))
 }
 
-/// Reads `NAME=VALUE` or `NAME+=VALUE`, and the file that it may name.
+/// Reads `NAME=VALUE`, `NAME+=VALUE` or `NAME-=VALUE`, and the file that it may name.
 pub fn parse_assignment(assignment: &str) -> Result<Edit, String> {
     let (typed, text) = split(assignment)?;
-    let name = parse_name(typed.trim_end_matches('+'))?;
+    let name = parse_name(typed.trim_end_matches(['+', '-']))?;
     let key = keys::find(&name);
     let is_list = key.map_or(name.ends_with("_libraries"), |it| it.kind == KeyKind::List);
-    match typed.ends_with('+') {
-        true if is_list => Ok(Edit::Append(name.clone(), list(&name, text)?)),
-        true => Err(format!("{name} is not a list: use = instead of +=")),
-        false if key.is_some_and(ConfigKey::names_file) => file_edit(&name, Path::new(text)),
-        false => Ok(Edit::Set(name.clone(), toml(&value_of(&name, text)?))),
+    match typed.chars().last() {
+        Some('+') if is_list => Ok(Edit::Append(name.clone(), list(&name, text)?)),
+        Some('-') if is_list => Ok(Edit::Remove(name.clone(), list(&name, text)?)),
+        Some(sign @ ('+' | '-')) => Err(format!("{name} is not a list: use = instead of {sign}=")),
+        _ if key.is_some_and(ConfigKey::names_file) => file_edit(&name, Path::new(text)),
+        _ => Ok(Edit::Set(name.clone(), toml(&value_of(&name, text)?))),
     }
 }
 
@@ -142,15 +145,19 @@ fn file_edit(name: &str, path: &Path) -> Result<Edit, String> {
 }
 
 /// The version after `current`. A list that the mesh has not set yet continues the one in `files`.
-#[must_use]
-pub fn apply_edits(current: &MeshConfig, files: &Merged, edits: &[Edit]) -> MeshConfig {
+pub fn apply_edits(
+    current: &MeshConfig,
+    files: &Merged,
+    edits: &[Edit],
+) -> Result<MeshConfig, String> {
     let mut next = current.clone();
     next.version += 1;
     for edit in edits {
         match edit {
             Edit::Set(name, value) => drop(next.values.insert(name.clone(), value.clone())),
-            Edit::Append(name, items) => {
-                let value = appended(name, &files.with_mesh(&next, &mut Vec::new()), items);
+            Edit::Append(name, items) | Edit::Remove(name, items) => {
+                let merged = files.with_mesh(&next, &mut Vec::new());
+                let value = edited_list(name, &merged, items, matches!(edit, Edit::Remove(..)))?;
                 next.values.insert(name.clone(), toml(&value));
             }
             Edit::File(name, content)
@@ -171,10 +178,15 @@ pub fn apply_edits(current: &MeshConfig, files: &Merged, edits: &[Edit]) -> Mesh
             }
         }
     }
-    next
+    Ok(next)
 }
 
-fn appended(name: &str, merged: &Merged, items: &[String]) -> SettingValue {
+fn edited_list(
+    name: &str,
+    merged: &Merged,
+    items: &[String],
+    removes: bool,
+) -> Result<SettingValue, String> {
     let parameter = parameter_name(name);
     let mut all = match (
         parameter.and_then(|name| merged.parameters().get(name)),
@@ -185,14 +197,18 @@ fn appended(name: &str, merged: &Merged, items: &[String]) -> SettingValue {
         (None, _) => Vec::new(),
     };
     for item in items {
-        if !all.contains(item) {
-            all.push(item.clone());
+        let is_meant = |it: &String| it.split_whitespace().eq(item.split_whitespace());
+        match (removes, all.iter().any(is_meant)) {
+            (true, true) => all.retain(|it| !is_meant(it)),
+            (true, false) => return Err(format!("{name} has no {item:?}: it is {all:?}")),
+            (false, true) => {}
+            (false, false) => all.push(item.clone()),
         }
     }
-    match parameter {
+    Ok(match parameter {
         Some(_) => SettingValue::Text(all.join(", ")),
         None => SettingValue::List(all),
-    }
+    })
 }
 
 /// The mesh's settings as a file to edit.
@@ -273,14 +289,20 @@ fn lines_of(path: &Path, text: &str) -> (Lines, Vec<ConfigProblem>) {
 mod tests {
     use super::*;
 
+    fn files() -> Merged {
+        Merged::of_text(
+            Path::new("agent.toml"),
+            "[postgres]\nclients = [\"10.0.1.0/24\"]\n",
+        )
+        .0
+    }
+
     fn edited(current: &MeshConfig, typed: &[&str]) -> MeshConfig {
-        let files = "[postgres]\nclients = [\"10.0.1.0/24\"]\n";
-        let files = Merged::of_text(Path::new("agent.toml"), files).0;
         let edits: Vec<Edit> = typed
             .iter()
             .map(|it| parse_assignment(it).unwrap())
             .collect();
-        apply_edits(current, &files, &edits)
+        apply_edits(current, &files(), &edits).unwrap()
     }
 
     #[test]
@@ -289,7 +311,8 @@ mod tests {
             "Work_Mem=16MB",
             "auto_explain.log_min_duration=1s",
             "backup.keep_full=4",
-            "postgres.clients+=10.0.2.0/24",
+            "postgres.clients+=10.0.3.0/24,10.0.2.0/24",
+            "postgres.clients-=10.0.3.0/24",
             "postgres.access_rules=host a,b all all md5",
             "shared_preload_libraries+=auto_explain",
             "shared_preload_libraries+=pg_stat_statements,auto_explain",
@@ -300,10 +323,14 @@ mod tests {
             "+ parameters.shared_preload_libraries = \"auto_explain, pg_stat_statements\"",
             "+ parameters.work_mem = \"16MB\"",
             "+ postgres.access_rules = [\"host a,b all all md5\"]",
+            "- postgres.clients = [\"10.0.1.0/24\"]  # in this node's files",
             "+ postgres.clients = [\"10.0.1.0/24\", \"10.0.2.0/24\"]",
         ];
         let initial = MeshConfig::default();
-        assert_eq!(initial.difference(&edited(&initial, &typed)), expected);
+        assert_eq!(
+            super::super::difference(&initial, &edited(&initial, &typed), &files()),
+            expected
+        );
     }
 
     #[test]

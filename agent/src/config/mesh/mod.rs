@@ -2,22 +2,50 @@
 //!
 //! Each node keeps the version that it has applied in its state directory, so it also counts without an agent.
 
+mod difference;
 mod edit;
+mod inherit;
 mod stored;
 
+pub use difference::{difference, public_difference, public_value};
 pub use edit::{
     Edit, apply_edits, assign, document, edits_of_document, parse_assignment, parse_name,
 };
+pub use inherit::{for_restore, inherit};
 pub use stored::{DIRECTORY, read, store, store_files};
 
-use super::fragment::Fragment;
+use super::fragment::{Fragment, SettingValue, parameter_name};
 use super::keys::{self, ConfigKey};
 use super::problem::{ConfigProblem, SettingOrigin};
+use super::show::toml;
 use super::sources::Merged;
 use pgaa_core::mesh_config::MeshConfig;
+use std::path::Path;
 use toml_edit::{Item, Value};
 
 impl Merged {
+    /// The value that somebody has given to a key or a parameter, as TOML.
+    fn stated(&self, name: &str) -> Option<String> {
+        match parameter_name(name) {
+            Some(name) => Some(toml(&SettingValue::Text(
+                self.parameters().get(name)?.value.clone(),
+            ))),
+            None => self.set(name).map(toml),
+        }
+    }
+
+    /// These layers with another state directory.
+    pub(super) fn with_state_dir(&self, directory: &Path) -> Merged {
+        let (mut fragment, mut merged) = (Fragment::default(), self.clone());
+        fragment.set_item(
+            "paths.state_dir",
+            &toml_edit::value(&*directory.to_string_lossy()),
+            SettingOrigin::Default,
+        );
+        merged.overlay(fragment, &mut Vec::new());
+        merged
+    }
+
     /// These layers, with the mesh's on top.
     #[must_use]
     pub fn with_mesh(&self, mesh: &MeshConfig, problems: &mut Vec<ConfigProblem>) -> Merged {
@@ -50,17 +78,5 @@ impl Merged {
         let mut merged = self.clone();
         merged.overlay(fragment, problems);
         merged
-    }
-}
-
-/// What a restored mesh keeps. It has its own `[backup]`, by which it has found the backup.
-#[must_use]
-pub fn for_restore(mesh: &MeshConfig) -> MeshConfig {
-    let mut values = mesh.values.clone();
-    values.retain(|name, _| !name.starts_with("backup."));
-    MeshConfig {
-        version: mesh.version,
-        values,
-        files: [].into(),
     }
 }

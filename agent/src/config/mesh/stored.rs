@@ -41,7 +41,7 @@ pub fn store_files(state_dir: &Path, mesh: &MeshConfig) -> Result<Vec<PathBuf>, 
     Ok(paths)
 }
 
-/// Makes a version the applied one, and removes the files of others.
+/// Makes a version the applied one, and removes the files of others. Pass phrases stay: only they open earlier repositories.
 pub fn store(state_dir: &Path, mesh: &MeshConfig) -> Result<(), DurableError> {
     let directory = state_dir.join(DIRECTORY);
     let mut kept = store_files(state_dir, mesh)?;
@@ -50,6 +50,12 @@ pub fn store(state_dir: &Path, mesh: &MeshConfig) -> Result<(), DurableError> {
     durable::write_json(&directory.join(SETTINGS), mesh)?;
     let entries = fs::read_dir(&directory).into_iter().flatten().flatten();
     let mut unused = entries
+        .filter(|entry| {
+            !entry
+                .file_name()
+                .to_string_lossy()
+                .starts_with("backup.cipher_file.")
+        })
         .map(|entry| entry.path())
         .filter(|path| !kept.contains(path));
     unused.try_for_each(|path| durable::remove(&path))

@@ -2,7 +2,7 @@
 
 use croner::Cron;
 use pgaa_core::backup::BackupKind;
-use pgaa_core::restore::Target;
+pub use pgaa_core::restore::first_boot::RestoreSettings;
 use std::path::PathBuf;
 
 /// Where backups are kept, and how.
@@ -40,15 +40,14 @@ pub struct BackupSettings {
     pub program: PathBuf,
 }
 
-/// `[restore]`
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RestoreSettings {
-    /// `restore.target_time`; `None` for a mesh that begins empty.
-    pub target: Option<Target>,
-    /// `restore.mesh`
-    pub mesh: Option<String>,
-    /// `restore.drill`
-    pub is_drill: bool,
+impl BackupSettings {
+    /// Do both reach the same repository in the same way?
+    #[must_use]
+    pub fn has_same_access(&self, other: &BackupSettings) -> bool {
+        (&self.repository, &self.path, self.port, &self.ca_file)
+            == (&other.repository, &other.path, other.port, &other.ca_file)
+            && (&self.key_files, &self.cipher_files) == (&other.key_files, &other.cipher_files)
+    }
 }
 
 /// The kinds of repositories, each with what only it has.

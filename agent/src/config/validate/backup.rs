@@ -98,7 +98,7 @@ impl Check<'_> {
             self.flag("restore.drill"),
         );
         let target = time.as_deref().and_then(|text| match text {
-            "latest" => Some(Target::Latest),
+            "latest" | "auto" => Some(Target::Latest),
             _ => text
                 .parse::<jiff::Timestamp>()
                 .ok()
@@ -108,7 +108,7 @@ impl Check<'_> {
             self.problem(
                 key,
                 format!(
-                    "{text:?} is not a time with a zone: write \"2026-11-21T20:10:00Z\", or \"latest\""
+                    "{text:?} is not a time with a zone: write \"2026-11-21T20:10:00Z\", \"latest\" or \"auto\""
                 ),
             );
         } else if time.is_none() && (mesh.is_some() || is_drill) {
@@ -130,6 +130,7 @@ impl Check<'_> {
         }
         RestoreSettings {
             target,
+            is_automatic: time.as_deref() == Some("auto"),
             mesh,
             is_drill,
         }

@@ -103,6 +103,7 @@ fn speaks(act: &Act) -> bool {
         | Act::SchemaLog { .. }
         | Act::SchemaCheck
         | Act::Doctor
+        | Act::CheckRepairs
         | Act::RestartPostgres
         | Act::Drain
         | Act::PromiseShow => false,
@@ -188,6 +189,9 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
             .await
             .map(ActOutcome::done),
         Act::Config(act) => config::perform(&node.for_config, act).await,
+        Act::CheckRepairs => crate::daemon::rows::check::ensure_repaired(&node.for_rows)
+            .await
+            .map(|()| ActOutcome::done("")),
         Act::Drain => Ok(drain::before_stop(&node.for_failover).await),
         Act::FoundOnlyMe { promise_holder } => found_only_me(node, promise_holder),
         Act::PromiseShow => promise_show(node),

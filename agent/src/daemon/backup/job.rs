@@ -242,6 +242,11 @@ impl BackupKeeper {
                 node: node.settings.node.name.to_string(),
                 mesh: mesh.label.clone(),
                 gap_since,
+                restore_request: node
+                    .settings
+                    .restore
+                    .request()
+                    .filter(|_| !mesh.label.ancestors.is_empty()),
             };
             let mut progress = |step: Copied| done.store(step.done, Ordering::Relaxed);
             tool.backup(&own, kind, &notes, &mut progress)

@@ -13,6 +13,7 @@ use pgaa_core::backup::coverage::Restorable;
 use pgaa_core::backup::meshes::{MeshRelation, Meshes, OwnMesh};
 use pgaa_core::backup::repository::{StanzaContents, as_said};
 use pgaa_core::ids::NodeId;
+use pgaa_core::restore::first_boot::RestoreSettings;
 use pgaa_core::roster::Roster;
 use pgaa_core::status::{
     BackupOwner, BackupReport, Finding, FindingCode, Health, LastBackup, RunningBackup,
@@ -55,7 +56,9 @@ impl BackupKeeper {
         let meshes = Meshes::new(contents, roster.map(OwnMesh::of).as_ref());
         let report = self.report(roster, &meshes.history(None).unwrap_or_default(), now);
         let mut findings = self.findings(roster, &report, problem, now);
-        findings.extend(roster.and_then(|roster| other_mesh(&meshes, roster)));
+        findings.extend(
+            roster.and_then(|roster| other_mesh(&meshes, roster, &self.node.settings.restore)),
+        );
         let mut shown = self.node.backups.shown();
         shown.report = Some(report);
         shown.findings = findings;
@@ -353,7 +356,8 @@ pub(super) fn announcement(
 }
 
 /// Backups of an unrelated mesh. An empty mesh that is younger than they are was probably meant to be restored from them.
-fn other_mesh(meshes: &Meshes, roster: &Roster) -> Option<Finding> {
+/// And user-data that names a time may have been used before, by a release that didn't record that.
+fn other_mesh(meshes: &Meshes, roster: &Roster, restore: &RestoreSettings) -> Option<Finding> {
     let others = meshes
         .all()
         .iter()
@@ -361,14 +365,22 @@ fn other_mesh(meshes: &Meshes, roster: &Roster) -> Option<Finding> {
     let other = others.max_by_key(|it| it.last())?;
     let own_first = meshes.own().and_then(|own| own.first());
     let is_older = own_first.is_none_or(|own| other.first() < Some(own));
-    let severity = if is_older && !roster.decree.founder_holds_data {
+    let is_superseded = is_older && other.is_related(&roster.decree.ancestors);
+    let severity = if is_older && !roster.decree.founder_holds_data
+        || is_superseded && restore.request().is_some()
+    {
         Health::Degraded
     } else {
         Health::Ok
     };
     let id = other.label.id;
+    let warning = if is_superseded {
+        ". They have the only copy of what was written after an earlier restore"
+    } else {
+        ""
+    };
     let text = format!(
-        "the repository has the backups of another mesh, {}, which this mesh neither uses nor expires",
+        "the repository has the backups of another mesh, {}, which this mesh neither uses nor expires{warning}",
         mesh_in_words(other)
     );
     let command = format!(

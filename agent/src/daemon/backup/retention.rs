@@ -128,6 +128,7 @@ mod tests {
             running: false,
             mesh: None,
             coverage: None,
+            restore_request: None,
         }
     }
 

@@ -38,10 +38,15 @@ fn follow_address(node: &AgentState) {
         changed
     });
     if changed {
-        node.event(
-            EventKind::AddressChanged,
-            format!("this node is at {own} now"),
-        );
+        let published = node
+            .cluster
+            .with_roster(|it| Some(it.record(node.id())?.endpoints.grpc.ip()));
+        if published.flatten().is_some_and(|it| it != own) {
+            node.event(
+                EventKind::AddressChanged,
+                format!("this node is at {own} now"),
+            );
+        }
         node.cluster.changed.notify_one();
     }
 }

@@ -2,18 +2,27 @@
 //!
 //! The founding protocol picks that machine, and forms no cluster without its database. A member never restores.
 
+use crate::config::Repository;
 use crate::daemon::state::context::ClusterContext;
 use crate::daemon::state::formation::RestoreProgress;
 use crate::events::EventKind;
 use crate::restore::RestoreSource;
-use crate::restore::found::{MeshRestore, MeshRestoreRequest};
+use crate::restore::found::{MeshRestore, MeshRestoreRequest, under_way};
+use crate::restore::program_of;
+use crate::words;
+use anyhow::{bail, ensure};
+use jiff::tz::TimeZone;
 use log::info;
+use pgaa_core::restore::first_boot::FirstBoot;
 use pgaa_core::restore::found::Role;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Between two checks whether this node is the candidate.
 const PERIOD: Duration = Duration::from_millis(250);
+
+/// Between two readings of a repository that is empty, or in use.
+const REPOSITORY_PERIOD: Duration = Duration::from_secs(3);
 
 /// After a failure, doubled each time. A corrected key or a late package is picked up without a restart.
 const RETRY_MIN: Duration = Duration::from_secs(5);
@@ -54,10 +63,10 @@ async fn attempt(node: &ClusterContext) -> anyhow::Result<()> {
     let Some(restore) = restore else {
         return MeshRestore::discard_unused(settings).await;
     };
-    restore.finish(&mut told).await?;
+    let summary = restore.finish(&node.config.loaded(), &mut told).await?;
     node.event(
         EventKind::MeshRestored,
-        "this node has restored the backup, and founds the mesh with it",
+        format!("this node founds the mesh with {summary}"),
     );
     Ok(())
 }
@@ -67,38 +76,85 @@ async fn prepare(
     node: &ClusterContext,
     told: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<Option<MeshRestore>> {
-    let wanted = &node.settings.restore;
-    let Some(target) = wanted.target else {
-        return Ok(None);
-    };
-    if !await_candidacy(node).await {
-        return Ok(None);
+    while let Some(source) = await_source(node).await? {
+        let request = MeshRestoreRequest {
+            role: Role::NewMachine,
+            typed: Some(format!("{:?}", source.target)),
+            source: source.clone(),
+        };
+        // `status` keeps the last failure while the repository is asked again.
+        let mut restore =
+            MeshRestore::plan(&node.settings, request, node.clocks.wall(), &mut |_| {}).await?;
+        restore.prepare(&node.config.loaded(), told).await?;
+        // Another machine may have become the candidate meanwhile, or the old mesh may be back.
+        if await_source(node).await? == Some(source)
+            && under_way(&node.settings.paths.state_dir)?.is_some()
+        {
+            return Ok(Some(restore));
+        }
     }
-    let request = MeshRestoreRequest {
-        role: Role::NewMachine,
-        source: RestoreSource {
-            target,
-            stanza: None,
-            mesh: wanted.mesh.clone(),
-        },
-        typed: Some(format!("{target:?}")),
-    };
-    // `status` keeps the last failure while the repository is asked again.
-    let mut restore =
-        MeshRestore::plan(&node.settings, request, node.clocks.wall(), &mut |_| {}).await?;
-    restore.prepare(told).await?;
-    // Another machine may have become the candidate meanwhile.
-    Ok(await_candidacy(node).await.then_some(restore))
+    Ok(None)
 }
 
-/// Returns false once this node is a member.
-async fn await_candidacy(node: &ClusterContext) -> bool {
-    while node.cluster.with_roster(|_| ()).is_none() {
-        if node.formation.founding().has_to_restore() {
-            return true;
+/// Waits until this node has to restore. `None` once it is a member.
+async fn await_source(node: &ClusterContext) -> anyhow::Result<Option<RestoreSource>> {
+    let (wanted, formation) = (&node.settings.restore, &node.formation);
+    // Before a machine votes for an empty mesh, it reads the repository itself.
+    let mut may_be_empty = wanted.allows_empty();
+    while wanted.target.is_some() && node.cluster.with_roster(|_| ()).is_none() {
+        if !may_be_empty && !formation.founding().has_to_restore() {
+            formation.set_restore(None);
+            tokio::time::sleep(PERIOD).await;
+            continue;
         }
-        node.formation.set_restore(None);
-        tokio::time::sleep(PERIOD).await;
+        let decision = read_repository(node).await;
+        formation
+            .founding()
+            .set_restores(!matches!(decision, Ok(FirstBoot::StartEmpty)));
+        match decision? {
+            FirstBoot::Restore { target, mesh } if formation.founding().has_to_restore() => {
+                return Ok(Some(RestoreSource {
+                    target,
+                    stanza: None,
+                    mesh,
+                }));
+            }
+            FirstBoot::Restore { .. } => {
+                may_be_empty = false;
+                continue;
+            }
+            FirstBoot::StartEmpty => formation.set_restore(None),
+            FirstBoot::Wait { archived_at, until } => {
+                let [archived_at, until] =
+                    [archived_at, until].map(|it| words::time(it, &TimeZone::system()));
+                formation.set_restore(Some(RestoreProgress::Waiting(format!(
+                "a mesh has archived to the repository at {archived_at}, and may still be running. If it stays silent, \
+                     a new one forms at {until}; to join it, correct cluster.seeds"
+            ))));
+                // A copy would lack what was archived since.
+                MeshRestore::discard_unused(&node.settings).await?;
+            }
+            FirstBoot::Unreadable(stanza, why) => bail!(
+                "the stanza {stanza} can't be read ({why}): repair or remove it, or change backup.path"
+            ),
+        }
+        tokio::time::sleep(REPOSITORY_PERIOD).await;
     }
-    false
+    Ok(None)
+}
+
+async fn read_repository(node: &ClusterContext) -> anyhow::Result<FirstBoot> {
+    let backup = &node.settings.backup;
+    // pgBackRest takes a missing directory for an empty one.
+    ensure!(
+        backup.repository != Some(Repository::Posix) || backup.path.is_dir(),
+        "{} doesn't exist: mount or create it",
+        backup.path.display()
+    );
+    let now = node.clocks.wall();
+    let contents = program_of(&node.settings)?.contents().await?;
+    Ok(node
+        .settings
+        .restore
+        .decide(&contents, backup.archive_timeout_s, now))
 }

@@ -181,7 +181,7 @@ async fn write(node: &AgentState, next: Loaded) -> anyhow::Result<()> {
     let before = mesh::read(state_dir).unwrap_or_default();
     if before != next.mesh {
         mesh::store(state_dir, &next.mesh)?;
-        let lines = before.difference(&next.mesh).join("; ");
+        let lines = mesh::public_difference(&before, &next.mesh, &next.files).join("; ");
         let text = format!(
             "version {} of the mesh's settings applies: {lines}",
             next.mesh.version

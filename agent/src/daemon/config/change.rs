@@ -1,20 +1,16 @@
 //! `config set`, `unset` and `edit`: every member that answers checks the new version, and then a majority decides.
 
-use super::{REFUSED, ask_all};
-use crate::config::mesh::{Edit, apply_edits};
-use crate::config::{Loaded, Settings};
+use super::ask_all;
+use crate::config::Settings;
+use crate::config::mesh::{Edit, apply_edits, difference};
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
-use crate::daemon::local::server_conf::blocking;
-use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ConfigContext;
-use crate::peer::{ConfigureAsk, Refusal};
-use crate::postgres::instance::{held, next_start};
+use crate::peer::ConfigureAsk;
 use anyhow::{Context, bail, ensure};
 use pgaa_core::mesh_config::{BYTES_MAX, MeshConfig};
 use pgaa_core::roster::Roster;
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::sync::Arc;
 
 pub(super) const NO_CLUSTER: &str =
@@ -42,19 +38,31 @@ pub(super) async fn change(
         }) {
             bail!("upgrade pgaa-agent on {} first", old.name);
         }
-        let next = apply_edits(&roster.config, &node.config.loaded().files, edits);
+        let loaded = node.config.loaded();
+        let next = apply_edits(&roster.config, &loaded.files, edits).map_err(anyhow::Error::msg)?;
         ensure!(
             next.bytes() <= BYTES_MAX,
             "the mesh's settings can't have more than {} KiB",
             BYTES_MAX / 1024
         );
-        let difference = roster.config.difference(&next).join("\n");
+        let mut difference = difference(&roster.config, &next, &loaded.files).join("\n");
         if difference.is_empty() && is_newest(node, &roster).await {
             return Ok(ActOutcome::done(
                 "the mesh's settings already have these values",
             ));
         }
         check_everywhere(node, &roster, &next).await?;
+        if let Ok(next) = loaded.with_mesh(&next) {
+            check_copies(&loaded.settings, &next.settings, &roster)?;
+            if loaded.settings.restore.target.is_some()
+                && !loaded
+                    .settings
+                    .backup
+                    .has_same_access(&next.settings.backup)
+            {
+                difference += "\nChange [backup] in the user-data too: new machines restore from the repository that it names.";
+            }
+        }
         if dry_run {
             return Ok(ActOutcome::done(difference));
         }
@@ -108,57 +116,12 @@ async fn check_everywhere(
     Ok(())
 }
 
-/// Could this node apply the version? What it refuses already is no reason against another change.
-pub(super) async fn check(node: &AgentState, mesh: &MeshConfig) -> Result<(), Refusal> {
-    let refused = |why: String| Refusal::new(REFUSED, &why);
-    let current = node.config.loaded();
-    let next = current
-        .with_mesh(mesh)
-        .map_err(|error| refused(error.to_string()))?;
-    check_machine(&current.settings, &next).map_err(|error| refused(format!("{error:#}")))?;
-    if node.settings.policy.is_witness
-        || next.settings.postgres.parameters == current.settings.postgres.parameters
-    {
-        return Ok(());
-    }
-    let objection = blocking(node, move |current| {
-        let (known, mut parameters) = (
-            held::refused(current)?,
-            next.settings.postgres.parameters.clone(),
-        );
-        parameters.retain(|name, value| {
-            !known.contains_key(name) || current.postgres.parameters.get(name) != Some(value)
-        });
-        next_start::objection(&next.settings, &parameters)
-    });
-    match objection.await {
-        Ok(objection) => objection.map_or(Ok(()), |why| Err(refused(why))),
-        Err(error) => Err(Refusal::new("unable", &format!("{error:#}"))),
-    }
-}
-
-/// What the new settings need of this machine.
-fn check_machine(current: &Settings, loaded: &Loaded) -> anyhow::Result<()> {
-    let (next, network) = (&loaded.settings, &current.network);
-    let in_use = [network.http, network.probes].map(|it| it.map(|address| address.port()));
-    for address in [next.network.http, next.network.probes]
-        .into_iter()
-        .flatten()
-    {
-        if !in_use.contains(&Some(address.port())) {
-            TcpListener::bind(address).with_context(|| format!("{address} can't be bound"))?;
-        }
-    }
-    let needs_key = next
-        .backup
-        .repository
-        .as_ref()
-        .is_some_and(|it| it.has_key());
-    let has_key = loaded.mesh.files.contains_key("backup.key_file")
-        || next.backup.key_files.iter().any(|it| it.exists());
+/// Commits would wait for nodes that don't exist.
+fn check_copies(current: &Settings, next: &Settings, roster: &Roster) -> anyhow::Result<()> {
+    let (copies, servers) = (next.policy.durability.copies, roster.members().len());
     ensure!(
-        has_key || !needs_key || next.backup == current.backup,
-        "the repository needs its secret key: add backup.key_file=FILE, whose content all nodes get"
+        usize::from(copies) <= servers || copies <= current.policy.durability.copies,
+        "nothing was changed: {copies} copies need as many servers, and the mesh has {servers}. Add the nodes first"
     );
     Ok(())
 }

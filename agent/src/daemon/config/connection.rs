@@ -37,8 +37,28 @@ pub(super) fn describe(node: &ClusterContext) -> anyhow::Result<ActOutcome> {
         hosts.join(","),
         encoded(&settings.policy.database)
     );
-    let document = json!({ "connection_string": uri, "root_certificate_file": file, "root_certificate": root });
-    Ok(ActOutcome::done(format!("{uri}\n\n{root}")).with_json(document))
+    let user = settings
+        .postgres
+        .owner
+        .as_deref()
+        .map(|it| format!("&user={}", encoded(it)));
+    let (database, tls) = (
+        encoded(&settings.policy.database),
+        format!("sslmode=verify-full&sslrootcert={file}"),
+    );
+    let jdbc = format!(
+        "jdbc:postgresql://{}/{database}?{tls}&targetServerType=primary&connectTimeout=2{}",
+        hosts.join(","),
+        user.unwrap_or_default()
+    );
+    // Such drivers send parameters that they don't know to the server.
+    let proxy = settings.network.names.first().or(hosts.first());
+    let single = format!(
+        "postgresql://{owner}{}/{database}?{tls}&connect_timeout=2",
+        proxy.map_or("", String::as_str)
+    );
+    let document = json!({ "connection_string": uri, "jdbc_url": jdbc, "single_host_url": single, "root_certificate_file": file, "root_certificate": root });
+    Ok(ActOutcome::done(format!("{uri}\n\nFor JDBC: {jdbc}\nFor drivers that take one host, such as lib/pq: {single}\n\n{root}")).with_json(document))
 }
 
 /// Percent-encodes a part of a URI.

@@ -6,6 +6,7 @@ mod connection;
 mod module;
 pub mod next_start;
 pub mod restart;
+mod trial;
 
 use super::local::server_conf::blocking;
 use super::state::agent::AgentState;
@@ -93,7 +94,7 @@ pub async fn answer(
     let refused = |error: anyhow::Error| Refusal::new(REFUSED, &format!("{error:#}"));
     match ask {
         ConfigureAsk::State => return Ok(state(node).await),
-        ConfigureAsk::Check(config) => change::check(node, &config).await?,
+        ConfigureAsk::Check(config) => trial::try_version(node, &config).await?,
         ConfigureAsk::Restart => drop(restart::on_request(node, false).await.map_err(refused)?),
     }
     Ok(AppliedConfig::default())
@@ -171,11 +172,18 @@ async fn state(node: &AgentState) -> AppliedConfig {
     let read = blocking(node, |settings| {
         anyhow::Ok((needed_now(settings)?, held::failed_start(settings)?))
     });
-    let Ok((needed, failed)) = read.await else {
-        return state;
+    let (needed, failed) = match read.await {
+        Ok(read) => read,
+        Err(error) => {
+            return AppliedConfig {
+                audit_error: Some(format!("{error:#}")),
+                ..state
+            };
+        }
     };
-    if let Ok(audit) = node.postgres.instance.audit(&needed).await {
-        state.restart_pending = audit.restart_pending;
+    match node.postgres.instance.audit(&needed).await {
+        Ok(audit) => state.restart_pending = audit.restart_pending,
+        Err(error) => state.audit_error = Some(error.to_string()),
     }
     state.has_failed_start = failed.is_some();
     state

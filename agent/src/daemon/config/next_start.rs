@@ -1,9 +1,12 @@
 //! Judges the next start of the server whenever its files change, and keeps our file merged with the operator's.
 
+use crate::config::keys::PARAMETERS;
+use crate::config::mesh::public_value;
 use crate::config::{Loaded, SettingOrigin, Settings};
 use crate::daemon::local::server_conf::{blocking, write_file};
 use crate::daemon::state::agent::AgentState;
 use crate::postgres::instance::conf::Files;
+use crate::postgres::instance::lockout::lockout;
 use crate::postgres::instance::next_start::Dependents;
 use crate::postgres::instance::provision::{
     OUR_FILE, is_provisioned, module_required_file, needed_now,
@@ -141,7 +144,7 @@ pub(super) async fn judge(
     Ok(obstacles)
 }
 
-/// The `[parameters]` that the server doesn't get.
+/// The `[parameters]` that the server doesn't get, and the clients that it doesn't admit.
 pub(super) fn parameter_findings(loaded: &Loaded) -> anyhow::Result<Vec<Finding>> {
     let (settings, configured) = (&loaded.settings, loaded.merged.parameters());
     let finding = |code: FindingCode, text, command| Finding {
@@ -154,7 +157,7 @@ pub(super) fn parameter_findings(loaded: &Loaded) -> anyhow::Result<Vec<Finding>
         Some(SettingOrigin::Mesh) | None => format!("pgaa-agent config unset {name}"),
         Some(origin) => format!("correct {origin}, then systemctl reload pgaa-agent"),
     };
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(lockout(settings).map(|it| it.finding()));
     for (name, why) in held::refused(settings)? {
         let command = format!(
             "{}; or install what this machine lacks, then systemctl reload pgaa-agent",
@@ -187,11 +190,11 @@ pub(super) fn parameter_findings(loaded: &Loaded) -> anyhow::Result<Vec<Finding>
             .get(name)
             .filter(|it| it.file != ours && it.value != parameter.value)
         {
-            let (source, wanted) = (next_start::source(line), &parameter.value);
-            let text = format!(
-                "{source} sets {name} to '{}' here, and overrides the mesh's '{wanted}'",
-                line.value
-            );
+            let source = next_start::source(line);
+            let [here, wanted] = [&line.value, &parameter.value]
+                .map(|it| public_value(&format!("{PARAMETERS}.{name}"), format!("'{it}'")));
+            let text =
+                format!("{source} sets {name} to {here} here, and overrides the mesh's {wanted}");
             let command = format!(
                 "{}, then SELECT pg_reload_conf(); or {}",
                 next_start::removal(name, line),

@@ -222,8 +222,12 @@ async fn fall_back(node: &AgentState, edits_files: bool) -> anyhow::Result<Strin
         let error = error.clone();
         let more = blocking(node, move |settings| {
             let contexts = Server::new(&settings.postgres)?.contexts()?;
-            let concerns =
-                |name: &str| takes_all || contexts.get(name).is_none_or(|it| it == "postmaster");
+            let fixed = held::working(settings)?.unwrap_or_default().fixed_at_start;
+            let concerns = |name: &str| {
+                takes_all
+                    || fixed.contains(name)
+                    || contexts.get(name).is_some_and(|it| it == "postmaster")
+            };
             held::revert(
                 settings,
                 &Reversal {
@@ -266,12 +270,13 @@ async fn record_working(node: &AgentState) -> anyhow::Result<Option<String>> {
         return Ok(None);
     };
     if held::working(&node.settings)?.is_none_or(|it| it.postmaster != identity) {
-        let values = node.postgres.instance.working_parameters().await?;
+        let (values, fixed_at_start) = node.postgres.instance.working_parameters().await?;
         held::set_working(
             &node.settings,
             &WorkingParameters {
                 postmaster: identity.clone(),
                 values,
+                fixed_at_start,
             },
         )?;
     }

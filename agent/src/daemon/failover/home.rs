@@ -10,7 +10,7 @@ use pgaa_core::ids::NodeId;
 use pgaa_core::plan::{Inputs, clock, state_of};
 use pgaa_core::record::NodeRecord;
 use pgaa_core::state::NodeState;
-use pgaa_core::status::HomeReport;
+use pgaa_core::status::{EnforcedFor, HomeReport};
 
 /// What is remembered from one turn of the loop to the next.
 #[derive(Debug, Default)]
@@ -88,6 +88,7 @@ impl HomeElection {
         let report = HomeReport {
             mesh: mesh.home,
             site: site.home,
+            enforced_for: EnforcedFor::Nobody,
         };
         (word, report)
     }
@@ -110,7 +111,19 @@ fn leased(
     let record = |home: &NodeId| inputs.roster?.records.get(home);
     let site =
         mesh.filter(|home| record(home).is_some_and(|it| it.site == node.settings.node.site));
-    (announcement, HomeReport { mesh, site })
+    let enforced_for = node
+        .settings
+        .writes
+        .roles()
+        .map_or(EnforcedFor::AllRoles, |_| EnforcedFor::SomeRoles);
+    (
+        announcement,
+        HomeReport {
+            mesh,
+            site,
+            enforced_for,
+        },
+    )
 }
 
 /// Why load balancers should avoid this node, although it takes writes.

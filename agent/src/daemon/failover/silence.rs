@@ -12,7 +12,7 @@ const PROBE_MAX: Duration = Duration::from_secs(1);
 
 /// Silence counts from the start of this agent at the earliest. A member whose server answers is alive without its agent.
 pub async fn is_silent(node: &FailoverContext, member: NodeId) -> bool {
-    let Some(limit) = node.settings.replace_after else {
+    let Some(limit) = node.settings.policy.replace_after else {
         return false;
     };
     let now = node.clocks.mono();

@@ -264,7 +264,7 @@ impl Host for Joiner<'_> {
     /// Where dead members are replaced, a new machine waits for that.
     fn is_down(&self, member: NodeId) -> bool {
         let now = self.now();
-        let is_replaced = self.0.settings.replace_after.is_some()
+        let is_replaced = self.0.settings.policy.replace_after.is_some()
             && self.0.cluster.with_roster(|it| it.is_witness(member)) == Some(self.is_witness());
         now.since(self.0.join.note_silence(member, now)) >= DOWN_AFTER && !is_replaced
     }

@@ -22,7 +22,7 @@ pub(super) async fn is_abandoned(node: &AgentState, member: NodeId) -> bool {
     let Some(voters) = node
         .cluster
         .with_roster(voters)
-        .filter(|_| node.settings.replace_after.is_some())
+        .filter(|_| node.settings.policy.replace_after.is_some())
     else {
         return false;
     };
@@ -44,7 +44,7 @@ pub(super) async fn is_abandoned(node: &AgentState, member: NodeId) -> bool {
 pub fn quarantine(node: &AgentState) -> anyhow::Result<bool> {
     let life = node.cluster.life();
     let is_unasked = life.joined && !matches!(life.stage, Stage::Leaving | Stage::Left);
-    if node.settings.replace_after.is_none()
+    if node.settings.policy.replace_after.is_none()
         || node.settings.policy.is_witness
         || !is_unasked
         || life.replaced
@@ -63,7 +63,7 @@ pub fn quarantine(node: &AgentState) -> anyhow::Result<bool> {
 /// Exports what this node had not sent, when it learns that it was replaced.
 pub async fn export_when_replaced(node: Arc<JoinContext>) {
     let mut told = String::new();
-    while node.settings.replace_after.is_some() && !node.store.is_unsent_exported() {
+    while node.settings.policy.replace_after.is_some() && !node.store.is_unsent_exported() {
         sleep(PERIOD).await;
         if let Err(error) = export(&node).await {
             let text = format!("{error:#}");

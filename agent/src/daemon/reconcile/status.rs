@@ -23,7 +23,7 @@ use pgaa_core::time::{Now, Wall};
 #[must_use]
 pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInputs {
     let member = node.cluster.with_roster(|_| ()).is_some();
-    let founding = (!member).then(|| founding(node, now, since));
+    let mut founding = (!member).then(|| founding(node, now, since));
     let mut founding_waiting = match (member, node.endpoints()) {
         (true, _) => Vec::new(),
         (false, Some(_)) => node.for_cluster.formation.founding().waiting(now.mono),
@@ -36,14 +36,14 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
     let problem = node.for_cluster.formation.problem().clone();
     let problem = problem.map(|problem| WaitingOn::new("founding", problem));
     founding_waiting.extend(problem.filter(|_| !member));
-    if let Some(RestoreProgress::Running(step)) = node.for_cluster.formation.restore() {
-        founding_waiting = vec![WaitingOn::new(
-            "restore",
-            format!("restoring the backup: {step}"),
-        )];
-    }
-    if refused_token(node).is_some() {
-        founding_waiting.retain(|it| it.kind != "expect");
+    if let (
+        Some((_, NodeState::Forming | NodeState::Discovering, because)),
+        Some((headline, waiting)),
+    ) = (&mut founding, founding_obstacle(node))
+    {
+        headline.clone_into(because);
+        founding_waiting.retain(|it| it.kind == "address");
+        founding_waiting.push(waiting);
     }
     StatusInputs {
         answered_by: AnsweredBy {
@@ -76,6 +76,28 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
         durability: node.for_failover.failover.durability().clone(),
         flow: node.for_failover.failover.flow().0.clone(),
     }
+}
+
+/// What a new machine waits for before any votes count, with a headline.
+fn founding_obstacle(node: &DaemonContext) -> Option<(&'static str, WaitingOn)> {
+    if let Some(finding) = refused_token(node) {
+        return Some((
+            "the members refuse its token",
+            WaitingOn::new("founding", finding.text),
+        ));
+    }
+    let (headline, text) = match node.for_cluster.formation.restore()? {
+        RestoreProgress::Running(step) => (
+            "restoring the backup",
+            format!("restoring the backup: {step}"),
+        ),
+        RestoreProgress::Waiting(why) => ("another mesh may still be running", why),
+        RestoreProgress::Failed(_) => (
+            "the backup can't be restored",
+            "a backup that can be restored (restore_failed)".to_owned(),
+        ),
+    };
+    Some((headline, WaitingOn::new("restore", text)))
 }
 
 fn founding(node: &DaemonContext, now: Now, since: Wall) -> (FoundingReport, NodeState, String) {
@@ -126,7 +148,9 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
             command: "pgaa-agent node list, on both sides".to_owned(),
         });
     }
-    if let Some(RestoreProgress::Failed(text)) = node.for_cluster.formation.restore() {
+    if let Some(RestoreProgress::Failed(text)) = node.for_cluster.formation.restore()
+        && node.cluster.with_roster(|_| ()).is_none()
+    {
         findings.push(Finding {
             severity: Health::Critical,
             code: FindingCode::RestoreFailed.into(),
@@ -337,10 +361,16 @@ fn long_lived_token(node: &DaemonContext) -> Option<Finding> {
             id.as_str(),
             path.display()
         ),
-        command: format!(
-            "when all machines have joined: pgaa-agent token revoke {}",
-            id.as_str()
-        ),
+        command: if node.settings.policy.replace_after.is_some()
+            || node.settings.restore.is_automatic
+        {
+            "new machines need it, so restrict who can read the user-data, or hand it over as the credential pgaa.token".to_owned()
+        } else {
+            format!(
+                "when all machines have joined: pgaa-agent token revoke {}",
+                id.as_str()
+            )
+        },
     })
 }
 

@@ -22,6 +22,8 @@ const REFUSAL_FRESH: Duration = Duration::from_secs(30);
 pub enum RestoreProgress {
     /// Its present step.
     Running(String),
+    /// Another mesh may still be running.
+    Waiting(String),
     /// Why the last attempt has failed.
     Failed(String),
 }
@@ -91,16 +93,12 @@ impl Formation {
         self.woken.notify_one();
     }
 
-    /// Notes how a pairing has ended.
+    /// Notes why a pairing has failed. One that succeeds proves nothing: other new machines still accept a used token.
     pub fn note_pairing(&self, error: Option<&PairingError>, now: Mono) {
-        match error {
-            None => *self.token_refusal.lock() = None,
-            Some(PairingError::Refused { refusal, .. })
-                if FINAL_REFUSALS.contains(&refusal.code.as_str()) =>
-            {
-                *self.token_refusal.lock() = Some((now, refusal.clone()));
-            }
-            Some(_) => {}
+        if let Some(PairingError::Refused { refusal, .. }) = error
+            && FINAL_REFUSALS.contains(&refusal.code.as_str())
+        {
+            *self.token_refusal.lock() = Some((now, refusal.clone()));
         }
     }
 

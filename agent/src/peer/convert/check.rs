@@ -192,6 +192,7 @@ pub(in crate::peer) fn check_ask(request: wire::CheckRequest) -> Taken<(String, 
         }
         Ask::Keyless(ask) => CheckAsk::Keyless(keyless::ask(ask)?),
         Ask::Referrers(of) => CheckAsk::Referrers(key(of)?),
+        Ask::Pending(_) => CheckAsk::Pending,
     };
     Ok((request.table, ask))
 }
@@ -217,6 +218,7 @@ pub(in crate::peer) fn check_ask_out(table: &str, ask: &CheckAsk) -> wire::Check
         }
         CheckAsk::Keyless(ask) => Ask::Keyless(keyless::ask_out(ask)),
         CheckAsk::Referrers(of) => Ask::Referrers(key_out(of)),
+        CheckAsk::Pending => Ask::Pending(wire::StepDone {}),
     };
     wire::CheckRequest {
         deletes_are_optional,
@@ -338,6 +340,7 @@ pub(in crate::peer) fn check_answer(reply: wire::CheckReply) -> Taken<CheckAnswe
             let outcomes = counted("check.outcomes", outcomes)?;
             CheckAnswer::Repaired(outcomes.into_iter().map(repaired).collect::<Taken<_>>()?)
         }
+        Reply::Pending(count) => CheckAnswer::Pending(count),
         Reply::Referrers(wire::AllReferrers { keys }) => {
             let keys = counted("check.referrers", keys)?;
             CheckAnswer::Referrers(keys.into_iter().map(referrers).collect::<Taken<_>>()?)
@@ -373,6 +376,7 @@ pub(in crate::peer) fn check_answer_out(answer: &CheckAnswer) -> wire::CheckRepl
         CheckAnswer::Repaired(outcomes) => Reply::Repaired(wire::RepairOutcomes {
             outcomes: outcomes.iter().map(repair_outcome_out).collect(),
         }),
+        CheckAnswer::Pending(count) => Reply::Pending(*count),
         CheckAnswer::Referrers(found) => Reply::Referrers(wire::AllReferrers {
             keys: found.iter().map(referrers_out).collect(),
         }),

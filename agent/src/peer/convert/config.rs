@@ -78,6 +78,10 @@ pub(in crate::peer) fn applied_config(reply: wire::ConfigureReply) -> Taken<Appl
             SHORT_BYTES_MAX,
         )?,
         has_failed_start: reply.has_failed_start,
+        audit_error: reply
+            .audit_error
+            .map(|it| text("configure.audit_error", it, TEXT_BYTES_MAX))
+            .transpose()?,
         problems: texts("configure.problems", reply.problems, TEXT_BYTES_MAX)?,
     })
 }
@@ -88,6 +92,10 @@ pub(in crate::peer) fn applied_config_out(applied: &AppliedConfig) -> wire::Conf
         version: applied.version,
         restart_pending: texts(&applied.restart_pending, SHORT_BYTES_MAX),
         has_failed_start: applied.has_failed_start,
+        audit_error: applied
+            .audit_error
+            .as_ref()
+            .map(|it| text_out(it, TEXT_BYTES_MAX)),
         problems: texts(&applied.problems, TEXT_BYTES_MAX),
     }
 }

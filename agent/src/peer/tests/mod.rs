@@ -364,6 +364,7 @@ impl MeshHost for Host {
             })),
             CheckAsk::Part(..) => CheckAnswer::Part(None),
             CheckAsk::Keyless(_) => CheckAnswer::Keyless(Default::default()),
+            CheckAsk::Pending => CheckAnswer::Pending(7),
             CheckAsk::Referrers(key) => CheckAnswer::Referrers(vec![referrers(&key)]),
         })
     }

@@ -267,6 +267,16 @@ impl Session {
         database: &str,
         purpose: Purpose,
     ) -> Result<Session, SqlError> {
+        Session::open_with(place, database, purpose, purpose.options()).await
+    }
+
+    /// The same with other [`super::pinned::options`] than those of its purpose.
+    pub(in crate::postgres) async fn open_with(
+        place: &ServerPlace,
+        database: &str,
+        purpose: Purpose,
+        options: String,
+    ) -> Result<Session, SqlError> {
         let mut config = Config::new();
         config
             .host_path(&place.socket_dir)
@@ -274,7 +284,7 @@ impl Session {
             .user(&place.role)
             .dbname(database)
             .application_name(purpose.application_name())
-            .options(purpose.options());
+            .options(options);
         let socket = place.socket_dir.join(format!(".s.PGSQL.{}", place.port));
         let place = || format!("{}, database {database}", socket.display());
         let patience = Duration::from_secs(5);

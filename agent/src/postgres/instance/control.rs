@@ -3,9 +3,11 @@
 use super::audit::{self, Audit, FileRow, SettingRow};
 use super::required::RequiredSettings;
 use crate::config::Parameters;
+use crate::postgres::client::pinned;
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{self, Session, SqlError, column, sql};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::Row;
@@ -27,14 +29,61 @@ impl Instance {
     }
 
     /// The values with which the server runs, as its files would have to set them.
-    pub async fn working_parameters(&self) -> Result<Parameters, SqlError> {
-        let (settings, files) = setting_rows(&self.any_session().await?).await?;
-        Ok(audit::working(&settings, &files))
+    /// Also the names of the parameters that only a restart changes, including those of its libraries.
+    pub async fn working_parameters(&self) -> Result<(Parameters, BTreeSet<String>), SqlError> {
+        let (settings, files) = self.settings().await?;
+        let fixed = settings.iter().filter(|it| it.context == "postmaster");
+        Ok((
+            audit::working(&settings, &files),
+            fixed.map(|it| it.name.to_ascii_lowercase()).collect(),
+        ))
+    }
+
+    /// Why a session can't begin with these parameters. `None` also if the server is down.
+    pub async fn login_objection(&self, parameters: &Parameters) -> Option<String> {
+        let (settings, _) = self.settings().await.ok()?;
+        let settable = settings
+            .iter()
+            .filter(|it| !["internal", "postmaster", "sighup"].contains(&it.context.as_str()));
+        let options: Vec<(&str, &str)> = settable
+            .filter_map(|it| {
+                Some((
+                    it.name.as_str(),
+                    parameters.get(&it.name.to_ascii_lowercase())?.as_str(),
+                ))
+            })
+            .collect();
+        let opened = Session::open_with(
+            &self.pool.place,
+            &self.pool.database,
+            Purpose::Look,
+            pinned::options(&options),
+        )
+        .await;
+        let Err(SqlError::Rejected {
+            sqlstate, message, ..
+        }) = opened
+        else {
+            return None;
+        };
+        // The server is full, is stopping, or has no such database yet.
+        (!["53300", "57P03", "3D000"].contains(&sqlstate.as_str())).then_some(message)
+    }
+
+    /// A server whose connections are all in use still answers in a pooled session.
+    async fn settings(&self) -> Result<(Vec<SettingRow>, Vec<FileRow>), SqlError> {
+        if let Ok(session) = self.any_session().await {
+            return setting_rows(&session).await;
+        }
+        let session = self.pool.take(Purpose::Look).await?;
+        let rows = setting_rows(&session).await?;
+        self.pool.give_back(session);
+        Ok(rows)
     }
 
     /// Compares the server with what is needed, now.
     pub async fn audit(&self, needed: &RequiredSettings) -> Result<Audit, SqlError> {
-        let (settings, files) = setting_rows(&self.any_session().await?).await?;
+        let (settings, files) = self.settings().await?;
         Ok(audit::audit(&settings, &files, needed))
     }
 

@@ -175,7 +175,7 @@ fn lets_in(line: &[Vec<String>], same_name: bool) -> bool {
 }
 
 /// Splits a line the way PostgreSQL does: fields apart by spaces, each a list apart by commas.
-fn fields(line: &str) -> Vec<Vec<String>> {
+pub(super) fn fields(line: &str) -> Vec<Vec<String>> {
     let mut fields: Vec<Vec<String>> = Vec::new();
     let mut word = String::new();
     let (mut in_quotes, mut in_word, mut after_comma) = (false, false, false);

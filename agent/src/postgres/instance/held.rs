@@ -11,7 +11,7 @@ use crate::durable::{self, DurableError};
 use pgaa_core::server_module::LIBRARIES;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const REFUSED: &str = "refused-parameters.json";
 const FAILED: &str = "failed-start.json";
@@ -36,6 +36,9 @@ pub struct WorkingParameters {
     pub postmaster: String,
     /// The values.
     pub values: Parameters,
+    /// The parameters that only a restart changes. Releases up to 0.3.0 don't store them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub fixed_at_start: BTreeSet<String>,
 }
 
 fn read<T: DeserializeOwned + Send>(

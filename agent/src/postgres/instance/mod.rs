@@ -11,6 +11,7 @@ pub mod ident;
 pub(super) mod inspect;
 pub mod layout;
 pub mod library;
+pub mod lockout;
 pub mod next_start;
 pub mod owner;
 pub mod owner_password;

@@ -151,9 +151,32 @@ pub fn objection(
         let is_right = matches!(item.rule, Rule::Includes(_)) || item.rule.allows(value);
         (!is_right).then(|| format!("{} must be {}: {}", item.name, item.in_words(), item.reason))
     };
+    if parameters
+        .get("ssl_max_protocol_version")
+        .is_some_and(|it| !it.is_empty() && !it.eq_ignore_ascii_case("TLSv1.3"))
+    {
+        return Ok(Some("ssl_max_protocol_version must allow TLSv1.3, with which the agents connect to other nodes".to_owned()));
+    }
     if let Some(conflict) = needed.items.iter().find_map(conflict) {
         return Ok(Some(conflict));
     }
     let loaded = needed.item(LIBRARIES).and_then(|it| it.value.as_deref());
-    Trial::new(settings)?.of_parameters(parameters, loaded.unwrap_or("pglogical"))
+    // A server checks its ciphers and curves only if it has a certificate.
+    let mut tried = parameters.clone();
+    let file = |name| {
+        needed
+            .item(name)?
+            .value
+            .clone()
+            .filter(|it| Path::new(it).exists())
+    };
+    if let (Some(certificate), Some(key)) = (file("ssl_cert_file"), file("ssl_key_file")) {
+        let tls = [
+            ("ssl", "on".to_owned()),
+            ("ssl_cert_file", certificate),
+            ("ssl_key_file", key),
+        ];
+        tried.extend(tls.map(|(name, value)| (name.to_owned(), value)));
+    }
+    Trial::new(settings)?.of_parameters(&tried, loaded.unwrap_or("pglogical"))
 }

@@ -68,9 +68,23 @@ impl<'a> Trial<'a> {
     ) -> Result<Objection, ProvisionError> {
         // A missing library of sessions lets the server start, and refuses every connection.
         let lists = [LIBRARIES, "session_preload_libraries"].map(|name| parameters.get(name));
+        // Those of `local_preload_libraries` must be in the directory `plugins`.
+        let plugins = parameters
+            .get("local_preload_libraries")
+            .into_iter()
+            .flat_map(|it| conf::split_list(it));
+        let plugins: Vec<String> = plugins
+            .map(|it| {
+                format!(
+                    "\"$libdir/plugins/{}\"",
+                    it.trim_start_matches("$libdir/plugins/")
+                )
+            })
+            .collect();
         let lists: Vec<&str> = lists
             .into_iter()
             .flatten()
+            .chain(&plugins)
             .map(String::as_str)
             .filter(|it| !it.trim().is_empty())
             .collect();

@@ -99,6 +99,13 @@ pub(in crate::postgres) async fn name_all(session: &Session, by: NamedBy) -> Res
 }
 
 impl Rows {
+    /// Counts the queued rows and the unread conflicts, up to `most`.
+    pub async fn pending_count(&self, most: i64) -> Result<u64, SqlError> {
+        let sql = sql!("pending_count");
+        let row = self.pool.pooled(Purpose::Queue).row(&sql, &[&most]).await?;
+        column(sql.name, &row, 0).map(i64::unsigned_abs)
+    }
+
     /// Has all replicated tables compared as a whole.
     pub async fn name_all_tables(&self, by: NamedBy) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Queue).await?;

@@ -12,9 +12,9 @@ pub use records::RestoreRecord;
 
 use super::bring::{RestoreRequest, bring, check, in_words};
 use super::choice::RestoreSource;
-use super::scratch::{RestorePurpose, Scratch};
+use super::scratch::{Manifest, RestorePurpose, Scratch};
 use super::side::RestoredInstance;
-use crate::config::{Settings, mesh};
+use crate::config::{Loaded, Settings, mesh};
 use crate::durable;
 use crate::failpoint;
 use crate::postgres::instance::server::{self, Server};
@@ -108,8 +108,9 @@ impl MeshRestore {
             mesh: request.source.mesh,
             typed: request.typed,
             config: MeshConfig::default(),
+            warning: None,
         };
-        let restore = MeshRestore {
+        let mut restore = MeshRestore {
             replaces: earlier.map(Box::new),
             ..MeshRestore::of(settings, journey)
         };
@@ -118,7 +119,8 @@ impl MeshRestore {
         }
         restore.places.ensure_movable()?;
         if request.role != Role::Joiner {
-            check(settings, &restore.request(), told).await?;
+            restore.journey.warning = check(settings, &restore.request()).await?;
+            restore.journey.warning.iter().for_each(|text| told(text));
         }
         Ok(restore)
     }
@@ -196,7 +198,7 @@ impl MeshRestore {
     }
 
     /// Does the steps that are left and touch only the copy.
-    pub async fn prepare(&mut self, told: Told<'_>) -> anyhow::Result<()> {
+    pub async fn prepare(&mut self, loaded: &Loaded, told: Told<'_>) -> anyhow::Result<()> {
         if let Some(earlier) = self.replaces.take() {
             told("abandon the unfinished restore");
             blocking(move || earlier.abandon()).await?;
@@ -204,34 +206,41 @@ impl MeshRestore {
         self.save()?;
         for step in self.journey.left() {
             if [RestoreStep::Restore, RestoreStep::Strip].contains(&step) {
-                self.perform(step, told).await?;
+                self.perform(step, loaded, told).await?;
             }
         }
         Ok(())
     }
 
-    /// Does all steps that are left.
-    pub async fn finish(mut self, told: Told<'_>) -> anyhow::Result<()> {
-        self.prepare(told).await?;
+    /// Does all steps that are left. Returns what was restored, for people.
+    pub async fn finish(mut self, loaded: &Loaded, told: Told<'_>) -> anyhow::Result<String> {
+        self.prepare(loaded, told).await?;
         for step in self.journey.left() {
-            self.perform(step, told).await?;
+            self.perform(step, loaded, told).await?;
         }
         let file = self.places.state.join(FILE);
+        let record = RestoreRecord::read(&self.places.state)?.unwrap_or_default();
         match self.journey.role {
-            Role::NewMachine => Ok(durable::remove(&file)?),
-            Role::Founder | Role::Joiner => rename(&file, &self.places.old_identity().join(FILE)),
+            Role::NewMachine => durable::remove(&file)?,
+            Role::Founder | Role::Joiner => rename(&file, &self.places.old_identity().join(FILE))?,
         }
+        Ok(record.summary)
     }
 
-    async fn perform(&mut self, step: RestoreStep, told: Told<'_>) -> anyhow::Result<()> {
+    async fn perform(
+        &mut self,
+        step: RestoreStep,
+        loaded: &Loaded,
+        told: Told<'_>,
+    ) -> anyhow::Result<()> {
         told(&self.step_in_words(step));
-        let this = self.clone();
+        let (this, loaded) = (self.clone(), loaded.clone());
         match step {
             RestoreStep::Restore => self.restore(told).await?,
             RestoreStep::Strip => self.strip(told).await?,
             RestoreStep::SetIdentityAside => blocking(move || this.set_identity_aside()).await?,
             RestoreStep::SetDatabaseAside => blocking(move || this.set_database_aside()).await?,
-            RestoreStep::PutInPlace => blocking(move || this.put_in_place()).await?,
+            RestoreStep::PutInPlace => blocking(move || this.put_in_place(&loaded)).await?,
             // Noted first: an agent that finds the server down is no candidate, and has to know that it must go on.
             RestoreStep::StopServer => {}
             RestoreStep::StartServer => {
@@ -305,20 +314,46 @@ impl MeshRestore {
         rename(&self.places.data, &self.places.old_data())
     }
 
-    fn put_in_place(&self) -> anyhow::Result<()> {
+    fn put_in_place(&self, loaded: &Loaded) -> anyhow::Result<()> {
         if let Some(scratch) = Scratch::open(&self.places.restored())? {
-            let manifest = scratch.manifest();
+            // A node that has settings of the old mesh has newer ones, and those of the repository.
+            let inherits = self.journey.role == Role::NewMachine
+                || mesh::read(&self.places.state)?.is_initial();
+            let inherited = inherits.then(|| mesh::inherit(&self.journey.config, loaded));
+            let (manifest, (config, changes)) = (scratch.manifest(), inherited.unwrap_or_default());
             RestoreRecord::update(&self.places.state, |record| {
                 record.system_identifier = manifest.stanza.parts().map(|(_, system)| system);
                 record.ancestors.clone_from(&manifest.ancestors);
+                record.summary = self.summary(manifest, changes);
             })?;
-            // A node that has settings of the old mesh has newer ones, and those of the backups.
-            if !self.journey.config.is_initial() && mesh::read(&self.places.state)?.is_initial() {
-                mesh::store(&self.places.state, &self.journey.config)?;
+            if !config.is_initial() {
+                mesh::store(&self.places.state, &config)?;
             }
             self.places.install_restored()?;
         }
         self.discard_copy()
+    }
+
+    fn summary(&self, manifest: &Manifest, changes: Vec<String>) -> String {
+        let source = format!(
+            "backup {} of mesh {}, recovered to {}; its last commit is of {}",
+            manifest.backup,
+            manifest
+                .ancestors
+                .first()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+            in_words(manifest.target),
+            manifest
+                .recovered_to
+                .as_deref()
+                .unwrap_or("the time of that backup"),
+        );
+        let parts = [source]
+            .into_iter()
+            .chain(self.journey.warning.clone())
+            .chain(changes);
+        Vec::from_iter(parts).join("; ")
     }
 
     fn discard_copy(&self) -> anyhow::Result<()> {

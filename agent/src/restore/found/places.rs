@@ -94,6 +94,14 @@ impl Places {
     pub fn install_restored(&self) -> anyhow::Result<()> {
         let restored = self.restored().join("data");
         if restored.exists() {
+            // `pg_ctl restart` would start the server with the options of the copy.
+            let options = format!("postgres \"-D\" \"{}\"\n", self.data.display());
+            let own = durable::read(&self.old_data().join("postmaster.opts"))?;
+            durable::write(
+                &restored.join("postmaster.opts"),
+                &own.unwrap_or(options.into()),
+                0o600,
+            )?;
             self.keep_settings(&restored)?;
             self.move_tablespaces(&restored)?;
         }

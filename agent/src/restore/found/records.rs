@@ -16,6 +16,9 @@ pub struct RestoreRecord {
     pub system_identifier: Option<u64>,
     /// The meshes that it comes from, the nearest first.
     pub ancestors: Vec<ClusterId>,
+    /// What was restored, and which settings have changed, for people.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub summary: String,
 }
 
 impl RestoreRecord {

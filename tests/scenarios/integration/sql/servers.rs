@@ -247,6 +247,7 @@ fn configure(directory: &Path, port: u16, members: &[NodeId]) -> Result<()> {
 
 fn settings(directory: &Path, port: u16) -> Result<Settings> {
     let policy = Policy {
+        replace_after: None,
         is_witness: false,
         cluster_name: Name::new("shop")?,
         database: DATABASE.to_owned(),
@@ -308,7 +309,6 @@ fn settings(directory: &Path, port: u16) -> Result<Settings> {
         compare_every: Duration::ZERO,
         history: Duration::from_secs(86_400),
         schema_wait: None,
-        replace_after: None,
         writes: pgaa_agent::config::WriteSettings {
             mode: pgaa_agent::config::WriteMode::Any,
             home_roles: Vec::new(),

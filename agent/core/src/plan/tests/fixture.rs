@@ -240,6 +240,7 @@ impl World {
 
 pub(super) fn policy() -> Policy {
     Policy {
+        replace_after: None,
         is_witness: false,
         cluster_name: Name::new("shop").unwrap(),
         database: "shop".to_owned(),

@@ -8,10 +8,12 @@ mod large;
 mod manual;
 mod mesh;
 mod missing;
+mod pending;
 mod queue;
 mod whole_tables;
 
 pub use manual::{repair_batch, treat};
+pub use pending::ensure_repaired;
 pub use queue::queue_differing;
 
 use super::participants::Participants;
@@ -112,6 +114,7 @@ pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::R
         CheckAsk::Keyless(ask) => {
             CheckAnswer::Keyless(super::keyless::answer(node, table, ask).await?)
         }
+        CheckAsk::Pending => CheckAnswer::Pending(sql.rows.pending_count(COUNTED_MAX).await?),
         CheckAsk::Referrers(key) => CheckAnswer::Referrers(sql.rows.referrers(table, &key).await?),
     })
 }

@@ -1,0 +1,42 @@
+//! What `status` says will happen to a member that doesn't answer.
+
+use super::{View, reach, slots};
+use crate::ids::NodeId;
+use crate::observed::Reach;
+use crate::status::{Finding, FindingCode, Health};
+
+pub(super) fn finding(view: &View<'_>, member: NodeId) -> Finding {
+    let name = view.roster.name_of(member);
+    let everyone = view.roster.everyone();
+    let down = everyone
+        .iter()
+        .filter(|it| reach(view.inputs, **it) == Reach::Down);
+    let has_majority = 2 * down.count() < everyone.len();
+    let fate = if slots::is_lost(view, member) {
+        "this node no longer retains WAL for it, so it is resynchronised when it is back"
+    } else {
+        "replication with it resumes if it is back before the WAL that is retained for it fills its budget"
+    };
+    let membership = match view.inputs.policy.replace_after.filter(|_| has_majority) {
+        Some(after) => format!(
+            "After {} s of silence, the next new machine replaces it",
+            after.as_secs()
+        ),
+        None => "It stays a member until you remove or replace it".to_owned(),
+    };
+    let removal = if has_majority {
+        format!(
+            "start a new machine with node.replaces = \"{name}\", or pgaa-agent node remove {name}"
+        )
+    } else {
+        format!(
+            "pgaa-agent node remove {name} --force, because no majority answers; see lost-majority.md"
+        )
+    };
+    Finding {
+        severity: Health::Degraded,
+        code: FindingCode::PeerUnreachable.into(),
+        text: format!("{name} does not answer; {fate}. {membership}"),
+        command: format!("start {name} again; if it is lost for good, {removal}"),
+    }
+}

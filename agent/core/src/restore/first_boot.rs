@@ -1,0 +1,215 @@
+//! What new machines make of `[restore]` and the repository's contents: see `docs/design/backup.md`.
+
+use super::Target;
+use crate::backup::Stanza;
+use crate::backup::meshes::Meshes;
+use crate::backup::repository::StanzaContents;
+use crate::time::Wall;
+
+/// For an upload, and for clocks that differ.
+const SLACK_S: i64 = 10;
+
+/// How often an owner without `archive_timeout` is assumed to archive.
+const IRREGULAR_PERIOD_S: u32 = 300;
+
+/// `[restore]`
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RestoreSettings {
+    /// `restore.target_time`; `None` for a mesh that begins empty.
+    pub target: Option<Target>,
+    /// Is that time `"auto"`: the latest state if there is one?
+    pub is_automatic: bool,
+    /// `restore.mesh`
+    pub mesh: Option<String>,
+    /// `restore.drill`
+    pub is_drill: bool,
+}
+
+/// How a new mesh gets its database.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FirstBoot {
+    /// The repository has no backups.
+    StartEmpty,
+    /// From the backups.
+    Restore {
+        /// To which moment.
+        target: Target,
+        /// Of which mesh; by default of the only line of descent.
+        mesh: Option<String>,
+    },
+    /// Another mesh may still be running.
+    Wait {
+        /// When it has last written to the repository.
+        archived_at: Wall,
+        /// When it counts as lost, unless it writes again.
+        until: Wall,
+    },
+    /// This stanza can't be read, and may have backups.
+    Unreadable(Stanza, String),
+}
+
+impl RestoreSettings {
+    /// The section as one word for the backups' annotations, if it names a state that later meshes supersede.
+    #[must_use]
+    pub fn request(&self) -> Option<String> {
+        let mesh = self.mesh.as_deref().map(str::to_ascii_lowercase);
+        match self.target? {
+            Target::Time(us) => Some(format!("{us}@{}", mesh.unwrap_or_default())),
+            Target::Latest | Target::Lsn(_) => Some(format!("latest@{}", mesh?)),
+        }
+    }
+
+    /// May the mesh start empty, if the repository has no backups?
+    #[must_use]
+    pub fn allows_empty(&self) -> bool {
+        self.is_automatic && self.mesh.is_none() && !self.is_drill
+    }
+
+    /// `archive_timeout_s` is assumed for an owner that hasn't stored its own.
+    #[must_use]
+    pub fn decide(
+        &self,
+        contents: &[StanzaContents],
+        archive_timeout_s: u32,
+        now: Wall,
+    ) -> FirstBoot {
+        let meshes = Meshes::new(contents.to_vec(), None);
+        let request = self.request().filter(|_| !self.is_drill);
+        let successor = request.and_then(|it| meshes.newest_restored_by(&it));
+        // No operator has decided that the old mesh is lost.
+        let is_unattended = successor.is_some() || self.is_automatic && !self.is_drill;
+        let activity = contents
+            .iter()
+            .filter_map(|it| activity(it, archive_timeout_s))
+            .max();
+        if let Some((until, archived_at)) =
+            activity.filter(|(until, _)| is_unattended && now < *until)
+        {
+            return FirstBoot::Wait { archived_at, until };
+        }
+        if self.allows_empty() && meshes.all().is_empty() {
+            let unreadable = |it: &StanzaContents| {
+                Some(FirstBoot::Unreadable(
+                    it.stanza.clone(),
+                    it.problem.clone()?,
+                ))
+            };
+            return contents
+                .iter()
+                .find_map(unreadable)
+                .unwrap_or(FirstBoot::StartEmpty);
+        }
+        FirstBoot::Restore {
+            target: self
+                .target
+                .filter(|_| successor.is_none())
+                .unwrap_or(Target::Latest),
+            mesh: successor
+                .map(|it| it.label.id.to_string())
+                .or(self.mesh.clone()),
+        }
+    }
+}
+
+/// When a stanza's owner will have missed two segments, and when it has last written.
+fn activity(contents: &StanzaContents, archive_timeout_s: u32) -> Option<(Wall, Wall)> {
+    let coverage = contents.coverage.as_ref();
+    let backups = contents.backups.iter().map(|it| it.stopped_at);
+    let last = backups
+        .chain(contents.archived_at)
+        .chain(coverage.map(|it| it.until))
+        .max()?;
+    let period_s = match coverage
+        .and_then(|it| it.archive_timeout_s)
+        .unwrap_or(archive_timeout_s)
+    {
+        0 => IRREGULAR_PERIOD_S,
+        period_s => period_s,
+    };
+    Some((
+        Wall(
+            last.0
+                .saturating_add((2 * i64::from(period_s) + SLACK_S) * 1_000),
+        ),
+        last,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::repository::tests::{backup, stanza};
+
+    const LATEST: FirstBoot = FirstBoot::Restore {
+        target: Target::Latest,
+        mesh: None,
+    };
+    const WAIT: FirstBoot = FirstBoot::Wait {
+        archived_at: Wall(1_000),
+        until: Wall(131_000),
+    };
+
+    fn automatic() -> RestoreSettings {
+        RestoreSettings {
+            target: Some(Target::Latest),
+            is_automatic: true,
+            ..RestoreSettings::default()
+        }
+    }
+
+    #[test]
+    fn a_mesh_starts_empty_only_without_backups_and_never_beside_one_that_archives() {
+        let decide = |contents: &StanzaContents, now| {
+            automatic().decide(std::slice::from_ref(contents), 60, Wall(now))
+        };
+        assert_eq!(automatic().decide(&[], 60, Wall(0)), FirstBoot::StartEmpty);
+        let mut contents = stanza(1, Vec::new(), Some(1_000));
+        assert_eq!(
+            decide(&contents, 130_000),
+            WAIT,
+            "its first backup is running"
+        );
+        assert_eq!(decide(&contents, 131_000), FirstBoot::StartEmpty);
+        contents.problem = Some("missing stanza data".to_owned());
+        assert!(matches!(
+            decide(&contents, 131_000),
+            FirstBoot::Unreadable(..)
+        ));
+        contents.backups.push(backup(1, 2, None));
+        assert_eq!(
+            (decide(&contents, 130_000), decide(&contents, 131_000)),
+            (WAIT, LATEST)
+        );
+        let drill = RestoreSettings {
+            is_drill: true,
+            ..automatic()
+        };
+        assert_eq!(drill.decide(&[contents], 60, Wall(0)), LATEST);
+    }
+
+    #[test]
+    fn a_time_is_restored_only_once() {
+        let at = |us| RestoreSettings {
+            target: Some(Target::Time(us)),
+            ..RestoreSettings::default()
+        };
+        let mut restored = [stanza(1, vec![backup(1, 2, None)], Some(1_000))];
+        restored[0].restore_request = at(5).request();
+        assert_eq!(at(5).decide(&restored, 60, Wall(0)), WAIT);
+        let again = at(5).decide(&restored, 60, Wall(131_000));
+        assert!(matches!(
+            again,
+            FirstBoot::Restore {
+                target: Target::Latest,
+                mesh: Some(_)
+            }
+        ));
+        assert_eq!(
+            at(6).decide(&restored, 60, Wall(0)),
+            FirstBoot::Restore {
+                target: Target::Time(6),
+                mesh: None
+            }
+        );
+    }
+}

@@ -1,0 +1,60 @@
+//! Tries new settings on the repository before they apply. It leaves nothing there.
+
+use super::{ASK_MAX, Cause, PgBackRest, Priority};
+use crate::config::Repository;
+use anyhow::{Context, bail};
+use uuid::Uuid;
+
+impl PgBackRest {
+    /// Fails unless pgBackRest accepts the options, and can read and write the repository. The configuration must be written.
+    pub async fn try_repository(&self) -> anyhow::Result<()> {
+        self.try_options().await?;
+        self.info(None).await?;
+        if self.settings.restore.is_drill {
+            return Ok(());
+        }
+        let backup = &self.settings.backup;
+        if backup.repository == Some(Repository::Posix) {
+            // pgBackRest would create the path.
+            let existing = backup
+                .path
+                .ancestors()
+                .find(|it| it.exists())
+                .unwrap_or(&backup.path);
+            let failed = || {
+                format!(
+                    "{} is not writable: give it to postgres, and add it to ReadWritePaths= of pgaa-agent.service",
+                    existing.display()
+                )
+            };
+            return tempfile::tempfile_in(existing)
+                .map(drop)
+                .with_context(failed);
+        }
+        let path = format!("coverage/trial-{}", Uuid::new_v4());
+        self.put(&path, &"trial").await?;
+        self.run(&["repo-rm", &path], &[], ASK_MAX, Priority::Usual)
+            .await?;
+        Ok(())
+    }
+
+    /// Each command parses only its own options, and then fails on a stanza that doesn't exist. A misspelt name only gets a warning.
+    async fn try_options(&self) -> anyhow::Result<()> {
+        let options = ["--stanza=pgaa-trial", "--pg1-path=/nonexistent"].map(str::to_owned);
+        for command in [&["backup"][..], &["archive-push", "/nonexistent/segment"]] {
+            match self.run(command, &options, ASK_MAX, Priority::Usual).await {
+                Err(error) if error.cause() == Some(Cause::Configuration) => {
+                    return Err(error.into());
+                }
+                Ok(_) | Err(_) => {}
+            }
+        }
+        let listed = self
+            .run(&["repo-ls", "pgaa-trial"], &[], ASK_MAX, Priority::Usual)
+            .await?;
+        if let Some(warning) = listed.config_warning {
+            bail!("pgbackrest: {warning}; correct backup.options");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,32 @@
+//! `wait --for=repaired`: whether any member has rows left to compare.
+
+use super::told;
+use crate::daemon::rows::participants::Participants;
+use crate::daemon::state::context::RowsContext;
+use crate::peer::{CheckAnswer, CheckAsk};
+use anyhow::ensure;
+use pgaa_core::text::counted;
+use std::sync::Arc;
+
+/// Fails with what is left of the conflicts of all commits so far.
+pub async fn ensure_repaired(node: &Arc<RowsContext>) -> anyhow::Result<()> {
+    let (participants, left_out) = Participants::gather(node);
+    ensure!(left_out.is_empty(), "{}", left_out.join("; "));
+    participants.fence().await.map_err(told)?;
+    for member in participants.nodes() {
+        let CheckAnswer::Pending(count) = participants
+            .check(member, "", CheckAsk::Pending)
+            .await
+            .map_err(told)?
+        else {
+            return Err(told(participants.unfit(member)));
+        };
+        ensure!(
+            count == 0,
+            "{} has {} to compare",
+            participants.name(member),
+            counted(count, "row or table", "rows or tables")
+        );
+    }
+    Ok(())
+}
