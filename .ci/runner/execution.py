@@ -16,7 +16,7 @@ from .selection import Test, filters
 # release it when the run ends.
 PRIVATE_SHM = ["unshare", "--ipc", "--mount", "sh", "-euc", 'mount -t tmpfs tmpfs /dev/shm; exec "$@"', "tests"]
 # They decide what a test covers, so a resumed run takes them over.
-KEPT_VARIABLES = ("SEEDS", "JUDGE_SEEDS", "UPGRADE_FROM", "PGAA_TEST_RELEASE", "PGAA_TEST_AGENT")
+KEPT_VARIABLES = ("SEEDS", "JUDGE_SEEDS", "ONE_WRITER", "UPGRADE_FROM", "PGAA_TEST_RELEASE", "PGAA_TEST_AGENT")
 
 
 def start(frozen: Frozen, tests: list[Test]) -> int:

@@ -1,9 +1,11 @@
 //! The manual's procedures, with the commands that its pages print.
 
 mod backups;
+mod client;
 mod configuration;
 mod in_place;
 mod install;
+mod lifetime;
 mod new_machines;
 mod nodes;
 mod page;
@@ -56,6 +58,12 @@ impl Laptop {
             "etc/pgaa/agent.d/disk.toml",
             "[slots]\nreserve_percent = 2\n",
         );
+        if has_one_writer() {
+            yard.provide(
+                "etc/pgaa/agent.d/writes.toml",
+                &Section::of("home", "Choose a mode")?.toml()?,
+            );
+        }
         Ok(Laptop { directory, s3 })
     }
 
@@ -137,15 +145,40 @@ fn open_shop(yard: &Yard, among: &[&Machine]) -> Result<()> {
         .map(drop)
 }
 
+/// `ONE_WRITER=1` plays the procedures with one writer and two copies.
+fn has_one_writer() -> bool {
+    std::env::var_os("ONE_WRITER").is_some()
+}
+
+/// The address at which an application on this machine writes.
+fn writer(machine: &Machine) -> Result<String> {
+    for _ in 0..120 {
+        let report = has_one_writer().then(|| machine.status().ok()).flatten();
+        let Some(report) = report.filter(|it| it.home.is_reader(it.answered_by.node)) else {
+            return Ok("127.0.0.1".to_owned());
+        };
+        let home = report
+            .members
+            .iter()
+            .find(|it| Some(it.node) == report.home.mesh);
+        if let Some(endpoints) = home.and_then(|it| it.endpoints) {
+            return Ok(endpoints.postgres.ip().to_string());
+        }
+        std::thread::sleep(Duration::from_millis(250));
+    }
+    anyhow::bail!("{} knows no home", machine.name())
+}
+
 /// Runs SQL as the application's role, with its password.
 fn application(machine: &Machine, statements: &str) -> Result<String> {
+    let host = writer(machine)?;
     let psql = [
         "psql",
         "-XqAt",
         "-v",
         "ON_ERROR_STOP=1",
         "-h",
-        "127.0.0.1",
+        &host,
         "-U",
         "shop",
         "shop",

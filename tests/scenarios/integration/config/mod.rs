@@ -3,7 +3,9 @@
 mod certificates;
 mod changes;
 mod first_boot;
+mod new_machine;
 mod restarts;
+mod trials;
 
 use crate::seconds;
 use anyhow::{Result, ensure};

@@ -4,15 +4,17 @@ use super::{AgentsServers, await_problems, await_value, fails, problems, succeed
 use crate::last_write::await_rows;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
+use pgaa_harness::command::{as_server, run};
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
+use pgaa_harness::session::Session;
 use std::fs;
 
 /// Passes every check, but no kernel has pages of this size.
 const NO_START: [&str; 2] = ["huge_pages=on", "huge_page_size=64kB"];
 
 fn started(node: &Node) -> Result<String> {
-    node.sql("select pg_postmaster_start_time()")
+    node.sql("select extract(epoch from pg_postmaster_start_time())")
 }
 
 #[test]
@@ -25,7 +27,14 @@ fn a_value_that_prevents_the_start_takes_down_one_node_which_recovers() -> Resul
         succeeds(
             a,
             &[
-                &["config", "set", "max_files_per_process=900", "work_mem=9MB"][..],
+                &[
+                    "config",
+                    "set",
+                    "max_files_per_process=900",
+                    "work_mem=9MB",
+                    "timezone=Asia/Tokyo",
+                    "app.color=red",
+                ][..],
                 &NO_START,
             ]
             .concat(),
@@ -58,6 +67,11 @@ fn a_value_that_prevents_the_start_takes_down_one_node_which_recovers() -> Resul
         ensure!(
             victim.sql("select current_setting('huge_pages'), current_setting('work_mem')")?
                 == "try|9MB"
+        );
+        ensure!(
+            victim.application_sql(
+                "select current_setting('timezone'), current_setting('app.color')"
+            )? == "Asia/Tokyo|red"
         );
 
         succeeds(a, &["config", "unset", "huge_pages", "huge_page_size"])?;
@@ -201,5 +215,68 @@ fn a_member_that_starts_without_its_module_loses_no_increment() -> Result<()> {
         cluster.await_assembly(RECOVERY_MAX)?;
         b.application_sql("update account set balance = balance + 100")?;
         await_rows(cluster, &all, &[("account", "(1,101)")])
+    })
+}
+
+#[test]
+fn a_full_server_is_restarted_and_one_that_cannot_be_checked_fails_the_command() -> Result<()> {
+    play(2, |cluster| {
+        let _servers = AgentsServers(cluster);
+        let [a, b] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        let held: Vec<Session> = (0..300)
+            .map_while(|_| Session::open_as_admin(a).ok())
+            .collect();
+        ensure!(held.len() < 300, "the server is not full");
+        b.stop_postgres()?;
+        succeeds(b, &["config", "set", "max_files_per_process=900"])?;
+        fails(
+            b,
+            &["cluster", "restart"],
+            "b (it may need a restart, but can't be checked",
+        )?;
+        await_value(cluster, &[a], "max_files_per_process", "900")
+    })
+}
+
+#[test]
+fn a_consumer_that_confirms_nothing_does_not_hold_up_a_restart() -> Result<()> {
+    play(1, |cluster| {
+        let _servers = AgentsServers(cluster);
+        let [a] = cluster.each()?;
+        cluster.await_assembly(ASSEMBLY_MAX)?;
+        a.sql("select pg_create_logical_replication_slot('consumer', 'test_decoding')")?;
+        // It blocks as soon as it opens its file, and the sender never times out.
+        run(as_server("mkfifo").arg(a.file("fifo")))?;
+        let mut consumer = pgaa_harness::administrator::tool(a, "pg_recvlogical");
+        consumer
+            .args([
+                "--start",
+                "--no-loop",
+                "--slot=consumer",
+                "--dbname=shop",
+                "-f",
+            ])
+            .arg(a.file("fifo"));
+        let mut consumer = consumer
+            .env("PGOPTIONS", "-c wal_sender_timeout=0")
+            .spawn()?;
+        let restarted = (|| {
+            pgaa_harness::answers::await_admin_answer(
+                cluster,
+                &[a],
+                "select count(*) from pg_stat_replication where state = 'streaming'",
+                "1",
+            )?;
+            a.application_sql(
+                "create table note (id int primary key); insert into note values (1)",
+            )?;
+            succeeds(a, &["node", "restart"])
+        })();
+        consumer.kill()?;
+        consumer.wait()?;
+        restarted?;
+        ensure!(a.sql("select count(*) from pg_logical_slot_get_changes('consumer', null, null) where data ~ 'note: INSERT'")? == "1");
+        Ok(())
     })
 }

@@ -5,6 +5,7 @@ mod fence;
 mod late_commits;
 mod replacement;
 mod sites;
+mod survivor;
 mod trouble;
 mod witness;
 

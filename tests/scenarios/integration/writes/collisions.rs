@@ -183,3 +183,26 @@ fn a_truncate_that_fails_on_a_node_empties_its_table_there_too() -> Result<()> {
         },
     )
 }
+
+#[test]
+fn wait_covers_the_pending_repairs() -> Result<()> {
+    play_with(
+        "create table product (id bigserial primary key, sku int unique, site text)",
+        |cluster, all @ [a, b, c]| {
+            cluster.net.isolate("a")?;
+            for node in [a, b] {
+                node.application_sql(&format!(
+                    "insert into product (sku, site) select generate_series(1, 300), '{}'",
+                    node.name()
+                ))?;
+            }
+            cluster.net.heal()?;
+            let waited = c.ask_within(190, &["wait", "--for=repaired", "--timeout=3m"])?;
+            ensure!(waited.status.success(), "{waited:?}");
+            for node in all {
+                ensure!(node.sql("select count(*), min(site), (select count(*) from pgaa.suspects) from public.product")? == "300|b|0");
+            }
+            Ok(())
+        },
+    )
+}

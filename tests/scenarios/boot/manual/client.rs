@@ -1,0 +1,85 @@
+//! An application on a host of its own, which keeps inserting numbers and remembers which commits have returned.
+
+use super::PASSWORD;
+use crate::machine::Machine;
+use crate::yard::Yard;
+use anyhow::{Result, ensure};
+use parking_lot::Mutex;
+use pgaa_harness::command::{clean, run};
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+pub const TABLE: &str = "create table entry (id bigserial primary key, number int not null unique)";
+
+const URL: &str = "postgresql://shop@10.77.0.11,10.77.0.12,10.77.0.13/shop?sslmode=require&target_session_attrs=read-write\
+                   &connect_timeout=2&tcp_user_timeout=2000&keepalives_idle=1&keepalives_interval=1";
+
+#[derive(Default)]
+struct Ledger {
+    attempted: u32,
+    acknowledged: BTreeSet<u32>,
+    /// Written just before a loss that the settings don't cover.
+    excused: BTreeSet<u32>,
+}
+
+/// It stops when it is dropped.
+pub struct Client(Arc<Mutex<Ledger>>);
+
+impl Client {
+    pub fn start(yard: &mut Yard) -> Result<Client> {
+        let namespace = yard.plug("app", Ipv4Addr::new(10, 77, 0, 99))?;
+        let client = Client(Arc::default());
+        let shared = Arc::downgrade(&client.0);
+        thread::spawn(move || {
+            for (number, ledger) in (1..).map_while(|number| Some((number, shared.upgrade()?))) {
+                ledger.lock().attempted = number;
+                let insert = format!("insert into entry (number) values ({number})");
+                let psql = format!("{}/psql", pgaa_harness::server::SERVER_BIN);
+                if run(clean("ip")
+                    .args([
+                        "netns", "exec", &namespace, &psql, "-Xq", URL, "-c", &insert,
+                    ])
+                    .env("PGPASSWORD", PASSWORD))
+                .is_ok()
+                {
+                    ledger.lock().acknowledged.insert(number);
+                }
+                thread::sleep(Duration::from_millis(200));
+            }
+        });
+        Ok(client)
+    }
+
+    /// The number that it is writing. All lower ones have had their answer.
+    pub fn position(&self) -> u32 {
+        self.0.lock().attempted
+    }
+
+    pub fn has_written_after(&self, position: u32) -> bool {
+        self.0.lock().acknowledged.last() > Some(&position)
+    }
+
+    pub fn excuse(&self, numbers: RangeInclusive<u32>) {
+        self.0.lock().excused.extend(numbers);
+    }
+
+    /// The machine's numbers below `position`. Fails if it lacks one whose commit has returned.
+    pub fn numbers_on(&self, machine: &Machine, position: u32) -> Result<BTreeSet<u32>> {
+        let rows = machine.sql(&format!(
+            "select number from public.entry where number < {position}"
+        ))?;
+        let found: BTreeSet<u32> = rows.lines().map(str::parse).collect::<Result<_, _>>()?;
+        let ledger = self.0.lock();
+        let lost: Vec<&u32> = ledger
+            .acknowledged
+            .range(..position)
+            .filter(|it| !found.contains(it) && !ledger.excused.contains(it))
+            .collect();
+        ensure!(lost.is_empty(), "{} lacks {lost:?}", machine.name());
+        Ok(found)
+    }
+}

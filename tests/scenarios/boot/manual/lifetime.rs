@@ -1,0 +1,272 @@
+//! One mesh with one user-data goes through the manual's procedures in random order, under load. `JUDGE_SEEDS=0..5` chooses the seeds.
+
+use super::client::{Client, TABLE};
+use super::page::{Section, follow};
+use super::{Laptop, MESH_MAX, application, await_no_problems, await_restorable};
+use crate::machine::Machine;
+use crate::seconds;
+use crate::yard::{Yard, play_with};
+use anyhow::{Context, Result, ensure};
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+
+#[derive(Debug, Clone, Copy)]
+enum Procedure {
+    Configure,
+    Restart,
+    Replace,
+    LoseTwo,
+    LoseAll,
+    Drill,
+}
+
+use Procedure::*;
+
+const PROCEDURES: [Procedure; 6] = [Configure, Restart, Replace, LoseTwo, LoseAll, Drill];
+
+/// What the user-data doesn't state, and `config set` changes.
+struct Expected {
+    /// In MB. It is also the value of `backup.keep_days`.
+    work_mem: usize,
+    max_files: usize,
+    has_one_writer: bool,
+}
+
+struct Lifetime<'a> {
+    yard: &'a mut Yard,
+    laptop: Laptop,
+    user_data: String,
+    client: Client,
+    expected: Expected,
+}
+
+#[test]
+fn one_writer_survives_all_procedures_in_any_order() -> Result<()> {
+    let seeds = std::env::var("JUDGE_SEEDS").unwrap_or("0..1".to_owned());
+    let (first, end) = seeds.split_once("..").context("JUDGE_SEEDS is like 0..5")?;
+    (first.parse()?..end.parse()?).try_for_each(|seed: u64| {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut procedures = [
+            &PROCEDURES[..],
+            &[LoseAll, PROCEDURES[random.random_range(0..6)]],
+        ]
+        .concat();
+        procedures.shuffle(&mut random);
+        let steps: Vec<_> = procedures
+            .into_iter()
+            .map(|it| (it, random.random_range(0..3)))
+            .collect();
+        play(true, &steps).with_context(|| format!("seed {seed}: {steps:?}"))
+    })
+}
+
+#[test]
+fn a_mesh_that_writes_anywhere_survives_the_loss_of_its_majority() -> Result<()> {
+    play(false, &[(LoseTwo, 2)])
+}
+
+/// Each step has the machine that it concerns.
+fn play(has_one_writer: bool, steps: &[(Procedure, usize)]) -> Result<()> {
+    play_with(0, String::new(), |yard| {
+        let mut mesh = Lifetime::found(yard, has_one_writer)?;
+        steps.iter().try_for_each(|&(procedure, machine)| {
+            eprintln!("== {procedure:?} on machine {machine}");
+            match procedure {
+                Configure => mesh.configure(machine),
+                Restart => mesh.restart(machine),
+                Replace => mesh.replace(&[machine]),
+                LoseTwo => mesh.lose_all_but(machine),
+                LoseAll => mesh.lose_all(),
+                Drill => mesh.drill(),
+            }
+            .and_then(|()| mesh.check())
+            .with_context(|| format!("{procedure:?}"))
+        })
+    })
+}
+
+impl<'a> Lifetime<'a> {
+    fn found(yard: &'a mut Yard, has_one_writer: bool) -> Result<Lifetime<'a>> {
+        let laptop = Laptop::new(yard)?;
+        laptop.follow("openssl rand -base64 32 >backup-cipher")?;
+        let [render] = Section::of("backup", "One user-data for the mesh's whole life")?
+            .with("replace_after_s=300", "replace_after_s=10")?
+            .commands()?;
+        let user_data = laptop.user_data(&render)?;
+        (0..3).try_for_each(|_| yard.add_with(&user_data))?;
+        yard.switch_on()?;
+        let all @ [first, ..] = yard.each::<3>()?;
+        yard.await_mesh(MESH_MAX, &all)?;
+        application(first, TABLE)?;
+        let mode = if has_one_writer {
+            "writes.mode=home durability.copies=2 durability.confirm=stored"
+        } else {
+            ""
+        };
+        follow(
+            first,
+            &format!("pgaa-agent config set work_mem=5MB backup.keep_days=5 {mode}"),
+        )?;
+        let (client, expected) = (
+            Client::start(yard)?,
+            Expected {
+                work_mem: 5,
+                max_files: 1_000,
+                has_one_writer,
+            },
+        );
+        let mesh = Lifetime {
+            yard,
+            laptop,
+            user_data,
+            client,
+            expected,
+        };
+        mesh.check().map(|()| mesh)
+    }
+
+    fn members(&self) -> Vec<&Machine> {
+        self.yard.machines().iter().take(3).collect()
+    }
+
+    fn configure(&mut self, on: usize) -> Result<()> {
+        self.expected.work_mem += 1;
+        let value = self.expected.work_mem;
+        follow(
+            self.members()[on],
+            &format!("pgaa-agent config set work_mem={value}MB backup.keep_days={value}"),
+        )
+        .map(drop)
+    }
+
+    fn restart(&mut self, on: usize) -> Result<()> {
+        self.expected.max_files -= 1;
+        let value = format!("max_files_per_process={}", self.expected.max_files);
+        let [commands] = Section::of("configuration", "Change a parameter")?
+            .with("shared_buffers=2GB", &value)?
+            .commands()?;
+        follow(self.members()[on], &commands).map(drop)
+    }
+
+    fn replace(&mut self, numbers: &[usize]) -> Result<()> {
+        numbers
+            .iter()
+            .try_for_each(|number| self.yard.replace(*number, &self.user_data)?.switch_on())
+    }
+
+    fn lose_all_but(&mut self, survivor: usize) -> Result<()> {
+        let (members, safe) = (self.members(), self.client.position());
+        self.yard
+            .eventually(seconds(30), "the survivor has the commits", || {
+                self.client.numbers_on(members[survivor], safe).map(drop)
+            })?;
+        let lost = [1, 2].map(|distance| (survivor + distance) % 3);
+        lost.iter()
+            .try_for_each(|number| members[*number].cut_power())?;
+        self.client.excuse(safe..=self.client.position());
+        let page = Section::of("lost-majority", "Continue with the survivors")?;
+        let [list, remove, wait] = page
+            .with("db2", members[lost[0]].name())?
+            .with("db3", members[lost[1]].name())?
+            .commands()?;
+        self.yard.eventually(seconds(60), "both are down", || {
+            ensure!(
+                follow(members[survivor], &format!("set +e\n{list}true"))?
+                    .matches("down")
+                    .count()
+                    == 2
+            );
+            Ok(())
+        })?;
+        follow(members[survivor], &remove)?;
+        self.replace(&lost)?;
+        self.yard.await_mesh(MESH_MAX, &self.members())?;
+        follow(self.members()[survivor], &wait).map(drop)
+    }
+
+    fn lose_all(&mut self) -> Result<()> {
+        let safe = self.await_backup()?.0;
+        self.members()
+            .into_iter()
+            .try_for_each(Machine::cut_power)?;
+        self.client.excuse(safe..=self.client.position());
+        self.replace(&[0, 1, 2])
+    }
+
+    fn drill(&mut self) -> Result<()> {
+        let (safe, moment) = self.await_backup()?;
+        let [render] = Section::of("backup", "A drill")?
+            .with("20m ago", &moment)?
+            .commands()?;
+        self.laptop.follow(&render)?;
+        let user_data = self.laptop.read("drill-user-data")?;
+        match self.yard.machines().len() {
+            3 => self.yard.add_with(&user_data)?,
+            _ => drop(self.yard.replace(3, &user_data)?),
+        }
+        let drill = &self.yard.machines()[3];
+        drill.switch_on()?;
+        self.yard.await_mesh(MESH_MAX, &[drill])?;
+        self.client.numbers_on(drill, safe)?;
+        self.yard
+            .eventually(seconds(30), "the drill takes writes", || {
+                application(drill, "delete from entry").map(drop)
+            })?;
+        await_no_problems(self.yard, &[drill])?;
+        drill.cut_power()
+    }
+
+    /// Returns the client's position, and a moment that can be restored with all numbers below it.
+    fn await_backup(&self) -> Result<(u32, String)> {
+        let position = self.client.position();
+        self.await_rows(position)?;
+        Ok((position, await_restorable(self.yard, self.members()[0])?))
+    }
+
+    fn await_rows(&self, position: u32) -> Result<()> {
+        let are_right = || {
+            let found = self
+                .members()
+                .into_iter()
+                .map(|it| self.client.numbers_on(it, position))
+                .collect::<Result<Vec<_>>>()?;
+            ensure!(found.iter().all(|it| *it == found[0]), "{found:?}");
+            Ok(())
+        };
+        self.yard
+            .eventually(seconds(30), "all nodes have the right rows", are_right)
+            .map(drop)
+    }
+
+    fn check(&self) -> Result<()> {
+        let members = self.members();
+        self.yard.await_mesh(MESH_MAX, &members)?;
+        let position = self.client.position();
+        self.yard
+            .eventually(seconds(60), "the application writes", || {
+                ensure!(self.client.has_written_after(position));
+                Ok(())
+            })?;
+        self.await_rows(self.client.position())?;
+        let Expected {
+            work_mem,
+            max_files,
+            has_one_writer,
+        } = self.expected;
+        let parameters =
+            "select current_setting('work_mem'), current_setting('max_files_per_process')";
+        self.yard
+            .await_answer(&members, parameters, &format!("{work_mem}MB|{max_files}"))?;
+        for machine in &members {
+            let shown = machine.run("pgaa-agent", &["config", "show"])?;
+            let has = |line: &str| shown.lines().any(|it| it.starts_with(line));
+            ensure!(has(&format!("keep_days = {work_mem}")), "{shown}");
+            ensure!(
+                [has("mode = \"home\""), has("copies = 2")] == [has_one_writer; 2],
+                "{shown}"
+            );
+        }
+        await_no_problems(self.yard, &members)
+    }
+}
