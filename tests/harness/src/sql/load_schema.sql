@@ -76,7 +76,8 @@ end $$;
 -- Every node changes the same rows.
 create procedure harness.same(n int) language plpgsql as $$
 begin
-    update public.shared set node = n, value = value + 1 where id = 1 + floor(random() * 500);
+    -- Without the bound, each call would scan the whole table.
+    update public.shared set node = n, value = value + 1 where id <= 500 and id = 1 + floor(random() * 500);
 end $$;
 
 -- Each row is inserted by one node; the others change and delete it soon after.
