@@ -1,4 +1,5 @@
-# Runs every test, in parts, on PostgreSQL 15 and 17. A scenario that fails is listed with its last passing commit.
+# Runs every test, in parts, on PostgreSQL 15 and 17; on 17 the manual's procedures have one writer.
+# A scenario that fails is listed with its last passing commit.
 name: All tests
 
 on:
@@ -48,7 +49,7 @@ jobs:
           path: target/tests/history
           key: history-${{ github.run_id }}
           restore-keys: history-
-      - run: make test-all PART=${{ matrix.part }}/8 ${{ matrix.release && format('PGAA_TEST_RELEASE={0}', matrix.release) }}
+      - run: make test-all PART=${{ matrix.part }}/8 ${{ matrix.release && format('ONE_WRITER=1 PGAA_TEST_RELEASE={0}', matrix.release) }}
       - uses: actions/upload-artifact@v4
         if: always()
         with:

@@ -195,6 +195,7 @@ fn is_upgraded(yard: &Yard, machine: &Machine, next: &Path) -> Result<()> {
 
 /// Gone, but for what PostgreSQL needs to start: and it does start.
 fn is_removed(machine: &Machine) -> Result<()> {
+    machine.shell("dpkg --remove pgaa-agent; dpkg --install /root/next.deb; pgaa-agent wait --for=ready --timeout=1m")?;
     let removed = machine.run("dpkg", &["--remove", "pgaa-agent"])?;
     ensure!(removed.contains("pgaa-agent node remove"), "{removed}");
     let purged = machine.run("dpkg", &["--purge", "pgaa-agent"])?;

@@ -48,6 +48,11 @@ impl Section {
             .map_err(|blocks| anyhow::anyhow!("not {N} blocks: {blocks:#?}"))
     }
 
+    /// Its first block of commands that only some readers need.
+    pub fn optional_commands(&self) -> Result<String> {
+        self.blocks("sh").next().context("there is no such block")
+    }
+
     /// Its first configuration file.
     pub fn toml(&self) -> Result<String> {
         self.blocks("toml").next().context("there is no TOML")

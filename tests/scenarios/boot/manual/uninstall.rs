@@ -28,6 +28,13 @@ fn the_guide_leaves_a_plain_server_with_the_data() -> Result<()> {
         order(yard, &all, 1, "1a 1b")?;
         await_restorable(yard, a)?;
 
+        if super::has_one_writer() {
+            follow(a, "pgaa-agent home move a")?;
+            follow(
+                a,
+                &Section::of("uninstall", "Before you start")?.optional_commands()?,
+            )?;
+        }
         let [leave, others @ ..] = Section::page("uninstall")?.commands::<7>()?;
         follow(b, &leave)?;
         for machine in all {

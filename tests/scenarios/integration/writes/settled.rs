@@ -2,7 +2,9 @@
 
 use super::{await_checked, play_with};
 use anyhow::{Result, ensure};
+use pgaa_harness::administrator::tool;
 use pgaa_harness::answers::{await_admin_answer, await_answer};
+use pgaa_harness::command::run;
 use pgaa_harness::node::Node;
 use pgaa_harness::session::Session;
 
@@ -128,6 +130,30 @@ fn a_truncate_is_an_anomaly_only_beside_a_write_that_its_author_had_not_seen() -
             )?;
             await_answer(cluster, &all, "select sum(id) from job", "3")?;
             await_checked(cluster, &all)
+        },
+    )
+}
+
+#[test]
+fn the_agent_decodes_only_the_changes_that_free_a_key() -> Result<()> {
+    play_with(
+        "create table item (id int primary key, price int)",
+        |_, [a, ..]| {
+            a.stop_agent()?;
+            a.application_sql(
+                "insert into item select generate_series(1, 100); update item set price = 1;
+             update item set id = -1 where id = 1; delete from item where id = 2",
+            )?;
+            let peek = "select split_part(data, ' new-tuple', 1) from pg_logical_slot_peek_changes('pgaa_deletes', null, null) where data ~ '^table public'";
+            let printed = run(tool(a, "psql")
+                .args(["-XAt", "-d", "shop", "-c", peek])
+                .env("PGOPTIONS", "-c pgaa.agent_session=on"))?;
+            ensure!(
+                printed.trim()
+                    == "table public.item: UPDATE: old-key: id[integer]:1\ntable public.item: DELETE: id[integer]:2",
+                "{printed}"
+            );
+            Ok(())
         },
     )
 }
