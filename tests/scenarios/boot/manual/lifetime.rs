@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
+use std::time::Duration;
 
 #[derive(Debug, Clone, Copy)]
 enum Procedure {
@@ -24,6 +25,9 @@ enum Procedure {
 use Procedure::*;
 
 const PROCEDURES: [Procedure; 6] = [Configure, Restart, Replace, LoseTwo, LoseAll, Drill];
+
+/// A restore replays a segment for every five seconds since the backup.
+const RESTORE_MAX: Duration = Duration::from_secs(600);
 
 /// What the user-data doesn't state, and `config set` changes.
 struct Expected {
@@ -207,7 +211,7 @@ impl<'a> Lifetime<'a> {
         }
         let drill = &self.yard.machines()[3];
         drill.switch_on()?;
-        self.yard.await_mesh(MESH_MAX, &[drill])?;
+        self.yard.await_mesh(RESTORE_MAX, &[drill])?;
         self.client.numbers_on(drill, safe)?;
         self.yard
             .eventually(seconds(30), "the drill takes writes", || {
@@ -241,7 +245,7 @@ impl<'a> Lifetime<'a> {
 
     fn check(&self) -> Result<()> {
         let members = self.members();
-        self.yard.await_mesh(MESH_MAX, &members)?;
+        self.yard.await_mesh(RESTORE_MAX, &members)?;
         let position = self.client.position();
         self.yard
             .eventually(seconds(60), "the application writes", || {
