@@ -51,14 +51,14 @@ pub(super) fn describe(node: &ClusterContext) -> anyhow::Result<ActOutcome> {
         hosts.join(","),
         user.unwrap_or_default()
     );
-    // Such drivers send parameters that they don't know to the server.
+    // Drivers such as lib/pq take one host, and send parameters that they don't know to the server.
     let proxy = settings.network.names.first().or(hosts.first());
     let single = format!(
         "postgresql://{owner}{}/{database}?{tls}&connect_timeout=2",
         proxy.map_or("", String::as_str)
     );
     let document = json!({ "connection_string": uri, "jdbc_url": jdbc, "single_host_url": single, "root_certificate_file": file, "root_certificate": root });
-    Ok(ActOutcome::done(format!("{uri}\n\nFor JDBC: {jdbc}\nFor drivers that take one host, such as lib/pq: {single}\n\n{root}")).with_json(document))
+    Ok(ActOutcome::done(format!("{uri}\n\n{root}")).with_json(document))
 }
 
 /// Percent-encodes a part of a URI.
