@@ -4,7 +4,7 @@
 
 mod chrony;
 mod keeper;
-mod kernel;
+pub mod kernel;
 mod ntpd_rs;
 mod program;
 mod timesyncd;

@@ -4,7 +4,7 @@ use super::Target;
 use crate::backup::Stanza;
 use crate::backup::meshes::Meshes;
 use crate::backup::repository::StanzaContents;
-use crate::time::Wall;
+use crate::time::{Mono, Wall};
 
 /// For an upload, and for clocks that differ.
 const SLACK_S: i64 = 10;
@@ -111,14 +111,35 @@ impl RestoreSettings {
     }
 }
 
+/// Measures a repository's silence on a machine whose wall clock may be wrong.
+#[derive(Debug, Default)]
+pub struct SilenceTimer {
+    /// The newest write, and when this machine first saw it.
+    last_write: Option<(Wall, Mono)>,
+}
+
+impl SilenceTimer {
+    /// A lower bound of the present time, by the clock of the repository's writer.
+    pub fn observe(&mut self, contents: &[StanzaContents], now: Mono) -> Option<Wall> {
+        let newest = contents.iter().filter_map(last_write).max()?;
+        self.last_write.take_if(|(at, _)| *at != newest);
+        let (_, since) = self.last_write.get_or_insert((newest, now));
+        let silent_ms = i64::try_from(now.since(*since).as_millis()).ok()?;
+        Some(Wall(newest.0.saturating_add(silent_ms)))
+    }
+}
+
+fn last_write(contents: &StanzaContents) -> Option<Wall> {
+    let backups = contents.backups.iter().map(|it| it.stopped_at);
+    backups
+        .chain(contents.archived_at)
+        .chain(contents.coverage.as_ref().map(|it| it.until))
+        .max()
+}
+
 /// When a stanza's owner will have missed two segments, and when it has last written.
 fn activity(contents: &StanzaContents, archive_timeout_s: u32) -> Option<(Wall, Wall)> {
-    let coverage = contents.coverage.as_ref();
-    let backups = contents.backups.iter().map(|it| it.stopped_at);
-    let last = backups
-        .chain(contents.archived_at)
-        .chain(coverage.map(|it| it.until))
-        .max()?;
+    let (coverage, last) = (contents.coverage.as_ref(), last_write(contents)?);
     let period_s = match coverage
         .and_then(|it| it.archive_timeout_s)
         .unwrap_or(archive_timeout_s)
@@ -185,6 +206,16 @@ mod tests {
             ..automatic()
         };
         assert_eq!(drill.decide(&[contents], 60, Wall(0)), LATEST);
+    }
+
+    #[test]
+    fn silence_counts_from_the_first_sight_of_the_newest_write() {
+        let mut timer = SilenceTimer::default();
+        let mut observe =
+            |written, now| timer.observe(&[stanza(1, Vec::new(), Some(written))], Mono(now));
+        assert_eq!(observe(1_000, 500_000), Some(Wall(1_000)));
+        assert_eq!(observe(1_000, 560_000), Some(Wall(61_000)));
+        assert_eq!(observe(9_000, 570_000), Some(Wall(9_000)));
     }
 
     #[test]

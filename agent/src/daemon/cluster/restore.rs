@@ -2,6 +2,7 @@
 //!
 //! The founding protocol picks that machine, and forms no cluster without its database. A member never restores.
 
+use crate::clock::kernel;
 use crate::config::Repository;
 use crate::daemon::state::context::ClusterContext;
 use crate::daemon::state::formation::RestoreProgress;
@@ -14,6 +15,7 @@ use anyhow::{bail, ensure};
 use jiff::tz::TimeZone;
 use log::info;
 use pgaa_core::restore::first_boot::FirstBoot;
+use pgaa_core::restore::first_boot::SilenceTimer;
 use pgaa_core::restore::found::Role;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +78,8 @@ async fn prepare(
     node: &ClusterContext,
     told: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<Option<MeshRestore>> {
-    while let Some(source) = await_source(node).await? {
+    let mut silence = SilenceTimer::default();
+    while let Some(source) = await_source(node, &mut silence).await? {
         let request = MeshRestoreRequest {
             role: Role::NewMachine,
             typed: Some(format!("{:?}", source.target)),
@@ -87,7 +90,7 @@ async fn prepare(
             MeshRestore::plan(&node.settings, request, node.clocks.wall(), &mut |_| {}).await?;
         restore.prepare(&node.config.loaded(), told).await?;
         // Another machine may have become the candidate meanwhile, or the old mesh may be back.
-        if await_source(node).await? == Some(source)
+        if await_source(node, &mut silence).await? == Some(source)
             && under_way(&node.settings.paths.state_dir)?.is_some()
         {
             return Ok(Some(restore));
@@ -97,7 +100,10 @@ async fn prepare(
 }
 
 /// Waits until this node has to restore. `None` once it is a member.
-async fn await_source(node: &ClusterContext) -> anyhow::Result<Option<RestoreSource>> {
+async fn await_source(
+    node: &ClusterContext,
+    silence: &mut SilenceTimer,
+) -> anyhow::Result<Option<RestoreSource>> {
     let (wanted, formation) = (&node.settings.restore, &node.formation);
     // Before a machine votes for an empty mesh, it reads the repository itself.
     let mut may_be_empty = wanted.allows_empty();
@@ -107,7 +113,7 @@ async fn await_source(node: &ClusterContext) -> anyhow::Result<Option<RestoreSou
             tokio::time::sleep(PERIOD).await;
             continue;
         }
-        let decision = read_repository(node).await;
+        let decision = read_repository(node, silence).await;
         formation
             .founding()
             .set_restores(!matches!(decision, Ok(FirstBoot::StartEmpty)));
@@ -143,7 +149,10 @@ async fn await_source(node: &ClusterContext) -> anyhow::Result<Option<RestoreSou
     Ok(None)
 }
 
-async fn read_repository(node: &ClusterContext) -> anyhow::Result<FirstBoot> {
+async fn read_repository(
+    node: &ClusterContext,
+    silence: &mut SilenceTimer,
+) -> anyhow::Result<FirstBoot> {
     let backup = &node.settings.backup;
     // pgBackRest takes a missing directory for an empty one.
     ensure!(
@@ -153,8 +162,16 @@ async fn read_repository(node: &ClusterContext) -> anyhow::Result<FirstBoot> {
     );
     let now = node.clocks.wall();
     let contents = program_of(&node.settings)?.contents().await?;
-    Ok(node
+    // A clock that is ahead would make a running mesh look lost.
+    let is_synchronised = kernel::ask().is_ok_and(|it| it.follows);
+    let observed = silence.observe(&contents, node.clocks.mono());
+    let assumed = observed.filter(|_| !is_synchronised).unwrap_or(now);
+    let mut decision = node
         .settings
         .restore
-        .decide(&contents, backup.archive_timeout_s, now))
+        .decide(&contents, backup.archive_timeout_s, assumed);
+    if let FirstBoot::Wait { until, .. } = &mut decision {
+        until.0 = until.0.saturating_add(now.0.saturating_sub(assumed.0));
+    }
+    Ok(decision)
 }
