@@ -37,7 +37,7 @@ impl PgBackRest {
     ) -> Result<(), BackupError> {
         // Else it would create the path, on a file system that isn't mounted, for example.
         if super::info::directories(&self.list(&format!("archive/{own}")).await?)?.is_empty() {
-            return Err(BackupError::Nonsense(format!("nothing of {own}")));
+            return Err(BackupError::NoArchive(own.to_string()));
         }
         let coverage = Coverage {
             archive_timeout_s: Some(self.settings.backup.archive_timeout_s),

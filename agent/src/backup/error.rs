@@ -51,6 +51,9 @@ pub enum BackupError {
     /// Its answer isn't what its documentation says.
     #[error("pgBackRest's output can't be parsed: {0}; upgrade pgaa-agent")]
     Nonsense(String),
+    /// The repository has no WAL of this stanza.
+    #[error("the repository has no WAL of the stanza {0}")]
+    NoArchive(String),
 }
 
 impl BackupError {
@@ -80,6 +83,7 @@ impl BackupError {
             | BackupError::Unfit(_)
             | BackupError::Slow { .. }
             | BackupError::Ended { .. }
+            | BackupError::NoArchive(_)
             | BackupError::Nonsense(_) => None,
         }
     }

@@ -124,13 +124,15 @@ impl BackupKeeper {
         let Some(own) = self.own.clone() else {
             return self.look_up(now);
         };
+        let has_moved = self.follow_location();
         self.take_wish();
         let step = self.step();
         let stuck = |facts: &ArchiverFacts| facts.failing() || facts.hanging(now.wall);
         let fails = self.held.archiving.since.is_some() && self.facts().is_some_and(stuck);
         let trouble = fails || step == ArchivingStep::Probe;
         if !self.pace.prepared
-            && (step == ArchivingStep::Begin || (trouble && self.pace.asked.is_some()))
+            && (step == ArchivingStep::Begin
+                || ((trouble || has_moved) && self.pace.asked.is_some()))
         {
             let job = self.may(BackupJob::Prepare(own.clone()), now);
             if job.is_some() || step == ArchivingStep::Begin {
@@ -150,6 +152,34 @@ impl BackupKeeper {
 
     fn may(&mut self, job: BackupJob, now: Now) -> Option<BackupJob> {
         self.pace.of(&job).may(now.mono).then_some(job)
+    }
+
+    fn location(&self) -> Option<String> {
+        let backup = &self.node.settings.backup;
+        Some(format!(
+            "{} {}",
+            backup.repository.as_ref()?.describe(),
+            backup.path.display()
+        ))
+    }
+
+    fn store_location(&mut self) {
+        self.hold(BackupMemory {
+            location: self.location(),
+            ..self.held.clone()
+        });
+    }
+
+    /// Requests a full backup if the settings name another repository than before. Returns whether they do.
+    fn follow_location(&mut self) -> bool {
+        if self.held.location.is_none() || self.held.standing.claim.is_none() {
+            self.store_location();
+        }
+        let has_moved = self.held.location != self.location();
+        if has_moved && self.pace.asked.is_none() {
+            self.pace.ask(BackupKind::Full);
+        }
+        has_moved
     }
 
     /// What an operator has asked for is done by whoever owns the backups.
@@ -337,6 +367,7 @@ impl BackupKeeper {
                 }
             }
             BackupJob::Backup(kind) => {
+                self.store_location();
                 self.pace.window_due = Some(now.mono.plus(WINDOW_DELAY));
                 self.pace.asked = self.pace.asked.filter(|asked| asked > kind);
                 let text = format!("a {} backup was taken", kind.word());

@@ -106,4 +106,7 @@ pub struct BackupMemory {
     /// When it has lacked changes of others while it archived.
     #[serde(default)]
     pub lag: LagSpans,
+    /// The repository and path of its backups, to tell a change of the settings from a repository that has lost them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
 }

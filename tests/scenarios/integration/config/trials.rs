@@ -107,14 +107,7 @@ fn backup_settings_are_tried_on_the_repository_and_old_pass_phrases_stay() -> Re
         ensure!(a.order(&["backup", "list"])?.contains("full"));
         succeeds(a, &["config", "set", &path("new"), &phrase("second")?])?;
         ensure!(fs::read_to_string(a.file("state/mesh-config/backup.cipher_file.1"))? == "first");
-        cluster.eventually(
-            seconds(60),
-            "the operator starts the new repository",
-            |_| {
-                a.tells("backup_lost", "holds none of the backups")?;
-                a.order(&["backup", "run", "full"]).map(drop)
-            },
-        )?;
+
         cluster
             .eventually(BACKUP_MAX, "the new repository has a backup", |_| {
                 ensure!(a.order(&["backup", "list"])?.contains("full"));
