@@ -44,6 +44,8 @@ pub enum GossipCommand {
     Hint(u64),
     /// The members that should be there, all of them, from the roster.
     Known(Vec<GossipMember>),
+    /// Send from another port. A NAT entry can lead to a peer's former address, and each datagram from the same port renews it.
+    Rebind,
     /// Say good-bye; answered when it has been sent.
     Leave(oneshot::Sender<()>),
 }
@@ -108,6 +110,8 @@ pub async fn run(
     } = ports;
     let mut link = GossipLink {
         socket,
+        sender: None,
+        rebinds: 0,
         engine,
         seals,
         clocks,
@@ -144,6 +148,9 @@ pub async fn run(
 
 struct GossipLink<'a> {
     socket: UdpSocket,
+    /// Sends in place of `socket`. Peers answer to the advertised address, not to the source.
+    sender: Option<UdpSocket>,
+    rebinds: u64,
     engine: Engine,
     seals: &'a mut Seals,
     clocks: Clocks,
@@ -187,6 +194,7 @@ impl GossipLink<'_> {
                 self.seals.opener.expect_generations(generations.collect());
                 self.engine.apply_known(now, known)
             }
+            GossipCommand::Rebind => return self.rebind().await,
             GossipCommand::Leave(done) => {
                 let result = self.engine.leave(now);
                 self.flush().await;
@@ -196,6 +204,15 @@ impl GossipLink<'_> {
             }
         };
         self.note(result);
+    }
+
+    /// Every fourth time it returns to the listening port, for firewalls that check the source port.
+    async fn rebind(&mut self) {
+        self.rebinds += 1;
+        self.sender = match self.socket.local_addr() {
+            Ok(own) if !self.rebinds.is_multiple_of(4) => UdpSocket::bind((own.ip(), 0)).await.ok(),
+            Ok(_) | Err(_) => None,
+        };
     }
 
     /// Takes in the datagram that woke the loop, and those that wait behind it.
@@ -282,7 +299,8 @@ impl GossipLink<'_> {
             Ok(frame) => frame,
             Err(error) => return self.tally.count(now, Level::Error, error.kind(), &error),
         };
-        if let Err(error) = self.socket.send_to(&frame, self.reachable_form(to)).await {
+        let socket = self.sender.as_ref().unwrap_or(&self.socket);
+        if let Err(error) = socket.send_to(&frame, self.reachable_form(to)).await {
             let text = format_args!("cannot send to {to}: {error}");
             self.tally.count(now, Level::Warn, "send", text);
         }

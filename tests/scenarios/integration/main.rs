@@ -22,6 +22,7 @@ mod failed_statements;
 mod failover;
 mod forgetting;
 mod gate;
+mod gossip;
 mod grantors;
 mod harness;
 mod home;

@@ -46,6 +46,7 @@ pub enum FindingCode {
     EdgeSlow,
     EdgeWaiting,
     Exported,
+    GossipBlocked,
     HbaError,
     IndexProgress,
     InsertsOnly,

@@ -14,6 +14,7 @@ use anyhow::Context;
 use log::warn;
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Reach;
+use pgaa_core::status::{Finding, FindingCode, Health};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -30,6 +31,26 @@ const KNOWN_PERIOD: Duration = Duration::from_secs(2);
 
 /// How many hints may wait.
 const HINTS_MAX: usize = 1024;
+
+/// While a peer answers only over TCP, gossip changes its source port this often.
+const REBIND_PERIOD: Duration = Duration::from_secs(5);
+
+/// By then several source ports have been tried.
+const BLOCKED_AFTER: Duration = Duration::from_secs(20);
+
+/// Reports the peers with which gossip doesn't work.
+pub fn blocked_finding(node: &AgentState) -> Option<Finding> {
+    let peers = node.cluster.tcp_only(BLOCKED_AFTER, node.clocks.mono());
+    let names: Vec<_> = node
+        .cluster
+        .with_roster(|roster| peers.iter().map(|it| roster.name_of(*it)).collect())?;
+    (!names.is_empty()).then(|| Finding {
+        severity: Health::Degraded,
+        code: FindingCode::GossipBlocked.into(),
+        text: format!("this node reaches {} over TCP, but not over UDP, so a short stall counts as a failure", names.join(", ")),
+        command: format!("allow UDP port {} between the nodes in both directions: check firewalls, network policies and published ports", node.settings.network.gossip_port),
+    })
+}
 
 /// Runs gossip until the task is dropped.
 pub async fn run(node: Arc<ClusterContext>, hints: mpsc::Sender<NodeId>) {
@@ -105,6 +126,7 @@ async fn once(
     let mut ring = node.trust.watch_keyring();
     let mut own_address = node.watch_address();
     let mut published = node.cluster.published.subscribe();
+    let mut rebind = node.clocks.ticker(REBIND_PERIOD);
     tell(node, &commands).await;
     loop {
         tokio::select! {
@@ -114,6 +136,11 @@ async fn once(
                     return Ok(());
                 }
                 tell(node, &commands).await;
+            }
+            _ = rebind.tick() => {
+                if !node.cluster.tcp_only(REBIND_PERIOD, node.clocks.mono()).is_empty() {
+                    let _ = commands.try_send(GossipCommand::Rebind);
+                }
             }
             changed = ring.changed() => {
                 if changed.is_ok() && let Some(newest) = ring.borrow_and_update().clone() {

@@ -55,5 +55,6 @@ async fn ask(node: Arc<FailoverContext>, member: NodeId, address: SocketAddr) {
     let generation = node.identity.generation();
     if node.peers.ping(member, address, generation).await.is_ok() {
         node.failover.answers.note(member, asked_at);
+        node.cluster.note_ping(member, asked_at);
     }
 }

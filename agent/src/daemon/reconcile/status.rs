@@ -161,6 +161,7 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
         });
     }
     findings.extend(refused_token(node));
+    findings.extend(crate::daemon::cluster::gossip::blocked_finding(node));
     findings.extend(crate::daemon::config::findings(node));
     findings.extend(long_lived_token(node));
     findings.extend(unproven(node));

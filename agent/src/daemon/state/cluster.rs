@@ -9,12 +9,14 @@ use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::ids::NodeId;
 use pgaa_core::life::{Life, Stage};
 use pgaa_core::observed::{Fact, Reach};
+use pgaa_core::reachability::Reachability;
 use pgaa_core::record::NodeRecord;
 use pgaa_core::roster::{MergeOutcome, MergeRefused, Roster};
 use pgaa_core::tables::Catalog;
 use pgaa_core::time::{Mono, Now};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::{Notify, watch};
 
@@ -38,10 +40,7 @@ struct Inner {
     roster: Option<Roster>,
     /// When each record arrived here.
     arrived: BTreeMap<NodeId, Mono>,
-    /// Reach by gossip.
-    gossip: BTreeMap<NodeId, Reach>,
-    /// When each peer last answered a call.
-    answered: BTreeMap<NodeId, Mono>,
+    reachability: Reachability,
     /// Peers whose records have been compared with ours since the agent started.
     exchanged: BTreeSet<NodeId>,
     catalogs: BTreeMap<NodeId, Catalog>,
@@ -260,16 +259,16 @@ impl ClusterState {
     /// Takes the reach of every member as gossip sees it. Returns those that have come back.
     pub fn set_gossip(&self, reach: BTreeMap<NodeId, Reach>) -> Vec<NodeId> {
         let mut known = self.lock();
-        if known.gossip == reach {
+        if known.reachability.gossip == reach {
             return Vec::new();
         }
-        let was_up = |node: &NodeId| known.gossip.get(node) == Some(&Reach::Up);
+        let was_up = |node: &NodeId| known.reachability.gossip.get(node) == Some(&Reach::Up);
         let up = reach
             .iter()
             .filter(|(_, reach)| **reach == Reach::Up)
             .map(|(node, _)| *node);
         let returned = up.filter(|node| !was_up(node)).collect();
-        known.gossip = reach;
+        known.reachability.gossip = reach;
         drop(known);
         self.changed.notify_one();
         returned
@@ -277,7 +276,7 @@ impl ClusterState {
 
     /// Notes that a peer answered a call, or called.
     pub fn note_answer(&self, node: NodeId, now: Mono) {
-        self.lock().answered.insert(node, now);
+        self.lock().reachability.contacts.insert(node, now);
     }
 
     /// Notes that a peer's records were compared with ours: from now on we know what it knew.
@@ -293,12 +292,20 @@ impl ClusterState {
         self.lock().exchanged.clone()
     }
 
-    /// The reach of every member: what gossip says, where it has an opinion; else whether a call
-    /// was answered lately.
+    /// Notes that a peer answered a ping.
+    pub fn note_ping(&self, node: NodeId, sent_at: Mono) {
+        self.lock().reachability.note_ping(node, sent_at);
+    }
+
+    /// The peers that have answered only over TCP for this long.
+    #[must_use]
+    pub fn tcp_only(&self, time: Duration, now: Mono) -> Vec<NodeId> {
+        self.lock().reachability.tcp_only(time, now)
+    }
+
+    /// The reach of every other member.
     #[must_use]
     pub fn reach(&self, now: Mono) -> BTreeMap<NodeId, Reach> {
-        /// A peer that answered a call within this time is up even if gossip knows nothing yet.
-        const ANSWER_FRESH_MS: u64 = 5_000;
         let known = self.lock();
         let Some(roster) = &known.roster else {
             return BTreeMap::new();
@@ -308,19 +315,7 @@ impl ClusterState {
             .into_iter()
             .filter(|node| *node != self.me);
         others
-            .map(|node| {
-                let answered = known
-                    .answered
-                    .get(&node)
-                    .is_some_and(|at| now.since(*at).as_millis() < u128::from(ANSWER_FRESH_MS));
-                let reach = match known.gossip.get(&node) {
-                    Some(Reach::Up) => Reach::Up,
-                    Some(Reach::Down) => Reach::Down,
-                    Some(Reach::Unknown) | None if answered => Reach::Up,
-                    Some(Reach::Unknown) | None => Reach::Unknown,
-                };
-                (node, reach)
-            })
+            .map(|node| (node, known.reachability.reach(node, now)))
             .collect()
     }
 

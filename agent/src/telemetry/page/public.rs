@@ -75,6 +75,7 @@ fn summary(code: FindingCode) -> Option<&'static str> {
         | Code::ConflictLogOff
         | Code::CommitsUnsent
         | Code::ConnectionsRefused
+        | Code::GossipBlocked
         | Code::LoginsRejected
         | Code::CopiesMissing
         | Code::DiskFull

@@ -53,7 +53,7 @@ fn problems(node: &Node) -> Result<Vec<String>> {
     Ok(problems.map(|it| it.code.to_string()).collect())
 }
 
-fn await_problems(cluster: &Cluster, nodes: &[&Node], codes: &[&str]) -> Result<()> {
+pub fn await_problems(cluster: &Cluster, nodes: &[&Node], codes: &[&str]) -> Result<()> {
     let has = |node: &&Node| {
         let found = problems(node)?;
         ensure!(found == codes, "{}: {found:?}", node.name());
