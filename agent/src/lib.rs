@@ -7,6 +7,7 @@ pub mod backup;
 pub mod cli;
 pub mod clock;
 pub mod config;
+pub mod container;
 pub mod control;
 pub mod daemon;
 pub mod demo;

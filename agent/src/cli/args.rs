@@ -202,6 +202,15 @@ pub enum Command {
         #[arg(long, value_name = "INSTANCE")]
         before_start: Option<String>,
     },
+    /// Run PostgreSQL and the agent as a container's first process
+    ///
+    /// It reads POSTGRES_USER, POSTGRES_DB, POSTGRES_PASSWORD and PGAA_TOKEN, or their _FILE forms. On SIGINT or SIGTERM it
+    /// drains the node, and stops.
+    Container {
+        /// Run only the agent if the configuration is for a PostgreSQL in another container
+        #[arg(long)]
+        detect_sidecar: bool,
+    },
     /// Print user-data for new machines
     #[command(subcommand)]
     CloudInit(CloudInitCommand),

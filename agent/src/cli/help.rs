@@ -29,6 +29,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "config",
             "connection",
             "cloud-init",
+            "container",
             "image",
             "demo",
             "completion",

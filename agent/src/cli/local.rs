@@ -105,7 +105,8 @@ pub fn provision(global: &Global) -> Result<Exit, CommandFailure> {
             note.feature, note.why, note.remedy
         ))?;
     }
-    if let Some(unkept) = clock::unkept(Path::new("/")) {
+    // A container has its host's clock.
+    if let Some(unkept) = clock::unkept(Path::new("/")).filter(|_| !settings.paths.is_container()) {
         print(&format!("warning: {unkept}\n"))?;
     }
     if report.done.is_empty() {

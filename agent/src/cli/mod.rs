@@ -8,6 +8,7 @@ mod backup;
 mod cloud_init;
 mod config;
 mod conflicts;
+mod container;
 mod doctor;
 mod duration;
 mod exit;
@@ -28,6 +29,7 @@ mod wait;
 
 pub use exit::Exit;
 
+use crate::container::{environment, remedies};
 use crate::control::{Act, ConfigAct};
 use crate::telemetry::Systemd;
 use crate::{daemon, demo, telemetry};
@@ -71,7 +73,10 @@ pub fn main() -> ExitCode {
     };
     match command(cli.global, cli.command) {
         Ok(exit) => exit.into(),
-        Err(CommandFailure { exit, text }) => {
+        Err(CommandFailure { exit, mut text }) => {
+            if session::is_container() {
+                text = remedies::translate(&text);
+            }
             if !text.is_empty() {
                 let _ = writeln!(std::io::stderr(), "pgaa-agent: {text}");
             }
@@ -93,6 +98,10 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
     let g = &global;
     match command {
         Command::Run => run(g),
+        Command::Container {
+            detect_sidecar: true,
+        } if environment::is_sidecar(&session::sources(g)) => run(g),
+        Command::Container { .. } => drive(container::run_node(g)),
         Command::Status {
             watch: true,
             output,

@@ -10,6 +10,12 @@ use std::path::Path;
 /// Where packages and units put the sockets.
 const RUN_DIR: &str = "/run/pgaa";
 
+/// Does this command run in a node's container? That is known even if the configuration is wrong.
+#[must_use]
+pub fn is_container() -> bool {
+    config::container_layer(Path::new(RUN_DIR)).exists()
+}
+
 /// The layers that the arguments choose.
 #[must_use]
 pub fn sources(global: &Global) -> Sources {

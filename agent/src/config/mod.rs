@@ -15,6 +15,7 @@ mod sources;
 mod validate;
 
 pub use debian::{clusters, distribution_version, newest_installed};
+pub use fragment::SettingValue;
 pub use problem::{ConfigError, ConfigProblem, SettingOrigin};
 pub use settings::*;
 #[cfg(test)]

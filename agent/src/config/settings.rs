@@ -196,7 +196,19 @@ pub struct PathSettings {
     pub run_dir: PathBuf,
 }
 
+/// The layer that `pgaa-agent container` writes. The image links `/usr/lib/pgaa/agent.d` to its directory.
+#[must_use]
+pub fn container_layer(run_dir: &std::path::Path) -> PathBuf {
+    run_dir.join("agent.d/00-container.toml")
+}
+
 impl PathSettings {
+    /// Does `pgaa-agent container` run this node?
+    #[must_use]
+    pub fn is_container(&self) -> bool {
+        container_layer(&self.run_dir).exists()
+    }
+
     /// The socket that can do everything.
     #[must_use]
     pub fn agent_socket(&self) -> PathBuf {

@@ -1,11 +1,11 @@
-//! Yes and no for load balancers: `/readyz`, `/home`, `/home/site` and `/livez`, on an address of their own.
+//! Yes and no for load balancers: `/readyz`, `/home`, `/home/site`, `/writable` and `/livez`, on an address of their own.
 //!
 //! Anybody may ask, so nothing else is said here, and a client can cost little: one request of a few kilobytes
 //! within two seconds on each connection. When there are too many connections the oldest ends, so that a
 //! client that holds its connections open never keeps a load balancer out.
 
 use super::balancers::{Balancers, Told};
-use super::readiness::{LOOP_AGE_MAX, is_home, lag_max, refusal};
+use super::readiness::{LOOP_AGE_MAX, is_home, is_writable, lag_max, refusal};
 use crate::clock::Clocks;
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue};
@@ -164,6 +164,10 @@ fn answer(method: &Method, uri: &Uri, view: &ProbeView) -> StatusCode {
             view.balancers.note(now);
             is_home(&report, age, path == "/home/site")
         }
+        "/writable" => {
+            view.balancers.note(now);
+            is_writable(&report, age)
+        }
         // Not 404, which means something else here.
         _ => return StatusCode::BAD_REQUEST,
     };
@@ -178,7 +182,7 @@ fn response(status: StatusCode) -> Response<Full<Bytes>> {
         StatusCode::OK => "yes\n",
         StatusCode::METHOD_NOT_ALLOWED => "only GET and HEAD\n",
         StatusCode::BAD_REQUEST => {
-            "there are /readyz, /home, /home/site and /livez; max_lag has to be like 2s or 500ms\n"
+            "there are /readyz, /home, /home/site, /writable and /livez; max_lag has to be like 2s or 500ms\n"
         }
         _ => "no\n",
     };

@@ -2,6 +2,7 @@
 //! home?
 
 use pgaa_core::state::NodeState;
+use pgaa_core::status::EnforcedFor;
 use pgaa_core::status::StatusReport;
 use std::time::Duration;
 
@@ -51,6 +52,13 @@ pub fn lag_max(query: Option<&str>) -> Result<Option<Duration>, ()> {
         "s" => Ok(Some(Duration::from_secs(number.into()))),
         _ => Err(()),
     }
+}
+
+/// Can all roles write here?
+#[must_use]
+pub fn is_writable(report: &StatusReport, age: Duration) -> bool {
+    report.home.enforced_for == EnforcedFor::Nobody && refusal(report, age, None).is_none()
+        || is_home(report, age, false)
 }
 
 /// Is this node the home of the mesh, or of its site?

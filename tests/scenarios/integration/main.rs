@@ -10,6 +10,7 @@ mod backup;
 mod clocks;
 mod config;
 mod conflicts;
+mod container;
 mod crashes;
 mod deferrable;
 mod demo;

@@ -62,7 +62,15 @@ pub async fn run(node: Arc<ClusterContext>) {
         note_problem(&node, ticked.as_ref().err());
         match ticked {
             Ok(true) => {
-                (pause, resolve_period) = (TICK_OF_A_MEMBER, RESOLVE_PERIOD_OF_A_MEMBER);
+                // Containers that are recreated together all get new addresses.
+                let is_isolated =
+                    node.cluster.answering(now).is_empty() && !node.cluster.others().is_empty();
+                pause = TICK_OF_A_MEMBER;
+                resolve_period = if is_isolated {
+                    RESOLVE_PERIOD
+                } else {
+                    RESOLVE_PERIOD_OF_A_MEMBER
+                };
             }
             Ok(false) => {}
             Err(_) => tokio::time::sleep(ENROL_PAUSE).await,

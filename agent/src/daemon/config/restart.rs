@@ -159,7 +159,11 @@ async fn cycle(node: &AgentState) -> anyhow::Result<bool> {
         Ok(Restart::Done) => {}
         Ok(Restart::AskedFor) => node.event(
             EventKind::PostgresRestartAsked,
-            "systemd was asked to restart PostgreSQL",
+            if node.settings.paths.is_container() {
+                "the container's supervisor was asked to restart PostgreSQL"
+            } else {
+                "systemd was asked to restart PostgreSQL"
+            },
         ),
         Err(_) if postmaster().is_none() => return Ok(false),
         Err(error) => return Err(error),

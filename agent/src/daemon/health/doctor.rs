@@ -1,10 +1,12 @@
 //! Collects the facts for `doctor`. `pgaa_core::doctor` judges them.
 
 use crate::config::WriteMode;
+use crate::container::remedies;
 use crate::control::ActOutcome;
 use crate::daemon::conflicts;
 use crate::daemon::local::providers;
 use crate::daemon::state::context::HealthContext;
+use crate::postgres::instance::sizing;
 use anyhow::Context;
 use futures_util::future::join_all;
 use pgaa_core::conflicts::report::Query;
@@ -59,19 +61,24 @@ pub async fn check(node: &HealthContext) -> anyhow::Result<ActOutcome> {
             .map(|it| (it.tables, it.suggestions))?,
     };
     let scraped = *node.health.scraped.lock();
-    let checkup = doctor::of_mesh(&MeshFacts {
+    let mut checkup = doctor::of_mesh(&MeshFacts {
         others: join_all(others).await,
         report: &report,
         database,
         server,
-        memory_bytes: nix::sys::sysinfo::sysinfo()?.ram_total(),
-        machine: crate::postgres::instance::sizing::resources(&node.settings.postgres.data_dir)?,
+        memory_bytes: sizing::server_memory(&node.settings),
+        machine: sizing::resources(&node.settings.postgres.data_dir)?,
         hot_tables,
         suggestions,
         has_one_writer: node.settings.writes.mode == WriteMode::Home,
         durability,
         scrape_age: scraped.map(|at| node.clocks.mono().since(at)),
     });
+    if node.settings.paths.is_container() {
+        for line in &mut checkup.checks {
+            line.command = remedies::translate(&line.command);
+        }
+    }
     Ok(ActOutcome::done("").with_json(serde_json::to_value(checkup)?))
 }
 

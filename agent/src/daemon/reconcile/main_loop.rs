@@ -437,7 +437,10 @@ impl Reconciler {
                 .findings
                 .push(super::status::failure_finding(failure));
         }
-        let report = report(&inputs, plan, around);
+        let mut report = report(&inputs, plan, around);
+        if node.settings.paths.is_container() {
+            crate::container::remedies::translate_report(&mut report);
+        }
         let line = super::status::status_line(&report);
         if line != self.status_line {
             self.systemd.status(&line);

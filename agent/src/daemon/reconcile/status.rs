@@ -343,6 +343,10 @@ fn refused_token(node: &DaemonContext) -> Option<Finding> {
 
 /// A remark on a token that lies readable, here and in the user-data, and stays valid for long.
 fn long_lived_token(node: &DaemonContext) -> Option<Finding> {
+    // A container has no user-data.
+    if node.settings.paths.is_container() {
+        return None;
+    }
     let (id, path) = node.for_cluster.trust.token_file.as_ref()?;
     node.cluster.with_roster(|_| ())?;
     let now = node.clocks.wall();

@@ -208,6 +208,12 @@ pub fn refresh(settings: &Settings, instance: &str) -> Result<Vec<String>, Provi
     if !is_instance(settings, instance) || !ready {
         return Ok(Vec::new());
     }
+    prepare_start(settings)
+}
+
+/// Updates the module and the settings of a provisioned server, and notes that it is about to start.
+pub fn prepare_start(settings: &Settings) -> Result<Vec<String>, ProvisionError> {
+    let server = Server::new(&settings.postgres)?;
     // The settings must be right even if the library can't be copied.
     let installed = install_module(settings, server.owner());
     let vetted = held::vet(settings);

@@ -26,12 +26,12 @@ const FIRST_NORMAL_OID: u32 = 16_384;
 const RESTART_MAX: Duration = Duration::from_secs(180);
 /// There when systemd runs the system (sd_booted(3)).
 const SYSTEMD: &str = "/run/systemd/system";
-/// What `pgaa-restart.path` waits for, in the run directory.
-const RESTART_REQUEST: &str = "restart-postgresql";
+/// The file in the run directory for which `pgaa-restart.path` and a container's supervisor wait.
+pub const RESTART_REQUEST: &str = "restart-postgresql";
 /// How much longer than pg_ctl itself we wait for pg_ctl.
 const GRACE: Duration = Duration::from_secs(15);
 /// pg_ctl's log of a start, until the server's own logging takes over.
-const START_LOG: &str = "pgaa-start.log";
+pub const START_LOG: &str = "pgaa-start.log";
 
 /// The server didn't do as it was told.
 #[derive(Debug, Error)]
@@ -112,7 +112,7 @@ impl StopMode {
 pub enum Restart {
     /// The server is up again.
     Done,
-    /// systemd was asked and is about to do it.
+    /// systemd or the container's supervisor was asked and is about to do it.
     AskedFor,
 }
 
@@ -127,7 +127,7 @@ pub fn restart(settings: &Settings) -> Result<Restart, ServerError> {
     let server = Server::new(postgres)?;
     let supervised =
         matches!(server.kind, LayoutKind::Debian { .. }) && Path::new(SYSTEMD).exists();
-    if supervised && !geteuid().is_root() {
+    if supervised && !geteuid().is_root() || settings.paths.is_container() {
         durable::write(&settings.paths.run_dir.join(RESTART_REQUEST), b"", 0o600)?;
         return Ok(Restart::AskedFor);
     }
@@ -291,6 +291,18 @@ impl Server {
         let next_oid = value("Latest checkpoint's NextOID:").parse::<u32>();
         let stopped = value("Database cluster state:") == "shut down";
         Ok(stopped && next_oid.is_ok_and(|oid| oid < FIRST_NORMAL_OID))
+    }
+
+    /// The command that runs it until it is stopped.
+    #[must_use]
+    pub fn foreground_command(&self) -> Command {
+        let mut command = self.program("postgres");
+        let file = self.postgres.config_dir.join("postgresql.conf");
+        command
+            .arg("-D")
+            .arg(&self.postgres.data_dir)
+            .arg(format!("--config-file={}", file.display()));
+        command
     }
 
     /// Starts it and waits until it takes connections.

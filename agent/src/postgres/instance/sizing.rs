@@ -25,20 +25,33 @@ const BY_INITDB: [&str; 3] = ["max_connections", "max_wal_size", "shared_buffers
 /// The first number that PostgreSQL gives to a user's object.
 const FIRST_NORMAL_OID: u32 = 16_384;
 
-/// The memory of the whole machine.
-#[must_use]
-pub fn physical_memory() -> u64 {
+fn physical_memory() -> u64 {
     nix::sys::sysinfo::sysinfo().map_or(u64::MAX, |it| it.ram_total())
+}
+
+/// The memory that this process may use.
+fn own_memory() -> u64 {
+    let limit = |path: &&str| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
+    MEMORY_LIMITS
+        .iter()
+        .filter_map(limit)
+        .fold(physical_memory(), u64::min)
+}
+
+/// The most memory that the server can have. The agent's own limit counts only if both share a container.
+#[must_use]
+pub fn server_memory(settings: &Settings) -> u64 {
+    if settings.paths.is_container() {
+        own_memory()
+    } else {
+        physical_memory()
+    }
 }
 
 /// What the server in `data_dir` may use.
 pub fn resources(data_dir: &Path) -> Result<Resources, ProvisionError> {
-    let limit = |path: &&str| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
     Ok(Resources {
-        memory_bytes: MEMORY_LIMITS
-            .iter()
-            .filter_map(limit)
-            .fold(physical_memory(), u64::min),
+        memory_bytes: own_memory(),
         processors: std::thread::available_parallelism().map_or(1, NonZero::get) as u64,
         disk_bytes: wal_disk(data_dir)?.total_bytes,
     })

@@ -7,7 +7,7 @@ use super::conf;
 use super::owner::{ChildError, Owner, run};
 use super::provision::ProvisionError;
 use super::server::ServerError;
-use super::sizing::physical_memory;
+use super::sizing::server_memory;
 use crate::config::{Parameters, Settings};
 use pgaa_core::guard::in_words;
 use pgaa_core::server_module::LIBRARIES;
@@ -118,7 +118,7 @@ impl<'a> Trial<'a> {
             .lines()
             .last()
             .and_then(|line| line.trim().parse::<u64>().ok());
-        let (wanted, memory) = (megabytes.unwrap_or(0) << 20, physical_memory());
+        let (wanted, memory) = (megabytes.unwrap_or(0) << 20, server_memory(self.settings));
         Ok((wanted > memory).then(|| {
             format!(
                 "it would need {} of shared memory, and the machine has {}",

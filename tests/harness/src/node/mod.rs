@@ -348,8 +348,17 @@ impl Node {
 
     /// Starts the agent.
     pub fn start_agent(&self) -> Result<()> {
+        self.start_daemon("run")
+    }
+
+    /// Starts the agent and PostgreSQL as a container does.
+    pub fn start_supervisor(&self) -> Result<()> {
+        self.start_daemon("container")
+    }
+
+    fn start_daemon(&self, command: &str) -> Result<()> {
         let log = self.directory.join("agent.log");
-        let agent = Daemon::spawn("pgaa-agent", &mut self.agent_command(&["run"]), &log)?;
+        let agent = Daemon::spawn("pgaa-agent", &mut self.agent_command(&[command]), &log)?;
         *lock(&self.agent) = Some(agent);
         Ok(())
     }

@@ -290,12 +290,15 @@ impl<'a> List<'a> {
         }
     }
 
-    /// Debian rotates a server's log. Elsewhere it would grow without end, unless the operator has configured it.
+    /// Debian and container runtimes rotate a server's log. Elsewhere it would grow without end, unless the operator has configured it.
     fn logging(&mut self) {
         let is_by_hand = LOGGING
             .iter()
             .any(|name| self.foreign_value(name).is_some());
-        if is_by_hand || matches!(self.inputs.kind, LayoutKind::Debian { .. }) {
+        if is_by_hand
+            || self.inputs.settings.paths.is_container()
+            || matches!(self.inputs.kind, LayoutKind::Debian { .. })
+        {
             return;
         }
         let why = "a file for each day of the week, so that the log doesn't grow without end";

@@ -1,0 +1,39 @@
+//! `container`: the image's default command.
+
+use super::args::Global;
+use super::exit::{CommandFailure, Exit};
+use super::{local, session};
+use crate::container::environment;
+use crate::container::supervisor::{StopReason, Supervisor};
+use crate::restore::found::MeshRestore;
+use crate::telemetry;
+use log::LevelFilter;
+use std::process::Command;
+
+/// Configures and provisions a node, and runs it until the stop signal.
+pub async fn run_node(global: &Global) -> Result<Exit, CommandFailure> {
+    if nix::unistd::geteuid().is_root() {
+        let text = "a node doesn't run as root: run the container as the user postgres (999)";
+        return Err(CommandFailure::new(Exit::Configuration, text.to_owned()));
+    }
+    telemetry::init_log(LevelFilter::Info, "")?;
+    let sources = session::sources(global);
+    environment::configure(&sources)
+        .map_err(|error| CommandFailure::new(Exit::Configuration, format!("{error:#}")))?;
+    let (settings, executable) = (session::load(global)?.settings, std::env::current_exe()?);
+    let program = || {
+        let mut command = Command::new(&executable);
+        command.envs(global.config.iter().map(|it| ("PGAA_CONFIG", it)));
+        command.envs(global.config_dir.iter().map(|it| ("PGAA_CONFIG_DIR", it)));
+        command.args((0..global.verbose).map(|_| "--verbose"));
+        command
+    };
+    let starts_server =
+        !settings.policy.is_witness && MeshRestore::interrupted(&settings)?.is_none();
+    let supervisor = Supervisor::new(&sources, settings, &program)?;
+    local::provision(global)?;
+    Ok(match supervisor.run(starts_server).await {
+        StopReason::Signal => Exit::Ok,
+        StopReason::Misconfigured => Exit::Configuration,
+    })
+}

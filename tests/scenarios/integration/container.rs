@@ -1,0 +1,50 @@
+//! The container's supervisor, without an image. `tests/containers/` has the tests with one.
+
+use crate::{ASSEMBLY_MAX, seconds};
+use anyhow::{Result, ensure};
+use pgaa_harness::cluster::Cluster;
+use pgaa_harness::command::call;
+use std::fs;
+
+#[test]
+fn the_supervisor_restarts_what_fails_and_drains_before_it_stops() -> Result<()> {
+    let cluster = Cluster::prepare(1)?;
+    let [a] = cluster.each()?;
+    a.start_supervisor()?;
+    cluster.await_assembly(ASSEMBLY_MAX)?;
+    cluster.change_schema("create table kept (id int primary key); insert into kept values (7)")?;
+    let lock_file = a.data_directory().join("postmaster.pid");
+    let server = fs::read_to_string(&lock_file)?;
+    let agent = a.status()?.answered_by.pid;
+    call(
+        "kill",
+        &[
+            "-KILL",
+            server.lines().next().unwrap_or_default(),
+            &agent.to_string(),
+        ],
+    )?;
+    cluster.eventually(seconds(60), "both are back", |_| {
+        ensure!(a.status()?.answered_by.pid != agent && a.application_sql("table kept")? == "7");
+        Ok(())
+    })?;
+
+    a.refuses("select no_such_column", "does not exist")?;
+    a.order(&["config", "set", "max_files_per_process=999"])?;
+    a.order(&["node", "restart"])?;
+    ensure!(a.sql("show max_files_per_process")? == "999");
+
+    a.stop_agent()?;
+    let log = a.agent_log();
+    let last = |words| log.rfind(words);
+    ensure!(
+        log.contains("no_such_column") && !lock_file.exists(),
+        "{log}"
+    );
+    ensure!(
+        last("ready to accept") < last("draining the node")
+            && last("draining the node") < last("fast shutdown"),
+        "{log}"
+    );
+    Ok(())
+}
