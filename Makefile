@@ -59,7 +59,7 @@ RUN_TESTS = cargo test
 RUN_BOOT = cargo test --workspace --test boot -- --test-threads 1 --nocapture
 endif
 
-.PHONY: help test check test-all test-resume test-report agent packages scenario-packages module build releases format lint nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test assert-test test-16 deb demo bench sim fuzz
+.PHONY: help test check test-all test-resume test-report agent packages scenario-packages module build releases format lint nextest boot-packages boot-image boot-test boot-soak upgrade-test install-test kubernetes-test compose-test assert-test test-16 deb demo bench sim fuzz
 
 help:
 	@echo "make test         unit tests, the simulation, and ten scenarios on real servers (root)"
@@ -77,6 +77,8 @@ help:
 	@echo "make sim          the simulation with 10,000 seeds, or SEEDS=n"
 	@echo "make upgrade-test a mesh on PostgreSQL 15 becomes one on 17 while applications write (root)"
 	@echo "make install-test the package and the container image on a clean Debian 12 and 13, and cargo install (root)"
+	@echo "make kubernetes-test the Helm chart on real clusters, under load (root, micromamba)"
+	@echo "make compose-test the image and the Compose file with Podman; FROM_SOURCE=1 compiles the image (root)"
 	@echo "make bench        replication, formation, joins, verify and more, as ratios in one run (root)"
 	@echo "make fuzz         each fuzz target for FUZZ_SECONDS (nightly Rust)"
 
@@ -195,6 +197,11 @@ install-test: deb
 	    .ci/install-test $$way $$release target/debian/pgaa-agent_*.deb; \
 	done; done
 	.ci/install-test cargo
+
+kubernetes-test compose-test:
+	@.ci/install-packages $(BUILD_PACKAGES) $(CORE_PACKAGES) curl git openssl
+	@$(if $(PGAA_TEST_AGENT)$(FROM_SOURCE),:,$(MAKE) --no-print-directory agent)
+	tests/containers/run $(@:-test=)
 
 sim:
 	SEEDS=$(SIM_SEEDS) $(RUN_TESTS) --workspace --test sim

@@ -1,11 +1,28 @@
-# A mesh of three nodes in Kubernetes: kubectl apply --server-side -f pgaa.yaml
+# A mesh of three nodes, rendered from chart/ by ./render. See docs/kubernetes.md.
 #
-# Without --server-side kubectl can lose one of two ports that differ only in the protocol (Kubernetes issue 39188).
-#
-# Each pod is one node: PostgreSQL and the agent, side by side in two containers of one image
-# (packaging/oci/Containerfile). docs/install.md lists the preparations, and how to add and remove nodes.
-# Change the lines marked with "yours". This file was never used in a real cluster.
-
+# Change the image and agent.toml, create the secrets, and run: kubectl apply --server-side -f pgaa.yaml
+# Without --server-side kubectl can lose one of two ports that differ only in the protocol.
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: pgaa
+  labels: {app.kubernetes.io/name: pgaa}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: pgaa}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: pgaa-proxy
+  labels: {app.kubernetes.io/name: pgaa-proxy}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: pgaa-proxy}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -14,28 +31,94 @@ metadata:
 data:
   agent.toml: |
     [cluster]
-    name = "shop"                       # yours
-    bootstrap_expect = 3                # stays 3 when you add pods later
-    seeds = ["pgaa-node-0", "pgaa-node-1", "pgaa-node-2"]
-
-    [postgres]
-    database = "shop"                   # yours
-    owner = "shop"                      # yours: the role of your application
-    clients = ["10.42.0.0/16"]          # yours: the network of the pods; this is the default of k3s
-    data_dir = "/var/lib/postgresql/data"
-    # PostgreSQL ends, and the kubelet starts its container again: at once the first time, later after a pause that
-    # becomes longer until the container has run for ten minutes.
-    restart_command = ["sh", "-c", """
-      pg_ctl stop --wait --timeout=120 --pgdata=/var/lib/postgresql/data &&
-      until pg_isready --quiet; do sleep 0.2; done"""]
-
+    bootstrap_expect = 3
+    late_joins_h = 87600
+    name = "shop"
+    seeds = ["pgaa-node-0","pgaa-node-1","pgaa-node-2"]
     [network]
-    probes = "0.0.0.0:7434"             # the kubelet asks here
-
+    http = "0.0.0.0:7433"
+    names = ["pgaa","pgaa.default","pgaa.default.svc","pgaa.default.svc.cluster.local","pgaa-any","pgaa-any.default","pgaa-any.default.svc","pgaa-any.default.svc.cluster.local"]
     [paths]
     state_dir = "/var/lib/postgresql/pgaa"
+    [postgres]
+    clients = ["0.0.0.0/0","::/0"]
+    data_dir = "/var/lib/postgresql/data"
+    database = "shop"
+    owner = "shop"
 ---
-# The StatefulSet needs it for the names of its pods.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: pgaa-proxy
+  labels: {app.kubernetes.io/name: pgaa-proxy}
+data:
+  haproxy.cfg: |
+    global
+        log stdout format raw local0 notice
+        maxconn 4000
+    defaults
+        mode tcp
+        log global
+        option redispatch 1
+        option tcpka
+        timeout connect 1s
+        timeout check 1s
+        timeout client 24d
+        timeout server 24d
+        default-server check port 7434 inter 500ms downinter 250ms fall 2 rise 1 on-marked-down shutdown-sessions
+    frontend postgres
+        bind :5432
+        use_backend home if { nbsrv(home) gt 0 }
+        default_backend writable
+    frontend metrics
+        bind :7433
+        mode http
+        monitor-uri /livez
+        http-request use-service prometheus-exporter if { path /metrics }
+    backend home
+        option httpchk GET /home
+        # A draining node answers 404, and ends its sessions itself, between two transactions.
+        http-check disable-on-404
+        server node-0 pgaa-node-0:5432
+        server node-1 pgaa-node-1:5432
+        server node-2 pgaa-node-2:5432
+        server node-3 pgaa-node-3:5432
+        server node-4 pgaa-node-4:5432
+    # For a writer in another site, and for the mode "any" without a majority.
+    backend writable
+        balance first
+        option httpchk GET /writable
+        http-check disable-on-404
+        server node-0 pgaa-node-0:5432
+        server node-1 pgaa-node-1:5432
+        server node-2 pgaa-node-2:5432
+        server node-3 pgaa-node-3:5432
+        server node-4 pgaa-node-4:5432
+---
+# Applications connect here. It always leads to a node that takes writes.
+apiVersion: v1
+kind: Service
+metadata:
+  name: pgaa
+  labels: {app.kubernetes.io/name: pgaa}
+spec:
+  selector: {app.kubernetes.io/name: pgaa-proxy}
+  sessionAffinity: None
+  ports:
+    - {name: postgresql, port: 5432, targetPort: postgresql}
+---
+# Any ready node. With one writer it is only for reads.
+apiVersion: v1
+kind: Service
+metadata:
+  name: pgaa-any
+  labels: {app.kubernetes.io/name: pgaa}
+spec:
+  selector: {app.kubernetes.io/name: pgaa}
+  ports:
+    - {name: postgresql, port: 5432, targetPort: postgresql}
+---
+# The pods' names, and their metrics.
 apiVersion: v1
 kind: Service
 metadata:
@@ -45,23 +128,25 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: pgaa}
+  ports:
+    - {name: metrics, port: 7433}
 ---
-# Each node has an address that stays. A pod gets another one at each start, and members whose addresses have all
-# changed at once don't find each other. A pod that you add needs such a service, too.
+# A node's stable address. Its peers need it before it is ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: pgaa-node-0
   labels: {app.kubernetes.io/name: pgaa}
 spec:
-  # No node is ready before it has found the others.
   publishNotReadyAddresses: true
   selector: {statefulset.kubernetes.io/pod-name: pgaa-0}
   ports:
     - {name: grpc, port: 7432, protocol: TCP}
     - {name: gossip, port: 7432, protocol: UDP}
     - {name: postgresql, port: 5432, protocol: TCP}
+    - {name: probes, port: 7434, protocol: TCP}
 ---
+# A node's stable address. Its peers need it before it is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -74,7 +159,9 @@ spec:
     - {name: grpc, port: 7432, protocol: TCP}
     - {name: gossip, port: 7432, protocol: UDP}
     - {name: postgresql, port: 5432, protocol: TCP}
+    - {name: probes, port: 7434, protocol: TCP}
 ---
+# A node's stable address. Its peers need it before it is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -87,30 +174,100 @@ spec:
     - {name: grpc, port: 7432, protocol: TCP}
     - {name: gossip, port: 7432, protocol: UDP}
     - {name: postgresql, port: 5432, protocol: TCP}
+    - {name: probes, port: 7434, protocol: TCP}
 ---
-# Where applications connect: any node that takes writes.
+# A node's stable address. Its peers need it before it is ready.
 apiVersion: v1
 kind: Service
 metadata:
-  name: pgaa
+  name: pgaa-node-3
   labels: {app.kubernetes.io/name: pgaa}
 spec:
-  selector: {app.kubernetes.io/name: pgaa}
-  # A client stays on one node while that is ready, and so reads what it has written.
-  sessionAffinity: ClientIP
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: pgaa-3}
   ports:
-    - {name: postgresql, port: 5432, targetPort: postgresql}
+    - {name: grpc, port: 7432, protocol: TCP}
+    - {name: gossip, port: 7432, protocol: UDP}
+    - {name: postgresql, port: 5432, protocol: TCP}
+    - {name: probes, port: 7434, protocol: TCP}
 ---
-# Draining machines takes one node at a time.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
+# A node's stable address. Its peers need it before it is ready.
+apiVersion: v1
+kind: Service
 metadata:
-  name: pgaa
+  name: pgaa-node-4
   labels: {app.kubernetes.io/name: pgaa}
 spec:
-  maxUnavailable: 1
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: pgaa-4}
+  ports:
+    - {name: grpc, port: 7432, protocol: TCP}
+    - {name: gossip, port: 7432, protocol: UDP}
+    - {name: postgresql, port: 5432, protocol: TCP}
+    - {name: probes, port: 7434, protocol: TCP}
+---
+# HAProxy follows the home within a second. Kubernetes needs most of a minute to notice a dead machine.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: pgaa-proxy
+  labels: {app.kubernetes.io/name: pgaa-proxy}
+spec:
+  replicas: 2
   selector:
-    matchLabels: {app.kubernetes.io/name: pgaa}
+    matchLabels: {app.kubernetes.io/name: pgaa-proxy}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: pgaa-proxy}
+      annotations:
+        checksum/config: "b3e50e0743b21863e64a83d95258fc0d9371c580cacfc42af8d2860e3ec248a8"
+    spec:
+      automountServiceAccountToken: false
+      # Kubernetes would set variables that begin with PGAA_, as the agent's settings do.
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        # Otherwise each start would open PostgreSQL's files to the group, and PostgreSQL refuses that.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: pgaa-proxy}
+      containers:
+        - name: haproxy
+          image: ghcr.io/OWNER/pgaa-agent:0.4.0
+          command: [haproxy, -W, -f, /etc/haproxy/haproxy.cfg]
+          ports:
+            - {name: postgresql, containerPort: 5432}
+            - {name: metrics, containerPort: 7433}
+          readinessProbe:
+            httpGet: {path: /livez, port: metrics}
+            # Every node counts as the home until its first check.
+            initialDelaySeconds: 2
+            periodSeconds: 2
+          lifecycle:
+            preStop:
+              # Until no new client is sent here.
+              exec: {command: [sleep, "5"]}
+          resources:
+            requests: {cpu: 100m, memory: 64Mi}
+            limits: {memory: 512Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: configuration, mountPath: /etc/haproxy, readOnly: true}
+      volumes:
+        - name: configuration
+          configMap: {name: pgaa-proxy}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -127,20 +284,14 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: pgaa}
+      annotations:
+        checksum/config: "63c2844b3df0cef98f3b98a2505e53d4b945ef6d395a7894e5411d663a15dfe6"
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "7433"
     spec:
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {app.kubernetes.io/name: pgaa}
       automountServiceAccountToken: false
       # Kubernetes would set variables that begin with PGAA_, as the agent's settings do.
       enableServiceLinks: false
-      # The agent stops PostgreSQL for a restart, so it has to see its process.
-      shareProcessNamespace: true
-      # PostgreSQL writes a checkpoint, and sends the other nodes what they lack.
-      terminationGracePeriodSeconds: 180
       securityContext:
         runAsNonRoot: true
         runAsUser: 999
@@ -149,78 +300,53 @@ spec:
         # Otherwise each start would open PostgreSQL's files to the group, and PostgreSQL refuses that.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-
-      initContainers:
-        # Creates the database cluster, or adapts its settings to the image. PostgreSQL doesn't run in a new
-        # pod, but the number in a left postmaster.pid can be that of another process there.
-        - name: provision
-          image: &image ghcr.io/OWNER/pgaa-agent:0.4.0     # yours
-          command: [sh, -c, "rm -f /var/lib/postgresql/data/postmaster.pid && exec pgaa-agent provision"]
-          # A new server is sized for this container's limit, so it has the server's.
-          resources: &server-resources                     # yours
-            requests: {cpu: 500m, memory: 1Gi}
-            limits: {memory: 2Gi}
-          securityContext: &unprivileged
-            allowPrivilegeEscalation: false
-            capabilities: {drop: [ALL]}
-          volumeMounts: &mounts
-            - {name: data, mountPath: /var/lib/postgresql}
-            - {name: socket, mountPath: /var/run/postgresql}
-            - {name: configuration, mountPath: /etc/pgaa, readOnly: true}
-
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: pgaa}
+      # The node drains, writes a checkpoint, and sends the others what they lack.
+      terminationGracePeriodSeconds: 180
       containers:
-        # It has no probes: the agent's answer covers it, and a server that recovers must not be killed.
-        - name: postgresql
-          image: *image
-          command: [postgres, -D, /var/lib/postgresql/data]
-          ports:
-            - {name: postgresql, containerPort: 5432}
-          lifecycle:
-            preStop:
-              # Until no new client is sent here. The image's stop signal then ends the sessions.
-              exec: {command: [sleep, "5"]}
-          resources: *server-resources
-          securityContext: *unprivileged
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/postgresql}
-            - {name: socket, mountPath: /var/run/postgresql}
-            - {name: shared-memory, mountPath: /dev/shm}
-
-        # A pod that is stopped comes back with its data, so nothing here leaves the mesh.
+        # It runs PostgreSQL too.
         - name: agent
-          image: *image
+          image: ghcr.io/OWNER/pgaa-agent:0.4.0
           command:
-            - sh
+            - bash
             - -euc
             - |
-              service=pgaa-node-${HOSTNAME##*-}
+              service=pgaa-node-${POD##*-}
               address=$(getent hosts "$service") || {
-                  echo "the service $service has no address: create it like pgaa-node-0" >&2
+                  echo "the service $service has no address: raise the value maxReplicas" >&2
                   exit 1
               }
-              export PGAA_NETWORK__ADVERTISE="${address%% *}"
-              exec pgaa-agent run
+              PGAA_NETWORK__ADVERTISE=${address%% *} exec pgaa-agent container
+          env:
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: PGAA_NODE__NAME, value: "$(POD)"}
+            # A pod that has lost its volume takes the place of its former self.
+            - {name: PGAA_NODE__REPLACES, value: "$(PGAA_NODE__NAME)"}
           ports:
+            - {name: postgresql, containerPort: 5432}
+            - {name: metrics, containerPort: 7433}
             - {name: probes, containerPort: 7434}
+          # A rollout continues when this node has caught up. There is no liveness probe, because it would stop
+          # a working server together with its agent.
           readinessProbe:
-            httpGet: {path: /readyz, port: probes}
+            httpGet: {path: "/readyz?max_lag=10s", port: probes}
             periodSeconds: 2
             failureThreshold: 1
-          livenessProbe:
-            httpGet: {path: /livez, port: probes}
-            initialDelaySeconds: 30
-            periodSeconds: 10
-            timeoutSeconds: 5
-          resources:
-            requests: {cpu: 100m, memory: 128Mi}
-            # The agent must not take the memory that PostgreSQL needs. Repairing a row takes six times its size.
-            limits: {memory: 1Gi}
-          securityContext: *unprivileged
-          volumeMounts: *mounts
-
+          resources: {"limits":{"memory":"3Gi"},"requests":{"cpu":"500m","memory":"1Gi"}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/postgresql}
+            - {name: shared-memory, mountPath: /dev/shm}
+            - {name: configuration, mountPath: /etc/pgaa, readOnly: true}
       volumes:
-        - name: socket
-          emptyDir: {}
         # Parallel queries need more than the 64 MB that containers have.
         - name: shared-memory
           emptyDir: {medium: Memory, sizeLimit: 1Gi}
@@ -230,7 +356,7 @@ spec:
             sources:
               - configMap: {name: pgaa}
               - secret: {name: pgaa-token}
-
+              - secret: {name: pgaa-app, optional: true, items: [{key: password, path: owner-password}]}
   # The database and the node's identity belong together: one volume has both.
   volumeClaimTemplates:
     - metadata:
@@ -238,4 +364,4 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          requests: {storage: 20Gi}                        # yours
+          requests: {storage: 20Gi}

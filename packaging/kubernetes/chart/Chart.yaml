@@ -1,0 +1,6 @@
+apiVersion: v2
+name: pgaa
+description: An active-active mesh of PostgreSQL servers
+version: 0.4.0
+appVersion: 0.4.0
+kubeVersion: ">=1.28.0-0"

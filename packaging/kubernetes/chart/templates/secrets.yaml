@@ -1,0 +1,30 @@
+{{- if .Values.createSecrets }}
+{{- $name := .Release.Name }}
+{{- $token := lookup "v1" "Secret" .Release.Namespace (print $name "-token") | dig "data" "token" "" | b64dec }}
+{{- $token = coalesce .Values.token $token }}
+{{- $password := lookup "v1" "Secret" .Release.Namespace (print $name "-app") | dig "data" "password" "" | b64dec }}
+{{- $password = coalesce .Values.password $password }}
+{{- if and .Values.sites (not (and $token $password)) }}
+{{- fail "with sites, set token and password to the same values in each cluster" }}
+{{- end }}
+{{- $token = $token | default (printf "pgaa1.%s.%s" (randAlphaNum 8 | lower) (randBytes 32 | sha256sum)) }}
+{{- $password = $password | default (randAlphaNum 32) }}
+{{- $host := printf "%s.%s.svc" $name .Release.Namespace }}
+{{- $uri := printf "postgresql://%s:%s@%s:5432/%s?sslmode=require&connect_timeout=2"
+  (urlquery .Values.user) (urlquery $password) $host (urlquery .Values.database) | replace "+" "%20" }}
+{{- $app := dict "host" $host "port" "5432" "dbname" .Values.database "username" .Values.user "password" $password "uri" $uri }}
+{{- range $suffix, $data := dict "token" (dict "token" $token) "app" $app }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}-{{ $suffix }}
+  labels: {app.kubernetes.io/name: {{ $name }}}
+  # The volumes and the backups outlive the release too.
+  annotations: {helm.sh/resource-policy: keep}
+data:
+  {{- range $key, $value := $data }}
+  {{ $key }}: {{ b64enc $value | quote }}
+  {{- end }}
+{{- end }}
+{{- end }}

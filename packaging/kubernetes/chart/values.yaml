@@ -1,0 +1,57 @@
+# See docs/kubernetes.md. All objects are named after the release.
+
+# Your build of packaging/oci/Containerfile.
+image: ""
+imagePullSecrets: []
+
+replicas: 3
+# Each node needs a service. Up to this number they exist in advance, so that scaling restarts nothing.
+maxReplicas: 5
+
+# "any": every node takes writes. "home": one writer, whose commits wait for a second copy.
+mode: any
+
+# These three can't change later.
+name: shop
+database: shop
+user: shop
+
+# The user's first password, and the join token. Each is generated if it is empty.
+password: ""
+token: ""
+# With false, you provide the secrets RELEASE-token (key: token) and RELEASE-app (key: password).
+createSecrets: true
+
+# The networks from which applications may connect. Behind the proxy they have a pod's address.
+clients: [0.0.0.0/0, "::/0"]
+
+# The agent's sections [backup] and [restore].
+backup: {}
+restore: {}
+# A secret whose keys become files in /etc/pgaa, such as backup-key.
+backupSecret: ""
+# A volume that all pods share at /backup, for a posix repository: {persistentVolumeClaim: {claimName: backups}}
+backupVolume: {}
+
+# Any other setting, by section: {parameters: {work_mem: 16MB}, durability: {copies: 3}}
+settings: {}
+
+# For a mesh across clusters: the address of each node, by site, and this cluster's site. They replace `replicas`.
+sites: {}
+site: ""
+# How a node's service gets that address: externalIP or LoadBalancer.
+addressType: externalIP
+
+storage: 20Gi
+storageClass: ""
+# A new server is sized for the memory limit.
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+  limits: {memory: 3Gi}
+# With false, several nodes can share a machine, and fail together.
+onePerMachine: true
+nodeSelector: {}
+tolerations: []
+
+proxyReplicas: 2
+clusterDomain: cluster.local

@@ -1,0 +1,88 @@
+"""docs/containers.md with Podman."""
+
+import os
+import shlex
+import shutil
+
+import pytest
+from support import DIRECTORY, HERE, ROOT, TABLE, Ledger, blocks, eventually, run
+
+HOSTS = [HERE / "hosts", DIRECTORY / "podman"]
+ON_HOST = [*HOSTS, "run", "podman"]
+NODES = ["db1", "db2", "db3"]
+
+
+def shell(script, **options):
+    script = script.replace("docker compose", "podman-compose").replace("docker ", "podman ")
+    return run(*HOSTS, "enter", "podman", "bash", "-euc", script, **options)
+
+
+def sql(node, statement):
+    return shell(f"podman exec mesh_{node}_1 psql -XqAt shop -c {shlex.quote(statement)}")
+
+
+def await_mesh():
+    eventually(lambda: "3 of 3 nodes ready" in shell("podman exec mesh_db1_1 pgaa-agent status", check=False))
+    shell("podman exec mesh_db1_1 pgaa-agent wait --for=converged --timeout=3m")
+
+
+@pytest.fixture(autouse=True)
+def host(tmp_path, monkeypatch):
+    shutil.copytree(ROOT / "packaging/oci", tmp_path / "mesh/packaging/oci")
+    shutil.copy(ROOT / "compose.yaml", tmp_path / "mesh")
+    monkeypatch.chdir(tmp_path / "mesh")
+    (tmp_path / "containers.conf").write_text(f"""
+containers = {{default_ulimits = ["nofile=8192:8192", "nproc=8192:8192"], log_driver = "k8s-file"}}
+engine = {{cgroup_manager = "cgroupfs", events_logger = "none", runtime = "runc"}}
+network = {{network_backend = "netavark", network_config_dir = "{tmp_path}/networks"}}
+""")
+    monkeypatch.setenv("CONTAINERS_CONF", str(tmp_path / "containers.conf"))
+    run(*HOSTS, "down")
+    try:
+        run(*HOSTS, "podman")
+        images = DIRECTORY / ("compiled.tar" if os.environ.get("FROM_SOURCE") else "images.tar")
+        shell(f"podman load -i {images}; podman tag localhost/pgaa:test localhost/pgaa")
+        yield
+        (tmp_path / "containers.log").write_text(shell("podman logs --names $(podman ps -aq) 2>&1", check=False))
+    finally:
+        if "KEEP" not in os.environ:
+            run(*HOSTS, "down")
+
+
+def test_one_container_is_used_like_the_official_image():
+    refusal = shell("podman run --rm localhost/pgaa 2>&1 || echo exit $?")
+    assert "POSTGRES_PASSWORD is not set" in refusal and refusal.endswith("exit 78")
+    [start] = blocks("containers", "One container")
+    psql = [*ON_HOST, "psql", "postgresql://postgres:secret@127.0.0.1?sslmode=disable", "-XqAtc"]
+    shell(start)
+    run(*psql, f"{TABLE}; insert into entry (number) values (7)")
+    second = "podman run --rm -e POSTGRES_PASSWORD=x -v db:/var/lib/postgresql/data localhost/pgaa 2>&1"
+    assert "another container" in shell(second, check=False)
+    shell("podman kill db; podman wait db; podman rm db")
+    shell(start)
+    assert run(*psql, "select number from entry") == "7"
+    assert shell("podman stop db >/dev/null; podman inspect -f '{{.State.ExitCode}}' db") == "0"
+    assert "database system is shut down" in shell("podman logs db 2>&1")
+
+
+def test_three_nodes_serve_one_port():
+    build, start, restart = blocks("containers", "Three nodes with Compose")
+    # The build needs a network, so `images` has run it.
+    shell(build.replace("docker compose build", ""))
+    shell(start)
+    conninfo = f"host=127.0.0.1 user=shop password={shell('cut -d= -f2 .env')}"
+    eventually(lambda: run(*ON_HOST, "psql", conninfo, "-c", TABLE), 30)
+    ledger = Ledger()
+    with ledger.writing("each node restarts", ON_HOST, conninfo):
+        shell(restart)
+        for node in NODES[1:]:
+            await_mesh()
+            shell(f"podman-compose restart {node}")
+        await_mesh()
+    with ledger.writing("two nodes stop", ON_HOST, conninfo):
+        shell("podman-compose stop db1 db2")
+    with ledger.writing("all containers are recreated, and one has lost its volume", ON_HOST, conninfo):
+        shell("podman-compose down; podman volume rm mesh_db2")
+        shell(start)
+        await_mesh()
+    ledger.check(sql, NODES)

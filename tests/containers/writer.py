@@ -1,0 +1,21 @@
+"""Inserts rising numbers until its input closes, and prints each commit with its time. Reconnects after an error."""
+
+import itertools
+import select
+import sys
+import time
+
+import psycopg2
+
+connection = None
+for number in itertools.count(int(sys.argv[2])):
+    if select.select([sys.stdin], [], [], 0.03)[0]:
+        break
+    try:
+        connection = connection or psycopg2.connect(sys.argv[1], connect_timeout=2, tcp_user_timeout=2000)
+        connection.autocommit = True
+        connection.cursor().execute("insert into entry (number) values (%s)", [number])
+        print("committed", number, time.time(), flush=True)
+    except psycopg2.Error as error:
+        print("failed", number, time.time(), *str(error).split(), flush=True)
+        connection = None
