@@ -27,7 +27,7 @@ services:
     build:
       context: .
       dockerfile: packaging/oci/Containerfile
-      args: {AGENT: source}
+      target: compiled
     hostname: db1
     environment: {<<: *environment, PGAA_NODE__REPLACES: db1}
     volumes: ["db1:/var/lib/postgresql/data", "token:/var/lib/pgaa-token"]
