@@ -171,9 +171,11 @@ fn answer(method: &Method, uri: &Uri, view: &ProbeView) -> StatusCode {
         // Not 404, which means something else here.
         _ => return StatusCode::BAD_REQUEST,
     };
-    match yes {
-        true => StatusCode::OK,
-        false => no,
+    // A drain begins before the report shows it.
+    if yes && no != StatusCode::NOT_FOUND {
+        StatusCode::OK
+    } else {
+        no
     }
 }
 

@@ -3,6 +3,8 @@
 //! First another node becomes the home. Then load balancers are told to send nobody here; open connections stay,
 //! and poolers replace them between two transactions. In the second half of `network.drain_s` the sessions
 //! that are left end, each after its transaction.
+//!
+//! An enforced home refuses writes as soon as it has handed over, so it turns the load balancers away before that.
 
 use crate::control::ActOutcome;
 use crate::daemon::state::context::FailoverContext;
@@ -20,6 +22,12 @@ const ASKED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Until a load balancer has asked the new home: the packaged example asks a node that said no four times a second.
 const HOME_SEEN: Duration = Duration::from_millis(300);
+
+/// Until a load balancer has checked this node again: the packaged examples do so twice a second.
+const REFUSAL_SEEN: Duration = Duration::from_millis(700);
+
+/// The packaged PgBouncer closes a connection after a second, and checks the idle ones three times a second.
+const POOLED_AGE_MAX: Duration = Duration::from_millis(1700);
 
 /// Between two looks for sessions without a transaction.
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
@@ -53,7 +61,14 @@ pub async fn drain(node: &Arc<FailoverContext>, because: &'static str) -> Draine
         .balancers
         .asked_within(ASKED_WITHIN, node.clocks.mono());
     let waits = asked && !patience.is_zero();
-    if waits {
+    if waits && node.home_lease.standing().0.home == Some(node.id()) {
+        node.failover.balancers.tell(Told::Avoid);
+        let _ = timeout(
+            (patience / 2).min(REFUSAL_SEEN + POOLED_AGE_MAX),
+            await_poolers(node),
+        )
+        .await;
+    } else if waits {
         let before = Arc::clone(&node.status());
         node.failover.balancers.tell(Told::Before(before));
     }
@@ -77,6 +92,20 @@ pub async fn drain(node: &Arc<FailoverContext>, because: &'static str) -> Draine
     }
     node.failover.balancers.tell(Told::Avoid);
     drained
+}
+
+/// Waits until poolers have closed their connections. They then queue transactions for the next home.
+async fn await_poolers(node: &FailoverContext) {
+    sleep(REFUSAL_SEEN).await;
+    while node
+        .postgres
+        .instance
+        .has_young_sessions(POOLED_AGE_MAX)
+        .await
+        .unwrap_or(false)
+    {
+        sleep(LOOK_PERIOD).await;
+    }
 }
 
 /// Returns how many sessions are left.

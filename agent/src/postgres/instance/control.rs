@@ -157,6 +157,17 @@ impl Instance {
         self.end_sessions(true).await
     }
 
+    /// Does an application have a session that is younger than this?
+    pub async fn has_young_sessions(&self, age_max: Duration) -> Result<bool, SqlError> {
+        let sql = sql!("sessions_young");
+        let row = self
+            .pool
+            .pooled(Purpose::Look)
+            .row(&sql, &[&self.pool.mesh_role, &age_max.as_secs_f64()])
+            .await?;
+        column(sql.name, &row, 0)
+    }
+
     async fn end_sessions(&self, only_idle: bool) -> Result<u64, SqlError> {
         let sql = sql!("sessions_end");
         let row = self

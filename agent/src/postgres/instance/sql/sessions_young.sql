@@ -1,0 +1,9 @@
+-- Has an application connected to this database within the last $2 seconds, and is still connected? $1 is the mesh's role.
+SELECT EXISTS (
+    SELECT FROM pg_catalog.pg_stat_activity AS a
+      JOIN pg_catalog.pg_roles AS r ON r.oid = a.usesysid
+     WHERE a.datname = pg_catalog.current_database()
+       AND a.backend_type = 'client backend'
+       AND a.usename <> $1::name
+       AND NOT r.rolsuper
+       AND a.backend_start > pg_catalog.now() - pg_catalog.make_interval(secs => $2::float8))
