@@ -48,8 +48,9 @@ fn three_machines_are_installed_by_hand_and_get_backups() -> Result<()> {
         let [_, install, start] = section.commands()?;
         for machine in all {
             // A drop-in would make the package start its agent.
-            machine.shell("mv /etc/pgaa/agent.d/disk.toml /root")?;
+            machine.shell("mv /etc/pgaa/agent.d/*.toml /root")?;
             follow(machine, &install)?;
+            machine.shell("mv /root/*.toml /etc/pgaa/agent.d")?;
             write(machine, "/etc/pgaa/agent.toml", &section.toml()?)?;
         }
         thread::scope(|scope| {
