@@ -42,6 +42,9 @@ const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 const TTL_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(60)..=Duration::from_secs(365 * 24 * 3600);
 
+/// How long a command waits for an agent that has just started. Some commands repair a server that hangs.
+const FIRST_OBSERVATION_MAX: Duration = Duration::from_secs(8);
+
 const SHARED_SEQUENCES: &str =
     "only the home takes writes, and all sequences continue there: none needs ranges";
 
@@ -59,6 +62,7 @@ impl ControlHost for ControlService {
     }
 
     async fn act(&self, act: Act) -> ActOutcome {
+        let _ = tokio::time::timeout(FIRST_OBSERVATION_MAX, self.0.await_first_observation()).await;
         match perform(&self.0, act).await {
             Ok(outcome) => outcome,
             Err(error) => ActOutcome::refused(format!("{error:#}")),

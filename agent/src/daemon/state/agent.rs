@@ -58,6 +58,8 @@ pub struct AgentState {
     /// Periodic jobs that `status` reports.
     pub failing_jobs: FailingJobs,
     pub(super) status: watch::Sender<Arc<StatusReport>>,
+    /// Has the loop published a report since the agent started?
+    pub(super) has_observed: watch::Sender<bool>,
     pub(super) address: watch::Sender<Option<IpAddr>>,
 }
 
@@ -155,6 +157,12 @@ impl AgentState {
 
     pub fn set_status(&self, status: Arc<StatusReport>) {
         self.status.send_replace(status);
+        self.has_observed.send_replace(true);
+    }
+
+    /// Returns once the loop has observed the server, or has found it down.
+    pub async fn await_first_observation(&self) {
+        let _ = self.has_observed.subscribe().wait_for(|it| *it).await;
     }
 
     /// This node's own address, once known.

@@ -141,6 +141,7 @@ fn open_agent(
             ServerState::default()
         },
         status: watch::Sender::new(Arc::new(report)),
+        has_observed: watch::Sender::new(false),
         address: watch::Sender::new(settings.network.advertise),
         settings,
         config,
