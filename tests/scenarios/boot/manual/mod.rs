@@ -9,6 +9,7 @@ mod lifetime;
 mod new_machines;
 mod nodes;
 mod page;
+mod production;
 mod s3;
 mod uninstall;
 
