@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .DELETE_ON_ERROR:
 .NOTPARALLEL:
 
-# How many seeds the simulation plays where SEEDS says nothing: in `make test`, `make check`, `make test-all`, and
+# The simulation's default number of seeds in `make test`, `make check`, `make test-all`, and
 # in `make sim`.
 TEST_SEEDS = $(or $(SEEDS),30)
 CHECK_SEEDS = $(or $(SEEDS),300)
@@ -31,7 +31,7 @@ MAJORS ?= $(sort 15 17 $(notdir $(wildcard /usr/include/postgresql/1[68])))
 SERVER_PACKAGES := postgresql-$(MAJOR) postgresql-$(MAJOR)-pglogical
 # What the scenarios of `make test` need. iproute2 and nftables make their networks.
 CORE_PACKAGES := $(SERVER_PACKAGES) pgbackrest iproute2 nftables procps
-# libfaketime shifts clocks, curl and openssl attack.
+# libfaketime shifts clocks. curl and openssl send unauthorised requests.
 # Chromium shows the page, and Prometheus evaluates the alerts.
 MONITORING_PACKAGES := chromium chromium-driver python3-selenium fonts-dejavu-core prometheus
 EXTENSION_PACKAGES := $(addprefix postgresql-$(MAJOR)-,cron partman plpgsql-check postgis-3 postgis-3-scripts repack)

@@ -56,7 +56,12 @@ fn argument(of: &Arg) -> Option<(String, String)> {
     let values = values
         .iter()
         .filter(|value| takes_value && !value.is_hide_set());
-    let values: Vec<&str> = values.map(PossibleValue::get_name).collect();
+    let describe =
+        |value: &PossibleValue| match value.get_help().filter(|_| of.get_id() != "output") {
+            Some(meaning) => format!("{} ({meaning})", value.get_name()),
+            None => value.get_name().to_owned(),
+        };
+    let values: Vec<String> = values.map(describe).collect();
     if !values.is_empty() {
         let _ = write!(help, ": {}", values.join(", "));
     }

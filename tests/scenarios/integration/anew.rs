@@ -38,10 +38,10 @@ type Crash = (&'static str, Role, Victim);
 
 const ROLES: [Role; 3] = [Role::Itself, Role::Provider, Role::Bystander];
 
-/// The node itself at each point, and another at one; or, as `ANEW_CRASHES` asks, everything at every
+/// The node itself at each point, and another at one; or, as `RESYNC_CRASHES` asks, everything at every
 /// point, or a part of that.
 fn crashes() -> Result<Vec<Crash>> {
-    let asked = std::env::var("ANEW_CRASHES").ok();
+    let asked = std::env::var("RESYNC_CRASHES").ok();
     let Some((part, of)) = part(asked.as_deref())? else {
         return Ok(vec![
             ("resyncing", Role::Itself, Victim::Agent),
@@ -62,7 +62,7 @@ fn crashes() -> Result<Vec<Crash>> {
 }
 
 #[test]
-fn being_synchronised_anew_survives_every_crash() -> Result<()> {
+fn a_resync_survives_every_crash() -> Result<()> {
     play(3, |cluster| {
         let [a, b, c] = cluster.each()?;
         cluster.await_assembly(ASSEMBLY_MAX)?;

@@ -59,7 +59,7 @@ fn no_transaction_fails_when_the_home_restarts_or_leaves() -> Result<()> {
 const KILLS: u32 = 3;
 
 #[test]
-fn no_commit_is_lost_however_often_the_home_burns_down() -> Result<()> {
+fn no_commit_is_lost_however_often_the_home_is_destroyed() -> Result<()> {
     let asked = std::env::var("KILLS").ok();
     let kills = asked.map_or(Ok(KILLS), |kills| kills.parse())?;
     while_all_write(|cluster, (members, _), writers| {

@@ -1,5 +1,9 @@
 //! The join under load, the real protocol in virtual time: against a model of PostgreSQL,
 //! pglogical and the server module, with crashes, partitions and delays at every step.
+//!
+//! It models the relay, a source that only forwards, the schema freeze, a resumed copy, and joins while a member is down.
+//! Its direct streams keep causal order only in that last case, and there no node is removed or resynchronised. It has
+//! no witnesses, no replacement of a member, and no DDL in its streams.
 
 mod absent;
 mod agent;

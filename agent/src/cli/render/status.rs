@@ -302,7 +302,7 @@ fn edges(page: &mut Page, report: &StatusReport) {
 
 /// What the matrix shows.
 pub fn legend(page: &mut Page) {
-    let text = "rows subscribe to columns; the time is from a commit there to its arrival here";
+    let text = "time from a commit on the node above to its arrival at the node on the left";
     let text = page.tinted(Tint::Faint, text);
     page.line(&text);
 }

@@ -116,7 +116,7 @@ fn details(page: &mut Page, report: &ComparisonReport, table: &TableReport) {
     );
     let nodes = report.nodes.iter().map(|name| (name.as_str(), Align::Left));
     let ruled = table.different.iter().any(|row| row.ruling.is_some());
-    let ruling = ruled.then_some(("RIGHT IS", Align::Left));
+    let ruling = ruled.then_some(("WINNER", Align::Left));
     let headings: Vec<(&str, Align)> = [("KEY", Align::Left)]
         .into_iter()
         .chain(nodes)

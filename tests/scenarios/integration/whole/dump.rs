@@ -77,12 +77,11 @@ fn a_plain_server_restores_the_dump_and_goes_on_behind_all_keys() -> Result<()> 
             "{found}"
         );
 
-        let (before, _) = GUIDE
-            .split_once("` writes a dump for a standalone")
-            .context("the guide has no such command")?;
-        let (_, options) = before
-            .rsplit_once("`pg_dump ")
-            .context("it is no pg_dump")?;
+        let options = GUIDE
+            .lines()
+            .find_map(|line| line.strip_prefix("$ pg_dump "))
+            .context("the guide has no such command")?
+            .replace('\'', "");
         restore(
             plain,
             "remote",

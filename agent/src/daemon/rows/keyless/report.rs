@@ -47,7 +47,7 @@ pub async fn verify(
         repaired = repaired.saturating_sub(row.repaired.into());
         row.ruling =
             (mode != RepairMode::Off).then(|| match right_count(counts, participants.chosen()) {
-                Some(count) => format!("{count} of this row: {}", table.reason()),
+                Some(count) => format!("keep {count}: {}", table.reason()),
                 None => "no majority: choose a node with --from".to_owned(),
             });
     }
