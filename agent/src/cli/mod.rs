@@ -135,14 +135,14 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
                 (true, true) => RepairMode::DryRun,
                 (true, false) => RepairMode::On,
             };
-            let wish = ComparisonRequest {
+            let request = ComparisonRequest {
                 tables,
                 eager: no_throttle,
                 repair_mode,
                 from,
                 resume,
             };
-            drive(verify::verify(g, wish, output.output))
+            drive(verify::verify(g, request, output.output))
         }
         Command::Backup(BackupCommand::Restore(command)) => {
             log_to_stderr(g)?;

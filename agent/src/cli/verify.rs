@@ -12,11 +12,11 @@ use std::io::{self, IsTerminal, Write};
 /// Compares. The exit code follows from [`ComparisonReport::finding`].
 pub async fn verify(
     global: &Global,
-    wish: ComparisonRequest,
+    request: ComparisonRequest,
     output: Output,
 ) -> Result<Exit, CommandFailure> {
     let mut client = connect(global).await?;
-    let mut news = client.verify(wish).await?;
+    let mut news = client.verify(request).await?;
     let shown = io::stderr().is_terminal();
     loop {
         let next = tokio::select! {

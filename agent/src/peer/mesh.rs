@@ -229,7 +229,7 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::CompareRequest>,
     ) -> Reply<wire::CompareReply> {
         caller(&request)?;
-        let asked = convert::compare_ask(request.into_inner());
+        let asked = convert::table_compare_request(request.into_inner());
         let (table, ask) = asked.map_err(|bad| malformed(&bad))?;
         let answer = self.host.compare(&table, ask).await;
         let answer = answer.map_err(|refusal| refused(&refusal))?;
@@ -238,7 +238,7 @@ impl wire::mesh_server::Mesh for MeshService {
 
     async fn check_rows(&self, request: Request<wire::CheckRequest>) -> Reply<wire::CheckReply> {
         caller(&request)?;
-        let asked = convert::check_ask(request.into_inner());
+        let asked = convert::row_check_request(request.into_inner());
         let (table, ask) = asked.map_err(|bad| malformed(&bad))?;
         let answer = self.host.check_rows(&table, ask).await;
         let answer = answer.map_err(|refusal| refused(&refusal))?;

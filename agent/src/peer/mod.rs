@@ -22,10 +22,10 @@ pub use pairing::{PairingClient, PairingError};
 pub use peers::{PeerError, Peers};
 pub use server::{ServeError, serve};
 pub use types::{
-    AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CheckAsk, CompareAnswer, CompareAsk,
-    ConfigureAsk, Enrolled, KeylessAnswer, KeylessAsk, KeysAnswer, MembershipAnswer, MembershipAsk,
+    AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CompareAnswer, ConfigureAsk,
+    Enrolled, KeylessAnswer, KeylessCheckRequest, KeysAnswer, MembershipAnswer, MembershipAsk,
     MembershipQuestion, MeshHost, PairingAnswer, PairingHost, PairingQuestion, ProcessClaim,
-    Refusal, SentKeys,
+    Refusal, RowCheckRequest, SentKeys, TableCompareRequest,
 };
 
 /// Version of the pairing protocol; both sides must speak the same.

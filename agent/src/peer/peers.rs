@@ -8,8 +8,9 @@ use super::connect::{ConnectError, connect};
 use super::convert::{self, BadMessage};
 use super::mesh::refusal_of;
 use super::types::{
-    AuthorityAnswer, CatalogAnswer, CheckAnswer, CheckAsk, CompareAnswer, CompareAsk, ConfigureAsk,
-    KeysAnswer, MembershipAnswer, MembershipAsk, ProcessClaim, Refusal, SentKeys,
+    AuthorityAnswer, CatalogAnswer, CheckAnswer, CompareAnswer, ConfigureAsk, KeysAnswer,
+    MembershipAnswer, MembershipAsk, ProcessClaim, Refusal, RowCheckRequest, SentKeys,
+    TableCompareRequest,
 };
 use crate::config::WriteMode;
 use crate::trust::names::DER_BYTES_MAX;
@@ -371,9 +372,9 @@ impl Peers {
         node: NodeId,
         address: SocketAddr,
         table: &str,
-        ask: CompareAsk,
+        ask: TableCompareRequest,
     ) -> Result<CompareAnswer, PeerError> {
-        let request = convert::compare_ask_out(table, &ask);
+        let request = convert::table_compare_request_out(table, &ask);
         self.compare_by((node, address), request).await
     }
 
@@ -399,9 +400,9 @@ impl Peers {
         node: NodeId,
         address: SocketAddr,
         table: &str,
-        ask: CheckAsk,
+        ask: RowCheckRequest,
     ) -> Result<CheckAnswer, PeerError> {
-        let request = convert::check_ask_out(table, &ask);
+        let request = convert::row_check_request_out(table, &ask);
         let call = async |mut stub: Stub| stub.check_rows(request).await;
         Ok(convert::check_answer(
             self.call((node, address), COMPARE_TIMEOUT, call).await?,

@@ -179,7 +179,7 @@ pub struct AuthorityAnswer {
 
 /// What a member asks another to compare a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CompareAsk {
+pub enum TableCompareRequest {
     /// Hash a range.
     Digest(Range),
     /// The key of a row in a range, by its number from 1.
@@ -237,7 +237,7 @@ pub enum CompareAnswer {
 
 /// What a member asks another of rows that may differ.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CheckAsk {
+pub enum RowCheckRequest {
     /// What it knows of these keys.
     Look(Vec<Key>),
     /// The same, but it need not read its latest deletes if it has all these rows.
@@ -255,12 +255,12 @@ pub enum CheckAsk {
     /// How many rows of all tables are still to be compared?
     Pending,
     /// About a table whose differences the row check can't decide.
-    Keyless(KeylessAsk),
+    Keyless(KeylessCheckRequest),
 }
 
 /// A question about such a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum KeylessAsk {
+pub enum KeylessCheckRequest {
     /// Count its rows, from this page on.
     Buckets(BucketQuery, u32),
     /// The values of the rows with these hashes, from this page on.
@@ -284,10 +284,10 @@ pub struct KeylessAnswer {
     pub contents: BTreeMap<u64, RowValues>,
 }
 
-/// The answer to a [`CheckAsk`], in the order of what was asked.
+/// The answer to a [`RowCheckRequest`], in the order of what was asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckAnswer {
-    /// See [`KeylessAsk`].
+    /// See [`KeylessCheckRequest`].
     Keyless(KeylessAnswer),
     /// What it knows, and when it looked.
     Seen(Moment, Vec<Seen>),
@@ -400,10 +400,14 @@ pub trait MeshHost: Send + Sync + 'static {
     async fn join_step(&self, from: NodeId, ask: StepAsk) -> Result<StepAnswer, Refusal>;
 
     /// Hashes rows of a table, or does this node's part of a fence.
-    async fn compare(&self, table: &str, ask: CompareAsk) -> Result<CompareAnswer, Refusal>;
+    async fn compare(
+        &self,
+        table: &str,
+        ask: TableCompareRequest,
+    ) -> Result<CompareAnswer, Refusal>;
 
     /// Looks at rows that may differ, or repairs them.
-    async fn check_rows(&self, table: &str, ask: CheckAsk) -> Result<CheckAnswer, Refusal>;
+    async fn check_rows(&self, table: &str, ask: RowCheckRequest) -> Result<CheckAnswer, Refusal>;
 
     /// Answers with the run of this agent. Refuses a claim when another run of the same node answers
     /// where that node was last known to be.

@@ -5,8 +5,8 @@ use super::{Shared, held};
 use crate::seeds::Tally;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{
-    CheckedTable, ComparisonFailure, Content, Fate, Moment, Repair, RepairOutcome, Rows, Seen,
-    check, fate,
+    CheckedTable, ComparisonFailure, Content, Moment, QueueOutcome, Repair, RepairOutcome, Rows,
+    Seen, check, fate,
 };
 use pgaa_core::verify::Key;
 use rand::RngExt;
@@ -244,9 +244,9 @@ impl Checker {
             let age = suspect.ordered_us.map(|at_us| world.age(at_us));
             let suspects = &mut world.nodes[at].suspects;
             match fate(age, round.awaited.contains(key)) {
-                Fate::Goes if suspect.named <= *named => drop(suspects.remove(key)),
-                Fate::OrdersOver => suspects.get_mut(key).unwrap().ordered_us = None,
-                Fate::Goes | Fate::Stays => {}
+                QueueOutcome::Goes if suspect.named <= *named => drop(suspects.remove(key)),
+                QueueOutcome::OrdersOver => suspects.get_mut(key).unwrap().ordered_us = None,
+                QueueOutcome::Goes | QueueOutcome::Stays => {}
             }
         }
         true

@@ -1,7 +1,7 @@
 //! Stories in which only the time of an own delete decides, although no survivor sees the delete conflict.
 
 use super::world::{World, Write, id};
-use pgaa_core::rows::{Reason, Ruling, judge};
+use pgaa_core::rows::{Reason, RowResolution, judge};
 use pgaa_core::verify::Key;
 
 const A: usize = 0;
@@ -42,7 +42,7 @@ fn quiet_mesh() -> World {
     world
 }
 
-fn ruling(world: &World, nodes: &[usize]) -> Ruling {
+fn ruling(world: &World, nodes: &[usize]) -> RowResolution {
     let seen: Vec<_> = nodes.iter().map(|at| world.seen(*at, &key())).collect();
     judge(&nodes.iter().copied().map(id).collect::<Vec<_>>(), &seen)
 }
@@ -60,9 +60,12 @@ fn the_only_node_that_would_see_the_conflict_dies() {
     pass_time(&mut world, &[A, C]);
     assert_eq!([A, C].map(|at| world.nodes[at].ordering.anomalies), [0, 0]);
     assert_eq!([A, C].map(|at| world.nodes[at].rows.len()), [1, 1]);
-    assert_eq!(ruling(&world, &[A, C]), Ruling::Equal);
+    assert_eq!(ruling(&world, &[A, C]), RowResolution::Equal);
     world.decode(A);
-    assert_eq!(ruling(&world, &[A, C]), Ruling::Goes(Reason::DeletedLater));
+    assert_eq!(
+        ruling(&world, &[A, C]),
+        RowResolution::Goes(Reason::DeletedLater)
+    );
 }
 
 /// The conflict is between the two inserts. The delete comes long after it, and meets the row that its author had.
@@ -80,6 +83,6 @@ fn a_delete_is_remembered_while_an_older_insert_is_delayed() {
     assert_eq!([A, B, C].map(|at| world.nodes[at].rows.len()), [1, 0, 0]);
     assert_eq!(
         ruling(&world, &[A, B, C]),
-        Ruling::Goes(Reason::DeletedLater)
+        RowResolution::Goes(Reason::DeletedLater)
     );
 }

@@ -10,8 +10,8 @@ use crate::seeds::Tally;
 pub use parting::{How, Parting};
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{
-    ANY_VERSION, Content, Moment, OLDER_RIVAL, Repair, RepairOutcome, RowValues, Ruling, Seen,
-    Stamp, Version, judge,
+    ANY_VERSION, Content, Moment, OLDER_CONFLICTING_ROW, Repair, RepairOutcome, RowResolution,
+    RowValues, Seen, Stamp, Version, judge,
 };
 use pgaa_core::verify::Key;
 use rand::rngs::SmallRng;
@@ -47,7 +47,7 @@ pub struct Row {
 
 /// A row in a node's list.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Suspect {
+pub struct QueuedKey {
     /// The number of its last naming.
     pub named: u64,
     /// When the node deleted it itself, or a change was written that deletes it and that the node has skipped.
@@ -112,7 +112,7 @@ pub struct Node {
     /// Its rows.
     pub rows: BTreeMap<Key, Row>,
     /// Rows that it has named.
-    pub suspects: BTreeMap<Key, Suspect>,
+    pub suspects: BTreeMap<Key, QueuedKey>,
     sent: Vec<(Change, Stamp)>,
     /// How much of each other node's changes it has applied.
     applied: BTreeMap<usize, usize>,
@@ -424,11 +424,11 @@ impl World {
     }
 
     /// A row that goes because another has its value is the older one, of versions that both had it.
-    fn scrutinise_rival(&mut self, at: usize, repair: &Repair) {
+    fn examine_conflicting_row(&mut self, at: usize, repair: &Repair) {
         let row = self.nodes[at].rows.get(&repair.key).copied();
-        let Some(row) =
-            row.filter(|row| repair.rule == OLDER_RIVAL && !self.displaced.contains(&row.content))
-        else {
+        let Some(row) = row.filter(|row| {
+            repair.rule == OLDER_CONFLICTING_ROW && !self.displaced.contains(&row.content)
+        }) else {
             return;
         };
         let value = |one: &Done| one.content.and_then(value_of);
@@ -457,9 +457,9 @@ impl World {
         let nodes: Vec<NodeId> = places.iter().map(|place| id(*place)).collect();
         let seen: Vec<Seen> = places.iter().map(|place| self.seen(*place, key)).collect();
         match judge(&nodes, &seen) {
-            Ruling::Stays(place, _) => seen[place].row.map(|row| row.hash[0]),
-            Ruling::Equal => seen[0].row.map(|row| row.hash[0]),
-            Ruling::Goes(_) => None,
+            RowResolution::Stays(place, _) => seen[place].row.map(|row| row.hash[0]),
+            RowResolution::Equal => seen[0].row.map(|row| row.hash[0]),
+            RowResolution::Goes(_) => None,
         }
     }
 
@@ -509,7 +509,7 @@ impl World {
             return RepairOutcome::Raced;
         }
         self.note(|| format!("{at} repairs {repair:?}"));
-        self.scrutinise_rival(at, repair);
+        self.examine_conflicting_row(at, repair);
         match &repair.right {
             None => drop(self.nodes[at].rows.remove(&repair.key)),
             Some(right) => {

@@ -2,7 +2,7 @@
 
 use super::changing::missed;
 use super::repair::{Wrong, repair_all};
-use super::rule::{Reason, Ruling, depends_on_deletes, follow, judge};
+use super::rule::{Reason, RowResolution, depends_on_deletes, follow, judge};
 use super::{LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Stamp};
 use crate::ids::NodeId;
 use crate::verify::{KEYS_MAX, Key, TABLES_AT_ONCE, batches};
@@ -126,13 +126,13 @@ impl Repair {
     /// Does it remove a row that nobody has deleted, until a later repair brings its newest version?
     #[must_use]
     pub fn is_temporary_removal(&self) -> bool {
-        self.has_rule(super::STALE_RIVAL)
+        self.has_rule(super::STALE_CONFLICTING_ROW)
     }
 
     /// Would nothing else show that it has changed a counter? A row that loses a collision is an incident already.
     #[must_use]
     pub fn must_check_counters(&self) -> bool {
-        !self.is_temporary_removal() && !self.has_rule(super::OLDER_RIVAL)
+        !self.is_temporary_removal() && !self.has_rule(super::OLDER_CONFLICTING_ROW)
     }
 
     /// A long rule arrives from another node truncated.
@@ -242,7 +242,7 @@ pub struct CheckedTable {
     /// Other rows that were met, and may be wrong as well.
     pub rivals: BTreeSet<Key>,
     /// What the rule says of those that were not the same at two looks behind a fence.
-    pub rulings: BTreeMap<Key, Ruling>,
+    pub resolutions: BTreeMap<Key, RowResolution>,
     /// Why some are open that will stay so without help, for people.
     pub problems: BTreeMap<Key, String>,
     /// Rows that have lost a collision, and the newer row that has their unique value.
@@ -334,8 +334,10 @@ async fn first_look<'a, H: Rows>(
             let nodes = host.nodes();
             for (key, (_, seen)) in looked {
                 match judge(&nodes, &seen) {
-                    Ruling::Equal => round.note_equal(host, key, &seen),
-                    Ruling::Stays(..) | Ruling::Goes(..) => drop(unlike.insert(key, seen)),
+                    RowResolution::Equal => round.note_equal(host, key, &seen),
+                    RowResolution::Stays(..) | RowResolution::Goes(..) => {
+                        drop(unlike.insert(key, seen))
+                    }
                 }
             }
         }
@@ -355,8 +357,9 @@ async fn read_with_few_deletes<H: Rows>(
 ) -> Result<BTreeMap<Key, Looked>, ComparisonFailure> {
     let nodes = host.nodes();
     let mut rows = read_batches(host, table, keys, Deletes::Optional).await?;
-    let is_doubtful =
-        |seen: &[Seen]| judge(&nodes, seen) == Ruling::Equal && depends_on_deletes(&nodes, seen);
+    let is_doubtful = |seen: &[Seen]| {
+        judge(&nodes, seen) == RowResolution::Equal && depends_on_deletes(&nodes, seen)
+    };
     let doubtful = rows.iter().filter(|(_, (_, seen))| is_doubtful(seen));
     let doubtful: Vec<Key> = doubtful.map(|(key, _)| key.clone()).collect();
     rows.extend(look(host, table, &doubtful).await?);
@@ -519,7 +522,7 @@ async fn wrong<H: Rows>(
         let ruling = host
             .chosen()
             .map_or_else(|| judge(&nodes, &seen), |place| follow(place, &seen));
-        if ruling == Ruling::Equal {
+        if ruling == RowResolution::Equal {
             round.note_equal(host, key, &seen);
         } else if before.get(&key) != Some(&seen) {
             let missed = before
@@ -527,8 +530,8 @@ async fn wrong<H: Rows>(
                 .and_then(|before| missed(&nodes, before, &seen));
             match missed.filter(|_| repair && host.chosen().is_none()) {
                 Some(missed) => {
-                    let ruling = Ruling::Stays(missed.author, Reason::Changing);
-                    round.rulings.insert(key.clone(), ruling);
+                    let ruling = RowResolution::Stays(missed.author, Reason::Changing);
+                    round.resolutions.insert(key.clone(), ruling);
                     wrong.push(Wrong {
                         key,
                         looked,
@@ -542,14 +545,14 @@ async fn wrong<H: Rows>(
         } else if host.is_partial()
             && matches!(
                 ruling,
-                Ruling::Stays(_, Reason::Majority) | Ruling::Goes(Reason::Majority)
+                RowResolution::Stays(_, Reason::Majority) | RowResolution::Goes(Reason::Majority)
             )
         {
             let why = "no version has a known age, so all members have to answer";
             round.problems.insert(key.clone(), why.to_owned());
             round.open.push(key);
         } else {
-            round.rulings.insert(key.clone(), ruling);
+            round.resolutions.insert(key.clone(), ruling);
             wrong.push(Wrong {
                 key,
                 looked,

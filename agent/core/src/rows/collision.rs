@@ -8,8 +8,11 @@ use super::check::{
 };
 use super::repair::Wrong;
 use super::rivals::outlives;
-use super::rule::{Ruling, deleted_later, judge};
-use super::{ANY_VERSION, Moment, OLDER_RIVAL, STALE_RIVAL, Seen, Stamp, UNDONE_UPDATE, Version};
+use super::rule::{RowResolution, deleted_later, judge};
+use super::{
+    ANY_VERSION, Moment, OLDER_CONFLICTING_ROW, STALE_CONFLICTING_ROW, Seen, Stamp, UNDONE_UPDATE,
+    Version,
+};
 use crate::ids::NodeId;
 use crate::verify::Key;
 use futures_util::future::{try_join, try_join_all};
@@ -22,7 +25,7 @@ struct Sighted {
     key: Key,
     looked: Vec<Moment>,
     seen: Vec<Seen>,
-    ruling: Ruling,
+    ruling: RowResolution,
     /// If it is known to be changing: the places of the nodes that have missed that. All others only lag.
     behind: Option<Vec<usize>>,
 }
@@ -82,9 +85,9 @@ impl Sighted {
     fn right(&self) -> Option<(usize, Version)> {
         match self.ruling {
             _ if self.behind.is_some() => self.versions().max_by_key(|(_, row)| row.stamp),
-            Ruling::Equal => self.versions().max_by_key(|(_, row)| row.stamp),
-            Ruling::Stays(place, _) => Some((place, self.at(place)?)),
-            Ruling::Goes(_) => None,
+            RowResolution::Equal => self.versions().max_by_key(|(_, row)| row.stamp),
+            RowResolution::Stays(place, _) => Some((place, self.at(place)?)),
+            RowResolution::Goes(_) => None,
         }
     }
 
@@ -115,8 +118,8 @@ impl Sighted {
             return Ok(RepairOutcome::Raced);
         };
         let rule = match (winner, &right) {
-            (None, _) => STALE_RIVAL,
-            (Some(_), None) => OLDER_RIVAL,
+            (None, _) => STALE_CONFLICTING_ROW,
+            (Some(_), None) => OLDER_CONFLICTING_ROW,
             (Some(_), Some(_)) => UNDONE_UPDATE,
         };
         // A version that was written meanwhile may no longer have the value.
@@ -252,7 +255,7 @@ pub(super) async fn resolve<H: Rows>(
         // The orders that follow are for the versions that were read.
         let is_still = own.behind.is_none() && rival.behind.is_none();
         if !is_still
-            || !own_wins && rival.ruling != Ruling::Equal
+            || !own_wins && rival.ruling != RowResolution::Equal
             || !still_blocked(host, table, first, &own, &mut rival).await?
         {
             return Ok(Resolution::Open);

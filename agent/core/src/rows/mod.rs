@@ -32,7 +32,7 @@ pub use races::{DeleteWatch, MeshProgress, WalStep};
 pub use referrers::Referrers;
 pub use rivals::{key_of, outlives};
 pub use row_change::row_change;
-pub use rule::{Reason, Ruling, judge};
+pub use rule::{Reason, RowResolution, judge};
 
 use crate::ids::NodeId;
 use crate::status::TablesReport;
@@ -85,7 +85,7 @@ pub struct Seen {
 }
 
 /// Why a row goes that another one has the unique value of; for the list of repairs.
-pub const OLDER_RIVAL: &str = "an older row with the same unique value";
+pub const OLDER_CONFLICTING_ROW: &str = "an older row with the same unique value";
 
 /// Why a row returns to an earlier version.
 pub const UNDONE_UPDATE: &str = "an older update to the unique value of another row";
@@ -93,7 +93,7 @@ pub const UNDONE_UPDATE: &str = "an older update to the unique value of another 
 /// Why a row makes way for another one for a moment: it has let go of the unique value since, and its
 /// newest version follows. By that the two may not be compared: the one that arrives is in nobody's
 /// way. So two rows that have swapped their values come through, too.
-pub const STALE_RIVAL: &str =
+pub const STALE_CONFLICTING_ROW: &str =
     "an outdated row with the same unique value: its newest version follows";
 
 /// When a repair that was ordered is carried out at the latest, by the clock of the node that does
@@ -110,7 +110,7 @@ pub const ORDERED_FOR: Duration = Duration::from_secs(10);
 
 /// What becomes of a name in the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum QueueOutcome {
     /// It is looked at again.
     Stays,
     /// It stays, and this node's orders are over.
@@ -123,12 +123,12 @@ pub enum Fate {
 /// node has ordered repairs of it, `awaited` whether another node's may still be on their way:
 /// until they are over the own delete is remembered, because it decides against them.
 #[must_use]
-pub fn fate(ordered: Option<Duration>, awaited: bool) -> Fate {
+pub fn fate(ordered: Option<Duration>, awaited: bool) -> QueueOutcome {
     match ordered {
-        Some(age) if age < ORDERED_FOR => Fate::Stays,
-        Some(_) => Fate::OrdersOver,
-        None if awaited => Fate::Stays,
-        None => Fate::Goes,
+        Some(age) if age < ORDERED_FOR => QueueOutcome::Stays,
+        Some(_) => QueueOutcome::OrdersOver,
+        None if awaited => QueueOutcome::Stays,
+        None => QueueOutcome::Goes,
     }
 }
 
@@ -266,7 +266,7 @@ impl Moment {
 /// Why a row is looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum NamedBy {
+pub enum QueueReason {
     /// A conflict that the server logged.
     Conflict,
     /// This node deleted it.
@@ -283,25 +283,25 @@ pub enum NamedBy {
     Lost,
 }
 
-impl NamedBy {
+impl QueueReason {
     /// As it stands in the list.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
-            NamedBy::Conflict => "conflict",
-            NamedBy::Delete => "delete",
-            NamedBy::Verify => "verify",
-            NamedBy::Repair => "repair",
-            NamedBy::Schema => "schema",
-            NamedBy::Skipped => "skipped",
-            NamedBy::Lost => "lost",
+            QueueReason::Conflict => "conflict",
+            QueueReason::Delete => "delete",
+            QueueReason::Verify => "verify",
+            QueueReason::Repair => "repair",
+            QueueReason::Schema => "schema",
+            QueueReason::Skipped => "skipped",
+            QueueReason::Lost => "lost",
         }
     }
 }
 
 /// A row that may not be the same on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Suspect {
+pub struct QueuedKey {
     /// schema.table, quoted where needed.
     pub table: String,
     /// Its primary key: the text of each column, in the order of the key's index.
@@ -310,7 +310,7 @@ pub struct Suspect {
     /// values the whole table.
     pub cut: bool,
     /// Why.
-    pub by: NamedBy,
+    pub by: QueueReason,
     /// When this node deleted it itself, or when a change was committed that deletes it and that this node
     /// has skipped; microseconds since 1970-01-01 UTC.
     pub deleted_us: Option<i64>,
@@ -321,11 +321,11 @@ pub struct Suspect {
     pub moved_to: Option<(String, Key)>,
 }
 
-impl Suspect {
+impl QueuedKey {
     /// All rows of a table: it is compared as a whole.
     #[must_use]
-    pub fn whole(table: &str, by: NamedBy) -> Suspect {
-        Suspect {
+    pub fn whole(table: &str, by: QueueReason) -> QueuedKey {
+        QueuedKey {
             table: table.to_owned(),
             key: Key::new(),
             cut: true,
@@ -338,11 +338,11 @@ impl Suspect {
 
     /// One row.
     #[must_use]
-    pub fn row(table: &str, key: &Key, by: NamedBy) -> Suspect {
-        Suspect {
+    pub fn row(table: &str, key: &Key, by: QueueReason) -> QueuedKey {
+        QueuedKey {
             key: key.clone(),
             cut: false,
-            ..Suspect::whole(table, by)
+            ..QueuedKey::whole(table, by)
         }
     }
 }

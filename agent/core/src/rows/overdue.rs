@@ -24,7 +24,7 @@ impl OverdueRepairs {
             tracked.remove(key);
         }
         for key in &round.open {
-            if !round.rulings.contains_key(key) {
+            if !round.resolutions.contains_key(key) {
                 // It is being written, so the difference may be lag.
                 tracked.remove(key);
             } else if let Some(since) = tracked.get(key) {
@@ -52,7 +52,7 @@ fn reason() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rows::{Reason, Ruling};
+    use crate::rows::{Reason, RowResolution};
 
     #[test]
     fn only_a_row_that_differs_in_every_round_is_overdue() {
@@ -62,7 +62,9 @@ mod tests {
         written.open.push(key.clone());
         equal.equal.insert(key.clone());
         let mut differs = written.clone();
-        differs.rulings.insert(key, Ruling::Goes(Reason::Majority));
+        differs
+            .resolutions
+            .insert(key, RowResolution::Goes(Reason::Majority));
         let mut repaired = differs.clone();
         repaired.repaired = std::mem::take(&mut repaired.open);
         for (between, expected) in [

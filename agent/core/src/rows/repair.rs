@@ -5,7 +5,7 @@
 use super::check::{CheckedTable, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows};
 use super::collision::{Blocked, Resolution, resolve};
 use super::lockstep::Lockstep;
-use super::rule::Ruling;
+use super::rule::RowResolution;
 use super::{ANY_VERSION, LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Version};
 use crate::verify::Key;
 use futures_util::future::{join_all, try_join_all};
@@ -17,7 +17,7 @@ pub(super) struct Wrong {
     pub(super) key: Key,
     pub(super) looked: Vec<Moment>,
     pub(super) seen: Vec<Seen>,
-    pub(super) ruling: Ruling,
+    pub(super) ruling: RowResolution,
     /// If it is still being written: the places of the only nodes that are repaired.
     pub(super) behind: Option<Vec<usize>>,
 }
@@ -26,15 +26,15 @@ impl Wrong {
     /// The version that stays, and where it is held.
     pub(super) fn winner(&self) -> Option<(usize, Version)> {
         match self.ruling {
-            Ruling::Stays(place, _) => Some((place, self.seen.get(place)?.row?)),
-            Ruling::Goes(_) | Ruling::Equal => None,
+            RowResolution::Stays(place, _) => Some((place, self.seen.get(place)?.row?)),
+            RowResolution::Goes(_) | RowResolution::Equal => None,
         }
     }
 
     fn rule(&self) -> String {
         match self.ruling {
-            Ruling::Stays(_, reason) | Ruling::Goes(reason) => reason.to_string(),
-            Ruling::Equal => String::new(),
+            RowResolution::Stays(_, reason) | RowResolution::Goes(reason) => reason.to_string(),
+            RowResolution::Equal => String::new(),
         }
     }
 }

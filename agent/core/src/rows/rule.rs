@@ -12,7 +12,7 @@ use std::fmt;
 
 /// What is to be done about a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ruling {
+pub enum RowResolution {
     /// The same everywhere: nothing.
     Equal,
     /// The version that the node at this place holds is everybody's.
@@ -74,12 +74,14 @@ impl fmt::Display for Reason {
 ///
 /// It holds only when everything that was committed before has arrived everywhere.
 #[must_use]
-pub fn judge(nodes: &[NodeId], seen: &[Seen]) -> Ruling {
+pub fn judge(nodes: &[NodeId], seen: &[Seen]) -> RowResolution {
     match judge_versions(nodes, seen) {
-        Ruling::Stays(place, reason) if reason != Reason::Majority => {
-            Ruling::Stays(best_copy(nodes, seen, place), reason)
+        RowResolution::Stays(place, reason) if reason != Reason::Majority => {
+            RowResolution::Stays(best_copy(nodes, seen, place), reason)
         }
-        ruling @ (Ruling::Stays(..) | Ruling::Equal | Ruling::Goes(_)) => ruling,
+        ruling @ (RowResolution::Stays(..) | RowResolution::Equal | RowResolution::Goes(_)) => {
+            ruling
+        }
     }
 }
 
@@ -90,12 +92,12 @@ pub(super) fn depends_on_deletes(nodes: &[NodeId], seen: &[Seen]) -> bool {
 }
 
 /// Judges a row by what the node at this place holds.
-pub(super) fn follow(chosen: usize, seen: &[Seen]) -> Ruling {
+pub(super) fn follow(chosen: usize, seen: &[Seen]) -> RowResolution {
     let hash = |one: &Seen| one.row.map(|row| row.hash);
     match seen.get(chosen).and_then(hash) {
-        right if seen.iter().all(|one| hash(one) == right) => Ruling::Equal,
-        Some(_) => Ruling::Stays(chosen, Reason::Chosen),
-        None => Ruling::Goes(Reason::Chosen),
+        right if seen.iter().all(|one| hash(one) == right) => RowResolution::Equal,
+        Some(_) => RowResolution::Stays(chosen, Reason::Chosen),
+        None => RowResolution::Goes(Reason::Chosen),
     }
 }
 
@@ -119,14 +121,14 @@ fn best_copy(nodes: &[NodeId], seen: &[Seen], place: usize) -> usize {
     copies.max().map_or(place, |(_, place)| place)
 }
 
-fn judge_versions(nodes: &[NodeId], seen: &[Seen]) -> Ruling {
+fn judge_versions(nodes: &[NodeId], seen: &[Seen]) -> RowResolution {
     let hashes = seen.iter().map(|one| one.row.map(|row| row.hash));
     let hashes: Vec<_> = hashes.collect();
     let equal = hashes.windows(2).all(|pair| pair[0] == pair[1]);
     // Of equal rows, too, one may go: it may have reached all others after the delete, and was gone
     // at its author alone.
     if let Some(ruling) = author_is_gone(nodes, seen)
-        && (!equal || matches!(ruling, Ruling::Goes(_)))
+        && (!equal || matches!(ruling, RowResolution::Goes(_)))
     {
         return ruling;
     }
@@ -140,8 +142,8 @@ fn judge_versions(nodes: &[NodeId], seen: &[Seen]) -> Ruling {
         let skipped = live.is_empty() && seen.iter().any(Seen::has_skipped_delete);
         let newest = known.iter().max().filter(|_| skipped);
         return match newest.is_some_and(|(stamp, _)| deleted_later(nodes, seen, *stamp)) {
-            true => Ruling::Goes(Reason::DeletedLater),
-            false => Ruling::Equal,
+            true => RowResolution::Goes(Reason::DeletedLater),
+            false => RowResolution::Equal,
         };
     }
     let oldest = live.iter().min();
@@ -150,11 +152,13 @@ fn judge_versions(nodes: &[NodeId], seen: &[Seen]) -> Ruling {
             true => Reason::OldestLive,
             false => Reason::LiveAtAuthor,
         };
-        return Ruling::Stays(*place, reason);
+        return RowResolution::Stays(*place, reason);
     }
     match known.iter().max_by_key(|(stamp, _)| *stamp) {
         Some(newest) => none_is_live(nodes, seen, *newest),
-        None if seen.iter().any(Seen::has_skipped_delete) => Ruling::Goes(Reason::DeletedLater),
+        None if seen.iter().any(Seen::has_skipped_delete) => {
+            RowResolution::Goes(Reason::DeletedLater)
+        }
         None => majority(nodes, &hashes),
     }
 }
@@ -171,7 +175,7 @@ fn survivors(nodes: &[NodeId], seen: &[Seen]) -> Vec<(Stamp, usize)> {
 /// The newest version is of a node that is no member any more or is down, and can't be asked whether it is
 /// live there: then what survives stays, unless a member has deleted it later. `None` where this
 /// isn't so, or where a gap in the lists of deletes leaves it open.
-fn author_is_gone(nodes: &[NodeId], seen: &[Seen]) -> Option<Ruling> {
+fn author_is_gone(nodes: &[NodeId], seen: &[Seen]) -> Option<RowResolution> {
     let stamps = seen
         .iter()
         .enumerate()
@@ -181,10 +185,10 @@ fn author_is_gone(nodes: &[NodeId], seen: &[Seen]) -> Option<Ruling> {
         return None;
     }
     if deleted_later(nodes, seen, newest) {
-        return Some(Ruling::Goes(Reason::DeletedLater));
+        return Some(RowResolution::Goes(Reason::DeletedLater));
     }
     let gap = seen.iter().any(|one| one.deletes_unknown_after(newest));
-    (!gap).then_some(Ruling::Stays(place, Reason::AuthorGone))
+    (!gap).then_some(RowResolution::Stays(place, Reason::AuthorGone))
 }
 
 /// Has a node deleted the row after this version was written?
@@ -230,20 +234,20 @@ fn distinct(live: &[&(Stamp, usize)]) -> bool {
 }
 
 /// The newest version was deleted at its author: by whom, and when?
-fn none_is_live(nodes: &[NodeId], seen: &[Seen], (newest, place): (Stamp, usize)) -> Ruling {
+fn none_is_live(nodes: &[NodeId], seen: &[Seen], (newest, place): (Stamp, usize)) -> RowResolution {
     if deleted_later(nodes, seen, newest) {
-        return Ruling::Goes(Reason::DeletedLater);
+        return RowResolution::Goes(Reason::DeletedLater);
     }
     let mut held = nodes.iter().zip(seen);
     let gone_there = held.any(|(node, one)| *node == newest.author && one.row.is_none());
     if gone_there && seen.iter().any(|one| one.deletes_unknown_after(newest)) {
-        return Ruling::Goes(Reason::DeletesUnknown);
+        return RowResolution::Goes(Reason::DeletesUnknown);
     }
-    Ruling::Stays(place, Reason::DeletedEarlier)
+    RowResolution::Stays(place, Reason::DeletedEarlier)
 }
 
 /// What most nodes hold; among equals, what the node with the lowest UUID holds.
-fn majority(nodes: &[NodeId], hashes: &[Option<[i64; 2]>]) -> Ruling {
+fn majority(nodes: &[NodeId], hashes: &[Option<[i64; 2]>]) -> RowResolution {
     let mut votes: BTreeMap<Option<[i64; 2]>, (usize, NodeId, usize)> = BTreeMap::new();
     for ((place, hash), node) in hashes.iter().enumerate().zip(nodes) {
         let vote = votes.entry(*hash).or_insert((0, *node, place));
@@ -256,7 +260,7 @@ fn majority(nodes: &[NodeId], hashes: &[Option<[i64; 2]>]) -> Ruling {
         .iter()
         .max_by_key(|(_, (count, node, _))| (*count, std::cmp::Reverse(*node)));
     match most {
-        Some((Some(_), (_, _, place))) => Ruling::Stays(*place, Reason::Majority),
-        Some((None, _)) | None => Ruling::Goes(Reason::Majority),
+        Some((Some(_), (_, _, place))) => RowResolution::Stays(*place, Reason::Majority),
+        Some((None, _)) | None => RowResolution::Goes(Reason::Majority),
     }
 }

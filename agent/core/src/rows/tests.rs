@@ -51,8 +51,11 @@ fn what_is_equal_stays_whatever_its_stamps() {
         row(1, None),
         row(1, Some(stamp(9, 2))),
     ];
-    assert_eq!(judge(&nodes(), &seen), Ruling::Equal);
-    assert_eq!(judge(&nodes(), &[none(), none(), none()]), Ruling::Equal);
+    assert_eq!(judge(&nodes(), &seen), RowResolution::Equal);
+    assert_eq!(
+        judge(&nodes(), &[none(), none(), none()]),
+        RowResolution::Equal
+    );
 }
 
 #[test]
@@ -61,11 +64,14 @@ fn what_is_live_at_its_author_stays_even_if_something_newer_survives_elsewhere()
     let newer = Some(stamp(9, 2));
     let seen = [row(1, Some(old)), row(2, newer), none()];
     // The newer one is live at its own author, too: clocks were wrong, and the older one stays.
-    assert_eq!(judge(&nodes(), &seen), Ruling::Stays(0, Reason::OldestLive));
+    assert_eq!(
+        judge(&nodes(), &seen),
+        RowResolution::Stays(0, Reason::OldestLive)
+    );
     let seen = [row(1, Some(old)), none(), row(2, newer)];
     assert_eq!(
         judge(&nodes(), &seen),
-        Ruling::Stays(0, Reason::LiveAtAuthor)
+        RowResolution::Stays(0, Reason::LiveAtAuthor)
     );
 }
 
@@ -73,10 +79,16 @@ fn what_is_live_at_its_author_stays_even_if_something_newer_survives_elsewhere()
 fn a_later_delete_of_any_node_wins_over_what_is_gone_at_its_author() {
     let survivor = row(1, Some(stamp(5, 1)));
     let seen = [none(), deleted(6, none()), survivor];
-    assert_eq!(judge(&nodes(), &seen), Ruling::Goes(Reason::DeletedLater));
+    assert_eq!(
+        judge(&nodes(), &seen),
+        RowResolution::Goes(Reason::DeletedLater)
+    );
     // The same time: the node decides.
     let seen = [none(), deleted(5, none()), survivor];
-    assert_eq!(judge(&nodes(), &seen), Ruling::Goes(Reason::DeletedLater));
+    assert_eq!(
+        judge(&nodes(), &seen),
+        RowResolution::Goes(Reason::DeletedLater)
+    );
 }
 
 #[test]
@@ -85,7 +97,7 @@ fn an_earlier_delete_that_hit_a_newer_row_is_undone() {
     let seen = [none(), deleted(4, none()), survivor];
     assert_eq!(
         judge(&nodes(), &seen),
-        Ruling::Stays(2, Reason::DeletedEarlier)
+        RowResolution::Stays(2, Reason::DeletedEarlier)
     );
 }
 
@@ -94,7 +106,7 @@ fn the_newest_of_the_survivors_counts() {
     let seen = [row(2, Some(stamp(8, 3))), row(1, Some(stamp(5, 1))), none()];
     assert_eq!(
         judge(&nodes(), &seen),
-        Ruling::Stays(0, Reason::DeletedEarlier)
+        RowResolution::Stays(0, Reason::DeletedEarlier)
     );
 }
 
@@ -103,21 +115,24 @@ fn what_a_repair_put_there_is_no_witness() {
     let mut repaired = row(1, Some(stamp(5, 1)));
     repaired.row.as_mut().unwrap().repaired = true;
     let seen = [repaired, deleted(6, none()), none()];
-    assert_eq!(judge(&nodes(), &seen), Ruling::Goes(Reason::DeletedLater));
+    assert_eq!(
+        judge(&nodes(), &seen),
+        RowResolution::Goes(Reason::DeletedLater)
+    );
     let seen = [repaired, deleted(4, none()), none()];
     assert_eq!(
         judge(&nodes(), &seen),
-        Ruling::Stays(0, Reason::DeletedEarlier)
+        RowResolution::Stays(0, Reason::DeletedEarlier)
     );
 }
 
 #[test]
 fn an_own_delete_is_remembered_until_nobodys_orders_are_on_their_way() {
     let (young, old) = (Duration::from_secs(9), Duration::from_secs(10));
-    assert_eq!(fate(Some(young), false), Fate::Stays);
-    assert_eq!(fate(Some(old), true), Fate::OrdersOver);
-    assert_eq!(fate(None, true), Fate::Stays);
-    assert_eq!(fate(None, false), Fate::Goes);
+    assert_eq!(fate(Some(young), false), QueueOutcome::Stays);
+    assert_eq!(fate(Some(old), true), QueueOutcome::OrdersOver);
+    assert_eq!(fate(None, true), QueueOutcome::Stays);
+    assert_eq!(fate(None, false), QueueOutcome::Goes);
 }
 
 #[test]
@@ -141,7 +156,10 @@ fn with_a_gap_in_the_deletes_the_author_decides() {
         ..none()
     };
     let seen = [none(), gap, survivor];
-    assert_eq!(judge(&nodes(), &seen), Ruling::Goes(Reason::DeletesUnknown));
+    assert_eq!(
+        judge(&nodes(), &seen),
+        RowResolution::Goes(Reason::DeletesUnknown)
+    );
     let known = Seen {
         deletes_since_us: Some(5),
         ..none()
@@ -149,7 +167,7 @@ fn with_a_gap_in_the_deletes_the_author_decides() {
     let seen = [none(), known, survivor];
     assert_eq!(
         judge(&nodes(), &seen),
-        Ruling::Stays(2, Reason::DeletedEarlier)
+        RowResolution::Stays(2, Reason::DeletedEarlier)
     );
 }
 
@@ -157,20 +175,20 @@ fn with_a_gap_in_the_deletes_the_author_decides() {
 #[test]
 fn what_a_node_that_is_gone_wrote_stays_unless_it_was_deleted_later() {
     let last = row(2, Some(stamp(9, 77)));
-    let stays = Ruling::Stays(1, Reason::AuthorGone);
+    let stays = RowResolution::Stays(1, Reason::AuthorGone);
     assert_eq!(judge(&nodes(), &[none(), last, none()]), stays);
     // Of a row of another node, and of one that came with a copy.
     let older = row(1, Some(stamp(5, 1)));
     assert_eq!(judge(&nodes(), &[older, last, older]), stays);
     assert_eq!(judge(&nodes(), &[row(1, None), last, row(1, None)]), stays);
     let newer = row(1, Some(stamp(10, 1)));
-    let live = Ruling::Stays(0, Reason::LiveAtAuthor);
+    let live = RowResolution::Stays(0, Reason::LiveAtAuthor);
     assert_eq!(judge(&nodes(), &[newer, last, newer]), live);
     let deleted = Seen {
         deleted_us: Some(10),
         ..none()
     };
-    let goes = Ruling::Goes(Reason::DeletedLater);
+    let goes = RowResolution::Goes(Reason::DeletedLater);
     assert_eq!(judge(&nodes(), &[none(), last, deleted]), goes);
     // After that delete it has arrived everywhere: where it was written nobody can look any more.
     let back = Seen {
@@ -178,31 +196,37 @@ fn what_a_node_that_is_gone_wrote_stays_unless_it_was_deleted_later() {
         ..last
     };
     assert_eq!(judge(&nodes(), &[last, last, back]), goes);
-    assert_eq!(judge(&nodes(), &[last, last, last]), Ruling::Equal);
+    assert_eq!(judge(&nodes(), &[last, last, last]), RowResolution::Equal);
     // Whether it was deleted is not known any more.
     let gap = Seen {
         deletes_since_us: Some(10),
         ..none()
     };
-    let goes = Ruling::Goes(Reason::Majority);
+    let goes = RowResolution::Goes(Reason::Majority);
     assert_eq!(judge(&nodes(), &[none(), last, gap]), goes);
 }
 
 #[test]
 fn of_versions_nobody_knows_the_majority_decides_and_a_known_one_beats_them() {
     let seen = [row(1, None), row(2, None), row(2, None)];
-    assert_eq!(judge(&nodes(), &seen), Ruling::Stays(1, Reason::Majority));
+    assert_eq!(
+        judge(&nodes(), &seen),
+        RowResolution::Stays(1, Reason::Majority)
+    );
     let seen = [row(1, None), none(), none()];
-    assert_eq!(judge(&nodes(), &seen), Ruling::Goes(Reason::Majority));
+    assert_eq!(
+        judge(&nodes(), &seen),
+        RowResolution::Goes(Reason::Majority)
+    );
     let seen = [row(1, None), none()];
     assert_eq!(
         judge(&nodes()[..2], &seen),
-        Ruling::Stays(0, Reason::Majority)
+        RowResolution::Stays(0, Reason::Majority)
     );
     let seen = [row(1, None), row(1, None), row(2, Some(stamp(1, 3)))];
     assert_eq!(
         judge(&nodes(), &seen),
-        Ruling::Stays(2, Reason::LiveAtAuthor)
+        RowResolution::Stays(2, Reason::LiveAtAuthor)
     );
 }
 
@@ -214,9 +238,9 @@ fn it_does_not_matter_in_which_order_the_nodes_are_named() {
         row(1, Some(stamp(9, 1))),
     ];
     let content = |nodes: &[NodeId], seen: &[Seen]| match judge(nodes, seen) {
-        Ruling::Stays(place, reason) => (seen[place].row.map(|row| row.hash), Some(reason)),
-        Ruling::Goes(reason) => (None, Some(reason)),
-        Ruling::Equal => (None, None),
+        RowResolution::Stays(place, reason) => (seen[place].row.map(|row| row.hash), Some(reason)),
+        RowResolution::Goes(reason) => (None, Some(reason)),
+        RowResolution::Equal => (None, None),
     };
     let all = nodes();
     let expected = content(&all, &seen);
@@ -432,8 +456,8 @@ fn nothing_is_touched_unless_it_is_wished() {
     ]);
     let round = played(&host, false, &["a"]);
     assert_eq!(round.open, [key("a")]);
-    let ruling = Ruling::Stays(0, Reason::LiveAtAuthor);
-    assert_eq!(round.rulings, [(key("a"), ruling)].into());
+    let ruling = RowResolution::Stays(0, Reason::LiveAtAuthor);
+    assert_eq!(round.resolutions, [(key("a"), ruling)].into());
     assert!(host.rows.lock().unwrap()[1].is_empty());
 }
 
@@ -494,7 +518,7 @@ fn of_differing_copies_of_one_version_that_of_its_author_is_right() {
     let seen = [row(1, version), row(2, version), row(1, version)];
     assert_eq!(
         judge(&nodes(), &seen),
-        Ruling::Stays(1, Reason::LiveAtAuthor)
+        RowResolution::Stays(1, Reason::LiveAtAuthor)
     );
     let version = Some(stamp(5, 9));
     let stale = Seen {
@@ -503,7 +527,7 @@ fn of_differing_copies_of_one_version_that_of_its_author_is_right() {
     };
     assert_eq!(
         judge(&nodes(), &[stale, row(2, version), stale]),
-        Ruling::Stays(1, Reason::AuthorGone)
+        RowResolution::Stays(1, Reason::AuthorGone)
     );
 }
 
@@ -515,11 +539,11 @@ fn what_was_skipped_counts_against_the_version_that_was_left_behind() {
         ..row(1, Some(stamp(5, 1)))
     };
     let newer = row(2, Some(stamp(9, 2)));
-    let stays = Ruling::Stays(1, Reason::LiveAtAuthor);
+    let stays = RowResolution::Stays(1, Reason::LiveAtAuthor);
     assert_eq!(judge(&nodes(), &[left(9), newer, newer]), stays);
     // It was deleted by that change.
     let gone = deleted(9, left(9));
-    let goes = Ruling::Goes(Reason::DeletedLater);
+    let goes = RowResolution::Goes(Reason::DeletedLater);
     assert_eq!(judge(&nodes(), &[gone, none(), none()]), goes);
     let copied = Seen {
         row: row(1, None).row,
@@ -530,6 +554,6 @@ fn what_was_skipped_counts_against_the_version_that_was_left_behind() {
     let late = deleted(9, row(1, Some(stamp(5, 1))));
     assert_eq!(judge(&nodes(), &[gone, gone, late]), goes);
     // What the node has written since is its own again.
-    let live = Ruling::Stays(0, Reason::LiveAtAuthor);
+    let live = RowResolution::Stays(0, Reason::LiveAtAuthor);
     assert_eq!(judge(&nodes(), &[left(4), none(), none()]), live);
 }

@@ -54,7 +54,7 @@ pub const TABLES_AT_ONCE: usize = 24;
 const CUTS_MAX: u32 = 64;
 
 /// Suspects that are kept. With more the nodes differ in general, and nobody reads them all.
-pub const SUSPECTS_MAX: usize = 10_000;
+pub const QUEUED_KEYS_MAX: usize = 10_000;
 
 /// How often suspects are looked at, each time behind a new fence.
 const LOOKS: u32 = 8;
@@ -131,8 +131,13 @@ async fn by_ranges<H: Tables>(
     if !done.ended {
         scan(host, table, range_rows, done).await?;
     }
-    let cut_short = done.suspects.len() > SUSPECTS_MAX;
-    let kept = done.suspects.iter().take(SUSPECTS_MAX).cloned().collect();
+    let cut_short = done.suspects.len() > QUEUED_KEYS_MAX;
+    let kept = done
+        .suspects
+        .iter()
+        .take(QUEUED_KEYS_MAX)
+        .cloned()
+        .collect();
     let (different, undecided) = settle(host, table, kept).await?;
     Ok(Verdict {
         rows: done.rows,
@@ -172,7 +177,7 @@ async fn scan<H: Tables>(
         }
         host.compared(table, done);
         match next {
-            Some(next) if done.suspects.len() <= SUSPECTS_MAX => range = next,
+            Some(next) if done.suspects.len() <= QUEUED_KEYS_MAX => range = next,
             Some(_) | None => return Ok(()),
         }
         host.rest().await;
@@ -211,7 +216,7 @@ async fn narrow<H: Tables>(
     suspects: &mut BTreeSet<Key>,
 ) -> Result<(), ComparisonFailure> {
     let mut open = vec![(whole, 0)];
-    while !open.is_empty() && suspects.len() <= SUSPECTS_MAX {
+    while !open.is_empty() && suspects.len() <= QUEUED_KEYS_MAX {
         let some = open.split_off(open.len().saturating_sub(RANGES_AT_ONCE));
         let examined = some.iter().map(|(range, _)| examine(host, table, range));
         for (found, (_, cuts)) in try_join_all(examined).await?.into_iter().zip(&some) {
@@ -228,7 +233,7 @@ async fn narrow<H: Tables>(
                 }
             }
         }
-        if suspects.len() > SUSPECTS_MAX {
+        if suspects.len() > QUEUED_KEYS_MAX {
             host.drain(table, suspects).await?;
         }
     }

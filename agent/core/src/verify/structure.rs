@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 
 /// Pieces that are looked at again. With more the databases have nothing to do with one another.
-const SUSPECTS_MAX: usize = 5_000;
+const QUEUED_KEYS_MAX: usize = 5_000;
 
 /// Pieces whose definitions are fetched and told.
 const TOLD_MAX: usize = 500;
@@ -151,8 +151,8 @@ pub async fn structure<H: Structures>(host: &H) -> StructureOutcome {
 async fn among<H: Structures>(host: &H, nodes: &[NodeId]) -> Result<(Vec<Unlike>, usize), Failed> {
     let mut suspects: Vec<PieceName> = suspects(host, nodes).await?.into_iter().collect();
     suspects.sort_by(|one, other| one.rank().cmp(&other.rank()));
-    let beyond = suspects.len().saturating_sub(SUSPECTS_MAX);
-    suspects.truncate(SUSPECTS_MAX);
+    let beyond = suspects.len().saturating_sub(QUEUED_KEYS_MAX);
+    suspects.truncate(QUEUED_KEYS_MAX);
     let mut found = without_parts(settle(host, nodes, suspects).await?);
     found.sort_by(|one, other| one.0.rank().cmp(&other.0.rank()));
     let more = beyond + found.len().saturating_sub(TOLD_MAX);

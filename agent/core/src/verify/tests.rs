@@ -230,7 +230,7 @@ fn rows_that_only_another_node_has_are_found_behind_the_last() {
     }
     let verdict = run(&model);
     assert!(verdict.cut_short, "more than are kept");
-    assert_eq!(verdict.different.len(), super::SUSPECTS_MAX);
+    assert_eq!(verdict.different.len(), super::QUEUED_KEYS_MAX);
 }
 
 /// Lost, extra and different rows are all found, and nothing that is only on its way.

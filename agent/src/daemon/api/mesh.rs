@@ -9,9 +9,9 @@ use crate::daemon::state::context::DaemonContext;
 use crate::daemon::state::schema_votes;
 use crate::events::EventKind;
 use crate::peer::{
-    AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CheckAsk, CompareAnswer, CompareAsk,
-    ConfigureAsk, KeysAnswer, MembershipAnswer, MembershipAsk, MeshHost, ProcessClaim, Refusal,
-    SentKeys,
+    AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CompareAnswer, ConfigureAsk,
+    KeysAnswer, MembershipAnswer, MembershipAsk, MeshHost, ProcessClaim, Refusal, RowCheckRequest,
+    SentKeys, TableCompareRequest,
 };
 use crate::trust::{TokenEntry, TokenId};
 use pgaa_core::clock::pair::Instants;
@@ -186,12 +186,16 @@ impl MeshHost for MeshService {
         crate::daemon::join::lease::step(&self.0.for_join, from, ask).await
     }
 
-    async fn compare(&self, table: &str, ask: CompareAsk) -> Result<CompareAnswer, Refusal> {
+    async fn compare(
+        &self,
+        table: &str,
+        ask: TableCompareRequest,
+    ) -> Result<CompareAnswer, Refusal> {
         let answer = verify::answer(&self.0.for_rows, table, ask).await;
         answer.map_err(|error| Refusal::new("compare", &format!("{error:#}")))
     }
 
-    async fn check_rows(&self, table: &str, ask: CheckAsk) -> Result<CheckAnswer, Refusal> {
+    async fn check_rows(&self, table: &str, ask: RowCheckRequest) -> Result<CheckAnswer, Refusal> {
         let answer = check::answer(&self.0.for_rows, table, ask).await;
         answer.map_err(|error| Refusal::new("check", &format!("{error:#}")))
     }

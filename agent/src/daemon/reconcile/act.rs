@@ -19,7 +19,7 @@ use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::join::Forward;
 use pgaa_core::life::Stage;
 use pgaa_core::reconcile::PlanOutcome;
-use pgaa_core::rows::NamedBy;
+use pgaa_core::rows::QueueReason;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -134,7 +134,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             // Before: what isn't dropped yet is found again after a crash.
             if let Some(gone) = compare {
                 sql.replication.disable(&[subscription.as_str()]).await?;
-                check::name_all(&node.for_rows, NamedBy::Lost).await?;
+                check::enqueue_all_tables(&node.for_rows, QueueReason::Lost).await?;
                 let text = format!(
                     "{gone} was removed, and its last changes may have reached only some members: all \
                      tables are compared"

@@ -2,7 +2,7 @@
 
 use super::participants::Participants;
 use crate::daemon::state::context::RowsContext;
-use crate::peer::{CompareAnswer, CompareAsk};
+use crate::peer::{CompareAnswer, TableCompareRequest};
 use crate::postgres::QueuedRow;
 use parking_lot::Mutex;
 use pgaa_core::ids::NodeId;
@@ -138,7 +138,7 @@ impl Tables for MemberTables<'_> {
     ) -> Result<Digest, ComparisonFailure> {
         let CompareAnswer::Digest(shape, digest) = self
             .participants
-            .compare(of, table, CompareAsk::Digest(range.clone()))
+            .compare(of, table, TableCompareRequest::Digest(range.clone()))
             .await?
         else {
             return Err(self.participants.unfit(of));
@@ -154,7 +154,7 @@ impl Tables for MemberTables<'_> {
         range: &Range,
         step: u64,
     ) -> Result<Option<Key>, ComparisonFailure> {
-        let ask = CompareAsk::Bound(range.clone(), step);
+        let ask = TableCompareRequest::Bound(range.clone(), step);
         let CompareAnswer::Bound(bound) = self.participants.compare(of, table, ask).await? else {
             return Err(self.participants.unfit(of));
         };
@@ -169,7 +169,7 @@ impl Tables for MemberTables<'_> {
     ) -> Result<BTreeMap<Key, RowHash>, ComparisonFailure> {
         let CompareAnswer::Rows(rows) = self
             .participants
-            .compare(of, table, CompareAsk::Rows(range.clone()))
+            .compare(of, table, TableCompareRequest::Rows(range.clone()))
             .await?
         else {
             return Err(self.participants.unfit(of));
@@ -185,7 +185,7 @@ impl Tables for MemberTables<'_> {
     ) -> Result<BTreeMap<Key, RowHash>, ComparisonFailure> {
         let CompareAnswer::Rows(rows) = self
             .participants
-            .compare(of, table, CompareAsk::Look(keys.to_vec()))
+            .compare(of, table, TableCompareRequest::Look(keys.to_vec()))
             .await?
         else {
             return Err(self.participants.unfit(of));

@@ -5,7 +5,7 @@
 use super::participants::Participants;
 use super::survey;
 use crate::events::EventKind;
-use crate::peer::{CompareAnswer, CompareAsk};
+use crate::peer::{CompareAnswer, TableCompareRequest};
 use futures_util::future::{join_all, try_join_all};
 use pgaa_core::verify::{
     ComparisonFailure, Key, Orphans, OrphansFound, OrphansReport, RANGE_ROWS, Range, rest_after,
@@ -67,7 +67,7 @@ async fn in_table(
         let began = participants.node().clocks.mono();
         range.upto = bound(participants, table, &range).await?;
         let asked = participants.nodes().into_iter().map(|of| {
-            let ask = CompareAsk::Orphans(range.clone());
+            let ask = TableCompareRequest::Orphans(range.clone());
             ask_one(participants, of, table, ask)
         });
         for (place, told) in try_join_all(asked).await?.into_iter().enumerate() {
@@ -90,7 +90,7 @@ async fn in_table(
     for (place, of) in participants.nodes().into_iter().enumerate() {
         let keys: Vec<Key> = found.keys(place).into_iter().collect();
         for batch in keys.chunks(BATCH) {
-            let ask = CompareAsk::OrphansAmong(batch.to_vec());
+            let ask = TableCompareRequest::OrphansAmong(batch.to_vec());
             let confirmed = ask_one(participants, of, table, ask).await?;
             for orphans in confirmed.iter().filter(|_| of == participants.me()) {
                 let recorded = participants
@@ -113,7 +113,7 @@ async fn bound(
     range: &Range,
 ) -> Result<Option<Key>, ComparisonFailure> {
     let me = participants.me();
-    let ask = CompareAsk::Bound(range.clone(), RANGE_ROWS);
+    let ask = TableCompareRequest::Bound(range.clone(), RANGE_ROWS);
     let CompareAnswer::Bound(bound) = participants.compare(me, table, ask).await? else {
         return Err(participants.unfit(me));
     };
@@ -124,7 +124,7 @@ async fn ask_one(
     participants: &Participants<'_>,
     of: pgaa_core::ids::NodeId,
     table: &str,
-    ask: CompareAsk,
+    ask: TableCompareRequest,
 ) -> Result<Vec<Orphans>, ComparisonFailure> {
     let CompareAnswer::Orphans(found) = participants.compare(of, table, ask).await? else {
         return Err(participants.unfit(of));

@@ -4,7 +4,7 @@
 //! Must not know what the answers are for.
 
 use crate::daemon::state::context::RowsContext;
-use crate::peer::{CheckAnswer, CheckAsk, CompareAnswer, CompareAsk};
+use crate::peer::{CheckAnswer, CompareAnswer, RowCheckRequest, TableCompareRequest};
 use futures_util::future::try_join_all;
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Reach;
@@ -187,7 +187,7 @@ impl<'a> Participants<'a> {
         &self,
         of: NodeId,
         table: &str,
-        ask: CompareAsk,
+        ask: TableCompareRequest,
     ) -> Result<CompareAnswer, ComparisonFailure> {
         let asked = async {
             if of == self.node.id() {
@@ -205,7 +205,7 @@ impl<'a> Participants<'a> {
         &self,
         of: NodeId,
         table: &str,
-        ask: CheckAsk,
+        ask: RowCheckRequest,
     ) -> Result<CheckAnswer, ComparisonFailure> {
         let asked = async {
             if of == self.node.id() {
@@ -213,7 +213,7 @@ impl<'a> Participants<'a> {
             }
             let address = self.address(of)?;
             // A repair that has a slot may ask for parts.
-            let _slot = match matches!(ask, CheckAsk::Part(..)) {
+            let _slot = match matches!(ask, RowCheckRequest::Part(..)) {
                 true => None,
                 false => self.node.rows.call_slot(of).await,
             };
@@ -234,7 +234,9 @@ impl<'a> Participants<'a> {
 
     async fn beats(&self) -> Result<BTreeMap<NodeId, u64>, ComparisonFailure> {
         let beat = async |of: NodeId| {
-            let CompareAnswer::Beat(number) = self.compare(of, "", CompareAsk::Beat).await? else {
+            let CompareAnswer::Beat(number) =
+                self.compare(of, "", TableCompareRequest::Beat).await?
+            else {
                 return Err(self.unfit(of));
             };
             Ok((of, number))
@@ -248,7 +250,7 @@ impl<'a> Participants<'a> {
         &self,
         beats: &BTreeMap<NodeId, u64>,
     ) -> Result<Option<(NodeId, NodeId)>, ComparisonFailure> {
-        let ask = |member: &Member| self.compare(member.node, "", CompareAsk::Heartbeats);
+        let ask = |member: &Member| self.compare(member.node, "", TableCompareRequest::Heartbeats);
         let answers = try_join_all(self.members.iter().map(ask)).await?;
         for (member, answer) in self.members.iter().zip(answers) {
             let CompareAnswer::Heartbeats(arrived) = answer else {

@@ -3,7 +3,7 @@
 
 use super::participants::Participants;
 use crate::events::EventKind;
-use crate::peer::{CompareAnswer, CompareAsk};
+use crate::peer::{CompareAnswer, TableCompareRequest};
 use crate::postgres::rows::deparsed::{has_expressions, normal_hash};
 use pgaa_core::ids::NodeId;
 use pgaa_core::verify::{
@@ -82,7 +82,7 @@ impl Members<'_> {
         pieces: &[PieceName],
         characters: u32,
     ) -> Result<BTreeMap<PieceName, Definition>, ComparisonFailure> {
-        let ask = CompareAsk::Definitions(pieces.to_vec(), characters);
+        let ask = TableCompareRequest::Definitions(pieces.to_vec(), characters);
         let CompareAnswer::Definitions(defined) = self.participants.compare(of, "", ask).await?
         else {
             return Err(self.participants.unfit(of));
@@ -123,7 +123,7 @@ impl Structures for Members<'_> {
         of: NodeId,
         after: Option<&PieceName>,
     ) -> Result<Pieces, ComparisonFailure> {
-        let ask = CompareAsk::Pieces(self.tables.to_vec(), after.cloned());
+        let ask = TableCompareRequest::Pieces(self.tables.to_vec(), after.cloned());
         let CompareAnswer::Pieces(pieces) = self.participants.compare(of, "", ask).await? else {
             return Err(self.participants.unfit(of));
         };

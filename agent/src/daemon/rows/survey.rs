@@ -4,7 +4,7 @@
 
 use super::participants::Participants;
 use crate::daemon::state::context::RowsContext;
-use crate::peer::{CompareAnswer, CompareAsk};
+use crate::peer::{CompareAnswer, TableCompareRequest};
 use futures_util::future::try_join_all;
 use log::debug;
 use pgaa_core::verify::TABLES_AT_ONCE;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub const BATCH: usize = 100;
 
 /// All members' answers, or none.
-async fn ask_all(participants: &Participants<'_>, ask: CompareAsk) -> Vec<CompareAnswer> {
+async fn ask_all(participants: &Participants<'_>, ask: TableCompareRequest) -> Vec<CompareAnswer> {
     let nodes = participants.nodes().into_iter();
     let answers = try_join_all(nodes.map(|of| participants.compare(of, "", ask.clone())));
     answers.await.unwrap_or_else(|failure| {
@@ -25,7 +25,7 @@ async fn ask_all(participants: &Participants<'_>, ask: CompareAsk) -> Vec<Compar
 
 /// Those of a batch that are small and equal on all members, with their numbers of rows.
 pub async fn equal(participants: &Participants<'_>, batch: Vec<String>) -> BTreeMap<String, u64> {
-    let mut answers = ask_all(participants, CompareAsk::DigestSmall(batch)).await;
+    let mut answers = ask_all(participants, TableCompareRequest::DigestSmall(batch)).await;
     let Some(CompareAnswer::Digests(digests)) = answers.pop() else {
         return BTreeMap::new();
     };
@@ -41,7 +41,11 @@ pub async fn equal(participants: &Participants<'_>, batch: Vec<String>) -> BTree
 
 /// Those of a batch that may violate a foreign key on some member.
 pub async fn may_have_orphans(participants: &Participants<'_>, batch: &[String]) -> Vec<String> {
-    let answers = ask_all(participants, CompareAsk::WithoutOrphans(batch.to_vec())).await;
+    let answers = ask_all(
+        participants,
+        TableCompareRequest::WithoutOrphans(batch.to_vec()),
+    )
+    .await;
     let is_cleared = |table: &String| {
         let clears = |answer: &CompareAnswer| matches!(answer, CompareAnswer::Tables(cleared) if cleared.contains(table));
         !answers.is_empty() && answers.iter().all(clears)

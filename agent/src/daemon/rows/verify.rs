@@ -8,7 +8,7 @@ use super::{scope, survey};
 use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::progress::VerifyCheckpoint;
 use crate::events::EventKind;
-use crate::peer::{CompareAnswer, CompareAsk};
+use crate::peer::{CompareAnswer, TableCompareRequest};
 use crate::postgres::{Flush, LARGE_OBJECTS, QueuedRow};
 use futures_util::future::join_all;
 use log::warn;
@@ -33,29 +33,36 @@ pub const SEND_LARGE_OBJECTS: &str = "SELECT pgaa.send_large_objects('{OID,...}'
 pub async fn answer(
     node: &RowsContext,
     table: &str,
-    ask: CompareAsk,
+    ask: TableCompareRequest,
 ) -> anyhow::Result<CompareAnswer> {
     let sql = &node.postgres;
-    let _slot = match matches!(ask, CompareAsk::Beat | CompareAsk::Heartbeats) {
+    let _slot = match matches!(
+        ask,
+        TableCompareRequest::Beat | TableCompareRequest::Heartbeats
+    ) {
         true => None,
         false => node.rows.reading_slot().await,
     };
     Ok(match ask {
-        CompareAsk::Digest(range) => {
+        TableCompareRequest::Digest(range) => {
             let (shape, digest) = sql.rows.digest(table, &range).await?;
             CompareAnswer::Digest(shape, digest)
         }
-        CompareAsk::Bound(range, step) => {
+        TableCompareRequest::Bound(range, step) => {
             CompareAnswer::Bound(sql.rows.bound(table, &range, step).await?)
         }
-        CompareAsk::Rows(range) => CompareAnswer::Rows(sql.rows.hashed_rows(table, &range).await?),
-        CompareAsk::Look(keys) => CompareAnswer::Rows(sql.rows.hashed_keys(table, &keys).await?),
-        CompareAsk::Beat => {
+        TableCompareRequest::Rows(range) => {
+            CompareAnswer::Rows(sql.rows.hashed_rows(table, &range).await?)
+        }
+        TableCompareRequest::Look(keys) => {
+            CompareAnswer::Rows(sql.rows.hashed_keys(table, &keys).await?)
+        }
+        TableCompareRequest::Beat => {
             let number = node.beat(Flush::Now).await?;
             sql.rows.note_fence();
             CompareAnswer::Beat(number)
         }
-        CompareAsk::Heartbeats => {
+        TableCompareRequest::Heartbeats => {
             let heartbeats = sql.copier.heartbeats().await?.into_iter();
             CompareAnswer::Heartbeats(
                 heartbeats
@@ -63,24 +70,26 @@ pub async fn answer(
                     .collect(),
             )
         }
-        CompareAsk::Pieces(tables, after) => {
+        TableCompareRequest::Pieces(tables, after) => {
             CompareAnswer::Pieces(sql.rows.pieces(&tables, after.as_ref()).await?)
         }
-        CompareAsk::Definitions(pieces, characters) => {
+        TableCompareRequest::Definitions(pieces, characters) => {
             CompareAnswer::Definitions(sql.rows.definitions(&pieces, characters).await?)
         }
-        CompareAsk::Orphans(range) => {
+        TableCompareRequest::Orphans(range) => {
             CompareAnswer::Orphans(sql.rows.orphans_in(table, &range).await?)
         }
-        CompareAsk::Unreplicated => CompareAnswer::Unreplicated(sql.tables.unreplicated().await?),
-        CompareAsk::OrphansAmong(keys) => {
+        TableCompareRequest::Unreplicated => {
+            CompareAnswer::Unreplicated(sql.tables.unreplicated().await?)
+        }
+        TableCompareRequest::OrphansAmong(keys) => {
             CompareAnswer::Orphans(sql.rows.orphans(table, &keys).await?)
         }
-        CompareAsk::DigestSmall(tables) => {
+        TableCompareRequest::DigestSmall(tables) => {
             super::keyless::apply_arrived(node).await?;
             CompareAnswer::Digests(sql.rows.digest_small(&tables).await?)
         }
-        CompareAsk::WithoutOrphans(tables) => {
+        TableCompareRequest::WithoutOrphans(tables) => {
             CompareAnswer::Tables(sql.rows.small_without_orphans(&tables).await?)
         }
     })
@@ -90,10 +99,10 @@ pub async fn answer(
 /// and can be gone on with then.
 pub fn start(
     node: &Arc<RowsContext>,
-    wish: ComparisonRequest,
+    request: ComparisonRequest,
 ) -> anyhow::Result<mpsc::Receiver<News>> {
-    let before = wish.resume.then(|| interrupted(node)).transpose()?;
-    if let Some(name) = &wish.from {
+    let before = request.resume.then(|| interrupted(node)).transpose()?;
+    if let Some(name) = &request.from {
         let named = Participants::gather(node)
             .0
             .names()
@@ -110,7 +119,7 @@ pub fn start(
     tokio::spawn(async move {
         let closed = news.clone();
         tokio::select! {
-            () = compare_all(&node, wish, before, &news) => {}
+            () = compare_all(&node, request, before, &news) => {}
             () = closed.closed() => {}
         }
     });
@@ -124,24 +133,26 @@ struct Comparison<'a> {
     /// Why each of the other members takes no part.
     left_out: &'a [String],
     kept: &'a Checkpointer<'a>,
-    wish: &'a ComparisonRequest,
+    request: &'a ComparisonRequest,
     news: &'a mpsc::Sender<News>,
 }
 
 async fn compare_all(
     node: &Arc<RowsContext>,
-    wish: ComparisonRequest,
+    request: ComparisonRequest,
     before: Option<VerifyCheckpoint>,
     news: &mpsc::Sender<News>,
 ) {
     let (mut participants, mut left_out) = Participants::gather(node);
-    let wish = before.as_ref().map_or(wish, |before| before.wish.clone());
-    if let Some(name) = &wish.from {
+    let request = before
+        .as_ref()
+        .map_or(request, |before| before.wish.clone());
+    if let Some(name) = &request.from {
         participants.choose(name);
     }
     let kept = match before {
         Some(checkpoint) => Checkpointer::go_on(node, checkpoint),
-        None => Checkpointer::begin(node, wish.clone(), participants.nodes()),
+        None => Checkpointer::begin(node, request.clone(), participants.nodes()),
     };
     let names = participants.names();
     let replicated = scope::replicated(&participants)
@@ -154,19 +165,19 @@ async fn compare_all(
         participants: &participants,
         left_out: &left_out,
         kept: &kept,
-        wish: &wish,
+        request: &request,
         news,
     };
     let (structure, tables) = tokio::join!(
-        super::structure::compare(&participants, &wish.tables),
+        super::structure::compare(&participants, &request.tables),
         each_table(comparison, &replicated)
     );
     // Behind what was repaired.
     let compared: Vec<String> = tables.iter().map(|table| table.table.clone()).collect();
     let known = BTreeSet::from_iter(replicated);
     let compared: Vec<String> = compared.into_iter().filter(|t| known.contains(t)).collect();
-    let orphans = super::orphans::look(&participants, &compared, wish.eager).await;
-    let uncompared = match wish.tables.is_empty() {
+    let orphans = super::orphans::look(&participants, &compared, request.eager).await;
+    let uncompared = match request.tables.is_empty() {
         true => Some(uncompared(&participants, &known).await),
         false => None,
     };
@@ -181,7 +192,7 @@ async fn compare_all(
         uncompared,
         resumable: kept.close(),
     };
-    if report.finding() == ComparisonResult::Different && wish.repair_mode != RepairMode::On {
+    if report.finding() == ComparisonResult::Different && request.repair_mode != RepairMode::On {
         let rows: usize = report.tables.iter().map(|t| t.different.len()).sum();
         let rows = counted(rows, "row that differs", "rows that differ");
         let text = format!("a comparison of all nodes found {rows}: pgaa-agent verify");
@@ -197,7 +208,9 @@ async fn uncompared(
     compared: &BTreeSet<String>,
 ) -> UncomparedReport {
     let asked = participants.nodes().into_iter().map(async |of| {
-        let answer = participants.compare(of, "", CompareAsk::Unreplicated).await;
+        let answer = participants
+            .compare(of, "", TableCompareRequest::Unreplicated)
+            .await;
         let answer = answer.map_err(|failure| failure.to_string())?;
         let CompareAnswer::Unreplicated(found) = answer else {
             return Err(participants.unfit(of).to_string());
@@ -214,15 +227,15 @@ async fn uncompared(
 async fn each_table(comparison: Comparison<'_>, replicated: &[String]) -> Vec<TableReport> {
     let Comparison {
         participants,
-        wish,
+        request,
         news,
         ..
     } = comparison;
     let node = participants.node();
-    let mut chosen = scope::choose(replicated, &wish.tables);
+    let mut chosen = scope::choose(replicated, &request.tables);
     // If that is unknown, the comparison shows why.
     let has_large_objects = node.postgres.rows.has_large_objects().await.unwrap_or(true);
-    if wish.tables.is_empty()
+    if request.tables.is_empty()
         && (has_large_objects || node.rows.view().diverged.contains(LARGE_OBJECTS))
     {
         chosen.push(Ok(LARGE_OBJECTS.to_owned()));
@@ -317,7 +330,7 @@ async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_
         participants,
         left_out,
         kept,
-        wish,
+        request,
         ..
     } = comparison;
     if let Some(report) = kept.finished(name) {
@@ -334,7 +347,7 @@ async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_
         Ok(kind) => kind,
         Err(error) => return TableReport::failed(name, error.to_string()),
     };
-    let refusal = match (&wish.from, participants.chosen()) {
+    let refusal = match (&request.from, participants.chosen()) {
         _ if name == LARGE_OBJECTS => {
             Some(format!("on the node that is right: {SEND_LARGE_OBJECTS}"))
         }
@@ -344,14 +357,14 @@ async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_
     };
     let mode = refusal
         .as_ref()
-        .map_or(wish.repair_mode, |_| RepairMode::Off);
+        .map_or(request.repair_mode, |_| RepairMode::Off);
     let mut report = match keyless {
-        true => super::keyless::verify(participants, name, wish.eager, mode)
+        true => super::keyless::verify(participants, name, request.eager, mode)
             .await
             .unwrap_or_else(|failure| TableReport::failed(name, failure.to_string())),
         false => keyed_table(comparison, name, mode, progress).await,
     };
-    if mode != wish.repair_mode {
+    if mode != request.repair_mode {
         report
             .different
             .iter_mut()
@@ -382,7 +395,7 @@ async fn keyed_table(
         participants,
         left_out,
         kept,
-        wish,
+        request,
         ..
     } = comparison;
     let repaired = AtomicUsize::new(0);
@@ -390,7 +403,7 @@ async fn keyed_table(
         Some(why) => Err(ComparisonFailure(why)),
         None => {
             let note = |shape, done: &ComparisonProgress| kept.note(name, shape, done);
-            let mut host = MemberTables::new(participants, wish.eager, Some(progress), &note);
+            let mut host = MemberTables::new(participants, request.eager, Some(progress), &note);
             if mode == RepairMode::On && participants.silent().is_empty() {
                 host.overflow = Overflow::Repair(&repaired);
             }

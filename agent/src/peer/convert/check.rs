@@ -5,7 +5,7 @@ use super::{
     SHORT_BYTES_MAX, TEXT_BYTES_MAX, Taken, bad, counted, keyless, node, node_out, required,
     text_out,
 };
-use crate::peer::types::{CheckAnswer, CheckAsk};
+use crate::peer::types::{CheckAnswer, RowCheckRequest};
 use pgaa_core::rows::{
     Collision, Content, Moment, Referrers, Repair, RepairOutcome, RightVersion, RowValues, Seen,
     Stamp, ValuePart, Version, Winner,
@@ -167,58 +167,65 @@ fn repair_out(repair: &Repair) -> wire::Repair {
 }
 
 /// A question about rows that may differ.
-pub(in crate::peer) fn check_ask(request: wire::CheckRequest) -> Taken<(String, CheckAsk)> {
+pub(in crate::peer) fn row_check_request(
+    request: wire::CheckRequest,
+) -> Taken<(String, RowCheckRequest)> {
     if request.table.len() > TABLE_BYTES_MAX {
         return bad("check.table", "is too long");
     }
     let ask = match required("check.ask", request.ask)? {
-        Ask::Look(asked) if request.deletes_are_optional => CheckAsk::Versions(keys(asked)?),
-        Ask::Look(asked) => CheckAsk::Look(keys(asked)?),
-        Ask::Begins(asked) => CheckAsk::Begins(keys(asked)?),
+        Ask::Look(asked) if request.deletes_are_optional => RowCheckRequest::Versions(keys(asked)?),
+        Ask::Look(asked) => RowCheckRequest::Look(keys(asked)?),
+        Ask::Begins(asked) => RowCheckRequest::Begins(keys(asked)?),
         Ask::Values(wire::KeyVersions { versions }) => {
             let versions = counted("check.versions", versions)?;
-            CheckAsk::Values(versions.into_iter().map(version).collect::<Taken<_>>()?)
+            RowCheckRequest::Values(versions.into_iter().map(version).collect::<Taken<_>>()?)
         }
         Ask::Part(asked) => {
             let version = version(required("check.part.version", asked.version)?)?;
             if asked.column.len() > TEXT_BYTES_MAX {
                 return bad("check.part.column", "is too long");
             }
-            CheckAsk::Part(version, asked.column, asked.from)
+            RowCheckRequest::Part(version, asked.column, asked.from)
         }
         Ask::Repair(wire::Repairs { repairs }) => {
             let repairs = counted("check.repairs", repairs)?;
-            CheckAsk::Repair(repairs.into_iter().map(repair).collect::<Taken<_>>()?)
+            RowCheckRequest::Repair(repairs.into_iter().map(repair).collect::<Taken<_>>()?)
         }
-        Ask::Keyless(ask) => CheckAsk::Keyless(keyless::ask(ask)?),
-        Ask::Referrers(of) => CheckAsk::Referrers(key(of)?),
-        Ask::Pending(_) => CheckAsk::Pending,
+        Ask::Keyless(ask) => RowCheckRequest::Keyless(keyless::ask(ask)?),
+        Ask::Referrers(of) => RowCheckRequest::Referrers(key(of)?),
+        Ask::Pending(_) => RowCheckRequest::Pending,
     };
     Ok((request.table, ask))
 }
 
 /// A question about rows for the wire.
-pub(in crate::peer) fn check_ask_out(table: &str, ask: &CheckAsk) -> wire::CheckRequest {
-    let deletes_are_optional = matches!(ask, CheckAsk::Versions(_));
+pub(in crate::peer) fn row_check_request_out(
+    table: &str,
+    ask: &RowCheckRequest,
+) -> wire::CheckRequest {
+    let deletes_are_optional = matches!(ask, RowCheckRequest::Versions(_));
     let ask = match ask {
-        CheckAsk::Look(keys) | CheckAsk::Versions(keys) => Ask::Look(keys_out(keys.iter())),
-        CheckAsk::Begins(keys) => Ask::Begins(keys_out(keys.iter())),
-        CheckAsk::Values(versions) => {
+        RowCheckRequest::Look(keys) | RowCheckRequest::Versions(keys) => {
+            Ask::Look(keys_out(keys.iter()))
+        }
+        RowCheckRequest::Begins(keys) => Ask::Begins(keys_out(keys.iter())),
+        RowCheckRequest::Values(versions) => {
             let versions = versions.iter().map(version_out).collect();
             Ask::Values(wire::KeyVersions { versions })
         }
-        CheckAsk::Part(version, column, from) => Ask::Part(wire::PartAsk {
+        RowCheckRequest::Part(version, column, from) => Ask::Part(wire::PartAsk {
             version: Some(version_out(version)),
             column: column.clone(),
             from: *from,
         }),
-        CheckAsk::Repair(repairs) => {
+        RowCheckRequest::Repair(repairs) => {
             let repairs = repairs.iter().map(repair_out).collect();
             Ask::Repair(wire::Repairs { repairs })
         }
-        CheckAsk::Keyless(ask) => Ask::Keyless(keyless::ask_out(ask)),
-        CheckAsk::Referrers(of) => Ask::Referrers(key_out(of)),
-        CheckAsk::Pending => Ask::Pending(wire::StepDone {}),
+        RowCheckRequest::Keyless(ask) => Ask::Keyless(keyless::ask_out(ask)),
+        RowCheckRequest::Referrers(of) => Ask::Referrers(key_out(of)),
+        RowCheckRequest::Pending => Ask::Pending(wire::StepDone {}),
     };
     wire::CheckRequest {
         deletes_are_optional,

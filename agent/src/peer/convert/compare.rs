@@ -1,7 +1,7 @@
 //! What members ask one another to compare rows.
 
 use super::{TEXT_BYTES_MAX, Taken, bad, counted, node, node_out, required, structure, word};
-use crate::peer::types::{CompareAnswer, CompareAsk, Refusal};
+use crate::peer::types::{CompareAnswer, Refusal, TableCompareRequest};
 use pgaa_core::unreplicated::Unreplicated;
 use pgaa_core::verify::{Digest, Key, Orphans, Range};
 use pgaa_proto::v1 as wire;
@@ -84,65 +84,72 @@ pub(in crate::peer) fn asks_nothing(refusal: &Refusal) -> bool {
 }
 
 /// A question about rows.
-pub(in crate::peer) fn compare_ask(request: wire::CompareRequest) -> Taken<(String, CompareAsk)> {
+pub(in crate::peer) fn table_compare_request(
+    request: wire::CompareRequest,
+) -> Taken<(String, TableCompareRequest)> {
     if request.table.len() > TABLE_BYTES_MAX {
         return bad("compare.table", "is too long");
     }
     let ask = match required(ASK, request.ask)? {
-        Ask::Digest(asked) => CompareAsk::Digest(range(asked)?),
-        Ask::Rows(asked) => CompareAsk::Rows(range(asked)?),
+        Ask::Digest(asked) => TableCompareRequest::Digest(range(asked)?),
+        Ask::Rows(asked) => TableCompareRequest::Rows(range(asked)?),
         Ask::Bound(wire::BoundAsk { range: asked, step }) => {
-            CompareAsk::Bound(range(required("compare.range", asked)?)?, step)
+            TableCompareRequest::Bound(range(required("compare.range", asked)?)?, step)
         }
         Ask::Look(wire::KeysAsk { keys }) => {
             let keys = counted("compare.keys", keys)?;
-            CompareAsk::Look(keys.into_iter().map(key).collect::<Taken<_>>()?)
+            TableCompareRequest::Look(keys.into_iter().map(key).collect::<Taken<_>>()?)
         }
-        Ask::Beat(wire::FenceAsk {}) => CompareAsk::Beat,
-        Ask::Heartbeats(wire::FenceAsk {}) => CompareAsk::Heartbeats,
+        Ask::Beat(wire::FenceAsk {}) => TableCompareRequest::Beat,
+        Ask::Heartbeats(wire::FenceAsk {}) => TableCompareRequest::Heartbeats,
         Ask::Pieces(asked) => structure::pieces_ask(asked)?,
         Ask::Definitions(asked) => structure::definitions_ask(asked)?,
-        Ask::Orphans(asked) => CompareAsk::Orphans(range(asked)?),
+        Ask::Orphans(asked) => TableCompareRequest::Orphans(range(asked)?),
         Ask::OrphansAmong(wire::KeysAsk { keys }) => {
             let keys = counted("compare.keys", keys)?;
-            CompareAsk::OrphansAmong(keys.into_iter().map(key).collect::<Taken<_>>()?)
+            TableCompareRequest::OrphansAmong(keys.into_iter().map(key).collect::<Taken<_>>()?)
         }
-        Ask::Unreplicated(wire::FenceAsk {}) => CompareAsk::Unreplicated,
-        Ask::DigestSmall(names) => CompareAsk::DigestSmall(tables(names)?),
-        Ask::WithoutOrphans(names) => CompareAsk::WithoutOrphans(tables(names)?),
+        Ask::Unreplicated(wire::FenceAsk {}) => TableCompareRequest::Unreplicated,
+        Ask::DigestSmall(names) => TableCompareRequest::DigestSmall(tables(names)?),
+        Ask::WithoutOrphans(names) => TableCompareRequest::WithoutOrphans(tables(names)?),
     };
     Ok((request.table, ask))
 }
 
 /// A question about rows for the wire.
-pub(in crate::peer) fn compare_ask_out(table: &str, ask: &CompareAsk) -> wire::CompareRequest {
+pub(in crate::peer) fn table_compare_request_out(
+    table: &str,
+    ask: &TableCompareRequest,
+) -> wire::CompareRequest {
     let ask = match ask {
-        CompareAsk::Digest(asked) => Ask::Digest(range_out(asked)),
-        CompareAsk::Rows(asked) => Ask::Rows(range_out(asked)),
-        CompareAsk::Bound(asked, step) => Ask::Bound(wire::BoundAsk {
+        TableCompareRequest::Digest(asked) => Ask::Digest(range_out(asked)),
+        TableCompareRequest::Rows(asked) => Ask::Rows(range_out(asked)),
+        TableCompareRequest::Bound(asked, step) => Ask::Bound(wire::BoundAsk {
             range: Some(range_out(asked)),
             step: *step,
         }),
-        CompareAsk::Look(keys) => Ask::Look(wire::KeysAsk {
+        TableCompareRequest::Look(keys) => Ask::Look(wire::KeysAsk {
             keys: keys.iter().map(key_out).collect(),
         }),
-        CompareAsk::Beat => Ask::Beat(wire::FenceAsk {}),
-        CompareAsk::Heartbeats => Ask::Heartbeats(wire::FenceAsk {}),
-        CompareAsk::Pieces(tables, after) => Ask::Pieces(wire::PiecesAsk {
+        TableCompareRequest::Beat => Ask::Beat(wire::FenceAsk {}),
+        TableCompareRequest::Heartbeats => Ask::Heartbeats(wire::FenceAsk {}),
+        TableCompareRequest::Pieces(tables, after) => Ask::Pieces(wire::PiecesAsk {
             tables: tables.clone(),
             after: after.as_ref().map(structure::name_out),
         }),
-        CompareAsk::Definitions(pieces, characters) => Ask::Definitions(wire::DefinitionsAsk {
-            pieces: pieces.iter().map(structure::name_out).collect(),
-            characters: *characters,
-        }),
-        CompareAsk::Orphans(asked) => Ask::Orphans(range_out(asked)),
-        CompareAsk::OrphansAmong(keys) => Ask::OrphansAmong(wire::KeysAsk {
+        TableCompareRequest::Definitions(pieces, characters) => {
+            Ask::Definitions(wire::DefinitionsAsk {
+                pieces: pieces.iter().map(structure::name_out).collect(),
+                characters: *characters,
+            })
+        }
+        TableCompareRequest::Orphans(asked) => Ask::Orphans(range_out(asked)),
+        TableCompareRequest::OrphansAmong(keys) => Ask::OrphansAmong(wire::KeysAsk {
             keys: keys.iter().map(key_out).collect(),
         }),
-        CompareAsk::Unreplicated => Ask::Unreplicated(wire::FenceAsk {}),
-        CompareAsk::DigestSmall(names) => Ask::DigestSmall(tables_out(names)),
-        CompareAsk::WithoutOrphans(names) => Ask::WithoutOrphans(tables_out(names)),
+        TableCompareRequest::Unreplicated => Ask::Unreplicated(wire::FenceAsk {}),
+        TableCompareRequest::DigestSmall(names) => Ask::DigestSmall(tables_out(names)),
+        TableCompareRequest::WithoutOrphans(names) => Ask::WithoutOrphans(tables_out(names)),
     };
     wire::CompareRequest {
         table: table.to_owned(),

@@ -2,12 +2,12 @@
 
 use super::check::{values, values_out};
 use super::{SHORT_BYTES_MAX, Taken, bad, required, text};
-use crate::peer::types::{KeylessAnswer, KeylessAsk};
+use crate::peer::types::{KeylessAnswer, KeylessCheckRequest};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair, HASH_BITS};
 use pgaa_proto::v1 as wire;
 use wire::keyless_request::Ask;
 
-pub(super) fn ask(request: wire::KeylessRequest) -> Taken<KeylessAsk> {
+pub(super) fn ask(request: wire::KeylessRequest) -> Taken<KeylessCheckRequest> {
     let order = |order: wire::CountRepair| {
         Ok(CountRepair {
             hash: order.hash,
@@ -26,7 +26,7 @@ pub(super) fn ask(request: wire::KeylessRequest) -> Taken<KeylessAsk> {
             if parent_shift > HASH_BITS || shift > parent_shift {
                 return bad("keyless.shift", "is too large");
             }
-            KeylessAsk::Buckets(
+            KeylessCheckRequest::Buckets(
                 BucketQuery {
                     parents,
                     parent_shift,
@@ -35,8 +35,8 @@ pub(super) fn ask(request: wire::KeylessRequest) -> Taken<KeylessAsk> {
                 page,
             )
         }
-        Ask::Contents(query) => KeylessAsk::Contents(query.hashes, query.page),
-        Ask::Repair(repairs) => KeylessAsk::Repair(
+        Ask::Contents(query) => KeylessCheckRequest::Contents(query.hashes, query.page),
+        Ask::Repair(repairs) => KeylessCheckRequest::Repair(
             repairs
                 .orders
                 .into_iter()
@@ -44,11 +44,11 @@ pub(super) fn ask(request: wire::KeylessRequest) -> Taken<KeylessAsk> {
                 .collect::<Taken<_>>()?,
             text("keyless.rule", repairs.rule, SHORT_BYTES_MAX)?,
         ),
-        Ask::Differs(differs) => KeylessAsk::Differs(differs),
+        Ask::Differs(differs) => KeylessCheckRequest::Differs(differs),
     })
 }
 
-pub(super) fn ask_out(ask: &KeylessAsk) -> wire::KeylessRequest {
+pub(super) fn ask_out(ask: &KeylessCheckRequest) -> wire::KeylessRequest {
     let order = |order: &CountRepair| wire::CountRepair {
         hash: order.hash,
         values: Some(values_out(&order.values)),
@@ -56,21 +56,21 @@ pub(super) fn ask_out(ask: &KeylessAsk) -> wire::KeylessRequest {
         right: order.right,
     };
     let ask = match ask {
-        KeylessAsk::Buckets(query, page) => Ask::Buckets(wire::BucketQuery {
+        KeylessCheckRequest::Buckets(query, page) => Ask::Buckets(wire::BucketQuery {
             parents: query.parents.clone(),
             parent_shift: query.parent_shift,
             shift: query.shift,
             page: *page,
         }),
-        KeylessAsk::Contents(hashes, page) => Ask::Contents(wire::ContentQuery {
+        KeylessCheckRequest::Contents(hashes, page) => Ask::Contents(wire::ContentQuery {
             hashes: hashes.clone(),
             page: *page,
         }),
-        KeylessAsk::Repair(orders, rule) => Ask::Repair(wire::CountRepairs {
+        KeylessCheckRequest::Repair(orders, rule) => Ask::Repair(wire::CountRepairs {
             orders: orders.iter().map(order).collect(),
             rule: rule.clone(),
         }),
-        KeylessAsk::Differs(differs) => Ask::Differs(*differs),
+        KeylessCheckRequest::Differs(differs) => Ask::Differs(*differs),
     };
     wire::KeylessRequest { ask: Some(ask) }
 }

@@ -20,9 +20,10 @@ mod schema;
 mod structure;
 mod tokens;
 
-pub(super) use check::{check_answer, check_answer_out, check_ask, check_ask_out};
+pub(super) use check::{check_answer, check_answer_out, row_check_request, row_check_request_out};
 pub(super) use compare::{
-    asks_nothing, compare_answer, compare_answer_out, compare_ask, compare_ask_out,
+    asks_nothing, compare_answer, compare_answer_out, table_compare_request,
+    table_compare_request_out,
 };
 pub(super) use config::{applied_config, applied_config_out, configure_ask, configure_ask_out};
 pub(super) use home::{home_answer, home_answer_out, home_ask, home_ask_out};

@@ -3,7 +3,7 @@
 
 use super::compare::TABLE_BYTES_MAX;
 use super::{COUNT_MAX, Taken, bad, counted, required};
-use crate::peer::types::CompareAsk;
+use crate::peer::types::TableCompareRequest;
 use pgaa_core::verify::{Definition, PieceName, Pieces, RowHash};
 use pgaa_proto::v1 as wire;
 use std::collections::BTreeMap;
@@ -32,19 +32,19 @@ pub(super) fn name_out(piece: &PieceName) -> wire::PieceName {
     }
 }
 
-pub(super) fn pieces_ask(asked: wire::PiecesAsk) -> Taken<CompareAsk> {
+pub(super) fn pieces_ask(asked: wire::PiecesAsk) -> Taken<TableCompareRequest> {
     let tables = counted("structure.tables", asked.tables)?;
     if tables.iter().any(|table| table.len() > TABLE_BYTES_MAX) {
         return bad("structure.tables", "has a name that is too long");
     }
     let after = asked.after.map(|piece| name(Some(piece))).transpose()?;
-    Ok(CompareAsk::Pieces(tables, after))
+    Ok(TableCompareRequest::Pieces(tables, after))
 }
 
-pub(super) fn definitions_ask(asked: wire::DefinitionsAsk) -> Taken<CompareAsk> {
+pub(super) fn definitions_ask(asked: wire::DefinitionsAsk) -> Taken<TableCompareRequest> {
     let pieces = counted("structure.pieces", asked.pieces)?;
     let pieces = pieces.into_iter().map(|piece| name(Some(piece)));
-    Ok(CompareAsk::Definitions(
+    Ok(TableCompareRequest::Definitions(
         pieces.collect::<Taken<_>>()?,
         asked.characters,
     ))

@@ -210,40 +210,54 @@ async fn questions_about_rows_keep_every_field() {
     let hash = [i64::MIN, i64::MAX];
     let digest = CompareAnswer::Digest(-1, Digest { rows: 2, hash });
     assert_eq!(
-        asked(CompareAsk::Digest(range.clone())).await.unwrap(),
+        asked(TableCompareRequest::Digest(range.clone()))
+            .await
+            .unwrap(),
         digest
     );
-    let bound = asked(CompareAsk::Bound(range.clone(), 2)).await.unwrap();
+    let bound = asked(TableCompareRequest::Bound(range.clone(), 2))
+        .await
+        .unwrap();
     assert_eq!(bound, CompareAnswer::Bound(range.after.clone()));
-    let none = asked(CompareAsk::Bound(range.clone(), 1)).await.unwrap();
+    let none = asked(TableCompareRequest::Bound(range.clone(), 1))
+        .await
+        .unwrap();
     assert_eq!(none, CompareAnswer::Bound(None));
-    let rows = asked(CompareAsk::Rows(Range::default())).await.unwrap();
+    let rows = asked(TableCompareRequest::Rows(Range::default()))
+        .await
+        .unwrap();
     assert_eq!(rows, CompareAnswer::Rows(BTreeMap::new()));
-    let looked = asked(CompareAsk::Look(vec![key("c")])).await.unwrap();
+    let looked = asked(TableCompareRequest::Look(vec![key("c")]))
+        .await
+        .unwrap();
     let expected = BTreeMap::from([(key("c"), [1, -1])]);
     assert_eq!(looked, CompareAnswer::Rows(expected));
     assert_eq!(
-        asked(CompareAsk::Beat).await.unwrap(),
+        asked(TableCompareRequest::Beat).await.unwrap(),
         CompareAnswer::Beat(1)
     );
     let arrived = BTreeMap::from([(one.node, u64::MAX)]);
-    let heartbeats = asked(CompareAsk::Heartbeats).await.unwrap();
+    let heartbeats = asked(TableCompareRequest::Heartbeats).await.unwrap();
     assert_eq!(heartbeats, CompareAnswer::Heartbeats(arrived));
     let expected = CompareAnswer::Orphans(vec![orphans([key("a"), key("b")].into_iter())]);
-    let found = asked(CompareAsk::Orphans(range.clone())).await.unwrap();
+    let found = asked(TableCompareRequest::Orphans(range.clone()))
+        .await
+        .unwrap();
     assert_eq!(found, expected);
     let keys = vec![key("a"), key("b")];
-    let found = asked(CompareAsk::OrphansAmong(keys)).await.unwrap();
+    let found = asked(TableCompareRequest::OrphansAmong(keys))
+        .await
+        .unwrap();
     assert_eq!(found, expected);
-    let found = asked(CompareAsk::Unreplicated).await.unwrap();
+    let found = asked(TableCompareRequest::Unreplicated).await.unwrap();
     assert_eq!(found, CompareAnswer::Unreplicated(unreplicated()));
-    let endless = CompareAsk::Look(vec![vec!["x".repeat(600_000)]]);
+    let endless = TableCompareRequest::Look(vec![vec!["x".repeat(600_000)]]);
     let refused = asked(endless).await;
     assert!(
         matches!(refused, Err(PeerError::Refused { .. })),
         "{refused:?}"
     );
-    let nameless = asked(CompareAsk::Look(vec![Vec::new()])).await;
+    let nameless = asked(TableCompareRequest::Look(vec![Vec::new()])).await;
     assert!(nameless.is_err(), "a key without columns");
 }
 
@@ -261,13 +275,13 @@ async fn questions_about_structure_keep_every_field_and_unknown_ones_are_told_ap
         name: "public.\"a\u{1}\"".to_owned(),
     };
     let tables = vec!["a".to_owned(), "b".to_owned()];
-    let pieces = asked(CompareAsk::Pieces(tables, Some(piece.clone()))).await;
+    let pieces = asked(TableCompareRequest::Pieces(tables, Some(piece.clone()))).await;
     let expected = BTreeMap::from([(piece.clone(), [i64::MIN, -1])]);
     assert_eq!(pieces.unwrap(), CompareAnswer::Pieces((expected, true)));
-    let none = asked(CompareAsk::Pieces(Vec::new(), None)).await;
+    let none = asked(TableCompareRequest::Pieces(Vec::new(), None)).await;
     let expected = CompareAnswer::Pieces((BTreeMap::new(), false));
     assert_eq!(none.unwrap(), expected);
-    let defined = asked(CompareAsk::Definitions(vec![piece.clone()], 2)).await;
+    let defined = asked(TableCompareRequest::Definitions(vec![piece.clone()], 2)).await;
     let definition = Definition {
         hash: [1, i64::MAX],
         text: "\u{1}\n\u{1}\n".to_owned(),
@@ -279,7 +293,7 @@ async fn questions_about_structure_keep_every_field_and_unknown_ones_are_told_ap
         name: "x".repeat(3_000),
         ..piece
     };
-    let refused = asked(CompareAsk::Definitions(vec![endless], 0)).await;
+    let refused = asked(TableCompareRequest::Definitions(vec![endless], 0)).await;
     assert!(
         matches!(refused, Err(PeerError::Refused { .. })),
         "{refused:?}"
@@ -303,21 +317,30 @@ async fn what_is_said_of_rows_and_done_to_them_keeps_every_field() {
     let peers = two.peers();
     let asked = async |ask| peers.check_rows(one.node, one.address, "t", ask).await;
     let key = vec!["a".to_owned(), "\u{1}\u{7f}\u{e9}".to_owned()];
-    let looked = asked(CheckAsk::Look(vec![key.clone(); 2])).await.unwrap();
+    let looked = asked(RowCheckRequest::Look(vec![key.clone(); 2]))
+        .await
+        .unwrap();
     assert_eq!(looked, CheckAnswer::Seen(moment(), vec![seen(); 2]));
-    let begun = asked(CheckAsk::Begins(vec![key.clone()])).await.unwrap();
+    let begun = asked(RowCheckRequest::Begins(vec![key.clone()]))
+        .await
+        .unwrap();
     assert_eq!(begun, CheckAnswer::Keys([key.clone()].into()));
     let versions = [u32::MAX, 1, 0].map(|token| (key.clone(), token)).to_vec();
-    let values = asked(CheckAsk::Values(versions)).await.unwrap();
+    let values = asked(RowCheckRequest::Values(versions)).await.unwrap();
     let nulls: RowValues = key.iter().map(|text| (text.clone(), None)).collect();
     let large = Content::At(stamp().author, 1);
     let expected = vec![Some(Content::Values(nulls)), Some(large), None];
     assert_eq!(values, CheckAnswer::Values(expected));
-    let part = asked(CheckAsk::Part((key.clone(), 7), "c".to_owned(), u64::MAX)).await;
+    let part = asked(RowCheckRequest::Part(
+        (key.clone(), 7),
+        "c".to_owned(),
+        u64::MAX,
+    ))
+    .await;
     let (text, more) = (Some(format!("a c {}", u64::MAX)), true);
     let expected = CheckAnswer::Part(Some(ValuePart { text, more }));
     assert_eq!(part.unwrap(), expected);
-    let gone = asked(CheckAsk::Part((key.clone(), 8), String::new(), 0)).await;
+    let gone = asked(RowCheckRequest::Part((key.clone(), 8), String::new(), 0)).await;
     assert_eq!(gone.unwrap(), CheckAnswer::Part(None));
     let text = |value: &str| Some(value.to_owned());
     let values: RowValues = [("a".to_owned(), text("")), ("b".to_owned(), None)].into();
@@ -343,15 +366,17 @@ async fn what_is_said_of_rows_and_done_to_them_keeps_every_field() {
         repair(Some(0), None),
         repair(None, None),
     ];
-    let repaired = asked(CheckAsk::Repair(repairs)).await.unwrap();
+    let repaired = asked(RowCheckRequest::Repair(repairs)).await.unwrap();
     let refused = RepairOutcome::Refused(format!("{:?} r", Content::Values(values)));
     let blocked = RepairOutcome::Blocked(key.clone());
     let expected = vec![refused, RepairOutcome::Done, blocked, RepairOutcome::Raced];
     assert_eq!(repaired, CheckAnswer::Repaired(expected));
     let plain = vec!["a b".to_owned(), "\u{e9}".to_owned()];
-    let referring = asked(CheckAsk::Referrers(plain.clone())).await.unwrap();
+    let referring = asked(RowCheckRequest::Referrers(plain.clone()))
+        .await
+        .unwrap();
     assert_eq!(referring, CheckAnswer::Referrers(vec![referrers(&plain)]));
-    let nameless = asked(CheckAsk::Look(vec![Vec::new()])).await;
+    let nameless = asked(RowCheckRequest::Look(vec![Vec::new()])).await;
     assert!(nameless.is_err(), "a key without columns");
 }
 

@@ -285,28 +285,34 @@ impl MeshHost for Host {
         })
     }
 
-    async fn compare(&self, table: &str, ask: CompareAsk) -> Result<CompareAnswer, Refusal> {
+    async fn compare(
+        &self,
+        table: &str,
+        ask: TableCompareRequest,
+    ) -> Result<CompareAnswer, Refusal> {
         Ok(match ask {
-            CompareAsk::Digest(range) => {
+            TableCompareRequest::Digest(range) => {
                 let rows = range.upto.map_or(0, |key| key.len() as u64);
                 let hash = [i64::MIN, i64::MAX];
                 CompareAnswer::Digest(-1, Digest { rows, hash })
             }
-            CompareAsk::Bound(range, step) if step > 1 => CompareAnswer::Bound(range.after),
-            CompareAsk::Bound(..) => CompareAnswer::Bound(None),
-            CompareAsk::Rows(_) => CompareAnswer::Rows(BTreeMap::new()),
-            CompareAsk::Look(keys) => {
+            TableCompareRequest::Bound(range, step) if step > 1 => {
+                CompareAnswer::Bound(range.after)
+            }
+            TableCompareRequest::Bound(..) => CompareAnswer::Bound(None),
+            TableCompareRequest::Rows(_) => CompareAnswer::Rows(BTreeMap::new()),
+            TableCompareRequest::Look(keys) => {
                 CompareAnswer::Rows(keys.into_iter().map(|key| (key, [1, -1])).collect())
             }
-            CompareAsk::Beat => CompareAnswer::Beat(table.len() as u64),
-            CompareAsk::Heartbeats => {
+            TableCompareRequest::Beat => CompareAnswer::Beat(table.len() as u64),
+            TableCompareRequest::Heartbeats => {
                 CompareAnswer::Heartbeats(BTreeMap::from([(self.node, u64::MAX)]))
             }
-            CompareAsk::Pieces(tables, after) => {
+            TableCompareRequest::Pieces(tables, after) => {
                 let pieces = after.into_iter().map(|piece| (piece, [i64::MIN, -1]));
                 CompareAnswer::Pieces((pieces.collect(), tables == ["a", "b"]))
             }
-            CompareAsk::Definitions(pieces, characters) => {
+            TableCompareRequest::Definitions(pieces, characters) => {
                 let one = |text: &str| Definition {
                     hash: [1, i64::MAX],
                     text: text.repeat(characters as usize),
@@ -315,25 +321,25 @@ impl MeshHost for Host {
                 let defined = pieces.into_iter().map(|piece| (piece, one("\u{1}\n")));
                 CompareAnswer::Definitions(defined.collect())
             }
-            CompareAsk::Orphans(range) => {
+            TableCompareRequest::Orphans(range) => {
                 CompareAnswer::Orphans(vec![orphans(range.after.into_iter().chain(range.upto))])
             }
-            CompareAsk::OrphansAmong(keys) => {
+            TableCompareRequest::OrphansAmong(keys) => {
                 CompareAnswer::Orphans(vec![orphans(keys.into_iter())])
             }
-            CompareAsk::Unreplicated => CompareAnswer::Unreplicated(unreplicated()),
-            CompareAsk::DigestSmall(_) => CompareAnswer::Digests([].into()),
-            CompareAsk::WithoutOrphans(tables) => CompareAnswer::Tables(tables),
+            TableCompareRequest::Unreplicated => CompareAnswer::Unreplicated(unreplicated()),
+            TableCompareRequest::DigestSmall(_) => CompareAnswer::Digests([].into()),
+            TableCompareRequest::WithoutOrphans(tables) => CompareAnswer::Tables(tables),
         })
     }
 
-    async fn check_rows(&self, _table: &str, ask: CheckAsk) -> Result<CheckAnswer, Refusal> {
+    async fn check_rows(&self, _table: &str, ask: RowCheckRequest) -> Result<CheckAnswer, Refusal> {
         Ok(match ask {
-            CheckAsk::Look(keys) | CheckAsk::Versions(keys) => {
+            RowCheckRequest::Look(keys) | RowCheckRequest::Versions(keys) => {
                 CheckAnswer::Seen(moment(), keys.iter().map(|_| seen()).collect())
             }
-            CheckAsk::Begins(keys) => CheckAnswer::Keys(keys.into_iter().collect()),
-            CheckAsk::Values(versions) => {
+            RowCheckRequest::Begins(keys) => CheckAnswer::Keys(keys.into_iter().collect()),
+            RowCheckRequest::Values(versions) => {
                 let one = |(key, token): (Key, u32)| {
                     let values = key.into_iter().map(|text| (text, None));
                     match token {
@@ -345,7 +351,7 @@ impl MeshHost for Host {
                 CheckAnswer::Values(versions.into_iter().map(one).collect())
             }
             // Each field that arrives whole is seen in one of the outcomes.
-            CheckAsk::Repair(repairs) => {
+            RowCheckRequest::Repair(repairs) => {
                 let one = |repair: Repair| match (repair.seen, repair.right) {
                     (Some(u32::MAX), Some(right)) if right.stamp == Some(stamp()) => {
                         RepairOutcome::Refused(format!("{:?} {}", right.content, repair.rule))
@@ -358,14 +364,14 @@ impl MeshHost for Host {
                 };
                 CheckAnswer::Repaired(repairs.into_iter().map(one).collect())
             }
-            CheckAsk::Part((key, 7), column, from) => CheckAnswer::Part(Some(ValuePart {
+            RowCheckRequest::Part((key, 7), column, from) => CheckAnswer::Part(Some(ValuePart {
                 text: key.first().map(|key| format!("{key} {column} {from}")),
                 more: true,
             })),
-            CheckAsk::Part(..) => CheckAnswer::Part(None),
-            CheckAsk::Keyless(_) => CheckAnswer::Keyless(Default::default()),
-            CheckAsk::Pending => CheckAnswer::Pending(7),
-            CheckAsk::Referrers(key) => CheckAnswer::Referrers(vec![referrers(&key)]),
+            RowCheckRequest::Part(..) => CheckAnswer::Part(None),
+            RowCheckRequest::Keyless(_) => CheckAnswer::Keyless(Default::default()),
+            RowCheckRequest::Pending => CheckAnswer::Pending(7),
+            RowCheckRequest::Referrers(key) => CheckAnswer::Referrers(vec![referrers(&key)]),
         })
     }
 

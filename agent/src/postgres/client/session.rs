@@ -178,7 +178,7 @@ impl SqlError {
     }
 
     /// Is it that another row is there that can't exist beside this one?
-    pub(in crate::postgres) fn has_rival(&self) -> bool {
+    pub(in crate::postgres) fn has_conflicting_row(&self) -> bool {
         let states = [SqlState::UNIQUE_VIOLATION, SqlState::EXCLUSION_VIOLATION];
         matches!(self, SqlError::Refused { sqlstate, .. }
             if states.iter().any(|state| state.code() == sqlstate))

@@ -9,7 +9,7 @@ use crate::postgres::rows::queue;
 use pgaa_core::clock::distrust::Period;
 use pgaa_core::conflicts::Failure;
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::NamedBy;
+use pgaa_core::rows::QueueReason;
 use serde::Serialize;
 
 /// Entries that one transaction takes.
@@ -124,7 +124,7 @@ impl Conflicts {
                 .await?;
         }
         if had_gap {
-            queue::name_all(&session, NamedBy::Conflict).await?;
+            queue::enqueue_all_tables(&session, QueueReason::Conflict).await?;
         }
         session.commit().await?;
         self.pool.give_back(session);

@@ -7,7 +7,7 @@ use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 use crate::postgres::rows::queue;
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::{NamedBy, Suspect};
+use pgaa_core::rows::{QueueReason, QueuedKey};
 use std::collections::BTreeSet;
 
 /// A schema change, for people.
@@ -96,7 +96,7 @@ impl Ddl {
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         let tables = session.written(&sql!("late_rows_settle"), &[]).await?;
-        let whole = |table: &String| Suspect::whole(table, NamedBy::Schema);
+        let whole = |table: &String| QueuedKey::whole(table, QueueReason::Schema);
         queue::name(&session, &tables.iter().map(whole).collect::<Vec<_>>()).await?;
         session.commit().await?;
         self.pool.give_back(session);

@@ -14,7 +14,7 @@ use crate::postgres::replication::own_slots;
 use log::warn;
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::rows::{
-    DecodedChange, DecodedRow, DeleteWatch, MeshProgress, NamedBy, Suspect, WalStep, decode,
+    DecodedChange, DecodedRow, DeleteWatch, MeshProgress, QueueReason, QueuedKey, WalStep, decode,
     key_of, row_change, written,
 };
 use pgaa_core::time::Mono;
@@ -300,7 +300,7 @@ async fn read_part(session: &Session, end: PgLsn) -> Result<WalPart, SqlError> {
 }
 
 /// What a part of the WAL has deleted.
-async fn gone(session: &Session, part: &WalPart) -> Result<Vec<Suspect>, SqlError> {
+async fn gone(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey>, SqlError> {
     let mut rows: BTreeMap<String, Vec<(DecodedChange, i64, Option<DecodedRow>)>> = BTreeMap::new();
     let mut whole: BTreeSet<String> = BTreeSet::new();
     for ((line, at_us), next) in part.gone.iter().zip(&part.next) {
@@ -355,15 +355,19 @@ async fn gone(session: &Session, part: &WalPart) -> Result<Vec<Suspect>, SqlErro
             Ok(keys) => keys,
         };
         let suspect =
-            |(key, (_, at_us, moved)): (Vec<String>, &(_, i64, Option<DecodedRow>))| Suspect {
+            |(key, (_, at_us, moved)): (Vec<String>, &(_, i64, Option<DecodedRow>))| QueuedKey {
                 moved_to: moved
                     .as_ref()
                     .and_then(|row| Some((row.table.clone(), key_of(&row.columns, &queries.key)?))),
                 deleted_us: Some(*at_us),
-                ..Suspect::row(&table, &key, NamedBy::Delete)
+                ..QueuedKey::row(&table, &key, QueueReason::Delete)
             };
         found.extend(keys.into_iter().zip(&gone).map(suspect));
     }
-    found.extend(whole.iter().map(|t| Suspect::whole(t, NamedBy::Delete)));
+    found.extend(
+        whole
+            .iter()
+            .map(|t| QueuedKey::whole(t, QueueReason::Delete)),
+    );
     Ok(found)
 }

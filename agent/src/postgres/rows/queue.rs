@@ -5,7 +5,7 @@
 use super::Rows;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, Sql, SqlError, column, sql};
-use pgaa_core::rows::{NamedBy, ORDER_MAX, Suspect};
+use pgaa_core::rows::{ORDER_MAX, QueueReason, QueuedKey};
 use pgaa_core::verify::Key;
 use serde::Serialize;
 use std::time::Duration;
@@ -16,20 +16,20 @@ use uuid::Uuid;
 pub struct QueuedRow {
     /// schema.table, quoted where needed.
     pub table: String,
-    /// See [`Suspect::key`].
+    /// See [`QueuedKey::key`].
     pub key: Key,
-    /// See [`Suspect::cut`].
+    /// See [`QueuedKey::cut`].
     pub cut: bool,
     /// How long ago this node last ordered repairs of it.
     pub ordered: Option<Duration>,
-    /// Was it named because a member was removed? See [`NamedBy::Lost`].
+    /// Was it named because a member was removed? See [`QueueReason::Lost`].
     pub lost: bool,
-    /// See [`Suspect::moved_to`].
+    /// See [`QueuedKey::moved_to`].
     pub moved_to: Option<(String, Key)>,
     pub(in crate::postgres) digest: Uuid,
     named_us: i64,
     skipped_us: Option<i64>,
-    /// See [`Suspect::deleted_us`].
+    /// See [`QueuedKey::deleted_us`].
     pub deleted_us: Option<i64>,
 }
 
@@ -42,25 +42,25 @@ impl QueuedRow {
 
     /// A row of the table, with what is known of the changes that this node has skipped.
     #[must_use]
-    pub fn row_of_it(&self, key: &Key, by: NamedBy) -> Suspect {
-        Suspect {
+    pub fn row_of_it(&self, key: &Key, by: QueueReason) -> QueuedKey {
+        QueuedKey {
             skipped_us: self.skipped_us,
             deleted_us: self.skipped_us.and(self.deleted_us),
-            ..Suspect::row(&self.table, key, by)
+            ..QueuedKey::row(&self.table, key, by)
         }
     }
 
     /// Its whole table, with the same.
     #[must_use]
-    pub fn table_of_it(&self) -> Suspect {
+    pub fn table_of_it(&self) -> QueuedKey {
         let by = match self.lost {
-            true => NamedBy::Lost,
-            false => NamedBy::Schema,
+            true => QueueReason::Lost,
+            false => QueueReason::Schema,
         };
-        Suspect {
+        QueuedKey {
             skipped_us: self.skipped_us,
             deleted_us: self.skipped_us.and(self.deleted_us),
-            ..Suspect::whole(&self.table, by)
+            ..QueuedKey::whole(&self.table, by)
         }
     }
 
@@ -75,7 +75,7 @@ impl QueuedRow {
 /// was read, the position behind it is stored in the same one, so that none is forgotten.
 pub(in crate::postgres) async fn name(
     session: &Session,
-    suspects: &[Suspect],
+    suspects: &[QueuedKey],
 ) -> Result<(), SqlError> {
     if suspects.is_empty() {
         return Ok(());
@@ -93,7 +93,10 @@ pub(in crate::postgres) async fn name_json(session: &Session, named: &str) -> Re
 
 /// Names all replicated tables, likewise. Asks the server which they are: an agent that has just
 /// started doesn't know yet.
-pub(in crate::postgres) async fn name_all(session: &Session, by: NamedBy) -> Result<(), SqlError> {
+pub(in crate::postgres) async fn enqueue_all_tables(
+    session: &Session,
+    by: QueueReason,
+) -> Result<(), SqlError> {
     let sql = sql!("suspects_name_all");
     session.rows(&sql, &[&by.word()]).await.map(drop)
 }
@@ -107,15 +110,15 @@ impl Rows {
     }
 
     /// Has all replicated tables compared as a whole.
-    pub async fn name_all_tables(&self, by: NamedBy) -> Result<(), SqlError> {
+    pub async fn name_all_tables(&self, by: QueueReason) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Queue).await?;
-        name_all(&session, by).await?;
+        enqueue_all_tables(&session, by).await?;
         self.pool.give_back(session);
         Ok(())
     }
 
     /// Names rows.
-    pub async fn name_suspects(&self, suspects: &[Suspect]) -> Result<(), SqlError> {
+    pub async fn enqueue_keys(&self, suspects: &[QueuedKey]) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Queue).await?;
         name(&session, suspects).await?;
         self.pool.give_back(session);
@@ -150,7 +153,7 @@ impl Rows {
     }
 
     /// Are there any that a removed member may have written last?
-    pub async fn has_lost_suspects(&self) -> Result<bool, SqlError> {
+    pub async fn has_lost_queued_keys(&self) -> Result<bool, SqlError> {
         let sql = sql!("suspects_lost");
         let row = self.pool.pooled(Purpose::Queue).row(&sql, &[]).await?;
         column(sql.name, &row, 0)
@@ -164,7 +167,7 @@ impl Rows {
     }
 
     /// How many rows are in the list, counted up to `count_max`.
-    pub async fn suspects_count(&self, count_max: i64) -> Result<u64, SqlError> {
+    pub async fn count_queued_keys(&self, count_max: i64) -> Result<u64, SqlError> {
         let sql = sql!("suspects_count");
         let row = self
             .pool
@@ -175,23 +178,25 @@ impl Rows {
     }
 
     /// These are the same on all nodes.
-    pub async fn settle_suspects(&self, settled: &[QueuedRow]) -> Result<(), SqlError> {
-        self.close_suspects(&sql!("suspects_settle"), settled).await
+    pub async fn settle_queued_keys(&self, settled: &[QueuedRow]) -> Result<(), SqlError> {
+        self.close_queued_keys(&sql!("suspects_settle"), settled)
+            .await
     }
 
     /// These are the same on the nodes that answer.
-    pub async fn park_suspects(&self, settled: &[QueuedRow]) -> Result<(), SqlError> {
-        self.close_suspects(&sql!("suspects_park"), settled).await
+    pub async fn park_keys(&self, settled: &[QueuedRow]) -> Result<(), SqlError> {
+        self.close_queued_keys(&sql!("suspects_park"), settled)
+            .await
     }
 
     /// Queues the parked rows again.
-    pub async fn unpark_suspects(&self) -> Result<(), SqlError> {
+    pub async fn unpark_keys(&self) -> Result<(), SqlError> {
         // There may be millions.
         let session = self.pool.take(Purpose::Copy).await?;
         session.rows(&sql!("suspects_unpark"), &[]).await.map(drop)
     }
 
-    async fn close_suspects(&self, how: &Sql, settled: &[QueuedRow]) -> Result<(), SqlError> {
+    async fn close_queued_keys(&self, how: &Sql, settled: &[QueuedRow]) -> Result<(), SqlError> {
         let times: Vec<i64> = settled.iter().map(|named| named.named_us).collect();
         let (tables, digests) = columns(settled);
         self.pool
@@ -229,7 +234,7 @@ impl Rows {
     }
 
     /// These are looked at again, after all others.
-    pub async fn put_off_suspects(&self, open: &[QueuedRow]) -> Result<(), SqlError> {
+    pub async fn postpone_keys(&self, open: &[QueuedRow]) -> Result<(), SqlError> {
         let (tables, digests) = columns(open);
         self.pool
             .pooled(Purpose::Queue)

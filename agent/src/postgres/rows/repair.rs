@@ -11,7 +11,7 @@ use super::versions::OLD_US;
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Params, Session, SqlError, column, sql};
-use collision::{CollisionStatements, RivalSearch};
+use collision::{CollisionStatements, ConflictingRowSearch};
 use futures_util::future::join_all;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{Content, Repair, RepairOutcome, RowValues, Stamp};
@@ -56,7 +56,7 @@ impl Rows {
                 .or_default();
             list.push(place);
         }
-        let search = RivalSearch::new(&self.pool, table);
+        let search = ConflictingRowSearch::new(&self.pool, table);
         for (author, places) in by_author {
             let origin = repair_origin(me, author);
             let mut session = self.open_repairs(table, &origin).await?;

@@ -6,7 +6,7 @@ use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::observed::Reach;
 use pgaa_core::record::{EdgeReport, EdgeState};
 use pgaa_core::roster::Roster;
-use pgaa_core::rows::NamedBy;
+use pgaa_core::rows::QueueReason;
 use pgaa_core::state::NodeState;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,7 +73,7 @@ impl Absences {
             .as_ref()
             .is_none_or(|silent| !silent.is_subset(participants.silent()));
         if returned {
-            node.postgres.rows.unpark_suspects().await?;
+            node.postgres.rows.unpark_keys().await?;
             self.parked_for = Some(BTreeSet::new());
             node.rows.notify_queued();
         }
@@ -99,7 +99,7 @@ impl Absences {
                 .max()
                 .filter(|it| Some(*it) > known)
             {
-                super::name_all(node, NamedBy::Verify).await?;
+                super::enqueue_all_tables(node, QueueReason::Verify).await?;
                 self.compared.insert(author, ahead);
                 return Ok(true);
             }

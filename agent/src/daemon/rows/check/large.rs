@@ -6,7 +6,7 @@ use super::moment;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::rows::LargeRow;
-use crate::peer::{CheckAnswer, CheckAsk};
+use crate::peer::{CheckAnswer, RowCheckRequest};
 use anyhow::{Context, bail};
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::ValuePart;
@@ -110,7 +110,7 @@ async fn repair_in_groups<'a>(
                 .take(size)
                 .collect();
         let version = |(repair, _): &Pending<'_>| Some((repair.key.clone(), holder(repair)?.1));
-        let versions = CheckAsk::Values(group.iter().filter_map(version).collect());
+        let versions = RowCheckRequest::Values(group.iter().filter_map(version).collect());
         let CheckAnswer::Values(found) = ask_holder(node, from, table, versions).await? else {
             bail!("an unexpected answer");
         };
@@ -142,7 +142,7 @@ async fn ask_holder(
     node: &AgentState,
     holder: NodeId,
     table: &str,
-    ask: CheckAsk,
+    ask: RowCheckRequest,
 ) -> anyhow::Result<CheckAnswer> {
     let address = node
         .cluster
@@ -220,7 +220,9 @@ async fn fetch(
     version: (Key, u32),
 ) -> anyhow::Result<Option<RowValues>> {
     let ask = |ask| ask_holder(node, holder, table, ask);
-    let CheckAnswer::Values(mut found) = ask(CheckAsk::Values(vec![version.clone()])).await? else {
+    let CheckAnswer::Values(mut found) =
+        ask(RowCheckRequest::Values(vec![version.clone()])).await?
+    else {
         bail!("an unexpected answer");
     };
     // By itself it may be small enough.
@@ -234,7 +236,7 @@ async fn fetch(
         let mut value: Option<String> = None;
         let mut from = 0;
         loop {
-            let part = CheckAsk::Part(version.clone(), column.clone(), from);
+            let part = RowCheckRequest::Part(version.clone(), column.clone(), from);
             let CheckAnswer::Part(part) = ask(part).await? else {
                 bail!("an unexpected answer");
             };

@@ -1,7 +1,7 @@
 //! Repairing rows that an operator has had compared.
 
 use super::{MemberRows, Participants};
-use pgaa_core::rows::{NamedBy, Ruling, Suspect, check};
+use pgaa_core::rows::{QueueReason, QueuedKey, RowResolution, check};
 use pgaa_core::verify::{ComparisonFailure, Key, RepairMode, TableReport};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,16 +49,16 @@ async fn treat_keys(
     let keys: BTreeSet<Key> = report.different.iter().map(|row| row.key.clone()).collect();
     if repair_mode == RepairMode::On && participants.chosen().is_none() {
         // Whatever becomes of this command, the node goes on with them, by the usual rule.
-        let named: Vec<Suspect> = keys
+        let named: Vec<QueuedKey> = keys
             .iter()
-            .map(|key| Suspect::row(&report.table, key, NamedBy::Verify))
+            .map(|key| QueuedKey::row(&report.table, key, QueueReason::Verify))
             .collect();
-        let stored = node.postgres.rows.name_suspects(&named).await;
+        let stored = node.postgres.rows.enqueue_keys(&named).await;
         stored.map_err(|error| ComparisonFailure(error.to_string()))?;
         node.rows.notify_queued();
     }
     let mut open = keys;
-    let (mut rulings, mut problems) = (BTreeMap::new(), BTreeMap::new());
+    let (mut resolutions, mut problems) = (BTreeMap::new(), BTreeMap::new());
     for _ in 0..ROUNDS {
         let asked: Vec<Key> = open.iter().cloned().collect();
         let asked = BTreeMap::from([(report.table.clone(), asked)]);
@@ -70,14 +70,14 @@ async fn treat_keys(
             break;
         };
         open.retain(|key| !round.equal.contains(key));
-        rulings.extend(round.rulings);
+        resolutions.extend(round.resolutions);
         problems = round.problems;
         if open.is_empty() || !repairs {
             break;
         }
     }
     for row in &mut report.different {
-        let ruling = rulings
+        let ruling = resolutions
             .get(&row.key)
             .map(|ruling| words(participants, *ruling));
         row.ruling = problems.remove(&row.key).or(ruling);
@@ -86,14 +86,14 @@ async fn treat_keys(
     Ok(())
 }
 
-fn words(participants: &Participants<'_>, ruling: Ruling) -> String {
+fn words(participants: &Participants<'_>, ruling: RowResolution) -> String {
     match ruling {
-        Ruling::Equal => "the same everywhere".to_owned(),
-        Ruling::Stays(place, reason) => {
+        RowResolution::Equal => "the same everywhere".to_owned(),
+        RowResolution::Stays(place, reason) => {
             let names = participants.names();
             let name = names.get(place).map_or("?", String::as_str);
             format!("as on {name}: {reason}")
         }
-        Ruling::Goes(reason) => format!("no row: {reason}"),
+        RowResolution::Goes(reason) => format!("no row: {reason}"),
     }
 }

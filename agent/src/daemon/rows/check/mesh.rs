@@ -1,7 +1,7 @@
 //! The members, as the row check sees them.
 
 use crate::daemon::rows::participants::Participants;
-use crate::peer::{CheckAnswer, CheckAsk, CompareAsk};
+use crate::peer::{CheckAnswer, RowCheckRequest, TableCompareRequest};
 use futures_util::future::try_join_all;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{Content, Moment, Repair, RepairOutcome, Rows, Seen};
@@ -24,7 +24,7 @@ impl<'a> MemberRows<'a> {
         of: NodeId,
         table: &str,
         keys: &[Key],
-        request: fn(Vec<Key>) -> CheckAsk,
+        request: fn(Vec<Key>) -> RowCheckRequest,
     ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
         let answer = self.0.check(of, table, request(keys.to_vec())).await?;
         let CheckAnswer::Seen(at, mut seen) = answer else {
@@ -47,10 +47,10 @@ impl<'a> MemberRows<'a> {
             after: any.cloned(),
             upto: any.cloned(),
         };
-        let asked = self
-            .nodes()
-            .into_iter()
-            .map(|of| self.0.compare(of, table, CompareAsk::Digest(empty.clone())));
+        let asked = self.nodes().into_iter().map(|of| {
+            self.0
+                .compare(of, table, TableCompareRequest::Digest(empty.clone()))
+        });
         match try_join_all(asked)
             .await?
             .windows(2)
@@ -79,7 +79,7 @@ impl Rows for MemberRows<'_> {
         table: &str,
         keys: &[Key],
     ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
-        self.read(of, table, keys, CheckAsk::Look).await
+        self.read(of, table, keys, RowCheckRequest::Look).await
     }
 
     async fn read_versions(
@@ -88,7 +88,7 @@ impl Rows for MemberRows<'_> {
         table: &str,
         keys: &[Key],
     ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
-        self.read(of, table, keys, CheckAsk::Versions).await
+        self.read(of, table, keys, RowCheckRequest::Versions).await
     }
 
     async fn fence(&self) -> Result<(), ComparisonFailure> {
@@ -103,7 +103,7 @@ impl Rows for MemberRows<'_> {
     ) -> Result<Vec<Option<Content>>, ComparisonFailure> {
         let answer = self
             .0
-            .check(of, table, CheckAsk::Values(versions.to_vec()))
+            .check(of, table, RowCheckRequest::Values(versions.to_vec()))
             .await?;
         let CheckAnswer::Values(values) = answer else {
             return Err(self.0.unfit(of));
@@ -154,7 +154,7 @@ impl Rows for MemberRows<'_> {
     ) -> Result<Vec<RepairOutcome>, ComparisonFailure> {
         let answer = self
             .0
-            .check(of, table, CheckAsk::Repair(repairs.to_vec()))
+            .check(of, table, RowCheckRequest::Repair(repairs.to_vec()))
             .await?;
         let CheckAnswer::Repaired(done) = answer else {
             return Err(self.0.unfit(of));

@@ -23,7 +23,7 @@ use crate::daemon::local::origins;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
 use crate::events::EventKind;
-use crate::peer::{CheckAnswer, CheckAsk};
+use crate::peer::{CheckAnswer, RowCheckRequest};
 use crate::postgres::QueuedRow;
 use anyhow::bail;
 use log::debug;
@@ -33,8 +33,8 @@ use pgaa_core::plan::follower_of_the_gone;
 use pgaa_core::record::EdgeState;
 use pgaa_core::roster::Roster;
 use pgaa_core::rows::{
-    CheckedTable, Fate, MeshProgress, Moment, NamedBy, ORDERED_FOR, OverdueRepairs, Suspect, check,
-    fate,
+    CheckedTable, MeshProgress, Moment, ORDERED_FOR, OverdueRepairs, QueueOutcome, QueueReason,
+    QueuedKey, check, fate,
 };
 use pgaa_core::status::EdgeRow;
 use pgaa_core::text::counted;
@@ -74,10 +74,14 @@ const ROUND_MAX: i64 = 5_000;
 const COUNTED_MAX: i64 = 1_000_000;
 
 /// This node's part of another's check.
-pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::Result<CheckAnswer> {
+pub async fn answer(
+    node: &RowsContext,
+    table: &str,
+    ask: RowCheckRequest,
+) -> anyhow::Result<CheckAnswer> {
     let sql = &node.postgres;
     // Repairs run one at a time, and may wait for a member.
-    let _slot = match matches!(ask, CheckAsk::Repair(_)) {
+    let _slot = match matches!(ask, RowCheckRequest::Repair(_)) {
         true => None,
         false => node.rows.reading_slot().await,
     };
@@ -85,9 +89,9 @@ pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::R
     if node.settings.writes.mode == WriteMode::Home && sql.rows.is_withdrawing().await? {
         bail!("a late commit of a former home is being withdrawn");
     }
-    let needs_deletes = !matches!(ask, CheckAsk::Versions(_));
+    let needs_deletes = !matches!(ask, RowCheckRequest::Versions(_));
     Ok(match ask {
-        CheckAsk::Look(keys) | CheckAsk::Versions(keys) => {
+        RowCheckRequest::Look(keys) | RowCheckRequest::Versions(keys) => {
             // Before the look: what is ordered by it is valid from then on.
             let (looked, senders) = (moment(node), origins::read(node, &sql.conflicts).await?);
             let (seen, named) = sql
@@ -101,21 +105,27 @@ pub async fn answer(node: &RowsContext, table: &str, ask: CheckAsk) -> anyhow::R
             }
             CheckAnswer::Seen(looked, seen)
         }
-        CheckAsk::Begins(keys) => CheckAnswer::Keys(sql.rows.keys_that_begin(table, &keys).await?),
-        CheckAsk::Values(versions) => {
+        RowCheckRequest::Begins(keys) => {
+            CheckAnswer::Keys(sql.rows.keys_that_begin(table, &keys).await?)
+        }
+        RowCheckRequest::Values(versions) => {
             CheckAnswer::Values(sql.rows.row_values(node.id(), table, &versions).await?)
         }
-        CheckAsk::Part(version, column, from) => {
+        RowCheckRequest::Part(version, column, from) => {
             CheckAnswer::Part(sql.rows.value_part(table, &version, &column, from).await?)
         }
-        CheckAsk::Repair(repairs) => {
+        RowCheckRequest::Repair(repairs) => {
             CheckAnswer::Repaired(missing::repair_and_track(node, table, repairs).await?)
         }
-        CheckAsk::Keyless(ask) => {
+        RowCheckRequest::Keyless(ask) => {
             CheckAnswer::Keyless(super::keyless::answer(node, table, ask).await?)
         }
-        CheckAsk::Pending => CheckAnswer::Pending(sql.rows.pending_count(COUNTED_MAX).await?),
-        CheckAsk::Referrers(key) => CheckAnswer::Referrers(sql.rows.referrers(table, &key).await?),
+        RowCheckRequest::Pending => {
+            CheckAnswer::Pending(sql.rows.pending_count(COUNTED_MAX).await?)
+        }
+        RowCheckRequest::Referrers(key) => {
+            CheckAnswer::Referrers(sql.rows.referrers(table, &key).await?)
+        }
     })
 }
 
@@ -269,7 +279,7 @@ async fn check_queue(
     let mut named = node.postgres.rows.suspects(ROUND_MAX).await?;
     let waiting = waiting(node, named.len()).await?;
     missing::refresh_counts(node).await?;
-    let lost = node.postgres.rows.has_lost_suspects().await?;
+    let lost = node.postgres.rows.has_lost_queued_keys().await?;
     node.rows
         .update_view(|view| view.set_waiting(waiting, lost));
     let settled = named.is_empty() && state.remembered && !state.absences.has_parked();
@@ -337,13 +347,13 @@ async fn remember(node: &RowsContext, stage: Stage) -> anyhow::Result<()> {
     if gap {
         let text = "what this node deleted before is not known: all tables are compared";
         node.event(EventKind::DeletesUnknown, text);
-        name_all(node, NamedBy::Delete).await?;
+        enqueue_all_tables(node, QueueReason::Delete).await?;
     }
     Ok(())
 }
 
 /// Has all replicated tables compared as a whole.
-pub async fn name_all(node: &RowsContext, by: NamedBy) -> anyhow::Result<()> {
+pub async fn enqueue_all_tables(node: &RowsContext, by: QueueReason) -> anyhow::Result<()> {
     node.postgres.rows.name_all_tables(by).await?;
     node.rows.notify_queued();
     Ok(())
@@ -360,7 +370,7 @@ async fn by_schedule(node: &RowsContext) -> anyhow::Result<bool> {
     let last = node.store.compared()?;
     let due = last.is_some_and(|last| now.0.saturating_sub(last.0) >= every_ms);
     if due {
-        name_all(node, NamedBy::Verify).await?;
+        enqueue_all_tables(node, QueueReason::Verify).await?;
     }
     // A clock that was set back must not put it off for ever.
     if due || last.is_none_or(|last| last > now) {
@@ -374,7 +384,7 @@ async fn waiting(node: &RowsContext, taken: usize) -> anyhow::Result<u64> {
     if i64::try_from(taken).is_ok_and(|taken| taken < ROUND_MAX) {
         return Ok(u64::try_from(taken)?);
     }
-    Ok(node.postgres.rows.suspects_count(COUNTED_MAX).await?)
+    Ok(node.postgres.rows.count_queued_keys(COUNTED_MAX).await?)
 }
 
 fn is_any_edge_down(node: &AgentState) -> bool {
@@ -387,8 +397,8 @@ fn is_any_edge_down(node: &AgentState) -> bool {
 async fn settle(participants: &Participants<'_>, equal: &[QueuedRow]) -> anyhow::Result<()> {
     let postgres = &participants.node().postgres;
     match participants.silent().is_empty() {
-        true => postgres.rows.settle_suspects(equal).await?,
-        false => postgres.rows.park_suspects(equal).await?,
+        true => postgres.rows.settle_queued_keys(equal).await?,
+        false => postgres.rows.park_keys(equal).await?,
     }
     Ok(())
 }
@@ -455,15 +465,15 @@ async fn conclude(
         let awaited = equal.is_some_and(|round| round.awaited.contains(&one.key));
         match equal.map(|_| fate(one.ordered, awaited)) {
             // The age of the orders was read before the rows.
-            Some(Fate::OrdersOver) if !awaited => settled.push(one),
-            Some(Fate::Goes) => settled.push(one),
-            Some(Fate::OrdersOver) => over.push(one),
-            Some(Fate::Stays) | None => open.push(one),
+            Some(QueueOutcome::OrdersOver) if !awaited => settled.push(one),
+            Some(QueueOutcome::Goes) => settled.push(one),
+            Some(QueueOutcome::OrdersOver) => over.push(one),
+            Some(QueueOutcome::Stays) | None => open.push(one),
         }
     }
     settle(participants, &settled).await?;
     node.postgres.rows.end_orders(&over).await?;
-    node.postgres.rows.put_off_suspects(&open).await?;
+    node.postgres.rows.postpone_keys(&open).await?;
     let mut problems = Vec::new();
     for (table, round) in rounds {
         if !round.repaired.is_empty() {
@@ -496,10 +506,10 @@ async fn conclude(
         let met = round
             .rivals
             .iter()
-            .map(|key| Suspect::row(table, key, NamedBy::Repair));
+            .map(|key| QueuedKey::row(table, key, QueueReason::Repair));
         node.postgres
             .rows
-            .name_suspects(&met.collect::<Vec<_>>())
+            .enqueue_keys(&met.collect::<Vec<_>>())
             .await?;
     }
     let repaired: usize = rounds.values().map(|round| round.repaired.len()).sum();

@@ -3,7 +3,7 @@
 use super::told;
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::state::context::RowsContext;
-use crate::peer::{CheckAnswer, CheckAsk};
+use crate::peer::{CheckAnswer, RowCheckRequest};
 use anyhow::ensure;
 use pgaa_core::text::counted;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub async fn ensure_repaired(node: &Arc<RowsContext>) -> anyhow::Result<()> {
     participants.fence().await.map_err(told)?;
     for member in participants.nodes() {
         let CheckAnswer::Pending(count) = participants
-            .check(member, "", CheckAsk::Pending)
+            .check(member, "", RowCheckRequest::Pending)
             .await
             .map_err(told)?
         else {

@@ -3,11 +3,11 @@
 use super::{settle, told};
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::state::context::RowsContext;
-use crate::peer::{CheckAnswer, CheckAsk};
+use crate::peer::{CheckAnswer, RowCheckRequest};
 use crate::postgres::{QueuedRow, SqlError};
 use anyhow::bail;
 use log::warn;
-use pgaa_core::rows::{Comparable, NamedBy, Suspect, comparable};
+use pgaa_core::rows::{Comparable, QueueReason, QueuedKey, comparable};
 use pgaa_core::verify::Key;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,8 +43,8 @@ pub(super) async fn comparable_now(
             }
         }
     }
-    node.postgres.rows.settle_suspects(&never).await?;
-    node.postgres.rows.put_off_suspects(&later).await?;
+    node.postgres.rows.settle_queued_keys(&never).await?;
+    node.postgres.rows.postpone_keys(&later).await?;
     Ok(now)
 }
 
@@ -77,9 +77,9 @@ pub(super) async fn with_present_keys(
 
 /// Has the tables of these rows compared as a whole instead of them.
 async fn compare_tables_of(node: &RowsContext, rows: &[QueuedRow]) -> anyhow::Result<()> {
-    let tables: Vec<Suspect> = rows.iter().map(QueuedRow::table_of_it).collect();
-    node.postgres.rows.name_suspects(&tables).await?;
-    Ok(node.postgres.rows.settle_suspects(rows).await?)
+    let tables: Vec<QueuedKey> = rows.iter().map(QueuedRow::table_of_it).collect();
+    node.postgres.rows.enqueue_keys(&tables).await?;
+    Ok(node.postgres.rows.settle_queued_keys(rows).await?)
 }
 
 /// Those whose keys are written as the server writes them. The others are named anew, so that each
@@ -108,12 +108,12 @@ pub(super) async fn canonical(
     let (kept, odd): (Vec<QueuedRow>, Vec<QueuedRow>) = named
         .into_iter()
         .partition(|one| is_right(one) == Some(&one.key));
-    let anew: Vec<Suspect> = odd
+    let anew: Vec<QueuedKey> = odd
         .iter()
-        .filter_map(|one| Some(one.row_of_it(is_right(one)?, NamedBy::Conflict)))
+        .filter_map(|one| Some(one.row_of_it(is_right(one)?, QueueReason::Conflict)))
         .collect();
-    node.postgres.rows.name_suspects(&anew).await?;
-    node.postgres.rows.settle_suspects(&odd).await?;
+    node.postgres.rows.enqueue_keys(&anew).await?;
+    node.postgres.rows.settle_queued_keys(&odd).await?;
     Ok(kept)
 }
 
@@ -126,19 +126,19 @@ pub(super) async fn name_beginnings(
     let mut found = BTreeSet::new();
     for (table, beginnings) in &by_table(cut) {
         for of in participants.nodes() {
-            let ask = CheckAsk::Begins(beginnings.clone());
+            let ask = RowCheckRequest::Begins(beginnings.clone());
             let CheckAnswer::Keys(keys) = participants.check(of, table, ask).await.map_err(told)?
             else {
                 return Err(told(participants.unfit(of)));
             };
             found.extend(
                 keys.iter()
-                    .map(|key| Suspect::row(table, key, NamedBy::Conflict)),
+                    .map(|key| QueuedKey::row(table, key, QueueReason::Conflict)),
             );
         }
     }
-    let found: Vec<Suspect> = found.into_iter().collect();
-    node.postgres.rows.name_suspects(&found).await?;
+    let found: Vec<QueuedKey> = found.into_iter().collect();
+    node.postgres.rows.enqueue_keys(&found).await?;
     settle(participants, cut).await
 }
 
@@ -149,12 +149,12 @@ pub async fn queue_differing(
     keys: Vec<Key>,
 ) -> Result<(), SqlError> {
     let by = match table.lost {
-        true => NamedBy::Lost,
-        false => NamedBy::Verify,
+        true => QueueReason::Lost,
+        false => QueueReason::Verify,
     };
-    let rows: Vec<Suspect> = keys.iter().map(|key| table.row_of_it(key, by)).collect();
+    let rows: Vec<QueuedKey> = keys.iter().map(|key| table.row_of_it(key, by)).collect();
     if !rows.is_empty() {
         warn!("{}: {} rows differ", table.table, rows.len());
     }
-    node.postgres.rows.name_suspects(&rows).await
+    node.postgres.rows.enqueue_keys(&rows).await
 }

@@ -14,14 +14,14 @@ pub(super) async fn compare(
     let node = participants.node();
     let rows = &node.postgres.rows;
     if participants.nodes().len() < 2 {
-        return Ok(rows.settle_suspects(&queued).await?);
+        return Ok(rows.settle_queued_keys(&queued).await?);
     }
     queued.truncate(survey::BATCH);
     let mut keyed = Vec::new();
     for one in queued {
         if rows.is_keyless(&one.table).await? || rows.needs_choice(&one.table).await? {
             keyless::queue(node, &one.table).await?;
-            rows.settle_suspects(&[one]).await?;
+            rows.settle_queued_keys(&[one]).await?;
         } else {
             keyed.push(one);
         }
@@ -49,14 +49,14 @@ async fn compare_one(participants: &Participants<'_>, one: &QueuedRow) -> anyhow
         Ok(verdict) => verdict,
         Err(failure) => {
             // It keeps no other table waiting.
-            node.postgres.rows.put_off_suspects(alone).await?;
+            node.postgres.rows.postpone_keys(alone).await?;
             return Err(told(failure));
         }
     };
     let different = verdict.different.into_iter().map(|row| row.key);
     queue_differing(node, one, different.chain(verdict.undecided).collect()).await?;
     match verdict.cut_short {
-        true => Ok(node.postgres.rows.put_off_suspects(alone).await?),
+        true => Ok(node.postgres.rows.postpone_keys(alone).await?),
         false => settle(participants, alone).await,
     }
 }

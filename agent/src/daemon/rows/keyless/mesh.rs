@@ -2,7 +2,7 @@
 
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::pressure;
-use crate::peer::{CheckAnswer, CheckAsk, KeylessAnswer, KeylessAsk};
+use crate::peer::{CheckAnswer, KeylessAnswer, KeylessCheckRequest, RowCheckRequest};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair, KeylessTable};
 use pgaa_core::rows::{Reason, RowValues};
 use pgaa_core::verify::{ComparisonFailure, rest_after};
@@ -40,13 +40,13 @@ impl<'a> MemberTable<'a> {
     pub async fn ask(
         &self,
         node: usize,
-        ask: KeylessAsk,
+        ask: KeylessCheckRequest,
     ) -> Result<KeylessAnswer, ComparisonFailure> {
         let of = self.participants.nodes().get(node).copied();
         let of = of.ok_or_else(|| ComparisonFailure("a node is not a member".to_owned()))?;
         let CheckAnswer::Keyless(answer) = self
             .participants
-            .check(of, self.name, CheckAsk::Keyless(ask))
+            .check(of, self.name, RowCheckRequest::Keyless(ask))
             .await?
         else {
             return Err(self.participants.unfit(of));
@@ -54,7 +54,11 @@ impl<'a> MemberTable<'a> {
         Ok(answer)
     }
 
-    async fn read(&self, node: usize, ask: KeylessAsk) -> Result<KeylessAnswer, ComparisonFailure> {
+    async fn read(
+        &self,
+        node: usize,
+        ask: KeylessCheckRequest,
+    ) -> Result<KeylessAnswer, ComparisonFailure> {
         let clocks = &self.participants.node().clocks;
         let began = clocks.mono();
         let answer = self.ask(node, ask).await?;
@@ -88,7 +92,7 @@ impl KeylessTable for MemberTable<'_> {
         let (mut buckets, mut next) = (BTreeMap::<u64, Bucket>::new(), Some(0));
         while let Some(page) = next {
             let part = self
-                .read(node, KeylessAsk::Buckets(query.clone(), page))
+                .read(node, KeylessCheckRequest::Buckets(query.clone(), page))
                 .await?;
             for (id, bucket) in part.buckets {
                 buckets.entry(id).or_default().add(bucket);
@@ -106,7 +110,7 @@ impl KeylessTable for MemberTable<'_> {
         let (mut contents, mut next, mut bytes) = (BTreeMap::new(), Some(0), 0);
         while let Some(page) = next.filter(|_| bytes < ORDER_BYTES) {
             let part = self
-                .read(node, KeylessAsk::Contents(hashes.to_vec(), page))
+                .read(node, KeylessCheckRequest::Contents(hashes.to_vec(), page))
                 .await?;
             bytes += part.contents.values().map(size).sum::<usize>();
             contents.extend(part.contents);
@@ -127,8 +131,11 @@ impl KeylessTable for MemberTable<'_> {
                 bytes < ORDER_BYTES
             });
             let batch = orders.drain(..fitting.count().max(1)).collect();
-            self.ask(node, KeylessAsk::Repair(batch, self.reason().to_string()))
-                .await?;
+            self.ask(
+                node,
+                KeylessCheckRequest::Repair(batch, self.reason().to_string()),
+            )
+            .await?;
         }
         Ok(())
     }

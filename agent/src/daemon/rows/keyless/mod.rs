@@ -10,7 +10,7 @@ pub use unverified::{announce, findings, queue};
 use super::participants::Participants;
 use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::periodic::Job;
-use crate::peer::{KeylessAnswer, KeylessAsk};
+use crate::peer::{KeylessAnswer, KeylessCheckRequest};
 use anyhow::anyhow;
 use pgaa_core::status::FindingCode;
 use std::sync::Arc;
@@ -31,12 +31,12 @@ pub async fn apply_arrived(node: &RowsContext) -> anyhow::Result<()> {
 pub async fn answer(
     node: &RowsContext,
     table: &str,
-    ask: KeylessAsk,
+    ask: KeylessCheckRequest,
 ) -> anyhow::Result<KeylessAnswer> {
     let sql = &node.postgres;
     let mut answer = KeylessAnswer::default();
     match ask {
-        KeylessAsk::Buckets(query, page) => {
+        KeylessCheckRequest::Buckets(query, page) => {
             if page == 0 {
                 apply_arrived(node).await?;
             }
@@ -44,13 +44,15 @@ pub async fn answer(
             (answer.shape, answer.next_page, answer.buckets) =
                 (part.shape, part.next_page, part.found);
         }
-        KeylessAsk::Contents(hashes, page) => {
+        KeylessCheckRequest::Contents(hashes, page) => {
             let part = sql.rows.contents(table, hashes, page).await?;
             (answer.shape, answer.next_page, answer.contents) =
                 (part.shape, part.next_page, part.found);
         }
-        KeylessAsk::Repair(orders, rule) => sql.rows.repair_counts(table, &orders, &rule).await?,
-        KeylessAsk::Differs(differs) => {
+        KeylessCheckRequest::Repair(orders, rule) => {
+            sql.rows.repair_counts(table, &orders, &rule).await?
+        }
+        KeylessCheckRequest::Differs(differs) => {
             if differs || sql.rows.needs_choice(table).await? {
                 sql.rows.mark_unverified(table, differs).await?;
                 unverified::publish(node).await?;

@@ -5,7 +5,7 @@ use crate::daemon::rows::participants::Participants;
 use pgaa_core::keyless::{CountedRows, compare, contents, repair, right_count};
 use pgaa_core::rows::RowValues;
 use pgaa_core::verify::{
-    ComparisonFailure, Difference, Key, RepairMode, SUSPECTS_MAX, TableReport, Verdict,
+    ComparisonFailure, Difference, Key, QUEUED_KEYS_MAX, RepairMode, TableReport, Verdict,
 };
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub async fn verify(
         .different
         .clone()
         .into_iter()
-        .take(SUSPECTS_MAX)
+        .take(QUEUED_KEYS_MAX)
         .collect();
     let mut report = describe(name, &counted, &listed, &contents(&table, &listed).await?);
     let mut repaired = 0;
@@ -89,7 +89,7 @@ fn describe(
         undecided: counted
             .undecided
             .iter()
-            .take(SUSPECTS_MAX)
+            .take(QUEUED_KEYS_MAX)
             .map(key)
             .collect(),
         cut_short: counted.cut_short,

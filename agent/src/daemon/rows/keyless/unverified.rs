@@ -4,11 +4,11 @@ use super::mesh::MemberTable;
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::verify;
 use crate::daemon::state::context::RowsContext;
-use crate::peer::KeylessAsk;
+use crate::peer::KeylessCheckRequest;
 use crate::postgres::{LARGE_OBJECTS, UnverifiedTable};
 use anyhow::{anyhow, ensure};
 use pgaa_core::keyless::compare;
-use pgaa_core::rows::{NamedBy, Suspect};
+use pgaa_core::rows::{QueueReason, QueuedKey};
 use pgaa_core::status::{Finding, FindingCode, Health};
 use pgaa_core::time::Mono;
 use pgaa_core::verify::ComparisonFailure;
@@ -105,7 +105,7 @@ async fn check(node: &Arc<RowsContext>, table: &UnverifiedTable) -> anyhow::Resu
         // It has got a key since, so the row check can decide.
         node.postgres
             .rows
-            .name_suspects(&[Suspect::whole(&table.name, NamedBy::Verify)])
+            .enqueue_keys(&[QueuedKey::whole(&table.name, QueueReason::Verify)])
             .await?;
         node.rows.notify_queued();
         Ok((false, false))
@@ -133,7 +133,9 @@ pub async fn announce(
 ) -> Result<(), ComparisonFailure> {
     let table = MemberTable::new(participants, name, true);
     for node in 0..participants.nodes().len() {
-        table.ask(node, KeylessAsk::Differs(differs)).await?;
+        table
+            .ask(node, KeylessCheckRequest::Differs(differs))
+            .await?;
     }
     Ok(())
 }

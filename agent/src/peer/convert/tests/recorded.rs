@@ -4,7 +4,7 @@
 //! with a new version number writes the file of that version; the older ones stay.
 
 use super::*;
-use crate::peer::{CheckAnswer, CheckAsk, CompareAnswer, CompareAsk};
+use crate::peer::{CheckAnswer, CompareAnswer, RowCheckRequest, TableCompareRequest};
 use crate::trust::Tokens;
 use pgaa_core::join::{
     LeaseAnswer, LeaseAsk, LeaseKind, LeaseVerdict, MemberStep, StepAnswer, StepAsk,
@@ -69,12 +69,11 @@ const MESSAGES: [(&str, Again); 16] = [
     ),
     (
         "compare",
-        again!(wire::CompareRequest, compare_ask, |(table, ask): &(
-            String,
-            _
-        )| {
-            compare_ask_out(table, ask)
-        }),
+        again!(
+            wire::CompareRequest,
+            table_compare_request,
+            |(table, ask): &(String, _)| { table_compare_request_out(table, ask) }
+        ),
     ),
     (
         "compare-answer",
@@ -82,11 +81,11 @@ const MESSAGES: [(&str, Again); 16] = [
     ),
     (
         "rows",
-        again!(wire::CheckRequest, check_ask, |(table, ask): &(
+        again!(wire::CheckRequest, row_check_request, |(table, ask): &(
             String,
             _
         )| {
-            check_ask_out(table, ask)
+            row_check_request_out(table, ask)
         }),
     ),
     (
@@ -286,21 +285,24 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         name: "public.orders.id".to_owned(),
     };
     for asked in [
-        CompareAsk::Digest(range.clone()),
-        CompareAsk::Bound(range.clone(), 500),
-        CompareAsk::Rows(range.clone()),
-        CompareAsk::Look(vec![key.clone()]),
-        CompareAsk::Beat,
-        CompareAsk::Heartbeats,
-        CompareAsk::Pieces(vec![table.to_owned()], Some(piece.clone())),
-        CompareAsk::Definitions(vec![piece.clone()], 100),
-        CompareAsk::Orphans(range),
-        CompareAsk::OrphansAmong(vec![key.clone()]),
-        CompareAsk::Unreplicated,
-        CompareAsk::DigestSmall(vec![table.to_owned()]),
-        CompareAsk::WithoutOrphans(vec![table.to_owned()]),
+        TableCompareRequest::Digest(range.clone()),
+        TableCompareRequest::Bound(range.clone(), 500),
+        TableCompareRequest::Rows(range.clone()),
+        TableCompareRequest::Look(vec![key.clone()]),
+        TableCompareRequest::Beat,
+        TableCompareRequest::Heartbeats,
+        TableCompareRequest::Pieces(vec![table.to_owned()], Some(piece.clone())),
+        TableCompareRequest::Definitions(vec![piece.clone()], 100),
+        TableCompareRequest::Orphans(range),
+        TableCompareRequest::OrphansAmong(vec![key.clone()]),
+        TableCompareRequest::Unreplicated,
+        TableCompareRequest::DigestSmall(vec![table.to_owned()]),
+        TableCompareRequest::WithoutOrphans(vec![table.to_owned()]),
     ] {
-        note("compare", compare_ask_out(table, &asked).encode_to_vec());
+        note(
+            "compare",
+            table_compare_request_out(table, &asked).encode_to_vec(),
+        );
     }
     let definition = Definition {
         hash: [1, -1],
@@ -346,14 +348,14 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         looked,
     };
     for asked in [
-        CheckAsk::Look(vec![key.clone()]),
-        CheckAsk::Begins(vec![key.clone()]),
-        CheckAsk::Values(vec![(key.clone(), 901)]),
-        CheckAsk::Part((key.clone(), 901), "note".to_owned(), 1_000),
-        CheckAsk::Repair(vec![repair]),
-        CheckAsk::Referrers(key.clone()),
+        RowCheckRequest::Look(vec![key.clone()]),
+        RowCheckRequest::Begins(vec![key.clone()]),
+        RowCheckRequest::Values(vec![(key.clone(), 901)]),
+        RowCheckRequest::Part((key.clone(), 901), "note".to_owned(), 1_000),
+        RowCheckRequest::Repair(vec![repair]),
+        RowCheckRequest::Referrers(key.clone()),
     ] {
-        note("rows", check_ask_out(table, &asked).encode_to_vec());
+        note("rows", row_check_request_out(table, &asked).encode_to_vec());
     }
     let version = Version {
         stamp: Some(stamp),

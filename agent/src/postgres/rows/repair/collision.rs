@@ -127,15 +127,15 @@ impl Repairs {
 }
 
 /// Tells why repairs of one table have failed. It has a session of its own, because theirs may be unusable then.
-pub(super) struct RivalSearch<'a> {
+pub(super) struct ConflictingRowSearch<'a> {
     pool: &'a Pool,
     table: &'a str,
     open: OnceCell<(Session, Queries, Statement)>,
 }
 
-impl<'a> RivalSearch<'a> {
-    pub(super) fn new(pool: &'a Pool, table: &'a str) -> RivalSearch<'a> {
-        RivalSearch {
+impl<'a> ConflictingRowSearch<'a> {
+    pub(super) fn new(pool: &'a Pool, table: &'a str) -> ConflictingRowSearch<'a> {
+        ConflictingRowSearch {
             pool,
             table,
             open: OnceCell::new(),
@@ -163,7 +163,8 @@ impl<'a> RivalSearch<'a> {
     /// Locks and transactions that met are a race; a unique column has a rival; anything else won't pass by itself.
     async fn explain(&self, repair: &Repair, error: &SqlError) -> Result<RepairOutcome, SqlError> {
         // An application has taken the value while the loser was removed.
-        if error.retry() || error.has_rival() && repair.right.is_none() && winner(repair).is_some()
+        if error.retry()
+            || error.has_conflicting_row() && repair.right.is_none() && winner(repair).is_some()
         {
             return Ok(RepairOutcome::Raced);
         }
@@ -172,7 +173,7 @@ impl<'a> RivalSearch<'a> {
             .right
             .as_ref()
             .and_then(|right| right.content.values());
-        let Some(values) = values.filter(|_| error.has_rival()) else {
+        let Some(values) = values.filter(|_| error.has_conflicting_row()) else {
             return Ok(refused);
         };
         let open = || async {

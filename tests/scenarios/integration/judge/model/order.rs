@@ -124,13 +124,13 @@ impl Commits {
         let writers: Vec<_> = self.writers(key).collect();
         let is_seen_by_all_later = |(place, one): &(usize, &&Commit)| {
             let mut later = writers[place + 1..].iter();
-            later.all(|other| other.saw.contains(&one.receipt)) && !self.has_rival(one)
+            later.all(|other| other.saw.contains(&one.receipt)) && !self.has_conflicting_row(one)
         };
         let prefix = writers.iter().enumerate().take_while(is_seen_by_all_later);
         prefix.map(|(_, one)| *one).collect()
     }
 
-    fn has_rival(&self, commit: &Commit) -> bool {
+    fn has_conflicting_row(&self, commit: &Commit) -> bool {
         let is_concurrent = |other: &&Commit| {
             other.receipt != commit.receipt
                 && !other.saw.contains(&commit.receipt)
