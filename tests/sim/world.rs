@@ -138,7 +138,7 @@ enum Event<P: Program> {
     },
     Wake {
         machine: usize,
-        life: u64,
+        lifecycle: u64,
     },
     Fault(Fault),
 }
@@ -171,7 +171,7 @@ pub struct Machine<P: Program> {
     pub disk: P::Disk,
     /// The program, while it runs.
     pub running: Option<P>,
-    life: u64,
+    lifecycle: u64,
     armed: Option<(u32, Option<u64>)>,
     destroyed: bool,
 }
@@ -219,7 +219,7 @@ impl<P: Program> World<P> {
             address,
             disk,
             running: None,
-            life: 0,
+            lifecycle: 0,
             armed: None,
             destroyed: false,
         });
@@ -266,8 +266,8 @@ impl<P: Program> World<P> {
 
     fn happen(&mut self, event: Event<P>) {
         match event {
-            Event::Wake { machine, life } => {
-                if self.machines[machine].life == life {
+            Event::Wake { machine, lifecycle } => {
+                if self.machines[machine].lifecycle == lifecycle {
                     self.visit(machine, P::wake);
                 }
             }
@@ -326,7 +326,7 @@ impl<P: Program> World<P> {
         P::stopped(&mut self.shared, machine);
         let it = &mut self.machines[machine];
         it.running = None;
-        it.life += 1;
+        it.lifecycle += 1;
         it.armed = None;
         if let Some(after) = back {
             let at = Mono(self.now.0 + after);
@@ -377,8 +377,8 @@ impl<P: Program> World<P> {
                 }
                 Effect::Send(to, message) => self.send(machine, to, message),
                 Effect::Wake(at) => {
-                    let life = self.machines[machine].life;
-                    self.push(at, Event::Wake { machine, life });
+                    let lifecycle = self.machines[machine].lifecycle;
+                    self.push(at, Event::Wake { machine, lifecycle });
                 }
                 Effect::Note(text) => self.record(|| format!("{machine} {text}")),
             }

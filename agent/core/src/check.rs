@@ -2,7 +2,7 @@
 //! and is reported instead of carried out.
 
 use crate::action::Action;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::Fact;
 use crate::plan::{Inputs, Plan, resync_wanted, rolled_back, to_give_up};
 use thiserror::Error;
@@ -64,7 +64,7 @@ fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), Flaw> {
     match action {
         Action::DropSlot { subscriber, .. } => {
             // A founding member that never spoke has nothing a slot could hold.
-            let founding = inputs.life.stage == Stage::Founding && silent(subscriber);
+            let founding = inputs.lifecycle.stage == Stage::Founding && silent(subscriber);
             if !removed(subscriber) && !founding {
                 return Err(Flaw::DropsLivingEdge(action.to_string()));
             }
@@ -86,17 +86,17 @@ fn check_one(action: &Action, inputs: &Inputs<'_>) -> Result<(), Flaw> {
             }
         }
         Action::RestartPostgres { .. } => {
-            if inputs.life.stage.took_writes() || postgres.is_some_and(|p| p.has_rows) {
+            if inputs.lifecycle.stage.took_writes() || postgres.is_some_and(|p| p.has_rows) {
                 return Err(Flaw::RestartAfterWrites);
             }
         }
         Action::CreateLateSlot { subscriber, .. } => {
-            if inputs.life.late_slots.contains_key(subscriber) {
+            if inputs.lifecycle.late_slots.contains_key(subscriber) {
                 return Err(Flaw::SlotUnderWrites(action.to_string()));
             }
         }
         Action::CreateSlot { .. } => {
-            if inputs.life.stage.took_writes() || postgres.is_some_and(|p| p.gate_open) {
+            if inputs.lifecycle.stage.took_writes() || postgres.is_some_and(|p| p.gate_open) {
                 return Err(Flaw::SlotUnderWrites(action.to_string()));
             }
         }

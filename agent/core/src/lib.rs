@@ -25,7 +25,7 @@ pub mod idle;
 pub mod ids;
 pub mod join;
 pub mod keyless;
-pub mod life;
+pub mod lifecycle;
 pub mod membership;
 pub mod memory;
 pub mod mesh_config;

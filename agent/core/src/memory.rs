@@ -6,7 +6,7 @@ use crate::action::Action;
 use crate::beats;
 use crate::guard::Growth;
 use crate::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::{Observed, PostgresFacts, Reach, Route};
 use crate::record::EdgeState;
 use crate::roster::Roster;

@@ -11,7 +11,7 @@
 use crate::action::Action;
 use crate::home::HomeAnnouncement;
 use crate::ids::NodeId;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::{Inputs, Plan, awaits_joiner};
@@ -152,7 +152,7 @@ pub fn requeue_after(
         (true, _) => IDLE_INTERVAL,
         (false, Some(_)) => RETRY_INTERVAL,
         (false, None) if !outcome.done.is_empty() => Duration::ZERO,
-        (false, None) if join_task_works(inputs.life.stage) => JOIN_PROGRESS_INTERVAL,
+        (false, None) if join_task_works(inputs.lifecycle.stage) => JOIN_PROGRESS_INTERVAL,
         (false, None) => POLL_INTERVAL,
     }
 }

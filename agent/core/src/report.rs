@@ -4,7 +4,7 @@ use crate::conflicts::report::ConflictsReport;
 use crate::durability::DurabilityReport;
 use crate::flow::FlowReport;
 use crate::ids::NodeId;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::{Fact, PostgresFacts, Reach};
 use crate::plan::{Inputs, Plan, clock, desired_providers, held, state_of};
 use crate::record::{EdgeState, NodeRecord};
@@ -150,7 +150,7 @@ fn local_row(inputs: &Inputs<'_>, around: &StatusInputs) -> LocalReport {
         because,
         since: around.since,
         gate_open: postgres.is_some_and(|p| p.gate_open),
-        ordinal: inputs.life.ordinal,
+        ordinal: inputs.lifecycle.ordinal,
         generation: around.generation,
         postgres_error: match &inputs.observed.postgres {
             Fact::Known(_) => None,
@@ -360,7 +360,7 @@ fn desired(
     provider: NodeId,
 ) -> EdgeState {
     let stage = if subscriber == inputs.me {
-        inputs.life.stage
+        inputs.lifecycle.stage
     } else {
         match roster.records.get(&subscriber).map(|r| (r.state, r.phase)) {
             Some((NodeState::Joining, Some(crate::record::JoinPhase::Founding))) => Stage::Founding,
@@ -420,7 +420,7 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
     let severity = match row.state {
         NodeState::Ready => return None,
         NodeState::Quarantined => Health::Critical,
-        NodeState::Booting if inputs.life.stage.took_writes() => Health::Critical,
+        NodeState::Booting if inputs.lifecycle.stage.took_writes() => Health::Critical,
         NodeState::Booting
         | NodeState::Configuring
         | NodeState::Discovering
@@ -465,13 +465,13 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
 /// How a machine that is set apart becomes a node again: a new one.
 fn way_back(inputs: &Inputs<'_>, around: &StatusInputs) -> String {
     // The member itself is well, and must not be forgotten.
-    if inputs.life.copied {
+    if inputs.lifecycle.copied {
         return "systemctl stop pgaa-agent && pg_dropcluster --stop $(ls /etc/postgresql) main && pgaa-agent image prepare \
          && reboot: the machine then joins as a new node"
             .to_owned();
     }
     // Nobody knows whose rows these are, so that no cluster could be joined again.
-    if inputs.life.quarantined.is_none() || inputs.life.replaced {
+    if inputs.lifecycle.quarantined.is_none() || inputs.lifecycle.replaced {
         return "save this database with pg_dump if you need its data; then systemctl stop pgaa-agent && pg_dropcluster \
          --stop $(ls /etc/postgresql) main && pgaa-agent image prepare && reboot: the machine then joins empty"
             .to_owned();

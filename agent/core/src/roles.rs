@@ -2,7 +2,7 @@
 //!
 //! Must not know what travels of a role, nor how: the functions of the schema `pgaa` do.
 
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::plan::Inputs;
 use crate::state::NodeState;
 use crate::status::{Finding, FindingCode, Health};
@@ -27,8 +27,8 @@ pub fn are_due(inputs: &Inputs<'_>, tried: Option<Mono>) -> bool {
         return false;
     };
     let roles = &postgres.roles;
-    if inputs.life.stage != Stage::Ready
-        || inputs.life.quarantined.is_some()
+    if inputs.lifecycle.stage != Stage::Ready
+        || inputs.lifecycle.quarantined.is_some()
         || postgres.awaits_upgrade
     {
         return false;

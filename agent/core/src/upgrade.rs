@@ -4,7 +4,7 @@
 //! database is migrated.
 
 use crate::ids::NodeId;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::plan::Inputs;
 use crate::record::NodeRecord;
 use crate::roster::Roster;
@@ -53,7 +53,9 @@ fn is_awaited(inputs: &Inputs<'_>) -> bool {
 /// Does this node still wait, although no member is outdated any more?
 #[must_use]
 pub fn can_finish(inputs: &Inputs<'_>) -> bool {
-    let members = inputs.roster.filter(|_| inputs.life.stage != Stage::Left);
+    let members = inputs
+        .roster
+        .filter(|_| inputs.lifecycle.stage != Stage::Left);
     is_awaited(inputs)
         && members.is_none_or(|roster| outdated(roster, inputs.me, SHARED_FORMAT).is_empty())
 }

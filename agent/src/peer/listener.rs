@@ -30,7 +30,7 @@ use tonic::transport::server::Connected;
 /// For the handshake: longer than an agent waits for it when it dials.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// For everything on a connection that proves no membership: one pairing, which takes at most 5 s.
-const UNPROVEN_LIFE: Duration = Duration::from_secs(8);
+const UNPROVEN_LIFETIME: Duration = Duration::from_secs(8);
 /// After the system could not accept (most likely no file descriptor is left).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -274,7 +274,7 @@ impl Acceptor {
             allowance: allowance.clone(),
             paired: AtomicBool::new(false),
         };
-        let end = peer.is_err().then(|| Box::pin(sleep(UNPROVEN_LIFE)));
+        let end = peer.is_err().then(|| Box::pin(sleep(UNPROVEN_LIFETIME)));
         Ok(Connection {
             stream: Metered::new(stream, allowance),
             info: Arc::new(info),

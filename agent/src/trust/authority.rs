@@ -29,11 +29,11 @@ use x509_parser::x509::X509Name;
 use zeroize::Zeroizing;
 
 /// How long a node's certificate lives.
-pub const CERTIFICATE_LIFE: Duration = Duration::from_secs(90 * 86_400);
+pub const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 /// How far certificates are backdated: clocks need not agree to the second.
 pub const BACKDATED: Duration = Duration::from_secs(3_600);
 /// How long the CA lives; longer than the machines.
-const CA_LIFE: Duration = Duration::from_secs(20 * 365 * 86_400);
+const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);
 /// Certificates that an organisation may send with its CA.
 const CHAIN_MAX: usize = 3;
 /// Key and certificate in one file, so that no crash leaves one without the other.
@@ -274,7 +274,7 @@ impl Authority {
         ];
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(random_serial()?);
-        set_life(&mut params, now, CERTIFICATE_LIFE);
+        set_life(&mut params, now, CERTIFICATE_LIFETIME);
         Ok(params.signed_by(&key, &self.issuer)?.der().clone())
     }
 }
@@ -301,7 +301,7 @@ fn as_ca(
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(below));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.serial_number = Some(random_serial()?);
-    set_life(&mut params, now, CA_LIFE);
+    set_life(&mut params, now, CA_LIFETIME);
     Ok(params)
 }
 
@@ -471,7 +471,7 @@ mod tests {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "Data");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        set_life(&mut params, NOW, CA_LIFE);
+        set_life(&mut params, NOW, CA_LIFETIME);
         let signed = params.signed_by(&key, &root.issuer).unwrap();
         let text = file(&key, &[signed.der(), root.ca_der()]);
         let ca = Authority::of_organisation(text.as_bytes(), NOW).unwrap();

@@ -298,8 +298,8 @@ impl Credentials {
     #[must_use]
     pub fn needs_renewal(&self, now: Wall) -> bool {
         self.current().enrolment.as_ref().is_some_and(|enrolment| {
-            let life_ms = enrolment.not_after.0.saturating_sub(enrolment.not_before.0);
-            now.0 >= enrolment.not_before.0.saturating_add(life_ms / 3 * 2)
+            let lifetime_ms = enrolment.not_after.0.saturating_sub(enrolment.not_before.0);
+            now.0 >= enrolment.not_before.0.saturating_add(lifetime_ms / 3 * 2)
         })
     }
 

@@ -405,8 +405,8 @@ impl Program for Node {
                 }
             }
             // Late answers and answers that come twice are let in: the founding must bear them.
-            Body::Answer((life, number), response) => {
-                let ours = life == self.disk.generation;
+            Body::Answer((lifecycle, number), response) => {
+                let ours = lifecycle == self.disk.generation;
                 if let Some((ask, sent)) = self.asked.get_mut(number).filter(|_| ours) {
                     *sent = None;
                     self.founding

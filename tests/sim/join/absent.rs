@@ -18,13 +18,13 @@ impl World {
 
     /// Has `joiner` joined without `member`, and not yet noted that both edges exist?
     pub fn is_absent(&self, joiner: usize, member: usize) -> bool {
-        let life = &self.nodes[joiner].agent.life;
-        life.joined_without.contains(&self.nodes[member].id)
+        let lifecycle = &self.nodes[joiner].agent.lifecycle;
+        lifecycle.joined_without.contains(&self.nodes[member].id)
     }
 
     /// Has `provider` yet to create the slot of a node that joined without it?
     pub fn owes_slot(&self, subscriber: usize, provider: usize) -> bool {
-        let created = &self.nodes[provider].agent.life.late_slots;
+        let created = &self.nodes[provider].agent.lifecycle.late_slots;
         self.is_absent(subscriber, provider) && !created.contains_key(&self.nodes[subscriber].id)
     }
 
@@ -63,7 +63,7 @@ impl World {
         let node = &mut self.nodes[member];
         let existing = node.server.slots.get(&joiner).map(|slot| slot.confirmed);
         let start = existing.unwrap_or_else(|| node.server.create_slot(joiner));
-        node.agent.life.late_slots.insert(id, Lsn(start));
+        node.agent.lifecycle.late_slots.insert(id, Lsn(start));
         self.count("late slots");
     }
 }

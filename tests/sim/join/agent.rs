@@ -8,7 +8,7 @@ use pgaa_core::check::check;
 use pgaa_core::clock::ClockView;
 use pgaa_core::ids::{KeyPrint, Name, NodeId};
 use pgaa_core::join::{Forward, Lease};
-use pgaa_core::life::{Life, Stage};
+use pgaa_core::lifecycle::{Lifecycle, Stage};
 use pgaa_core::memory::Memory;
 use pgaa_core::observed::{Fact, Link, Observed, Reach};
 use pgaa_core::plan::{Inputs, Plan, plan};
@@ -55,7 +55,7 @@ pub struct Agent {
     pub generation: u64,
     /// When it was started, ms.
     pub started: u64,
-    pub life: Life,
+    pub lifecycle: Lifecycle,
     pub roster: Option<Roster>,
     pub version: u64,
     pub lease: Lease,
@@ -96,7 +96,7 @@ impl Agent {
             up: true,
             generation: self.generation + 1,
             started: now,
-            life: self.life.clone(),
+            lifecycle: self.lifecycle.clone(),
             roster: self.roster.clone(),
             version: self.version,
             lease,
@@ -274,11 +274,11 @@ impl World {
         let Some(roster) = agent.roster.clone() else {
             return IDLE_INTERVAL;
         };
-        let life = agent.life.clone();
+        let lifecycle = agent.lifecycle.clone();
         reconcile::note_observation(
             &mut agent.memory,
             id,
-            life.stage,
+            lifecycle.stage,
             Some(&roster),
             &observed,
             now,
@@ -290,7 +290,7 @@ impl World {
             now,
             me: id,
             policy: &policy,
-            life: &life,
+            lifecycle: &lifecycle,
             roster: Some(&roster),
             observed: &observed,
             memory: &memory,
@@ -409,7 +409,11 @@ impl World {
                 self.create_late_slot(node, number(self, subscriber));
             }
             Action::NoteLinked { member } if self.story.is_ordered => {
-                self.nodes[node].agent.life.joined_without.remove(member);
+                self.nodes[node]
+                    .agent
+                    .lifecycle
+                    .joined_without
+                    .remove(member);
             }
             Action::AdmitMembers { members } => {
                 self.nodes[node].server.admitted.clone_from(members);
@@ -464,9 +468,9 @@ impl World {
     }
 
     fn declare_ready(&mut self, node: usize) {
-        self.nodes[node].agent.life.stage = Stage::Ready;
+        self.nodes[node].agent.lifecycle.stage = Stage::Ready;
         self.count("ready");
-        if !self.nodes[node].agent.life.joined_without.is_empty() {
+        if !self.nodes[node].agent.lifecycle.joined_without.is_empty() {
             self.count("ready without a member");
         }
         self.edges_are_sound();
@@ -474,7 +478,7 @@ impl World {
 
     fn start_join(&mut self, node: usize, wanted: &Action) {
         let agent = &self.nodes[node].agent;
-        let joins = match agent.life.stage {
+        let joins = match agent.lifecycle.stage {
             Stage::Founding | Stage::Joining(_) | Stage::Resyncing => true,
             Stage::Ready => *wanted == Action::StartResync,
             Stage::Single | Stage::Leaving | Stage::Left => false,

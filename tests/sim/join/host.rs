@@ -9,7 +9,7 @@ use pgaa_core::join::{
     CallError, Done, Forward, Host, JoinFailure, JoinProblem, LeaseAnswer, LeaseAsk, MemberStep,
     OtherMember, ServerFacts, StepAnswer, StepAsk,
 };
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::observed::{Reach, Route};
 use pgaa_core::record::JoinPhase;
 use pgaa_core::roster::Roster;
@@ -116,7 +116,7 @@ impl Host for Joiner {
     }
 
     fn stage(&self) -> Stage {
-        self.with(|world| world.nodes[self.node].agent.life.stage)
+        self.with(|world| world.nodes[self.node].agent.lifecycle.stage)
     }
 
     fn enter(&self, phase: JoinPhase) -> Done<()> {
@@ -136,13 +136,13 @@ impl Host for Joiner {
 
     fn take_ordinal(&self, free: Ordinal) -> Done<()> {
         self.with(|world| {
-            world.nodes[self.node].agent.life.ordinal = Some(free);
+            world.nodes[self.node].agent.lifecycle.ordinal = Some(free);
         });
         Ok(())
     }
 
     fn ordinal(&self) -> Option<Ordinal> {
-        self.with(|world| world.nodes[self.node].agent.life.ordinal)
+        self.with(|world| world.nodes[self.node].agent.lifecycle.ordinal)
     }
 
     fn reach(&self) -> BTreeMap<NodeId, Reach> {
@@ -154,11 +154,17 @@ impl Host for Joiner {
     }
 
     fn absent(&self) -> BTreeSet<NodeId> {
-        self.with(|world| world.nodes[self.node].agent.life.joined_without.clone())
+        self.with(|world| {
+            world.nodes[self.node]
+                .agent
+                .lifecycle
+                .joined_without
+                .clone()
+        })
     }
 
     fn set_absent(&self, members: BTreeSet<NodeId>) -> Done<()> {
-        self.with(|world| world.nodes[self.node].agent.life.joined_without = members);
+        self.with(|world| world.nodes[self.node].agent.lifecycle.joined_without = members);
         Ok(())
     }
 
@@ -475,7 +481,7 @@ impl Host for Joiner {
         loop {
             let over = self.with(|world| {
                 let agent = &mut world.nodes[self.node].agent;
-                std::mem::take(&mut agent.linked) || agent.life.stage == Stage::Ready
+                std::mem::take(&mut agent.linked) || agent.lifecycle.stage == Stage::Ready
             });
             if over {
                 return;

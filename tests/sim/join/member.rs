@@ -51,7 +51,10 @@ impl World {
             return Err(CallError::Refused(text));
         };
         let heard = Heard::of(from, &roster);
-        let me = (self.nodes[call.to].id, self.nodes[call.to].agent.life.stage);
+        let me = (
+            self.nodes[call.to].id,
+            self.nodes[call.to].agent.lifecycle.stage,
+        );
         let begins = matches!(ask.kind, LeaseKind::Acquire | LeaseKind::AcquireAnew);
         let is_changing_schema = self.is_changing_schema(call.to);
         let lease = &mut self.nodes[call.to].agent.lease;

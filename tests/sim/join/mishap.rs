@@ -6,7 +6,7 @@ use super::schema::FROZEN_POINTS;
 use super::story::{Fault, When, Who};
 use super::world::{Broken, Event, World};
 use pgaa_core::ids::{ClusterId, LineageId, Ordinal};
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::membership::MemberChange;
 use pgaa_core::record::JoinPhase;
 use pgaa_core::roster::{Decree, FoundingMember, Roster, Tombstone};
@@ -39,8 +39,8 @@ impl World {
             made.server.gate_open = true;
             made.agent.up = true;
             made.agent.generation = 1;
-            made.agent.life.stage = Stage::Ready;
-            made.agent.life.ordinal = decree.member(made.id).map(|member| member.ordinal);
+            made.agent.lifecycle.stage = Stage::Ready;
+            made.agent.lifecycle.ordinal = decree.member(made.id).map(|member| member.ordinal);
             made.agent.roster = Some(Roster::founded(decree.clone()));
             for other in (0..members).filter(|other| *other != node) {
                 self.nodes[node].server.create_slot(other);
@@ -82,7 +82,7 @@ impl World {
         agent.up = true;
         agent.generation = 1;
         agent.roster = roster;
-        agent.life.stage = Stage::Joining(JoinPhase::Leasing);
+        agent.lifecycle.stage = Stage::Joining(JoinPhase::Leasing);
         self.tick_soon(node);
         self.within((0, 50), Event::Write { node });
     }
@@ -222,7 +222,7 @@ impl World {
     /// A joiner is gone for ever, unless it was ready before.
     fn destroy(&mut self, node: usize) {
         let agent = &mut self.nodes[node].agent;
-        if agent.life.stage == Stage::Ready || agent.roster.is_none() {
+        if agent.lifecycle.stage == Stage::Ready || agent.roster.is_none() {
             return;
         }
         self.count("joiners destroyed");
@@ -273,7 +273,7 @@ impl World {
         let tombstone = Tombstone {
             name: name(node),
             epoch: self.nodes[node].epoch,
-            ordinal: self.nodes[node].agent.life.ordinal,
+            ordinal: self.nodes[node].agent.lifecycle.ordinal,
             left,
             unsettled: false,
         };
@@ -293,7 +293,7 @@ impl World {
             return Some("the lease");
         }
         // One that had all its edges may come again, and go on with its slots, without a lease.
-        if self.nodes[node].agent.life.stage >= Stage::Joining(JoinPhase::Linking) {
+        if self.nodes[node].agent.lifecycle.stage >= Stage::Joining(JoinPhase::Linking) {
             return None;
         }
         // One that was synchronised anew has made slots for all that were known by then.

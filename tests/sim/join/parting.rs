@@ -1,7 +1,7 @@
 //! Members that leave, and members that die and are forgotten.
 
 use super::world::{Event, World};
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 
 /// How long an operator waits before the command is tried again, ms.
 const TRY_AGAIN: u64 = 1_000;
@@ -9,7 +9,7 @@ const TRY_AGAIN: u64 = 1_000;
 impl World {
     /// A member is destroyed for ever.
     pub fn die(&mut self, node: usize, forgotten_after: u64) {
-        if self.nodes[node].destroyed || self.nodes[node].agent.life.stage != Stage::Ready {
+        if self.nodes[node].destroyed || self.nodes[node].agent.lifecycle.stage != Stage::Ready {
             return;
         }
         self.count("members destroyed");
@@ -30,7 +30,7 @@ impl World {
 
     /// A member that most others answer.
     fn operated(&self) -> Option<usize> {
-        let ready = |node: &usize| self.nodes[*node].agent.life.stage == Stage::Ready;
+        let ready = |node: &usize| self.nodes[*node].agent.lifecycle.stage == Stage::Ready;
         let mut there = (0..self.story.members).filter(ready);
         there.find(|node| self.most_answer(*node))
     }
@@ -60,10 +60,10 @@ impl World {
     /// An operator has a member leave: its gate is shut, and its last heartbeat closes its stream.
     pub fn leave(&mut self, node: usize) {
         let there = &self.nodes[node];
-        if there.destroyed || there.agent.life.stage == Stage::Leaving {
+        if there.destroyed || there.agent.lifecycle.stage == Stage::Leaving {
             return;
         }
-        if !there.agent.up || !there.server.up || there.agent.life.stage != Stage::Ready {
+        if !there.agent.up || !there.server.up || there.agent.lifecycle.stage != Stage::Ready {
             self.at(self.now + TRY_AGAIN, Event::Leave { node });
             return;
         }
@@ -73,9 +73,9 @@ impl World {
         };
         self.note(|| format!("{node} leaves"));
         self.nodes[node].server.gate_open = false;
-        let life = &mut self.nodes[node].agent.life;
-        life.stage = Stage::Leaving;
-        life.leave_after = Some(last);
+        let lifecycle = &mut self.nodes[node].agent.lifecycle;
+        lifecycle.stage = Stage::Leaving;
+        lifecycle.leave_after = Some(last);
         self.tick_soon(node);
     }
 
@@ -96,7 +96,7 @@ impl World {
             self.drop_slot(node, other);
         }
         self.count("members left");
-        self.nodes[node].agent.life.stage = Stage::Left;
+        self.nodes[node].agent.lifecycle.stage = Stage::Left;
         self.nodes[node].left = true;
         self.switch_off(node);
     }

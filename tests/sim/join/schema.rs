@@ -3,7 +3,7 @@
 
 use super::world::{Event, World};
 use pgaa_core::join::{CallError, StepAnswer};
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
@@ -33,7 +33,8 @@ impl World {
         let until = self.now + self.rng.random_range(1..=longest);
         for node in 0..self.nodes.len() {
             let agent = &mut self.nodes[node].agent;
-            if !agent.up || agent.life.stage != Stage::Ready || agent.lease.freezes().is_some() {
+            if !agent.up || agent.lifecycle.stage != Stage::Ready || agent.lease.freezes().is_some()
+            {
                 continue;
             }
             agent.schema_lease_until = until;
@@ -77,7 +78,7 @@ impl World {
         for member in (0..self.nodes.len()).filter(|member| *member != joiner) {
             let node = &self.nodes[member];
             let lease = &node.agent.lease;
-            let is_member = node.agent.life.stage == Stage::Ready && !node.destroyed;
+            let is_member = node.agent.lifecycle.stage == Stage::Ready && !node.destroyed;
             if !is_member
                 || self.is_absent(joiner, member)
                 || has_lapsed && lease.holder != Some(id)

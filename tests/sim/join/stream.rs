@@ -4,7 +4,7 @@ use super::postgres::{Change, Position, Record, Subscription, Worker};
 use super::relay::Delivery;
 use super::world::{Event, World};
 use pgaa_core::join::Forward;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::record::JoinPhase;
 use rand::RngExt;
 
@@ -281,7 +281,7 @@ impl World {
             .map_or(1, |had| had + 1);
         let beat = matches!(record.change, Change::Beat(_));
         let filling = matches!(
-            reader.agent.life.stage,
+            reader.agent.lifecycle.stage,
             Stage::Joining(JoinPhase::Leasing | JoinPhase::Copying | JoinPhase::CatchingUp)
         );
         if filling && !beat && record.number != next {
@@ -339,7 +339,7 @@ impl World {
     /// Somebody drops the slot by which one ready node reads another, and perhaps makes it anew:
     /// then what comes next arrives, and nothing shows that something is missing.
     pub fn lose_slot(&mut self, provider: usize, subscriber: usize, anew: bool) {
-        let ready = |node: usize| self.nodes[node].agent.life.stage == Stage::Ready;
+        let ready = |node: usize| self.nodes[node].agent.lifecycle.stage == Stage::Ready;
         let both = ready(provider) && ready(subscriber) && self.nodes[provider].server.up;
         let there = self.nodes[provider].server.slots.contains_key(&subscriber);
         if provider == subscriber || !both || !there {

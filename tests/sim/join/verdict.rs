@@ -2,7 +2,7 @@
 
 use super::postgres::{Change, Record, Worker};
 use super::world::{Event, World};
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::record::{EdgeState, JoinPhase};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +57,7 @@ impl World {
     /// A node has applied a change. It must have all that the writer had, unless it may still start over.
     pub fn check_causes(&mut self, node: usize, record: &Record) {
         let there = &self.nodes[node];
-        if there.agent.life.stage < Stage::Joining(JoinPhase::Linking) {
+        if there.agent.lifecycle.stage < Stage::Joining(JoinPhase::Linking) {
             return;
         }
         let mut causes = self.nodes[record.writer]
@@ -80,7 +80,7 @@ impl World {
         let ready: Vec<usize> = (0..self.nodes.len())
             .filter(|node| {
                 let there = &self.nodes[*node];
-                there.agent.life.stage == Stage::Ready && !there.destroyed
+                there.agent.lifecycle.stage == Stage::Ready && !there.destroyed
             })
             .collect();
         let others = |a: &usize| {
@@ -116,7 +116,7 @@ impl World {
         let written = self.nodes[node].written;
         for subscriber in 0..self.nodes.len() {
             let there = &self.nodes[subscriber];
-            if there.agent.life.stage != Stage::Ready || there.destroyed {
+            if there.agent.lifecycle.stage != Stage::Ready || there.destroyed {
                 continue;
             }
             let safe = there.server.safe(node);
@@ -142,7 +142,7 @@ impl World {
             .roster
             .as_ref()
             .and_then(|roster| roster.records.get(&there.id));
-        let Some(own) = own.filter(|_| there.agent.life.stage == Stage::Ready) else {
+        let Some(own) = own.filter(|_| there.agent.lifecycle.stage == Stage::Ready) else {
             return;
         };
         let says = |provider: usize| {
@@ -187,9 +187,9 @@ impl World {
         if stage == Stage::Joining(JoinPhase::Linking) && self.tainted.contains(&node) {
             self.accuse(format!("{node} goes on with what has a gap"));
         }
-        let life = &mut self.nodes[node].agent.life;
-        life.joined |= life.stage.took_writes();
-        life.stage = stage;
+        let lifecycle = &mut self.nodes[node].agent.lifecycle;
+        lifecycle.joined |= lifecycle.stage.took_writes();
+        lifecycle.stage = stage;
         self.tick_soon(node);
     }
 
@@ -199,11 +199,11 @@ impl World {
             return Some(format!("{subscriber} lacks changes of {provider}"));
         }
         for (node, there) in self.nodes.iter().enumerate() {
-            let stage = there.agent.life.stage;
+            let stage = there.agent.lifecycle.stage;
             if !there.destroyed && (stage != Stage::Ready || !there.server.gate_open) {
                 return Some(format!("{node} is {stage:?}"));
             }
-            if !there.destroyed && !there.agent.life.joined_without.is_empty() {
+            if !there.destroyed && !there.agent.lifecycle.joined_without.is_empty() {
                 return Some(format!("{node} has no edges with an absent member"));
             }
         }
@@ -218,8 +218,8 @@ impl World {
             let lease = &node.agent.lease;
             let joiner = self.of(lease.holder?)?;
             let there = &self.nodes[joiner];
-            let is_over =
-                there.destroyed || self.story.is_ordered && there.agent.life.stage == Stage::Ready;
+            let is_over = there.destroyed
+                || self.story.is_ordered && there.agent.lifecycle.stage == Stage::Ready;
             let is_kept = is_over && lease.allows_schema && !node.destroyed;
             is_kept.then(|| format!("{member} keeps the lease of {joiner}"))
         })
@@ -308,7 +308,7 @@ impl World {
     fn ordinals(&self) -> Result<(), String> {
         let mut seen = BTreeSet::new();
         for (node, there) in self.nodes.iter().enumerate() {
-            let ordinal = there.agent.life.ordinal;
+            let ordinal = there.agent.lifecycle.ordinal;
             if !there.destroyed && (ordinal.is_none() || !seen.insert(ordinal)) {
                 return Err(format!("{node} has ordinal {ordinal:?}, as another has"));
             }

@@ -13,7 +13,7 @@ use pgaa_core::check::check;
 use pgaa_core::clock::ClockView;
 use pgaa_core::founding::{DataHeld, Durable, Founding, FoundingQuestion, Hello};
 use pgaa_core::ids::{ClusterId, DataEpoch, KeyPrint, Name, NodeId};
-use pgaa_core::life::{Life, Stage};
+use pgaa_core::lifecycle::{Lifecycle, Stage};
 use pgaa_core::memory::Memory;
 use pgaa_core::observed::{Fact, Observed, Reach};
 use pgaa_core::plan::{Inputs, Plan, plan};
@@ -63,7 +63,7 @@ pub struct Disk {
     pub setup: Rc<Setup>,
     pub generation: u64,
     pub founding: Durable,
-    pub life: Life,
+    pub lifecycle: Lifecycle,
     pub roster: Option<Rc<Roster>>,
     pub version: u64,
     pub authority: bool,
@@ -75,7 +75,7 @@ impl Disk {
             setup: Rc::new(setup),
             generation: 0,
             founding: Durable::default(),
-            life: Life::default(),
+            lifecycle: Lifecycle::default(),
             roster: None,
             version: 0,
             authority: false,
@@ -239,7 +239,7 @@ impl Agent {
         reconcile::note_observation(
             &mut memory,
             me,
-            disk.life.stage,
+            disk.lifecycle.stage,
             roster,
             &observed,
             turn.now,
@@ -250,7 +250,7 @@ impl Agent {
             now: turn.now,
             me,
             policy: &disk.setup.policy,
-            life: &disk.life,
+            lifecycle: &disk.lifecycle,
             roster,
             observed: &observed,
             memory: &memory,
@@ -357,8 +357,8 @@ impl Agent {
     }
 
     pub(super) fn beat(&mut self, turn: &mut Turn<'_, Agent>) -> Duration {
-        let stage = self.disk.life.stage;
-        let apart = self.disk.life.quarantined.is_some();
+        let stage = self.disk.lifecycle.stage;
+        let apart = self.disk.lifecycle.quarantined.is_some();
         if stage == Stage::Single || stage == Stage::Left || apart {
             return BEAT_FORMING;
         }
@@ -515,7 +515,7 @@ impl Program for Agent {
     }
 
     fn persisted(shared: &mut Outside, machine: usize, disk: &Disk) -> Result<(), String> {
-        let stage = disk.life.stage;
+        let stage = disk.lifecycle.stage;
         for (of, machines) in [
             (Stage::Ready, &mut shared.ready),
             (Stage::Founding, &mut shared.founding),

@@ -5,7 +5,7 @@ use super::agent::Agent;
 use crate::world::Turn;
 use pgaa_core::action::Action;
 use pgaa_core::ids::{NodeId, pglogical_node_name, subscription_name};
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::reconcile::PlanOutcome;
 use pgaa_core::record::JoinPhase;
 use rand::RngExt;
@@ -115,7 +115,7 @@ fn one(
         }
         Action::Quarantine { because } => {
             turn.note(|| action.to_string());
-            agent.disk.life.quarantined = Some(because.clone());
+            agent.disk.lifecycle.quarantined = Some(because.clone());
             agent.persist(turn);
             return Deed::Changed;
         }
@@ -132,7 +132,7 @@ fn one(
         Action::OpenGate => servers.all[machine].gate_open = true,
         Action::ShutGate => servers.all[machine].gate_open = false,
         Action::DeclareReady => {
-            agent.disk.life.stage = Stage::Ready;
+            agent.disk.lifecycle.stage = Stage::Ready;
             if turn.shared.joining == Some(me) {
                 turn.shared.joining = None;
             }
@@ -140,7 +140,7 @@ fn one(
             return Deed::Changed;
         }
         Action::TakeOrdinal { ordinal } => {
-            agent.disk.life.ordinal = Some(*ordinal);
+            agent.disk.lifecycle.ordinal = Some(*ordinal);
             agent.persist(turn);
             return Deed::Changed;
         }
@@ -148,7 +148,7 @@ fn one(
         // It has tests of its own, and needs what a join needs.
         Action::StartResync => {}
         Action::CommitJoin => {
-            agent.disk.life.stage = Stage::Joining(JoinPhase::Checking);
+            agent.disk.lifecycle.stage = Stage::Joining(JoinPhase::Checking);
             agent.persist(turn);
             return Deed::Changed;
         }
@@ -178,8 +178,8 @@ fn deed(result: Result<(), String>) -> Deed {
 /// of every ready member, and no other node may join meanwhile.
 fn join(agent: &mut Agent, turn: &mut Turn<'_, Agent>) -> Deed {
     let me = agent.id();
-    let linked = Stage::Joining(JoinPhase::Linking) <= agent.disk.life.stage;
-    if linked && matches!(agent.disk.life.stage, Stage::Joining(_)) {
+    let linked = Stage::Joining(JoinPhase::Linking) <= agent.disk.lifecycle.stage;
+    if linked && matches!(agent.disk.lifecycle.stage, Stage::Joining(_)) {
         return Deed::Done;
     }
     if turn.shared.joining.is_some_and(|joiner| joiner != me) {
@@ -212,7 +212,7 @@ fn join(agent: &mut Agent, turn: &mut Turn<'_, Agent>) -> Deed {
         .map(|member| (*member, subscription_name(own, turn.shared.nodes[*member])))
         .collect();
     turn.shared.servers.join(turn.machine, &named);
-    agent.disk.life.stage = Stage::Joining(JoinPhase::Linking);
+    agent.disk.lifecycle.stage = Stage::Joining(JoinPhase::Linking);
     agent.persist(turn);
     Deed::Changed
 }

@@ -14,7 +14,7 @@ use crate::seeds::{Run, Tally, try_all};
 use crate::world::{Fault, World};
 use agent::Agent;
 use pgaa_core::ids::{LineageId, NodeId};
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::membership::MemberChange;
 use pgaa_core::roster::Tombstone;
 use pgaa_core::time::Mono;
@@ -94,7 +94,7 @@ fn play(seed: u64, traced: bool) -> Run {
                 trace.push(format!(
                     "{}: {:?}, {:#?} {founding:#?}, reach {:?}",
                     agent.disk.setup.name,
-                    agent.disk.life,
+                    agent.disk.lifecycle,
                     agent.plan,
                     agent.reach(world.now)
                 ));
@@ -164,7 +164,7 @@ fn befall(world: &mut World<Agent>, mishap: &Mishap) {
 /// The operator has one member forget the machine; the others learn of it.
 fn forget(world: &mut World<Agent>, machine: usize) -> Result<(), String> {
     let setup = std::rc::Rc::clone(&world.machines[machine].disk.setup);
-    let stage = world.machines[machine].disk.life.stage;
+    let stage = world.machines[machine].disk.lifecycle.stage;
     world.shared.ready.remove(&machine);
     world.shared.founding.remove(&machine);
     if world.shared.joining == Some(setup.node) {
@@ -205,7 +205,7 @@ fn forget(world: &mut World<Agent>, machine: usize) -> Result<(), String> {
 /// long it has taken.
 fn whole(world: &mut World<Agent>, within_ms: u64) -> Result<u64, String> {
     let begun = world.now.0;
-    let is_joiner = |(_, agent): &&(usize, &Agent)| agent.disk.life.stage != Stage::Ready;
+    let is_joiner = |(_, agent): &&(usize, &Agent)| agent.disk.lifecycle.stage != Stage::Ready;
     let queued = agents(world)
         .iter()
         .filter(is_joiner)
@@ -248,10 +248,10 @@ fn is_whole(world: &World<Agent>) -> Result<(), String> {
     let nodes: BTreeSet<NodeId> = agents.iter().map(|(_, agent)| agent.id()).collect();
     for (machine, agent) in &agents {
         let name = &agent.disk.setup.name;
-        if agent.disk.life.stage != Stage::Ready {
+        if agent.disk.lifecycle.stage != Stage::Ready {
             return Err(format!(
                 "{name} is {:?}, waiting for {:?} {:?}",
-                agent.disk.life.stage,
+                agent.disk.lifecycle.stage,
                 agent.plan.waiting,
                 agent.founding.waiting(world.now)
             ));

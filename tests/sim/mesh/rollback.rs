@@ -93,8 +93,8 @@ fn unfold(case: &Case, world: &mut World<Agent>) -> Result<(), String> {
 
 fn set_apart(case: &Case, world: &World<Agent>) -> Result<(), String> {
     let server = &world.shared.servers.all[case.victim];
-    let life = &world.machines[case.victim].disk.life;
-    if life.quarantined.is_none() {
+    let lifecycle = &world.machines[case.victim].disk.lifecycle;
+    if lifecycle.quarantined.is_none() {
         return Err("it does not know that it was rolled back".to_owned());
     }
     if server.gate_open || server.follows_anybody() {

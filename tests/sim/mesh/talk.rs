@@ -9,7 +9,7 @@ use pgaa_agent::gossip::engine::{Engine, GossipOutput};
 use pgaa_agent::gossip::member::GossipMember;
 use pgaa_core::founding::{DataHeld, FoundingStage};
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::observed::Reach;
 use pgaa_core::record::NodeRecord;
 use pgaa_core::roster::Roster;
@@ -120,7 +120,7 @@ impl Agent {
 
     pub(super) fn adopt(&mut self, turn: &mut Turn<'_, Agent>, roster: Roster, stage: Stage) {
         turn.note(|| format!("is a member of {}, {stage:?}", roster.decree.cluster));
-        self.disk.life.stage = stage;
+        self.disk.lifecycle.stage = stage;
         self.disk.roster = Some(Rc::new(roster.clone()));
         self.roster = Some(roster);
         self.persist(turn);
@@ -251,7 +251,7 @@ impl Agent {
 
     /// A ready member fetches the CA's key, so that it can enrol others.
     pub(super) fn keep_trust(&mut self, turn: &mut Turn<'_, Agent>) {
-        if self.disk.life.stage == Stage::Ready && !self.disk.authority {
+        if self.disk.lifecycle.stage == Stage::Ready && !self.disk.authority {
             for at in self.addresses().into_values() {
                 self.send(turn, at, Body::AskAuthority);
             }
@@ -273,8 +273,8 @@ impl Agent {
                 self.send(turn, from, Body::Answer(number, response));
                 self.due.founding = turn.now;
             }
-            Body::Answer((life, number), response) => {
-                let ours = life == self.disk.generation;
+            Body::Answer((lifecycle, number), response) => {
+                let ours = lifecycle == self.disk.generation;
                 if let Some((ask, sent)) = self.asked.get_mut(number).filter(|_| ours) {
                     *sent = None;
                     self.founding.answered(turn.now, ask, who, response);

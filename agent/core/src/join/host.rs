@@ -3,7 +3,7 @@
 use super::JoinFailure;
 use super::preflight::{JoinProblem, ServerFacts};
 use crate::ids::{DataEpoch, Lsn, NodeId, Ordinal};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::Reach;
 use crate::record::{JoinPhase, NodeRecord};
 use crate::roster::Roster;

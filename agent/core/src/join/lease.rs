@@ -5,7 +5,7 @@
 
 use super::host::{LeaseAsk, LeaseKind, LeaseVerdict, StepAsk};
 use crate::ids::NodeId;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::record::JoinPhase;
 use crate::roster::Roster;
 use crate::time::Wall;

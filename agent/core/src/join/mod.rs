@@ -22,7 +22,7 @@ pub use preflight::{JoinProblem, ServerFacts, judge, remarks};
 pub use resync::UNSENT;
 
 use crate::ids::{NodeId, subscription_name};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::Reach;
 use crate::record::{EdgeState, JoinPhase, NodeRecord};
 use crate::roster::Roster;

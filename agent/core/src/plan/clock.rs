@@ -8,7 +8,7 @@ use crate::clock::interval::Interval;
 use crate::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};
 use crate::ids::NodeId;
 use crate::join::takes_part;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::Reach;
 use crate::record::{JoinPhase, NodeRecord};
 use crate::roster::Roster;
@@ -123,7 +123,7 @@ pub fn odd_clocks(inputs: &Inputs<'_>) -> BTreeSet<NodeId> {
 /// Those with whose clocks this node's has to agree before it takes part; `None` when it takes
 /// part already, or needn't ask.
 fn judges(inputs: &Inputs<'_>, roster: &Roster) -> Option<BTreeSet<NodeId>> {
-    let counts: &dyn Fn(&NodeRecord) -> bool = match inputs.life.stage {
+    let counts: &dyn Fn(&NodeRecord) -> bool = match inputs.lifecycle.stage {
         Stage::Founding => &|record| roster.decree.member(record.node).is_some(),
         Stage::Joining(JoinPhase::Leasing) => &|record| takes_part(record) == Some(true),
         Stage::Single
@@ -191,7 +191,7 @@ fn span(us: u64) -> String {
 /// Why load balancers should avoid this node although it takes writes: strict mode only.
 #[must_use]
 pub fn withheld(inputs: &Inputs<'_>) -> Option<String> {
-    if !inputs.policy.clock.strict || inputs.life.stage != Stage::Ready {
+    if !inputs.policy.clock.strict || inputs.lifecycle.stage != Stage::Ready {
         return None;
     }
     let roster = inputs.roster?;

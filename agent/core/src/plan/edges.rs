@@ -8,7 +8,7 @@ use super::{HEARTBEAT_FRESH, Inputs, Plan, View, reach, spools};
 use crate::action::Action;
 use crate::beats;
 use crate::ids::{DataEpoch, Lsn, NodeId, subscription_name};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::{OrderFacts, PostgresFacts, Reach, Route, SubscriptionFacts};
 use crate::record::{EdgeReport, EdgeState, JoinPhase, NodeRecord};
 use crate::roster::Roster;
@@ -77,7 +77,7 @@ pub(super) fn subscription_to(
 
 /// Creates what is missing and keeps what is there alive.
 pub(super) fn create_and_keep(view: &View<'_>, plan: &mut Plan) {
-    let stage = view.inputs.life.stage;
+    let stage = view.inputs.lifecycle.stage;
     for (provider, record) in desired_providers(view.inputs.me, stage, view.roster) {
         let peer = (provider, record.epoch);
         match subscription_to(view.postgres, view.me(), peer) {
@@ -88,7 +88,7 @@ pub(super) fn create_and_keep(view: &View<'_>, plan: &mut Plan) {
 }
 
 fn create(view: &View<'_>, plan: &mut Plan, provider: (NodeId, DataEpoch)) {
-    let stage = view.inputs.life.stage;
+    let stage = view.inputs.lifecycle.stage;
     let may_create = match stage {
         // The provider is empty, or holds a slot for us since before it took writes.
         Stage::Founding => true,
@@ -167,7 +167,7 @@ fn keep(
     }
     if !facts.enabled {
         let sound = facts.origin && facts.sync_status == Some('r') && facts.forwards_nothing;
-        if sound && view.inputs.life.stage != Stage::Leaving {
+        if sound && view.inputs.lifecycle.stage != Stage::Leaving {
             let subscription = name.to_owned();
             plan.actions.push(Action::EnableSubscription {
                 provider,
@@ -449,7 +449,7 @@ fn judge(
 
 /// Findings about this node's own edges.
 pub(super) fn findings(view: &View<'_>, inbound: &Inbound<'_>, plan: &mut Plan) {
-    if view.inputs.life.stage != Stage::Ready {
+    if view.inputs.lifecycle.stage != Stage::Ready {
         return;
     }
     for (provider, report) in edge_reports(view.inputs) {

@@ -62,7 +62,7 @@ pub fn to_give_up(inputs: &Inputs<'_>) -> Option<(RetainedWal, String)> {
         return None;
     };
     let worst = held(inputs).into_iter().next()?;
-    if worst.judged.level < Level::GiveUp || !inputs.life.stage.took_writes() {
+    if worst.judged.level < Level::GiveUp || !inputs.lifecycle.stage.took_writes() {
         return None;
     }
     let because = reason(inputs.roster?, disk, &worst);
@@ -116,7 +116,7 @@ pub(super) fn watch(view: &View<'_>, plan: &mut Plan) {
     let inputs = view.inputs;
     give_up(inputs, plan);
     backstop(view, plan);
-    if !inputs.life.stage.took_writes() {
+    if !inputs.lifecycle.stage.took_writes() {
         return;
     }
     match &inputs.observed.wal_disk {

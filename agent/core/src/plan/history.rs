@@ -5,7 +5,7 @@ use super::{Inputs, Plan, View, guard};
 use crate::action::Action;
 use crate::history::RolledBack;
 use crate::ids::Lsn;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::record::{EdgeState, NodeRecord};
 use crate::state::NodeState;
 use crate::status::WaitingOn;
@@ -31,8 +31,9 @@ pub fn rolled_back(inputs: &Inputs<'_>) -> Option<String> {
 
 /// Why a ready node must be quarantined before its database is prepared: it would pass for the one that it had.
 pub(super) fn lost_database(inputs: &Inputs<'_>) -> Option<String> {
-    let (life, postgres) = (inputs.life, inputs.observed.postgres.known()?);
-    let is_serving = life.stage == Stage::Ready && life.quarantined.is_none() && !life.renew;
+    let (lifecycle, postgres) = (inputs.lifecycle, inputs.observed.postgres.known()?);
+    let is_serving =
+        lifecycle.stage == Stage::Ready && lifecycle.quarantined.is_none() && !lifecycle.renew;
     (is_serving && postgres.epoch.is_none()).then(|| {
         "its database is not the one that was in the mesh: it is new, or lacks the schema pgaa"
             .to_owned()
@@ -43,7 +44,7 @@ pub(super) fn lost_database(inputs: &Inputs<'_>) -> Option<String> {
 /// here before, and it said so before this look. While this node isn't ready a member may still
 /// speak of the contents it had before.
 fn applied(view: &View<'_>) -> Option<RolledBack> {
-    if !view.inputs.life.stage.took_writes() {
+    if !view.inputs.lifecycle.stage.took_writes() {
         return None;
     }
     let reports = view.roster.records.values();
@@ -76,8 +77,8 @@ pub(super) fn distrusted(inputs: &Inputs<'_>, record: &NodeRecord) -> Option<Str
 
 /// Sets this node apart when it was rolled back, and keeps it there. Returns whether it is.
 pub(super) fn apart(view: &View<'_>, plan: &mut Plan) -> bool {
-    let Some(because) = &view.inputs.life.quarantined else {
-        let kept = !view.inputs.life.renew;
+    let Some(because) = &view.inputs.lifecycle.quarantined else {
+        let kept = !view.inputs.lifecycle.renew;
         if let Some(because) = rolled_back(view.inputs).filter(|_| kept) {
             plan.actions.push(Action::Quarantine { because });
             return true;

@@ -5,7 +5,7 @@ use super::slots::slot_of;
 use super::{Inputs, Plan, View};
 use crate::action::Action;
 use crate::ids::{NodeId, subscription_name};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::record::{EdgeState, JoinPhase, LateEdges, NodeRecord};
 use crate::roster::Roster;
 use std::collections::BTreeSet;
@@ -17,10 +17,10 @@ pub fn late_edges(inputs: &Inputs<'_>) -> LateEdges {
         let record = inputs.roster.and_then(|roster| roster.records.get(joiner));
         record.is_some_and(|record| record.late.joined_without.contains(&inputs.me))
     };
-    let mut slots = inputs.life.late_slots.clone();
+    let mut slots = inputs.lifecycle.late_slots.clone();
     slots.retain(|joiner, _| awaits(joiner));
     LateEdges {
-        joined_without: inputs.life.joined_without.clone(),
+        joined_without: inputs.lifecycle.joined_without.clone(),
         slots,
     }
 }
@@ -58,7 +58,7 @@ pub fn suspended(roster: &Roster) -> BTreeSet<NodeId> {
 
 /// Has this node joined without `member`, so that its changes come only by relay?
 pub(super) fn is_pending(inputs: &Inputs<'_>, member: NodeId) -> bool {
-    inputs.life.joined_without.contains(&member)
+    inputs.lifecycle.joined_without.contains(&member)
 }
 
 pub(super) fn link(view: &View<'_>, plan: &mut Plan) {
@@ -75,7 +75,7 @@ pub(super) fn link(view: &View<'_>, plan: &mut Plan) {
             });
         }
     }
-    if view.inputs.life.stage != Stage::Ready {
+    if view.inputs.lifecycle.stage != Stage::Ready {
         return;
     }
     let me = view.inputs.me;
@@ -85,7 +85,7 @@ pub(super) fn link(view: &View<'_>, plan: &mut Plan) {
         .values()
         .filter(|it| it.joined && it.late.joined_without.contains(&me))
     {
-        if !view.inputs.life.late_slots.contains_key(&joiner.node) {
+        if !view.inputs.lifecycle.late_slots.contains_key(&joiner.node) {
             let subscription = subscription_name((joiner.node, joiner.epoch), view.me());
             plan.actions.push(Action::CreateLateSlot {
                 subscriber: joiner.node,
@@ -93,7 +93,7 @@ pub(super) fn link(view: &View<'_>, plan: &mut Plan) {
             });
         }
     }
-    for member in &view.inputs.life.joined_without {
+    for member in &view.inputs.lifecycle.joined_without {
         if view
             .roster
             .records

@@ -33,7 +33,7 @@ pub use resync::resync_wanted;
 
 use crate::action::Action;
 use crate::ids::{DataEpoch, NodeId};
-use crate::life::{Life, Stage};
+use crate::lifecycle::{Lifecycle, Stage};
 use crate::memory::Memory;
 use crate::observed::{Fact, Observed, PostgresFacts, Reach};
 use crate::policy::Policy;
@@ -59,7 +59,7 @@ pub struct Inputs<'a> {
     /// The operator's wishes.
     pub policy: &'a Policy,
     /// This node's life so far.
-    pub life: &'a Life,
+    pub lifecycle: &'a Lifecycle,
     /// The cluster, once this node is in one.
     pub roster: Option<&'a Roster>,
     /// What was just seen.
@@ -151,7 +151,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
         plan.actions.push(Action::Prepare);
     }
     if let Some(places) = untrusted::summary(&postgres.untrusted_code)
-        && inputs.life.stage != Stage::Left
+        && inputs.lifecycle.stage != Stage::Left
     {
         plan.findings.push(Finding {
             severity: Health::Degraded,
@@ -180,10 +180,10 @@ fn no_answer(why: &str) -> String {
 /// Until this node is ready its gate is shut; but never on a server that holds rows of its own,
 /// which may become the founder and keeps serving.
 fn shut(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
-    let serves = match inputs.life.stage {
+    let serves = match inputs.lifecycle.stage {
         Stage::Single => postgres.has_rows,
         Stage::Founding | Stage::Joining(_) | Stage::Resyncing | Stage::Leaving => false,
-        Stage::Ready => inputs.life.quarantined.is_none() && !postgres.lacks_required_module(),
+        Stage::Ready => inputs.lifecycle.quarantined.is_none() && !postgres.lacks_required_module(),
         Stage::Left => true,
     };
     if postgres.gate_open && !serves {
@@ -193,13 +193,13 @@ fn shut(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
 
 /// The plan of a node that is in a cluster.
 fn member(view: &View<'_>, plan: &mut Plan) {
-    let stage = view.inputs.life.stage;
+    let stage = view.inputs.lifecycle.stage;
     let is_removed = view.roster.tombstones.contains_key(&view.inputs.me);
-    if is_removed && stage != Stage::Left && !view.inputs.life.replaced {
+    if is_removed && stage != Stage::Left && !view.inputs.lifecycle.replaced {
         plan.actions.push(Action::FinishLeaving);
         return;
     }
-    if view.inputs.life.replaced {
+    if view.inputs.lifecycle.replaced {
         resync::findings(view, plan);
     }
     if stage == Stage::Left || history::apart(view, plan) {
@@ -280,7 +280,7 @@ fn tables_into_set(view: &View<'_>, plan: &mut Plan) {
     plan.findings.extend(triggers);
     plan.findings.extend(crate::upgrade::finding(view.inputs));
     // An outdated member doesn't subscribe to tables without a primary key.
-    if view.inputs.life.stage == Stage::Ready && !view.postgres.awaits_upgrade {
+    if view.inputs.lifecycle.stage == Stage::Ready && !view.postgres.awaits_upgrade {
         let send_existing = !view.postgres.slots.is_empty();
         let add = verdict.add.into_iter();
         plan.actions.extend(add.map(|table| Action::AddTable {

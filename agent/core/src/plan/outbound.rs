@@ -1,7 +1,7 @@
 //! A node that takes writes, although they reach none of the members that answer.
 
 use super::{Plan, View, reach};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::Reach;
 use crate::record::NodeRecord;
 use crate::state::NodeState;
@@ -22,7 +22,7 @@ pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
         stalled.is_some_and(|(_, since)| inputs.now.since(*since) >= SILENCE_MAX)
             && !is_busy(subscriber)
     };
-    if inputs.life.stage == Stage::Ready
+    if inputs.lifecycle.stage == Stage::Ready
         && !subscribers.is_empty()
         && subscribers.iter().all(gets_nothing)
     {

@@ -6,7 +6,7 @@ use super::slots::{SlotView, holders};
 use super::{Inputs, Plan, View, edge_reports};
 use crate::action::Action;
 use crate::ids::NodeId;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::{Fact, Reach};
 use crate::record::{EdgeState, JoinPhase};
 use crate::state::NodeState;
@@ -16,11 +16,11 @@ use std::collections::BTreeSet;
 /// The state of this node, as its record and `status` show it, and why.
 #[must_use]
 pub fn state_of(inputs: &Inputs<'_>) -> (NodeState, Option<JoinPhase>, String) {
-    let stage = inputs.life.stage;
+    let stage = inputs.lifecycle.stage;
     if stage == Stage::Left {
         return (NodeState::Left, None, "it has left the mesh".to_owned());
     }
-    if let Some(because) = &inputs.life.quarantined {
+    if let Some(because) = &inputs.lifecycle.quarantined {
         return (NodeState::Quarantined, None, because.clone());
     }
     if let Some(unready) = unready_server(inputs).filter(|_| !inputs.policy.is_witness) {
@@ -74,13 +74,13 @@ fn unready_server(inputs: &Inputs<'_>) -> Option<(NodeState, Option<JoinPhase>, 
         let why = "role, database and extension are being prepared";
         return Some((NodeState::Configuring, None, why.to_owned()));
     }
-    if inputs.life.stage == Stage::Ready && postgres.lacks_required_module() {
+    if inputs.lifecycle.stage == Stage::Ready && postgres.lacks_required_module() {
         let why = "PostgreSQL runs without the server module";
         return Some((NodeState::Configuring, None, why.to_owned()));
     }
     match clock::gate(inputs)? {
         ClockBlock::Apart(why) => {
-            let phase = inputs.life.stage.phase();
+            let phase = inputs.lifecycle.stage.phase();
             Some((
                 NodeState::WaitingForClock,
                 phase,
@@ -97,7 +97,7 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
     if let Some(gate) = &gate {
         plan.waiting.push(WaitingOn::new("clock", gate.text()));
     }
-    match view.inputs.life.stage {
+    match view.inputs.lifecycle.stage {
         Stage::Founding => founding(view, plan, gate.is_none()),
         Stage::Joining(JoinPhase::Leasing) => {
             if super::settings::is_unsettled(view.postgres, plan) {
@@ -145,7 +145,7 @@ fn ordinal(view: &View<'_>, plan: &mut Plan) {
         .decree
         .member(view.inputs.me)
         .map(|member| member.ordinal);
-    if let (None, Some(ordinal)) = (view.inputs.life.ordinal, decreed) {
+    if let (None, Some(ordinal)) = (view.inputs.lifecycle.ordinal, decreed) {
         plan.actions.push(Action::TakeOrdinal { ordinal });
     }
 }
@@ -300,7 +300,7 @@ fn leaving(view: &View<'_>, plan: &mut Plan) {
     if view.postgres.gate_open {
         return;
     }
-    let Some(fence) = view.inputs.life.leave_after else {
+    let Some(fence) = view.inputs.lifecycle.leave_after else {
         return;
     };
     let readers = slots_for(view.inputs).unwrap_or_default();
@@ -316,7 +316,7 @@ fn leaving(view: &View<'_>, plan: &mut Plan) {
         // It never will: what it needs next is gone.
         let lacks = edge.is_some_and(|edge| edge.state == EdgeState::NeedsResync);
         let reach = view.inputs.observed.peers.get(&record.node);
-        let excused = view.inputs.life.leave_by_force && (lacks || reach != Some(&Reach::Up));
+        let excused = view.inputs.lifecycle.leave_by_force && (lacks || reach != Some(&Reach::Up));
         // One that joins follows this node once it has a slot here. Before that it would copy from
         // others, who have everything by then, and it gets no lease from a node that leaves.
         let follows = record.state == NodeState::Ready || readers.contains(&record.node);
@@ -343,12 +343,12 @@ fn leaving(view: &View<'_>, plan: &mut Plan) {
         plan.waiting.push(WaitingOn::new("drain", text));
     }
     let Inputs {
-        life,
+        lifecycle,
         memory,
         observed,
         ..
     } = view.inputs;
-    if let Some(gone) = super::removed::held_only_here(view).filter(|_| !life.leave_by_force) {
+    if let Some(gone) = super::removed::held_only_here(view).filter(|_| !lifecycle.leave_by_force) {
         let text = format!("the other members to get the last changes of {gone} from this node");
         plan.waiting.push(WaitingOn::new("drain", text));
         drained = false;
@@ -357,7 +357,7 @@ fn leaving(view: &View<'_>, plan: &mut Plan) {
     let settled = memory
         .stage_since
         .is_some_and(|since| observed.settled >= Some(since));
-    if !settled && !life.leave_by_force {
+    if !settled && !lifecycle.leave_by_force {
         let text = "the comparison of queued rows, which only this node knows; to leave without it: pgaa-agent node leave \
                     --force, after which all tables are compared";
         plan.waiting.push(WaitingOn::new("rows", text.to_owned()));

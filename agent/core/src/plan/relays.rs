@@ -5,7 +5,7 @@ use super::resync::diverged;
 use super::{Plan, View, spools};
 use crate::action::Action;
 use crate::ids::{NodeId, pglogical_node_name};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::{Link, Route, SubscriptionFacts};
 use crate::record::JoinPhase;
 use crate::relay::{self, Relay, STILL, Stream, Streams, Supply, Wait};
@@ -225,10 +225,10 @@ fn supply(
 /// Returns whether the routes stay as they are.
 pub(super) fn route(inbound: &Inbound<'_>, plan: &mut Plan) -> bool {
     let view = &inbound.view;
-    let life = view.inputs.life;
+    let lifecycle = view.inputs.lifecycle;
     let is_linking =
-        life.stage.phase() >= Some(JoinPhase::Linking) && !life.joined_without.is_empty();
-    if !(life.stage == Stage::Ready || is_linking) || !view.postgres.is_ordered {
+        lifecycle.stage.phase() >= Some(JoinPhase::Linking) && !lifecycle.joined_without.is_empty();
+    if !(lifecycle.stage == Stage::Ready || is_linking) || !view.postgres.is_ordered {
         return true;
     }
     let relay = relay::choose(&inbound.unspooled(), inbound.current().as_ref());

@@ -5,7 +5,7 @@ use super::relays::Inbound;
 use super::{Inputs, Plan, View, reach, spools};
 use crate::action::Action;
 use crate::ids::{Lsn, NodeId, pglogical_node_name};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::{PostgresFacts, Reach, SubscriptionFacts};
 use crate::record::{EdgeReport, EdgeState, NodeRecord};
 use crate::relay::Supply;
@@ -87,10 +87,10 @@ fn report_wait(view: &View<'_>, plan: &mut Plan, gone: &Tombstone, members: &[No
 fn duty(view: &View<'_>, gone: NodeId, tombstone: &Tombstone, facts: &SubscriptionFacts) -> Duty {
     // One that has left without force was drained.
     let is_drained = tombstone.left && !tombstone.unsettled;
-    let must_relay = view.inputs.life.stage == Stage::Leaving && is_awaited(view, gone, facts);
+    let must_relay = view.inputs.lifecycle.stage == Stage::Leaving && is_awaited(view, gone, facts);
     if !is_drained && (must_relay || spools::must_drain(view, gone, facts)) {
         return Duty::Equalise(Vec::new());
-    } else if is_drained || view.inputs.life.stage != Stage::Ready {
+    } else if is_drained || view.inputs.lifecycle.stage != Stage::Ready {
         return Duty::Drop;
     }
     let records = view.roster.records.values();

@@ -6,7 +6,7 @@ use super::slots::{SlotView, holders};
 use super::{Inputs, Plan, View, edge_reports};
 use crate::ids::NodeId;
 use crate::join::{UNSENT, refused_member, sound, takes_part};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::Reach;
 use crate::record::{EdgeState, NodeRecord};
 use crate::schema::order::Diverged;
@@ -41,12 +41,12 @@ pub(super) fn diverged(inputs: &Inputs<'_>, record: &NodeRecord) -> Option<Diver
 /// Has the schema of this node diverged from that of a member? Either of them may have found it.
 pub(super) fn has_diverged(inputs: &Inputs<'_>, record: &NodeRecord) -> bool {
     let found = diverged(inputs, record) == Some(Diverged::Subscriber) || record.refuses(inputs.me);
-    found && inputs.life.stage.took_writes()
+    found && inputs.lifecycle.stage.took_writes()
 }
 
 pub(super) fn loss(view: &View<'_>) -> Loss {
-    let life = view.inputs.life;
-    if life.stage != Stage::Ready || life.quarantined.is_some() {
+    let lifecycle = view.inputs.lifecycle;
+    if lifecycle.stage != Stage::Ready || lifecycle.quarantined.is_some() {
         return Loss::Nothing;
     }
     let inbound = edge_reports(view.inputs);
@@ -91,7 +91,8 @@ pub(super) fn loss(view: &View<'_>) -> Loss {
 pub(super) fn findings(view: &View<'_>, plan: &mut Plan) {
     for file in &view.inputs.observed.exports {
         if file.ends_with(UNSENT) {
-            plan.findings.push(unsent(file, view.inputs.life.replaced));
+            plan.findings
+                .push(unsent(file, view.inputs.lifecycle.replaced));
             continue;
         }
         plan.findings.push(Finding {

@@ -89,7 +89,7 @@ fn next_start(inputs: &Inputs<'_>, postgres: &PostgresFacts, plan: &mut Plan) {
     if postgres.restart_pending.is_empty() || !postgres.start_obstacles.is_empty() {
         return;
     }
-    if !inputs.life.stage.took_writes() && !postgres.has_rows {
+    if !inputs.lifecycle.stage.took_writes() && !postgres.has_rows {
         let settings = postgres.restart_pending.clone();
         plan.actions.push(Action::RestartPostgres { settings });
         return;

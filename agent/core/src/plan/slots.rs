@@ -4,7 +4,7 @@
 use super::{Inputs, Plan, View};
 use crate::action::Action;
 use crate::ids::{DataEpoch, NodeId, pglogical_node_name, subscription_name};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::{Reach, SlotFacts};
 use crate::record::{EdgeState, JoinPhase, NodeRecord};
 use crate::status::{Finding, FindingCode, Health};
@@ -56,7 +56,7 @@ pub(super) fn forget_removed(view: &View<'_>, plan: &mut Plan) {
 
 /// Slots for the members that will read from here, before this node takes its first write.
 pub(super) fn create(view: &View<'_>, plan: &mut Plan) {
-    let may_create = match view.inputs.life.stage {
+    let may_create = match view.inputs.lifecycle.stage {
         Stage::Founding => true,
         Stage::Joining(phase) => phase >= JoinPhase::Linking,
         Stage::Single | Stage::Ready | Stage::Resyncing | Stage::Leaving | Stage::Left => false,

@@ -6,17 +6,20 @@ use super::{HEARTBEAT_FRESH, Plan, View};
 use crate::action::Action;
 use crate::guard::in_words;
 use crate::ids::NodeId;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::{ReceiverFacts, Route, SubscriptionFacts};
 use crate::record::SpoolReport;
 use crate::status::{Finding, FindingCode, Health};
 
 /// Has the spool changes that this node has to apply?
 pub(super) fn must_drain(view: &View<'_>, provider: NodeId, facts: &SubscriptionFacts) -> bool {
-    let (life, failure) = (view.inputs.life, view.inputs.observed.stuck.get(&provider));
+    let (lifecycle, failure) = (
+        view.inputs.lifecycle,
+        view.inputs.observed.stuck.get(&provider),
+    );
     facts.order.receiver.has_backlog
-        && life.stage.took_writes()
-        && life.quarantined.is_none()
+        && lifecycle.stage.took_writes()
+        && lifecycle.quarantined.is_none()
         && failure.is_none_or(|it| it.diverged.is_none())
 }
 
@@ -42,7 +45,8 @@ pub(super) fn wind_down(
         .stuck
         .get(&provider)
         .is_some_and(|it| it.halts);
-    let has_route = facts.order.route != Route::Direct || view.inputs.life.stage != Stage::Ready;
+    let has_route =
+        facts.order.route != Route::Direct || view.inputs.lifecycle.stage != Stage::Ready;
     let subscription = name.to_owned();
     match (facts.enabled, must_drain(view, provider, facts) && !halts) {
         (true, false) => plan.actions.push(Action::DisableSubscription {

@@ -70,7 +70,7 @@ fn a_founding_subscription_waits_for_its_slot() {
 #[test]
 fn founding_ends_when_every_edge_is_seen_both_ways() {
     let mut world = World::converged();
-    world.life.stage = Stage::Founding;
+    world.lifecycle.stage = Stage::Founding;
     world.postgres_mut().gate_open = false;
     for n in 1..=3 {
         let record = world.record_mut(n);
@@ -91,7 +91,7 @@ fn founding_ends_when_every_edge_is_seen_both_ways() {
 #[test]
 fn a_silent_founder_is_left_behind_by_a_majority_after_the_wait() {
     let mut world = World::converged();
-    world.life.stage = Stage::Founding;
+    world.lifecycle.stage = Stage::Founding;
     world.postgres_mut().gate_open = false;
     world.record_mut(2).state = NodeState::Joining;
     world.record_mut(2).phase = Some(JoinPhase::Founding);
@@ -108,7 +108,7 @@ fn a_silent_founder_is_left_behind_by_a_majority_after_the_wait() {
 #[test]
 fn a_minority_of_the_founders_never_opens() {
     let mut world = World::converged();
-    world.life.stage = Stage::Founding;
+    world.lifecycle.stage = Stage::Founding;
     world.postgres_mut().gate_open = false;
     let roster = world.roster.as_mut().unwrap();
     roster.records.remove(&node(2));
@@ -140,7 +140,7 @@ fn newcomer(mut world: World, phase: JoinPhase) -> World {
 #[test]
 fn founders_do_not_wait_for_a_node_that_waits_for_them() {
     let mut world = newcomer(World::converged(), JoinPhase::Leasing);
-    world.life.stage = Stage::Founding;
+    world.lifecycle.stage = Stage::Founding;
     world.postgres_mut().gate_open = false;
     let text = world.text();
     assert!(text.contains("do become ready"), "{text}");
@@ -155,7 +155,7 @@ fn a_joiner_waits_for_a_member_that_is_restarting_but_for_no_other_joiner() {
         (NodeState::Joining, Some(JoinPhase::Leasing), true),
     ] {
         let mut world = World::converged();
-        world.life.stage = Stage::Joining(JoinPhase::Linking);
+        world.lifecycle.stage = Stage::Joining(JoinPhase::Linking);
         world.postgres_mut().gate_open = false;
         let record = world.record_mut(3);
         record.state = state;
@@ -168,7 +168,7 @@ fn a_joiner_waits_for_a_member_that_is_restarting_but_for_no_other_joiner() {
         let commits = text.contains("do have the members keep the slots");
         assert_eq!(commits, ready, "{state:?}: {text}");
         assert!(!text.contains("do become ready"), "{state:?}: {text}");
-        world.life.stage = Stage::Joining(JoinPhase::Checking);
+        world.lifecycle.stage = Stage::Joining(JoinPhase::Checking);
         let text = world.text();
         assert_eq!(text.contains("do become ready"), ready, "{state:?}: {text}");
     }

@@ -2,21 +2,24 @@
 
 use super::{Inputs, Plan, reach};
 use crate::action::Action;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::Reach;
 use crate::record::JoinPhase;
 use crate::status::{Finding, FindingCode, Health, WaitingOn};
 use crate::upgrade::witness_obstacle;
 
 pub(super) fn advance(inputs: &Inputs<'_>, plan: &mut Plan) {
-    let Some(roster) = inputs.roster.filter(|_| inputs.life.quarantined.is_none()) else {
+    let Some(roster) = inputs
+        .roster
+        .filter(|_| inputs.lifecycle.quarantined.is_none())
+    else {
         return;
     };
     if let Some(obstacle) = witness_obstacle(roster, inputs.me) {
         plan.waiting.push(WaitingOn::new("upgrade", obstacle));
         return;
     }
-    plan.actions.extend(match inputs.life.stage {
+    plan.actions.extend(match inputs.lifecycle.stage {
         Stage::Single | Stage::Left => None,
         _ if roster.tombstones.contains_key(&inputs.me) => Some(Action::FinishLeaving),
         Stage::Founding | Stage::Joining(JoinPhase::Checking) => Some(Action::DeclareReady),
@@ -28,7 +31,10 @@ pub(super) fn advance(inputs: &Inputs<'_>, plan: &mut Plan) {
 
 /// No edge shows that a witness is down, and a witness has none that would show it of a member.
 pub(super) fn findings(inputs: &Inputs<'_>, plan: &mut Plan) {
-    let Some(roster) = inputs.roster.filter(|_| inputs.life.stage == Stage::Ready) else {
+    let Some(roster) = inputs
+        .roster
+        .filter(|_| inputs.lifecycle.stage == Stage::Ready)
+    else {
         return;
     };
     let is_silent = |node: &_| {

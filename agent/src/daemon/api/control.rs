@@ -21,7 +21,7 @@ use anyhow::{Context, bail};
 use pgaa_core::conflicts::report::{ConflictReport, Query};
 use pgaa_core::founding::Released;
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::{Life, Stage};
+use pgaa_core::lifecycle::{Lifecycle, Stage};
 use pgaa_core::record::{EdgeState, NodeRecord};
 use pgaa_core::state::NodeState;
 use pgaa_core::status::StatusReport;
@@ -140,7 +140,7 @@ fn ensure_server(node: &AgentState) -> anyhow::Result<()> {
 }
 
 async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutcome> {
-    if node.cluster.life().copied && speaks(&act) {
+    if node.cluster.lifecycle().copied && speaks(&act) {
         bail!("this machine is a copy of a member and can't act as that member: pgaa-agent status");
     }
     if !needs_no_server(&act) {
@@ -379,7 +379,7 @@ fn sequence_rows(fixes: &[SequenceFix]) -> Value {
 
 /// Shuts the gate, notes the heartbeat that closes the stream, and lets the plan do the rest.
 async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutcome> {
-    match node.cluster.life().stage {
+    match node.cluster.lifecycle().stage {
         Stage::Ready | Stage::Leaving => {}
         Stage::Left => return Ok(ActOutcome::done("this node has left already")),
         Stage::Single | Stage::Founding | Stage::Joining(_) => {
@@ -390,9 +390,9 @@ async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutc
         }
     }
     if node.settings.policy.is_witness {
-        node.cluster.update_lifecycle(|life| {
-            life.stage = Stage::Leaving;
-            life.leave_by_force |= force;
+        node.cluster.update_lifecycle(|lifecycle| {
+            lifecycle.stage = Stage::Leaving;
+            lifecycle.leave_by_force |= force;
         })?;
         return Ok(ActOutcome::done(
             "leaving: pgaa-agent wait --for=left returns when it is done",
@@ -417,15 +417,15 @@ async fn leave(node: &Arc<DaemonContext>, force: bool) -> anyhow::Result<ActOutc
         );
     }
     let mut drained = None;
-    if node.cluster.life().stage == Stage::Ready {
+    if node.cluster.lifecycle().stage == Stage::Ready {
         drained = Some(drain(&node.for_failover, "this node leaves the mesh").await);
     }
     server_conf::set_gate(node, Gate::Shut).await?;
     let last = node.beat(Flush::Now).await?;
-    node.cluster.update_lifecycle(|life| {
-        life.stage = Stage::Leaving;
-        life.leave_after.get_or_insert(last);
-        life.leave_by_force |= force;
+    node.cluster.update_lifecycle(|lifecycle| {
+        lifecycle.stage = Stage::Leaving;
+        lifecycle.leave_after.get_or_insert(last);
+        lifecycle.leave_by_force |= force;
     })?;
     node.event(
         EventKind::Leaving,
@@ -513,7 +513,7 @@ fn promise_release(node: &DaemonContext, candidate: NodeId) -> anyhow::Result<Ac
 async fn rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOutcome> {
     let name = node.settings.node.name.as_str();
     if named == name
-        && node.cluster.life().quarantined.is_none()
+        && node.cluster.lifecycle().quarantined.is_none()
         && let Some(author) = failed_statement::start(&node.for_schema).await?
     {
         return Ok(ActOutcome::done(format!(
@@ -522,7 +522,7 @@ async fn rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOutcome>
         )));
     }
     let in_cluster = node.cluster.roster().is_some();
-    if let Some(refusal) = keeps(&node.cluster.life(), in_cluster, name, named) {
+    if let Some(refusal) = keeps(&node.cluster.lifecycle(), in_cluster, name, named) {
         bail!(refusal);
     }
     join::start_over(&node.for_join);
@@ -534,19 +534,19 @@ async fn rejoin(node: &DaemonContext, named: &str) -> anyhow::Result<ActOutcome>
 
 /// Why a node keeps what it holds: only one that is set apart gives it up, when it is named; any
 /// other has a way that loses nothing.
-fn keeps(life: &Life, in_cluster: bool, name: &str, named: &str) -> Option<String> {
+fn keeps(lifecycle: &Lifecycle, in_cluster: bool, name: &str, named: &str) -> Option<String> {
     if named != name {
         return Some(format!(
             "this node is {name}, not {named}; to confirm that its data is replaced: pgaa-agent node \
              reinit {name}"
         ));
     }
-    if life.replaced {
+    if lifecycle.replaced {
         return Some(format!(
             "{name} was removed, and can only join as a new node: pgaa-agent status"
         ));
     }
-    if life.quarantined.is_none() {
+    if lifecycle.quarantined.is_none() {
         return Some(format!(
             "{name} is not quarantined, and its data belongs to the mesh: pgaa-agent status"
         ));
@@ -561,18 +561,18 @@ mod tests {
 
     #[test]
     fn only_a_node_that_is_set_apart_and_named_gives_up_what_it_holds() {
-        let apart = Life {
+        let apart = Lifecycle {
             quarantined: Some("it was rolled back".to_owned()),
-            ..Life::default()
+            ..Lifecycle::default()
         };
-        let refusal = |life: &Life, in_cluster, named| {
-            keeps(life, in_cluster, "c", named).unwrap_or_default()
+        let refusal = |lifecycle: &Lifecycle, in_cluster, named| {
+            keeps(lifecycle, in_cluster, "c", named).unwrap_or_default()
         };
         assert_eq!(refusal(&apart, true, "c"), "");
         let another = refusal(&apart, true, "a");
         assert!(another.contains("this node is c, not a"), "{another}");
         assert!(another.ends_with("pgaa-agent node reinit c"), "{another}");
-        let member = refusal(&Life::default(), true, "c");
+        let member = refusal(&Lifecycle::default(), true, "c");
         assert!(member.starts_with("c is not quarantined"), "{member}");
         let nobody = refusal(&apart, false, "c");
         assert!(nobody.starts_with("c is in no cluster"), "{nobody}");

@@ -49,7 +49,7 @@ impl MeshHost for MeshService {
             let known = roster.record(from).and_then(|record| record.key);
             (roster.tombstones.contains_key(&from), known)
         })?;
-        if self.0.cluster.life().copied {
+        if self.0.cluster.lifecycle().copied {
             let text = "this machine is a copy of the requested node, and is quarantined";
             return Err(Refusal::new("apart", text));
         }

@@ -8,7 +8,7 @@ use log::warn;
 use pgaa_core::backup::Stanza;
 use pgaa_core::backup::coverage::LAG_MS_MAX;
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::roster::Roster;
 use pgaa_core::state::NodeState;
 use pgaa_core::time::{Now, Wall};
@@ -33,7 +33,7 @@ impl BackupKeeper {
             .map(|node| roster.name_of(*node));
         if self.held.archiving.since.is_none() {
             missing.clear();
-        } else if self.node.cluster.life().stage != Stage::Ready {
+        } else if self.node.cluster.lifecycle().stage != Stage::Ready {
             // Its database is being emptied and copied again.
             missing.insert(self.node.id(), now.wall);
         }

@@ -20,7 +20,7 @@ use pgaa_core::backup::meshes::OwnMesh;
 use pgaa_core::backup::repository::StanzaContents;
 use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::roster::Roster;
 use pgaa_core::status::Health;
 use pgaa_core::time::{Mono, Now, Wall};
@@ -230,8 +230,8 @@ impl BackupKeeper {
     fn wanted(&mut self, now: Now) -> Option<BackupKind> {
         self.held.standing.claim?;
         // A restore would prefer that backup, although it lacks rows.
-        let life = self.node.cluster.life();
-        if life.stage != Stage::Ready || life.quarantined.is_some() {
+        let lifecycle = self.node.cluster.lifecycle();
+        if lifecycle.stage != Stage::Ready || lifecycle.quarantined.is_some() {
             return None;
         }
         let since = self.held.archiving.since?;

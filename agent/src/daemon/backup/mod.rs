@@ -29,7 +29,7 @@ use pgaa_core::backup::claim::{self, BackupCandidate, ClaimVerdict, Vacancy, hig
 use pgaa_core::backup::reach::Marks;
 use pgaa_core::backup::repository::StanzaContents;
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::observed::Reach;
 use pgaa_core::roster::Roster;
 use pgaa_core::state::NodeState;
@@ -187,8 +187,8 @@ impl BackupKeeper {
 
     /// Why this node can't own the backups; `None` when it could.
     fn unable(&self) -> Option<String> {
-        let life = self.node.cluster.life();
-        if life.stage != Stage::Ready || life.quarantined.is_some() {
+        let lifecycle = self.node.cluster.lifecycle();
+        if lifecycle.stage != Stage::Ready || lifecycle.quarantined.is_some() {
             return Some("this node is not ready".to_owned());
         }
         match &self.fitness {
@@ -258,8 +258,9 @@ impl BackupKeeper {
     fn claim(&mut self, roster: &Roster, now: Now) -> bool {
         // One that is set apart, or gone, speaks for nobody. Others that aren't ready are not able,
         // but hear of higher claims.
-        let life = self.node.cluster.life();
-        if life.quarantined.is_some() || matches!(life.stage, Stage::Single | Stage::Left) {
+        let lifecycle = self.node.cluster.lifecycle();
+        if lifecycle.quarantined.is_some() || matches!(lifecycle.stage, Stage::Single | Stage::Left)
+        {
             return false;
         }
         let inputs = claim::ClaimInputs {

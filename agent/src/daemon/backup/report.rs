@@ -297,7 +297,7 @@ impl BackupKeeper {
     }
 
     fn ready(&self) -> bool {
-        self.node.cluster.life().stage == pgaa_core::life::Stage::Ready
+        self.node.cluster.lifecycle().stage == pgaa_core::lifecycle::Stage::Ready
     }
 
     fn vacant(&self, roster: Option<&Roster>, report: &BackupReport, now: Now) -> Option<Finding> {

@@ -8,7 +8,7 @@ use crate::trust::{Authority, names};
 use anyhow::bail;
 use log::{debug, warn};
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub async fn keep_trust(node: Arc<ClusterContext>) {
                 share_tokens(&node, member, address).await;
             }
         }
-        let stage = node.cluster.life().stage;
+        let stage = node.cluster.lifecycle().stage;
         if node.trust.holds_authority() {
             pause = TRUST_PERIOD;
         } else if matches!(stage, Stage::Founding | Stage::Ready) {

@@ -46,7 +46,7 @@ pub async fn while_vouched(node: Arc<ClusterContext>, work: impl Future<Output =
 /// Asks the members whether this identity answers anywhere else. A node that is in no mesh has
 /// nobody to ask; founding finds copies among those by itself.
 pub async fn prove(node: Arc<ClusterContext>) {
-    if node.cluster.life().copied {
+    if node.cluster.lifecycle().copied {
         warn!("this machine is a copy of another member and is quarantined; see pgaa-agent status");
         std::future::pending::<()>().await;
     }
@@ -124,9 +124,9 @@ async fn ask_all(
 pub fn quarantine(node: &ClusterContext, refusal: &Refusal) {
     node.trust.set_vouched(false);
     let reason = refusal.message.clone();
-    let kept = node.cluster.update_lifecycle(|life| {
-        life.quarantined = Some(reason.clone());
-        life.copied = true;
+    let kept = node.cluster.update_lifecycle(|lifecycle| {
+        lifecycle.quarantined = Some(reason.clone());
+        lifecycle.copied = true;
     });
     if let Err(error) = kept {
         warn!("the record that this machine is a copy could not be stored: {error}");

@@ -16,7 +16,7 @@ use anyhow::{Context, bail};
 use log::{info, warn};
 use pgaa_core::founding::{self, DataHeld, FoundingStage, Hello};
 use pgaa_core::ids::{ClusterId, NodeId};
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::roster::{Decree, Roster};
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::periodic::Job;
 use crate::postgres::Flush;
 use log::warn;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::record::JoinPhase;
 use pgaa_core::state::NodeState;
 use std::sync::Arc;
@@ -30,10 +30,10 @@ pub async fn beat(node: Arc<AgentState>) {
     let mut last_error = String::new();
     let mut forming = node.server.watch_forming();
     loop {
-        let life = node.cluster.life();
-        let stage = life.stage;
+        let lifecycle = node.cluster.lifecycle();
+        let stage = lifecycle.stage;
         // A quarantined node writes no heartbeats.
-        let apart = life.quarantined.is_some();
+        let apart = lifecycle.quarantined.is_some();
         let looked = node.beat_floor().is_some();
         if stage == Stage::Single || stage == Stage::Left || apart || !looked {
             sleep(BEAT_FORMING).await;

@@ -14,7 +14,7 @@ use crate::postgres::instance::server::Server;
 use crate::postgres::refresh_access;
 use log::debug;
 use pgaa_core::ids::DataEpoch;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::mesh_config::MeshConfig;
 use pgaa_core::time::Mono;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ impl Follower {
             .server
             .summary()
             .epoch
-            .filter(|_| is_due && node.cluster.life().stage == Stage::Ready);
+            .filter(|_| is_due && node.cluster.lifecycle().stage == Stage::Ready);
         let wanted = epoch.map(|epoch| (epoch, loaded.mesh.version));
         if wanted.is_some() && wanted != self.stored {
             let json = serde_json::to_string(&mesh::for_restore(&loaded.mesh))?;
@@ -150,7 +150,7 @@ fn refuse(node: &AgentState, version: u64, text: String, is_transient: bool) {
 
 /// Agents restart in the order of their UUIDs, so that a majority keeps voting.
 async fn await_turn(node: &Arc<ConfigContext>, version: u64) {
-    if node.cluster.life().stage != Stage::Ready {
+    if node.cluster.lifecycle().stage != Stage::Ready {
         return;
     }
     let before = node

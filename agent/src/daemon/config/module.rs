@@ -7,12 +7,12 @@ use crate::events::EventKind;
 use crate::postgres::instance::provision::module_required_file;
 use crate::postgres::instance::required::RequiredSettings;
 use crate::postgres::instance::server::{Postmaster, Server};
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 
 /// Must the next start load the module? It must as soon as a member runs with it, also before [`keep_required`] has stored that.
 pub(super) fn is_needed(node: &AgentState) -> bool {
     module_required_file(&node.settings).exists()
-        || node.cluster.life().stage != Stage::Left && is_in_use(node)
+        || node.cluster.lifecycle().stage != Stage::Left && is_in_use(node)
 }
 
 /// Did the server have the module when it was last observed, and has the operator not waived it?
@@ -30,7 +30,7 @@ fn is_in_use(node: &AgentState) -> bool {
 /// Begins to require the module when a member runs with it, and ends that when the node has left.
 pub(super) async fn keep_required(node: &AgentState) -> anyhow::Result<()> {
     let (stage, is_required) = (
-        node.cluster.life().stage,
+        node.cluster.lifecycle().stage,
         module_required_file(&node.settings).exists(),
     );
     if stage == Stage::Left && is_required {

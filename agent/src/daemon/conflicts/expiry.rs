@@ -7,7 +7,7 @@ use crate::postgres::{Expired, Expiry};
 use anyhow::Context;
 use log::debug;
 use pgaa_core::join::UNSENT;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::roster::Roster;
 use pgaa_core::text::counted;
 use serde_json::json;
@@ -59,7 +59,7 @@ pub async fn purge(
     age: Duration,
     dry_run: bool,
 ) -> anyhow::Result<ActOutcome> {
-    let incidents = node.cluster.life().stage == Stage::Ready;
+    let incidents = node.cluster.lifecycle().stage == Stage::Ready;
     let rows = node
         .postgres
         .conflicts

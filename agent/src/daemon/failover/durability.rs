@@ -20,7 +20,7 @@ use pgaa_core::durability::{
 };
 use pgaa_core::home_lease::{Commits, FloorKeeper, Host};
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::time::{Mono, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -380,7 +380,7 @@ impl Commits for ServerCommits<'_> {
 
 /// May applications write here?
 fn serves(node: &AgentState) -> bool {
-    node.cluster.life().stage == Stage::Ready
+    node.cluster.lifecycle().stage == Stage::Ready
 }
 
 pub(super) fn subscribers_of(node: &AgentState) -> Subscribers {

@@ -2,7 +2,7 @@
 
 use crate::daemon::state::context::FailoverContext;
 use crate::daemon::state::periodic::Job;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ use pgaa_core::join::{
     CallError, Done, Forward, Host, JoinFailure, JoinProblem, LeaseAnswer, LeaseAsk, OtherMember,
     ServerFacts, StepAnswer, StepAsk, attempt,
 };
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::observed::Reach;
 use pgaa_core::record::JoinPhase;
 use pgaa_core::roster::Roster;
@@ -87,7 +87,7 @@ pub async fn run(node: Arc<JoinContext>) {
                 continue;
             }
         }
-        match node.cluster.life().stage {
+        match node.cluster.lifecycle().stage {
             Stage::Founding | Stage::Joining(_) | Stage::Resyncing => {}
             Stage::Ready if node.join.take_resync_request() => {}
             Stage::Single | Stage::Ready | Stage::Leaving | Stage::Left => continue,
@@ -112,7 +112,7 @@ pub async fn run(node: Arc<JoinContext>) {
             Err(failure) => {
                 // A member that can't be synchronised anew serves meanwhile: its gate must not be
                 // shut again and again.
-                if node.cluster.life().stage == Stage::Ready {
+                if node.cluster.lifecycle().stage == Stage::Ready {
                     let what = "this node can't resynchronise now, and still accepts clients";
                     note(&node, what, &failure, &mut last);
                     let has_failed_trial = joiner.1.lock().has_failed_trial;
@@ -203,7 +203,7 @@ impl Host for Joiner<'_> {
     }
 
     fn stage(&self) -> Stage {
-        self.0.cluster.life().stage
+        self.0.cluster.lifecycle().stage
     }
 
     fn enter(&self, phase: JoinPhase) -> Done<()> {
@@ -235,12 +235,12 @@ impl Host for Joiner<'_> {
         let taken = self
             .0
             .cluster
-            .update_lifecycle(|life| life.ordinal = Some(free));
+            .update_lifecycle(|lifecycle| lifecycle.ordinal = Some(free));
         taken.map(|_| ()).map_err(failed)
     }
 
     fn ordinal(&self) -> Option<Ordinal> {
-        self.0.cluster.life().ordinal
+        self.0.cluster.lifecycle().ordinal
     }
 
     fn reach(&self) -> BTreeMap<NodeId, Reach> {
@@ -270,14 +270,14 @@ impl Host for Joiner<'_> {
     }
 
     fn absent(&self) -> BTreeSet<NodeId> {
-        self.0.cluster.life().joined_without
+        self.0.cluster.lifecycle().joined_without
     }
 
     fn set_absent(&self, members: BTreeSet<NodeId>) -> Done<()> {
         let stored = self
             .0
             .cluster
-            .update_lifecycle(|life| life.joined_without = members);
+            .update_lifecycle(|lifecycle| lifecycle.joined_without = members);
         stored.map(drop).map_err(failed)
     }
 
@@ -363,7 +363,7 @@ impl Host for Joiner<'_> {
     }
 
     fn given_up(&self) -> bool {
-        self.0.cluster.life().renew
+        self.0.cluster.lifecycle().renew
     }
 
     async fn renew(&self) -> Done<()> {

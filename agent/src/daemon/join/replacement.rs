@@ -8,7 +8,7 @@ use crate::events::EventKind;
 use futures_util::future::join_all;
 use log::warn;
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::membership::voters;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,19 +42,19 @@ pub(super) async fn is_abandoned(node: &AgentState, member: NodeId) -> bool {
 
 /// This node was removed. Quarantines it if a new machine may have done that, and returns whether it has.
 pub fn quarantine(node: &AgentState) -> anyhow::Result<bool> {
-    let life = node.cluster.life();
-    let is_unasked = life.joined && !matches!(life.stage, Stage::Leaving | Stage::Left);
+    let lifecycle = node.cluster.lifecycle();
+    let is_unasked = lifecycle.joined && !matches!(lifecycle.stage, Stage::Leaving | Stage::Left);
     if node.settings.policy.replace_after.is_none()
         || node.settings.policy.is_witness
         || !is_unasked
-        || life.replaced
+        || lifecycle.replaced
     {
-        return Ok(life.replaced);
+        return Ok(lifecycle.replaced);
     }
     let reason = "this node was removed while it was away, and can't return";
-    node.cluster.update_lifecycle(|life| {
-        life.quarantined = Some(reason.to_owned());
-        life.replaced = true;
+    node.cluster.update_lifecycle(|lifecycle| {
+        lifecycle.quarantined = Some(reason.to_owned());
+        lifecycle.replaced = true;
     })?;
     node.event(EventKind::Quarantined, reason);
     Ok(true)
@@ -77,7 +77,7 @@ pub async fn export_when_replaced(node: Arc<JoinContext>) {
 }
 
 async fn export(node: &Arc<JoinContext>) -> anyhow::Result<()> {
-    if !(node.cluster.life().replaced || node.cluster.is_removed() && quarantine(node)?) {
+    if !(node.cluster.lifecycle().replaced || node.cluster.is_removed() && quarantine(node)?) {
         return Ok(());
     }
     resync::shut(node).await?;

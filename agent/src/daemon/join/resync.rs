@@ -9,7 +9,7 @@ use crate::postgres::{Flush, Gate, Source};
 use anyhow::{Context, bail};
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, pglogical_node_name, subscription_name};
 use pgaa_core::join::UNSENT;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::record::JoinPhase;
 use pgaa_core::roster::Roster;
 use std::fs::File;
@@ -50,7 +50,7 @@ pub(super) async fn shut(node: &Arc<JoinContext>) -> anyhow::Result<()> {
 /// Makes a node that is set apart a joiner, by its operator's wish: its contents don't go to the
 /// others any more, so they are exported, and it joins as another database.
 pub(super) async fn give_up(node: &Arc<JoinContext>) -> anyhow::Result<()> {
-    if node.cluster.life().quarantined.is_none() {
+    if node.cluster.lifecycle().quarantined.is_none() {
         return Ok(());
     }
     shut(node).await?;
@@ -59,10 +59,10 @@ pub(super) async fn give_up(node: &Arc<JoinContext>) -> anyhow::Result<()> {
     let seen = |roster: &Roster| roster.history.generation;
     let seen = node.cluster.with_roster(seen).unwrap_or_default();
     node.identity.raise_generation(seen)?;
-    node.cluster.update_lifecycle(|life| {
-        life.quarantined = None;
-        life.renew = true;
-        life.stage = Stage::Joining(JoinPhase::Leasing);
+    node.cluster.update_lifecycle(|lifecycle| {
+        lifecycle.quarantined = None;
+        lifecycle.renew = true;
+        lifecycle.stage = Stage::Joining(JoinPhase::Leasing);
     })?;
     let text = "the operator replaces the data of this node: it joins again";
     node.event(EventKind::Reinitialising, text);
@@ -79,7 +79,8 @@ pub(super) async fn renew(node: &JoinContext) -> anyhow::Result<()> {
     known
         .context("the new epoch of the database is not known yet")?
         .context("the agent ends")?;
-    node.cluster.update_lifecycle(|life| life.renew = false)?;
+    node.cluster
+        .update_lifecycle(|lifecycle| lifecycle.renew = false)?;
     Ok(())
 }
 

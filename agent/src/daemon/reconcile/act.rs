@@ -17,7 +17,7 @@ use anyhow::Context;
 use pgaa_core::action::Action;
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::join::Forward;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::reconcile::PlanOutcome;
 use pgaa_core::rows::QueueReason;
 use std::collections::BTreeMap;
@@ -160,12 +160,12 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
             subscription,
         } => {
             let start = create_slot(node, subscription).await?;
-            done(node.cluster.update_lifecycle(|life| {
-                life.late_slots.insert(*subscriber, start);
+            done(node.cluster.update_lifecycle(|lifecycle| {
+                lifecycle.late_slots.insert(*subscriber, start);
             }))
         }
-        Action::NoteLinked { member } => done(node.cluster.update_lifecycle(|life| {
-            life.joined_without.remove(member);
+        Action::NoteLinked { member } => done(node.cluster.update_lifecycle(|lifecycle| {
+            lifecycle.joined_without.remove(member);
         })),
         Action::CreateSubscription {
             provider,
@@ -230,9 +230,11 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
         }
         Action::OpenGate => {
             // Before anybody can change the schema here.
-            let life = node.cluster.life();
-            let replicated = lease::replicates(life.stage);
-            sql.ddl.replicate_schema(replicated, life.ordinal).await?;
+            let lifecycle = node.cluster.lifecycle();
+            let replicated = lease::replicates(lifecycle.stage);
+            sql.ddl
+                .replicate_schema(replicated, lifecycle.ordinal)
+                .await?;
             durability::begin(&node.for_failover).await?;
             set_gate(node, Gate::Open).await
         }
@@ -255,10 +257,10 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
         Action::FinishLeaving => leave(node).await,
         Action::TakeOrdinal { ordinal } => {
             // Event triggers need it as soon as the schema can change.
-            let replicated = lease::replicates(node.cluster.life().stage);
+            let replicated = lease::replicates(node.cluster.lifecycle().stage);
             sql.ddl.replicate_schema(replicated, Some(*ordinal)).await?;
             node.cluster
-                .update_lifecycle(|life| life.ordinal = Some(*ordinal))?;
+                .update_lifecycle(|lifecycle| lifecycle.ordinal = Some(*ordinal))?;
             Ok(())
         }
     }
@@ -285,7 +287,7 @@ fn done<T, E: Into<anyhow::Error>>(result: Result<T, E>) -> anyhow::Result<()> {
 
 fn quarantine(node: &AgentState, because: &str) -> anyhow::Result<()> {
     node.cluster
-        .update_lifecycle(|life| life.quarantined = Some(because.to_owned()))?;
+        .update_lifecycle(|lifecycle| lifecycle.quarantined = Some(because.to_owned()))?;
     node.event(
         EventKind::Quarantined,
         format!("this node is quarantined until an operator decides: {because}"),

@@ -24,7 +24,7 @@ use pgaa_core::clock::distrust::Distrust;
 use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::idle::IdleTimer;
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Life;
+use pgaa_core::lifecycle::Lifecycle;
 use pgaa_core::memory::Memory;
 use pgaa_core::observed::{ApplyFailure, DiskFacts, Fact, Observed, PostgresFacts};
 use pgaa_core::plan::{Inputs, Plan, plan, state_of};
@@ -80,7 +80,7 @@ pub struct Reconciler {
 /// What one turn has looked at.
 struct Observation {
     now: Now,
-    life: Life,
+    lifecycle: Lifecycle,
     roster: Option<Roster>,
     observed: Observed,
     catalogs: BTreeMap<NodeId, Fact<Catalog>>,
@@ -93,7 +93,7 @@ impl Observation {
             now: self.now.mono,
             me: node.id(),
             policy: &node.settings.policy,
-            life: &self.life,
+            lifecycle: &self.lifecycle,
             roster: self.roster.as_ref(),
             observed: &self.observed,
             memory,
@@ -287,7 +287,7 @@ impl Reconciler {
     async fn observe(&mut self) -> Observation {
         let node = &self.node;
         let now = node.clocks.now();
-        let life = node.cluster.life();
+        let lifecycle = node.cluster.lifecycle();
         // Before the server is looked at: what a member says it has applied was there before.
         let roster = node.cluster.roster();
         let mut postgres = match node.settings.policy.is_witness {
@@ -310,7 +310,7 @@ impl Reconciler {
             .unwrap_or_default();
         Observation {
             now,
-            life,
+            lifecycle,
             dsns: roster.as_ref().map(|r| dsns(node, r)).unwrap_or_default(),
             catalogs: node.cluster.catalogs(&catalogs, &self.catalog),
             observed: Observed {
@@ -331,12 +331,12 @@ impl Reconciler {
         reconcile::note_observation(
             &mut self.memory,
             self.node.id(),
-            observation.life.stage,
+            observation.lifecycle.stage,
             observation.roster.as_ref(),
             &observation.observed,
             observation.now.mono,
         );
-        let forming = heartbeat::forming(&self.node, observation.life.stage);
+        let forming = heartbeat::forming(&self.node, observation.lifecycle.stage);
         self.node
             .server
             .update_forming(|was| std::mem::replace(was, forming) != forming);

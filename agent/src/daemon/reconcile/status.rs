@@ -10,7 +10,7 @@ use pgaa_core::conflicts::undecided::Undecided;
 use pgaa_core::founding::FoundingStage;
 use pgaa_core::guard::in_words;
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::report::StatusInputs;
 use pgaa_core::state::NodeState;
 use pgaa_core::status::{
@@ -139,7 +139,7 @@ fn founding(node: &DaemonContext, now: Now, since: Wall) -> (FoundingReport, Nod
 fn findings(node: &DaemonContext) -> Vec<Finding> {
     let mut findings = Vec::new();
     // A node that has left is refused by all members, as it should be.
-    let left = node.cluster.life().stage == Stage::Left;
+    let left = node.cluster.lifecycle().stage == Stage::Left;
     if let Some(reason) = node.cluster.parted().filter(|_| !left) {
         findings.push(Finding {
             severity: Health::Critical,

@@ -6,7 +6,7 @@ use crate::daemon::state::misconfigured::Misconfigured;
 use crate::daemon::state::store::Store;
 use crate::events::EventKind;
 use crate::postgres::{self, Postgres, SqlError};
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::observed::PostgresFacts;
 
 /// Fails if a newer agent has run on this node. Writes nothing.
@@ -34,7 +34,7 @@ pub async fn migrate(node: &DaemonContext) -> anyhow::Result<()> {
     if node.store.format()? != postgres::newest_migration() {
         node.store.set_format(postgres::newest_migration())?;
     }
-    if node.cluster.life().stage == Stage::Left {
+    if node.cluster.lifecycle().stage == Stage::Left {
         // Migrations create event triggers.
         node.postgres.ddl.drop_code_guard().await?;
     }

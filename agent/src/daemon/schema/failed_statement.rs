@@ -10,7 +10,7 @@ use crate::postgres::SqlError;
 use anyhow::{Context, Result};
 use log::warn;
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -21,8 +21,12 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Has this node resynchronised from the author of a statement that fails here. Returns the author's name; `None` if no
 /// statement fails.
 pub async fn start(node: &SchemaContext) -> Result<Option<String>> {
-    let life = node.cluster.life();
-    let Some(roster) = node.cluster.roster().filter(|_| life.stage == Stage::Ready) else {
+    let lifecycle = node.cluster.lifecycle();
+    let Some(roster) = node
+        .cluster
+        .roster()
+        .filter(|_| lifecycle.stage == Stage::Ready)
+    else {
         return Ok(None);
     };
     let stuck = node.conflicts.stuck().author_of_failed();
@@ -42,7 +46,7 @@ pub async fn start(node: &SchemaContext) -> Result<Option<String>> {
         );
     }
     node.cluster
-        .update_lifecycle(|life| life.copy_from = Some(author))?;
+        .update_lifecycle(|lifecycle| lifecycle.copy_from = Some(author))?;
     let text = format!("the operator replaces the data of this node by that of {name}");
     node.event(EventKind::Reinitialising, text);
     Ok(Some(name))
@@ -50,7 +54,7 @@ pub async fn start(node: &SchemaContext) -> Result<Option<String>> {
 
 /// The member that this node is to be copied from, unless it was removed meanwhile.
 pub fn source(node: &AgentState) -> Option<NodeId> {
-    let author = node.cluster.life().copy_from?;
+    let author = node.cluster.lifecycle().copy_from?;
     node.cluster
         .with_roster(|roster| roster.records.contains_key(&author))?
         .then_some(author)

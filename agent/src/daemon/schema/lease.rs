@@ -12,7 +12,7 @@ use crate::events::EventKind;
 use crate::postgres::LeaseListener;
 use log::{debug, warn};
 use pgaa_core::ids::{NodeId, Ordinal};
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::record::NodeRecord;
 use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease::claim::{
@@ -73,7 +73,7 @@ pub async fn run(node: Arc<SchemaContext>) {
 async fn serve(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Result<()> {
     let mut stage = node.cluster.stage.subscribe();
     let replicated = replicates(*stage.borrow_and_update());
-    let ordinal = node.cluster.life().ordinal;
+    let ordinal = node.cluster.lifecycle().ordinal;
     node.postgres
         .ddl
         .replicate_schema(replicated, ordinal)
@@ -124,7 +124,7 @@ impl ClaimContext {
         let mut reachable = ordinals.unwrap_or_default();
         reachable.retain(|member, _| !is_absent(node, *member));
         ClaimContext {
-            ordinal: node.cluster.life().ordinal.unwrap_or(Ordinal(0)),
+            ordinal: node.cluster.lifecycle().ordinal.unwrap_or(Ordinal(0)),
             members,
             without: without(node),
             reachable,

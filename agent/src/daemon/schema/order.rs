@@ -131,7 +131,7 @@ async fn check(node: &Arc<SchemaContext>, difference: &mut SchemaDifference) -> 
         node.postgres.ddl.clear_reordered(Some(count)).await?;
     }
     let lasts = !equal && difference.lasts(changes, node.clocks.mono());
-    let is_member = node.cluster.life().stage.took_writes();
+    let is_member = node.cluster.lifecycle().stage.took_writes();
     node.schema
         .set_differing_member((lasts && is_member).then_some(other));
     Ok(equal)
@@ -173,7 +173,7 @@ pub fn failure(node: &SchemaContext) -> Option<(NodeId, ApplyFailure)> {
 
 /// The member whose data the operator wants this node to get, until it is emptied.
 fn replaced_by(node: &AgentState) -> Option<NodeId> {
-    super::failed_statement::source(node).filter(|_| node.cluster.life().stage.took_writes())
+    super::failed_statement::source(node).filter(|_| node.cluster.lifecycle().stage.took_writes())
 }
 
 /// Has this node found that its own schema has diverged?

@@ -69,7 +69,7 @@ pub fn findings(node: &SchemaContext) -> Vec<Finding> {
     let Some(roster) = node.cluster.roster() else {
         return Vec::new();
     };
-    if !replicates(node.cluster.life().stage) {
+    if !replicates(node.cluster.lifecycle().stage) {
         return Vec::new();
     }
     let finding = |severity, code: FindingCode, text: String, command: &str| Finding {

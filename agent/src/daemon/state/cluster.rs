@@ -7,7 +7,7 @@ use super::store::Store;
 use crate::durable::DurableError;
 use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::{Life, Stage};
+use pgaa_core::lifecycle::{Lifecycle, Stage};
 use pgaa_core::observed::{Fact, Reach};
 use pgaa_core::reachability::Reachability;
 use pgaa_core::record::NodeRecord;
@@ -36,7 +36,7 @@ pub enum LearnError {
 
 #[derive(Debug, Default)]
 struct Inner {
-    life: Life,
+    lifecycle: Lifecycle,
     roster: Option<Roster>,
     /// When each record arrived here.
     arrived: BTreeMap<NodeId, Mono>,
@@ -71,14 +71,14 @@ impl ClusterState {
     /// Loads what earlier runs have stored.
     pub fn load(me: NodeId, store: Store) -> Result<ClusterState, DurableError> {
         let known = Inner {
-            life: store.life()?,
+            lifecycle: store.lifecycle()?,
             roster: store.roster()?,
             ..Inner::default()
         };
         Ok(ClusterState {
             me,
             store,
-            stage: watch::channel(known.life.stage).0,
+            stage: watch::channel(known.lifecycle.stage).0,
             known: Mutex::new(known),
             changed: Notify::new(),
             record_changed: Notify::new(),
@@ -92,36 +92,39 @@ impl ClusterState {
 
     /// This node's life.
     #[must_use]
-    pub fn life(&self) -> Life {
-        self.lock().life.clone()
+    pub fn lifecycle(&self) -> Lifecycle {
+        self.lock().lifecycle.clone()
     }
 
     /// Changes this node's life, durably, and returns the new one.
-    pub fn update_lifecycle(&self, change: impl FnOnce(&mut Life)) -> Result<Life, DurableError> {
+    pub fn update_lifecycle(
+        &self,
+        change: impl FnOnce(&mut Lifecycle),
+    ) -> Result<Lifecycle, DurableError> {
         let mut known = self.lock();
-        let mut life = known.life.clone();
-        change(&mut life);
-        life.joined |= life.stage.took_writes();
-        if life.stage == Stage::Ready && !known.life.stage.took_writes() {
-            life.copy_from = None;
+        let mut lifecycle = known.lifecycle.clone();
+        change(&mut lifecycle);
+        lifecycle.joined |= lifecycle.stage.took_writes();
+        if lifecycle.stage == Stage::Ready && !known.lifecycle.stage.took_writes() {
+            lifecycle.copy_from = None;
         }
-        if life != known.life {
-            self.store.set_life(&life)?;
-            known.life = life.clone();
+        if lifecycle != known.lifecycle {
+            self.store.set_lifecycle(&lifecycle)?;
+            known.lifecycle = lifecycle.clone();
             self.stage.send_if_modified(|stage| {
-                let changed = *stage != life.stage;
-                *stage = life.stage;
+                let changed = *stage != lifecycle.stage;
+                *stage = lifecycle.stage;
                 changed
             });
         }
         drop(known);
         self.changed.notify_one();
-        Ok(life)
+        Ok(lifecycle)
     }
 
     /// Enters a stage, durably.
-    pub fn enter(&self, stage: Stage) -> Result<Life, DurableError> {
-        self.update_lifecycle(|life| life.stage = stage)
+    pub fn enter(&self, stage: Stage) -> Result<Lifecycle, DurableError> {
+        self.update_lifecycle(|lifecycle| lifecycle.stage = stage)
     }
 
     /// The roster, once there is one.

@@ -79,7 +79,7 @@ impl MemberVotes {
             me: node.id(),
             roster: &roster,
             members: &members(node, &roster),
-            able: node.cluster.life().quarantined.is_none(),
+            able: node.cluster.lifecycle().quarantined.is_none(),
         };
         let (verdict, vote) = kept.answer(ask, &around);
         if vote != *kept {

@@ -128,7 +128,7 @@ fn open_agent(
     let cluster = ClusterState::load(identity.node(), store.clone())?;
     credentials.know(cluster.with_roster(known_keys).unwrap_or_default());
     startup::ensure_same_role(&settings, &cluster)?;
-    let report = startup::first_report(&settings, &identity, &cluster.life(), clocks.now());
+    let report = startup::first_report(&settings, &identity, &cluster.lifecycle(), clocks.now());
     Ok(AgentState {
         run: rand::rng().random(),
         events: Events::open(&directory),

@@ -3,7 +3,7 @@
 use super::agent::AgentState;
 use log::{debug, warn};
 use parking_lot::Mutex;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::state::NodeState;
 use pgaa_core::status::{Finding, FindingCode, Health};
 use pgaa_core::time::Mono;

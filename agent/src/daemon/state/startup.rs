@@ -14,7 +14,7 @@ use pgaa_core::clock::ClockView;
 use pgaa_core::conflicts::report::ConflictsReport;
 use pgaa_core::founding::{DataHeld, Hello};
 use pgaa_core::ids::DataEpoch;
-use pgaa_core::life::Life;
+use pgaa_core::lifecycle::Lifecycle;
 use pgaa_core::memory::Memory;
 use pgaa_core::observed::{Fact, Observed};
 use pgaa_core::plan::{Inputs, Plan};
@@ -128,7 +128,7 @@ pub(super) fn first_hello(settings: &Settings, identity: &Identity) -> Hello {
 pub(super) fn first_report(
     settings: &Settings,
     identity: &Identity,
-    life: &Life,
+    lifecycle: &Lifecycle,
     now: Now,
 ) -> StatusReport {
     let observed = Observed {
@@ -145,7 +145,7 @@ pub(super) fn first_report(
         now: now.mono,
         me: identity.node(),
         policy: &settings.policy,
-        life,
+        lifecycle,
         roster: None,
         observed: &observed,
         memory: &Memory::default(),

@@ -8,7 +8,7 @@ use super::progress::{BackgroundCheckpoints, VerifyCheckpoint};
 use crate::durable::{self, DurableError};
 use pgaa_core::clock::distrust::Distrust;
 use pgaa_core::founding::Durable;
-use pgaa_core::life::Life;
+use pgaa_core::lifecycle::Lifecycle;
 use pgaa_core::roster::Roster;
 use pgaa_core::time::Wall;
 use std::path::{Path, PathBuf};
@@ -43,13 +43,13 @@ impl Store {
     }
 
     /// This node's life; the default for a new node.
-    pub fn life(&self) -> Result<Life, DurableError> {
+    pub fn lifecycle(&self) -> Result<Lifecycle, DurableError> {
         Ok(durable::read_json(&self.file("life.json"))?.unwrap_or_default())
     }
 
     /// Stores this node's life.
-    pub fn set_life(&self, life: &Life) -> Result<(), DurableError> {
-        durable::write_json(&self.file("life.json"), life)
+    pub fn set_lifecycle(&self, lifecycle: &Lifecycle) -> Result<(), DurableError> {
+        durable::write_json(&self.file("life.json"), lifecycle)
     }
 
     /// Has this node, which was removed, exported the changes that it had not sent?

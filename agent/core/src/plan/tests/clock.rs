@@ -2,7 +2,7 @@
 
 use super::fixture::*;
 use crate::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::Reach;
 use crate::plan::clock::{findings, odd_clocks, pairs, withheld};
 use crate::plan::state_of;
@@ -29,7 +29,7 @@ fn clocks(world: &mut World, ahead: &[(u128, i64)]) {
 /// The others are ready, this node has yet to ask for leases.
 fn joiner(ahead: &[(u128, i64)]) -> World {
     let mut world = World::converged();
-    world.life.stage = Stage::Joining(JoinPhase::Leasing);
+    world.lifecycle.stage = Stage::Joining(JoinPhase::Leasing);
     world.postgres_mut().gate_open = false;
     clocks(&mut world, ahead);
     world
@@ -117,7 +117,7 @@ fn a_node_that_is_on_its_way_goes_on() {
         Stage::Ready,
     ] {
         let mut world = joiner(&[(2, 5_000), (3, 5_000)]);
-        world.life.stage = stage;
+        world.lifecycle.stage = stage;
         assert_ne!(state(&world), NodeState::WaitingForClock, "{stage:?}");
     }
 }
@@ -125,7 +125,7 @@ fn a_node_that_is_on_its_way_goes_on() {
 #[test]
 fn a_founder_whose_clock_differs_makes_its_edges_and_keeps_its_gate_shut() {
     let mut world = World::converged();
-    world.life.stage = Stage::Founding;
+    world.lifecycle.stage = Stage::Founding;
     world.postgres_mut().gate_open = false;
     for n in [2, 3] {
         let record = world.record_mut(n);

@@ -30,7 +30,7 @@ pub(super) fn name(n: u128) -> Name {
 
 pub(super) struct World {
     pub(super) policy: Policy,
-    pub(super) life: Life,
+    pub(super) lifecycle: Lifecycle,
     pub(super) roster: Option<Roster>,
     pub(super) observed: Observed,
     pub(super) memory: Memory,
@@ -111,10 +111,10 @@ impl World {
         let dsns = (1..=3).map(|n| (node(n), format!("dsn {n}"))).collect();
         World {
             policy: policy(),
-            life: Life {
+            lifecycle: Lifecycle {
                 stage: Stage::Founding,
                 ordinal: Some(Ordinal(1)),
-                ..Life::default()
+                ..Lifecycle::default()
             },
             roster: Some(roster),
             observed: Observed {
@@ -143,7 +143,7 @@ impl World {
     /// The same three, converged.
     pub(super) fn converged() -> World {
         let mut world = World::founding();
-        world.life.stage = Stage::Ready;
+        world.lifecycle.stage = Stage::Ready;
         let everybody: Vec<NodeId> = (1..=3).map(node).collect();
         for n in 1..=3 {
             let id = node(n);
@@ -206,7 +206,7 @@ impl World {
             now: NOW,
             me: NodeId(Uuid::from_u128(ME)),
             policy: &self.policy,
-            life: &self.life,
+            lifecycle: &self.lifecycle,
             roster: self.roster.as_ref(),
             observed: &self.observed,
             memory: &self.memory,

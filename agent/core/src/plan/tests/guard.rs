@@ -4,7 +4,7 @@ use super::fixture::{NOW, World, epoch, node, pglogical_name};
 use crate::action::Action;
 use crate::check::{Flaw, check};
 use crate::ids::subscription_name;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::{DiskFacts, Fact, Reach, SlotFacts};
 use crate::plan::Plan;
 use crate::time::Mono;
@@ -97,7 +97,7 @@ fn nothing_is_given_up_on_what_is_not_known() {
     world.observed.wal_disk = Fact::Unknown("no such file".to_owned());
     assert_eq!(world.text(), "Degraded wal_disk_unknown\n");
     let mut joining = World::with_held(10, 60);
-    joining.life.stage = Stage::Founding;
+    joining.lifecycle.stage = Stage::Founding;
     assert!(!joining.text().contains("give up"));
 }
 

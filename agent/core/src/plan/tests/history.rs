@@ -3,7 +3,7 @@
 use super::fixture::{World, epoch, node, record};
 use crate::history::History;
 use crate::ids::{DataEpoch, Lsn};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::record::{EdgeState, JoinPhase, NodeRecord};
 use crate::state::NodeState;
 use uuid::Uuid;
@@ -93,7 +93,7 @@ fn a_ready_node_with_a_new_database_is_quarantined_before_it_is_prepared() {
     let text = world.text();
     assert!(text.contains("its database is not the one"), "{text}");
     assert!(!text.contains("do prepare"), "{text}");
-    world.life.quarantined = Some("it is new".to_owned());
+    world.lifecycle.quarantined = Some("it is new".to_owned());
     assert!(world.text().starts_with("do prepare"));
 }
 
@@ -150,7 +150,7 @@ fn a_member_that_has_applied_more_than_there_is_proves_it() {
     edge.state = EdgeState::Disabled;
     assert!(!world.text().contains("quarantine this node"), "set aside");
     world.record_mut(2).edges.get_mut(&node(1)).unwrap().state = EdgeState::Down;
-    world.life.stage = Stage::Founding;
+    world.lifecycle.stage = Stage::Founding;
     assert!(!world.text().contains("quarantine this node"));
 }
 
@@ -171,7 +171,7 @@ fn a_node_remembers_where_its_own_wal_ended() {
 #[test]
 fn a_node_that_is_set_apart_takes_nothing_and_lets_nobody_in() {
     let mut world = World::converged();
-    world.life.quarantined = Some("a reason".to_owned());
+    world.lifecycle.quarantined = Some("a reason".to_owned());
     let text = world.text();
     let does = "do block client connections\n\
                 do disable subscription 1000000_20000002: this node is quarantined\n\
@@ -202,8 +202,8 @@ fn contents_that_were_given_up_set_nobody_apart() {
     let roster = world.roster.as_mut().unwrap();
     assert!(roster.history.vouch(&witness));
     assert!(world.text().contains("quarantine this node"));
-    world.life.stage = Stage::Joining(JoinPhase::Leasing);
-    world.life.renew = true;
+    world.lifecycle.stage = Stage::Joining(JoinPhase::Leasing);
+    world.lifecycle.renew = true;
     let text = world.text();
     assert!(!text.contains("quarantine this node"), "{text}");
 }

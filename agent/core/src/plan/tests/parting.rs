@@ -3,7 +3,7 @@
 use super::fixture::{NOW, World, epoch, link, name, node, record};
 use crate::action::Action;
 use crate::ids::{LineageId, Ordinal};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::membership::MemberChange;
 use crate::observed::Reach;
 use crate::plan::recorded_edges;
@@ -90,7 +90,7 @@ fn the_last_that_follows_a_forgotten_node_compares_all_tables() {
     assert_eq!(drop_compares(&second), Some(false));
     second.record_mut(0).state = NodeState::Leaving;
     assert_eq!(drop_compares(&second), None);
-    second.life.stage = Stage::Resyncing;
+    second.lifecycle.stage = Stage::Resyncing;
     assert_eq!(drop_compares(&second), Some(false));
 }
 
@@ -121,8 +121,8 @@ fn a_subscription_to_one_that_is_gone_is_told() {
 /// A node that leaves: its gate is shut, and the others have seen the last of it.
 fn leaving() -> World {
     let mut world = World::converged();
-    world.life.stage = Stage::Leaving;
-    world.life.leave_after = Some(7);
+    world.lifecycle.stage = Stage::Leaving;
+    world.lifecycle.leave_after = Some(7);
     world.postgres_mut().gate_open = false;
     world
 }
@@ -130,8 +130,8 @@ fn leaving() -> World {
 #[test]
 fn a_leaving_node_goes_when_the_others_have_seen_its_last_heartbeat() {
     let mut world = World::converged();
-    world.life.stage = Stage::Leaving;
-    world.life.leave_after = Some(8);
+    world.lifecycle.stage = Stage::Leaving;
+    world.lifecycle.leave_after = Some(8);
     assert_eq!(world.text(), "do block client connections\n");
     world.postgres_mut().gate_open = false;
     assert!(
@@ -176,9 +176,9 @@ fn a_leaving_node_settles_what_it_knows_before_it_goes() {
                 .contains("wait for the comparison of queued rows")
         );
     }
-    world.life.leave_by_force = true;
+    world.lifecycle.leave_by_force = true;
     assert_eq!(goes(&world), Some(true));
-    world.life.leave_by_force = false;
+    world.lifecycle.leave_by_force = false;
     world.observed.settled = Some(Mono(NOW.0 - 1_000));
     assert_eq!(goes(&world), Some(false));
 }
@@ -201,13 +201,13 @@ fn a_leaving_node_goes_by_force_without_who_lacks_its_changes() {
     world.record_mut(2).edges.get_mut(&node(1)).unwrap().state = EdgeState::NeedsResync;
     let text = world.text();
     assert!(text.contains("wait for n2, which lacks changes"), "{text}");
-    world.life.leave_by_force = true;
+    world.lifecycle.leave_by_force = true;
     assert_eq!(goes(&world), Some(true), "n2 gets them from the others");
     // So it is with one that can't be reached, however lately it has heard of this node.
     let mut world = leaving();
-    world.life.leave_by_force = true;
+    world.lifecycle.leave_by_force = true;
     assert_eq!(goes(&world), Some(false), "nobody lacks anything");
-    world.life.leave_after = Some(8);
+    world.lifecycle.leave_after = Some(8);
     assert_eq!(goes(&world), None, "they will receive it");
     for n in [2, 3] {
         world.observed.peers.insert(node(n), Reach::Down);

@@ -5,7 +5,7 @@ use crate::action::Action;
 use crate::beats;
 use crate::check::{Flaw, check};
 use crate::ids::{KeyPrint, subscription_name};
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::observed::{Fact, HeartbeatFacts, Reach};
 use crate::plan::Plan;
 use crate::publish::{Publication, PublishedFacts, Publisher, publish};
@@ -211,7 +211,7 @@ fn a_plan_that_empties_a_node_needs_evidence() {
 #[test]
 fn its_gate_is_shut_and_others_follow_it_until_it_is_emptied() {
     let mut world = World::lost();
-    world.life.stage = Stage::Resyncing;
+    world.lifecycle.stage = Stage::Resyncing;
     let text = world.text();
     assert!(text.contains("do block client connections\n"), "{text}");
     assert!(text.contains("do start joining\n"), "{text}");

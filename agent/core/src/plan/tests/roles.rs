@@ -1,7 +1,7 @@
 //! When roles are published, and what status says of those that can't be applied.
 
 use super::fixture::*;
-use crate::life::Stage;
+use crate::lifecycle::Stage;
 use crate::roles::{SINCE, are_due};
 use crate::state::NodeState;
 use crate::time::Mono;
@@ -28,7 +28,7 @@ fn roles_travel_when_every_member_can_take_them() {
     assert!(!due(&world, None), "nothing has changed");
     world.postgres_mut().roles.changed = true;
     assert!(due(&world, Some(NOW)));
-    world.life.stage = Stage::Resyncing;
+    world.lifecycle.stage = Stage::Resyncing;
     assert!(!due(&world, Some(NOW)));
 }
 

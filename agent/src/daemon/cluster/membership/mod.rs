@@ -368,7 +368,7 @@ pub async fn announce_leaving(node: &Arc<ClusterContext>, unsettled: bool) -> an
     if let Some((_, tombstone)) = &mut wish.removed {
         tombstone.unsettled = unsettled;
     }
-    let force = node.cluster.life().leave_by_force;
+    let force = node.cluster.lifecycle().leave_by_force;
     let proposer = Proposer::new(node.id(), Some(wish.clone()), force);
     let own = RemovalTarget {
         node: node.id(),

@@ -214,7 +214,7 @@ async fn announce_leave(
 ) -> anyhow::Result<()> {
     let told = tell(&node.agent, roster, change).await;
     let others = members(node, roster).len().saturating_sub(1);
-    if others > 0 && 2 * told <= others && !node.cluster.life().leave_by_force {
+    if others > 0 && 2 * told <= others && !node.cluster.lifecycle().leave_by_force {
         bail!("only {told} of {others} members know that this node leaves; it tries again");
     }
     carry_out(node, roster.lineage.last().copied(), change)

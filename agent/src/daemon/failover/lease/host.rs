@@ -12,7 +12,7 @@ use pgaa_core::home_lease::{
     Ask, Host, LeasePace, Phase, Positions, Readiness, Renewal, Reply, ServerLease, Standing, Voter,
 };
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::membership::voters;
 use pgaa_core::roster::Roster;
 use pgaa_core::time::{Mono, Wall};
@@ -320,8 +320,10 @@ impl Host for LeaseHost<'_> {
             self.node.postgres.home.enforces_home(for_all_roles).await,
         )?
         .then_some(())?;
-        let life = self.node.cluster.life();
-        if life.quarantined.is_some() || !matches!(life.stage, Stage::Ready | Stage::Leaving) {
+        let lifecycle = self.node.cluster.lifecycle();
+        if lifecycle.quarantined.is_some()
+            || !matches!(lifecycle.stage, Stage::Ready | Stage::Leaving)
+        {
             // Its streams may have stopped, and it takes no writes.
             return Some((Lsn::default(), "{}".to_owned()));
         }

@@ -4,7 +4,7 @@ use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::FailoverContext;
 use pgaa_core::home_lease::Obstacle;
 use pgaa_core::ids::NodeId;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::status::{Finding, FindingCode, Health};
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ pub fn findings(node: &FailoverContext) -> Vec<Finding> {
     let (standing, since) = node.home_lease.standing();
     let why = standing.obstacle.map(|obstacle| in_words(node, obstacle));
     let mut findings = Vec::new();
-    if !node.settings.writes.has_lease() || node.cluster.life().stage != Stage::Ready {
+    if !node.settings.writes.has_lease() || node.cluster.lifecycle().stage != Stage::Ready {
         return findings;
     }
     if let (Some(Obstacle::OtherMode(_)), Some(why)) = (standing.obstacle, &why) {

@@ -140,7 +140,7 @@ pub async fn plan(node: &JoinContext, source: &OtherMember) -> anyhow::Result<Co
     refuse_unconfined_code(node, &server).await?;
     node.postgres.copier.end_copy_sessions().await?;
     // Enrolment has counted only replicated tables, and may be long ago. A member has exported its data already.
-    if !node.cluster.life().joined && node.postgres.copier.holds_foreign_data().await? {
+    if !node.cluster.lifecycle().joined && node.postgres.copier.holds_foreign_data().await? {
         super::resync::export(node).await?;
     }
     node.postgres.copier.drop_user_objects().await?;
@@ -292,7 +292,7 @@ async fn build(
     refresh_views(node, &plan.views).await?;
     sql.copier.drop_repack_objects().await?;
     sql.ddl
-        .replicate_schema(false, node.cluster.life().ordinal)
+        .replicate_schema(false, node.cluster.lifecycle().ordinal)
         .await?;
     // The hand-over repeats these three while the schema is frozen, and then finds little left to do.
     let steps = sql.copier.copy_steps(snapshot).await?;

@@ -14,7 +14,7 @@ use pgaa_core::join::{
     Fenced, Heard, Lease, LeaseAnswer, LeaseAsk, LeaseKind, LeaseVerdict, StepAnswer, StepAsk,
     relied_on,
 };
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::roster::Roster;
 use std::sync::Arc;
 use std::time::Duration;
@@ -108,11 +108,11 @@ pub async fn answer(
 /// A founder that has data is ready at once, but counts as founding until it has taken its ordinal, which is the last
 /// action of its first plan. An earlier copy would lack the rows of its tables, and share its sequence ranges.
 fn stage_as_source(node: &JoinContext, roster: &Roster) -> Stage {
-    let life = node.cluster.life();
+    let lifecycle = node.cluster.lifecycle();
     let has_founded = roster.decree.founder_holds_data && roster.decree.founder == node.id();
-    match has_founded && life.stage == Stage::Ready && life.ordinal.is_none() {
+    match has_founded && lifecycle.stage == Stage::Ready && lifecycle.ordinal.is_none() {
         true => Stage::Founding,
-        false => life.stage,
+        false => lifecycle.stage,
     }
 }
 

@@ -28,7 +28,7 @@ use crate::postgres::QueuedRow;
 use anyhow::bail;
 use log::debug;
 use mesh::MemberRows;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::plan::follower_of_the_gone;
 use pgaa_core::record::EdgeState;
 use pgaa_core::roster::Roster;
@@ -197,26 +197,26 @@ type FailingTables = BTreeMap<String, Mono>;
 
 /// One turn. Returns how long to rest.
 async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result<Duration> {
-    let life = node.cluster.life();
+    let lifecycle = node.cluster.lifecycle();
     let facts = node.server.last_facts();
     let schema_changes = facts.as_ref().map_or(0, |facts| facts.schema_changes);
     let prepared = facts.is_some_and(|f| f.pglogical.is_some() && f.epoch.is_some());
     large::forget(node).await;
-    if life.stage == Stage::Left || life.quarantined.is_some() {
+    if lifecycle.stage == Stage::Left || lifecycle.quarantined.is_some() {
         return Ok(REST);
     }
     if !prepared || !*node.server.migrated() {
         return Ok(BEFORE);
     }
     if !state.remembered {
-        remember(node, life.stage).await?;
+        remember(node, lifecycle.stage).await?;
         (state.remembered, state.look) = (true, true);
         if state.set_aside.is_none() {
             set_aside::report(node, &mut state.set_aside).await?;
         }
     }
     let begun = node.clocks.mono();
-    let leaves = life.stage == Stage::Leaving;
+    let leaves = lifecycle.stage == Stage::Leaving;
     let may_skip = !leaves && !is_any_edge_down(node);
     let progress = node
         .cluster
@@ -248,8 +248,8 @@ async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result
         state.look = true;
     }
     set_aside::look(node).await?;
-    state.look |= life.stage == Stage::Ready && by_schedule(node).await?;
-    if !(life.stage == Stage::Ready || leaves) {
+    state.look |= lifecycle.stage == Stage::Ready && by_schedule(node).await?;
+    if !(lifecycle.stage == Stage::Ready || leaves) {
         return Ok(rest);
     }
     let (participants, left_out) = Participants::gather(node);

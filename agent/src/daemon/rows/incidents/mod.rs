@@ -12,7 +12,7 @@ use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::periodic::Job;
 use crate::postgres::QueuedRow;
-use pgaa_core::life::Stage;
+use pgaa_core::lifecycle::Stage;
 use pgaa_core::rows::CheckedTable;
 use pgaa_core::rows::incident::SINCE;
 use pgaa_core::upgrade::outdated;
@@ -48,7 +48,7 @@ fn has_incidents(stage: Stage) -> bool {
 }
 
 fn is_member(node: &AgentState) -> bool {
-    *node.server.migrated() && has_incidents(node.cluster.life().stage)
+    *node.server.migrated() && has_incidents(node.cluster.lifecycle().stage)
 }
 
 /// The members whose streams an incident or a decision would stop.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How far this node's life has come. Persisted by the shell before it is acted on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
-pub struct Life {
+pub struct Lifecycle {
     /// The stage.
     pub stage: Stage,
     /// The ordinal, once assigned.
