@@ -164,7 +164,7 @@ impl wire::mesh_server::Mesh for MeshService {
         let mut asked = request.into_inner();
         let keys = asked.keys.take().map(convert::sent_keys).transpose();
         let keys = keys.map_err(|bad| malformed(&bad))?;
-        let ask = convert::membership_ask(asked).map_err(|bad| malformed(&bad))?;
+        let ask = convert::membership_request(asked).map_err(|bad| malformed(&bad))?;
         let answer = self.host.membership(from, ask, keys).await;
         let answer = answer.map_err(|refusal| refused(&refusal))?;
         Ok(Response::new(convert::membership_answer_out(&answer)))
@@ -204,7 +204,8 @@ impl wire::mesh_server::Mesh for MeshService {
 
     async fn lease(&self, request: Request<wire::LeaseRequest>) -> Reply<wire::LeaseReply> {
         let from = caller(&request)?;
-        let ask = convert::lease_ask(request.into_inner()).map_err(|bad| malformed(&bad))?;
+        let ask =
+            convert::join_lease_request(request.into_inner()).map_err(|bad| malformed(&bad))?;
         let answer = self
             .host
             .lease(from, ask)
@@ -218,7 +219,7 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::JoinStepRequest>,
     ) -> Reply<wire::JoinStepReply> {
         let from = caller(&request)?;
-        let ask = convert::step_ask(request.into_inner()).map_err(|bad| malformed(&bad))?;
+        let ask = convert::step_request(request.into_inner()).map_err(|bad| malformed(&bad))?;
         let answer = self.host.join_step(from, ask).await;
         let answer = answer.map_err(|refusal| refused(&refusal))?;
         Ok(Response::new(convert::step_answer_out(&answer)))
@@ -293,7 +294,7 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::ConfigureRequest>,
     ) -> Reply<wire::ConfigureReply> {
         caller(&request)?;
-        let ask = convert::configure_ask(request.into_inner()).map_err(|bad| malformed(&bad))?;
+        let ask = convert::config_request(request.into_inner()).map_err(|bad| malformed(&bad))?;
         let applied = self.host.configure(ask).await;
         let cut = |it: Refusal| {
             refused(&Refusal::new(

@@ -22,9 +22,9 @@ pub use pairing::{PairingClient, PairingError};
 pub use peers::{PeerError, Peers};
 pub use server::{ServeError, serve};
 pub use types::{
-    AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CompareAnswer, ConfigureAsk,
-    Enrolled, KeylessAnswer, KeylessCheckRequest, KeysAnswer, MembershipAnswer, MembershipAsk,
-    MembershipQuestion, MeshHost, PairingAnswer, PairingHost, PairingQuestion, ProcessClaim,
+    AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CompareAnswer, ConfigRequest,
+    Enrolled, KeylessAnswer, KeylessCheckRequest, KeysAnswer, MembershipAnswer, MembershipQuestion,
+    MembershipRequest, MeshHost, PairingAnswer, PairingHost, PairingQuestion, ProcessClaim,
     Refusal, RowCheckRequest, SentKeys, TableCompareRequest,
 };
 

@@ -8,8 +8,8 @@ use super::connect::{ConnectError, connect};
 use super::convert::{self, BadMessage};
 use super::mesh::refusal_of;
 use super::types::{
-    AuthorityAnswer, CatalogAnswer, CheckAnswer, CompareAnswer, ConfigureAsk, KeysAnswer,
-    MembershipAnswer, MembershipAsk, ProcessClaim, Refusal, RowCheckRequest, SentKeys,
+    AuthorityAnswer, CatalogAnswer, CheckAnswer, CompareAnswer, ConfigRequest, KeysAnswer,
+    MembershipAnswer, MembershipRequest, ProcessClaim, Refusal, RowCheckRequest, SentKeys,
     TableCompareRequest,
 };
 use crate::config::WriteMode;
@@ -21,7 +21,7 @@ use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::clock::pair::{Exchange, Instants};
 use pgaa_core::home_lease;
 use pgaa_core::ids::NodeId;
-use pgaa_core::join::{LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
+use pgaa_core::join::{JoinLeaseRequest, LeaseAnswer, StepAnswer, StepRequest};
 use pgaa_core::mesh_config::AppliedConfig;
 use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease;
@@ -274,10 +274,10 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: &MembershipAsk,
+        ask: &MembershipRequest,
         keys: Option<&SentKeys>,
     ) -> Result<MembershipAnswer, PeerError> {
-        let mut request = convert::membership_ask_out(ask);
+        let mut request = convert::membership_request_out(ask);
         request.keys = keys.map(convert::sent_keys_out);
         let call = async |mut stub: Stub| stub.change_members(request).await;
         Ok(convert::membership_answer(
@@ -343,9 +343,9 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: LeaseAsk,
+        ask: JoinLeaseRequest,
     ) -> Result<LeaseAnswer, PeerError> {
-        let request = convert::lease_ask_out(&ask);
+        let request = convert::join_lease_request_out(&ask);
         let call = async |mut stub: Stub| stub.lease(request).await;
         Ok(convert::lease_answer(
             self.call((node, address), LEASE_TIMEOUT, call).await?,
@@ -357,9 +357,9 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: StepAsk,
+        ask: StepRequest,
     ) -> Result<StepAnswer, PeerError> {
-        let request = convert::step_ask_out(&ask);
+        let request = convert::step_request_out(&ask);
         let call = async |mut stub: Stub| stub.join_step(request).await;
         Ok(convert::step_answer(
             self.call((node, address), STEP_TIMEOUT, call).await?,
@@ -470,14 +470,14 @@ impl Peers {
         &self,
         node: NodeId,
         address: SocketAddr,
-        ask: &ConfigureAsk,
+        ask: &ConfigRequest,
     ) -> Result<AppliedConfig, PeerError> {
         let patience = match ask {
-            ConfigureAsk::State => LEASE_TIMEOUT,
-            ConfigureAsk::Check(_) => STEP_TIMEOUT,
-            ConfigureAsk::Restart => RESTART_TIMEOUT,
+            ConfigRequest::State => LEASE_TIMEOUT,
+            ConfigRequest::Check(_) => STEP_TIMEOUT,
+            ConfigRequest::Restart => RESTART_TIMEOUT,
         };
-        let request = convert::configure_ask_out(ask);
+        let request = convert::config_request_out(ask);
         let call = async |mut stub: Stub| stub.configure(request).await;
         Ok(convert::applied_config(
             self.call((node, address), patience, call).await?,

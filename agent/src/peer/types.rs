@@ -9,7 +9,7 @@ use pgaa_core::clock::pair::Instants;
 use pgaa_core::founding::{Hello, Request, Response};
 use pgaa_core::home_lease;
 use pgaa_core::ids::{KeyPrint, LineageId, Name, NodeId};
-use pgaa_core::join::{LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
+use pgaa_core::join::{JoinLeaseRequest, LeaseAnswer, StepAnswer, StepRequest};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair};
 use pgaa_core::membership::{MemberAsk, MemberChange, MemberVerdict};
 use pgaa_core::mesh_config::{AppliedConfig, MeshConfig};
@@ -138,7 +138,7 @@ pub struct CatalogAnswer {
 
 /// What a member says to another of who belongs to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MembershipAsk {
+pub struct MembershipRequest {
     /// The question.
     pub question: MembershipQuestion,
     /// Does this node answer the one that is asked?
@@ -376,7 +376,7 @@ pub trait MeshHost: Send + Sync + 'static {
     async fn membership(
         &self,
         from: NodeId,
-        ask: MembershipAsk,
+        ask: MembershipRequest,
         keys: Option<SentKeys>,
     ) -> Result<MembershipAnswer, Refusal>;
 
@@ -394,10 +394,10 @@ pub trait MeshHost: Send + Sync + 'static {
     async fn authority(&self, from: NodeId) -> Result<AuthorityAnswer, Refusal>;
 
     /// A joiner's lease.
-    async fn lease(&self, from: NodeId, ask: LeaseAsk) -> Result<LeaseAnswer, Refusal>;
+    async fn lease(&self, from: NodeId, ask: JoinLeaseRequest) -> Result<LeaseAnswer, Refusal>;
 
     /// One step of a join.
-    async fn join_step(&self, from: NodeId, ask: StepAsk) -> Result<StepAnswer, Refusal>;
+    async fn join_step(&self, from: NodeId, ask: StepRequest) -> Result<StepAnswer, Refusal>;
 
     /// Hashes rows of a table, or does this node's part of a fence.
     async fn compare(
@@ -428,7 +428,7 @@ pub trait MeshHost: Send + Sync + 'static {
     async fn move_home(&self, to: NodeId) -> Result<(), Refusal>;
 
     /// Does what is asked about the settings, and returns how far they are applied.
-    async fn configure(&self, ask: ConfigureAsk) -> Result<AppliedConfig, Refusal>;
+    async fn configure(&self, ask: ConfigRequest) -> Result<AppliedConfig, Refusal>;
 
     /// Has this node not heard `member` for so long that a new machine may replace it?
     async fn is_silent(&self, member: NodeId) -> bool;
@@ -439,7 +439,7 @@ pub trait MeshHost: Send + Sync + 'static {
 
 /// A question about the mesh's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ConfigureAsk {
+pub enum ConfigRequest {
     /// How far are they applied?
     State,
     /// Could this version be applied? Changes nothing.

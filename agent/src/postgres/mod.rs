@@ -56,7 +56,8 @@ pub use rows::unverified::UnverifiedTable;
 pub use rows::write_back::WholeRow;
 pub use schema::newest_migration;
 pub use source::{
-    CopyPlan, Snapshot, SnapshotReader, Source, SourceError, SourceTable, TableFate, copy_jobs,
+    CopyPlan, Snapshot, SnapshotReader, Source, SourceError, SourceTable, TableSinceSnapshot,
+    copy_jobs,
 };
 
 pub use backup::Archive;

@@ -270,7 +270,7 @@ impl Observer {
         facts.roles = committed.roles.clone();
         (facts.epoch, facts.local_node) = local;
         facts.slots = slots;
-        self.replication.mark_made_anew(&mut facts.slots).await;
+        self.replication.mark_recreated(&mut facts.slots).await;
         (facts.subscriptions, facts.anomalies) = subscriptions;
         if !facts.is_ordered {
             self.replication.forget_stream_positions().await;

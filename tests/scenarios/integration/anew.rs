@@ -6,7 +6,7 @@ use crate::join::crashes::{DEAD_FOR, VICTIMS, Victim, kill, part, start};
 use crate::resync::{drop_slot, slot, write_notes};
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, bail, ensure};
-use pgaa_core::join::POINTS_ANEW;
+use pgaa_core::join::POINTS_OF_RESYNC;
 use pgaa_core::record::EdgeState;
 use pgaa_harness::cluster::Cluster;
 use pgaa_harness::load::{Load, Rate, Workload, await_equality, create_tables};
@@ -21,7 +21,7 @@ use std::time::Duration;
 const RATE: Rate = Rate::PerSecond(30);
 
 /// How long a node may take to be a member again. A bound for "never": two attempts are 20 s apart.
-const ANEW_MAX: Duration = Duration::from_secs(120);
+const RESYNC_MAX: Duration = Duration::from_secs(120);
 
 /// Who is killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +50,7 @@ fn crashes() -> Result<Vec<Crash>> {
             ("resyncing", Role::Provider, Victim::Both),
         ]);
     };
-    let every = POINTS_ANEW.iter().flat_map(|point| {
+    let every = POINTS_OF_RESYNC.iter().flat_map(|point| {
         let roles = ROLES.iter();
         roles.flat_map(|role| VICTIMS.map(|victim| (*point, *role, victim)))
     });
@@ -104,7 +104,7 @@ fn interrupted(
     let mut load = Load::start(&[a, b], Workload::Own, RATE)?;
     c.hold(point)?;
     drop_slot(a, &slot(a, c)?)?;
-    cluster.eventually(ANEW_MAX, &format!("c has come to {point}"), |_| {
+    cluster.eventually(RESYNC_MAX, &format!("c has come to {point}"), |_| {
         ensure!(c.is_held(point), "{:?}", c.status()?.findings);
         Ok(())
     })?;
@@ -118,7 +118,7 @@ fn interrupted(
     if role != Role::Itself && victim != Victim::Agent {
         load.add(node, Workload::Own, RATE)?;
     }
-    cluster.eventually(ANEW_MAX, "c is a member again", |cluster| {
+    cluster.eventually(RESYNC_MAX, "c is a member again", |cluster| {
         cluster.assembled()
     })?;
     follows(c, a)?;

@@ -20,7 +20,7 @@ use std::thread;
 use std::time::Duration;
 
 /// How long a node may take to be synchronised anew. A bound for "never".
-const ANEW_MAX: Duration = Duration::from_secs(120);
+const RESYNC_MAX: Duration = Duration::from_secs(120);
 
 /// The name of the slot by which `subscriber` reads `provider`.
 pub(crate) fn slot(provider: &Node, subscriber: &Node) -> Result<String> {
@@ -71,9 +71,9 @@ pub(crate) fn event(node: &Node, what: &str) -> Result<bool> {
 }
 
 /// The node says that it was emptied, and is a member again with every edge alive.
-pub(crate) fn was_made_anew(cluster: &Cluster, node: &Node) -> Result<Duration> {
+pub(crate) fn was_recreated(cluster: &Cluster, node: &Node) -> Result<Duration> {
     let what = format!("{} was synchronised anew", node.name());
-    cluster.eventually(ANEW_MAX, &what, |cluster| {
+    cluster.eventually(RESYNC_MAX, &what, |cluster| {
         let report = node.status()?;
         ensure!(
             event(node, "exported")? && report.node.state == NodeState::Ready,
@@ -152,12 +152,12 @@ fn lose_and_heal(cluster: &Cluster, (provider, subscriber): (&Node, &Node)) -> R
         Ok(())
     })?;
     drop_slot(provider, &slot(provider, subscriber)?)?;
-    was_made_anew(cluster, subscriber).map(drop)
+    was_recreated(cluster, subscriber).map(drop)
 }
 
 /// Makes the slot by which c reads a anew, as somebody would by hand, while the agents of b and of
 /// `unaware` are down. c, which had ten rows, lacks ten then, and must not apply the next.
-fn make_slot_anew(cluster: &Cluster, unaware: &Node) -> Result<()> {
+fn recreate_slot(cluster: &Cluster, unaware: &Node) -> Result<()> {
     let [a, b, c] = cluster.each()?;
     cluster.await_assembly(ASSEMBLY_MAX)?;
     create_orders(cluster)?;
@@ -187,13 +187,13 @@ fn make_slot_anew(cluster: &Cluster, unaware: &Node) -> Result<()> {
 fn a_slot_that_was_made_anew_by_hand_is_found_out() -> Result<()> {
     play(3, |cluster| {
         let [a, b, c] = cluster.each()?;
-        make_slot_anew(cluster, c)?;
+        recreate_slot(cluster, c)?;
         c.start_agent()?;
         cluster.eventually(RECOVERY_MAX, "c says that it lacks changes", |_| {
             lacks_changes(c, a, "as soon as")
         })?;
         b.start_agent()?;
-        was_made_anew(cluster, c)?;
+        was_recreated(cluster, c)?;
         everything_is_everywhere(cluster)
     })
 }
@@ -203,7 +203,7 @@ fn a_slot_that_was_made_anew_by_hand_is_found_out() -> Result<()> {
 fn a_slot_made_anew_while_no_agent_looked_hides_no_gap() -> Result<()> {
     play(3, |cluster| {
         let [a, b, c] = cluster.each()?;
-        make_slot_anew(cluster, a)?;
+        recreate_slot(cluster, a)?;
         cluster.eventually(RECOVERY_MAX, "the heartbeats of before are old", |_| {
             // The edge is also down for a moment while they are fresh.
             let old =
@@ -231,7 +231,7 @@ fn a_slot_made_anew_while_no_agent_looked_hides_no_gap() -> Result<()> {
         eprintln!("          found out after {looks} looks");
         lacks_changes(c, a, "resynchronises by itself")?;
         b.start_agent()?;
-        was_made_anew(cluster, c)?;
+        was_recreated(cluster, c)?;
         everything_is_everywhere(cluster)
     })
 }
@@ -324,7 +324,7 @@ fn a_node_that_could_not_be_filled_again_keeps_its_data() -> Result<()> {
         drop_slot(a, &slot(a, b)?)?;
         a.sql_here("create role author; create view loud as select shout(v) from note; alter view loud owner to author")?;
         b.start_agent()?;
-        cluster.eventually(ANEW_MAX, "status names what is missing", |_| {
+        cluster.eventually(RESYNC_MAX, "status names what is missing", |_| {
             let shown = String::from_utf8(b.ask(&["status"])?.stdout)?;
             ensure!(shown.contains("shout(text)"), "{shown}");
             b.application_sql("select").map(drop)
@@ -336,7 +336,7 @@ fn a_node_that_could_not_be_filled_again_keeps_its_data() -> Result<()> {
         b.sql_here(of_machine)?;
         b.stop_agent()?;
         b.start_agent()?;
-        was_made_anew(cluster, b)?;
+        was_recreated(cluster, b)?;
         ensure!(b.sql("select v from note")? == "kept");
         ensure!(b.sql("select to_regclass('loud')")? == "loud");
         Ok(())

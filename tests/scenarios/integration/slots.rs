@@ -1,7 +1,7 @@
 //! A peer that is gone holds back WAL until the disk is about to fill; then its slot is given up,
 //! and the others go on. When it is back it is synchronised anew.
 
-use crate::resync::was_made_anew;
+use crate::resync::was_recreated;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
 use pgaa_core::status::{EdgeRow, StatusReport};
@@ -63,7 +63,7 @@ fn a_dead_peer_does_not_fill_the_disk() -> Result<()> {
         })?;
         c.start_postgres()?;
         c.start_agent()?;
-        was_made_anew(cluster, c)?;
+        was_recreated(cluster, c)?;
         cluster.eventually(RECOVERY_MAX, "c holds what a and b hold", |_| {
             let count = |node: &Node| node.sql("select count(*) from public.bulk");
             let (on_a, on_c) = (count(a)?, count(c)?);

@@ -6,7 +6,7 @@
 //! scenario run the statement.
 
 use crate::restore::{self, backups};
-use crate::resync::{drop_slot, slot, was_made_anew};
+use crate::resync::{drop_slot, slot, was_recreated};
 use crate::verify::verify;
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
@@ -363,7 +363,7 @@ fn an_ordinary_role_stays_ordinary_whatever_it_defines() -> Result<()> {
         cluster.eventually(ASSEMBLY_MAX, "a third node has joined", Cluster::assembled)?;
         ordinary(&nodes, "after a join")?;
         drop_slot(a, &slot(a, c)?)?;
-        was_made_anew(cluster, c)?;
+        was_recreated(cluster, c)?;
         ordinary(&nodes, "after a node was resynchronised")?;
         written_back(cluster, a)?;
         ordinary(&nodes, "after rows were written back")?;

@@ -6,8 +6,8 @@ use super::wire::{Ask, Said};
 use super::world::{Event, World};
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, Ordinal};
 use pgaa_core::join::{
-    CallError, Done, Forward, Host, JoinFailure, JoinProblem, LeaseAnswer, LeaseAsk, MemberStep,
-    OtherMember, ServerFacts, StepAnswer, StepAsk,
+    CallError, Done, Forward, Host, JoinFailure, JoinLeaseRequest, JoinProblem, LeaseAnswer,
+    MemberStep, OtherMember, ServerFacts, StepAnswer, StepRequest,
 };
 use pgaa_core::lifecycle::Stage;
 use pgaa_core::observed::{Reach, Route};
@@ -202,7 +202,7 @@ impl Host for Joiner {
     async fn lease(
         &self,
         (member, _): (NodeId, SocketAddr),
-        ask: LeaseAsk,
+        ask: JoinLeaseRequest,
     ) -> Result<LeaseAnswer, CallError> {
         match self.call(member, Ask::Lease(ask)).await? {
             Said::Lease(answer) => {
@@ -216,7 +216,7 @@ impl Host for Joiner {
     async fn step(
         &self,
         (member, _): (NodeId, SocketAddr),
-        ask: StepAsk,
+        ask: StepRequest,
     ) -> Result<StepAnswer, CallError> {
         if matches!(ask.step, MemberStep::CreateSlot { .. }) {
             self.with(|world| world.check_frozen(self.node, "the creation of a slot"));
@@ -459,7 +459,7 @@ impl Host for Joiner {
         self.busy(STATEMENT).await;
         let subscriber = self.number(member)?;
         let anew = self.with(|world| {
-            let anew = world.slots_made_anew(self.node);
+            let anew = world.recreated_slots(self.node);
             anew.contains(&world.slots[subscriber][self.node])
         });
         let confirmed = self.server(|server| {

@@ -17,7 +17,7 @@ use std::time::Duration;
 impl World {
     /// What one look at a server finds.
     pub fn look(&mut self, node: usize) -> Fact<PostgresFacts> {
-        let anew = self.slots_made_anew(node);
+        let anew = self.recreated_slots(node);
         let Node {
             server, id, epoch, ..
         } = &self.nodes[node];
@@ -72,7 +72,7 @@ impl World {
     }
 
     /// The slots that somebody has dropped and made anew, as the agent tells it.
-    pub fn slots_made_anew(&mut self, node: usize) -> BTreeSet<String> {
+    pub fn recreated_slots(&mut self, node: usize) -> BTreeSet<String> {
         let slots = self.nodes[node].server.slots.iter();
         let born = |born_ns| Birth { born_ns };
         let seen = slots

@@ -7,8 +7,8 @@ use super::world::{Event, World};
 use pgaa_core::beats;
 use pgaa_core::ids::Lsn;
 use pgaa_core::join::{
-    CallError, Fenced, Heard, Lease, LeaseAnswer, LeaseAsk, LeaseKind, LeaseVerdict, MemberStep,
-    ServerFacts, StepAnswer, StepAsk, relied_on,
+    CallError, Fenced, Heard, JoinLeaseRequest, Lease, LeaseAnswer, LeaseKind, LeaseVerdict,
+    MemberStep, ServerFacts, StepAnswer, StepRequest, relied_on,
 };
 use pgaa_core::time::Wall;
 use rand::RngExt;
@@ -43,7 +43,7 @@ impl World {
         }
     }
 
-    fn lend(&mut self, call: &Call, ask: &LeaseAsk) -> Result<LeaseAnswer, CallError> {
+    fn lend(&mut self, call: &Call, ask: &JoinLeaseRequest) -> Result<LeaseAnswer, CallError> {
         let now = self.wall();
         let from = self.nodes[call.from].id;
         let Some(roster) = self.nodes[call.to].agent.roster.clone() else {
@@ -86,7 +86,7 @@ impl World {
         })
     }
 
-    fn begin_step(&mut self, number: u64, call: &Call, ask: &StepAsk) {
+    fn begin_step(&mut self, number: u64, call: &Call, ask: &StepRequest) {
         let now = self.wall();
         let from = self.nodes[call.from].id;
         let agent = &mut self.nodes[call.to].agent;
@@ -155,7 +155,7 @@ impl World {
                 let Some(reader) = readers.next() else {
                     return Err(CallError::Refused(format!("nobody reads {subscription}")));
                 };
-                let anew = self.slots_made_anew(me);
+                let anew = self.recreated_slots(me);
                 let slot = self.nodes[me].server.slots.get(&reader);
                 let slot = slot.filter(|_| !anew.contains(&self.slots[reader][me]));
                 Ok(slot.map_or(StepAnswer::Absent, |slot| {

@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 pub const FAULTS_BEFORE: u64 = 20_000;
 
 /// The points of a member's way to be synchronised anew, up to the hand-over.
-const ANEW_POINTS: [&str; 8] = [
+const RESYNC_POINTS: [&str; 8] = [
     "leased",
     "resyncing",
     "drained",
@@ -125,7 +125,7 @@ impl Story {
         story.loser = Some(loser);
         for (when, what, _) in &mut story.faults {
             if rng.random_bool(0.5) {
-                *when = When::Reached(ANEW_POINTS.choose(rng).unwrap(), 1);
+                *when = When::Reached(RESYNC_POINTS.choose(rng).unwrap(), 1);
                 *what = anew_fault(rng);
             }
         }

@@ -1,7 +1,7 @@
 //! Calls between agents: requests and answers on their way, which get lost, late, or come twice.
 
 use super::world::{Event, World};
-use pgaa_core::join::{CallError, LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
+use pgaa_core::join::{CallError, JoinLeaseRequest, LeaseAnswer, StepAnswer, StepRequest};
 use std::collections::BTreeMap;
 
 /// How long an answer is waited for, ms: a lease's, and a step's. A dead connection shows sooner.
@@ -14,8 +14,8 @@ const LATE: (u64, u64) = (500, 20_000);
 
 #[derive(Debug, Clone)]
 pub enum Ask {
-    Lease(LeaseAsk),
-    Step(StepAsk),
+    Lease(JoinLeaseRequest),
+    Step(StepRequest),
 }
 
 #[derive(Debug, Clone)]

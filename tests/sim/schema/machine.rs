@@ -10,7 +10,7 @@ use pgaa_core::schema::lease::claim::{
     FoundLease, LeaseAction, LeaseClaim, LeaseObservation, LeaseVoters,
 };
 use pgaa_core::schema::lease::voter::{Granted, Voter, VoterContext};
-use pgaa_core::schema::lease::{Answer, Ask, AskKind, Term};
+use pgaa_core::schema::lease::{Answer, Ask, RequestKind, Term};
 use pgaa_core::time::Mono;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -486,7 +486,7 @@ impl Program for Machine {
                 if ask.kind.ends_lease() {
                     self.claim.freed();
                 }
-                if !matches!(ask.kind, AskKind::Return { .. }) {
+                if !matches!(ask.kind, RequestKind::Return { .. }) {
                     turn.send(from, Message::Answer((ask.term, asked), answer));
                 }
             }

@@ -54,7 +54,7 @@ pub enum LeaseKind {
 
 /// A joiner's question for a member's lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaseAsk {
+pub struct JoinLeaseRequest {
     /// Who joins.
     pub joiner: NodeId,
     /// The fencing epoch it acts under; 0 when it asks for one.
@@ -92,7 +92,7 @@ pub struct LeaseAnswer {
 
 /// One step of a join on a member, in the name of a joiner that holds its lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StepAsk {
+pub struct StepRequest {
     /// Who joins.
     pub joiner: NodeId,
     /// The fencing epoch it acts under.
@@ -226,7 +226,7 @@ pub const POINTS: [&str; 12] = [
 ];
 
 /// The points at which tests interrupt a member that is synchronised anew, before it is a joiner.
-pub const POINTS_ANEW: [&str; 3] = ["resyncing", "drained", "exported"];
+pub const POINTS_OF_RESYNC: [&str; 3] = ["resyncing", "drained", "exported"];
 
 /// The world of one joiner: its own server, the clock, and the other members' agents.
 pub trait Host: Sync {
@@ -289,13 +289,13 @@ pub trait Host: Sync {
     fn lease(
         &self,
         member: (NodeId, SocketAddr),
-        ask: LeaseAsk,
+        ask: JoinLeaseRequest,
     ) -> impl Future<Output = Result<LeaseAnswer, CallError>> + Send;
     /// Asks a member for a step.
     fn step(
         &self,
         member: (NodeId, SocketAddr),
-        ask: StepAsk,
+        ask: StepRequest,
     ) -> impl Future<Output = Result<StepAnswer, CallError>> + Send;
     /// Buries a dead member whose place this node takes.
     fn forget(&self, member: NodeId) -> impl Future<Output = Done<()>> + Send;

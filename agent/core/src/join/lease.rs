@@ -3,7 +3,7 @@
 //!
 //! Pure: the member stores what [`Lease::after`] returns before it answers.
 
-use super::host::{LeaseAsk, LeaseKind, LeaseVerdict, StepAsk};
+use super::host::{JoinLeaseRequest, LeaseKind, LeaseVerdict, StepRequest};
 use crate::ids::NodeId;
 use crate::lifecycle::Stage;
 use crate::record::JoinPhase;
@@ -111,7 +111,7 @@ impl Lease {
         &self,
         me: (NodeId, Stage),
         (from, heard): (NodeId, Heard),
-        ask: &LeaseAsk,
+        ask: &JoinLeaseRequest,
         now: Wall,
     ) -> LeaseVerdict {
         let denied = |holder, reason: &str| LeaseVerdict::Denied {
@@ -163,7 +163,7 @@ impl Lease {
 
     /// The lease after a question of `from` was granted.
     #[must_use]
-    pub fn after(&self, from: NodeId, ask: &LeaseAsk, now: Wall) -> Lease {
+    pub fn after(&self, from: NodeId, ask: &JoinLeaseRequest, now: Wall) -> Lease {
         let ttl_ms = i64::try_from(ask.ttl.min(TTL_MAX).as_millis()).unwrap_or(i64::MAX);
         let expires = Wall(now.0.saturating_add(ttl_ms));
         let mut committed = self.committed.clone();
@@ -193,7 +193,7 @@ impl Lease {
     }
 
     /// May `from` have this step done? Notes its number.
-    pub fn admit(&mut self, from: NodeId, ask: &StepAsk, now: Wall) -> Result<(), Fenced> {
+    pub fn admit(&mut self, from: NodeId, ask: &StepRequest, now: Wall) -> Result<(), Fenced> {
         let holds = ask.joiner == from && self.in_force(now) == Some(from);
         if !holds || self.epoch != ask.epoch {
             return Err(Fenced::Lapsed);
@@ -238,8 +238,8 @@ mod tests {
         NodeId(Uuid::from_u128(number))
     }
 
-    fn ask(joiner: u128, kind: LeaseKind, epoch: u64) -> LeaseAsk {
-        LeaseAsk {
+    fn ask(joiner: u128, kind: LeaseKind, epoch: u64) -> JoinLeaseRequest {
+        JoinLeaseRequest {
             joiner: id(joiner),
             epoch,
             kind,
@@ -247,7 +247,7 @@ mod tests {
         }
     }
 
-    fn judge(lease: &Lease, stage: Stage, from: u128, ask: &LeaseAsk, now: Wall) -> bool {
+    fn judge(lease: &Lease, stage: Stage, from: u128, ask: &JoinLeaseRequest, now: Wall) -> bool {
         let heard = Heard::Phase(Some(JoinPhase::Leasing));
         lease.judge((id(5), stage), (id(from), heard), ask, now) == LeaseVerdict::Granted
     }
@@ -326,7 +326,7 @@ mod tests {
     #[test]
     fn late_and_foreign_steps_are_fenced() {
         let mut lease = Lease::default().after(id(1), &ask(1, LeaseKind::Acquire, 0), NOW);
-        let step = |joiner: u128, epoch, sequence| StepAsk {
+        let step = |joiner: u128, epoch, sequence| StepRequest {
             joiner: id(joiner),
             epoch,
             sequence,

@@ -2,9 +2,9 @@
 //! joiners meet at the first member and not crosswise.
 
 use super::host::{
-    CallError, Host, LeaseAsk, LeaseKind, LeaseVerdict, MemberStep, OtherMember, StepAnswer,
+    CallError, Host, JoinLeaseRequest, LeaseKind, LeaseVerdict, MemberStep, OtherMember, StepAnswer,
 };
-use super::{JoinFailure, StepAsk, Way};
+use super::{JoinFailure, StepRequest, Way};
 use crate::ids::{NodeId, Ordinal};
 use crate::membership::voters;
 use crate::record::{JoinPhase, NodeRecord};
@@ -59,14 +59,14 @@ fn settle_ordinal<H: Host>(host: &H, free: Ordinal) -> Result<(), JoinFailure> {
             Err(JoinFailure::new(text))
         }
         // A member's ordinal is in every roster: whoever came later had to take another.
-        Way::Anew => Ok(()),
+        Way::Resync => Ok(()),
     }
 }
 
 /// Does this node take the place of a member that doesn't answer? One that only resynchronises takes nobody's.
 async fn is_replaced<H: Host>(host: &H, member: NodeId, name: &str) -> bool {
     host.replaces().as_deref() == Some(name)
-        || Way::of(host.stage()) != Way::Anew && host.is_abandoned(member).await
+        || Way::of(host.stage()) != Way::Resync && host.is_abandoned(member).await
 }
 
 /// Why a member has not given its lease.
@@ -204,7 +204,7 @@ impl HeldLeases {
         step: MemberStep,
     ) -> Option<StepAnswer> {
         let (address, epoch) = self.epochs.get(&member)?;
-        let ask = StepAsk {
+        let ask = StepRequest {
             joiner: host.me(),
             epoch: *epoch,
             sequence: self.sequence.fetch_add(1, Ordering::Relaxed) + 1,
@@ -251,9 +251,9 @@ impl HeldLeases {
         };
         let kind = match Way::of(host.stage()) {
             Way::Fill | Way::Confirm => LeaseKind::Acquire,
-            Way::Anew => LeaseKind::AcquireAnew,
+            Way::Resync => LeaseKind::AcquireAnew,
         };
-        let ask = LeaseAsk {
+        let ask = JoinLeaseRequest {
             joiner: host.me(),
             epoch: 0,
             kind,
@@ -293,7 +293,7 @@ impl HeldLeases {
         loop {
             host.sleep(RENEWAL).await;
             for (member, (address, epoch)) in &self.epochs {
-                let ask = LeaseAsk {
+                let ask = JoinLeaseRequest {
                     joiner: host.me(),
                     epoch: *epoch,
                     kind: LeaseKind::Renew,
@@ -318,7 +318,7 @@ impl HeldLeases {
     /// Gives every lease back. One that can't be given back runs out by itself.
     pub(super) async fn release<H: Host>(&self, host: &H) {
         for (member, (address, epoch)) in &self.epochs {
-            let ask = LeaseAsk {
+            let ask = JoinLeaseRequest {
                 joiner: host.me(),
                 epoch: *epoch,
                 kind: LeaseKind::Release,
@@ -369,7 +369,7 @@ impl HeldLeases {
         };
         let mut tries = 0;
         loop {
-            let ask = StepAsk {
+            let ask = StepRequest {
                 joiner: host.me(),
                 epoch: *epoch,
                 sequence: self.sequence.fetch_add(1, Ordering::Relaxed) + 1,

@@ -14,8 +14,8 @@ mod preflight;
 mod resync;
 
 pub use host::{
-    CallError, Done, Forward, Host, LeaseAnswer, LeaseAsk, LeaseKind, LeaseVerdict, MemberStep,
-    OtherMember, POINTS, POINTS_ANEW, StepAnswer, StepAsk,
+    CallError, Done, Forward, Host, JoinLeaseRequest, LeaseAnswer, LeaseKind, LeaseVerdict,
+    MemberStep, OtherMember, POINTS, POINTS_OF_RESYNC, StepAnswer, StepRequest,
 };
 pub use lease::{Fenced, Heard, Lease};
 pub use preflight::{JoinProblem, ServerFacts, judge, remarks};
@@ -93,14 +93,14 @@ enum Way {
     /// Nothing, if what was made on members so far is still there.
     Confirm,
     /// This node is a member: it has to be proven first that it may be emptied.
-    Anew,
+    Resync,
 }
 
 impl Way {
     fn of(stage: Stage) -> Way {
         match stage {
             Stage::Joining(JoinPhase::Linking | JoinPhase::Checking) => Way::Confirm,
-            Stage::Ready | Stage::Resyncing | Stage::Leaving | Stage::Left => Way::Anew,
+            Stage::Ready | Stage::Resyncing | Stage::Leaving | Stage::Left => Way::Resync,
             Stage::Single | Stage::Founding | Stage::Joining(_) => Way::Fill,
         }
     }
@@ -119,7 +119,7 @@ async fn end<H: Host>(host: &H, held: HeldLeases) {
             held.withdraw(host).await;
         }
         // What this node has on members is a member's, or counts when the join goes on.
-        Way::Confirm | Way::Anew => held.release(host).await,
+        Way::Confirm | Way::Resync => held.release(host).await,
     }
 }
 
@@ -131,12 +131,12 @@ async fn work<H: Host>(host: &H, held: &HeldLeases, way: Way) -> Result<(), Join
         clear(host, held, &members(host)?).await?;
         return host.renew().await;
     }
-    if way == Way::Anew {
+    if way == Way::Resync {
         resync::prepare(host, held).await?;
     }
     let known = match way {
         Way::Confirm => confirm(host, held).await?,
-        Way::Fill | Way::Anew => fill(host, held).await?,
+        Way::Fill | Way::Resync => fill(host, held).await?,
     };
     host.reached("linking").await;
     {

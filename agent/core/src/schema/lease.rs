@@ -61,7 +61,7 @@ impl fmt::Display for Term {
 
 /// What a member is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AskKind {
+pub enum RequestKind {
     /// Grant a new lease.
     Take,
     /// Let it last longer.
@@ -73,11 +73,11 @@ pub enum AskKind {
     },
 }
 
-impl AskKind {
+impl RequestKind {
     /// Should waiting nodes retry at once? Not after a failed attempt: two of them would wake each other without a pause.
     #[must_use]
     pub fn ends_lease(self) -> bool {
-        self == AskKind::Return { ended: true }
+        self == RequestKind::Return { ended: true }
     }
 }
 
@@ -85,7 +85,7 @@ impl AskKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ask {
     /// What for.
-    pub kind: AskKind,
+    pub kind: RequestKind,
     /// Which lease.
     pub term: Term,
     /// The last lease that the asking node held. Of two that wait, the one whose last lease is older

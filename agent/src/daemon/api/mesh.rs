@@ -9,15 +9,15 @@ use crate::daemon::state::context::DaemonContext;
 use crate::daemon::state::schema_votes;
 use crate::events::EventKind;
 use crate::peer::{
-    AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CompareAnswer, ConfigureAsk,
-    KeysAnswer, MembershipAnswer, MembershipAsk, MeshHost, ProcessClaim, Refusal, RowCheckRequest,
-    SentKeys, TableCompareRequest,
+    AuthorityAnswer, CatalogAnswer, CatalogTable, CheckAnswer, CompareAnswer, ConfigRequest,
+    KeysAnswer, MembershipAnswer, MembershipRequest, MeshHost, ProcessClaim, Refusal,
+    RowCheckRequest, SentKeys, TableCompareRequest,
 };
 use crate::trust::{TokenEntry, TokenId};
 use pgaa_core::clock::pair::Instants;
 use pgaa_core::home_lease;
 use pgaa_core::ids::{KeyPrint, NodeId};
-use pgaa_core::join::{LeaseAnswer, LeaseAsk, StepAnswer, StepAsk};
+use pgaa_core::join::{JoinLeaseRequest, LeaseAnswer, StepAnswer, StepRequest};
 use pgaa_core::mesh_config::AppliedConfig;
 use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease;
@@ -129,7 +129,7 @@ impl MeshHost for MeshService {
     async fn membership(
         &self,
         _from: NodeId,
-        ask: MembershipAsk,
+        ask: MembershipRequest,
         keys: Option<SentKeys>,
     ) -> Result<MembershipAnswer, Refusal> {
         membership::answer(&self.0.for_cluster, &ask, keys)
@@ -178,11 +178,11 @@ impl MeshHost for MeshService {
         Ok(AuthorityAnswer { key_pkcs8, ca_der })
     }
 
-    async fn lease(&self, from: NodeId, ask: LeaseAsk) -> Result<LeaseAnswer, Refusal> {
+    async fn lease(&self, from: NodeId, ask: JoinLeaseRequest) -> Result<LeaseAnswer, Refusal> {
         crate::daemon::join::lease::answer(&self.0.for_join, from, ask).await
     }
 
-    async fn join_step(&self, from: NodeId, ask: StepAsk) -> Result<StepAnswer, Refusal> {
+    async fn join_step(&self, from: NodeId, ask: StepRequest) -> Result<StepAnswer, Refusal> {
         crate::daemon::join::lease::step(&self.0.for_join, from, ask).await
     }
 
@@ -225,7 +225,7 @@ impl MeshHost for MeshService {
         moved.map_err(|error| Refusal::new("not_moved", &format!("{error:#}")))
     }
 
-    async fn configure(&self, ask: ConfigureAsk) -> Result<AppliedConfig, Refusal> {
+    async fn configure(&self, ask: ConfigRequest) -> Result<AppliedConfig, Refusal> {
         crate::daemon::config::answer(&self.0.for_config, ask).await
     }
 

@@ -7,7 +7,7 @@ use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::config::RefusedConfig;
 use crate::daemon::state::context::ConfigContext;
 use crate::events::EventKind;
-use crate::peer::ConfigureAsk;
+use crate::peer::ConfigRequest;
 use crate::postgres::instance::held;
 use crate::postgres::instance::provision::is_provisioned;
 use crate::postgres::instance::server::Server;
@@ -165,7 +165,7 @@ async fn await_turn(node: &Arc<ConfigContext>, version: u64) {
         };
         let restarted = async {
             while !is_down()
-                && !ask(node, member, &ConfigureAsk::State)
+                && !ask(node, member, &ConfigRequest::State)
                     .await
                     .is_ok_and(|it| it.version >= version)
             {

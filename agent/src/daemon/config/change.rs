@@ -6,7 +6,7 @@ use crate::config::mesh::{Edit, apply_edits, difference};
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
 use crate::daemon::state::context::ConfigContext;
-use crate::peer::ConfigureAsk;
+use crate::peer::ConfigRequest;
 use anyhow::{Context, bail, ensure};
 use pgaa_core::mesh_config::{BYTES_MAX, MeshConfig};
 use pgaa_core::roster::Roster;
@@ -77,7 +77,7 @@ pub(super) async fn change(
 
 /// Does a majority confirm that this node has missed no change?
 async fn is_newest(node: &Arc<ConfigContext>, roster: &Roster) -> bool {
-    let answers = ask_all(node, &ConfigureAsk::State).await;
+    let answers = ask_all(node, &ConfigRequest::State).await;
     let versions: Vec<u64> = answers
         .iter()
         .filter_map(|(it, _)| Some(it.applied.as_ref().ok()?.version))
@@ -90,7 +90,7 @@ async fn check_everywhere(
     roster: &Roster,
     next: &MeshConfig,
 ) -> anyhow::Result<()> {
-    let answers = ask_all(node, &ConfigureAsk::Check(next.clone())).await;
+    let answers = ask_all(node, &ConfigRequest::Check(next.clone())).await;
     let mut refusals: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (member, _) in answers.iter().filter(|(_, is_refused)| *is_refused) {
         let why = member.applied.as_ref().err().map_or("", String::as_str);

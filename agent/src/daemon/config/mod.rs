@@ -13,7 +13,7 @@ use super::state::agent::AgentState;
 use super::state::context::ConfigContext;
 use crate::config::mesh;
 use crate::control::{ActOutcome, ConfigAct, MemberConfig};
-use crate::peer::{ConfigureAsk, PeerError, Refusal};
+use crate::peer::{ConfigRequest, PeerError, Refusal};
 use crate::postgres::instance::held;
 use crate::postgres::instance::provision::needed_now;
 use anyhow::Context;
@@ -68,7 +68,7 @@ pub async fn perform(node: &Arc<ConfigContext>, act: ConfigAct) -> anyhow::Resul
         }
         ConfigAct::Change { edits, dry_run } => change::change(node, &edits, dry_run).await,
         ConfigAct::States => {
-            let answers = ask_all(node, &ConfigureAsk::State).await.into_iter();
+            let answers = ask_all(node, &ConfigRequest::State).await.into_iter();
             let states: Vec<MemberConfig> = answers.map(|(state, _)| state).collect();
             Ok(ActOutcome::done("").with_json(serde_json::to_value(states)?))
         }
@@ -76,7 +76,7 @@ pub async fn perform(node: &Arc<ConfigContext>, act: ConfigAct) -> anyhow::Resul
             let restarts = apply::reload(node).await?;
             Ok(ActOutcome::done("the configuration is in force").with_json(restarts.into()))
         }
-        ConfigAct::Restart(member) => match ask(node, member, &ConfigureAsk::Restart).await {
+        ConfigAct::Restart(member) => match ask(node, member, &ConfigRequest::Restart).await {
             Ok(_) => Ok(ActOutcome::done("")),
             Err(refusal) => Ok(ActOutcome::refused(refusal.message)),
         },
@@ -89,13 +89,13 @@ pub async fn perform(node: &Arc<ConfigContext>, act: ConfigAct) -> anyhow::Resul
 /// Answers a member, or this node itself.
 pub async fn answer(
     node: &Arc<ConfigContext>,
-    ask: ConfigureAsk,
+    ask: ConfigRequest,
 ) -> Result<AppliedConfig, Refusal> {
     let refused = |error: anyhow::Error| Refusal::new(REFUSED, &format!("{error:#}"));
     match ask {
-        ConfigureAsk::State => return Ok(state(node).await),
-        ConfigureAsk::Check(config) => trial::try_version(node, &config).await?,
-        ConfigureAsk::Restart => drop(restart::on_request(node, false).await.map_err(refused)?),
+        ConfigRequest::State => return Ok(state(node).await),
+        ConfigRequest::Check(config) => trial::try_version(node, &config).await?,
+        ConfigRequest::Restart => drop(restart::on_request(node, false).await.map_err(refused)?),
     }
     Ok(AppliedConfig::default())
 }
@@ -103,7 +103,7 @@ pub async fn answer(
 async fn ask(
     node: &Arc<ConfigContext>,
     member: NodeId,
-    question: &ConfigureAsk,
+    question: &ConfigRequest,
 ) -> Result<AppliedConfig, Refusal> {
     if member == node.id() {
         return answer(node, question.clone()).await;
@@ -125,7 +125,7 @@ async fn ask(
 }
 
 /// The answers of all members and witnesses by name, each with whether it is a refusal.
-async fn ask_all(node: &Arc<ConfigContext>, question: &ConfigureAsk) -> Vec<(MemberConfig, bool)> {
+async fn ask_all(node: &Arc<ConfigContext>, question: &ConfigRequest) -> Vec<(MemberConfig, bool)> {
     let everyone = node.cluster.with_roster(|it| {
         it.everyone()
             .into_iter()

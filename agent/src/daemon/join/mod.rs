@@ -18,8 +18,8 @@ use log::{debug, info};
 use parking_lot::Mutex;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, Ordinal, pglogical_node_name};
 use pgaa_core::join::{
-    CallError, Done, Forward, Host, JoinFailure, JoinProblem, LeaseAnswer, LeaseAsk, OtherMember,
-    ServerFacts, StepAnswer, StepAsk, attempt,
+    CallError, Done, Forward, Host, JoinFailure, JoinLeaseRequest, JoinProblem, LeaseAnswer,
+    OtherMember, ServerFacts, StepAnswer, StepRequest, attempt,
 };
 use pgaa_core::lifecycle::Stage;
 use pgaa_core::observed::Reach;
@@ -38,7 +38,7 @@ use tokio::time::sleep;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Between two attempts of a member that is to be synchronised anew.
-const PAUSE_ANEW: Duration = Duration::from_secs(20);
+const RESYNC_PAUSE: Duration = Duration::from_secs(20);
 
 /// The same after a failed trial of the source's structure, which has disconnected the clients.
 const PAUSE_AFTER_TRIAL: Duration = Duration::from_secs(600);
@@ -119,7 +119,7 @@ pub async fn run(node: Arc<JoinContext>) {
                     sleep(if has_failed_trial {
                         PAUSE_AFTER_TRIAL
                     } else {
-                        PAUSE_ANEW
+                        RESYNC_PAUSE
                     })
                     .await;
                     node.join.set_failure(None);
@@ -319,7 +319,7 @@ impl Host for Joiner<'_> {
     async fn lease(
         &self,
         (member, address): (NodeId, SocketAddr),
-        ask: LeaseAsk,
+        ask: JoinLeaseRequest,
     ) -> Result<LeaseAnswer, CallError> {
         let answer = self.0.peers.lease(member, address, ask).await;
         if answer.is_ok() {
@@ -331,7 +331,7 @@ impl Host for Joiner<'_> {
     async fn step(
         &self,
         (member, address): (NodeId, SocketAddr),
-        ask: StepAsk,
+        ask: StepRequest,
     ) -> Result<StepAnswer, CallError> {
         let began = self.0.clocks.mono();
         let what = format!("{:?}", ask.step);

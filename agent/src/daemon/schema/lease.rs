@@ -19,7 +19,7 @@ use pgaa_core::schema::lease::claim::{
     FoundLease, LeaseAction, LeaseClaim, LeaseObservation, LeaseVoters,
 };
 use pgaa_core::schema::lease::voter::Voter;
-use pgaa_core::schema::lease::{Answer, Ask, AskKind, Term};
+use pgaa_core::schema::lease::{Answer, Ask, RequestKind, Term};
 use pgaa_core::state::NodeState;
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -302,7 +302,7 @@ impl<'a> LeaseKeeper<'a> {
             let (node, ask, heard) = (Arc::clone(self.node), ask.clone(), self.answers.0.clone());
             tokio::spawn(async move {
                 if let Some(answer) = vote_of(&node, member, &ask).await
-                    && !matches!(ask.kind, AskKind::Return { .. })
+                    && !matches!(ask.kind, RequestKind::Return { .. })
                 {
                     // Nobody listens any more when the claim has started over.
                     let _ = heard.send((member, asked, answer)).await;

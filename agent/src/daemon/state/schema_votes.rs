@@ -11,7 +11,7 @@ use pgaa_core::ids::{ClusterId, NodeId};
 use pgaa_core::observed::Reach;
 use pgaa_core::schema::lease::claim::LeaseObstacle;
 use pgaa_core::schema::lease::voter::{Granted, Voter, VoterContext};
-use pgaa_core::schema::lease::{Answer, Ask, AskKind, Denial, voters};
+use pgaa_core::schema::lease::{Answer, Ask, Denial, RequestKind, voters};
 use pgaa_core::time::Mono;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -188,8 +188,8 @@ pub async fn answer(node: &Arc<SchemaContext>, from: NodeId, ask: &Ask) -> Resul
         .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
     // No join begins while this is held.
     let joins = match ask.kind {
-        AskKind::Take | AskKind::Keep => node.join_lease.idle().await.map(Some),
-        AskKind::Return { .. } => Ok(None),
+        RequestKind::Take | RequestKind::Keep => node.join_lease.idle().await.map(Some),
+        RequestKind::Return { .. } => Ok(None),
     };
     let around = VoterContext {
         joiner: joins.as_ref().err().copied(),

@@ -1,7 +1,7 @@
 //! The mesh's settings, and what members ask one another about them.
 
 use super::{SHORT_BYTES_MAX, TEXT_BYTES_MAX, Taken, bad, counted, required, text, text_out};
-use crate::peer::ConfigureAsk;
+use crate::peer::ConfigRequest;
 use pgaa_core::mesh_config::{AppliedConfig, BYTES_MAX, MeshConfig, MeshFile, SecretText};
 use pgaa_proto::v1 as wire;
 use wire::configure_request::Ask;
@@ -46,19 +46,19 @@ pub(super) fn mesh_config_out(config: &MeshConfig) -> wire::MeshConfig {
     }
 }
 
-pub(in crate::peer) fn configure_ask(request: wire::ConfigureRequest) -> Taken<ConfigureAsk> {
+pub(in crate::peer) fn config_request(request: wire::ConfigureRequest) -> Taken<ConfigRequest> {
     Ok(match required("configure.ask", request.ask)? {
-        Ask::State(_) => ConfigureAsk::State,
-        Ask::Check(config) => ConfigureAsk::Check(mesh_config(config)?),
-        Ask::Restart(_) => ConfigureAsk::Restart,
+        Ask::State(_) => ConfigRequest::State,
+        Ask::Check(config) => ConfigRequest::Check(mesh_config(config)?),
+        Ask::Restart(_) => ConfigRequest::Restart,
     })
 }
 
-pub(in crate::peer) fn configure_ask_out(ask: &ConfigureAsk) -> wire::ConfigureRequest {
+pub(in crate::peer) fn config_request_out(ask: &ConfigRequest) -> wire::ConfigureRequest {
     let ask = match ask {
-        ConfigureAsk::State => Ask::State(wire::StepDone {}),
-        ConfigureAsk::Check(config) => Ask::Check(mesh_config_out(config)),
-        ConfigureAsk::Restart => Ask::Restart(wire::StepDone {}),
+        ConfigRequest::State => Ask::State(wire::StepDone {}),
+        ConfigRequest::Check(config) => Ask::Check(mesh_config_out(config)),
+        ConfigRequest::Restart => Ask::Restart(wire::StepDone {}),
     };
     wire::ConfigureRequest { ask: Some(ask) }
 }

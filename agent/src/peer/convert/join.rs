@@ -6,7 +6,8 @@ use super::{
 };
 use pgaa_core::ids::Lsn;
 use pgaa_core::join::{
-    LeaseAnswer, LeaseAsk, LeaseKind, LeaseVerdict, MemberStep, ServerFacts, StepAnswer, StepAsk,
+    JoinLeaseRequest, LeaseAnswer, LeaseKind, LeaseVerdict, MemberStep, ServerFacts, StepAnswer,
+    StepRequest,
 };
 use pgaa_proto::v1 as wire;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use wire::lease_request::Kind;
 const NAME_BYTES_MAX: usize = 63;
 
 /// A question for a lease.
-pub(in crate::peer) fn lease_ask(request: wire::LeaseRequest) -> Taken<LeaseAsk> {
+pub(in crate::peer) fn join_lease_request(request: wire::LeaseRequest) -> Taken<JoinLeaseRequest> {
     let kind = match Kind::try_from(request.kind) {
         Ok(Kind::Acquire) => LeaseKind::Acquire,
         Ok(Kind::AcquireAnew) => LeaseKind::AcquireAnew,
@@ -26,7 +27,7 @@ pub(in crate::peer) fn lease_ask(request: wire::LeaseRequest) -> Taken<LeaseAsk>
         Ok(Kind::Release) => LeaseKind::Release,
         Err(_) => return bad("lease.kind", "is not a number this version knows"),
     };
-    Ok(LeaseAsk {
+    Ok(JoinLeaseRequest {
         joiner: node("lease.joiner", &request.joiner)?,
         epoch: request.epoch,
         kind,
@@ -35,7 +36,7 @@ pub(in crate::peer) fn lease_ask(request: wire::LeaseRequest) -> Taken<LeaseAsk>
 }
 
 /// A question for a lease for the wire.
-pub(in crate::peer) fn lease_ask_out(ask: &LeaseAsk) -> wire::LeaseRequest {
+pub(in crate::peer) fn join_lease_request_out(ask: &JoinLeaseRequest) -> wire::LeaseRequest {
     let kind = match ask.kind {
         LeaseKind::Acquire => Kind::Acquire,
         LeaseKind::AcquireAnew => Kind::AcquireAnew,
@@ -83,7 +84,7 @@ pub(in crate::peer) fn lease_answer_out(answer: &LeaseAnswer) -> wire::LeaseRepl
 }
 
 /// A step of a join.
-pub(in crate::peer) fn step_ask(request: wire::JoinStepRequest) -> Taken<StepAsk> {
+pub(in crate::peer) fn step_request(request: wire::JoinStepRequest) -> Taken<StepRequest> {
     let step = match required("step", request.step)? {
         WireStep::CreateSlot(create) => MemberStep::CreateSlot {
             subscription: object_name("step.subscription", create.subscription)?,
@@ -110,7 +111,7 @@ pub(in crate::peer) fn step_ask(request: wire::JoinStepRequest) -> Taken<StepAsk
             subscription: object_name("step.subscription", find.subscription)?,
         },
     };
-    Ok(StepAsk {
+    Ok(StepRequest {
         joiner: node("step.joiner", &request.joiner)?,
         epoch: request.epoch,
         sequence: request.sequence,
@@ -119,7 +120,7 @@ pub(in crate::peer) fn step_ask(request: wire::JoinStepRequest) -> Taken<StepAsk
 }
 
 /// A step of a join for the wire.
-pub(in crate::peer) fn step_ask_out(ask: &StepAsk) -> wire::JoinStepRequest {
+pub(in crate::peer) fn step_request_out(ask: &StepRequest) -> wire::JoinStepRequest {
     let step = match &ask.step {
         MemberStep::CreateSlot { subscription } => WireStep::CreateSlot(wire::CreateSlot {
             subscription: subscription.clone(),

@@ -4,7 +4,7 @@ use super::config::{mesh_config, mesh_config_out};
 use super::record::{key, key_out};
 use super::roster::{tombstone, tombstone_out};
 use super::{Taken, bad, counted, node, node_out, optional_node, required, uuid, uuid_out};
-use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion};
+use crate::peer::{MembershipAnswer, MembershipQuestion, MembershipRequest};
 use pgaa_core::ids::{KeyPrint, LineageId};
 use pgaa_core::membership::{KeyChange, MemberAsk, MemberBallot, MemberChange, MemberVerdict};
 use pgaa_proto::v1 as wire;
@@ -114,7 +114,7 @@ fn ask_out(ask: &MemberAsk) -> wire::MemberAsk {
 }
 
 /// A question about the membership.
-pub(in crate::peer) fn membership_ask(asked: wire::MemberQuestion) -> Taken<MembershipAsk> {
+pub(in crate::peer) fn membership_request(asked: wire::MemberQuestion) -> Taken<MembershipRequest> {
     let question = match required("membership.question", asked.question)? {
         Question::Ask(asked) => MembershipQuestion::Vote(ask(asked)?),
         Question::Decided(decided) => MembershipQuestion::Decided {
@@ -122,14 +122,14 @@ pub(in crate::peer) fn membership_ask(asked: wire::MemberQuestion) -> Taken<Memb
             change: change(required("membership.change", decided.change)?)?,
         },
     };
-    Ok(MembershipAsk {
+    Ok(MembershipRequest {
         question,
         about: optional_node("membership.about", &asked.about)?,
     })
 }
 
 /// A question about the membership, for the wire.
-pub(in crate::peer) fn membership_ask_out(asked: &MembershipAsk) -> wire::MemberQuestion {
+pub(in crate::peer) fn membership_request_out(asked: &MembershipRequest) -> wire::MemberQuestion {
     let question = match &asked.question {
         MembershipQuestion::Vote(asked) => Question::Ask(ask_out(asked)),
         MembershipQuestion::Decided { after, change } => Question::Decided(wire::MemberDecision {

@@ -25,15 +25,15 @@ pub(super) use compare::{
     asks_nothing, compare_answer, compare_answer_out, table_compare_request,
     table_compare_request_out,
 };
-pub(super) use config::{applied_config, applied_config_out, configure_ask, configure_ask_out};
+pub(super) use config::{applied_config, applied_config_out, config_request, config_request_out};
 pub(super) use home::{home_answer, home_answer_out, home_ask, home_ask_out};
 pub(super) use join::{
-    lease_answer, lease_answer_out, lease_ask, lease_ask_out, step_answer, step_answer_out,
-    step_ask, step_ask_out,
+    join_lease_request, join_lease_request_out, lease_answer, lease_answer_out, step_answer,
+    step_answer_out, step_request, step_request_out,
 };
 pub(super) use keys::{keys_answer, keys_answer_out, sent_keys, sent_keys_out};
 pub(super) use membership::{
-    membership_answer, membership_answer_out, membership_ask, membership_ask_out,
+    membership_answer, membership_answer_out, membership_request, membership_request_out,
 };
 pub(super) use mesh::{catalog, catalog_out, claim, claim_out, versions, versions_out};
 pub(super) use pairing::{answer, answer_out, ask, ask_out};

@@ -2,7 +2,7 @@
 
 use super::{Taken, bad, counted, node, node_out};
 use pgaa_core::ids::NodeId;
-use pgaa_core::schema::lease::{Answer, Ask, AskKind, Denial, Term};
+use pgaa_core::schema::lease::{Answer, Ask, Denial, RequestKind, Term};
 use pgaa_proto::v1 as wire;
 use wire::schema_lease_reply::Denial as WireDenial;
 use wire::schema_lease_request::Kind;
@@ -20,10 +20,10 @@ fn term(field: &'static str, number: u64) -> Taken<Term> {
 /// A question for a vote.
 pub(in crate::peer) fn schema_ask(request: wire::SchemaLeaseRequest) -> Taken<Ask> {
     let kind = match Kind::try_from(request.kind) {
-        Ok(Kind::Take) => AskKind::Take,
-        Ok(Kind::Keep) => AskKind::Keep,
-        Ok(Kind::Return) => AskKind::Return { ended: false },
-        Ok(Kind::End) => AskKind::Return { ended: true },
+        Ok(Kind::Take) => RequestKind::Take,
+        Ok(Kind::Keep) => RequestKind::Keep,
+        Ok(Kind::Return) => RequestKind::Return { ended: false },
+        Ok(Kind::End) => RequestKind::Return { ended: true },
         Err(_) => return bad("schema_lease.kind", "is not a number this version knows"),
     };
     let known = counted("schema_lease.known", request.known)?.into_iter();
@@ -40,10 +40,10 @@ pub(in crate::peer) fn schema_ask(request: wire::SchemaLeaseRequest) -> Taken<As
 /// A question for a vote, for the wire.
 pub(in crate::peer) fn schema_ask_out(ask: &Ask) -> wire::SchemaLeaseRequest {
     let kind = match ask.kind {
-        AskKind::Take => Kind::Take,
-        AskKind::Keep => Kind::Keep,
-        AskKind::Return { ended: false } => Kind::Return,
-        AskKind::Return { ended: true } => Kind::End,
+        RequestKind::Take => Kind::Take,
+        RequestKind::Keep => Kind::Keep,
+        RequestKind::Return { ended: false } => Kind::Return,
+        RequestKind::Return { ended: true } => Kind::End,
     };
     wire::SchemaLeaseRequest {
         kind: kind.into(),

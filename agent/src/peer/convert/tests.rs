@@ -4,7 +4,7 @@ mod recorded;
 
 use super::*;
 use crate::peer::{
-    MembershipAnswer, MembershipAsk, MembershipQuestion, PairingAnswer, PairingQuestion,
+    MembershipAnswer, MembershipQuestion, MembershipRequest, PairingAnswer, PairingQuestion,
 };
 use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerWish};
 use pgaa_core::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};
@@ -415,8 +415,8 @@ fn votes_on_the_membership_are_read_as_they_were_written() {
         let change = make.change();
         for question in [vote, MembershipQuestion::Decided { after, change }] {
             let about = make.maybe(Maker::node);
-            let asked = MembershipAsk { question, about };
-            let read = membership_ask(membership_ask_out(&asked));
+            let asked = MembershipRequest { question, about };
+            let read = membership_request(membership_request_out(&asked));
             assert_eq!(read, Ok(asked), "seed {seed}");
         }
         for verdict in [
@@ -565,10 +565,10 @@ fn garbage_never_panics() {
         |b| wire::Ask::decode(b).is_ok_and(|m| ask(m).is_ok()),
         |b| wire::Answer::decode(b).is_ok_and(|m| answer(m).is_ok()),
         |b| wire::TokenSet::decode(b).is_ok_and(|m| tokens(m).is_ok()),
-        |b| wire::MemberQuestion::decode(b).is_ok_and(|m| membership_ask(m).is_ok()),
+        |b| wire::MemberQuestion::decode(b).is_ok_and(|m| membership_request(m).is_ok()),
         |b| wire::MemberReply::decode(b).is_ok_and(|m| membership_answer(m).is_ok()),
         |b| wire::LeaseReply::decode(b).is_ok_and(|m| lease_answer(m).is_ok()),
-        |b| wire::JoinStepRequest::decode(b).is_ok_and(|m| step_ask(m).is_ok()),
+        |b| wire::JoinStepRequest::decode(b).is_ok_and(|m| step_request(m).is_ok()),
         |b| wire::JoinStepReply::decode(b).is_ok_and(|m| step_answer(m).is_ok()),
     ];
     let mut make = Maker::new(4);

@@ -74,7 +74,7 @@ async fn members_exchange_everything_there_is() {
         round: 4,
         by: id(3),
     };
-    let ask = MembershipAsk {
+    let ask = MembershipRequest {
         question: MembershipQuestion::Vote(MemberAsk {
             after: None,
             ballot,
@@ -113,7 +113,7 @@ async fn leases_and_steps_travel() {
     );
     let peers = two.peers();
     let (node, at) = (one.node, one.address);
-    let ask = |kind| LeaseAsk {
+    let ask = |kind| JoinLeaseRequest {
         joiner: id(2),
         epoch: 4,
         kind,
@@ -139,7 +139,7 @@ async fn leases_and_steps_travel() {
             .join_step(
                 node,
                 at,
-                StepAsk {
+                StepRequest {
                     joiner: id(2),
                     epoch: 4,
                     sequence: 1,
@@ -180,7 +180,7 @@ async fn leases_and_steps_travel() {
     let quoted = MemberStep::CreateSlot {
         subscription: "a'; drop".to_owned(),
     };
-    let ask = StepAsk {
+    let ask = StepRequest {
         joiner: id(2),
         epoch: 4,
         sequence: 2,

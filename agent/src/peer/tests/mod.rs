@@ -12,7 +12,8 @@ use crate::trust::{
 use pgaa_core::founding::{DataHeld, Hello, Request, Response};
 use pgaa_core::ids::{ClusterId, DataEpoch, KeyPrint, Lsn, Name, NodeId, Ordinal};
 use pgaa_core::join::{
-    LeaseAnswer, LeaseAsk, LeaseKind, LeaseVerdict, MemberStep, ServerFacts, StepAnswer, StepAsk,
+    JoinLeaseRequest, LeaseAnswer, LeaseKind, LeaseVerdict, MemberStep, ServerFacts, StepAnswer,
+    StepRequest,
 };
 use pgaa_core::membership::MemberVerdict;
 use pgaa_core::record::Endpoints;
@@ -194,7 +195,7 @@ impl MeshHost for Host {
     async fn membership(
         &self,
         _from: NodeId,
-        ask: MembershipAsk,
+        ask: MembershipRequest,
         _keys: Option<SentKeys>,
     ) -> Result<MembershipAnswer, Refusal> {
         let MembershipQuestion::Vote(vote) = ask.question else {
@@ -245,7 +246,7 @@ impl MeshHost for Host {
         })
     }
 
-    async fn lease(&self, _from: NodeId, ask: LeaseAsk) -> Result<LeaseAnswer, Refusal> {
+    async fn lease(&self, _from: NodeId, ask: JoinLeaseRequest) -> Result<LeaseAnswer, Refusal> {
         let verdict = if ask.kind == LeaseKind::Acquire {
             LeaseVerdict::Granted
         } else {
@@ -261,7 +262,7 @@ impl MeshHost for Host {
         })
     }
 
-    async fn join_step(&self, _from: NodeId, ask: StepAsk) -> Result<StepAnswer, Refusal> {
+    async fn join_step(&self, _from: NodeId, ask: StepRequest) -> Result<StepAnswer, Refusal> {
         Ok(match ask.step {
             MemberStep::CreateSlot { subscription } => {
                 StepAnswer::Origins(BTreeMap::from([(subscription, Lsn(1))]))
@@ -398,7 +399,7 @@ impl MeshHost for Host {
 
     async fn configure(
         &self,
-        _ask: super::ConfigureAsk,
+        _ask: super::ConfigRequest,
     ) -> Result<pgaa_core::mesh_config::AppliedConfig, Refusal> {
         Ok(Default::default())
     }
@@ -412,19 +413,19 @@ impl MeshHost for Host {
         from: NodeId,
         ask: pgaa_core::schema::lease::Ask,
     ) -> Result<pgaa_core::schema::lease::Answer, Refusal> {
-        use pgaa_core::schema::lease::{Answer, AskKind, Denial};
+        use pgaa_core::schema::lease::{Answer, Denial, RequestKind};
         let denial = match ask.kind {
-            AskKind::Take => ask.known.first().copied().map(Denial::Held),
-            AskKind::Keep => Some(Denial::Waits(from)),
-            AskKind::Return { ended: true } => Some(Denial::Outdated),
-            AskKind::Return { ended: false } => None,
+            RequestKind::Take => ask.known.first().copied().map(Denial::Held),
+            RequestKind::Keep => Some(Denial::Waits(from)),
+            RequestKind::Return { ended: true } => Some(Denial::Outdated),
+            RequestKind::Return { ended: false } => None,
         };
         Ok(Answer {
             denial,
             newest: ask.term,
             last: ask.last,
             leases: [ask.last, ask.term].into(),
-            awaited: ask.kind == AskKind::Take,
+            awaited: ask.kind == RequestKind::Take,
         })
     }
 

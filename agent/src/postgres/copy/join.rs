@@ -82,7 +82,7 @@ impl Copier {
 
     /// From where on a slot is complete, when it is there and still holds that.
     pub async fn find_slot(&self, name: &str) -> Result<Option<Lsn>, SqlError> {
-        if self.replication.is_made_anew(name).await {
+        if self.replication.is_recreated(name).await {
             return Ok(None);
         }
         let session = self.pool.take(Purpose::Change).await?;

@@ -74,7 +74,7 @@ fn birth(path: &Path) -> Option<Birth> {
 
 impl Replication {
     /// Marks the slots that were dropped and made anew by somebody else.
-    pub(in crate::postgres) async fn mark_made_anew(
+    pub(in crate::postgres) async fn mark_recreated(
         &self,
         slots: &mut BTreeMap<String, SlotFacts>,
     ) {
@@ -96,7 +96,7 @@ impl Replication {
     }
 
     /// Was this slot dropped and made anew by somebody else?
-    pub(in crate::postgres) async fn is_made_anew(&self, slot: &str) -> bool {
+    pub(in crate::postgres) async fn is_recreated(&self, slot: &str) -> bool {
         let name = slot.to_owned();
         let mut slot_times = self.slot_times.lock().await;
         !slot_times.made_anew(std::iter::once(&name)).is_empty()

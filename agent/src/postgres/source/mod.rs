@@ -10,7 +10,7 @@ mod restore;
 mod standalone;
 
 pub use plan::CopyPlan;
-pub use reader::{SnapshotReader, SourceTable, TableFate};
+pub use reader::{SnapshotReader, SourceTable, TableSinceSnapshot};
 pub use restore::copy_jobs;
 
 use crate::config::Settings;

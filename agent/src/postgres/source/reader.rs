@@ -14,7 +14,7 @@ pub struct SourceTable {
     /// Its size on the source, bytes.
     pub bytes: u64,
     /// What has become of it since.
-    pub fate: TableFate,
+    pub fate: TableSinceSnapshot,
     /// The statements that copy it out. They fail if it changes after it was listed.
     pub copy_out: String,
     /// The statement that empties it here: what is copied in by a transaction that has emptied the table needs no vacuum.
@@ -25,7 +25,7 @@ pub struct SourceTable {
 
 /// What has become of a table since the snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TableFate {
+pub enum TableSinceSnapshot {
     /// Its rows can be read.
     Readable,
     /// The stream will drop it here too.
@@ -103,10 +103,10 @@ fn table(row: &[String], has_schema_changed: bool) -> Result<SourceTable, Source
         name: name.clone(),
         bytes: bytes.parse().unwrap_or(0),
         fate: match fate.as_str() {
-            "dropped" => TableFate::Dropped,
-            "altered" => TableFate::Altered,
-            "rewritten" if has_schema_changed => TableFate::Altered,
-            _ => TableFate::Readable,
+            "dropped" => TableSinceSnapshot::Dropped,
+            "altered" => TableSinceSnapshot::Altered,
+            "rewritten" if has_schema_changed => TableSinceSnapshot::Altered,
+            _ => TableSinceSnapshot::Readable,
         },
         copy_out: copy_out.clone(),
         empty: empty.clone(),

@@ -1,7 +1,7 @@
 //! What used to be valid is copied, and what can't be copied is found first.
 
 use super::{join, mesh};
-use crate::resync::{drop_slot, slot, was_made_anew};
+use crate::resync::{drop_slot, slot, was_recreated};
 use crate::{ASSEMBLY_MAX, RECOVERY_MAX, seconds};
 use anyhow::{Result, ensure};
 use pgaa_harness::scenario::play_unstarted;
@@ -64,7 +64,7 @@ fn an_extension_that_resets_the_search_path_joins_and_resynchronises() -> Result
         join(cluster, b)?;
         ensure!(b.sql("select st_astext(spot) from place")? == "POINT(1 2)");
         drop_slot(a, &slot(a, b)?)?;
-        was_made_anew(cluster, b)?;
+        was_recreated(cluster, b)?;
         ensure!(b.sql("select st_astext(spot) from place")? == "POINT(1 2)");
         Ok(())
     })

@@ -2,7 +2,7 @@
 //!
 //! The shell tells what it observes, carries out each [`LeaseAction`], and calls again at [`LeaseClaim::wake`].
 
-use super::{Answer, Ask, AskKind, Denial, HOLD, Term};
+use super::{Answer, Ask, Denial, HOLD, RequestKind, Term};
 use crate::ids::{NodeId, Ordinal};
 use crate::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -310,10 +310,10 @@ impl LeaseClaim {
             asked: now,
             answers: BTreeMap::new(),
         });
-        vec![self.question(AskKind::Take, term, circle)]
+        vec![self.question(RequestKind::Take, term, circle)]
     }
 
-    fn question(&self, kind: AskKind, term: Term, circle: &LeaseVoters<'_>) -> LeaseAction {
+    fn question(&self, kind: RequestKind, term: Term, circle: &LeaseVoters<'_>) -> LeaseAction {
         question(kind, term, self.last, circle)
     }
 
@@ -416,13 +416,13 @@ impl LeaseClaim {
         retry: Mono,
     ) -> Vec<LeaseAction> {
         self.phase = Phase::Rest { retry };
-        vec![self.question(AskKind::Return { ended: false }, asking.term, circle)]
+        vec![self.question(RequestKind::Return { ended: false }, asking.term, circle)]
     }
 
     /// The end mark is written, and no transaction uses the lease any more.
     pub fn ended(&mut self, term: Term, circle: &LeaseVoters<'_>, now: Mono) -> LeaseAction {
         self.phase = Phase::Rest { retry: now };
-        self.question(AskKind::Return { ended: true }, term, circle)
+        self.question(RequestKind::Return { ended: true }, term, circle)
     }
 
     /// Transactions still use the lease, so that it could not end.
@@ -436,7 +436,7 @@ impl LeaseClaim {
     }
 }
 
-fn question(kind: AskKind, term: Term, last: Term, circle: &LeaseVoters<'_>) -> LeaseAction {
+fn question(kind: RequestKind, term: Term, last: Term, circle: &LeaseVoters<'_>) -> LeaseAction {
     LeaseAction::Ask(Ask {
         kind,
         term,
@@ -496,7 +496,7 @@ fn keep(
     let mut deeds = Vec::new();
     if held.renewed.is_none_or(|at| now.since(at) >= RENEWAL) {
         held.renewed = Some(now);
-        deeds.push(question(AskKind::Keep, term, last, circle));
+        deeds.push(question(RequestKind::Keep, term, last, circle));
     }
     if until > held.published.max(now) {
         held.published = until;

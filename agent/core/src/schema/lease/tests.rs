@@ -66,7 +66,7 @@ impl Mesh {
             let voter = self.voters.get_mut(&member).unwrap();
             let answer = voter.answer(me, ask, &around, self.now);
             // The agent doesn't pass on the answers to a return either.
-            if !matches!(ask.kind, AskKind::Return { .. }) {
+            if !matches!(ask.kind, RequestKind::Return { .. }) {
                 claim.answered(member, (ask.term, self.now), answer);
             }
         }

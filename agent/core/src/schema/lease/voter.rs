@@ -3,7 +3,7 @@
 //! The shell stores [`Granted`] before it answers. After a restart a grant counts for its full duration
 //! again, so that renewals need not be stored.
 
-use super::{Answer, Ask, AskKind, Denial, GRANT, Term};
+use super::{Answer, Ask, Denial, GRANT, RequestKind, Term};
 use crate::ids::NodeId;
 use crate::time::Mono;
 use serde::{Deserialize, Serialize};
@@ -134,17 +134,17 @@ impl Voter {
         now: Mono,
     ) -> Answer {
         let denial = match ask.kind {
-            AskKind::Return { ended } => {
+            RequestKind::Return { ended } => {
                 self.take_back(from, ask, ended, now);
                 None
             }
-            AskKind::Take => {
+            RequestKind::Take => {
                 self.waiting.insert(from, (ask.last, now));
                 self.waiting
                     .retain(|_, (_, asked)| now.since(*asked) < WAITS);
                 self.judge(from, ask, around, now).err()
             }
-            AskKind::Keep => {
+            RequestKind::Keep => {
                 self.waiting.remove(&from);
                 self.judge(from, ask, around, now).err()
             }
@@ -184,7 +184,7 @@ impl Voter {
         if let Some(holder) = self.holder(now).filter(|holder| *holder != from) {
             return Err(Denial::Held(holder));
         }
-        if ask.kind == AskKind::Take {
+        if ask.kind == RequestKind::Take {
             self.in_turn(from, ask.last, now)?;
         }
         if !own && ask.term <= self.newest_for(from) {

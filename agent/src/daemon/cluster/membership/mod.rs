@@ -12,7 +12,7 @@ use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ClusterContext;
 use crate::daemon::state::trust::known_keys;
 use crate::events::EventKind;
-use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion, Refusal, SentKeys};
+use crate::peer::{MembershipAnswer, MembershipQuestion, MembershipRequest, Refusal, SentKeys};
 use crate::trust::Authority;
 use crate::trust::keys::KeySet;
 use anyhow::{Context, bail};
@@ -34,7 +34,7 @@ const NEW_ROOT: &str =
 /// Votes on a change of the membership, or takes over what was decided.
 pub fn answer(
     node: &ClusterContext,
-    ask: &MembershipAsk,
+    ask: &MembershipRequest,
     keys: Option<SentKeys>,
 ) -> Result<MembershipAnswer, Refusal> {
     let reach = node.cluster.reach(node.clocks.mono());

@@ -7,7 +7,7 @@ use crate::daemon::cluster::exchange;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ClusterContext;
 use crate::daemon::state::member_votes::members;
-use crate::peer::{MembershipAnswer, MembershipAsk, MembershipQuestion, PeerError, SentKeys};
+use crate::peer::{MembershipAnswer, MembershipQuestion, MembershipRequest, PeerError, SentKeys};
 use crate::trust::keys::KeySet;
 use anyhow::{Context, bail};
 use log::{debug, info};
@@ -119,7 +119,7 @@ async fn ask_all(
     ask: &MemberAsk,
     target: Option<RemovalTarget>,
 ) -> MemberAnswers {
-    let question = MembershipAsk {
+    let question = MembershipRequest {
         question: MembershipQuestion::Vote(ask.clone()),
         about: target.map(|target| target.node),
     };
@@ -162,7 +162,7 @@ async fn call_all(
     node: &Arc<AgentState>,
     roster: &Roster,
     asked: BTreeSet<NodeId>,
-    question: (MembershipAsk, Option<SentKeys>),
+    question: (MembershipRequest, Option<SentKeys>),
 ) -> Vec<Answered> {
     let mut running = JoinSet::new();
     for member in asked {
@@ -226,7 +226,7 @@ async fn tell(node: &Arc<AgentState>, roster: &Roster, change: &MemberChange) ->
     let others = roster.everyone().into_iter();
     let others = others.filter(|member| Some(*member) != removed && *member != node.id());
     let after: Option<LineageId> = roster.lineage.last().copied();
-    let question = MembershipAsk {
+    let question = MembershipRequest {
         question: MembershipQuestion::Decided {
             after,
             change: change.clone(),

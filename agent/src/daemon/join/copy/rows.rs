@@ -3,7 +3,7 @@
 use super::is_transient;
 use crate::daemon::state::context::JoinContext;
 use crate::postgres::{
-    CopyPlan, CopySession, SnapshotReader, Source, SourceTable, TableFate, copy_jobs,
+    CopyPlan, CopySession, SnapshotReader, Source, SourceTable, TableSinceSnapshot, copy_jobs,
 };
 use anyhow::{Context, bail};
 use futures_util::future::join_all;
@@ -103,8 +103,8 @@ async fn round(node: &JoinContext, server: &Source, plan: &CopyPlan) -> anyhow::
 
 fn parts(tables: Vec<SourceTable>, done: &BTreeSet<String>) -> anyhow::Result<Vec<Part>> {
     let part = |table: SourceTable| {
-        let is_done = done.contains(&table.name) || table.fate == TableFate::Dropped;
-        if !is_done && table.fate == TableFate::Altered {
+        let is_done = done.contains(&table.name) || table.fate == TableSinceSnapshot::Dropped;
+        if !is_done && table.fate == TableSinceSnapshot::Altered {
             bail!(
                 "a schema change has rewritten {} before it was copied",
                 table.name

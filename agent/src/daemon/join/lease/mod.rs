@@ -11,8 +11,8 @@ use crate::peer::Refusal;
 use log::warn;
 use pgaa_core::ids::NodeId;
 use pgaa_core::join::{
-    Fenced, Heard, Lease, LeaseAnswer, LeaseAsk, LeaseKind, LeaseVerdict, StepAnswer, StepAsk,
-    relied_on,
+    Fenced, Heard, JoinLeaseRequest, Lease, LeaseAnswer, LeaseKind, LeaseVerdict, StepAnswer,
+    StepRequest, relied_on,
 };
 use pgaa_core::lifecycle::Stage;
 use pgaa_core::roster::Roster;
@@ -42,7 +42,7 @@ fn refusal(error: &anyhow::Error) -> Refusal {
 pub async fn answer(
     node: &Arc<JoinContext>,
     from: NodeId,
-    ask: LeaseAsk,
+    ask: JoinLeaseRequest,
 ) -> Result<LeaseAnswer, Refusal> {
     if ask.joiner != from {
         return Err(Refusal::new(
@@ -159,7 +159,7 @@ fn tell(node: &AgentState, from: NodeId, before: Option<NodeId>, after: Option<N
 pub async fn step(
     node: &Arc<JoinContext>,
     from: NodeId,
-    ask: StepAsk,
+    ask: StepRequest,
 ) -> Result<StepAnswer, Refusal> {
     // Held throughout: the lease can't change hands while a step runs.
     let mut lease = node.join_lease.lock().await;

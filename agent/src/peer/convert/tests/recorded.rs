@@ -7,10 +7,10 @@ use super::*;
 use crate::peer::{CheckAnswer, CompareAnswer, RowCheckRequest, TableCompareRequest};
 use crate::trust::Tokens;
 use pgaa_core::join::{
-    LeaseAnswer, LeaseAsk, LeaseKind, LeaseVerdict, MemberStep, StepAnswer, StepAsk,
+    JoinLeaseRequest, LeaseAnswer, LeaseKind, LeaseVerdict, MemberStep, StepAnswer, StepRequest,
 };
 use pgaa_core::rows::{Content, Moment, Repair, RepairOutcome, RightVersion, Seen, Stamp, Version};
-use pgaa_core::schema::lease::{Answer, Ask, AskKind, Denial, Term};
+use pgaa_core::schema::lease::{Answer, Ask, Denial, RequestKind, Term};
 use pgaa_core::verify::{Definition, Digest, PieceName, Range};
 use std::fmt::Write;
 use std::fs;
@@ -40,20 +40,31 @@ const MESSAGES: [(&str, Again); 16] = [
     ("pairing-answer", again!(wire::Answer, answer, answer_out)),
     (
         "members",
-        again!(wire::MemberQuestion, membership_ask, membership_ask_out),
+        again!(
+            wire::MemberQuestion,
+            membership_request,
+            membership_request_out
+        ),
     ),
     (
         "members-answer",
         again!(wire::MemberReply, membership_answer, membership_answer_out),
     ),
-    ("join", again!(wire::LeaseRequest, lease_ask, lease_ask_out)),
+    (
+        "join",
+        again!(
+            wire::LeaseRequest,
+            join_lease_request,
+            join_lease_request_out
+        ),
+    ),
     (
         "join-answer",
         again!(wire::LeaseReply, lease_answer, lease_answer_out),
     ),
     (
         "step",
-        again!(wire::JoinStepRequest, step_ask, step_ask_out),
+        again!(wire::JoinStepRequest, step_request, step_request_out),
     ),
     (
         "step-answer",
@@ -142,11 +153,11 @@ fn record() -> String {
         let told = PairingAnswer::Founding(response);
         note("pairing-answer", answer_out(&told).encode_to_vec());
         let (after, change) = (make.maybe(|make| LineageId(make.uuid())), make.change());
-        let asked = MembershipAsk {
+        let asked = MembershipRequest {
             question: MembershipQuestion::Decided { after, change },
             about: make.maybe(Maker::node),
         };
-        note("members", membership_ask_out(&asked).encode_to_vec());
+        note("members", membership_request_out(&asked).encode_to_vec());
         let verdict = MemberVerdict::Yes(make.maybe(|make| (make.attempt(), make.change())));
         let told = MembershipAnswer {
             verdict,
@@ -186,13 +197,13 @@ fn pairing(make: &mut Maker) -> [PairingQuestion; 3] {
 
 fn joins(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
     let (joiner, epoch) = (make.node(), make.0.random());
-    let asked = LeaseAsk {
+    let asked = JoinLeaseRequest {
         joiner,
         epoch,
         kind: LeaseKind::Acquire,
         ttl: Duration::from_secs(30),
     };
-    note("join", lease_ask_out(&asked).encode_to_vec());
+    note("join", join_lease_request_out(&asked).encode_to_vec());
     let reason = "another node joins".to_owned();
     let verdict = match make.maybe(Maker::node) {
         Some(holder) => LeaseVerdict::Denied {
@@ -225,13 +236,13 @@ fn joins(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
         MemberStep::Commit,
         MemberStep::Withdraw,
     ] {
-        let asked = StepAsk {
+        let asked = StepRequest {
             joiner,
             epoch,
             sequence: 7,
             step,
         };
-        note("step", step_ask_out(&asked).encode_to_vec());
+        note("step", step_request_out(&asked).encode_to_vec());
     }
     for told in [
         StepAnswer::Done,
@@ -246,9 +257,9 @@ fn joins(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
 
 fn schema_leases(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
     for kind in [
-        AskKind::Take,
-        AskKind::Keep,
-        AskKind::Return { ended: true },
+        RequestKind::Take,
+        RequestKind::Keep,
+        RequestKind::Return { ended: true },
     ] {
         let asked = Ask {
             kind,
