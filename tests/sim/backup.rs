@@ -4,7 +4,7 @@
 
 use crate::seeds::{Run, Tally, try_all};
 use pgaa_core::backup::claim::{
-    BackupCandidate, BackupClaim, BackupRecord, ClaimInputs, ClaimVerdict, OwnerWish, Vacancy,
+    BackupCandidate, BackupClaim, BackupRecord, ClaimInputs, ClaimVerdict, OwnerRequest, Vacancy,
     decide, highest, settle,
 };
 use pgaa_core::ids::{ClusterId, NodeId};
@@ -38,7 +38,7 @@ struct Word {
     version: u64,
     able: bool,
     claim: Option<BackupClaim>,
-    wish: Option<OwnerWish>,
+    wish: Option<OwnerRequest>,
 }
 
 /// What survives a restart.
@@ -51,7 +51,7 @@ struct Disk {
 struct Node {
     disk: Disk,
     vacancy: Vacancy,
-    wish: Option<OwnerWish>,
+    wish: Option<OwnerRequest>,
     /// When each other was last heard of; never since the start of the agent by `None`.
     heard: Vec<Option<u64>>,
     up: bool,
@@ -355,7 +355,7 @@ fn wished(world: &mut World, tally: &mut Tally) -> Result<(), String> {
         members: &members,
     };
     let epoch = highest(&inputs, &world.nodes[asked].disk.standing) + 1;
-    world.nodes[asked].wish = Some(OwnerWish {
+    world.nodes[asked].wish = Some(OwnerRequest {
         target: id(target),
         epoch,
     });

@@ -37,7 +37,7 @@ pub struct BackupClaim {
 
 /// "This node shall own them": what an operator has said to any node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OwnerWish {
+pub struct OwnerRequest {
     /// Who.
     pub target: NodeId,
     /// With this epoch; void when a claim has it or a higher one.
@@ -52,7 +52,7 @@ pub struct BackupAnnouncement {
     /// Does it?
     pub claim: Option<BackupClaim>,
     /// What an operator has said to it.
-    pub wish: Option<OwnerWish>,
+    pub wish: Option<OwnerRequest>,
     /// Up to when its WAL is in the repository, while it archives.
     pub archived_until: Option<Wall>,
     /// The end of what was archived without a gap, where archiving has ended or begun anew and no
@@ -95,7 +95,7 @@ pub struct BackupCandidate {
     /// Its claim.
     pub claim: Option<BackupClaim>,
     /// An operator's wish that it carries.
-    pub wish: Option<OwnerWish>,
+    pub wish: Option<OwnerRequest>,
 }
 
 /// What a node must not forget.
@@ -276,7 +276,7 @@ fn claimed(inputs: &ClaimInputs<'_>) -> u64 {
     claims.map(|claim| claim.epoch).max().unwrap_or(0)
 }
 
-fn wish(inputs: &ClaimInputs<'_>) -> Option<OwnerWish> {
+fn wish(inputs: &ClaimInputs<'_>) -> Option<OwnerRequest> {
     let wishes = inputs.members.iter().filter_map(|m| m.wish);
     wishes.max_by_key(|wish| wish.epoch)
 }

@@ -7,7 +7,7 @@ use crate::time::Wall;
 
 /// Why a backup is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Because {
+pub enum DueReason {
     /// None was taken since this node archives without a gap: there is nothing to restore by its
     /// WAL yet.
     NothingYet,
@@ -23,16 +23,16 @@ pub fn due(
     archiving_since: Wall,
     backups: &[BackupSet],
     next: &dyn Fn(BackupKind, Wall) -> Option<Wall>,
-) -> Option<(BackupKind, Because)> {
+) -> Option<(BackupKind, DueReason)> {
     if !covered(archiving_since, backups) {
-        return Some((BackupKind::Full, Because::NothingYet));
+        return Some((BackupKind::Full, DueReason::NothingYet));
     }
     // The one that covers most serves for all that are due.
     BackupKind::ALL.into_iter().find_map(|kind| {
         let serving = backups.iter().filter(|backup| backup.kind >= kind);
         let last = serving.map(|backup| backup.started_at).max()?;
         let at = next(kind, last).filter(|at| *at <= now)?;
-        Some((kind, Because::Scheduled(at)))
+        Some((kind, DueReason::Scheduled(at)))
     })
 }
 
@@ -79,13 +79,13 @@ mod tests {
         Some(Wall((after.0 / (hours * HOUR) + 1) * hours * HOUR))
     }
 
-    fn due_at(hour: i64, backups: &[BackupSet]) -> Option<(BackupKind, Because)> {
+    fn due_at(hour: i64, backups: &[BackupSet]) -> Option<(BackupKind, DueReason)> {
         due(Wall(hour * HOUR), Wall(HOUR), backups, &next)
     }
 
     #[test]
     fn the_first_is_full_and_at_once() {
-        let nothing = Some((BackupKind::Full, Because::NothingYet));
+        let nothing = Some((BackupKind::Full, DueReason::NothingYet));
         assert_eq!(due_at(2, &[]), nothing);
         // Those of before the gap don't count.
         assert_eq!(due_at(2, &[backup(BackupKind::Full, 0)]), nothing);
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn what_was_missed_is_made_up_for_once_by_what_covers_most() {
         let full = backup(BackupKind::Full, 1);
-        let at = |hour| Because::Scheduled(Wall(hour * HOUR));
+        let at = |hour| DueReason::Scheduled(Wall(hour * HOUR));
         let kind = |hour, more: &[BackupSet]| {
             let mut backups = vec![full.clone()];
             backups.extend_from_slice(more);

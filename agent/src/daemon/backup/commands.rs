@@ -9,7 +9,7 @@ use crate::daemon::state::context::BackupContext;
 use crate::events::EventKind;
 use anyhow::{Context, bail};
 use pgaa_core::backup::BackupKind;
-use pgaa_core::backup::claim::OwnerWish;
+use pgaa_core::backup::claim::OwnerRequest;
 use pgaa_core::backup::meshes::OwnMesh;
 use pgaa_core::backup::repository::{StanzaContents, as_said};
 use pgaa_core::ids::NodeId;
@@ -94,7 +94,7 @@ pub async fn move_to(node: &Arc<BackupContext>, wanted: &str) -> anyhow::Result<
         .map(|claim| claim.epoch)
         .chain(wishes.map(|wish| wish.epoch));
     let epoch = epochs.max().unwrap_or(0) + 1;
-    node.backups.asked().wish = Some(OwnerWish { target, epoch });
+    node.backups.asked().wish = Some(OwnerRequest { target, epoch });
     node.backups.wake();
     let text = format!("the backups were moved to {name} by command");
     node.event(EventKind::BackupMove, text);

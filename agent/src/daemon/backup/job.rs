@@ -125,7 +125,7 @@ impl BackupKeeper {
             return self.look_up(now);
         };
         let has_moved = self.follow_location();
-        self.take_wish();
+        self.take_backup_request();
         let step = self.step();
         let stuck = |facts: &ArchiverFacts| facts.failing() || facts.hanging(now.wall);
         let fails = self.held.archiving.since.is_some() && self.facts().is_some_and(stuck);
@@ -183,7 +183,7 @@ impl BackupKeeper {
     }
 
     /// What an operator has asked for is done by whoever owns the backups.
-    fn take_wish(&mut self) {
+    fn take_backup_request(&mut self) {
         if let Some(kind) = self.node.backups.asked().backup.take() {
             self.pace.ask(kind);
         }

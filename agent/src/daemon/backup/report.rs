@@ -38,7 +38,7 @@ impl BackupKeeper {
         let word = BackupAnnouncement {
             able: self.unable().is_none(),
             claim: self.held.standing.claim,
-            wish: self.open_wish(),
+            wish: self.open_owner_request(),
             archived_until: self.archived_until(),
             gap_since: self.held.archiving.gap_since,
             problem: problem.as_ref().map(|p| p.text.clone()).unwrap_or_default(),
@@ -65,7 +65,7 @@ impl BackupKeeper {
     }
 
     /// The operator's wish, until a claim has answered it.
-    fn open_wish(&self) -> Option<claim::OwnerWish> {
+    fn open_owner_request(&self) -> Option<claim::OwnerRequest> {
         let mut asked = self.node.backups.asked();
         let claims = self.members.iter().filter_map(|m| m.claim);
         let highest = claims.map(|claim| claim.epoch).max().unwrap_or(0);

@@ -52,7 +52,7 @@ pub async fn run(node: Arc<ClusterContext>) {
 /// Returns when the database is restored, or when this node is a member.
 async fn attempt(node: &ClusterContext) -> anyhow::Result<()> {
     let settings = &node.settings;
-    let mut told = |text: &str| {
+    let mut on_progress = |text: &str| {
         info!("restoring the mesh: {text}");
         node.formation
             .set_restore(Some(RestoreProgress::Running(text.to_owned())));
@@ -60,12 +60,14 @@ async fn attempt(node: &ClusterContext) -> anyhow::Result<()> {
     let is_member = node.cluster.with_roster(|_| ()).is_some();
     let restore = match MeshRestore::interrupted(settings)?.filter(|_| !is_member) {
         Some(restore) => Some(restore),
-        None => prepare(node, &mut told).await?,
+        None => prepare(node, &mut on_progress).await?,
     };
     let Some(restore) = restore else {
         return MeshRestore::discard_unused(settings).await;
     };
-    let summary = restore.finish(&node.config.loaded(), &mut told).await?;
+    let summary = restore
+        .finish(&node.config.loaded(), &mut on_progress)
+        .await?;
     node.event(
         EventKind::MeshRestored,
         format!("this node founds the mesh with {summary}"),
@@ -76,7 +78,7 @@ async fn attempt(node: &ClusterContext) -> anyhow::Result<()> {
 /// Restores a copy beside the empty database. `None` if this node is not to found the mesh.
 async fn prepare(
     node: &ClusterContext,
-    told: &mut (dyn FnMut(&str) + Send),
+    on_progress: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<Option<MeshRestore>> {
     let mut silence = SilenceTimer::default();
     while let Some(source) = await_source(node, &mut silence).await? {
@@ -88,7 +90,7 @@ async fn prepare(
         // `status` keeps the last failure while the repository is asked again.
         let mut restore =
             MeshRestore::plan(&node.settings, request, node.clocks.wall(), &mut |_| {}).await?;
-        restore.prepare(&node.config.loaded(), told).await?;
+        restore.prepare(&node.config.loaded(), on_progress).await?;
         // Another machine may have become the candidate meanwhile, or the old mesh may be back.
         if await_source(node, &mut silence).await? == Some(source)
             && under_way(&node.settings.paths.state_dir)?.is_some()

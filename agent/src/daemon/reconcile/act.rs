@@ -317,11 +317,11 @@ async fn leave(node: &DaemonContext) -> anyhow::Result<()> {
     node.postgres.copier.drop_all_edges().await?;
     node.postgres.ddl.drop_code_guard().await?;
     node.cluster.enter(Stage::Left)?;
-    let own_wish = node.cluster.with_roster(|roster| {
+    let own_owner_request = node.cluster.with_roster(|roster| {
         let tombstone = roster.tombstones.get(&node.id())?;
         Some(tombstone.left)
     });
-    let text = match own_wish.flatten() {
+    let text = match own_owner_request.flatten() {
         Some(false) => {
             "this node was removed from the mesh; its database is kept. The machine can only join again \
              as a new node, with an empty data directory and state directory"

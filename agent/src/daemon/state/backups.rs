@@ -3,7 +3,7 @@
 use crate::backup::PgBackRest;
 use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::backup::archiving::Archiving;
-use pgaa_core::backup::claim::{BackupAnnouncement, BackupRecord, OwnerWish};
+use pgaa_core::backup::claim::{BackupAnnouncement, BackupRecord, OwnerRequest};
 use pgaa_core::backup::coverage::LagSpans;
 use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::restore::proof::Proofs;
@@ -37,7 +37,7 @@ pub struct BackupStatus {
 
 #[derive(Debug, Default)]
 pub struct BackupRequests {
-    pub wish: Option<OwnerWish>,
+    pub wish: Option<OwnerRequest>,
     pub backup: Option<BackupKind>,
 }
 

@@ -6,7 +6,7 @@ use super::{
     node_out, optional_ordinal, text, text_out, uuid, uuid_out, word,
 };
 use crate::renamed::{NameKind, stable_code};
-use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerWish};
+use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerRequest};
 use pgaa_core::backup::repository::Gap;
 use pgaa_core::home::HomeAnnouncement;
 use pgaa_core::ids::{DataEpoch, KeyPrint, Lsn, NodeId};
@@ -226,7 +226,7 @@ fn backup(word: Option<wire::BackupWord>) -> Taken<BackupAnnouncement> {
         return Ok(BackupAnnouncement::default());
     };
     let wish = |wish: wire::BackupWish| {
-        Ok(OwnerWish {
+        Ok(OwnerRequest {
             target: node("record.backup.wish", &wish.target)?,
             epoch: wish.epoch,
         })

@@ -6,7 +6,7 @@ use super::*;
 use crate::peer::{
     MembershipAnswer, MembershipQuestion, MembershipRequest, PairingAnswer, PairingQuestion,
 };
-use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerWish};
+use pgaa_core::backup::claim::{BackupAnnouncement, BackupClaim, OwnerRequest};
 use pgaa_core::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict, PairReading};
 use pgaa_core::founding::{Ballot, DataHeld, Hello, Request, Response};
 use pgaa_core::history::History;
@@ -194,7 +194,7 @@ impl Maker {
                     since: Wall(make.0.random()),
                     covered: make.0.random(),
                 }),
-                wish: self.maybe(|make| OwnerWish {
+                wish: self.maybe(|make| OwnerRequest {
                     target: make.node(),
                     epoch: make.0.random(),
                 }),

@@ -30,7 +30,7 @@ use std::path::Path;
 /// How far it has come, in the state directory.
 const FILE: &str = "going-back.json";
 
-type Told<'a> = &'a mut (dyn FnMut(&str) + Send);
+type OnProgress<'a> = &'a mut (dyn FnMut(&str) + Send);
 
 /// The unfinished restore in this state directory.
 pub fn under_way(state_dir: &Path) -> anyhow::Result<Option<MeshRestoreState>> {
@@ -39,7 +39,7 @@ pub fn under_way(state_dir: &Path) -> anyhow::Result<Option<MeshRestoreState>> {
 
 /// What to do about an unfinished `cluster restore`. Nothing may start meanwhile: it would have half of each mesh.
 pub fn unfinished_command(state_dir: &Path) -> anyhow::Result<Option<String>> {
-    let option = match under_way(state_dir)?.map(|journey| journey.role) {
+    let option = match under_way(state_dir)?.map(|progress_record| progress_record.role) {
         None | Some(Role::NewMachine) => return Ok(None),
         Some(Role::Founder) => "",
         Some(Role::Joiner) => " --join",
@@ -63,13 +63,16 @@ pub struct MeshRestoreRequest {
 
 impl MeshRestoreRequest {
     /// Does it repeat that restore? A command without arguments continues any.
-    fn repeats(&self, journey: &MeshRestoreState) -> bool {
-        let (target, stanza) = journey.past.clone().unwrap_or((Target::Latest, None));
+    fn repeats(&self, progress_record: &MeshRestoreState) -> bool {
+        let (target, stanza) = progress_record
+            .past
+            .clone()
+            .unwrap_or((Target::Latest, None));
         let source = &self.source;
         let is_bare = self.typed.is_none() && source.stanza.is_none() && source.mesh.is_none();
-        let same_time = self.typed == journey.typed || source.target == target;
-        let same_source = (&source.stanza, &source.mesh) == (&stanza, &journey.mesh);
-        self.role == journey.role && (is_bare || same_time && same_source)
+        let same_time = self.typed == progress_record.typed || source.target == target;
+        let same_source = (&source.stanza, &source.mesh) == (&stanza, &progress_record.mesh);
+        self.role == progress_record.role && (is_bare || same_time && same_source)
     }
 }
 
@@ -78,7 +81,7 @@ impl MeshRestoreRequest {
 pub struct MeshRestore {
     settings: Settings,
     places: Places,
-    journey: MeshRestoreState,
+    progress_record: MeshRestoreState,
     /// An unfinished one with other arguments, which is abandoned first.
     replaces: Option<Box<MeshRestore>>,
 }
@@ -90,17 +93,20 @@ impl MeshRestore {
         settings: &Settings,
         request: MeshRestoreRequest,
         now: Wall,
-        told: Told<'_>,
+        on_progress: OnProgress<'_>,
     ) -> anyhow::Result<MeshRestore> {
         let is_command = request.role != Role::NewMachine;
         if is_command {
             checks::ensure_stopped(settings)?;
         }
         let earlier = under_way(&settings.paths.state_dir)?.map(|it| MeshRestore::of(settings, it));
-        if let Some(earlier) = earlier.as_ref().filter(|it| request.repeats(&it.journey)) {
+        if let Some(earlier) = earlier
+            .as_ref()
+            .filter(|it| request.repeats(&it.progress_record))
+        {
             return Ok(earlier.clone());
         }
-        let journey = MeshRestoreState {
+        let progress_record = MeshRestoreState {
             role: request.role,
             stamp: free_stamp(settings, now)?,
             done: Vec::new(),
@@ -112,15 +118,19 @@ impl MeshRestore {
         };
         let mut restore = MeshRestore {
             replaces: earlier.map(Box::new),
-            ..MeshRestore::of(settings, journey)
+            ..MeshRestore::of(settings, progress_record)
         };
         if is_command {
             checks::ensure_new_token(settings)?;
         }
         restore.places.ensure_movable()?;
         if request.role != Role::Joiner {
-            restore.journey.warning = check(settings, &restore.request()).await?;
-            restore.journey.warning.iter().for_each(|text| told(text));
+            restore.progress_record.warning = check(settings, &restore.request()).await?;
+            restore
+                .progress_record
+                .warning
+                .iter()
+                .for_each(|text| on_progress(text));
         }
         Ok(restore)
     }
@@ -128,14 +138,14 @@ impl MeshRestore {
     /// A new machine's restore that has begun to replace the database, and has to be finished whatever else has changed.
     pub fn interrupted(settings: &Settings) -> anyhow::Result<Option<MeshRestore>> {
         let found = under_way(&settings.paths.state_dir)?.filter(|it| it.role == Role::NewMachine);
-        let restore = found.map(|journey| MeshRestore::of(settings, journey));
+        let restore = found.map(|progress_record| MeshRestore::of(settings, progress_record));
         Ok(restore.filter(|it| it.has_done(RestoreStep::StopServer)))
     }
 
     /// Removes the copy of a new machine that has joined another node's mesh instead.
     pub async fn discard_unused(settings: &Settings) -> anyhow::Result<()> {
         let found = under_way(&settings.paths.state_dir)?.filter(|it| it.role == Role::NewMachine);
-        match found.map(|journey| MeshRestore::of(settings, journey)) {
+        match found.map(|progress_record| MeshRestore::of(settings, progress_record)) {
             Some(unused) if !unused.has_done(RestoreStep::StopServer) => {
                 blocking(move || unused.abandon()).await
             }
@@ -144,17 +154,17 @@ impl MeshRestore {
         }
     }
 
-    fn of(settings: &Settings, journey: MeshRestoreState) -> MeshRestore {
+    fn of(settings: &Settings, progress_record: MeshRestoreState) -> MeshRestore {
         MeshRestore {
             settings: settings.clone(),
-            places: Places::new(settings, &journey.stamp),
-            journey,
+            places: Places::new(settings, &progress_record.stamp),
+            progress_record,
             replaces: None,
         }
     }
 
     fn has_done(&self, step: RestoreStep) -> bool {
-        self.journey.done.contains(&step)
+        self.progress_record.done.contains(&step)
     }
 
     /// Its steps in words, and whether each is done.
@@ -164,7 +174,7 @@ impl MeshRestore {
             .replaces
             .as_ref()
             .map(|_| ("abandon the unfinished restore".to_owned(), false));
-        let steps = self.journey.role.steps().iter();
+        let steps = self.progress_record.role.steps().iter();
         let own = steps.map(|step| (self.step_in_words(*step), self.has_done(*step)));
         abandon.into_iter().chain(own).collect()
     }
@@ -198,29 +208,37 @@ impl MeshRestore {
     }
 
     /// Does the steps that are left and touch only the copy.
-    pub async fn prepare(&mut self, loaded: &Loaded, told: Told<'_>) -> anyhow::Result<()> {
+    pub async fn prepare(
+        &mut self,
+        loaded: &Loaded,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<()> {
         if let Some(earlier) = self.replaces.take() {
-            told("abandon the unfinished restore");
+            on_progress("abandon the unfinished restore");
             blocking(move || earlier.abandon()).await?;
         }
         self.save()?;
-        for step in self.journey.left() {
+        for step in self.progress_record.left() {
             if [RestoreStep::Restore, RestoreStep::Strip].contains(&step) {
-                self.perform(step, loaded, told).await?;
+                self.perform(step, loaded, on_progress).await?;
             }
         }
         Ok(())
     }
 
     /// Does all steps that are left. Returns what was restored, for people.
-    pub async fn finish(mut self, loaded: &Loaded, told: Told<'_>) -> anyhow::Result<String> {
-        self.prepare(loaded, told).await?;
-        for step in self.journey.left() {
-            self.perform(step, loaded, told).await?;
+    pub async fn finish(
+        mut self,
+        loaded: &Loaded,
+        on_progress: OnProgress<'_>,
+    ) -> anyhow::Result<String> {
+        self.prepare(loaded, on_progress).await?;
+        for step in self.progress_record.left() {
+            self.perform(step, loaded, on_progress).await?;
         }
         let file = self.places.state.join(FILE);
         let record = RestoreRecord::read(&self.places.state)?.unwrap_or_default();
-        match self.journey.role {
+        match self.progress_record.role {
             Role::NewMachine => durable::remove(&file)?,
             Role::Founder | Role::Joiner => rename(&file, &self.places.old_identity().join(FILE))?,
         }
@@ -231,13 +249,13 @@ impl MeshRestore {
         &mut self,
         step: RestoreStep,
         loaded: &Loaded,
-        told: Told<'_>,
+        on_progress: OnProgress<'_>,
     ) -> anyhow::Result<()> {
-        told(&self.step_in_words(step));
+        on_progress(&self.step_in_words(step));
         let (this, loaded) = (self.clone(), loaded.clone());
         match step {
-            RestoreStep::Restore => self.restore(told).await?,
-            RestoreStep::Strip => self.strip(told).await?,
+            RestoreStep::Restore => self.restore(on_progress).await?,
+            RestoreStep::Strip => self.strip(on_progress).await?,
             RestoreStep::SetIdentityAside => blocking(move || this.set_identity_aside()).await?,
             RestoreStep::SetDatabaseAside => blocking(move || this.set_database_aside()).await?,
             RestoreStep::PutInPlace => blocking(move || this.put_in_place(&loaded)).await?,
@@ -248,32 +266,36 @@ impl MeshRestore {
             }
         }
         failpoint::reached(point(step)).await;
-        self.journey.finish(step);
+        self.progress_record.finish(step);
         self.save()
     }
 
     fn save(&self) -> anyhow::Result<()> {
         Ok(durable::write_json(
             &self.places.state.join(FILE),
-            &self.journey,
+            &self.progress_record,
         )?)
     }
 
     fn request(&self) -> RestoreRequest {
-        let (target, stanza) = self.journey.past.clone().unwrap_or((Target::Latest, None));
+        let (target, stanza) = self
+            .progress_record
+            .past
+            .clone()
+            .unwrap_or((Target::Latest, None));
         RestoreRequest {
             directory: self.places.restored(),
             purpose: RestorePurpose::Anew,
             source: RestoreSource {
                 target,
                 stanza,
-                mesh: self.journey.mesh.clone(),
+                mesh: self.progress_record.mesh.clone(),
             },
         }
     }
 
-    async fn restore(&mut self, told: Told<'_>) -> anyhow::Result<()> {
-        let side = bring(&self.settings, &self.request(), told).await?;
+    async fn restore(&mut self, on_progress: OnProgress<'_>) -> anyhow::Result<()> {
+        let side = bring(&self.settings, &self.request(), on_progress).await?;
         if !side.postgres().archive.is_of_a_mesh().await? {
             bail!(
                 "{:?} is not the database that the backup's mesh has replicated: correct postgres.database",
@@ -281,15 +303,15 @@ impl MeshRestore {
             );
         }
         if let Some(json) = side.postgres().instance.stored_mesh_config().await? {
-            self.journey.config =
+            self.progress_record.config =
                 serde_json::from_str(&json).context("the backup's settings can't be read")?;
         }
         Ok(())
     }
 
-    async fn strip(&self, told: Told<'_>) -> anyhow::Result<()> {
+    async fn strip(&self, on_progress: OnProgress<'_>) -> anyhow::Result<()> {
         // It runs still, unless this is another attempt.
-        let side = bring(&self.settings, &self.request(), told).await?;
+        let side = bring(&self.settings, &self.request(), on_progress).await?;
         let left = side.postgres().archive.strip().await?;
         if !left.is_empty() {
             bail!(
@@ -305,7 +327,7 @@ impl MeshRestore {
     }
 
     fn set_database_aside(&self) -> anyhow::Result<()> {
-        if self.journey.role == Role::NewMachine {
+        if self.progress_record.role == Role::NewMachine {
             Server::new(&self.settings.postgres)?.shut_down()?;
         } else {
             let token_file = checks::token_file(&self.settings);
@@ -317,9 +339,9 @@ impl MeshRestore {
     fn put_in_place(&self, loaded: &Loaded) -> anyhow::Result<()> {
         if let Some(scratch) = Scratch::open(&self.places.restored())? {
             // A node that has settings of the old mesh has newer ones, and those of the repository.
-            let inherits = self.journey.role == Role::NewMachine
+            let inherits = self.progress_record.role == Role::NewMachine
                 || mesh::read(&self.places.state)?.is_initial();
-            let inherited = inherits.then(|| mesh::inherit(&self.journey.config, loaded));
+            let inherited = inherits.then(|| mesh::inherit(&self.progress_record.config, loaded));
             let (manifest, (config, changes)) = (scratch.manifest(), inherited.unwrap_or_default());
             RestoreRecord::update(&self.places.state, |record| {
                 record.system_identifier = manifest.stanza.parts().map(|(_, system)| system);
@@ -351,7 +373,7 @@ impl MeshRestore {
         );
         let parts = [source]
             .into_iter()
-            .chain(self.journey.warning.clone())
+            .chain(self.progress_record.warning.clone())
             .chain(changes);
         Vec::from_iter(parts).join("; ")
     }

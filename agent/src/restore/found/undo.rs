@@ -11,13 +11,13 @@ use std::fs;
 impl MeshRestore {
     /// The unfinished restore, else the last one that has finished.
     pub fn to_abandon(settings: &Settings) -> anyhow::Result<MeshRestore> {
-        let journey = match under_way(&settings.paths.state_dir)? {
-            Some(journey) => Some(journey),
+        let progress_record = match under_way(&settings.paths.state_dir)? {
+            Some(progress_record) => Some(progress_record),
             None => last_finished(settings)?,
         };
-        let journey = journey.context("this node has no restore to abandon")?;
+        let progress_record = progress_record.context("this node has no restore to abandon")?;
         checks::ensure_stopped(settings)?;
-        Ok(MeshRestore::of(settings, journey))
+        Ok(MeshRestore::of(settings, progress_record))
     }
 
     /// What [`MeshRestore::abandon`] does.
@@ -65,7 +65,7 @@ impl MeshRestore {
             move_identity(&places.state, &places.abandoned_identity())?;
             self.forget(&[RestoreStep::SetIdentityAside])?;
         }
-        if self.journey.role != Role::NewMachine && places.old_identity().exists() {
+        if self.progress_record.role != Role::NewMachine && places.old_identity().exists() {
             move_identity(&places.old_identity(), &places.state)?;
             fs::remove_dir(places.old_identity())?;
         }
@@ -73,7 +73,9 @@ impl MeshRestore {
     }
 
     fn forget(&mut self, steps: &[RestoreStep]) -> anyhow::Result<()> {
-        self.journey.done.retain(|step| !steps.contains(step));
+        self.progress_record
+            .done
+            .retain(|step| !steps.contains(step));
         self.save()
     }
 }

@@ -207,7 +207,7 @@ fn a_wish_is_followed_once_by_whom_it_names() {
         member(second, None),
         member(third, None),
     ];
-    members[2].wish = Some(OwnerWish {
+    members[2].wish = Some(OwnerRequest {
         target: node(second),
         epoch: 6,
     });
