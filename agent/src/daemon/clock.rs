@@ -8,7 +8,7 @@ use log::{debug, warn};
 use parking_lot::Mutex;
 use pgaa_core::clock::ClockView;
 use pgaa_core::clock::distrust::{Distrust, Pair, TrustChange};
-use pgaa_core::clock::jump::{ClockJump, Looks};
+use pgaa_core::clock::jump::{ClockJump, JumpDetector};
 use pgaa_core::clock::verdict::Settling;
 use pgaa_core::ids::NodeId;
 use pgaa_core::plan::Inputs;
@@ -149,7 +149,7 @@ async fn burst(node: Arc<ClockContext>, (other, address): (NodeId, SocketAddr), 
 
 /// Looks for steps and pauses.
 pub async fn watch_jumps(node: Arc<ClockContext>) {
-    let mut looks = Looks::default();
+    let mut looks = JumpDetector::default();
     loop {
         for jump in looks.note(node.clocks.ticks(), LOOK_PERIOD) {
             note(&node, jump);

@@ -483,14 +483,14 @@ impl Observer {
 
 /// Connects to the mesh's database, or to `postgres` while that one isn't there.
 async fn connect(place: &ServerPlace, database: &str) -> Result<ObservationSession, SqlError> {
-    match Session::open(place, database, Purpose::Look).await {
+    match Session::open(place, database, Purpose::Observe).await {
         Ok(session) => Ok(ObservationSession {
             session,
             in_mesh: true,
             prepared: false,
         }),
         Err(error) if error.no_such_database() => {
-            let session = Session::open(place, "postgres", Purpose::Look).await?;
+            let session = Session::open(place, "postgres", Purpose::Observe).await?;
             Ok(ObservationSession {
                 session,
                 in_mesh: false,

@@ -102,7 +102,7 @@ impl Setup {
 impl Setup {
     /// Fails if the server answers, and a newer agent has migrated the database.
     pub async fn refuse_newer_format(&self) -> Result<(), SqlError> {
-        match self.pool.open(Purpose::Look).await {
+        match self.pool.open(Purpose::Observe).await {
             Err(error @ SqlError::AgentTooOld { .. }) => Err(error),
             Ok(_) | Err(_) => Ok(()),
         }

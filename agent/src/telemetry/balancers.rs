@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// What `network.probes` answers from.
 #[derive(Debug, Clone, Default)]
-pub enum Told {
+pub enum ProbeAnswer {
     /// The last report.
     #[default]
     Now,
@@ -24,7 +24,7 @@ pub enum Told {
 #[derive(Debug, Default)]
 pub struct Balancers {
     asked: AtomicU64,
-    told: Mutex<Told>,
+    told: Mutex<ProbeAnswer>,
 }
 
 impl Balancers {
@@ -42,13 +42,13 @@ impl Balancers {
     }
 
     /// What they are told from now on.
-    pub fn tell(&self, told: Told) {
+    pub fn tell(&self, told: ProbeAnswer) {
         *self.told.lock() = told;
     }
 
     /// What they are told.
     #[must_use]
-    pub fn told(&self) -> Told {
+    pub fn told(&self) -> ProbeAnswer {
         self.told.lock().clone()
     }
 }

@@ -12,6 +12,6 @@ pub mod probes;
 mod readiness;
 mod systemd;
 
-pub use balancers::{Balancers, Told};
+pub use balancers::{Balancers, ProbeAnswer};
 pub use log::init as init_log;
 pub use systemd::Systemd;

@@ -4,7 +4,7 @@
 //! within two seconds on each connection. When there are too many connections the oldest ends, so that a
 //! client that holds its connections open never keeps a load balancer out.
 
-use super::balancers::{Balancers, Told};
+use super::balancers::{Balancers, ProbeAnswer};
 use super::readiness::{LOOP_AGE_MAX, is_home, is_writable, lag_max, refusal};
 use crate::clock::Clocks;
 use bytes::Bytes;
@@ -147,10 +147,10 @@ fn answer(method: &Method, uri: &Uri, view: &ProbeView) -> StatusCode {
         };
     }
     let (report, no) = match view.balancers.told() {
-        Told::Now => (Arc::clone(&view.report), StatusCode::SERVICE_UNAVAILABLE),
-        Told::Before(report) => (report, StatusCode::SERVICE_UNAVAILABLE),
+        ProbeAnswer::Now => (Arc::clone(&view.report), StatusCode::SERVICE_UNAVAILABLE),
+        ProbeAnswer::Before(report) => (report, StatusCode::SERVICE_UNAVAILABLE),
         // HAProxy leaves the open connections alone then (disable-on-404).
-        Told::Avoid => (Arc::clone(&view.report), StatusCode::NOT_FOUND),
+        ProbeAnswer::Avoid => (Arc::clone(&view.report), StatusCode::NOT_FOUND),
     };
     let yes = match uri.path() {
         "/readyz" => {

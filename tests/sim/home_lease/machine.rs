@@ -3,8 +3,8 @@
 use super::executor::{Executor, Owner};
 use super::lease::{self, Lease};
 use pgaa_core::home_lease::{
-    self, Ask, Commits, Floor, FloorKeeper, Host, LeasePace, Phase, Positions, Readiness, Renewal,
-    Reply, ServerLease, Standing, Vote, Voter,
+    self, Ask, Commits, Floor, FloorKeeper, HomeLeaseView, Host, LeasePace, Phase, Positions,
+    Readiness, Renewal, Reply, ServerLease, Vote, Voter,
 };
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::time::{Mono, Wall};
@@ -312,7 +312,7 @@ impl Host for Agent {
         Some(result)
     }
 
-    fn report(&self, _change: impl FnOnce(&mut Standing)) {}
+    fn report(&self, _change: impl FnOnce(&mut HomeLeaseView)) {}
 
     async fn sleep(&self, time: Duration) {
         self.world.executor.sleep(millis(time)).await;

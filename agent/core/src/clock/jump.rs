@@ -40,11 +40,11 @@ pub enum ClockJump {
 
 /// Remembers the last look.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Looks {
+pub struct JumpDetector {
     last: Option<Ticks>,
 }
 
-impl Looks {
+impl JumpDetector {
     /// Compares with the last look, which was to be `period` ago.
     pub fn note(&mut self, now: Ticks, period: Duration) -> Vec<ClockJump> {
         let Some(last) = self.last.replace(now) else {
@@ -89,7 +89,7 @@ mod tests {
     }
 
     fn seen(now: Ticks) -> Vec<ClockJump> {
-        let mut looks = Looks::default();
+        let mut looks = JumpDetector::default();
         assert_eq!(looks.note(ticks(0, 0, 0), SECOND), []);
         looks.note(now, SECOND)
     }
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_step_is_told_once() {
-        let mut looks = Looks::default();
+        let mut looks = JumpDetector::default();
         looks.note(ticks(0, 0, 0), SECOND);
         assert_eq!(looks.note(ticks(900, 1_000, 1_000), SECOND).len(), 1);
         assert_eq!(looks.note(ticks(1_900, 2_000, 2_000), SECOND), []);

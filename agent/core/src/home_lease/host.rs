@@ -147,7 +147,7 @@ pub enum Obstacle {
 
 /// What this node knows of the lease, for people and load balancers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Standing {
+pub struct HomeLeaseView {
     /// The node that takes writes now.
     pub home: Option<NodeId>,
     /// Why the last election or move failed.
@@ -178,7 +178,7 @@ pub trait Host {
     /// Reads or changes the voter. A changed vote or floor is on disk when this returns; if that fails, nothing changes.
     fn voter<T>(&self, change: impl FnOnce(&mut Voter) -> T) -> Option<T>;
     /// Publishes what this node knows.
-    fn report(&self, change: impl FnOnce(&mut Standing));
+    fn report(&self, change: impl FnOnce(&mut HomeLeaseView));
     /// Waits.
     async fn sleep(&self, time: Duration);
     /// Waits, but not beyond [`Host::wake`].

@@ -11,7 +11,8 @@ mod voter;
 
 pub use floor::{Commits, Floor, FloorKeeper};
 pub use host::{
-    Answer, Ask, Host, Obstacle, Phase, Positions, Readiness, Renewal, Reply, ServerLease, Standing,
+    Answer, Ask, HomeLeaseView, Host, Obstacle, Phase, Positions, Readiness, Renewal, Reply,
+    ServerLease,
 };
 pub use keeper::{keep, move_home};
 pub use voter::{Vote, Voter, answer, back, extend};

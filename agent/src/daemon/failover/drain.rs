@@ -9,7 +9,7 @@
 use crate::control::ActOutcome;
 use crate::daemon::state::context::FailoverContext;
 use crate::events::EventKind;
-use crate::telemetry::Told;
+use crate::telemetry::ProbeAnswer;
 use log::debug;
 use pgaa_core::status::StatusReport;
 use pgaa_core::text::counted;
@@ -42,7 +42,7 @@ pub struct Drained(Arc<FailoverContext>);
 impl Drop for Drained {
     fn drop(&mut self) {
         self.0.failover.set_draining(None);
-        self.0.failover.balancers.tell(Told::Now);
+        self.0.failover.balancers.tell(ProbeAnswer::Now);
         self.0.cluster.changed.notify_one();
     }
 }
@@ -62,7 +62,7 @@ pub async fn drain(node: &Arc<FailoverContext>, because: &'static str) -> Draine
         .asked_within(ASKED_WITHIN, node.clocks.mono());
     let waits = asked && !patience.is_zero();
     if waits && node.home_lease.standing().0.home == Some(node.id()) {
-        node.failover.balancers.tell(Told::Avoid);
+        node.failover.balancers.tell(ProbeAnswer::Avoid);
         let _ = timeout(
             (patience / 2).min(REFUSAL_SEEN + POOLED_AGE_MAX),
             await_poolers(node),
@@ -70,7 +70,7 @@ pub async fn drain(node: &Arc<FailoverContext>, because: &'static str) -> Draine
         .await;
     } else if waits {
         let before = Arc::clone(&node.status());
-        node.failover.balancers.tell(Told::Before(before));
+        node.failover.balancers.tell(ProbeAnswer::Before(before));
     }
     node.failover.set_draining(Some(because));
     node.cluster.changed.notify_one();
@@ -90,7 +90,7 @@ pub async fn drain(node: &Arc<FailoverContext>, because: &'static str) -> Draine
             node.event(EventKind::TransactionsCut, text);
         }
     }
-    node.failover.balancers.tell(Told::Avoid);
+    node.failover.balancers.tell(ProbeAnswer::Avoid);
     drained
 }
 
@@ -120,7 +120,7 @@ async fn move_away(node: &Arc<FailoverContext>, patience: Duration) -> u64 {
     // There may be nobody who can be the home.
     let _ = timeout(patience / 4, status.wait_for(moved)).await;
     sleep(HOME_SEEN.min(patience / 4)).await;
-    node.failover.balancers.tell(Told::Avoid);
+    node.failover.balancers.tell(ProbeAnswer::Avoid);
     sleep((patience / 2).saturating_sub(passed())).await;
     loop {
         let left = match node.postgres.instance.end_idle_sessions().await {

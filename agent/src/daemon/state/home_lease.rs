@@ -3,7 +3,7 @@
 use crate::durable::{self, DurableError};
 use log::warn;
 use parking_lot::Mutex;
-use pgaa_core::home_lease::{Readiness, Standing, Vote, Voter};
+use pgaa_core::home_lease::{HomeLeaseView, Readiness, Vote, Voter};
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ pub struct HomeLeaseState {
     voter: Mutex<Voter>,
     vote: watch::Sender<Vote>,
     /// With the time at which its home last changed.
-    standing: watch::Sender<(Standing, Mono)>,
+    standing: watch::Sender<(HomeLeaseView, Mono)>,
     readiness: Mutex<Readiness>,
     /// Members whose last answer was that they have another `[writes]`. Their servers take writes without their agents.
     other_mode: Mutex<BTreeSet<NodeId>>,
@@ -34,7 +34,7 @@ impl HomeLeaseState {
             floor_path,
             voter: Mutex::new(Voter::restore(vote, floor, me, now)),
             vote: watch::Sender::new(vote),
-            standing: watch::Sender::new((Standing::default(), now)),
+            standing: watch::Sender::new((HomeLeaseView::default(), now)),
             readiness: Mutex::default(),
             other_mode: Mutex::default(),
             woken: Notify::new(),
@@ -69,15 +69,15 @@ impl HomeLeaseState {
         self.vote.subscribe()
     }
 
-    pub fn standing(&self) -> (Standing, Mono) {
+    pub fn standing(&self) -> (HomeLeaseView, Mono) {
         *self.standing.borrow()
     }
 
-    pub fn watch_standing(&self) -> watch::Receiver<(Standing, Mono)> {
+    pub fn watch_view(&self) -> watch::Receiver<(HomeLeaseView, Mono)> {
         self.standing.subscribe()
     }
 
-    pub fn update_standing(&self, now: Mono, change: impl FnOnce(&mut Standing)) -> bool {
+    pub fn update_view(&self, now: Mono, change: impl FnOnce(&mut HomeLeaseView)) -> bool {
         self.standing.send_if_modified(|(standing, since)| {
             let before = *standing;
             change(standing);

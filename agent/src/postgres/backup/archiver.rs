@@ -13,7 +13,7 @@ impl Archive {
     /// Looks at the archiver.
     pub async fn archiver(&self) -> Result<ArchiverFacts, SqlError> {
         let sql = sql!("archiver");
-        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         let number = |at: usize| column::<Option<i64>>(sql.name, &row, at);
         let facts = ArchiverFacts {
             enabled: column(sql.name, &row, 0)?,
@@ -36,7 +36,7 @@ impl Archive {
     /// processes were told.
     pub async fn end_archive_command(&self, word: &str, how: Signal) -> Result<usize, SqlError> {
         let sql = sql!("archiver_process");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let archiver = rows.first().map(|row| column::<i32>(sql.name, row, 0));
         let archiver = archiver.transpose()?;
         // Only what the archiver has started, and what a shell between them has.

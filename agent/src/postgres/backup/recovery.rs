@@ -22,7 +22,7 @@ pub enum RecoveryProgress {
 /// How far a server has come, asked in the database that every cluster has.
 pub async fn recovery(place: &ServerPlace) -> RecoveryProgress {
     let asked = async {
-        let session = Session::open(place, "template1", Purpose::Look).await?;
+        let session = Session::open(place, "template1", Purpose::Observe).await?;
         let sql = sql!("recovery");
         let row = session.row(&sql, &[]).await?;
         let (going, last) = (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
@@ -60,7 +60,7 @@ impl Archive {
     /// The server's system identifier.
     pub async fn system_identifier(&self) -> Result<u64, SqlError> {
         let sql = sql!("system_identifier");
-        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         let text: String = column(sql.name, &row, 0)?;
         text.parse().map_err(|_| SqlError::Unexpected {
             what: sql.name,
@@ -94,7 +94,7 @@ impl Archive {
         let sql = sql!("archives");
         let answer = column(
             sql.name,
-            &self.pool.pooled(Purpose::Look).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
             0,
         )?;
         Ok(answer)
@@ -103,7 +103,7 @@ impl Archive {
     /// The name of what was archived last.
     pub async fn archived(&self) -> Result<Option<String>, SqlError> {
         let sql = sql!("wal_archived");
-        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         let answer = column(sql.name, &row, 0)?;
         Ok(answer)
     }
@@ -113,7 +113,7 @@ impl Archive {
         let sql = sql!("is_of_a_mesh");
         column(
             sql.name,
-            &self.pool.pooled(Purpose::Look).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
             0,
         )
     }

@@ -8,8 +8,8 @@ use std::time::Duration;
 /// What a session is for, which decides how patient it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::postgres) enum Purpose {
-    /// Looking: must never wait for somebody's lock.
-    Look,
+    /// Observing: must never wait for somebody's lock.
+    Observe,
     /// Short changes.
     Change,
     /// Steps that wait for other servers or for running transactions.
@@ -56,7 +56,7 @@ struct Limits {
 impl Purpose {
     fn limits(self) -> Limits {
         match self {
-            Purpose::Look => Limits {
+            Purpose::Observe => Limits {
                 statement_ms: 3_000,
                 lock_ms: 200,
             },
@@ -112,7 +112,7 @@ impl Purpose {
         match self {
             // The function pgaa.wake_schema_lease() finds it by this.
             Purpose::Bell => "pgaa-agent: waits for schema changes",
-            Purpose::Look
+            Purpose::Observe
             | Purpose::Change
             | Purpose::Long
             | Purpose::Copy
@@ -136,7 +136,7 @@ impl Purpose {
     pub(in crate::postgres) fn patience(self) -> Duration {
         match self {
             Purpose::Copy | Purpose::Trial | Purpose::CompareWhole => COPY_PATIENCE,
-            Purpose::Look
+            Purpose::Observe
             | Purpose::Change
             | Purpose::Long
             | Purpose::Compare
@@ -170,7 +170,7 @@ impl Purpose {
             ("lock_timeout", lock_ms.as_str()),
             ("idle_in_transaction_session_timeout", "20000"),
         ];
-        if self != Purpose::Look {
+        if self != Purpose::Observe {
             // It commits nothing, and compares the server's settings with those that are needed.
             own.push(WAITS_FOR_NOBODY);
         }
@@ -197,7 +197,7 @@ impl Purpose {
             // The script of postgis_topology returns to the session's default, and must find PostGIS there.
             Purpose::Trial => Some(("search_path", "pgaa_trial,public")),
             Purpose::Refresh => Some(VIEWS_TOO),
-            Purpose::Look
+            Purpose::Observe
             | Purpose::Change
             | Purpose::Long
             | Purpose::Copy

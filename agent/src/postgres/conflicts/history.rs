@@ -51,7 +51,7 @@ impl Conflicts {
     /// Which origins there are.
     pub async fn origins(&self) -> Result<Vec<OriginFacts>, SqlError> {
         let sql = sql!("conflict_origins");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let origin = |row: &Row| {
             Ok(OriginFacts {
                 number: u32::try_from(column::<i64>(sql.name, row, 0)?).unwrap_or_default(),
@@ -75,7 +75,7 @@ impl Conflicts {
     /// How many there were in the last hour, and in the last day.
     pub async fn conflict_counts(&self) -> Result<(Counts, Counts), SqlError> {
         let sql = sql!("conflict_counts");
-        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         Ok((
             counts(sql.name, &row, [0, 1, 2, 6])?,
             counts(sql.name, &row, [3, 4, 5, 7])?,

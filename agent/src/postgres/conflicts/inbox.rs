@@ -73,7 +73,7 @@ impl Conflicts {
     /// Asks the module.
     pub async fn module_news(&self) -> Result<ModuleNews, SqlError> {
         let sql = sql!("conflict_news");
-        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         let failures = column::<Option<&str>>(sql.name, &row, 1)?.map(serde_json::from_str);
         Ok(ModuleNews {
             has_entries: column(sql.name, &row, 0)?,

@@ -34,7 +34,7 @@ impl Conflicts {
         let sql = sql!("origin_reached");
         let row = self
             .pool
-            .pooled(Purpose::Look)
+            .pooled(Purpose::Observe)
             .row(&sql, &[&i64::from(commit.origin), &end])
             .await?;
         column(sql.name, &row, 0)

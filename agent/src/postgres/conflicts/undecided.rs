@@ -61,7 +61,7 @@ impl Conflicts {
         let sql = sql!("table_columns");
         let row = self
             .pool
-            .pooled(Purpose::Look)
+            .pooled(Purpose::Observe)
             .row(&sql, &[&one.quoted])
             .await?;
         let columns: Vec<String> = column(sql.name, &row, 0)?;

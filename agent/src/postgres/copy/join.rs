@@ -102,7 +102,7 @@ impl Copier {
         let sql = sql!("insert_position");
         let position = column::<PgLsn>(
             sql.name,
-            &self.pool.pooled(Purpose::Look).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
             0,
         )?;
         Ok(lsn(position))
@@ -152,7 +152,7 @@ impl Copier {
         let mut failed = BTreeMap::new();
         for row in self
             .pool
-            .pooled(Purpose::Look)
+            .pooled(Purpose::Observe)
             .rows(&sql, &[&names])
             .await?
         {
@@ -271,7 +271,7 @@ impl Copier {
     /// The newest heartbeat of each node that has arrived: its epoch and number.
     pub async fn heartbeats(&self) -> Result<BTreeMap<NodeId, (DataEpoch, u64)>, SqlError> {
         let sql = sql!(shared "heartbeats");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let mut heartbeats = BTreeMap::new();
         for row in &rows {
             let node: Uuid = column(sql.name, row, 0)?;

@@ -47,7 +47,7 @@ impl Copier {
         let sql = sql!("refresh_ddl");
         let rows = self
             .pool
-            .pooled(Purpose::Look)
+            .pooled(Purpose::Observe)
             .rows(&sql, &[&views])
             .await?;
         let rows = rows

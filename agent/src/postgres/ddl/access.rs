@@ -47,7 +47,7 @@ impl Ddl {
     pub async fn confines_code(&self) -> Result<bool, SqlError> {
         let loaded = self
             .pool
-            .pooled(Purpose::Look)
+            .pooled(Purpose::Observe)
             .maybe(
                 &sql!(shared "module_loaded"),
                 &[&crate::postgres::module::VERSION],

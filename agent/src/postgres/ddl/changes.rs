@@ -85,7 +85,7 @@ impl Ddl {
         let sql = sql!("late_rows_wait");
         let row = self
             .pool
-            .pooled(Purpose::Look)
+            .pooled(Purpose::Observe)
             .row(&sql, &[&reported])
             .await?;
         column(sql.name, &row, 0)
@@ -120,7 +120,7 @@ impl Ddl {
     /// The rows that don't fit schema changes of other nodes, and wait for people: how many of which table.
     pub async fn rows_kept_aside(&self) -> Result<Vec<(String, i64)>, SqlError> {
         let sql = sql!("rows_kept_aside");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(one).collect()
     }

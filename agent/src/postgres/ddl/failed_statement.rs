@@ -10,7 +10,7 @@ impl Ddl {
     /// The author of a statement that has failed here beside the streams.
     pub async fn author_of_failed(&self) -> Result<Option<NodeId>, SqlError> {
         let sql = sql!("index_failed_author");
-        let row = self.pool.pooled(Purpose::Look).maybe(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Observe).maybe(&sql, &[]).await?;
         row.map(|row| column(sql.name, &row, 0).map(NodeId))
             .transpose()
     }

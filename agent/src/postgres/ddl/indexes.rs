@@ -80,7 +80,7 @@ impl Ddl {
     /// How far the one is that is being created.
     pub async fn index_progress(&self) -> Result<Vec<String>, SqlError> {
         let sql = sql!("index_progress");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 

@@ -37,7 +37,7 @@ impl Ddl {
     /// Those that there are now. A change waits for a lock for three seconds at a time, and shows none in between.
     pub async fn lock_holders(&self) -> Result<Vec<LockHolder>, SqlError> {
         let sql = sql!("lock_holders");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let one = |row| {
             Ok(LockHolder {
                 subscription: column(sql.name, row, 0)?,

@@ -31,13 +31,13 @@ impl Ddl {
     /// Which schema changes this server has run.
     pub async fn schema_progress(&self) -> anyhow::Result<SchemaProgress> {
         let sql = sql!("schema_progress");
-        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         progress(&column::<String>(sql.name, &row, 0)?)
     }
 
     /// How the schema changes of another node's transaction relate to those that were run here.
     pub async fn order_of(&self, changes: &[RowValues]) -> anyhow::Result<Option<ChangeOrder>> {
-        let session = self.pool.take(Purpose::Look).await?;
+        let session = self.pool.take(Purpose::Observe).await?;
         let sql = sql!("schema_change_order");
         let mut greatest = None;
         for change in changes {
@@ -60,7 +60,7 @@ impl Ddl {
     /// A node whose schema change was run here behind one that it didn't know, and how many such changes there are.
     pub async fn reordered(&self) -> Result<Option<(NodeId, i64)>, SqlError> {
         let sql = sql!("schema_reordered");
-        let row = self.pool.pooled(Purpose::Look).maybe(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Observe).maybe(&sql, &[]).await?;
         row.map(|row| {
             Ok((
                 NodeId(column(sql.name, &row, 0)?),

@@ -62,7 +62,7 @@ impl Ddl {
     /// The roles that other nodes have dropped and that still own something here, each with the node that dropped it.
     pub async fn owners_left_behind(&self) -> Result<Vec<(String, NodeId)>, SqlError> {
         let sql = sql!("owners_left_behind");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let one = |row| Ok((column(sql.name, row, 0)?, NodeId(column(sql.name, row, 1)?)));
         rows.iter().map(one).collect()
     }

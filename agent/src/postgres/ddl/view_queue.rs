@@ -61,7 +61,7 @@ impl Ddl {
     /// The views whose refresh has failed, each with the reason.
     pub async fn refresh_problems(&self) -> Result<BTreeMap<String, String>, SqlError> {
         let sql = sql!("view_problems");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let problem = |row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(problem).collect()
     }

@@ -31,7 +31,12 @@ impl Ddl {
             if let Ok(done) = tokio::time::timeout(YIELD_AFTER, &mut work).await {
                 return done;
             }
-            if let Err(error) = self.pool.pooled(Purpose::Look).rows(&cancel, values).await {
+            if let Err(error) = self
+                .pool
+                .pooled(Purpose::Observe)
+                .rows(&cancel, values)
+                .await
+            {
                 log::debug!("a long statement may be blocking other sessions: {error}");
             }
         }

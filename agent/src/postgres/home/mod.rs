@@ -35,7 +35,7 @@ pub struct Home {
 impl Home {
     /// Opens a new connection, and returns why an application couldn't.
     pub async fn probe_admission(&self) -> Option<ConnectionRefusal> {
-        let session = match self.pool.open(Purpose::Look).await {
+        let session = match self.pool.open(Purpose::Observe).await {
             Ok(session) => session,
             Err(SqlError::Rejected { sqlstate, .. }) => {
                 return match sqlstate.as_str() {

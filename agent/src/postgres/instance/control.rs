@@ -56,7 +56,7 @@ impl Instance {
         let opened = Session::open_with(
             &self.pool.place,
             &self.pool.database,
-            Purpose::Look,
+            Purpose::Observe,
             pinned::options(&options),
         )
         .await;
@@ -75,7 +75,7 @@ impl Instance {
         if let Ok(session) = self.any_session().await {
             return setting_rows(&session).await;
         }
-        let session = self.pool.take(Purpose::Look).await?;
+        let session = self.pool.take(Purpose::Observe).await?;
         let rows = setting_rows(&session).await?;
         self.pool.give_back(session);
         Ok(rows)
@@ -100,7 +100,7 @@ impl Instance {
 
     /// The mesh's database may not exist yet.
     async fn any_session(&self) -> Result<Session, SqlError> {
-        Session::open(&self.pool.place, "postgres", Purpose::Look).await
+        Session::open(&self.pool.place, "postgres", Purpose::Observe).await
     }
 
     /// Keeps the settings that a restored mesh inherits in the database, and so in its backups.
@@ -117,7 +117,7 @@ impl Instance {
         let sql = sql!("mesh_config");
         column(
             sql.name,
-            &self.pool.pooled(Purpose::Look).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
             0,
         )
     }
@@ -162,7 +162,7 @@ impl Instance {
         let sql = sql!("sessions_young");
         let row = self
             .pool
-            .pooled(Purpose::Look)
+            .pooled(Purpose::Observe)
             .row(&sql, &[&self.pool.mesh_role, &age_max.as_secs_f64()])
             .await?;
         column(sql.name, &row, 0)

@@ -35,7 +35,7 @@ impl Replication {
         let sql = sql!("commit_oldest_wait");
         let began_us = column(
             sql.name,
-            &self.pool.pooled(Purpose::Look).row(&sql, &[]).await?,
+            &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
             0,
         )?;
         Ok(began_us)
@@ -43,7 +43,7 @@ impl Replication {
 
     /// Observes them.
     pub async fn commit_waits(&self, senders_only: bool) -> Result<CommitWaits, SqlError> {
-        let session = self.pool.take(Purpose::Look).await?;
+        let session = self.pool.take(Purpose::Observe).await?;
         let sql = sql!("durability");
         let row = session.row(&sql, &[]).await?;
         let waits = CommitWaits {

@@ -12,7 +12,7 @@ impl Replication {
         max_lag_s: Option<u16>,
         subscribers: &[&str],
     ) -> Result<FlowReading, SqlError> {
-        let (sql, session) = (sql!("flow_control"), self.pool.pooled(Purpose::Look));
+        let (sql, session) = (sql!("flow_control"), self.pool.pooled(Purpose::Observe));
         let (wanted, default) = (max_lag_s.map(i32::from), i32::from(DEFAULT_MAX_LAG_S));
         let row = session
             .row(&sql, &[&wanted, &subscribers, &default])

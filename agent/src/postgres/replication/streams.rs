@@ -64,7 +64,7 @@ impl Replication {
     pub async fn apply_workers(&self) -> Result<BTreeMap<String, ApplyWorker>, SqlError> {
         let sql = sql!("streams");
         let mut workers = BTreeMap::new();
-        for row in self.pool.pooled(Purpose::Look).rows(&sql, &[]).await? {
+        for row in self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await? {
             let row: StreamRow =
                 serde_json::from_str(column(sql.name, &row, 0)?).map_err(|error| {
                     SqlError::Unexpected {
@@ -88,7 +88,7 @@ impl Replication {
     /// The age of the oldest transaction of an application, milliseconds.
     pub async fn oldest_transaction_ms(&self) -> Result<u64, SqlError> {
         let sql = sql!("oldest_transaction");
-        let row = self.pool.pooled(Purpose::Look).row(&sql, &[]).await?;
+        let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         Ok(column::<i64>(sql.name, &row, 0)?.unsigned_abs())
     }
 }

@@ -78,14 +78,14 @@ impl Rows {
     /// The replicated tables.
     pub async fn user_tables(&self) -> Result<Vec<String>, SqlError> {
         let sql = sql!("user_tables");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         rows.iter().map(|row| column(sql.name, row, 0)).collect()
     }
 
     /// Which table refers to which: child, parent.
     pub async fn references(&self) -> Result<Vec<(String, String)>, SqlError> {
         let sql = sql!("references");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         let pair = |row: &Row| Ok((column(sql.name, row, 0)?, column(sql.name, row, 1)?));
         rows.iter().map(pair).collect()
     }

@@ -245,7 +245,7 @@ impl Tables {
 
     /// What the database holds and pglogical doesn't replicate, by kind.
     pub async fn unreplicated(&self) -> Result<Vec<Unreplicated>, SqlError> {
-        let session = self.pool.take(Purpose::Look).await?;
+        let session = self.pool.take(Purpose::Observe).await?;
         let sent = sent(&session).await?;
         let found = unreplicated(&session, &self.pool.excluded_schemas, sent).await?;
         self.pool.give_back(session);

@@ -54,7 +54,7 @@ impl Tables {
     /// is left for the next call. Returns whether all were right already.
     pub async fn protect_tables(&self) -> Result<bool, SqlError> {
         let sql = sql!("tables_unprotected");
-        let rows = self.pool.pooled(Purpose::Look).rows(&sql, &[]).await?;
+        let rows = self.pool.pooled(Purpose::Observe).rows(&sql, &[]).await?;
         for row in &rows {
             let table: u32 = column(sql.name, row, 0)?;
             self.pool

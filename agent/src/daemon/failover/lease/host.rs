@@ -9,7 +9,8 @@ use crate::peer::PeerError;
 use crate::postgres::{Flush, HomeConnection};
 use log::debug;
 use pgaa_core::home_lease::{
-    Ask, Host, LeasePace, Phase, Positions, Readiness, Renewal, Reply, ServerLease, Standing, Voter,
+    Ask, HomeLeaseView, Host, LeasePace, Phase, Positions, Readiness, Renewal, Reply, ServerLease,
+    Voter,
 };
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::lifecycle::Stage;
@@ -178,8 +179,8 @@ impl Host for LeaseHost<'_> {
         self.node.home_lease.change_voter(change)
     }
 
-    fn report(&self, change: impl FnOnce(&mut Standing)) {
-        if self.node.home_lease.update_standing(self.now(), change) {
+    fn report(&self, change: impl FnOnce(&mut HomeLeaseView)) {
+        if self.node.home_lease.update_view(self.now(), change) {
             self.node.cluster.changed.notify_one();
         }
     }

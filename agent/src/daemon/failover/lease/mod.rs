@@ -102,7 +102,7 @@ async fn follow_sequences(node: &FailoverContext, home: NodeId) -> anyhow::Resul
 
 /// Records that this node has become the home, and ends the sessions that must follow another one.
 async fn note_changes(node: &FailoverContext) {
-    let mut standing = node.home_lease.watch_standing();
+    let mut standing = node.home_lease.watch_view();
     let me = Some(node.id());
     let mut known = node.home_lease.watch_vote().borrow().home;
     while standing.changed().await.is_ok() {
@@ -185,7 +185,7 @@ async fn await_home(
     node: &FailoverContext,
     is_wanted: impl Fn(NodeId) -> bool,
 ) -> anyhow::Result<()> {
-    let mut standing = node.home_lease.watch_standing();
+    let mut standing = node.home_lease.watch_view();
     let settled =
         standing.wait_for(|(it, _)| it.home.is_some_and(&is_wanted) || it.obstacle.is_some());
     let settled = timeout(node.settings.network.drain + MOVE_MAX, settled).await;
