@@ -66,7 +66,7 @@ impl MemberVotes {
         let wanted = ask.change.as_ref().and_then(|change| change.keys.as_ref());
         let store = |error: KeySetError| Refusal::new("store", &error.to_string());
         if let Some(wanted) = wanted
-            && !holds(&node.settings.paths.state_dir, wanted, keys).map_err(store)?
+            && !store_sent_keys(&node.settings.paths.state_dir, wanted, keys).map_err(store)?
         {
             return Ok(MemberVerdict::Unable);
         }
@@ -110,9 +110,8 @@ impl MemberVotes {
     }
 }
 
-/// Does this node hold the keys that a change brings, for itself and for all that ask it later? Keeps them
-/// when they come with the question.
-fn holds(
+/// Stores a change's keys if they have come with the request. Returns whether this node has them now.
+fn store_sent_keys(
     state_dir: &Path,
     wanted: &KeyChange,
     keys: Option<SentKeys>,
