@@ -9,6 +9,7 @@
 //! Must not know how records travel, nor how members find out who answers.
 
 use crate::ids::{NodeId, Ordinal};
+use crate::quorum::is_majority;
 use crate::time::Mono;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -184,7 +185,7 @@ fn sees_majority(members: &[HomeCandidate]) -> bool {
     let seen = members.iter().filter(|member| member.reachable).count();
     let first = members.iter().min_by_key(|member| member.rank());
     let with_first = first.is_some_and(|first| first.reachable);
-    2 * seen > members.len() || (2 * seen == members.len() && with_first)
+    is_majority(seen, members.len()) || (2 * seen == members.len() && with_first)
 }
 
 /// How long this node waits before it takes over.

@@ -33,6 +33,7 @@ pub mod observed;
 pub mod plan;
 pub mod policy;
 pub mod publish;
+pub mod quorum;
 pub mod reachability;
 pub mod reconcile;
 pub mod record;

@@ -3,6 +3,7 @@
 
 use super::interval::{Interval, signed};
 use crate::ids::NodeId;
+use crate::quorum::is_majority;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One clock, against some clock that all are compared with.
@@ -76,7 +77,7 @@ impl Consensus {
     #[must_use]
     pub fn majority(&self) -> Option<Interval> {
         match self.groups.as_slice() {
-            [group] if 2 * self.agree > self.clocks => Some(*group),
+            [group] if is_majority(self.agree, self.clocks) => Some(*group),
             _ => None,
         }
     }
@@ -108,7 +109,7 @@ impl Consensus {
             let apart = clocks
                 .values()
                 .filter(|other| apart(clock, other).is_some());
-            2 * apart.count() > clocks.len()
+            is_majority(apart.count(), clocks.len())
         };
         let odd = clocks
             .iter()

@@ -2,6 +2,7 @@
 
 use super::{Check, CheckLine};
 use crate::durability::DurabilityPolicy;
+use crate::quorum::is_majority;
 use crate::status::{Health, MemberReport, StatusReport};
 use std::collections::BTreeSet;
 
@@ -34,7 +35,7 @@ pub(super) fn sites(report: &StatusReport, durability: &DurabilityPolicy) -> Vec
             true => "commits are lost only if the site was cut off for durability.wait_s before",
             false => "its last commits may be lost, unless durability.sites = 2",
         };
-        match 2 * left > voters {
+        match is_majority(left, voters) {
             true => check.add(Health::Ok, format!("without {name}, {left} of {voters} votes remain, and {commits}"), ""),
             false => check.warn(
                 format!("without {name}, {left} of {voters} votes remain: no home, schema change, join or removal; {commits}"),

@@ -4,6 +4,7 @@ use super::host::{Answer, Ask, Host, Obstacle, Phase, Positions, Reply};
 use super::voter::{Vote, answer, vote_of};
 use super::{Floor, PHASE_MAX, RETRY};
 use crate::ids::{Lsn, NodeId};
+use crate::quorum::is_majority;
 use futures_util::future::{join, join_all, select};
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -56,7 +57,7 @@ impl Answers {
         let count = self.of.values().filter(|answer| counts(answer)).count();
         match self.other_mode {
             Some(member) => Err(Obstacle::OtherMode(member)),
-            None if 2 * count > self.voters.len() => Ok(()),
+            None if is_majority(count, self.voters.len()) => Ok(()),
             None => Err(Obstacle::NoMajority),
         }
     }

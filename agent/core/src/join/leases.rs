@@ -7,6 +7,7 @@ use super::host::{
 use super::{JoinFailure, StepRequest, Way};
 use crate::ids::{NodeId, Ordinal};
 use crate::membership::voters;
+use crate::quorum::is_majority;
 use crate::record::{JoinPhase, NodeRecord};
 use crate::roster::Roster;
 use crate::state::NodeState;
@@ -160,7 +161,7 @@ impl HeldLeases {
             .iter()
             .filter(|voter| self.epochs.contains_key(voter) || **voter == host.me())
             .count();
-        if absent.is_empty() || 2 * agreed > voters.len() {
+        if absent.is_empty() || is_majority(agreed, voters.len()) {
             return Ok(());
         }
         let names: Vec<String> = absent

@@ -1,6 +1,7 @@
 //! Gives all nodes the right number of copies of each row that differs.
 
 use super::{CountRepair, KeylessTable};
+use crate::quorum::is_majority;
 use crate::rows::RowValues;
 use crate::verify::ComparisonFailure;
 use std::collections::BTreeMap;
@@ -8,8 +9,12 @@ use std::collections::BTreeMap;
 /// How often the chosen node has the row, or else more than half of the nodes. Equal rows have no age that could decide.
 #[must_use]
 pub fn right_count(counts: &[u64], chosen: Option<usize>) -> Option<u64> {
-    let has_majority =
-        |count: &&u64| 2 * counts.iter().filter(|other| other == count).count() > counts.len();
+    let has_majority = |count: &&u64| {
+        is_majority(
+            counts.iter().filter(|other| other == count).count(),
+            counts.len(),
+        )
+    };
     chosen
         .map_or_else(|| counts.iter().find(has_majority), |node| counts.get(node))
         .copied()

@@ -5,6 +5,7 @@
 
 use super::{MemberAsk, MemberBallot, MemberChange, MemberVerdict, voters};
 use crate::ids::NodeId;
+use crate::quorum::is_majority;
 use crate::roster::Roster;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -119,7 +120,7 @@ impl Proposer {
         let agreed = answers.keys().filter(counted).filter(yes).count();
         let able = |verdict: &&MemberVerdict| **verdict != MemberVerdict::Unable;
         let unanimous = agreed > 0 && agreed == answers.values().filter(able).count();
-        if 2 * agreed > asked.members.len() || (self.force && unanimous) {
+        if is_majority(agreed, asked.members.len()) || (self.force && unanimous) {
             return self.agreed(asked, answers);
         }
         if let Some(step) = self.obstacle(answers) {

@@ -3,6 +3,7 @@
 use super::{View, reach, slots};
 use crate::ids::NodeId;
 use crate::observed::Reach;
+use crate::quorum::is_majority;
 use crate::status::{Finding, FindingCode, Health};
 
 pub(super) fn finding(view: &View<'_>, member: NodeId) -> Finding {
@@ -11,7 +12,7 @@ pub(super) fn finding(view: &View<'_>, member: NodeId) -> Finding {
     let down = everyone
         .iter()
         .filter(|it| reach(view.inputs, **it) == Reach::Down);
-    let has_majority = 2 * down.count() < everyone.len();
+    let has_majority = is_majority(everyone.len().saturating_sub(down.count()), everyone.len());
     let fate = if slots::is_lost(view, member) {
         "this node no longer retains WAL for it, so it is resynchronised when it is back"
     } else {

@@ -8,6 +8,7 @@ use crate::action::Action;
 use crate::ids::NodeId;
 use crate::lifecycle::Stage;
 use crate::observed::{Fact, Reach};
+use crate::quorum::is_majority;
 use crate::record::{EdgeState, JoinPhase};
 use crate::state::NodeState;
 use crate::status::WaitingOn;
@@ -191,7 +192,7 @@ fn founding(view: &View<'_>, plan: &mut Plan, clocks_agree: bool) {
         );
         plan.waiting.push(WaitingOn::new("peer", text));
     }
-    let majority = 2 * (present.len() + 1) > decreed.len() + 1;
+    let majority = is_majority(present.len() + 1, decreed.len() + 1);
     let waited = view
         .inputs
         .memory

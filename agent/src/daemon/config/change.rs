@@ -9,6 +9,7 @@ use crate::daemon::state::context::ConfigContext;
 use crate::peer::ConfigRequest;
 use anyhow::{Context, bail, ensure};
 use pgaa_core::mesh_config::{BYTES_MAX, MeshConfig};
+use pgaa_core::quorum::is_majority;
 use pgaa_core::roster::Roster;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,7 +83,8 @@ async fn is_newest(node: &Arc<ConfigContext>, roster: &Roster) -> bool {
         .iter()
         .filter_map(|(it, _)| Some(it.applied.as_ref().ok()?.version))
         .collect();
-    2 * versions.len() > answers.len() && versions.iter().all(|it| *it <= roster.config.version)
+    is_majority(versions.len(), answers.len())
+        && versions.iter().all(|it| *it <= roster.config.version)
 }
 
 async fn check_everywhere(

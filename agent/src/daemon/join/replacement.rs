@@ -10,6 +10,7 @@ use log::warn;
 use pgaa_core::ids::NodeId;
 use pgaa_core::lifecycle::Stage;
 use pgaa_core::membership::voters;
+use pgaa_core::quorum::is_majority;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -33,11 +34,8 @@ pub(super) async fn is_abandoned(node: &AgentState, member: NodeId) -> bool {
         questions.push(node.peers.is_silent(other, address, member));
     }
     let answers = join_all(questions).await;
-    2 * answers
-        .iter()
-        .filter(|answer| matches!(answer, Ok(true)))
-        .count()
-        > voters.len()
+    let silent = answers.iter().filter(|answer| matches!(answer, Ok(true)));
+    is_majority(silent.count(), voters.len())
 }
 
 /// This node was removed. Quarantines it if a new machine may have done that, and returns whether it has.

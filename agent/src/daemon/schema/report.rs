@@ -10,6 +10,7 @@ use crate::events::EventKind;
 use anyhow::{Context, bail};
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Reach;
+use pgaa_core::quorum::majority_of;
 use pgaa_core::roster::Roster;
 use pgaa_core::schema::lease::claim::LeaseObstacle;
 use pgaa_core::status::{Finding, FindingCode, Health};
@@ -55,7 +56,7 @@ fn missing(node: &SchemaContext) -> Option<LeaseObstacle> {
     counted.retain(|member| !without.contains(member));
     let down = |member: &&NodeId| reach.get(member) == Some(&Reach::Down);
     let missing: BTreeSet<NodeId> = counted.iter().filter(down).copied().collect();
-    let (of, needed) = (counted.len(), counted.len() / 2 + 1);
+    let (of, needed) = (counted.len(), majority_of(counted.len()));
     (of - missing.len() < needed).then_some(LeaseObstacle::Missing {
         missing,
         needed,

@@ -4,6 +4,7 @@
 
 use super::{Answer, Ask, Denial, HOLD, RequestKind, Term};
 use crate::ids::{NodeId, Ordinal};
+use crate::quorum::majority_of;
 use crate::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -69,7 +70,7 @@ impl LeaseVoters<'_> {
     }
 
     fn majority(&self) -> usize {
-        self.counted().count() / 2 + 1
+        majority_of(self.counted().count())
     }
 }
 

@@ -14,6 +14,7 @@ use log::{debug, info};
 use pgaa_core::ids::{LineageId, NodeId};
 use pgaa_core::membership::proposer::{Proposer, Step, TooFew};
 use pgaa_core::membership::{MemberAsk, MemberChange, MemberVerdict};
+use pgaa_core::quorum::is_majority;
 use pgaa_core::roster::Roster;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,7 +215,7 @@ async fn announce_leave(
 ) -> anyhow::Result<()> {
     let told = tell(&node.agent, roster, change).await;
     let others = members(node, roster).len().saturating_sub(1);
-    if others > 0 && 2 * told <= others && !node.cluster.lifecycle().leave_by_force {
+    if others > 0 && !is_majority(told, others) && !node.cluster.lifecycle().leave_by_force {
         bail!("only {told} of {others} members know that this node leaves; it tries again");
     }
     carry_out(node, roster.lineage.last().copied(), change)
