@@ -6,3 +6,4 @@ pub mod environment;
 pub mod remedies;
 mod server_log;
 pub mod supervisor;
+mod watchdog;

@@ -1,6 +1,7 @@
 //! The container's first process: runs PostgreSQL and the agent, restarts them, and drains the node before it stops.
 
 use super::server_log;
+use super::watchdog::Watchdog;
 use crate::clock::Clocks;
 use crate::config::{self, MachineFacts, Settings, Sources};
 use crate::durable;
@@ -93,6 +94,7 @@ pub struct Supervisor<'a> {
     signals: [unix::Signal; 4],
     server: Service,
     agent: Service,
+    watchdog: Watchdog,
     drain: Option<Pid>,
     stop_reason: Option<StopReason>,
     _volume_lock: File,
@@ -117,6 +119,7 @@ impl<'a> Supervisor<'a> {
                 .join(format!(".s.PGSQL.{}.lock", postgres.port)),
         )?;
         Ok(Supervisor {
+            watchdog: Watchdog::bind(&settings.paths.run_dir)?,
             sources,
             settings,
             program,
@@ -160,7 +163,9 @@ impl<'a> Supervisor<'a> {
             self.server.note_start(started, now);
         }
         if self.agent.is_due(now) {
-            let started = spawn((self.program)().arg("run")).map(|(pid, _)| pid);
+            let mut command = (self.program)();
+            self.watchdog.attach(command.arg("run"));
+            let started = spawn(&mut command).map(|(pid, _)| pid);
             self.agent
                 .note_start(started.context("the agent can't be started"), now);
         }
@@ -224,6 +229,10 @@ impl<'a> Supervisor<'a> {
             () = tokio::time::sleep(POLL) => {}
         }
         self.reap_children();
+        if self.watchdog.poll_expiry(self.clocks.mono()) && self.agent.running.is_some() {
+            warn!("the agent hangs, and is killed");
+            self.agent.send(Signal::SIGKILL);
+        }
     }
 
     /// The first process also inherits all orphans.

@@ -18,13 +18,10 @@ fn the_supervisor_restarts_what_fails_and_drains_before_it_stops() -> Result<()>
     let agent = a.status()?.answered_by.pid;
     call(
         "kill",
-        &[
-            "-KILL",
-            server.lines().next().unwrap_or_default(),
-            &agent.to_string(),
-        ],
+        &["-KILL", server.lines().next().unwrap_or_default()],
     )?;
-    cluster.eventually(seconds(60), "both are back", |_| {
+    call("kill", &["-STOP", &agent.to_string()])?;
+    cluster.eventually(seconds(90), "both are back", |_| {
         ensure!(a.status()?.answered_by.pid != agent && a.application_sql("table kept")? == "7");
         Ok(())
     })?;
