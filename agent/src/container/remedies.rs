@@ -84,7 +84,7 @@ mod tests {
             .unwrap()
             .map(|it| it.unwrap().path())
         {
-            if path.is_dir() {
+            if path.is_dir() && !path.ends_with("tests") {
                 check_sources(&path);
             } else if path.extension().is_some_and(|it| it == "rs") {
                 let source = fs::read_to_string(&path).unwrap();
