@@ -16,6 +16,9 @@ use tokio::time::timeout;
 /// How long one seed may take.
 const SEED_TIME: Duration = Duration::from_secs(10);
 
+/// How long a name's addresses wait for its SRV query. Podman's DNS server may never answer that.
+const SRV_TIME: Duration = Duration::from_secs(2);
+
 /// How much a program may print, bytes.
 const EXEC_OUTPUT_MAX: u64 = 64 * 1024;
 
@@ -55,6 +58,8 @@ pub struct Resolver {
     seeds: Vec<Seed>,
     grpc_port: u16,
     dns: Option<TokioResolver>,
+    /// The names whose SRV query has timed out. It is repeated only if they have no address.
+    without_srv: BTreeSet<String>,
 }
 
 impl Resolver {
@@ -65,6 +70,7 @@ impl Resolver {
             seeds,
             grpc_port,
             dns: None,
+            without_srv: BTreeSet::new(),
         }
     }
 
@@ -101,8 +107,19 @@ impl Resolver {
             name: name.to_owned(),
             why,
         };
-        // The system's resolver first: it knows /etc/hosts, and most names have no SRV record.
-        let srv = self.srv(name).await.unwrap_or_default();
+        let answer = if self.without_srv.contains(name) {
+            None
+        } else {
+            timeout(SRV_TIME, self.srv(name)).await.ok()
+        };
+        let srv = if let Some(srv) = answer {
+            srv.unwrap_or_default()
+        } else if let Ok(found) = tokio::net::lookup_host((name, port)).await {
+            self.without_srv.insert(name.to_owned());
+            return Ok(found.collect());
+        } else {
+            self.srv(name).await.unwrap_or_default()
+        };
         if !srv.is_empty() {
             let mut addresses = Vec::new();
             for (target, port) in srv {
