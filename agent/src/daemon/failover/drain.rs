@@ -94,7 +94,7 @@ pub async fn drain(node: &Arc<FailoverContext>, because: &'static str) -> Draine
     drained
 }
 
-/// Waits until poolers have closed their connections. They then queue transactions for the next home.
+/// Waits until poolers have closed their connections.
 async fn await_poolers(node: &FailoverContext) {
     sleep(REFUSAL_SEEN).await;
     while node
