@@ -14,6 +14,7 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use pgaa_core::time::Mono;
 use std::fs::{self, File};
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -110,14 +111,7 @@ impl<'a> Supervisor<'a> {
         let lock = File::create(settings.paths.state_dir.join("container.lock"))?;
         lock.try_lock()
             .context("another container may be using this volume: give each node its own")?;
-        // Process IDs repeat in a container, so PostgreSQL can't tell that a killed one has left these.
-        let postgres = &settings.postgres;
-        durable::remove(&postgres.data_dir.join("postmaster.pid"))?;
-        durable::remove(
-            &postgres
-                .socket_dir
-                .join(format!(".s.PGSQL.{}.lock", postgres.port)),
-        )?;
+        remove_stale_lock_files(&settings)?;
         Ok(Supervisor {
             watchdog: Watchdog::bind(&settings.paths.run_dir)?,
             sources,
@@ -257,6 +251,20 @@ impl<'a> Supervisor<'a> {
             }
         }
     }
+}
+
+/// Process IDs repeat in a container, so PostgreSQL can't tell that a killed server has left these files.
+fn remove_stale_lock_files(settings: &Settings) -> anyhow::Result<()> {
+    let postgres = &settings.postgres;
+    let socket = format!(".s.PGSQL.{}", postgres.port);
+    // A server in a container of its own doesn't hold the volume's lock, but shares its socket.
+    anyhow::ensure!(
+        UnixStream::connect(postgres.socket_dir.join(&socket)).is_err(),
+        "PostgreSQL already runs in another container: stop that one, or give this one the command `run`, which starts only the agent"
+    );
+    durable::remove(&postgres.data_dir.join("postmaster.pid"))?;
+    durable::remove(&postgres.socket_dir.join(format!("{socket}.lock")))?;
+    Ok(())
 }
 
 /// The child gets its own process group, so that Ctrl-C reaches only the supervisor.

@@ -45,3 +45,22 @@ fn the_supervisor_restarts_what_fails_and_drains_before_it_stops() -> Result<()>
     );
     Ok(())
 }
+
+#[test]
+fn the_supervisor_leaves_a_running_server_alone() -> Result<()> {
+    let cluster = Cluster::prepare(1)?;
+    let [a] = cluster.each()?;
+    cluster.boot(&[a])?;
+    cluster.await_assembly(ASSEMBLY_MAX)?;
+    a.stop_agent()?;
+    let lock_file = a.data_directory().join("postmaster.pid");
+    let server = fs::read_to_string(&lock_file)?;
+    let output = a.ask_within(20, &["container"])?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        !output.status.success() && error.contains("PostgreSQL already runs"),
+        "{error}"
+    );
+    ensure!(fs::read_to_string(&lock_file)? == server && a.sql("select 7")? == "7");
+    Ok(())
+}
