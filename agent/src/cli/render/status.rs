@@ -223,6 +223,9 @@ fn standing(report: &StatusReport, node: &LocalReport) -> String {
 fn serving(report: &StatusReport) -> Option<String> {
     let name = |home| report.members.iter().find(|member| member.node == home);
     let home = report.home.mesh.and_then(name);
+    let writer = home
+        .filter(|_| report.home.enforced_for == EnforcedFor::AllRoles)
+        .map(|it| format!("{} is the one writer", it.name));
     let home = match (home.map(|it| &it.name), report.home.enforced_for) {
         (None, EnforcedFor::Nobody) => None,
         (None, EnforcedFor::SomeRoles) => {
@@ -231,13 +234,12 @@ fn serving(report: &StatusReport) -> Option<String> {
         (None, EnforcedFor::AllRoles) => {
             Some("there is no home, so no node takes writes".to_owned())
         }
-        (Some(name), EnforcedFor::Nobody) => Some(format!("the home of the mesh is {name}")),
+        (Some(name), EnforcedFor::Nobody | EnforcedFor::AllRoles) => {
+            Some(format!("the home of the mesh is {name}"))
+        }
         (Some(name), EnforcedFor::SomeRoles) => Some(format!(
             "the home of the mesh is {name}, and the roles of writes.home_roles write only there"
         )),
-        (Some(name), EnforcedFor::AllRoles) => {
-            Some(format!("the home of the mesh is {name}, the one writer"))
-        }
     };
     let copies = report
         .durability
@@ -247,7 +249,7 @@ fn serving(report: &StatusReport) -> Option<String> {
             1 => "commits return when this node has them".to_owned(),
             copies => format!("commits return when {copies} nodes have them"),
         });
-    let texts: Vec<String> = home.into_iter().chain(copies).collect();
+    let texts: Vec<String> = [home, copies, writer].into_iter().flatten().collect();
     (!texts.is_empty()).then(|| texts.join("; "))
 }
 
