@@ -151,7 +151,7 @@ impl Confirmations {
     /// Notes one observation. A subscriber that is new here counts until it has been silent for `wait`:
     /// after a restart of this server the others need a moment to come back. One that was silent counts
     /// again when it keeps up, and not before it has caught up.
-    pub fn note(
+    pub fn note_progress(
         &mut self,
         members: &BTreeSet<NodeId>,
         progress: &SubscriberProgress,
@@ -416,7 +416,7 @@ mod tests {
                     .collect(),
             };
             let now = Mono(self.now_s * 1_000);
-            self.seen.note(&nodes.into(), &progress, now, WAIT);
+            self.seen.note_progress(&nodes.into(), &progress, now, WAIT);
             self.seen.confirming().len()
         }
     }

@@ -101,7 +101,7 @@ pub enum ConflictResolution {
 impl ConflictResolution {
     /// The word in the configuration.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             ConflictResolution::LastUpdateWins => "last_update_wins",
             ConflictResolution::ApplyRemote => "apply_remote",

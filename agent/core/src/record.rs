@@ -61,7 +61,7 @@ pub enum JoinPhase {
 impl JoinPhase {
     /// The word for people.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             JoinPhase::Founding => "founding",
             JoinPhase::Leasing => "leasing",
@@ -154,7 +154,7 @@ pub enum EdgeState {
 impl EdgeState {
     /// The word for people.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             EdgeState::Unknown => "unknown",
             EdgeState::Missing => "missing",

@@ -205,7 +205,7 @@ fn cluster_row(inputs: &Inputs<'_>, roster: &Roster, members: &[MemberReport]) -
             .count(),
         members: members.len(),
         max_nodes: inputs.policy.max_nodes,
-        conflict_resolution: inputs.policy.conflict_resolution.word().to_owned(),
+        conflict_resolution: inputs.policy.conflict_resolution.label().to_owned(),
     }
 }
 
@@ -435,7 +435,7 @@ fn state_finding(inputs: &Inputs<'_>, around: &StatusInputs) -> Option<Finding> 
     Some(Finding {
         severity,
         code: FindingCode::NotReady.into(),
-        text: format!("this node is {}: {}", row.state.word(), row.because),
+        text: format!("this node is {}: {}", row.state.label(), row.because),
         command: match row.state {
             NodeState::Quarantined => way_back(inputs, around),
             NodeState::Booting if row.postgres_error.is_some_and(|why| why.contains("pg_stat_activity")) => {

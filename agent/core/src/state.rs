@@ -42,7 +42,7 @@ pub enum NodeState {
 impl NodeState {
     /// The word for people.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             NodeState::Booting => "booting",
             NodeState::Configuring => "configuring",
@@ -142,8 +142,8 @@ pub fn mermaid() -> String {
         let Transition { from, to, because } = transition;
         text.push_str(&format!(
             "    {} --> {}: {because}\n",
-            from.word(),
-            to.word()
+            from.label(),
+            to.label()
         ));
     }
     text

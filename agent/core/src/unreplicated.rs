@@ -68,7 +68,7 @@ impl UnreplicatedKind {
 
     /// The word for programs.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             UnreplicatedKind::NoPrimaryKey => "no_primary_key",
             UnreplicatedKind::Unlogged => "unlogged",
@@ -88,7 +88,7 @@ impl UnreplicatedKind {
     /// The kind for a word.
     #[must_use]
     pub fn from_word(word: &str) -> Option<UnreplicatedKind> {
-        Self::ALL.into_iter().find(|kind| kind.word() == word)
+        Self::ALL.into_iter().find(|kind| kind.label() == word)
     }
 
     /// Does it hold data that nobody compares, and that somebody may take for replicated? What each
@@ -216,9 +216,9 @@ mod tests {
     #[test]
     fn every_kind_has_one_word() {
         for kind in UnreplicatedKind::ALL {
-            assert_eq!(UnreplicatedKind::from_word(kind.word()), Some(kind));
+            assert_eq!(UnreplicatedKind::from_word(kind.label()), Some(kind));
             let json = serde_json::to_string(&kind).unwrap();
-            assert_eq!(json, format!("\"{}\"", kind.word()));
+            assert_eq!(json, format!("\"{}\"", kind.label()));
         }
         assert_eq!(UnreplicatedKind::from_word("nothing"), None);
     }

@@ -142,7 +142,7 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
                 from,
                 resume,
             };
-            drive(verify::verify(g, request, output.output))
+            drive(verify::run_verify(g, request, output.output))
         }
         Command::Backup(BackupCommand::Restore(command)) => {
             log_to_stderr(g)?;

@@ -6,11 +6,11 @@ use super::render::{clean, verify as render};
 use super::session::connect;
 use super::terminal::{page, print};
 use crate::renamed;
-use pgaa_core::verify::{ComparisonReport, ComparisonRequest, ComparisonResult, News};
+use pgaa_core::verify::{ComparisonReport, ComparisonRequest, ComparisonResult, ComparisonUpdate};
 use std::io::{self, IsTerminal, Write};
 
 /// Compares. The exit code follows from [`ComparisonReport::finding`].
-pub async fn verify(
+pub async fn run_verify(
     global: &Global,
     request: ComparisonRequest,
     output: Output,
@@ -32,26 +32,26 @@ pub async fn verify(
             }
         };
         let read = serde_json::from_str(&json);
-        match read.map_err(|error| unreadable(&error))? {
-            News::Progress {
+        match read.map_err(|error| unreadable_answer(&error))? {
+            ComparisonUpdate::Progress {
                 table,
                 number,
                 tables,
                 rows,
-                suspects,
+                candidates,
             } if shown => {
                 let text = format!(
-                    "table {number} of {tables}: {}, {rows} rows compared, {suspects} to compare again",
+                    "table {number} of {tables}: {}, {rows} rows compared, {candidates} to compare again",
                     clean(&table)
                 );
                 let _ = write!(io::stderr(), "\r\x1b[K{text}");
             }
-            News::Progress { .. } => {}
-            News::Report(report) => {
+            ComparisonUpdate::Progress { .. } => {}
+            ComparisonUpdate::Report(report) => {
                 if shown {
                     let _ = write!(io::stderr(), "\r\x1b[K");
                 }
-                return tell(&report, output);
+                return print_report(&report, output);
             }
         }
     }
@@ -63,20 +63,20 @@ fn broken_off(exit: Exit, why: &str) -> CommandFailure {
     CommandFailure::new(exit, text)
 }
 
-fn unreadable(error: &serde_json::Error) -> CommandFailure {
+fn unreadable_answer(error: &serde_json::Error) -> CommandFailure {
     let text = format!("the agent's answer can't be read ({error}); upgrade this program");
     CommandFailure::new(Exit::Unreachable, text)
 }
 
-fn tell(report: &ComparisonReport, output: Output) -> Result<Exit, CommandFailure> {
+fn print_report(report: &ComparisonReport, output: Output) -> Result<Exit, CommandFailure> {
     match output {
         Output::Json => {
-            let json = serde_json::to_string(report).map_err(|error| unreadable(&error))?;
+            let json = serde_json::to_string(report).map_err(|error| unreadable_answer(&error))?;
             print(&format!("{}\n", renamed::json::comparison(&json)))?;
         }
         Output::Text => {
             let mut page = page();
-            render::write(&mut page, report);
+            render::write_report(&mut page, report);
             print(&page.into_text())?;
         }
     }

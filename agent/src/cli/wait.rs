@@ -139,7 +139,7 @@ fn reached(goal: Goal, report: &StatusReport) -> Result<(), String> {
             .waiting_on
             .first()
             .map(|w| format!("; waiting on {}", w.text));
-        let (state, because) = (node.state.word(), &node.because);
+        let (state, because) = (node.state.label(), &node.because);
         format!(
             "this node is {state}: {because}{}",
             waiting.unwrap_or_default()
@@ -191,7 +191,7 @@ fn converged(report: &StatusReport) -> Result<(), String> {
         .chain(&report.witnesses)
         .find(|member| member.state != Some(NodeState::Ready));
     if let Some(member) = unready {
-        let state = member.state.map_or("silent", NodeState::word);
+        let state = member.state.map_or("silent", NodeState::label);
         return Err(format!("{} is {state}", member.name));
     }
     let expected = report.members.len() * report.members.len().saturating_sub(1);

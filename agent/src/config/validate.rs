@@ -350,7 +350,7 @@ impl Check<'_> {
         let word = self.text("cluster.conflict_resolution").unwrap_or_default();
         let all = [LastUpdateWins, ApplyRemote, KeepLocal, Error];
         all.into_iter()
-            .find(|one| one.word() == word)
+            .find(|one| one.label() == word)
             .unwrap_or_default()
     }
 

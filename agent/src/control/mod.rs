@@ -20,7 +20,7 @@ use pgaa_core::backup::BackupKind;
 use pgaa_core::conflicts::report::{self as conflicts, Query};
 use pgaa_core::ids::{BadId, NodeId};
 use pgaa_core::status::StatusReport;
-use pgaa_core::verify::{ComparisonRequest, News};
+use pgaa_core::verify::{ComparisonRequest, ComparisonUpdate};
 use pgaa_proto::v1 as wire;
 use std::fmt;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub trait ControlHost: Send + Sync + 'static {
     async fn act(&self, act: Act) -> ActOutcome;
 
     /// Compares tables on all nodes. Ends when nobody reads the news any more.
-    fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<News>>;
+    fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>>;
 
     /// The conflicts that this node has met, or why they can't be told.
     async fn conflicts(&self, query: Query) -> anyhow::Result<conflicts::ConflictReport>;
@@ -303,7 +303,7 @@ impl From<Act> for wire::ActRequest {
             }),
             Act::BackupList => Wire::BackupList(wire::BackupListAct {}),
             Act::BackupRun { kind } => Wire::BackupRun(wire::BackupRunAct {
-                kind: kind.word().to_owned(),
+                kind: kind.label().to_owned(),
             }),
             Act::Rejoin { node } => Wire::Rejoin(wire::Rejoin { node }),
         };
@@ -392,7 +392,7 @@ fn read_act(request: wire::ActRequest) -> Result<Option<Act>, BadId> {
         Wire::BackupRun(wire::BackupRunAct { kind }) => {
             let known = BackupKind::ALL
                 .into_iter()
-                .find(|known| known.word() == kind);
+                .find(|known| known.label() == kind);
             let Some(kind) = known else {
                 return Ok(None);
             };

@@ -10,7 +10,7 @@ use nix::unistd::Uid;
 use pgaa_core::conflicts::report::Query;
 use pgaa_core::status::StatusReport;
 use pgaa_core::time::Wall;
-use pgaa_core::verify::{ComparisonRequest, News, RepairMode};
+use pgaa_core::verify::{ComparisonRequest, ComparisonUpdate, RepairMode};
 use pgaa_proto::v1 as wire;
 use pgaa_proto::v1::control_server::{Control, ControlServer};
 use serde::Serialize;
@@ -279,7 +279,7 @@ impl Service {
     }
 }
 
-type NewsState = (mpsc::Receiver<News>, watch::Receiver<bool>);
+type NewsState = (mpsc::Receiver<ComparisonUpdate>, watch::Receiver<bool>);
 
 async fn next_news((mut news, mut down): NewsState) -> Step<wire::Document, NewsState> {
     let told = tokio::select! {

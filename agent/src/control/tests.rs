@@ -38,7 +38,7 @@ impl ControlHost for Host {
         anyhow::bail!("{:?} {pair:?} {}", query.table, query.limit)
     }
 
-    fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<News>> {
+    fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>> {
         let ComparisonRequest {
             tables,
             eager,
@@ -48,12 +48,12 @@ impl ControlHost for Host {
         } = wish;
         anyhow::ensure!(!resume, "no comparison was interrupted");
         let (news, reader) = mpsc::channel(2);
-        let progress = News::Progress {
+        let progress = ComparisonUpdate::Progress {
             table: tables.join(" "),
             number: usize::from(eager),
             tables: tables.len(),
             rows: 5,
-            suspects: usize::from(repair_mode == RepairMode::On),
+            candidates: usize::from(repair_mode == RepairMode::On),
         };
         news.try_send(progress).unwrap();
         Ok(reader)
@@ -348,14 +348,17 @@ async fn a_comparison_is_told_as_it_goes_and_only_to_those_who_may_act() {
     };
     let mut news = client.verify(wish.clone()).await.unwrap();
     let told = client.next(&mut news).await.unwrap().unwrap();
-    let expected = News::Progress {
+    let expected = ComparisonUpdate::Progress {
         table: "a b".to_owned(),
         number: 1,
         tables: 2,
         rows: 5,
-        suspects: 1,
+        candidates: 1,
     };
-    assert_eq!(serde_json::from_str::<News>(&told).unwrap(), expected);
+    assert_eq!(
+        serde_json::from_str::<ComparisonUpdate>(&told).unwrap(),
+        expected
+    );
     assert_eq!(client.next(&mut news).await.unwrap(), None, "the end");
     let go_on = ComparisonRequest {
         resume: true,

@@ -227,7 +227,7 @@ impl Demo {
             progress,
             ..
         } = self;
-        let clients = rows::connect(state).await?;
+        let clients = rows::connect_all(state).await?;
         let goal = DemoGoal {
             what: "the table demo_rows is replicated",
             reached: table_is_replicated,

@@ -14,7 +14,7 @@ use tokio_postgres::{Client, Config, NoTls};
 use uuid::Uuid;
 
 /// How often a node is asked which rows it has.
-const ASK_EVERY: Duration = Duration::from_millis(2);
+const REQUEST_PERIOD: Duration = Duration::from_millis(2);
 /// Rows arrive within milliseconds; after this long something is wrong.
 const ARRIVAL_MAX: Duration = Duration::from_secs(30);
 /// A connection to this machine is there at once, or something is wrong.
@@ -23,7 +23,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 const OPTIONS: &str = "-c statement_timeout=10s -c lock_timeout=5s -c application_name=pgaa-demo";
 
 /// Connects to every node, by name, in their order.
-pub async fn connect(state: &DemoState) -> Result<Vec<(String, Client)>> {
+pub async fn connect_all(state: &DemoState) -> Result<Vec<(String, Client)>> {
     let mut clients = Vec::new();
     for node in &state.nodes {
         let mut config: Config = state.dsn(node).parse()?;
@@ -55,7 +55,7 @@ pub async fn create_table(clients: &[(String, Client)]) -> Result<()> {
                 let seconds = ARRIVAL_MAX.as_secs();
                 bail!("{name} does not have the table after {seconds} s");
             }
-            sleep(ASK_EVERY).await;
+            sleep(REQUEST_PERIOD).await;
         }
     }
     Ok(())
@@ -95,7 +95,7 @@ pub async fn write_and_wait(clients: Vec<(String, Client)>) -> Result<Arrivals> 
     let mut readers = JoinSet::new();
     for (index, (name, client)) in clients.into_iter().enumerate() {
         let ids = ids.clone();
-        readers.spawn(async move { (index, watch(&name, &client, &ids, clocks).await) });
+        readers.spawn(async move { (index, watch_arrivals(&name, &client, &ids, clocks).await) });
     }
     let mut seen = BTreeMap::new();
     for (index, result) in readers.join_all().await {
@@ -116,7 +116,7 @@ pub async fn write_and_wait(clients: Vec<(String, Client)>) -> Result<Arrivals> 
 }
 
 /// Notes when each row is first seen on one node.
-async fn watch(
+async fn watch_arrivals(
     name: &str,
     client: &Client,
     ids: &Vec<Uuid>,
@@ -144,7 +144,7 @@ async fn watch(
                 ids.len()
             );
         }
-        sleep(ASK_EVERY).await;
+        sleep(REQUEST_PERIOD).await;
     }
 }
 

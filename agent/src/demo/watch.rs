@@ -265,8 +265,8 @@ fn word(answer: &Result<StatusReport, String>) -> String {
     };
     match (report.node.phase, &report.node.progress) {
         (_, Some(progress)) => progress.line(),
-        (Some(phase), None) => format!("{} ({})", report.node.state.word(), phase.word()),
-        (None, None) => report.node.state.word().to_owned(),
+        (Some(phase), None) => format!("{} ({})", report.node.state.label(), phase.label()),
+        (None, None) => report.node.state.label().to_owned(),
     }
 }
 
@@ -280,7 +280,7 @@ fn obstacle(answer: &Result<StatusReport, String>) -> String {
                 .iter()
                 .map(|waiting| waiting.text.as_str())
                 .collect();
-            let state = format!("{}: {}", report.node.state.word(), report.node.because);
+            let state = format!("{}: {}", report.node.state.label(), report.node.because);
             match waiting.is_empty() {
                 true => format!("{state};"),
                 false => format!("{state}, waiting on {};", waiting.join("; ")),

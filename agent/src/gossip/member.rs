@@ -95,7 +95,7 @@ pub enum Liveness {
 impl Liveness {
     /// The word for people.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Liveness::Alive => "alive",
             Liveness::Suspect => "suspect",

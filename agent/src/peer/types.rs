@@ -15,11 +15,11 @@ use pgaa_core::membership::{MemberAsk, MemberChange, MemberVerdict};
 use pgaa_core::mesh_config::{AppliedConfig, MeshConfig};
 use pgaa_core::roster::Roster;
 use pgaa_core::rows::{
-    Content, Moment, Referrers, Repair, RepairOutcome, RowValues, Seen, ValuePart,
+    Content, ReadTime, Referrers, Repair, RepairOutcome, RowState, RowValues, ValuePart,
 };
 use pgaa_core::schema::lease;
 use pgaa_core::unreplicated::Unreplicated;
-use pgaa_core::verify::{Definition, Digest, Key, Orphans, PieceName, Pieces, Range, RowHash};
+use pgaa_core::verify::{Definition, Digest, Key, ObjectName, ObjectPage, Orphans, Range, RowHash};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -193,9 +193,9 @@ pub enum TableCompareRequest {
     /// Tell the heartbeats that have arrived.
     Heartbeats,
     /// Pieces of the structure behind one of them: of these tables, or of all.
-    Pieces(Vec<String>, Option<PieceName>),
+    Pieces(Vec<String>, Option<ObjectName>),
     /// These pieces, with so many characters of their definitions.
-    Definitions(Vec<PieceName>, u32),
+    Definitions(Vec<ObjectName>, u32),
     /// Rows of a range that refer to nothing.
     Orphans(Range),
     /// Those of these rows that do.
@@ -222,9 +222,9 @@ pub enum CompareAnswer {
     /// The newest number of each node.
     Heartbeats(BTreeMap<NodeId, u64>),
     /// Pieces with their hashes, and whether there are more.
-    Pieces(Pieces),
+    Pieces(ObjectPage),
     /// Pieces as far as they are there.
-    Definitions(BTreeMap<PieceName, Definition>),
+    Definitions(BTreeMap<ObjectName, Definition>),
     /// Rows that refer to nothing, by foreign key.
     Orphans(Vec<Orphans>),
     /// What isn't replicated, by kind.
@@ -290,7 +290,7 @@ pub enum CheckAnswer {
     /// See [`KeylessCheckRequest`].
     Keyless(KeylessAnswer),
     /// What it knows, and when it looked.
-    Seen(Moment, Vec<Seen>),
+    Seen(ReadTime, Vec<RowState>),
     /// The keys.
     Keys(BTreeSet<Key>),
     /// What they contain, as far as the versions are still there.

@@ -55,7 +55,7 @@ impl TableDifferences {
             }
             match now.as_ref().is_some_and(|now| now.hash == row.hash) {
                 true => now = live.next().await?,
-                false => self.deleted.push(vec![row.place]),
+                false => self.deleted.push(vec![row.location]),
             }
             self.table.rows_then += 1;
             then = past.next().await?;

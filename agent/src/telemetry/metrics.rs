@@ -63,7 +63,7 @@ fn node(text: &mut Scrape, report: &StatusReport, loop_age_ms: u64) {
         "Is this node in the mesh, and takes writes?",
         ready,
     );
-    let state = labels(&[("state", report.node.state.word())]);
+    let state = labels(&[("state", report.node.state.label())]);
     text.metric(
         "node_state",
         "The state this node is in; always 1.",
@@ -255,7 +255,7 @@ fn edges(text: &mut Scrape, report: &StatusReport) {
         .map(|edge| {
             let provider = name(edge, true);
             (
-                labels(&[("provider", &provider), ("state", edge.state.word())]),
+                labels(&[("provider", &provider), ("state", edge.state.label())]),
                 1.0,
             )
         })

@@ -20,7 +20,7 @@ pub fn refusal(report: &StatusReport, age: Duration, lag_max: Option<Duration>) 
     }
     let node = &report.node;
     let serves = node.state == NodeState::Ready && node.gate_open && node.postgres_error.is_none();
-    let state = node.state.word();
+    let state = node.state.label();
     if !serves {
         let because = node.postgres_error.as_ref().unwrap_or(&node.because);
         return Some(format!("{state}: {because}"));

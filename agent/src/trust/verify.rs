@@ -117,8 +117,8 @@ impl Verifier {
         let chain = self.chain.as_ref().ok_or(Unproven::NoCluster)?;
         chain
             .verify_client_cert(certificate, &[], now)
-            .map_err(|error| unproven(&error))?;
-        proven(certificate)
+            .map_err(|error| unproven_reason(&error))?;
+        proven_identity(certificate)
     }
 
     /// Whom a server's certificate speaks for.
@@ -130,7 +130,7 @@ impl Verifier {
         if self.roots.is_empty() {
             return Err(Unproven::NoCluster);
         }
-        let parsed = ParsedCertificate::try_from(certificate).map_err(|e| unproven(&e))?;
+        let parsed = ParsedCertificate::try_from(certificate).map_err(|e| unproven_reason(&e))?;
         rustls::client::verify_server_cert_signed_by_trust_anchor(
             &parsed,
             &self.roots,
@@ -138,12 +138,12 @@ impl Verifier {
             now,
             self.algorithms.all,
         )
-        .map_err(|error| unproven(&error))?;
-        proven(certificate)
+        .map_err(|error| unproven_reason(&error))?;
+        proven_identity(certificate)
     }
 }
 
-fn proven(certificate: &CertificateDer<'_>) -> Result<Proven, Unproven> {
+fn proven_identity(certificate: &CertificateDer<'_>) -> Result<Proven, Unproven> {
     let parsed = names::parse(certificate).map_err(|_| Unproven::NoName)?;
     let name = names::peer_name(&parsed).map_err(|_| Unproven::NoName)?;
     let not_after = Wall(parsed.validity().not_after.timestamp().saturating_mul(1000));
@@ -159,7 +159,7 @@ fn proven(certificate: &CertificateDer<'_>) -> Result<Proven, Unproven> {
     clippy::wildcard_enum_match_arm,
     reason = "every other error is the signer's"
 )]
-fn unproven(error: &Error) -> Unproven {
+fn unproven_reason(error: &Error) -> Unproven {
     match error {
         Error::InvalidCertificate(
             CertificateError::Expired

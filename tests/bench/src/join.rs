@@ -103,7 +103,7 @@ fn secured_dsn(node: &Node) -> Result<String> {
 pub fn ready(cluster: &Cluster, node: &Node) -> Result<()> {
     cluster.eventually(NEVER, &format!("{} is ready", node.name()), |_| {
         let state = node.status()?.node.state;
-        ensure!(state == NodeState::Ready, "{}", state.word());
+        ensure!(state == NodeState::Ready, "{}", state.label());
         Ok(())
     })?;
     Ok(())

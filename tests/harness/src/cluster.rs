@@ -333,7 +333,7 @@ pub fn full_mesh(report: &StatusReport, count: usize) -> Result<()> {
     ensure!(
         report.node.state == NodeState::Ready,
         "state is {}",
-        report.node.state.word()
+        report.node.state.label()
     );
     ensure!(report.node.gate_open, "the gate is shut");
     ensure!(
@@ -364,7 +364,7 @@ pub fn full_mesh(report: &StatusReport, count: usize) -> Result<()> {
             "edge {} <- {} is {}: {}",
             name(edge.subscriber),
             name(edge.provider),
-            edge.state.word(),
+            edge.state.label(),
             edge.detail
         );
     }

@@ -121,7 +121,7 @@ fn waits_for_its_clock(cluster: &Cluster, node: &Node, part: &str) -> Result<()>
         ensure!(
             report.node.state == NodeState::WaitingForClock,
             "{}",
-            report.node.state.word()
+            report.node.state.label()
         );
         ensure!(!report.node.gate_open, "the gate is open");
         let told = report
@@ -163,7 +163,7 @@ fn who_has_the_wrong_clock_waits_and_is_then_admitted() -> Result<()> {
                     state == NodeState::Ready,
                     "{} is {}",
                     node.name(),
-                    state.word()
+                    state.label()
                 );
             }
             Ok(())

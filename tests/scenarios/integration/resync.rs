@@ -78,7 +78,7 @@ pub(crate) fn was_recreated(cluster: &Cluster, node: &Node) -> Result<Duration> 
         ensure!(
             event(node, "exported")? && report.node.state == NodeState::Ready,
             "{}: {:?} {:?}",
-            report.node.state.word(),
+            report.node.state.label(),
             report.waiting_on,
             report.findings
         );

@@ -3,7 +3,7 @@
 use crate::verify::verify;
 use crate::{ASSEMBLY_MAX, seconds};
 use anyhow::{Context, Result, ensure};
-use pgaa_core::verify::{ComparisonReport, ComparisonResult, DifferentPiece, StructureReport};
+use pgaa_core::verify::{ComparisonReport, ComparisonResult, DifferentObject, StructureReport};
 use pgaa_harness::load::create_tables;
 use pgaa_harness::node::Node;
 use pgaa_harness::scenario::play;
@@ -189,7 +189,7 @@ fn alike(nodes: &[&Node]) -> Result<()> {
 }
 
 pub fn named(report: &ComparisonReport) -> Result<BTreeSet<String>> {
-    let one = |piece: &DifferentPiece| {
+    let one = |piece: &DifferentObject| {
         let letters: String = piece.held.iter().map(|held| held.unwrap_or('-')).collect();
         format!("{} {} {letters}", piece.kind, piece.name)
     };

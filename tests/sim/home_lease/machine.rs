@@ -330,7 +330,7 @@ impl Host for Agent {
         self.process.woken.notify_one();
     }
 
-    async fn ask(&self, member: NodeId, ask: Ask) -> Reply {
+    async fn request(&self, member: NodeId, ask: Ask) -> Reply {
         let (world, me, other) = (Rc::clone(&self.world), self.me(), number(member));
         let answer = async move { Some(home_lease::answer(&world.host(other)?, me, ask).await) };
         let answer = self

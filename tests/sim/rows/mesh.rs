@@ -5,8 +5,8 @@ use super::{Shared, held};
 use crate::seeds::Tally;
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{
-    CheckedTable, ComparisonFailure, Content, Moment, QueueOutcome, Repair, RepairOutcome, Rows,
-    Seen, check, fate,
+    CheckedTable, ComparisonFailure, Content, QueueOutcome, ReadTime, Repair, RepairOutcome,
+    RowState, Rows, check_rows, queue_outcome,
 };
 use pgaa_core::verify::Key;
 use rand::RngExt;
@@ -53,7 +53,7 @@ impl Mesh {
         of: NodeId,
         keys: &[Key],
         needs_deletes: bool,
-    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+    ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
         others().await;
         let mut world = held(&self.world);
         answers(&world, place(of))?;
@@ -77,12 +77,12 @@ impl Rows for Mesh {
         self.circle.iter().copied().map(id).collect()
     }
 
-    async fn look(
+    async fn read_states(
         &self,
         of: NodeId,
         _: &str,
         keys: &[Key],
-    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+    ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
         self.read(of, keys, true).await
     }
 
@@ -91,7 +91,7 @@ impl Rows for Mesh {
         of: NodeId,
         _: &str,
         keys: &[Key],
-    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+    ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
         self.read(of, keys, false).await
     }
 
@@ -209,7 +209,7 @@ impl Checker {
             looked_us: AtomicI64::new(0),
         };
         held(world).note(|| format!("{at} checks {:?}", taken.keys()));
-        let checking = Box::pin(async move { check(&mesh, &keys, true).await });
+        let checking = Box::pin(async move { check_rows(&mesh, &keys, true).await });
         Some(Checker {
             at,
             taken,
@@ -233,7 +233,7 @@ impl Checker {
         let mut world = held(world);
         let at = self.at;
         world.note(|| format!("{at} has checked: {round:?}"));
-        for rival in &round.rivals {
+        for rival in &round.conflicting {
             world.name(at, rival, None);
         }
         for (key, named) in &self.taken {
@@ -243,7 +243,7 @@ impl Checker {
             };
             let age = suspect.ordered_us.map(|at_us| world.age(at_us));
             let suspects = &mut world.nodes[at].suspects;
-            match fate(age, round.awaited.contains(key)) {
+            match queue_outcome(age, round.awaited.contains(key)) {
                 QueueOutcome::Goes if suspect.named <= *named => drop(suspects.remove(key)),
                 QueueOutcome::OrdersOver => suspects.get_mut(key).unwrap().ordered_us = None,
                 QueueOutcome::Goes | QueueOutcome::Stays => {}

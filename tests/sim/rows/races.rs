@@ -1,7 +1,7 @@
 //! Stories in which only the time of an own delete decides, although no survivor sees the delete conflict.
 
 use super::world::{World, Write, id};
-use pgaa_core::rows::{Reason, RowResolution, judge};
+use pgaa_core::rows::{Reason, RowResolution, resolve_row};
 use pgaa_core::verify::Key;
 
 const A: usize = 0;
@@ -44,7 +44,7 @@ fn quiet_mesh() -> World {
 
 fn ruling(world: &World, nodes: &[usize]) -> RowResolution {
     let seen: Vec<_> = nodes.iter().map(|at| world.seen(*at, &key())).collect();
-    judge(&nodes.iter().copied().map(id).collect::<Vec<_>>(), &seen)
+    resolve_row(&nodes.iter().copied().map(id).collect::<Vec<_>>(), &seen)
 }
 
 /// So conflict records can't replace the reading of own deletes.

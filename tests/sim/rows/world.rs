@@ -10,8 +10,8 @@ use crate::seeds::Tally;
 pub use parting::{How, Parting};
 use pgaa_core::ids::NodeId;
 use pgaa_core::rows::{
-    ANY_VERSION, Content, Moment, OLDER_CONFLICTING_ROW, Repair, RepairOutcome, RowResolution,
-    RowValues, Seen, Stamp, Version, judge,
+    ANY_VERSION, Content, OLDER_CONFLICTING_ROW, ReadTime, Repair, RepairOutcome, RowResolution,
+    RowState, RowValues, Stamp, Version, resolve_row,
 };
 use pgaa_core::verify::Key;
 use rand::rngs::SmallRng;
@@ -323,10 +323,10 @@ impl World {
     }
 
     /// What a node knows of a key.
-    pub fn seen(&self, at: usize, key: &Key) -> Seen {
+    pub fn seen(&self, at: usize, key: &Key) -> RowState {
         let node = &self.nodes[at];
         let suspect = node.suspects.get(key).copied().unwrap_or_default();
-        Seen {
+        RowState {
             row: node.rows.get(key).map(|row| Version {
                 stamp: Some(row.stamp),
                 hash: [row.content, 0],
@@ -352,8 +352,8 @@ impl World {
     }
 
     /// When a node looks, by its own clock.
-    pub fn moment(&self) -> Moment {
-        Moment {
+    pub fn moment(&self) -> ReadTime {
+        ReadTime {
             run: 0,
             at_ms: self.now_us.unsigned_abs() / self.slower,
         }
@@ -455,8 +455,8 @@ impl World {
     /// What the rule says of a key when the nodes are listed so.
     fn verdict(&self, key: &Key, places: Vec<usize>) -> Option<i64> {
         let nodes: Vec<NodeId> = places.iter().map(|place| id(*place)).collect();
-        let seen: Vec<Seen> = places.iter().map(|place| self.seen(*place, key)).collect();
-        match judge(&nodes, &seen) {
+        let seen: Vec<RowState> = places.iter().map(|place| self.seen(*place, key)).collect();
+        match resolve_row(&nodes, &seen) {
             RowResolution::Stays(place, _) => seen[place].row.map(|row| row.hash[0]),
             RowResolution::Equal => seen[0].row.map(|row| row.hash[0]),
             RowResolution::Goes(_) => None,
@@ -488,7 +488,7 @@ impl World {
             self.count("orders of one that is gone");
             return;
         }
-        let outcome = match repair.looked.valid_for(self.moment(), repair.order_max()) {
+        let outcome = match repair.read_at.valid_for(self.moment(), repair.order_max()) {
             Some(_) => self.repair(at, &repair),
             None => RepairOutcome::Raced,
         };

@@ -124,7 +124,7 @@ impl BackupKind {
 
     /// The word for people.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             BackupKind::Full => "full",
             BackupKind::Differential => "differential",

@@ -72,7 +72,7 @@ pub enum ClockSource {
 impl ClockSource {
     /// Its name for people.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             ClockSource::None => "none",
             ClockSource::Chrony => "chrony",

@@ -103,7 +103,7 @@ pub fn of_witness(report: &StatusReport, durability: &DurabilityPolicy) -> Check
     let checks = [
         status.or_ok(format!(
             "this witness is {}, and its status shows no problem",
-            report.node.state.word()
+            report.node.state.label()
         )),
         sites(report, durability),
     ];
@@ -183,7 +183,7 @@ impl MeshFacts<'_> {
         if state != NodeState::Ready {
             check.add(
                 Health::Ok,
-                format!("not checked while this node is {}", state.word()),
+                format!("not checked while this node is {}", state.label()),
                 "",
             );
         }

@@ -32,7 +32,7 @@ impl Answers {
         let replies = join_all(reachable.map(|voter| async move {
             match *voter == host.me() {
                 true => (*voter, Reply::Answered(answer(host, *voter, ask).await)),
-                false => (*voter, host.ask(*voter, ask).await),
+                false => (*voter, host.request(*voter, ask).await),
             }
         }));
         let (mut of, mut other_mode) = (BTreeMap::new(), None);
@@ -189,7 +189,7 @@ async fn is_replay_worthwhile(host: &impl Host, needed: &Positions) -> bool {
 
 /// The positions of another member.
 pub(super) async fn positions_of(host: &impl Host, member: NodeId) -> Option<Positions> {
-    match host.ask(member, Ask::Poll).await {
+    match host.request(member, Ask::Poll).await {
         Reply::Answered(answer) => answer.positions,
         Reply::OtherMode | Reply::Silent => None,
     }

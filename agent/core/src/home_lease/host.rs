@@ -186,7 +186,7 @@ pub trait Host {
     /// Ends the current or next [`Host::rest`].
     fn wake(&self);
     /// Asks another member.
-    async fn ask(&self, member: NodeId, ask: Ask) -> Reply;
+    async fn request(&self, member: NodeId, ask: Ask) -> Reply;
     /// Renews on the server of `home`, over one connection for as long as that lasts.
     async fn renew(&self, home: NodeId, term: u64, length: Duration) -> Option<Renewal>;
     /// Tells the local server the voters, and whom its errors name as the home. Returns its lease.

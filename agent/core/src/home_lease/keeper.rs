@@ -258,7 +258,7 @@ async fn hand_over(
     host.describe(memory.named).await;
     close(host, term).await.ok_or(Obstacle::Unable(host.me()))?;
     host.voter(|voter| voter.wait_until(host.now().plus(host.pace().length)));
-    host.ask(to, Ask::TakeOver { term }).await;
+    host.request(to, Ask::TakeOver { term }).await;
     Ok(())
 }
 

@@ -396,7 +396,7 @@ fn members<H: Host>(host: &H) -> Result<Vec<OtherMember>, JoinFailure> {
                 return Err(JoinFailure(format!(
                     "{} is {}, and must be ready for a node to join",
                     record.name,
-                    record.state.word()
+                    record.state.label()
                 )));
             }
         }

@@ -31,10 +31,10 @@ pub struct CountedRows {
 }
 
 /// Compares the table while it is written to.
-pub async fn compare<T: KeylessTable>(table: &T) -> Result<CountedRows, ComparisonFailure> {
+pub async fn compare_keyless<T: KeylessTable>(table: &T) -> Result<CountedRows, ComparisonFailure> {
     table.fence().await?;
     let shift = HASH_BITS - FIRST_BITS;
-    let all = read(
+    let all = read_buckets(
         table,
         &BucketQuery {
             parents: vec![0],
@@ -48,36 +48,39 @@ pub async fn compare<T: KeylessTable>(table: &T) -> Result<CountedRows, Comparis
         .map(|one| one.values().map(|bucket| bucket.rows).sum())
         .max()
         .unwrap_or(0);
-    let (mut open, mut suspects) = (divide(unequal(&all), shift), BTreeMap::new());
-    while let Some(query) = open.pop_if(|_| (suspects.len() as u64) < BUCKETS_MAX) {
-        let found = unequal(&read(table, &query).await?);
+    let (mut open, mut candidates) = (
+        divide_buckets(unequal_buckets(&all), shift),
+        BTreeMap::new(),
+    );
+    while let Some(query) = open.pop_if(|_| (candidates.len() as u64) < BUCKETS_MAX) {
+        let found = unequal_buckets(&read_buckets(table, &query).await?);
         match query.shift {
-            0 => suspects.extend(found.into_keys().map(|hash| (hash, Vec::new()))),
-            shift => open.extend(divide(found, shift)),
+            0 => candidates.extend(found.into_keys().map(|hash| (hash, Vec::new()))),
+            shift => open.extend(divide_buckets(found, shift)),
         }
     }
     let mut different = BTreeMap::new();
     for _ in 0..RECOUNTS {
-        if suspects.is_empty() {
+        if candidates.is_empty() {
             break;
         }
         table.fence().await?;
-        let query = BucketQuery::rows(suspects.keys().copied().collect());
-        let found = unequal(&read(table, &query).await?).into_iter();
+        let query = BucketQuery::for_rows(candidates.keys().copied().collect());
+        let found = unequal_buckets(&read_buckets(table, &query).await?).into_iter();
         let (stable, changed): (BTreeMap<_, _>, _) =
-            found.partition(|(hash, counts)| suspects.get(hash) == Some(counts));
+            found.partition(|(hash, counts)| candidates.get(hash) == Some(counts));
         different.extend(stable);
-        suspects = changed;
+        candidates = changed;
     }
     Ok(CountedRows {
         rows,
         different,
-        undecided: suspects.into_keys().collect(),
+        undecided: candidates.into_keys().collect(),
         cut_short: !open.is_empty(),
     })
 }
 
-async fn read<T: KeylessTable>(
+async fn read_buckets<T: KeylessTable>(
     table: &T,
     query: &BucketQuery,
 ) -> Result<Vec<BTreeMap<u64, Bucket>>, ComparisonFailure> {
@@ -85,7 +88,7 @@ async fn read<T: KeylessTable>(
 }
 
 /// The buckets that differ, with the number of their rows on each node.
-fn unequal(all: &[BTreeMap<u64, Bucket>]) -> BTreeMap<u64, Vec<u64>> {
+fn unequal_buckets(all: &[BTreeMap<u64, Bucket>]) -> BTreeMap<u64, Vec<u64>> {
     let ids: BTreeSet<u64> = all.iter().flat_map(BTreeMap::keys).copied().collect();
     let differs = |id: &u64| {
         all.windows(2)
@@ -103,7 +106,7 @@ fn unequal(all: &[BTreeMap<u64, Bucket>]) -> BTreeMap<u64, Vec<u64>> {
 }
 
 /// The questions about the parts of these buckets. Small ones are divided into single rows.
-fn divide(buckets: BTreeMap<u64, Vec<u64>>, parent_shift: u32) -> Vec<BucketQuery> {
+fn divide_buckets(buckets: BTreeMap<u64, Vec<u64>>, parent_shift: u32) -> Vec<BucketQuery> {
     let mut batches: BTreeMap<(u32, u64), Vec<u64>> = BTreeMap::new();
     let mut parts = 0;
     for (id, counts) in buckets {

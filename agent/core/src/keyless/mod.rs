@@ -8,8 +8,8 @@ mod repair;
 #[cfg(test)]
 mod tests;
 
-pub use compare::{CountedRows, compare};
-pub use repair::{contents, repair, right_count};
+pub use compare::{CountedRows, compare_keyless};
+pub use repair::{fetch_contents, repair_keyless, right_count};
 
 use crate::rows::RowValues;
 use crate::verify::ComparisonFailure;
@@ -33,7 +33,7 @@ pub struct BucketQuery {
 impl BucketQuery {
     /// One bucket for each of these rows.
     #[must_use]
-    pub fn rows(hashes: Vec<u64>) -> BucketQuery {
+    pub fn for_rows(hashes: Vec<u64>) -> BucketQuery {
         BucketQuery {
             parents: hashes,
             parent_shift: 0,

@@ -21,7 +21,7 @@ pub fn right_count(counts: &[u64], chosen: Option<usize>) -> Option<u64> {
 }
 
 /// The values of some of these rows, each from the first node that has it.
-pub async fn contents<T: KeylessTable>(
+pub async fn fetch_contents<T: KeylessTable>(
     table: &T,
     rows: &BTreeMap<u64, Vec<u64>>,
 ) -> Result<BTreeMap<u64, RowValues>, ComparisonFailure> {
@@ -39,7 +39,7 @@ pub async fn contents<T: KeylessTable>(
 }
 
 /// Orders the repairs. Only another comparison shows their effect.
-pub async fn repair<T: KeylessTable>(
+pub async fn repair_keyless<T: KeylessTable>(
     table: &T,
     different: &BTreeMap<u64, Vec<u64>>,
     chosen: Option<usize>,
@@ -52,7 +52,7 @@ pub async fn repair<T: KeylessTable>(
                 .is_some_and(|right| counts.iter().any(|seen| is_due(seen, &right)))
         });
         loop {
-            let found = contents(table, &open).await?.into_iter();
+            let found = fetch_contents(table, &open).await?.into_iter();
             let rows: Vec<_> = found
                 .filter_map(|(hash, values)| Some((hash, values, open.remove(&hash)?)))
                 .collect();

@@ -33,11 +33,15 @@ impl Mesh {
     }
 
     fn different(&self) -> BTreeMap<u64, Vec<u64>> {
-        compare(self).now_or_never().unwrap().unwrap().different
+        compare_keyless(self)
+            .now_or_never()
+            .unwrap()
+            .unwrap()
+            .different
     }
 
     fn repair_from(&self, chosen: Option<usize>) {
-        repair(self, &self.different(), chosen)
+        repair_keyless(self, &self.different(), chosen)
             .now_or_never()
             .unwrap()
             .unwrap();

@@ -332,7 +332,7 @@ impl ComparedClocks<'_> {
         let source = contradicted.then(|| {
             format!(
                 "; its own time source ({}) claims an accuracy of {}, and must be wrong",
-                reading.source.word(),
+                reading.source.label(),
                 span(reading.error_us.unwrap_or(0))
             )
         });
@@ -430,7 +430,7 @@ impl ComparedClocks<'_> {
                 text: format!(
                     "{} follows a time source ({}) that is {} those of {} other nodes",
                     self.whose(*node),
-                    reading.source.word(),
+                    reading.source.label(),
                     distance(found.distance_us(claim)),
                     found.agree
                 ),

@@ -549,7 +549,7 @@ fn edge_finding(name: &str, state: EdgeState, ready: bool) -> Option<Finding> {
         EdgeState::Down | EdgeState::Disabled | EdgeState::Connecting => (
             Health::Degraded,
             FindingCode::EdgeDown,
-            format!("changes from {name} do not arrive ({})", state.word()),
+            format!("changes from {name} do not arrive ({})", state.label()),
         ),
         EdgeState::Unknown
         | EdgeState::Missing

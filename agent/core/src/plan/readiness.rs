@@ -117,7 +117,7 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
             linked(view, plan, &[Action::DeclareReady, Action::OpenGate]);
         }
         Stage::Joining(phase) => {
-            let text = format!("the join ({})", phase.word());
+            let text = format!("the join ({})", phase.label());
             plan.waiting.push(WaitingOn::new("join", text));
             plan.actions.push(Action::StartJoin);
         }

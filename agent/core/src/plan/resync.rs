@@ -135,7 +135,7 @@ fn in_the_way(view: &View<'_>, record: &NodeRecord, kept: &BTreeSet<NodeId>) -> 
     match takes_part(record) {
         Some(false) => return None,
         Some(true) => {}
-        None => return Some(format!("{name} is ready: it is {}", record.state.word())),
+        None => return Some(format!("{name} is ready: it is {}", record.state.label())),
     }
     if view.inputs.observed.peers.get(&record.node) != Some(&Reach::Up) {
         return Some(format!("{name} answers"));

@@ -3,7 +3,7 @@
 //! Normally their nodes only lag. But a node that has refused one version, or lacks the row, misses the later ones too.
 
 use super::rule::{at_author, deleted_later};
-use super::{Seen, Stamp};
+use super::{RowState, Stamp};
 use crate::ids::NodeId;
 
 /// What two readings with a fence between them show of such a row.
@@ -16,19 +16,23 @@ pub(super) struct Missed {
 }
 
 /// `None` unless the row certainly exists, and some nodes have missed it.
-pub(super) fn missed(nodes: &[NodeId], before: &[Seen], after: &[Seen]) -> Option<Missed> {
+pub(super) fn find_missed(
+    nodes: &[NodeId],
+    before: &[RowState],
+    after: &[RowState],
+) -> Option<Missed> {
     let (earlier, newest) = (newest_live(nodes, before)?, newest_live(nodes, after)?);
     let readings = || before.iter().zip(after);
     let may_be_deleted = deleted_later(nodes, after, earlier)
         || after.iter().any(|one| one.deletes_unknown_after(earlier))
         || readings().any(|(before, after)| before.row.is_some() && after.row.is_none());
-    let is_behind = |(before, after): (&Seen, &Seen)| {
+    let is_behind = |(before, after): (&RowState, &RowState)| {
         before.row == after.row && after.row.and_then(|row| row.stamp) < Some(earlier)
     };
     let behind: Vec<usize> = readings()
         .enumerate()
         .filter(|(_, pair)| is_behind(*pair))
-        .map(|(place, _)| place)
+        .map(|(index, _)| index)
         .collect();
     let author = nodes.iter().position(|node| *node == newest.author)?;
     (!may_be_deleted && newest >= earlier && !behind.is_empty())
@@ -36,7 +40,7 @@ pub(super) fn missed(nodes: &[NodeId], before: &[Seen], after: &[Seen]) -> Optio
 }
 
 /// The newest version, if its author still has it.
-fn newest_live(nodes: &[NodeId], seen: &[Seen]) -> Option<Stamp> {
-    let newest = seen.iter().filter_map(|one| one.row?.stamp).max()?;
-    at_author(nodes, seen, newest).then_some(newest)
+fn newest_live(nodes: &[NodeId], states: &[RowState]) -> Option<Stamp> {
+    let newest = states.iter().filter_map(|one| one.row?.stamp).max()?;
+    at_author(nodes, states, newest).then_some(newest)
 }

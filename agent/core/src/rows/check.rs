@@ -1,11 +1,11 @@
 //! One round of the check: what was named is compared behind a fence. `repair` does the rest.
 
-use super::changing::missed;
-use super::repair::{Wrong, repair_all};
-use super::rule::{Reason, RowResolution, depends_on_deletes, follow, judge};
-use super::{LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Stamp};
+use super::changing::find_missed;
+use super::repair::{DivergentRow, repair_all};
+use super::rule::{Reason, RowResolution, depends_on_deletes, resolve_by_node, resolve_row};
+use super::{LARGE_ORDER_MAX, ORDER_MAX, ReadTime, RowState, Stamp};
 use crate::ids::NodeId;
-use crate::verify::{KEYS_MAX, Key, TABLES_AT_ONCE, batches};
+use crate::verify::{KEYS_MAX, Key, TABLES_AT_ONCE, split_into_batches};
 use futures_util::future::{Either, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -96,7 +96,7 @@ pub struct Repair {
     /// Why, for people.
     pub rule: String,
     /// When the node looked.
-    pub looked: Moment,
+    pub read_at: ReadTime,
     /// Set if the version that was seen has lost a collision. The node then records it in full, as an incident.
     pub collision: Option<Collision>,
 }
@@ -170,20 +170,20 @@ pub trait Rows: Sync {
     /// All nodes that must agree.
     fn nodes(&self) -> Vec<NodeId>;
     /// What a node knows of each of these keys, in their order, and when it looked.
-    fn look(
+    fn read_states(
         &self,
         node: NodeId,
         table: &str,
         keys: &[Key],
-    ) -> impl Future<Output = Result<(Moment, Vec<Seen>), ComparisonFailure>> + Send;
+    ) -> impl Future<Output = Result<(ReadTime, Vec<RowState>), ComparisonFailure>> + Send;
     /// The same, but a node that has all these rows need not know its latest deletes. Reading those from its WAL is expensive.
     fn read_versions(
         &self,
         node: NodeId,
         table: &str,
         keys: &[Key],
-    ) -> impl Future<Output = Result<(Moment, Vec<Seen>), ComparisonFailure>> + Send {
-        self.look(node, table, keys)
+    ) -> impl Future<Output = Result<(ReadTime, Vec<RowState>), ComparisonFailure>> + Send {
+        self.read_states(node, table, keys)
     }
     /// Returns when everything that was committed on any node before the call has arrived on all.
     fn fence(&self) -> impl Future<Output = Result<(), ComparisonFailure>> + Send;
@@ -240,7 +240,7 @@ pub struct CheckedTable {
     /// Being written to, or not to be repaired now; to be looked at again.
     pub open: Vec<Key>,
     /// Other rows that were met, and may be wrong as well.
-    pub rivals: BTreeSet<Key>,
+    pub conflicting: BTreeSet<Key>,
     /// What the rule says of those that were not the same at two looks behind a fence.
     pub resolutions: BTreeMap<Key, RowResolution>,
     /// Why some are open that will stay so without help, for people.
@@ -252,19 +252,19 @@ pub struct CheckedTable {
 }
 
 /// Checks the rows with these keys, and repairs them where `repair` says so.
-pub async fn check<H: Rows>(
+pub async fn check_rows<H: Rows>(
     host: &H,
-    suspects: &BTreeMap<String, Vec<Key>>,
+    candidates: &BTreeMap<String, Vec<Key>>,
     repair: bool,
 ) -> Result<BTreeMap<String, CheckedTable>, ComparisonFailure> {
     host.fence().await?;
     let mut tables: Vec<TableCheck<'_>> = Vec::new();
-    let mut unread = suspects.iter().peekable();
+    let mut unread = candidates.iter().peekable();
     while let Some(group) = next_group(&mut unread, TABLES_AT_ONCE, |(_, keys)| keys.len()) {
-        let looks = group
+        let reads = group
             .into_iter()
-            .map(|(table, keys)| first_look(host, table, keys));
-        tables.extend(try_join_all(looks).await?);
+            .map(|(table, keys)| first_observation(host, table, keys));
+        tables.extend(try_join_all(reads).await?);
     }
     if tables.iter().any(|table| !table.unlike.is_empty()) {
         host.fence().await?;
@@ -275,7 +275,12 @@ pub async fn check<H: Rows>(
         .collect();
     let (mut differing, mut window) = (differing.into_iter().peekable(), Window::default());
     while let Some(group) = next_group(&mut differing, window.next(host), |it| it.unlike.len()) {
-        try_join_all(group.into_iter().map(|table| table.settle(host, repair))).await?;
+        try_join_all(
+            group
+                .into_iter()
+                .map(|table| table.recheck_and_repair(host, repair)),
+        )
+        .await?;
     }
     let rounds = tables.into_iter().map(|it| (it.table.to_owned(), it.round));
     Ok(rounds.collect())
@@ -319,24 +324,24 @@ struct TableCheck<'a> {
     table: &'a str,
     round: CheckedTable,
     /// The rows that differed at the first look.
-    unlike: Sightings,
+    unlike: RowStates,
 }
 
-async fn first_look<'a, H: Rows>(
+async fn first_observation<'a, H: Rows>(
     host: &H,
     table: &'a str,
     keys: &[Key],
 ) -> Result<TableCheck<'a>, ComparisonFailure> {
-    let (mut round, mut unlike) = (CheckedTable::default(), Sightings::new());
+    let (mut round, mut unlike) = (CheckedTable::default(), RowStates::new());
     match read_with_few_deletes(host, table, keys).await {
         Err(failure) => round.fail(host, failure).await?,
-        Ok(looked) => {
+        Ok(read_at) => {
             let nodes = host.nodes();
-            for (key, (_, seen)) in looked {
-                match judge(&nodes, &seen) {
-                    RowResolution::Equal => round.note_equal(host, key, &seen),
+            for (key, (_, states)) in read_at {
+                match resolve_row(&nodes, &states) {
+                    RowResolution::Equal => round.note_equal(host, key, &states),
                     RowResolution::Stays(..) | RowResolution::Goes(..) => {
-                        drop(unlike.insert(key, seen))
+                        drop(unlike.insert(key, states))
                     }
                 }
             }
@@ -354,15 +359,15 @@ async fn read_with_few_deletes<H: Rows>(
     host: &H,
     table: &str,
     keys: &[Key],
-) -> Result<BTreeMap<Key, Looked>, ComparisonFailure> {
+) -> Result<BTreeMap<Key, RowReading>, ComparisonFailure> {
     let nodes = host.nodes();
     let mut rows = read_batches(host, table, keys, Deletes::Optional).await?;
-    let is_doubtful = |seen: &[Seen]| {
-        judge(&nodes, seen) == RowResolution::Equal && depends_on_deletes(&nodes, seen)
+    let is_doubtful = |states: &[RowState]| {
+        resolve_row(&nodes, states) == RowResolution::Equal && depends_on_deletes(&nodes, states)
     };
-    let doubtful = rows.iter().filter(|(_, (_, seen))| is_doubtful(seen));
+    let doubtful = rows.iter().filter(|(_, (_, states))| is_doubtful(states));
     let doubtful: Vec<Key> = doubtful.map(|(key, _)| key.clone()).collect();
-    rows.extend(look(host, table, &doubtful).await?);
+    rows.extend(read_rows(host, table, &doubtful).await?);
     Ok(rows)
 }
 
@@ -374,7 +379,7 @@ enum Deletes {
 }
 
 /// What each node holds, in the order of [`Rows::nodes`].
-type Sightings = BTreeMap<Key, Vec<Seen>>;
+type RowStates = BTreeMap<Key, Vec<RowState>>;
 
 impl CheckedTable {
     /// A table that can't be checked keeps no other waiting. Where a node doesn't answer, the whole check
@@ -397,21 +402,21 @@ impl CheckedTable {
 
     /// Does all that is open wait for people?
     #[must_use]
-    pub fn stands(&self) -> bool {
-        let told = |key: &Key| self.problems.contains_key(key) || self.rivals.contains(key);
+    pub fn awaits_operator(&self) -> bool {
+        let told = |key: &Key| self.problems.contains_key(key) || self.conflicting.contains(key);
         self.repaired.is_empty() && self.open.iter().all(told)
     }
 
-    fn note_equal<H: Rows>(&mut self, host: &H, key: Key, seen: &[Seen]) {
+    fn note_equal<H: Rows>(&mut self, host: &H, key: Key, states: &[RowState]) {
         let me = host.me();
         let nodes = host.nodes();
-        let mut all = nodes.iter().zip(seen);
+        let mut all = nodes.iter().zip(states);
         if all.any(|(node, one)| *node != me && one.ordered) {
             self.awaited.insert(key.clone());
         }
         for (node, one) in nodes
             .iter()
-            .zip(seen)
+            .zip(states)
             .filter(|(_, one)| one.deleted_us.is_some())
         {
             if *node != me {
@@ -425,13 +430,13 @@ impl CheckedTable {
 }
 
 /// When each node looked, and what it saw.
-type Looked = (Vec<Moment>, Vec<Seen>);
+type RowReading = (Vec<ReadTime>, Vec<RowState>);
 
-pub(super) async fn look<H: Rows>(
+pub(super) async fn read_rows<H: Rows>(
     host: &H,
     table: &str,
     keys: &[Key],
-) -> Result<BTreeMap<Key, Looked>, ComparisonFailure> {
+) -> Result<BTreeMap<Key, RowReading>, ComparisonFailure> {
     read_batches(host, table, keys, Deletes::Required).await
 }
 
@@ -440,44 +445,48 @@ async fn read_batches<H: Rows>(
     table: &str,
     keys: &[Key],
     deletes: Deletes,
-) -> Result<BTreeMap<Key, Looked>, ComparisonFailure> {
+) -> Result<BTreeMap<Key, RowReading>, ComparisonFailure> {
     let mut sightings = BTreeMap::new();
-    for some in batches(keys).chunks(BATCHES_AT_ONCE) {
-        let looks = some
+    for some in split_into_batches(keys).chunks(BATCHES_AT_ONCE) {
+        let reads = some
             .iter()
-            .map(|batch| look_at_batch(host, table, batch, deletes));
-        sightings.extend(try_join_all(looks).await?.into_iter().flatten());
+            .map(|batch| read_batch(host, table, batch, deletes));
+        sightings.extend(try_join_all(reads).await?.into_iter().flatten());
     }
     Ok(sightings)
 }
 
-async fn look_at_batch<H: Rows>(
+async fn read_batch<H: Rows>(
     host: &H,
     table: &str,
     batch: &[Key],
     deletes: Deletes,
-) -> Result<Vec<(Key, Looked)>, ComparisonFailure> {
+) -> Result<Vec<(Key, RowReading)>, ComparisonFailure> {
     let nodes = host.nodes();
     let read = |node: NodeId| match deletes {
-        Deletes::Required => Either::Left(host.look(node, table, batch)),
+        Deletes::Required => Either::Left(host.read_states(node, table, batch)),
         Deletes::Optional => Either::Right(host.read_versions(node, table, batch)),
     };
     let all = try_join_all(nodes.into_iter().map(read)).await?;
-    let moments: Vec<Moment> = all.iter().map(|(moment, _)| *moment).collect();
-    let one = |(place, key): (usize, &Key)| {
-        let seen = all.iter().map(|(_, seen)| seen.get(place).copied());
-        let seen: Option<Vec<Seen>> = seen.collect();
-        let seen = seen.ok_or_else(|| {
+    let moments: Vec<ReadTime> = all.iter().map(|(moment, _)| *moment).collect();
+    let one = |(index, key): (usize, &Key)| {
+        let seen = all.iter().map(|(_, states)| states.get(index).copied());
+        let seen: Option<Vec<RowState>> = seen.collect();
+        let states = seen.ok_or_else(|| {
             ComparisonFailure("a node answered for fewer rows than requested".to_owned())
         })?;
-        Ok((key.clone(), (moments.clone(), seen)))
+        Ok((key.clone(), (moments.clone(), states)))
     };
     batch.iter().enumerate().map(one).collect()
 }
 
 impl TableCheck<'_> {
     /// Reads the rows that differed once more, and repairs them if `repair` is set.
-    async fn settle<H: Rows>(&mut self, host: &H, repair: bool) -> Result<(), ComparisonFailure> {
+    async fn recheck_and_repair<H: Rows>(
+        &mut self,
+        host: &H,
+        repair: bool,
+    ) -> Result<(), ComparisonFailure> {
         match self.settle_batches(host, repair).await {
             Ok(()) => Ok(()),
             Err(failure) => self.round.fail(host, failure).await,
@@ -496,8 +505,8 @@ impl TableCheck<'_> {
             unlike,
         } = self;
         let keys: Vec<Key> = unlike.keys().cloned().collect();
-        for batch in batches(&keys) {
-            let wrong = wrong(host, table, unlike, (batch, repair), round).await?;
+        for batch in split_into_batches(&keys) {
+            let wrong = confirm_differences(host, table, unlike, (batch, repair), round).await?;
             match repair {
                 true if wrong.is_empty() => {}
                 true => repair_all(host, table, &wrong, round).await?,
@@ -509,34 +518,35 @@ impl TableCheck<'_> {
 }
 
 /// Those of these rows that were not the same everywhere at two looks.
-async fn wrong<H: Rows>(
+async fn confirm_differences<H: Rows>(
     host: &H,
     table: &str,
-    before: &Sightings,
+    before: &RowStates,
     (keys, repair): (&[Key], bool),
     round: &mut CheckedTable,
-) -> Result<Vec<Wrong>, ComparisonFailure> {
+) -> Result<Vec<DivergentRow>, ComparisonFailure> {
     let nodes = host.nodes();
     let mut wrong = Vec::new();
-    for (key, (looked, seen)) in look(host, table, keys).await? {
-        let ruling = host
-            .chosen()
-            .map_or_else(|| judge(&nodes, &seen), |place| follow(place, &seen));
-        if ruling == RowResolution::Equal {
-            round.note_equal(host, key, &seen);
-        } else if before.get(&key) != Some(&seen) {
+    for (key, (read_at, states)) in read_rows(host, table, keys).await? {
+        let resolution = host.chosen().map_or_else(
+            || resolve_row(&nodes, &states),
+            |index| resolve_by_node(index, &states),
+        );
+        if resolution == RowResolution::Equal {
+            round.note_equal(host, key, &states);
+        } else if before.get(&key) != Some(&states) {
             let missed = before
                 .get(&key)
-                .and_then(|before| missed(&nodes, before, &seen));
+                .and_then(|before| find_missed(&nodes, before, &states));
             match missed.filter(|_| repair && host.chosen().is_none()) {
                 Some(missed) => {
-                    let ruling = RowResolution::Stays(missed.author, Reason::Changing);
-                    round.resolutions.insert(key.clone(), ruling);
-                    wrong.push(Wrong {
+                    let resolution = RowResolution::Stays(missed.author, Reason::Changing);
+                    round.resolutions.insert(key.clone(), resolution);
+                    wrong.push(DivergentRow {
                         key,
-                        looked,
-                        seen,
-                        ruling,
+                        read_at,
+                        states,
+                        resolution,
                         behind: Some(missed.behind),
                     });
                 }
@@ -544,7 +554,7 @@ async fn wrong<H: Rows>(
             }
         } else if host.is_partial()
             && matches!(
-                ruling,
+                resolution,
                 RowResolution::Stays(_, Reason::Majority) | RowResolution::Goes(Reason::Majority)
             )
         {
@@ -552,12 +562,12 @@ async fn wrong<H: Rows>(
             round.problems.insert(key.clone(), why.to_owned());
             round.open.push(key);
         } else {
-            round.resolutions.insert(key.clone(), ruling);
-            wrong.push(Wrong {
+            round.resolutions.insert(key.clone(), resolution);
+            wrong.push(DivergentRow {
                 key,
-                looked,
-                seen,
-                ruling,
+                read_at,
+                states,
+                resolution,
                 behind: None,
             });
         }

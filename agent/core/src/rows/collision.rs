@@ -4,14 +4,14 @@
 //! Applications may keep writing both. So a node carries the decision out for any version of the loser that still has the value.
 
 use super::check::{
-    Collision, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows, Winner, look,
+    Collision, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows, Winner, read_rows,
 };
-use super::repair::Wrong;
-use super::rivals::outlives;
-use super::rule::{RowResolution, deleted_later, judge};
+use super::repair::DivergentRow;
+use super::rivals::wins_collision;
+use super::rule::{RowResolution, deleted_later, resolve_row};
 use super::{
-    ANY_VERSION, Moment, OLDER_CONFLICTING_ROW, STALE_CONFLICTING_ROW, Seen, Stamp, UNDONE_UPDATE,
-    Version,
+    ANY_VERSION, OLDER_CONFLICTING_ROW, ReadTime, RowState, STALE_CONFLICTING_ROW, Stamp,
+    UNDONE_UPDATE, Version,
 };
 use crate::ids::NodeId;
 use crate::verify::Key;
@@ -21,25 +21,29 @@ use futures_util::future::{try_join, try_join_all};
 const WINNER_BYTES_MAX: usize = 1 << 20;
 
 /// A row as all nodes hold it.
-struct Sighted {
+struct ObservedRow {
     key: Key,
-    looked: Vec<Moment>,
-    seen: Vec<Seen>,
-    ruling: RowResolution,
+    read_at: Vec<ReadTime>,
+    states: Vec<RowState>,
+    resolution: RowResolution,
     /// If it is known to be changing: the places of the nodes that have missed that. All others only lag.
     behind: Option<Vec<usize>>,
 }
 
-impl Sighted {
-    async fn read<H: Rows>(host: &H, table: &str, key: &Key) -> Result<Sighted, ComparisonFailure> {
-        let mut found = look(host, table, std::slice::from_ref(key)).await?;
-        let (looked, seen) = found.remove(key).unwrap_or_default();
-        let ruling = judge(&host.nodes(), &seen);
-        Ok(Sighted {
+impl ObservedRow {
+    async fn read<H: Rows>(
+        host: &H,
+        table: &str,
+        key: &Key,
+    ) -> Result<ObservedRow, ComparisonFailure> {
+        let mut found = read_rows(host, table, std::slice::from_ref(key)).await?;
+        let (read_at, states) = found.remove(key).unwrap_or_default();
+        let resolution = resolve_row(&host.nodes(), &states);
+        Ok(ObservedRow {
             key: key.clone(),
-            looked,
-            seen,
-            ruling,
+            read_at,
+            states,
+            resolution,
             behind: None,
         })
     }
@@ -49,58 +53,59 @@ impl Sighted {
         &self,
         host: &H,
         table: &str,
-    ) -> Result<Sighted, ComparisonFailure> {
-        let mut again = Sighted::read(host, table, &self.key).await?;
-        if !again.has_versions(&self.seen) {
-            let newest = |it: &Sighted| it.versions().map(|(_, row)| row.stamp).max();
+    ) -> Result<ObservedRow, ComparisonFailure> {
+        let mut again = ObservedRow::read(host, table, &self.key).await?;
+        if !again.has_versions(&self.states) {
+            let newest = |it: &ObservedRow| it.versions().map(|(_, row)| row.stamp).max();
             let arrived = newest(self).min(newest(&again));
-            let is_behind = |place: &usize| again.at(*place).map(|row| row.stamp) < arrived;
-            again.behind = Some((0..again.seen.len()).filter(is_behind).collect());
+            let is_behind = |index: &usize| again.version_at(*index).map(|row| row.stamp) < arrived;
+            again.behind = Some((0..again.states.len()).filter(is_behind).collect());
         }
         Ok(again)
     }
 
-    fn has_versions(&self, seen: &[Seen]) -> bool {
-        self.seen
+    fn has_versions(&self, states: &[RowState]) -> bool {
+        self.states
             .iter()
             .map(|one| one.row)
-            .eq(seen.iter().map(|one| one.row))
+            .eq(states.iter().map(|one| one.row))
     }
 
     /// Is a node with a lower ID repairing it? Two that decide at different moments could choose different winners.
     fn is_left_to_another<H: Rows>(&self, host: &H) -> bool {
-        let mut nodes = host.nodes().into_iter().zip(&self.seen);
-        nodes.any(|(node, seen)| node < host.me() && seen.ordered)
+        let mut nodes = host.nodes().into_iter().zip(&self.states);
+        nodes.any(|(node, state)| node < host.me() && state.ordered)
     }
 
-    fn at(&self, place: usize) -> Option<Version> {
-        self.seen.get(place)?.row
+    fn version_at(&self, index: usize) -> Option<Version> {
+        self.states.get(index)?.row
     }
 
     fn versions(&self) -> impl Iterator<Item = (usize, Version)> {
-        (0..self.seen.len()).filter_map(|place| Some((place, self.at(place)?)))
+        (0..self.states.len()).filter_map(|index| Some((index, self.version_at(index)?)))
     }
 
     /// The version that is right, and where it is held.
-    fn right(&self) -> Option<(usize, Version)> {
-        match self.ruling {
+    fn winning_version(&self) -> Option<(usize, Version)> {
+        match self.resolution {
             _ if self.behind.is_some() => self.versions().max_by_key(|(_, row)| row.stamp),
             RowResolution::Equal => self.versions().max_by_key(|(_, row)| row.stamp),
-            RowResolution::Stays(place, _) => Some((place, self.at(place)?)),
+            RowResolution::Stays(index, _) => Some((index, self.version_at(index)?)),
             RowResolution::Goes(_) => None,
         }
     }
 
     fn stamp(&self) -> Option<Stamp> {
-        self.right()?.1.stamp
+        self.winning_version()?.1.stamp
     }
 
-    fn is_right_at(&self, place: usize) -> bool {
-        let right = self.right().map(|(_, row)| row.hash);
-        self.at(place).is_some_and(|row| match &self.behind {
-            Some(behind) => !behind.contains(&place),
-            None => Some(row.hash) == right,
-        })
+    fn is_right_at(&self, index: usize) -> bool {
+        let right = self.winning_version().map(|(_, row)| row.hash);
+        self.version_at(index)
+            .is_some_and(|row| match &self.behind {
+                Some(behind) => !behind.contains(&index),
+                None => Some(row.hash) == right,
+            })
     }
 
     /// Replaces or removes the row on one node, if it is still what was seen there. `winner` is what it has lost to.
@@ -108,12 +113,13 @@ impl Sighted {
         &self,
         host: &H,
         table: &str,
-        place: usize,
+        index: usize,
         right: Option<RightVersion>,
-        winner: Option<&Victory<'_>>,
+        winner: Option<&CollisionWinner<'_>>,
     ) -> Result<RepairOutcome, ComparisonFailure> {
-        let node = host.nodes().get(place).copied();
-        let (Some(node), Some(held), Some(looked)) = (node, self.at(place), self.looked.get(place))
+        let node = host.nodes().get(index).copied();
+        let (Some(node), Some(held), Some(read_at)) =
+            (node, self.version_at(index), self.read_at.get(index))
         else {
             return Ok(RepairOutcome::Raced);
         };
@@ -124,11 +130,11 @@ impl Sighted {
         };
         // A version that was written meanwhile may no longer have the value.
         let may_be_newer =
-            held.stamp > self.stamp() || self.behind.is_some() && self.is_right_at(place);
-        let replacement = winner.and_then(|winner| winner.replacement_at(place, may_be_newer));
+            held.stamp > self.stamp() || self.behind.is_some() && self.is_right_at(index);
+        let replacement = winner.and_then(|winner| winner.replacement_at(index, may_be_newer));
         let seen = replacement.as_ref().map_or(held.token, |_| ANY_VERSION);
         let collision = winner
-            .filter(|_| replacement.is_some() || self.is_right_at(place))
+            .filter(|_| replacement.is_some() || self.is_right_at(index))
             .map(|winner| Collision {
                 winner: winner.row.key.clone(),
                 lost_us: self.stamp().map_or(0, |stamp| stamp.at_us),
@@ -139,7 +145,7 @@ impl Sighted {
             seen: Some(seen),
             right,
             rule: rule.to_owned(),
-            looked: *looked,
+            read_at: *read_at,
             collision,
         };
         // That queues the row, so the next round finishes what an interruption leaves.
@@ -151,27 +157,29 @@ impl Sighted {
 }
 
 /// A repair has failed on a node, because another row has its unique value.
-pub(super) struct Blocked<'a> {
+pub(super) struct BlockedRepair<'a> {
     /// The node.
-    pub(super) place: usize,
+    pub(super) node_index: usize,
     pub(super) repair: &'a Repair,
     /// The other row.
-    pub(super) rival: Key,
+    pub(super) conflicting: Key,
 }
 
 /// The row that keeps the value.
-struct Victory<'a> {
-    row: &'a Sighted,
+struct CollisionWinner<'a> {
+    row: &'a ObservedRow,
     /// Its repairs that the loser has blocked, if they can travel with the orders for the loser.
-    blocked: Vec<&'a Blocked<'a>>,
+    blocked: Vec<&'a BlockedRepair<'a>>,
 }
 
-impl Victory<'_> {
+impl CollisionWinner<'_> {
     /// `None` for a node on which no repair was blocked, unless it is `needed`: the constraint may be missing there.
-    fn replacement_at(&self, place: usize, needed: bool) -> Option<Winner> {
-        let here = self.blocked.iter().find(|it| it.place == place);
+    fn replacement_at(&self, index: usize, needed: bool) -> Option<Winner> {
+        let here = self.blocked.iter().find(|it| it.node_index == index);
         let repair = here.or(self.blocked.first().filter(|_| needed))?.repair;
-        let seen = here.map_or(self.row.at(place).map(|row| row.token), |_| repair.seen);
+        let seen = here.map_or(self.row.version_at(index).map(|row| row.token), |_| {
+            repair.seen
+        });
         Some(Winner {
             seen,
             right: repair.right.clone()?,
@@ -192,80 +200,85 @@ pub(super) enum Resolution {
 }
 
 /// The one whose rival is the newest: where that one goes, the others do as well.
-async fn newest<'a, H: Rows>(
+async fn newest_conflict<'a, H: Rows>(
     host: &H,
     table: &str,
-    blocked: &'a [Blocked<'a>],
-) -> Result<Option<&'a Blocked<'a>>, ComparisonFailure> {
+    blocked: &'a [BlockedRepair<'a>],
+) -> Result<Option<&'a BlockedRepair<'a>>, ComparisonFailure> {
     if blocked
         .windows(2)
-        .all(|pair| pair[0].rival == pair[1].rival)
+        .all(|pair| pair[0].conflicting == pair[1].conflicting)
     {
         return Ok(blocked.first());
     }
     let nodes = host.nodes();
-    let read = |one: &'a Blocked<'a>| {
-        let node = nodes.get(one.place).copied().unwrap_or(host.me());
+    let read = |one: &'a BlockedRepair<'a>| {
+        let node = nodes.get(one.node_index).copied().unwrap_or(host.me());
         async move {
-            let (_, seen) = host
-                .look(node, table, std::slice::from_ref(&one.rival))
+            let (_, states) = host
+                .read_states(node, table, std::slice::from_ref(&one.conflicting))
                 .await?;
-            Ok((seen.first().and_then(|one| one.row?.stamp), one))
+            Ok((states.first().and_then(|one| one.row?.stamp), one))
         }
     };
     let readings: Vec<_> = blocked.iter().map(read).collect();
     let found: Vec<_> = try_join_all(readings).await?;
     Ok(found
         .into_iter()
-        .max_by_key(|(stamp, one)| (*stamp, &one.rival))
+        .max_by_key(|(stamp, one)| (*stamp, &one.conflicting))
         .map(|(_, one)| one))
 }
 
 /// Settles two rows that can't both exist on a node. Both are checked again. A newer one that isn't the same everywhere
 /// may itself lose to a third row, so its own check decides.
-pub(super) async fn resolve<H: Rows>(
+pub(super) async fn resolve_collision<H: Rows>(
     host: &H,
     table: &str,
-    one: &Wrong,
-    blocked: &[Blocked<'_>],
+    one: &DivergentRow,
+    blocked: &[BlockedRepair<'_>],
 ) -> Result<Resolution, ComparisonFailure> {
-    let Some(newest) = newest(host, table, blocked).await? else {
+    let Some(newest) = newest_conflict(host, table, blocked).await? else {
         return Ok(Resolution::Open);
     };
     let blocked: Vec<_> = blocked
         .iter()
-        .filter(|it| it.rival == newest.rival)
+        .filter(|it| it.conflicting == newest.conflicting)
         .collect();
-    let Some((first, own, mut rival)) = read_pair(host, table, one, &blocked).await? else {
+    let Some((first, own, mut conflicting)) = read_pair(host, table, one, &blocked).await? else {
         return Ok(Resolution::Open);
     };
-    let place = first.place;
+    let index = first.node_index;
     let is_small = first.repair.right.as_ref().is_some_and(|right| {
         right.content.values().is_some() && right.content.bytes() <= WINNER_BYTES_MAX
     });
-    let own_wins = outlives((own.stamp(), &own.key), (rival.stamp(), &rival.key));
-    let victory = if own_wins && is_small && rival.is_right_at(place) {
-        Victory { row: &own, blocked }
-    } else if !rival.is_right_at(place) {
-        if still_blocked(host, table, first, &own, &mut rival).await? {
-            rival.overwrite(host, table, place, None, None).await?;
+    let own_wins = wins_collision(
+        (own.stamp(), &own.key),
+        (conflicting.stamp(), &conflicting.key),
+    );
+    let victory = if own_wins && is_small && conflicting.is_right_at(index) {
+        CollisionWinner { row: &own, blocked }
+    } else if !conflicting.is_right_at(index) {
+        if still_blocked(host, table, first, &own, &mut conflicting).await? {
+            conflicting
+                .overwrite(host, table, index, None, None)
+                .await?;
         }
         return Ok(Resolution::Open);
     } else {
         // The orders that follow are for the versions that were read.
-        let is_still = own.behind.is_none() && rival.behind.is_none();
+        let is_still = own.behind.is_none() && conflicting.behind.is_none();
         if !is_still
-            || !own_wins && rival.ruling != RowResolution::Equal
-            || !still_blocked(host, table, first, &own, &mut rival).await?
+            || !own_wins && conflicting.resolution != RowResolution::Equal
+            || !still_blocked(host, table, first, &own, &mut conflicting).await?
         {
             return Ok(Resolution::Open);
         }
-        Victory {
-            row: if own_wins { &own } else { &rival },
+        CollisionWinner {
+            row: if own_wins { &own } else { &conflicting },
             blocked: Vec::new(),
         }
     };
-    let loser = if own_wins { &rival } else { &own };
+    let loser = if own_wins { &conflicting } else { &own };
     Ok(match give_way(host, table, loser, &victory).await? {
         RepairOutcome::Done => Resolution::Resolved {
             loser: loser.key.clone(),
@@ -281,61 +294,68 @@ pub(super) async fn resolve<H: Rows>(
 async fn read_pair<'a, H: Rows>(
     host: &H,
     table: &str,
-    one: &Wrong,
-    blocked: &[&'a Blocked<'a>],
-) -> Result<Option<(&'a Blocked<'a>, Sighted, Sighted)>, ComparisonFailure> {
+    one: &DivergentRow,
+    blocked: &[&'a BlockedRepair<'a>],
+) -> Result<Option<(&'a BlockedRepair<'a>, ObservedRow, ObservedRow)>, ComparisonFailure> {
     let Some(&any) = blocked.first() else {
         return Ok(None);
     };
-    let (mut own, mut rival) = try_join(
-        Sighted::read(host, table, &one.key),
-        Sighted::read(host, table, &any.rival),
+    let (mut own, mut conflicting) = try_join(
+        ObservedRow::read(host, table, &one.key),
+        ObservedRow::read(host, table, &any.conflicting),
     )
     .await?;
     let blocked = blocked
         .iter()
         .copied()
-        .find(|it| rival.is_right_at(it.place))
+        .find(|it| conflicting.is_right_at(it.node_index))
         .unwrap_or(any);
-    let place = blocked.place;
-    if own.is_left_to_another(host) || rival.at(place).is_none() {
+    let index = blocked.node_index;
+    if own.is_left_to_another(host) || conflicting.version_at(index).is_none() {
         return Ok(None);
     }
-    let is_still = one.behind.is_none() && own.has_versions(&one.seen) && own.ruling == one.ruling;
-    if !is_still || !rival.is_right_at(place) {
+    let is_still =
+        one.behind.is_none() && own.has_versions(&one.states) && own.resolution == one.resolution;
+    if !is_still || !conflicting.is_right_at(index) {
         // Then the node has all that the blocked version depends on, such as a change that has freed the value.
         host.fence().await?;
-        (own, rival) = try_join(own.read_again(host, table), rival.read_again(host, table)).await?;
+        (own, conflicting) = try_join(
+            own.read_again(host, table),
+            conflicting.read_again(host, table),
+        )
+        .await?;
     }
     let written = blocked.repair.right.as_ref().and_then(|right| right.stamp);
     // For a row at rest the rule has weighed the deletes already.
     let is_ruled = own.behind.is_none() && own.stamp() == written;
     let is_deleted =
-        !is_ruled && written.is_some_and(|stamp| deleted_later(&host.nodes(), &own.seen, stamp));
-    let is_missing =
-        own.at(place).map(|row| row.token) == blocked.repair.seen && !own.is_right_at(place);
-    let both_exist = own.right().is_some() && rival.at(place).is_some() && rival.right().is_some();
-    Ok((is_missing && both_exist && !is_deleted).then_some((blocked, own, rival)))
+        !is_ruled && written.is_some_and(|stamp| deleted_later(&host.nodes(), &own.states, stamp));
+    let is_missing = own.version_at(index).map(|row| row.token) == blocked.repair.seen
+        && !own.is_right_at(index);
+    let both_exist = own.winning_version().is_some()
+        && conflicting.version_at(index).is_some()
+        && conflicting.winning_version().is_some();
+    Ok((is_missing && both_exist && !is_deleted).then_some((blocked, own, conflicting)))
 }
 
 /// Undoes the loser's update on all nodes, or else removes the row. The node with the best copy goes first, and records it.
 async fn give_way<H: Rows>(
     host: &H,
     table: &str,
-    loser: &Sighted,
-    winner: &Victory<'_>,
+    loser: &ObservedRow,
+    winner: &CollisionWinner<'_>,
 ) -> Result<RepairOutcome, ComparisonFailure> {
-    let Some((best, lost)) = loser.right() else {
+    let Some((best, lost)) = loser.winning_version() else {
         return Ok(RepairOutcome::Raced);
     };
     let mut blocked = winner
         .blocked
         .iter()
-        .map(|it| it.place)
-        .filter(|place| loser.is_right_at(*place));
+        .map(|it| it.node_index)
+        .filter(|index| loser.is_right_at(*index));
     let first = blocked
         .clone()
-        .find(|place| *place == best)
+        .find(|index| *index == best)
         .or(blocked.next())
         .unwrap_or(best);
     let won = Some(winner);
@@ -358,7 +378,7 @@ async fn give_way<H: Rows>(
         .overwrite(host, table, first, earlier.clone(), won)
         .await?;
     if let RepairOutcome::Blocked(third) = &outcome {
-        let third = Sighted::read(host, table, third).await?;
+        let third = ObservedRow::read(host, table, third).await?;
         if !third.is_right_at(first) {
             third.overwrite(host, table, first, None, None).await?;
             return Ok(RepairOutcome::Raced);
@@ -368,10 +388,10 @@ async fn give_way<H: Rows>(
     }
     if outcome == RepairOutcome::Done {
         let is_due =
-            |place: &usize| *place != first && (earlier.is_none() || loser.is_right_at(*place));
-        let others = (0..loser.seen.len()).filter(is_due);
+            |index: &usize| *index != first && (earlier.is_none() || loser.is_right_at(*index));
+        let others = (0..loser.states.len()).filter(is_due);
         let others: Vec<_> = others
-            .map(|place| loser.overwrite(host, table, place, earlier.clone(), won))
+            .map(|index| loser.overwrite(host, table, index, earlier.clone(), won))
             .collect();
         try_join_all(others).await?;
         // An undone update has a commit time of its own, so the winner could not share its transaction.
@@ -380,7 +400,7 @@ async fn give_way<H: Rows>(
         let repairs: Vec<_> = waiting
             .filter_map(|it| {
                 Some(host.repair(
-                    *nodes.get(it.place)?,
+                    *nodes.get(it.node_index)?,
                     table,
                     std::slice::from_ref(it.repair),
                 ))
@@ -394,21 +414,21 @@ async fn give_way<H: Rows>(
 /// The newest version of the loser that some node holds beside the winner: that node could not apply the losing update.
 fn earlier_version(
     nodes: &[NodeId],
-    loser: &Sighted,
-    winner: &Sighted,
+    loser: &ObservedRow,
+    winner: &ObservedRow,
 ) -> Option<(NodeId, Version)> {
     let deleted = |row: &Version| match row.stamp {
-        Some(stamp) => deleted_later(nodes, &loser.seen, stamp),
-        None => loser.seen.iter().any(|one| one.deleted_us.is_some()),
+        Some(stamp) => deleted_later(nodes, &loser.states, stamp),
+        None => loser.states.iter().any(|one| one.deleted_us.is_some()),
     };
-    let fits = |(place, row): &(usize, Version)| {
-        winner.is_right_at(*place) && !loser.is_right_at(*place) && !deleted(row)
+    let fits = |(index, row): &(usize, Version)| {
+        winner.is_right_at(*index) && !loser.is_right_at(*index) && !deleted(row)
     };
-    let (place, row) = loser
+    let (index, row) = loser
         .versions()
         .filter(fits)
         .max_by_key(|(_, row)| row.stamp)?;
-    Some((*nodes.get(place)?, row))
+    Some((*nodes.get(index)?, row))
 }
 
 /// Does the version of the rival that was read, and no other, keep the node from repairing the row? It may have got another value
@@ -416,30 +436,32 @@ fn earlier_version(
 async fn still_blocked<H: Rows>(
     host: &H,
     table: &str,
-    blocked: &Blocked<'_>,
-    own: &Sighted,
-    rival: &mut Sighted,
+    blocked: &BlockedRepair<'_>,
+    own: &ObservedRow,
+    conflicting: &mut ObservedRow,
 ) -> Result<bool, ComparisonFailure> {
-    let place = blocked.place;
-    let (Some(&node), Some(&looked)) = (host.nodes().get(place), own.looked.get(place)) else {
+    let index = blocked.node_index;
+    let (Some(&node), Some(&read_at)) = (host.nodes().get(index), own.read_at.get(index)) else {
         return Ok(false);
     };
     let repair = Repair {
-        looked,
+        read_at,
         ..blocked.repair.clone()
     };
-    if host.repair(node, table, &[repair]).await? != [RepairOutcome::Blocked(rival.key.clone())] {
+    if host.repair(node, table, &[repair]).await?
+        != [RepairOutcome::Blocked(conflicting.key.clone())]
+    {
         return Ok(false);
     }
     let (moment, after) = host
-        .look(node, table, std::slice::from_ref(&rival.key))
+        .read_states(node, table, std::slice::from_ref(&conflicting.key))
         .await?;
     // An order for that version is valid from this reading on.
-    rival
-        .looked
-        .get_mut(place)
+    conflicting
+        .read_at
+        .get_mut(index)
         .into_iter()
-        .for_each(|looked| *looked = moment);
+        .for_each(|read_at| *read_at = moment);
     let token = |row: Option<Version>| row.map(|row| row.token);
-    Ok(token(after.first().and_then(|one| one.row)) == token(rival.at(place)))
+    Ok(token(after.first().and_then(|one| one.row)) == token(conflicting.version_at(index)))
 }

@@ -47,7 +47,7 @@ impl DecodedChange {
 pub struct BadLine(usize);
 
 /// Reads one line. `None` for all that makes no row go.
-pub fn decode(line: &str) -> Result<Option<DecodedChange>, BadLine> {
+pub fn decode_removal(line: &str) -> Result<Option<DecodedChange>, BadLine> {
     let Some(rest) = line.strip_prefix("table ") else {
         return Ok(None);
     };
@@ -57,7 +57,7 @@ pub fn decode(line: &str) -> Result<Option<DecodedChange>, BadLine> {
     };
     let names = reader.until_colon()?;
     if reader.take(" TRUNCATE: ") {
-        let tables = listed(names);
+        let tables = split_identifiers(names);
         return Ok(Some(DecodedChange::Emptied { tables }));
     }
     let gone = reader.take(" DELETE:") || reader.take(" UPDATE: old-key:");
@@ -87,7 +87,7 @@ pub struct DecodedRow {
 }
 
 /// Reads one line. `None` for all that leaves no row.
-pub fn written(line: &str) -> Result<Option<DecodedRow>, BadLine> {
+pub fn decode_write(line: &str) -> Result<Option<DecodedRow>, BadLine> {
     let Some(rest) = line.strip_prefix("table ") else {
         return Ok(None);
     };
@@ -134,7 +134,7 @@ struct LineReader<'a> {
 }
 
 impl<'a> LineReader<'a> {
-    fn bad<T>(&self) -> Result<T, BadLine> {
+    fn malformed<T>(&self) -> Result<T, BadLine> {
         Err(BadLine(self.whole - self.rest.len()))
     }
 
@@ -149,32 +149,32 @@ impl<'a> LineReader<'a> {
     }
 
     /// What comes before the first `end` that is in no double quotes; `end` is taken, too.
-    fn until(&mut self, end: &str) -> Result<&'a str, BadLine> {
+    fn take_until(&mut self, end: &str) -> Result<&'a str, BadLine> {
         let mut quoted = false;
-        for (place, letter) in self.rest.char_indices() {
+        for (index, letter) in self.rest.char_indices() {
             if letter == '"' {
                 quoted = !quoted;
-            } else if !quoted && self.rest[place..].starts_with(end) {
-                let found = &self.rest[..place];
-                self.rest = &self.rest[place + end.len()..];
+            } else if !quoted && self.rest[index..].starts_with(end) {
+                let found = &self.rest[..index];
+                self.rest = &self.rest[index + end.len()..];
                 return Ok(found);
             }
         }
-        self.bad()
+        self.malformed()
     }
 
     fn until_colon(&mut self) -> Result<&'a str, BadLine> {
-        self.until(":")
+        self.take_until(":")
     }
 
     fn column(&mut self) -> Result<(String, DecodedValue), BadLine> {
         if !self.take(" ") {
-            return self.bad();
+            return self.malformed();
         }
-        let name = self.until("[")?;
+        let name = self.take_until("[")?;
         // The type may have brackets itself, but no colon behind them.
-        self.until("]:")?;
-        Ok((bare(name), self.value()?))
+        self.take_until("]:")?;
+        Ok((unquote_identifier(name), self.value()?))
     }
 
     fn value(&mut self) -> Result<DecodedValue, BadLine> {
@@ -194,11 +194,11 @@ impl<'a> LineReader<'a> {
     fn literal(&mut self) -> Result<String, BadLine> {
         let mut text = String::new();
         loop {
-            let Some(place) = self.rest.find('\'') else {
-                return self.bad();
+            let Some(index) = self.rest.find('\'') else {
+                return self.malformed();
             };
-            text.push_str(&self.rest[..place]);
-            self.rest = &self.rest[place + 1..];
+            text.push_str(&self.rest[..index]);
+            self.rest = &self.rest[index + 1..];
             if !self.take("'") {
                 return Ok(text);
             }
@@ -208,7 +208,7 @@ impl<'a> LineReader<'a> {
 }
 
 /// An identifier without its quotes.
-fn bare(name: &str) -> String {
+fn unquote_identifier(name: &str) -> String {
     let inner = name
         .strip_prefix('"')
         .and_then(|name| name.strip_suffix('"'));
@@ -216,7 +216,7 @@ fn bare(name: &str) -> String {
 }
 
 /// Names separated by commas that are in no quotes.
-fn listed(names: &str) -> Vec<String> {
+fn split_identifiers(names: &str) -> Vec<String> {
     let mut quoted = false;
     let parts = names.split(|letter| {
         quoted ^= letter == '"';
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     fn gone(line: &str) -> (String, Vec<(String, String)>) {
-        match decode(line) {
+        match decode_removal(line) {
             Ok(Some(DecodedChange::Gone { table, columns })) => {
                 (table, columns.into_iter().collect())
             }
@@ -276,7 +276,10 @@ mod tests {
     fn emptied_tables_are_told_apart() {
         let line = "table public.a, public.\"b, c\": TRUNCATE: restart_seqs cascade";
         let tables = vec!["public.a".to_owned(), "public.\"b, c\"".to_owned()];
-        assert_eq!(decode(line), Ok(Some(DecodedChange::Emptied { tables })));
+        assert_eq!(
+            decode_removal(line),
+            Ok(Some(DecodedChange::Emptied { tables }))
+        );
     }
 
     #[test]
@@ -288,13 +291,13 @@ mod tests {
             "table public.t: UPDATE: id[integer]:1 v[integer]:2",
             "table public.t: DELETE: (no-tuple-data)",
         ] {
-            assert_eq!(decode(line), Ok(None), "{line}");
+            assert_eq!(decode_removal(line), Ok(None), "{line}");
         }
     }
 
     #[test]
     fn written_rows_are_read_with_their_nulls() {
-        let read = |line: &str| written(line).unwrap().unwrap();
+        let read = |line: &str| decode_write(line).unwrap().unwrap();
         let row = read(
             "table odd.\"T.x\": UPDATE: old-key: id[integer]:1 new-tuple: id[integer]:2 \
              a[text]:'it''s' b[text]:null c[text]:'null' d[text]:unchanged-toast-datum",
@@ -316,9 +319,9 @@ mod tests {
             "table public.t: DELETE: id[integer]:1",
             "table public.t: TRUNCATE: (no-flags)",
         ] {
-            assert_eq!(written(line), Ok(None), "{line}");
+            assert_eq!(decode_write(line), Ok(None), "{line}");
         }
-        assert!(written("table public.t: UPDATE: old-key: id[integer]:1").is_err());
+        assert!(decode_write("table public.t: UPDATE: old-key: id[integer]:1").is_err());
     }
 
     #[test]
@@ -329,7 +332,7 @@ mod tests {
             "table public.t: DELETE: id[integer",
             "table public.t: DELETE: id[text]:'half",
         ] {
-            assert!(decode(line).is_err(), "{line}");
+            assert!(decode_removal(line).is_err(), "{line}");
         }
     }
 }

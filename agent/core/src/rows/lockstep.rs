@@ -3,7 +3,7 @@
 //! Each is resolved as if it were alone. Its calls wait here until no other one can continue, and are then sent together.
 
 use super::check::{ComparisonFailure, Content, Repair, RepairOutcome, Rows};
-use super::{Moment, Seen};
+use super::{ReadTime, RowState};
 use crate::ids::NodeId;
 use crate::verify::{KEYS_MAX, Key};
 use futures_channel::oneshot;
@@ -30,7 +30,12 @@ impl<G: Ord + Copy, Q: Clone, A> Queue<G, Q, A> {
         Queue(Mutex::default())
     }
 
-    async fn ask(&self, group: G, questions: &[Q], bytes: impl Fn(&Q) -> usize) -> Answer<Vec<A>> {
+    async fn request(
+        &self,
+        group: G,
+        questions: &[Q],
+        bytes: impl Fn(&Q) -> usize,
+    ) -> Answer<Vec<A>> {
         let enqueue = |question: &Q| {
             let (sender, receiver) = oneshot::channel();
             let mut groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -89,7 +94,7 @@ fn next_batch<Q, A>(waiting: &mut Vec<Waiting<Q, A>>) -> Vec<Waiting<Q, A>> {
 pub(super) struct Lockstep<'a, H> {
     host: &'a H,
     table: &'a str,
-    looks: Queue<NodeId, Key, (Moment, Seen)>,
+    reads: Queue<NodeId, Key, (ReadTime, RowState)>,
     fetches: Queue<NodeId, (Key, u32), Option<Content>>,
     orderings: Queue<Duration, Key, ()>,
     repairs: Queue<NodeId, Repair, RepairOutcome>,
@@ -101,7 +106,7 @@ impl<'a, H: Rows> Lockstep<'a, H> {
         Lockstep {
             host,
             table,
-            looks: Queue::new(),
+            reads: Queue::new(),
             fetches: Queue::new(),
             orderings: Queue::new(),
             repairs: Queue::new(),
@@ -122,9 +127,9 @@ impl<'a, H: Rows> Lockstep<'a, H> {
 
     async fn send(&self) {
         let (host, table) = (self.host, self.table);
-        let looks = self.looks.send(|node, keys| async move {
-            let (moment, seen) = host.look(node, table, &keys).await?;
-            Ok(seen.into_iter().map(|one| (moment, one)).collect())
+        let looks = self.reads.send(|node, keys| async move {
+            let (moment, states) = host.read_states(node, table, &keys).await?;
+            Ok(states.into_iter().map(|one| (moment, one)).collect())
         });
         let fetches = self
             .fetches
@@ -158,18 +163,23 @@ impl<H: Rows> Rows for Lockstep<'_, H> {
         self.host.nodes()
     }
 
-    async fn look(&self, node: NodeId, _: &str, keys: &[Key]) -> Answer<(Moment, Vec<Seen>)> {
-        let (moments, seen): (Vec<Moment>, _) = self
-            .looks
-            .ask(node, keys, key_bytes)
+    async fn read_states(
+        &self,
+        node: NodeId,
+        _: &str,
+        keys: &[Key],
+    ) -> Answer<(ReadTime, Vec<RowState>)> {
+        let (moments, states): (Vec<ReadTime>, _) = self
+            .reads
+            .request(node, keys, key_bytes)
             .await?
             .into_iter()
             .unzip();
-        Ok((moments.first().copied().unwrap_or_default(), seen))
+        Ok((moments.first().copied().unwrap_or_default(), states))
     }
 
     async fn fence(&self) -> Answer<()> {
-        self.fences.ask((), &[()], |()| 0).await.map(drop)
+        self.fences.request((), &[()], |()| 0).await.map(drop)
     }
 
     async fn fetch(
@@ -179,12 +189,15 @@ impl<H: Rows> Rows for Lockstep<'_, H> {
         versions: &[(Key, u32)],
     ) -> Answer<Vec<Option<Content>>> {
         self.fetches
-            .ask(node, versions, |(key, _)| key_bytes(key))
+            .request(node, versions, |(key, _)| key_bytes(key))
             .await
     }
 
     async fn ordering(&self, _: &str, keys: &[Key], valid: Duration) -> Answer<()> {
-        self.orderings.ask(valid, keys, key_bytes).await.map(drop)
+        self.orderings
+            .request(valid, keys, key_bytes)
+            .await
+            .map(drop)
     }
 
     async fn repair(
@@ -207,6 +220,6 @@ impl<H: Rows> Rows for Lockstep<'_, H> {
                     .map(|version| version.content.bytes())
                     .sum::<usize>()
         };
-        self.repairs.ask(node, repairs, bytes).await
+        self.repairs.request(node, repairs, bytes).await
     }
 }

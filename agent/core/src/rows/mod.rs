@@ -24,15 +24,15 @@ mod tests;
 
 pub use check::{
     CheckedTable, Collision, ComparisonFailure, Content, Repair, RepairOutcome, RightVersion,
-    RowValues, Rows, ValuePart, Winner, check,
+    RowValues, Rows, ValuePart, Winner, check_rows,
 };
-pub use decoded::{DecodedChange, DecodedRow, decode, written};
+pub use decoded::{DecodedChange, DecodedRow, decode_removal, decode_write};
 pub use overdue::OverdueRepairs;
 pub use races::{DeleteWatch, MeshProgress, WalStep};
 pub use referrers::Referrers;
-pub use rivals::{key_of, outlives};
+pub use rivals::{key_of, wins_collision};
 pub use row_change::row_change;
-pub use rule::{Reason, RowResolution, judge};
+pub use rule::{Reason, RowResolution, resolve_row};
 
 use crate::ids::NodeId;
 use crate::status::TablesReport;
@@ -70,7 +70,7 @@ pub const ANY_VERSION: u32 = 0;
 
 /// What one node knows of one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Seen {
+pub struct RowState {
     /// The row, if there is one.
     pub row: Option<Version>,
     /// When this node itself deleted it last, as far as that is known; microseconds.
@@ -123,7 +123,7 @@ pub enum QueueOutcome {
 /// node has ordered repairs of it, `awaited` whether another node's may still be on their way:
 /// until they are over the own delete is remembered, because it decides against them.
 #[must_use]
-pub fn fate(ordered: Option<Duration>, awaited: bool) -> QueueOutcome {
+pub fn queue_outcome(ordered: Option<Duration>, awaited: bool) -> QueueOutcome {
     match ordered {
         Some(age) if age < ORDERED_FOR => QueueOutcome::Stays,
         Some(_) => QueueOutcome::OrdersOver,
@@ -207,7 +207,7 @@ impl RowsView {
     }
 
     /// Takes what a round has brought. Has anything changed?
-    pub fn conclude(&mut self, repaired: usize, mut problems: Vec<String>) -> bool {
+    pub fn conclude_round(&mut self, repaired: usize, mut problems: Vec<String>) -> bool {
         problems.truncate(PROBLEMS_MAX);
         let changed = repaired > 0 || problems != self.problems;
         self.repaired = self.repaired.saturating_add(repaired as u64);
@@ -229,7 +229,7 @@ pub enum Comparable {
 
 /// Judges a table by what a node reports of all tables.
 #[must_use]
-pub fn comparable(table: &str, tables: &TablesReport) -> Comparable {
+pub fn classify_table(table: &str, tables: &TablesReport) -> Comparable {
     let is_in = |list: &[String]| list.iter().any(|name| name == table);
     if is_in(&tables.differing) || tables.waiting.iter().any(|one| one.table == table) {
         return Comparable::Later;
@@ -243,18 +243,18 @@ pub fn comparable(table: &str, tables: &TablesReport) -> Comparable {
 /// When a node looked, by its own clock: what it is told to do about it is no longer valid some
 /// time after.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Moment {
+pub struct ReadTime {
     /// Random for each start of its agent.
     pub run: u64,
     /// Milliseconds of that agent's monotonic clock.
     pub at_ms: u64,
 }
 
-impl Moment {
+impl ReadTime {
     /// The time that is left to carry out an order, which is valid for `max` after this observation. `None` if it
     /// has expired.
     #[must_use]
-    pub fn valid_for(self, now: Moment, max: Duration) -> Option<Duration> {
+    pub fn valid_for(self, now: ReadTime, max: Duration) -> Option<Duration> {
         let age = Duration::from_millis(now.at_ms.checked_sub(self.at_ms)?);
         match self.run == now.run {
             true => max.checked_sub(age),
@@ -286,7 +286,7 @@ pub enum QueueReason {
 impl QueueReason {
     /// As it stands in the list.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             QueueReason::Conflict => "conflict",
             QueueReason::Delete => "delete",
@@ -314,7 +314,7 @@ pub struct QueuedKey {
     /// When this node deleted it itself, or when a change was committed that deletes it and that this node
     /// has skipped; microseconds since 1970-01-01 UTC.
     pub deleted_us: Option<i64>,
-    /// See [`Seen::skipped_us`].
+    /// See [`RowState::skipped_us`].
     pub skipped_us: Option<i64>,
     /// Where this node has moved the row, by changing its key or partition: table and key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -324,7 +324,7 @@ pub struct QueuedKey {
 impl QueuedKey {
     /// All rows of a table: it is compared as a whole.
     #[must_use]
-    pub fn whole(table: &str, by: QueueReason) -> QueuedKey {
+    pub fn whole_table(table: &str, by: QueueReason) -> QueuedKey {
         QueuedKey {
             table: table.to_owned(),
             key: Key::new(),
@@ -342,7 +342,7 @@ impl QueuedKey {
         QueuedKey {
             key: key.clone(),
             cut: false,
-            ..QueuedKey::whole(table, by)
+            ..QueuedKey::whole_table(table, by)
         }
     }
 }

@@ -29,7 +29,10 @@ impl OverdueRepairs {
                 tracked.remove(key);
             } else if let Some(since) = tracked.get(key) {
                 if now.since(*since) > OVERDUE_AFTER {
-                    round.problems.entry(key.clone()).or_insert_with(reason);
+                    round
+                        .problems
+                        .entry(key.clone())
+                        .or_insert_with(overdue_reason);
                 }
             } else if tracked.len() < TRACKED_MAX {
                 tracked.insert(key.clone(), now);
@@ -41,7 +44,7 @@ impl OverdueRepairs {
     }
 }
 
-fn reason() -> String {
+fn overdue_reason() -> String {
     format!(
         "its repair has been retried for more than {} s; look for a transaction that locks it, or an overloaded node. \
          In a merged table a row is repaired only when nobody writes it for a moment",

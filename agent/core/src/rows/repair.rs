@@ -3,36 +3,36 @@
 //! Must not decide which version is right: `rule` does.
 
 use super::check::{CheckedTable, ComparisonFailure, Repair, RepairOutcome, RightVersion, Rows};
-use super::collision::{Blocked, Resolution, resolve};
+use super::collision::{BlockedRepair, Resolution, resolve_collision};
 use super::lockstep::Lockstep;
 use super::rule::RowResolution;
-use super::{ANY_VERSION, LARGE_ORDER_MAX, Moment, ORDER_MAX, Seen, Version};
+use super::{ANY_VERSION, LARGE_ORDER_MAX, ORDER_MAX, ReadTime, RowState, Version};
 use crate::verify::Key;
 use futures_util::future::{join_all, try_join_all};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A row that is not the same everywhere, and what is to be done about it.
-pub(super) struct Wrong {
+pub(super) struct DivergentRow {
     pub(super) key: Key,
-    pub(super) looked: Vec<Moment>,
-    pub(super) seen: Vec<Seen>,
-    pub(super) ruling: RowResolution,
+    pub(super) read_at: Vec<ReadTime>,
+    pub(super) states: Vec<RowState>,
+    pub(super) resolution: RowResolution,
     /// If it is still being written: the places of the only nodes that are repaired.
     pub(super) behind: Option<Vec<usize>>,
 }
 
-impl Wrong {
+impl DivergentRow {
     /// The version that stays, and where it is held.
     pub(super) fn winner(&self) -> Option<(usize, Version)> {
-        match self.ruling {
-            RowResolution::Stays(place, _) => Some((place, self.seen.get(place)?.row?)),
+        match self.resolution {
+            RowResolution::Stays(index, _) => Some((index, self.states.get(index)?.row?)),
             RowResolution::Goes(_) | RowResolution::Equal => None,
         }
     }
 
     fn rule(&self) -> String {
-        match self.ruling {
+        match self.resolution {
             RowResolution::Stays(_, reason) | RowResolution::Goes(reason) => reason.to_string(),
             RowResolution::Equal => String::new(),
         }
@@ -43,10 +43,10 @@ impl Wrong {
 pub(super) async fn repair_all<H: Rows>(
     host: &H,
     table: &str,
-    wrong: &[Wrong],
+    wrong: &[DivergentRow],
     round: &mut CheckedTable,
 ) -> Result<(), ComparisonFailure> {
-    let values = winners(host, table, wrong).await?;
+    let values = fetch_winners(host, table, wrong).await?;
     let keys = wrong.iter().map(|one| one.key.clone());
     let (large, keys): (Vec<Key>, Vec<Key>) = keys.partition(|key| {
         let right = values.get(key);
@@ -58,8 +58,8 @@ pub(super) async fn repair_all<H: Rows>(
         }
     }
     let nodes = host.nodes();
-    let orders = nodes.iter().enumerate().map(|(place, node)| {
-        let repairs = repairs(wrong, &values, place);
+    let orders = nodes.iter().enumerate().map(|(index, node)| {
+        let repairs = repairs_for_node(wrong, &values, index);
         async move {
             let done = match repairs.is_empty() {
                 true => Ok(Vec::new()),
@@ -70,7 +70,7 @@ pub(super) async fn repair_all<H: Rows>(
     });
     let mut outcomes: BTreeMap<&Key, Vec<(usize, &Repair, RepairOutcome)>> = BTreeMap::new();
     let done = join_all(orders).await;
-    for (place, (repairs, done)) in done.iter().enumerate() {
+    for (index, (repairs, done)) in done.iter().enumerate() {
         // A node that did not answer may have repaired some: all are looked at again.
         let lost = |_| RepairOutcome::Raced;
         let done: Vec<RepairOutcome> = match done {
@@ -79,21 +79,21 @@ pub(super) async fn repair_all<H: Rows>(
         };
         for (repair, outcome) in repairs.iter().zip(done) {
             let list = outcomes.entry(&repair.key).or_default();
-            list.push((place, repair, outcome));
+            list.push((index, repair, outcome));
         }
     }
     let mut collisions = Vec::new();
     for one in wrong {
         let outcomes = outcomes.remove(&one.key).unwrap_or_default();
-        note(one, &outcomes, round);
+        note_outcomes(one, &outcomes, round);
         let mut blocked = Vec::new();
-        for (place, repair, outcome) in outcomes {
-            if let RepairOutcome::Blocked(rival) = outcome {
-                round.rivals.insert(rival.clone());
-                blocked.push(Blocked {
-                    place,
+        for (index, repair, outcome) in outcomes {
+            if let RepairOutcome::Blocked(conflicting) = outcome {
+                round.conflicting.insert(conflicting.clone());
+                blocked.push(BlockedRepair {
+                    node_index: index,
                     repair,
-                    rival,
+                    conflicting,
                 });
             }
         }
@@ -106,7 +106,7 @@ pub(super) async fn repair_all<H: Rows>(
 async fn resolve_all<H: Rows>(
     host: &H,
     table: &str,
-    mut collisions: Vec<(&Wrong, Vec<Blocked<'_>>)>,
+    mut collisions: Vec<(&DivergentRow, Vec<BlockedRepair<'_>>)>,
     round: &mut CheckedTable,
 ) -> Result<(), ComparisonFailure> {
     let lockstep = Lockstep::new(host, table);
@@ -114,9 +114,9 @@ async fn resolve_all<H: Rows>(
     collisions.sort_by_key(|(one, _)| Reverse(one.winner().and_then(|(_, it)| it.stamp)));
     while !collisions.is_empty() {
         let mut taken = BTreeSet::new();
-        let is_disjoint = |(one, blocked): &mut (&Wrong, Vec<Blocked<'_>>)| {
-            let rivals = blocked.iter().map(|it| it.rival.clone());
-            let rows: BTreeSet<Key> = rivals.chain([one.key.clone()]).collect();
+        let is_disjoint = |(one, blocked): &mut (&DivergentRow, Vec<BlockedRepair<'_>>)| {
+            let conflicting_rows = blocked.iter().map(|it| it.conflicting.clone());
+            let rows: BTreeSet<Key> = conflicting_rows.chain([one.key.clone()]).collect();
             let is_disjoint = taken.is_disjoint(&rows);
             taken.extend(rows);
             is_disjoint
@@ -130,7 +130,7 @@ async fn resolve_all<H: Rows>(
             .collect();
         let resolutions: Vec<_> = some
             .iter()
-            .map(|(one, blocked)| resolve(&lockstep, table, one, blocked))
+            .map(|(one, blocked)| resolve_collision(&lockstep, table, one, blocked))
             .collect();
         let resolutions = lockstep.run(join_all(resolutions)).await;
         let (mut failed, mut unfinished) = (Ok(()), Vec::new());
@@ -138,7 +138,7 @@ async fn resolve_all<H: Rows>(
             match resolution {
                 Ok(Resolution::Resolved { loser, winner }) => {
                     // On another node a third row may have the same value.
-                    blocked.retain(|it| winner == one.key && it.rival != loser);
+                    blocked.retain(|it| winner == one.key && it.conflicting != loser);
                     unfinished.extend((!blocked.is_empty()).then_some((one, blocked)));
                     round.outlived.insert(loser, winner);
                 }
@@ -153,7 +153,11 @@ async fn resolve_all<H: Rows>(
     Ok(())
 }
 
-fn note(one: &Wrong, outcomes: &[(usize, &Repair, RepairOutcome)], round: &mut CheckedTable) {
+fn note_outcomes(
+    one: &DivergentRow,
+    outcomes: &[(usize, &Repair, RepairOutcome)],
+    round: &mut CheckedTable,
+) {
     let done = outcomes
         .iter()
         .any(|(_, _, outcome)| *outcome == RepairOutcome::Done);
@@ -171,27 +175,27 @@ fn note(one: &Wrong, outcomes: &[(usize, &Repair, RepairOutcome)], round: &mut C
 }
 
 /// What every version that stays contains, as far as it is still there.
-async fn winners<H: Rows>(
+async fn fetch_winners<H: Rows>(
     host: &H,
     table: &str,
-    wrong: &[Wrong],
+    wrong: &[DivergentRow],
 ) -> Result<BTreeMap<Key, RightVersion>, ComparisonFailure> {
     let nodes = host.nodes();
     let mut wanted: BTreeMap<usize, Vec<(Key, Version)>> = BTreeMap::new();
     for one in wrong {
-        if let Some((place, version)) = one.winner() {
+        if let Some((index, version)) = one.winner() {
             let token = one.behind.as_ref().map_or(version.token, |_| ANY_VERSION);
             let version = Version { token, ..version };
-            let list = wanted.entry(place).or_default();
+            let list = wanted.entry(index).or_default();
             list.push((one.key.clone(), version));
         }
     }
     let asked: Vec<_> = wanted
         .iter()
-        .filter_map(|(place, versions)| {
+        .filter_map(|(index, versions)| {
             let tokens: Vec<(Key, u32)> =
                 versions.iter().map(|(k, v)| (k.clone(), v.token)).collect();
-            Some((*nodes.get(*place)?, tokens))
+            Some((*nodes.get(*index)?, tokens))
         })
         .collect();
     let fetched = try_join_all(
@@ -213,13 +217,17 @@ async fn winners<H: Rows>(
 }
 
 /// What the node at this place has to do.
-fn repairs(wrong: &[Wrong], values: &BTreeMap<Key, RightVersion>, place: usize) -> Vec<Repair> {
-    let one = |one: &Wrong| {
+fn repairs_for_node(
+    wrong: &[DivergentRow],
+    values: &BTreeMap<Key, RightVersion>,
+    index: usize,
+) -> Vec<Repair> {
+    let one = |one: &DivergentRow| {
         let is_wanted = one
             .behind
             .as_ref()
-            .is_none_or(|behind| behind.contains(&place));
-        let held = one.seen.get(place).filter(|_| is_wanted)?.row;
+            .is_none_or(|behind| behind.contains(&index));
+        let held = one.states.get(index).filter(|_| is_wanted)?.row;
         let right = match one.winner() {
             Some((_, version)) if held.map(|row| row.hash) == Some(version.hash) => return None,
             Some(_) => Some(values.get(&one.key)?.clone()),
@@ -233,7 +241,7 @@ fn repairs(wrong: &[Wrong], values: &BTreeMap<Key, RightVersion>, place: usize) 
             seen: held.map(|row| row.token),
             right,
             rule: one.rule(),
-            looked: *one.looked.get(place)?,
+            read_at: *one.read_at.get(index)?,
             collision: None,
         })
     };

@@ -6,7 +6,7 @@ use super::{Key, Stamp};
 /// Does the first of two rows stay, and the second go? The newer one does; of two that were written
 /// at the same time, or nobody knows when, the one with the higher key: all nodes do the same.
 #[must_use]
-pub fn outlives(one: (Option<Stamp>, &Key), other: (Option<Stamp>, &Key)) -> bool {
+pub fn wins_collision(one: (Option<Stamp>, &Key), other: (Option<Stamp>, &Key)) -> bool {
     one > other
 }
 
@@ -31,12 +31,12 @@ mod tests {
             })
         };
         let (one, two) = (vec!["1".to_owned()], vec!["2".to_owned()]);
-        assert!(outlives((stamp(2), &one), (stamp(1), &two)));
-        assert!(!outlives((stamp(1), &two), (stamp(2), &one)));
+        assert!(wins_collision((stamp(2), &one), (stamp(1), &two)));
+        assert!(!wins_collision((stamp(1), &two), (stamp(2), &one)));
         assert!(
-            outlives((stamp(1), &one), (None, &two)),
+            wins_collision((stamp(1), &one), (None, &two)),
             "known beats unknown"
         );
-        assert!(outlives((stamp(1), &two), (stamp(1), &one)));
+        assert!(wins_collision((stamp(1), &two), (stamp(1), &one)));
     }
 }

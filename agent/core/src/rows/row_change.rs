@@ -12,14 +12,14 @@ pub fn row_change(message: &DecodedRow) -> Option<(DecodedChange, Option<Decoded
     let column = |name: &str| message.columns.get(name)?.as_ref();
     let table = column("relation").filter(|_| message.table == ROW_CHANGES)?;
     let is_insert = column("old_row")? == "{}" && column("new_row").is_some_and(|new| new != "{}");
-    let old = pairs(column("old_row")?)
+    let old = parse_pairs(column("old_row")?)
         .filter(|_| !is_insert)?
         .into_iter();
     let columns = old
         .filter_map(|(name, value)| Some((name, value?)))
         .collect();
     let new = column("new_row")
-        .and_then(|text| pairs(text))
+        .and_then(|text| parse_pairs(text))
         .map(|columns| DecodedRow {
             table: table.clone(),
             columns,
@@ -35,7 +35,7 @@ pub fn row_change(message: &DecodedRow) -> Option<(DecodedChange, Option<Decoded
 }
 
 /// Reads the text of an array of names and values: `{id,1,"a b",NULL}`.
-fn pairs(array: &str) -> Option<RowValues> {
+fn parse_pairs(array: &str) -> Option<RowValues> {
     let mut letters = array.strip_prefix('{')?.chars();
     let mut element = || {
         let (mut text, mut quotes) = (String::new(), 0);
@@ -67,9 +67,9 @@ mod tests {
         ];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.map(str::to_owned)));
         assert_eq!(
-            pairs(r#"{a,NULL,"b c","NULL",d,"",e,"{\"\\,}"}"#),
+            parse_pairs(r#"{a,NULL,"b c","NULL",d,"",e,"{\"\\,}"}"#),
             Some(expected.into())
         );
-        assert_eq!(pairs("{}"), Some(RowValues::new()));
+        assert_eq!(parse_pairs("{}"), Some(RowValues::new()));
     }
 }

@@ -5,7 +5,7 @@
 //! there was never deleted later, and what is gone there was deleted by somebody. By whom, and
 //! whether before or after, is what each node's own deletes tell.
 
-use super::{Seen, Stamp};
+use super::{RowState, Stamp};
 use crate::ids::NodeId;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -49,7 +49,7 @@ pub enum Reason {
 impl Reason {
     /// For the list of repairs, and for status.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Reason::LiveAtAuthor => "live at its author",
             Reason::OldestLive => "oldest of several that are live",
@@ -66,7 +66,7 @@ impl Reason {
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.label())
     }
 }
 
@@ -74,28 +74,28 @@ impl fmt::Display for Reason {
 ///
 /// It holds only when everything that was committed before has arrived everywhere.
 #[must_use]
-pub fn judge(nodes: &[NodeId], seen: &[Seen]) -> RowResolution {
-    match judge_versions(nodes, seen) {
-        RowResolution::Stays(place, reason) if reason != Reason::Majority => {
-            RowResolution::Stays(best_copy(nodes, seen, place), reason)
+pub fn resolve_row(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
+    match judge_versions(nodes, states) {
+        RowResolution::Stays(index, reason) if reason != Reason::Majority => {
+            RowResolution::Stays(best_copy(nodes, states, index), reason)
         }
-        ruling @ (RowResolution::Stays(..) | RowResolution::Equal | RowResolution::Goes(_)) => {
-            ruling
+        resolution @ (RowResolution::Stays(..) | RowResolution::Equal | RowResolution::Goes(_)) => {
+            resolution
         }
     }
 }
 
 /// Could a delete remove a row that is equal on all nodes? Not if its newest version is live, or has no known age.
-pub(super) fn depends_on_deletes(nodes: &[NodeId], seen: &[Seen]) -> bool {
-    let newest = seen.iter().filter_map(|one| one.row?.stamp).max();
-    newest.is_some_and(|stamp| !at_author(nodes, seen, stamp))
+pub(super) fn depends_on_deletes(nodes: &[NodeId], states: &[RowState]) -> bool {
+    let newest = states.iter().filter_map(|one| one.row?.stamp).max();
+    newest.is_some_and(|stamp| !at_author(nodes, states, stamp))
 }
 
 /// Judges a row by what the node at this place holds.
-pub(super) fn follow(chosen: usize, seen: &[Seen]) -> RowResolution {
-    let hash = |one: &Seen| one.row.map(|row| row.hash);
-    match seen.get(chosen).and_then(hash) {
-        right if seen.iter().all(|one| hash(one) == right) => RowResolution::Equal,
+pub(super) fn resolve_by_node(chosen: usize, states: &[RowState]) -> RowResolution {
+    let hash = |one: &RowState| one.row.map(|row| row.hash);
+    match states.get(chosen).and_then(hash) {
+        right if states.iter().all(|one| hash(one) == right) => RowResolution::Equal,
         Some(_) => RowResolution::Stays(chosen, Reason::Chosen),
         None => RowResolution::Goes(Reason::Chosen),
     }
@@ -104,70 +104,70 @@ pub(super) fn follow(chosen: usize, seen: &[Seen]) -> RowResolution {
 /// Copies of one version can differ: an update doesn't carry the large values that it leaves unchanged, so a node that
 /// has missed an earlier change keeps stale ones. The author's copy is right; then one that a repair has written; then
 /// that of a node which has discarded no change.
-fn best_copy(nodes: &[NodeId], seen: &[Seen], place: usize) -> usize {
-    let stamp = seen.get(place).and_then(|one| one.row?.stamp);
+fn best_copy(nodes: &[NodeId], states: &[RowState], index: usize) -> usize {
+    let stamp = states.get(index).and_then(|one| one.row?.stamp);
     let copies = nodes
         .iter()
-        .zip(seen)
+        .zip(states)
         .enumerate()
-        .filter_map(|(place, (node, one))| {
+        .filter_map(|(index, (node, one))| {
             let row = one.row.filter(|row| row.stamp == stamp)?;
             let is_author = stamp?.author == *node;
             Some((
                 (is_author, row.repaired, one.skipped_us.is_none(), *node),
-                place,
+                index,
             ))
         });
-    copies.max().map_or(place, |(_, place)| place)
+    copies.max().map_or(index, |(_, index)| index)
 }
 
-fn judge_versions(nodes: &[NodeId], seen: &[Seen]) -> RowResolution {
-    let hashes = seen.iter().map(|one| one.row.map(|row| row.hash));
+fn judge_versions(nodes: &[NodeId], states: &[RowState]) -> RowResolution {
+    let hashes = states.iter().map(|one| one.row.map(|row| row.hash));
     let hashes: Vec<_> = hashes.collect();
     let equal = hashes.windows(2).all(|pair| pair[0] == pair[1]);
     // Of equal rows, too, one may go: it may have reached all others after the delete, and was gone
     // at its author alone.
-    if let Some(ruling) = author_is_gone(nodes, seen)
-        && (!equal || matches!(ruling, RowResolution::Goes(_)))
+    if let Some(resolution) = author_is_gone(nodes, states)
+        && (!equal || matches!(resolution, RowResolution::Goes(_)))
     {
-        return ruling;
+        return resolution;
     }
-    let known = survivors(nodes, seen);
+    let known = attributed_versions(nodes, states);
     let live: Vec<&(Stamp, usize)> = known
         .iter()
-        .filter(|(stamp, _)| at_author(nodes, seen, *stamp))
+        .filter(|(stamp, _)| at_author(nodes, states, *stamp))
         .collect();
     if equal {
         // Those that should have deleted it may have skipped that, and it came late to the one that did.
-        let skipped = live.is_empty() && seen.iter().any(Seen::has_skipped_delete);
+        let skipped = live.is_empty() && states.iter().any(RowState::has_skipped_delete);
         let newest = known.iter().max().filter(|_| skipped);
-        return match newest.is_some_and(|(stamp, _)| deleted_later(nodes, seen, *stamp)) {
+        return match newest.is_some_and(|(stamp, _)| deleted_later(nodes, states, *stamp)) {
             true => RowResolution::Goes(Reason::DeletedLater),
             false => RowResolution::Equal,
         };
     }
     let oldest = live.iter().min();
-    if let Some((_, place)) = oldest {
-        let reason = match distinct(&live) {
+    if let Some((_, index)) = oldest {
+        let reason = match has_distinct_stamps(&live) {
             true => Reason::OldestLive,
             false => Reason::LiveAtAuthor,
         };
-        return RowResolution::Stays(*place, reason);
+        return RowResolution::Stays(*index, reason);
     }
     match known.iter().max_by_key(|(stamp, _)| *stamp) {
-        Some(newest) => none_is_live(nodes, seen, *newest),
-        None if seen.iter().any(Seen::has_skipped_delete) => {
+        Some(newest) => none_is_live(nodes, states, *newest),
+        None if states.iter().any(RowState::has_skipped_delete) => {
             RowResolution::Goes(Reason::DeletedLater)
         }
-        None => majority(nodes, &hashes),
+        None => resolve_by_majority(nodes, &hashes),
     }
 }
 
 /// The versions whose author is known and still here, and where they are held.
-fn survivors(nodes: &[NodeId], seen: &[Seen]) -> Vec<(Stamp, usize)> {
-    let stamps = seen.iter().enumerate().filter_map(|(place, one)| {
+fn attributed_versions(nodes: &[NodeId], states: &[RowState]) -> Vec<(Stamp, usize)> {
+    let stamps = states.iter().enumerate().filter_map(|(index, one)| {
         let stamp = one.row?.stamp?;
-        nodes.contains(&stamp.author).then_some((stamp, place))
+        nodes.contains(&stamp.author).then_some((stamp, index))
     });
     stamps.collect()
 }
@@ -175,31 +175,31 @@ fn survivors(nodes: &[NodeId], seen: &[Seen]) -> Vec<(Stamp, usize)> {
 /// The newest version is of a node that is no member any more or is down, and can't be asked whether it is
 /// live there: then what survives stays, unless a member has deleted it later. `None` where this
 /// isn't so, or where a gap in the lists of deletes leaves it open.
-fn author_is_gone(nodes: &[NodeId], seen: &[Seen]) -> Option<RowResolution> {
-    let stamps = seen
+fn author_is_gone(nodes: &[NodeId], states: &[RowState]) -> Option<RowResolution> {
+    let stamps = states
         .iter()
         .enumerate()
-        .filter_map(|(place, one)| Some((one.row?.stamp?, place)));
-    let (newest, place) = stamps.max_by_key(|(stamp, _)| *stamp)?;
+        .filter_map(|(index, one)| Some((one.row?.stamp?, index)));
+    let (newest, index) = stamps.max_by_key(|(stamp, _)| *stamp)?;
     if nodes.contains(&newest.author) {
         return None;
     }
-    if deleted_later(nodes, seen, newest) {
+    if deleted_later(nodes, states, newest) {
         return Some(RowResolution::Goes(Reason::DeletedLater));
     }
-    let gap = seen.iter().any(|one| one.deletes_unknown_after(newest));
-    (!gap).then_some(RowResolution::Stays(place, Reason::AuthorGone))
+    let gap = states.iter().any(|one| one.deletes_unknown_after(newest));
+    (!gap).then_some(RowResolution::Stays(index, Reason::AuthorGone))
 }
 
 /// Has a node deleted the row after this version was written?
-pub(super) fn deleted_later(nodes: &[NodeId], seen: &[Seen], version: Stamp) -> bool {
-    nodes.iter().zip(seen).any(|(node, one)| {
+pub(super) fn deleted_later(nodes: &[NodeId], states: &[RowState], version: Stamp) -> bool {
+    nodes.iter().zip(states).any(|(node, one)| {
         one.deleted_us
             .is_some_and(|at_us| (at_us, *node) > (version.at_us, version.author))
     })
 }
 
-impl Seen {
+impl RowState {
     /// Has this node skipped a change of the row that was committed after this version, or with it?
     fn has_skipped_after(&self, version: Stamp) -> bool {
         self.skipped_us
@@ -219,8 +219,8 @@ impl Seen {
 }
 
 /// Is this version live?
-pub(super) fn at_author(nodes: &[NodeId], seen: &[Seen], stamp: Stamp) -> bool {
-    let mut held = nodes.iter().zip(seen);
+pub(super) fn at_author(nodes: &[NodeId], states: &[RowState], stamp: Stamp) -> bool {
+    let mut held = nodes.iter().zip(states);
     held.any(|(node, one)| {
         let native = one.row.filter(|row| !row.repaired);
         *node == stamp.author
@@ -229,38 +229,42 @@ pub(super) fn at_author(nodes: &[NodeId], seen: &[Seen], stamp: Stamp) -> bool {
     })
 }
 
-fn distinct(live: &[&(Stamp, usize)]) -> bool {
+fn has_distinct_stamps(live: &[&(Stamp, usize)]) -> bool {
     live.windows(2).any(|pair| pair[0].0 != pair[1].0)
 }
 
 /// The newest version was deleted at its author: by whom, and when?
-fn none_is_live(nodes: &[NodeId], seen: &[Seen], (newest, place): (Stamp, usize)) -> RowResolution {
-    if deleted_later(nodes, seen, newest) {
+fn none_is_live(
+    nodes: &[NodeId],
+    states: &[RowState],
+    (newest, index): (Stamp, usize),
+) -> RowResolution {
+    if deleted_later(nodes, states, newest) {
         return RowResolution::Goes(Reason::DeletedLater);
     }
-    let mut held = nodes.iter().zip(seen);
+    let mut held = nodes.iter().zip(states);
     let gone_there = held.any(|(node, one)| *node == newest.author && one.row.is_none());
-    if gone_there && seen.iter().any(|one| one.deletes_unknown_after(newest)) {
+    if gone_there && states.iter().any(|one| one.deletes_unknown_after(newest)) {
         return RowResolution::Goes(Reason::DeletesUnknown);
     }
-    RowResolution::Stays(place, Reason::DeletedEarlier)
+    RowResolution::Stays(index, Reason::DeletedEarlier)
 }
 
 /// What most nodes hold; among equals, what the node with the lowest UUID holds.
-fn majority(nodes: &[NodeId], hashes: &[Option<[i64; 2]>]) -> RowResolution {
+fn resolve_by_majority(nodes: &[NodeId], hashes: &[Option<[i64; 2]>]) -> RowResolution {
     let mut votes: BTreeMap<Option<[i64; 2]>, (usize, NodeId, usize)> = BTreeMap::new();
-    for ((place, hash), node) in hashes.iter().enumerate().zip(nodes) {
-        let vote = votes.entry(*hash).or_insert((0, *node, place));
+    for ((index, hash), node) in hashes.iter().enumerate().zip(nodes) {
+        let vote = votes.entry(*hash).or_insert((0, *node, index));
         vote.0 += 1;
         if *node < vote.1 {
-            (vote.1, vote.2) = (*node, place);
+            (vote.1, vote.2) = (*node, index);
         }
     }
     let most = votes
         .iter()
         .max_by_key(|(_, (count, node, _))| (*count, std::cmp::Reverse(*node)));
     match most {
-        Some((Some(_), (_, _, place))) => RowResolution::Stays(*place, Reason::Majority),
+        Some((Some(_), (_, _, index))) => RowResolution::Stays(*index, Reason::Majority),
         Some((None, _)) | None => RowResolution::Goes(Reason::Majority),
     }
 }

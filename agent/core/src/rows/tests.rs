@@ -21,39 +21,39 @@ fn stamp(at_us: i64, author: u128) -> Stamp {
 }
 
 /// A row with this content.
-fn row(content: i64, stamp: Option<Stamp>) -> Seen {
-    Seen {
+fn row(content: i64, stamp: Option<Stamp>) -> RowState {
+    RowState {
         row: Some(Version {
             stamp,
             hash: [content, 0],
             token: 7,
             repaired: false,
         }),
-        ..Seen::default()
+        ..RowState::default()
     }
 }
 
-fn none() -> Seen {
-    Seen::default()
+fn none() -> RowState {
+    RowState::default()
 }
 
-fn deleted(at_us: i64, seen: Seen) -> Seen {
-    Seen {
+fn deleted(at_us: i64, state: RowState) -> RowState {
+    RowState {
         deleted_us: Some(at_us),
-        ..seen
+        ..state
     }
 }
 
 #[test]
 fn what_is_equal_stays_whatever_its_stamps() {
-    let seen = [
+    let states = [
         row(1, Some(stamp(5, 1))),
         row(1, None),
         row(1, Some(stamp(9, 2))),
     ];
-    assert_eq!(judge(&nodes(), &seen), RowResolution::Equal);
+    assert_eq!(resolve_row(&nodes(), &states), RowResolution::Equal);
     assert_eq!(
-        judge(&nodes(), &[none(), none(), none()]),
+        resolve_row(&nodes(), &[none(), none(), none()]),
         RowResolution::Equal
     );
 }
@@ -62,15 +62,15 @@ fn what_is_equal_stays_whatever_its_stamps() {
 fn what_is_live_at_its_author_stays_even_if_something_newer_survives_elsewhere() {
     let old = stamp(5, 1);
     let newer = Some(stamp(9, 2));
-    let seen = [row(1, Some(old)), row(2, newer), none()];
+    let states = [row(1, Some(old)), row(2, newer), none()];
     // The newer one is live at its own author, too: clocks were wrong, and the older one stays.
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Stays(0, Reason::OldestLive)
     );
-    let seen = [row(1, Some(old)), none(), row(2, newer)];
+    let states = [row(1, Some(old)), none(), row(2, newer)];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Stays(0, Reason::LiveAtAuthor)
     );
 }
@@ -78,15 +78,15 @@ fn what_is_live_at_its_author_stays_even_if_something_newer_survives_elsewhere()
 #[test]
 fn a_later_delete_of_any_node_wins_over_what_is_gone_at_its_author() {
     let survivor = row(1, Some(stamp(5, 1)));
-    let seen = [none(), deleted(6, none()), survivor];
+    let states = [none(), deleted(6, none()), survivor];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Goes(Reason::DeletedLater)
     );
     // The same time: the node decides.
-    let seen = [none(), deleted(5, none()), survivor];
+    let states = [none(), deleted(5, none()), survivor];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Goes(Reason::DeletedLater)
     );
 }
@@ -94,18 +94,18 @@ fn a_later_delete_of_any_node_wins_over_what_is_gone_at_its_author() {
 #[test]
 fn an_earlier_delete_that_hit_a_newer_row_is_undone() {
     let survivor = row(1, Some(stamp(5, 1)));
-    let seen = [none(), deleted(4, none()), survivor];
+    let states = [none(), deleted(4, none()), survivor];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Stays(2, Reason::DeletedEarlier)
     );
 }
 
 #[test]
 fn the_newest_of_the_survivors_counts() {
-    let seen = [row(2, Some(stamp(8, 3))), row(1, Some(stamp(5, 1))), none()];
+    let states = [row(2, Some(stamp(8, 3))), row(1, Some(stamp(5, 1))), none()];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Stays(0, Reason::DeletedEarlier)
     );
 }
@@ -114,14 +114,14 @@ fn the_newest_of_the_survivors_counts() {
 fn what_a_repair_put_there_is_no_witness() {
     let mut repaired = row(1, Some(stamp(5, 1)));
     repaired.row.as_mut().unwrap().repaired = true;
-    let seen = [repaired, deleted(6, none()), none()];
+    let states = [repaired, deleted(6, none()), none()];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Goes(Reason::DeletedLater)
     );
-    let seen = [repaired, deleted(4, none()), none()];
+    let states = [repaired, deleted(4, none()), none()];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Stays(0, Reason::DeletedEarlier)
     );
 }
@@ -129,19 +129,19 @@ fn what_a_repair_put_there_is_no_witness() {
 #[test]
 fn an_own_delete_is_remembered_until_nobodys_orders_are_on_their_way() {
     let (young, old) = (Duration::from_secs(9), Duration::from_secs(10));
-    assert_eq!(fate(Some(young), false), QueueOutcome::Stays);
-    assert_eq!(fate(Some(old), true), QueueOutcome::OrdersOver);
-    assert_eq!(fate(None, true), QueueOutcome::Stays);
-    assert_eq!(fate(None, false), QueueOutcome::Goes);
+    assert_eq!(queue_outcome(Some(young), false), QueueOutcome::Stays);
+    assert_eq!(queue_outcome(Some(old), true), QueueOutcome::OrdersOver);
+    assert_eq!(queue_outcome(None, true), QueueOutcome::Stays);
+    assert_eq!(queue_outcome(None, false), QueueOutcome::Goes);
 }
 
 #[test]
 fn an_order_is_valid_for_a_while_and_for_the_same_run_of_an_agent() {
-    let looked = Moment {
+    let read_at = ReadTime {
         run: 1,
         at_ms: 1_000,
     };
-    let now = |run, at_ms| looked.valid_for(Moment { run, at_ms }, ORDER_MAX);
+    let now = |run, at_ms| read_at.valid_for(ReadTime { run, at_ms }, ORDER_MAX);
     assert_eq!(now(1, 2_000), Some(Duration::from_secs(4)));
     assert_eq!(now(1, 6_001), None);
     assert_eq!(now(1, 999), None);
@@ -151,22 +151,22 @@ fn an_order_is_valid_for_a_while_and_for_the_same_run_of_an_agent() {
 #[test]
 fn with_a_gap_in_the_deletes_the_author_decides() {
     let survivor = row(1, Some(stamp(5, 1)));
-    let gap = Seen {
+    let gap = RowState {
         deletes_since_us: Some(6),
         ..none()
     };
-    let seen = [none(), gap, survivor];
+    let states = [none(), gap, survivor];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Goes(Reason::DeletesUnknown)
     );
-    let known = Seen {
+    let known = RowState {
         deletes_since_us: Some(5),
         ..none()
     };
-    let seen = [none(), known, survivor];
+    let states = [none(), known, survivor];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Stays(2, Reason::DeletedEarlier)
     );
 }
@@ -176,99 +176,110 @@ fn with_a_gap_in_the_deletes_the_author_decides() {
 fn what_a_node_that_is_gone_wrote_stays_unless_it_was_deleted_later() {
     let last = row(2, Some(stamp(9, 77)));
     let stays = RowResolution::Stays(1, Reason::AuthorGone);
-    assert_eq!(judge(&nodes(), &[none(), last, none()]), stays);
+    assert_eq!(resolve_row(&nodes(), &[none(), last, none()]), stays);
     // Of a row of another node, and of one that came with a copy.
     let older = row(1, Some(stamp(5, 1)));
-    assert_eq!(judge(&nodes(), &[older, last, older]), stays);
-    assert_eq!(judge(&nodes(), &[row(1, None), last, row(1, None)]), stays);
+    assert_eq!(resolve_row(&nodes(), &[older, last, older]), stays);
+    assert_eq!(
+        resolve_row(&nodes(), &[row(1, None), last, row(1, None)]),
+        stays
+    );
     let newer = row(1, Some(stamp(10, 1)));
     let live = RowResolution::Stays(0, Reason::LiveAtAuthor);
-    assert_eq!(judge(&nodes(), &[newer, last, newer]), live);
-    let deleted = Seen {
+    assert_eq!(resolve_row(&nodes(), &[newer, last, newer]), live);
+    let deleted = RowState {
         deleted_us: Some(10),
         ..none()
     };
     let goes = RowResolution::Goes(Reason::DeletedLater);
-    assert_eq!(judge(&nodes(), &[none(), last, deleted]), goes);
+    assert_eq!(resolve_row(&nodes(), &[none(), last, deleted]), goes);
     // After that delete it has arrived everywhere: where it was written nobody can look any more.
-    let back = Seen {
+    let back = RowState {
         deleted_us: Some(10),
         ..last
     };
-    assert_eq!(judge(&nodes(), &[last, last, back]), goes);
-    assert_eq!(judge(&nodes(), &[last, last, last]), RowResolution::Equal);
+    assert_eq!(resolve_row(&nodes(), &[last, last, back]), goes);
+    assert_eq!(
+        resolve_row(&nodes(), &[last, last, last]),
+        RowResolution::Equal
+    );
     // Whether it was deleted is not known any more.
-    let gap = Seen {
+    let gap = RowState {
         deletes_since_us: Some(10),
         ..none()
     };
     let goes = RowResolution::Goes(Reason::Majority);
-    assert_eq!(judge(&nodes(), &[none(), last, gap]), goes);
+    assert_eq!(resolve_row(&nodes(), &[none(), last, gap]), goes);
 }
 
 #[test]
 fn of_versions_nobody_knows_the_majority_decides_and_a_known_one_beats_them() {
-    let seen = [row(1, None), row(2, None), row(2, None)];
+    let states = [row(1, None), row(2, None), row(2, None)];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Stays(1, Reason::Majority)
     );
-    let seen = [row(1, None), none(), none()];
+    let states = [row(1, None), none(), none()];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Goes(Reason::Majority)
     );
-    let seen = [row(1, None), none()];
+    let states = [row(1, None), none()];
     assert_eq!(
-        judge(&nodes()[..2], &seen),
+        resolve_row(&nodes()[..2], &states),
         RowResolution::Stays(0, Reason::Majority)
     );
-    let seen = [row(1, None), row(1, None), row(2, Some(stamp(1, 3)))];
+    let states = [row(1, None), row(1, None), row(2, Some(stamp(1, 3)))];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Stays(2, Reason::LiveAtAuthor)
     );
 }
 
 #[test]
 fn it_does_not_matter_in_which_order_the_nodes_are_named() {
-    let seen = [
+    let states = [
         row(2, Some(stamp(8, 3))),
         deleted(9, none()),
         row(1, Some(stamp(9, 1))),
     ];
-    let content = |nodes: &[NodeId], seen: &[Seen]| match judge(nodes, seen) {
-        RowResolution::Stays(place, reason) => (seen[place].row.map(|row| row.hash), Some(reason)),
+    let content = |nodes: &[NodeId], states: &[RowState]| match resolve_row(nodes, states) {
+        RowResolution::Stays(index, reason) => {
+            (states[index].row.map(|row| row.hash), Some(reason))
+        }
         RowResolution::Goes(reason) => (None, Some(reason)),
         RowResolution::Equal => (None, None),
     };
     let all = nodes();
-    let expected = content(&all, &seen);
+    let expected = content(&all, &states);
     for [a, b, c] in [[0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
         let nodes = [all[a], all[b], all[c]];
-        assert_eq!(content(&nodes, &[seen[a], seen[b], seen[c]]), expected);
+        assert_eq!(
+            content(&nodes, &[states[a], states[b], states[c]]),
+            expected
+        );
     }
 }
 
 /// Three nodes with one table; a fence only counts.
 struct Played {
-    rows: Mutex<Vec<BTreeMap<Key, Seen>>>,
+    rows: Mutex<Vec<BTreeMap<Key, RowState>>>,
     fences: Mutex<usize>,
     /// What the second look finds changed on the first node.
-    between: Option<(Key, Seen)>,
+    between: Option<(Key, RowState)>,
     /// No two of these rows can be on one node.
-    rivals: Option<[Key; 2]>,
+    conflicting: Option<[Key; 2]>,
     /// The collisions that nodes have recorded.
     recorded: Mutex<Vec<(Key, Collision)>>,
 }
 
 impl Played {
-    fn new(rows: Vec<BTreeMap<Key, Seen>>) -> Played {
+    fn new(rows: Vec<BTreeMap<Key, RowState>>) -> Played {
         Played {
             rows: Mutex::new(rows),
             fences: Mutex::new(0),
             between: None,
-            rivals: None,
+            conflicting: None,
             recorded: Mutex::default(),
         }
     }
@@ -278,9 +289,12 @@ impl Played {
     }
 
     /// The row that can't be on a node together with this one.
-    fn rival(&self, key: &Key) -> Option<&Key> {
-        let rivals = self.rivals.as_ref().filter(|pair| pair.contains(key))?;
-        rivals.iter().find(|other| *other != key)
+    fn conflicting(&self, key: &Key) -> Option<&Key> {
+        let conflicting_rows = self
+            .conflicting
+            .as_ref()
+            .filter(|pair| pair.contains(key))?;
+        conflicting_rows.iter().find(|other| *other != key)
     }
 }
 
@@ -301,25 +315,25 @@ impl Rows for Played {
         Ok(())
     }
 
-    async fn look(
+    async fn read_states(
         &self,
         of: NodeId,
         _: &str,
         keys: &[Key],
-    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+    ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
         let rows = self.rows.lock().unwrap();
         let held = &rows[Played::place(of)];
         let seen = keys
             .iter()
             .map(|key| held.get(key).copied().unwrap_or_default());
-        Ok((Moment::default(), seen.collect()))
+        Ok((ReadTime::default(), seen.collect()))
     }
 
     async fn fence(&self) -> Result<(), ComparisonFailure> {
         let mut fences = self.fences.lock().unwrap();
         *fences += 1;
-        if let (2, Some((key, seen))) = (*fences, &self.between) {
-            self.rows.lock().unwrap()[0].insert(key.clone(), *seen);
+        if let (2, Some((key, state))) = (*fences, &self.between) {
+            self.rows.lock().unwrap()[0].insert(key.clone(), *state);
         }
         Ok(())
     }
@@ -352,19 +366,20 @@ impl Rows for Played {
         let held = &mut rows[Played::place(of)];
         let mut outcomes = Vec::new();
         for repair in repairs {
-            let rival = self.rival(&repair.key).cloned();
-            let rival = rival.filter(|key| held.get(key).is_some_and(|seen| seen.row.is_some()));
-            if let (Some(rival), true) = (rival, repair.right.is_some()) {
-                outcomes.push(RepairOutcome::Blocked(rival));
+            let conflicting = self.conflicting(&repair.key).cloned();
+            let conflicting =
+                conflicting.filter(|key| held.get(key).is_some_and(|state| state.row.is_some()));
+            if let (Some(conflicting), true) = (conflicting, repair.right.is_some()) {
+                outcomes.push(RepairOutcome::Blocked(conflicting));
                 continue;
             }
-            let seen = held.entry(repair.key.clone()).or_default();
-            let is_any = repair.seen == Some(ANY_VERSION) && seen.row.is_some();
-            if !is_any && seen.row.map(|row| row.token) != repair.seen {
+            let state = held.entry(repair.key.clone()).or_default();
+            let is_any = repair.seen == Some(ANY_VERSION) && state.row.is_some();
+            if !is_any && state.row.map(|row| row.token) != repair.seen {
                 outcomes.push(RepairOutcome::Raced);
                 continue;
             }
-            seen.row = repair.right.as_ref().map(|right| {
+            state.row = repair.right.as_ref().map(|right| {
                 let content = right.content.values().unwrap()["v"]
                     .as_ref()
                     .unwrap()
@@ -394,8 +409,8 @@ fn key(text: &str) -> Key {
 
 fn played(host: &Played, repair: bool, keys: &[&str]) -> CheckedTable {
     let keys = keys.iter().map(|text| key(text)).collect();
-    let suspects = BTreeMap::from([("t".to_owned(), keys)]);
-    let rounds = futures_util::FutureExt::now_or_never(check(host, &suspects, repair));
+    let candidates = BTreeMap::from([("t".to_owned(), keys)]);
+    let rounds = futures_util::FutureExt::now_or_never(check_rows(host, &candidates, repair));
     rounds.unwrap().unwrap().remove("t").unwrap()
 }
 
@@ -456,8 +471,8 @@ fn nothing_is_touched_unless_it_is_wished() {
     ]);
     let round = played(&host, false, &["a"]);
     assert_eq!(round.open, [key("a")]);
-    let ruling = RowResolution::Stays(0, Reason::LiveAtAuthor);
-    assert_eq!(round.resolutions, [(key("a"), ruling)].into());
+    let resolution = RowResolution::Stays(0, Reason::LiveAtAuthor);
+    assert_eq!(round.resolutions, [(key("a"), resolution)].into());
     assert!(host.rows.lock().unwrap()[1].is_empty());
 }
 
@@ -470,15 +485,15 @@ fn two_with_one_value() -> Played {
         BTreeMap::from([(key("b"), newer)]),
         BTreeMap::from([(key("b"), newer)]),
     ]);
-    host.rivals = Some([key("a"), key("b")]);
+    host.conflicting = Some([key("a"), key("b")]);
     host
 }
 
-fn has(host: &Played, place: usize, text: &str) -> bool {
+fn has(host: &Played, index: usize, text: &str) -> bool {
     let rows = host.rows.lock().unwrap();
-    rows[place]
+    rows[index]
         .get(&key(text))
-        .is_some_and(|seen| seen.row.is_some())
+        .is_some_and(|state| state.row.is_some())
 }
 
 #[test]
@@ -488,8 +503,8 @@ fn of_two_rows_with_one_unique_value_the_newer_is_everybodys() {
     assert!(round.problems.is_empty(), "{round:?}");
     let round = played(&host, true, &["a", "b"]);
     assert_eq!(round.equal.len() + round.repaired.len(), 2, "{round:?}");
-    for place in 0..3 {
-        assert!(!has(&host, place, "a") && has(&host, place, "b"));
+    for index in 0..3 {
+        assert!(!has(&host, index, "a") && has(&host, index, "b"));
     }
 }
 
@@ -515,18 +530,18 @@ fn the_row_that_loses_a_collision_is_recorded_with_the_winner() {
 #[test]
 fn of_differing_copies_of_one_version_that_of_its_author_is_right() {
     let version = Some(stamp(5, 2));
-    let seen = [row(1, version), row(2, version), row(1, version)];
+    let states = [row(1, version), row(2, version), row(1, version)];
     assert_eq!(
-        judge(&nodes(), &seen),
+        resolve_row(&nodes(), &states),
         RowResolution::Stays(1, Reason::LiveAtAuthor)
     );
     let version = Some(stamp(5, 9));
-    let stale = Seen {
+    let stale = RowState {
         skipped_us: Some(4),
         ..row(1, version)
     };
     assert_eq!(
-        judge(&nodes(), &[stale, row(2, version), stale]),
+        resolve_row(&nodes(), &[stale, row(2, version), stale]),
         RowResolution::Stays(1, Reason::AuthorGone)
     );
 }
@@ -534,26 +549,26 @@ fn of_differing_copies_of_one_version_that_of_its_author_is_right() {
 /// Of a row that a node has written itself, and whose later change it has skipped, it is no witness.
 #[test]
 fn what_was_skipped_counts_against_the_version_that_was_left_behind() {
-    let left = |skipped_us| Seen {
+    let left = |skipped_us| RowState {
         skipped_us: Some(skipped_us),
         ..row(1, Some(stamp(5, 1)))
     };
     let newer = row(2, Some(stamp(9, 2)));
     let stays = RowResolution::Stays(1, Reason::LiveAtAuthor);
-    assert_eq!(judge(&nodes(), &[left(9), newer, newer]), stays);
+    assert_eq!(resolve_row(&nodes(), &[left(9), newer, newer]), stays);
     // It was deleted by that change.
     let gone = deleted(9, left(9));
     let goes = RowResolution::Goes(Reason::DeletedLater);
-    assert_eq!(judge(&nodes(), &[gone, none(), none()]), goes);
-    let copied = Seen {
+    assert_eq!(resolve_row(&nodes(), &[gone, none(), none()]), goes);
+    let copied = RowState {
         row: row(1, None).row,
         ..gone
     };
-    assert_eq!(judge(&nodes(), &[copied, none()]), goes);
+    assert_eq!(resolve_row(&nodes(), &[copied, none()]), goes);
     // All others have skipped the delete, and the row has come to the node that deleted it only then.
     let late = deleted(9, row(1, Some(stamp(5, 1))));
-    assert_eq!(judge(&nodes(), &[gone, gone, late]), goes);
+    assert_eq!(resolve_row(&nodes(), &[gone, gone, late]), goes);
     // What the node has written since is its own again.
     let live = RowResolution::Stays(0, Reason::LiveAtAuthor);
-    assert_eq!(judge(&nodes(), &[left(4), none(), none()]), live);
+    assert_eq!(resolve_row(&nodes(), &[left(4), none(), none()]), live);
 }

@@ -10,14 +10,14 @@ const BYTES_MAX: usize = 512 * 1024;
 
 /// The same keys in the same order, in batches.
 #[must_use]
-pub fn batches(keys: &[Key]) -> Vec<&[Key]> {
+pub fn split_into_batches(keys: &[Key]) -> Vec<&[Key]> {
     let (mut batches, mut begin, mut bytes) = (Vec::new(), 0, 0);
-    for (place, key) in keys.iter().enumerate() {
+    for (index, key) in keys.iter().enumerate() {
         let length: usize = key.iter().map(String::len).sum();
-        let full = place - begin == KEYS_MAX || bytes + length > BYTES_MAX;
-        if full && place > begin {
-            batches.extend(keys.get(begin..place));
-            (begin, bytes) = (place, 0);
+        let full = index - begin == KEYS_MAX || bytes + length > BYTES_MAX;
+        if full && index > begin {
+            batches.extend(keys.get(begin..index));
+            (begin, bytes) = (index, 0);
         }
         bytes += length;
     }
@@ -32,12 +32,17 @@ mod tests {
     #[test]
     fn batches_are_bounded_by_keys_and_by_bytes_and_lose_none() {
         let key = |length: usize| vec!["x".repeat(length)];
-        let lengths = |keys: &[Key]| batches(keys).iter().map(|b| b.len()).collect::<Vec<_>>();
+        let lengths = |keys: &[Key]| {
+            split_into_batches(keys)
+                .iter()
+                .map(|b| b.len())
+                .collect::<Vec<_>>()
+        };
         assert_eq!(lengths(&[]), [0; 0]);
         assert_eq!(lengths(&vec![key(1); 1_001]), [500, 500, 1]);
         // One that is too long for a batch travels alone, and doesn't keep the others back.
         let long = [key(1), key(BYTES_MAX + 1), key(1), key(1)];
         assert_eq!(lengths(&long), [1, 1, 2]);
-        assert_eq!(batches(&long).concat(), long);
+        assert_eq!(split_into_batches(&long).concat(), long);
     }
 }

@@ -77,7 +77,7 @@ pub trait Tables: Sync {
         range: &Range,
     ) -> impl Future<Output = Result<BTreeMap<Key, RowHash>, ComparisonFailure>> + Send;
     /// The rows with these keys.
-    fn look(
+    fn read_hashes(
         &self,
         node: NodeId,
         table: &str,

@@ -17,15 +17,16 @@ mod structure_tests;
 mod tests;
 mod uncompared;
 
-pub use batch::{KEYS_MAX, batches};
+pub use batch::{KEYS_MAX, split_into_batches};
 pub use host::{ComparisonFailure, Digest, Key, Range, RowHash, Tables};
 pub use orphans::{OrphanRows, Orphans, OrphansFound, OrphansReport};
 pub use report::{
-    ComparisonReport, ComparisonRequest, ComparisonResult, DifferentPiece, DifferentRow, News,
-    RepairMode, StructureReport, TableReport,
+    ComparisonReport, ComparisonRequest, ComparisonResult, ComparisonUpdate, DifferentObject,
+    DifferentRow, RepairMode, StructureReport, TableReport,
 };
 pub use structure::{
-    Definition, PieceName, Pieces, StructureOutcome, Structures, Unlike, structure,
+    Definition, ObjectDifference, ObjectName, ObjectPage, StructureOutcome, Structures,
+    compare_structure,
 };
 pub use uncompared::{Uncompared, UncomparedReport};
 
@@ -57,10 +58,10 @@ const CUTS_MAX: u32 = 64;
 pub const QUEUED_KEYS_MAX: usize = 10_000;
 
 /// How often suspects are looked at, each time behind a new fence.
-const LOOKS: u32 = 8;
+const READINGS_MAX: u32 = 8;
 
 /// A row on each node, in the order of [`Tables::nodes`]; `None` where there is none.
-pub type Sighting = Vec<Option<RowHash>>;
+pub type HashesByNode = Vec<Option<RowHash>>;
 
 /// A row that is not the same on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,12 +69,12 @@ pub struct Difference {
     /// Its primary key.
     pub key: Key,
     /// What each node holds, in the order of [`Tables::nodes`].
-    pub held: Sighting,
+    pub held: HashesByNode,
 }
 
 /// What came of one table.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Verdict {
+pub struct TableOutcome {
     /// Rows that were compared: of each range those of the node that has most.
     pub rows: u64,
     /// Rows that differ, by key.
@@ -110,15 +111,16 @@ pub struct ComparisonProgress {
     /// Rows that were compared: of each range those of the node that has most.
     pub rows: u64,
     /// Keys of rows that were not the same everywhere.
-    pub suspects: BTreeSet<Key>,
+    #[serde(rename = "suspects")]
+    pub candidates: BTreeSet<Key>,
 }
 
 /// Compares one table, from where `done` says on; after a failure `done` says how far it has come.
-pub async fn verify<H: Tables>(
+pub async fn verify_table<H: Tables>(
     host: &H,
     table: &str,
     done: &mut ComparisonProgress,
-) -> Result<Verdict, ComparisonFailure> {
+) -> Result<TableOutcome, ComparisonFailure> {
     by_ranges(host, table, RANGE_ROWS, done).await
 }
 
@@ -127,19 +129,19 @@ async fn by_ranges<H: Tables>(
     table: &str,
     range_rows: u64,
     done: &mut ComparisonProgress,
-) -> Result<Verdict, ComparisonFailure> {
+) -> Result<TableOutcome, ComparisonFailure> {
     if !done.ended {
-        scan(host, table, range_rows, done).await?;
+        scan_ranges(host, table, range_rows, done).await?;
     }
-    let cut_short = done.suspects.len() > QUEUED_KEYS_MAX;
+    let cut_short = done.candidates.len() > QUEUED_KEYS_MAX;
     let kept = done
-        .suspects
+        .candidates
         .iter()
         .take(QUEUED_KEYS_MAX)
         .cloned()
         .collect();
-    let (different, undecided) = settle(host, table, kept).await?;
-    Ok(Verdict {
+    let (different, undecided) = confirm_differences(host, table, kept).await?;
+    Ok(TableOutcome {
         rows: done.rows,
         different,
         undecided,
@@ -148,7 +150,7 @@ async fn by_ranges<H: Tables>(
 }
 
 /// Hashes range after range, until the table's end or until too much differs.
-async fn scan<H: Tables>(
+async fn scan_ranges<H: Tables>(
     host: &H,
     table: &str,
     range_rows: u64,
@@ -157,7 +159,7 @@ async fn scan<H: Tables>(
     let mut range = next_range(host, table, done.after.clone(), range_rows).await?;
     loop {
         // The next range is found while this one is hashed.
-        let (hashed, next) = try_join(digest(host, table, &range), async {
+        let (hashed, next) = try_join(digest_range(host, table, &range), async {
             match &range.upto {
                 Some(end) => next_range(host, table, Some(end.clone()), range_rows)
                     .await
@@ -168,7 +170,7 @@ async fn scan<H: Tables>(
         .await?;
         let (most, alike) = hashed;
         if !alike {
-            narrow(host, table, range.clone(), &mut done.suspects).await?;
+            narrow_range(host, table, range.clone(), &mut done.candidates).await?;
         }
         done.rows = done.rows.saturating_add(most);
         done.ended = range.upto.is_none();
@@ -177,7 +179,7 @@ async fn scan<H: Tables>(
         }
         host.compared(table, done);
         match next {
-            Some(next) if done.suspects.len() <= QUEUED_KEYS_MAX => range = next,
+            Some(next) if done.candidates.len() <= QUEUED_KEYS_MAX => range = next,
             Some(_) | None => return Ok(()),
         }
         host.rest().await;
@@ -196,7 +198,7 @@ async fn next_range<H: Tables>(
 }
 
 /// Hashes a range everywhere. Returns the rows of the node that has most, and whether all agree.
-async fn digest<H: Tables>(
+async fn digest_range<H: Tables>(
     host: &H,
     table: &str,
     range: &Range,
@@ -209,19 +211,21 @@ async fn digest<H: Tables>(
 }
 
 /// Cuts a range that differs into smaller ones, until the rows themselves can be compared.
-async fn narrow<H: Tables>(
+async fn narrow_range<H: Tables>(
     host: &H,
     table: &str,
     whole: Range,
-    suspects: &mut BTreeSet<Key>,
+    candidates: &mut BTreeSet<Key>,
 ) -> Result<(), ComparisonFailure> {
     let mut open = vec![(whole, 0)];
-    while !open.is_empty() && suspects.len() <= QUEUED_KEYS_MAX {
+    while !open.is_empty() && candidates.len() <= QUEUED_KEYS_MAX {
         let some = open.split_off(open.len().saturating_sub(RANGES_AT_ONCE));
-        let examined = some.iter().map(|(range, _)| examine(host, table, range));
+        let examined = some
+            .iter()
+            .map(|(range, _)| examine_range(host, table, range));
         for (found, (_, cuts)) in try_join_all(examined).await?.into_iter().zip(&some) {
             match found {
-                Examined::Keys(keys) => suspects.extend(keys),
+                Examined::Keys(keys) => candidates.extend(keys),
                 Examined::Parts(_) if *cuts == CUTS_MAX => {
                     return Err(ComparisonFailure(format!(
                         "{table} grows faster than its ranges can be compared; try again when there are fewer \
@@ -233,8 +237,8 @@ async fn narrow<H: Tables>(
                 }
             }
         }
-        if suspects.len() > QUEUED_KEYS_MAX {
-            host.drain(table, suspects).await?;
+        if candidates.len() > QUEUED_KEYS_MAX {
+            host.drain(table, candidates).await?;
         }
     }
     Ok(())
@@ -248,7 +252,7 @@ enum Examined {
     Parts(Vec<Range>),
 }
 
-async fn examine<H: Tables>(
+async fn examine_range<H: Tables>(
     host: &H,
     table: &str,
     range: &Range,
@@ -260,7 +264,7 @@ async fn examine<H: Tables>(
     }
     let most = digests.iter().map(|digest| digest.rows).max().unwrap_or(0);
     if most <= LEAF_ROWS {
-        return Ok(Examined::Keys(differing(host, table, range).await?));
+        return Ok(Examined::Keys(differing_keys(host, table, range).await?));
     }
     // Each bound is a call, so this node cuts the range if it has nearly all its rows.
     let counts = nodes.iter().zip(digests.iter().map(|digest| digest.rows));
@@ -269,12 +273,12 @@ async fn examine<H: Tables>(
         .map_or(host.me(), |(node, _)| *node);
     let step = most.div_ceil(PARTS).max(LEAF_ROWS * 9 / 10);
     Ok(Examined::Parts(
-        cut(host, cutter, table, range, step).await?,
+        split_range(host, cutter, table, range, step).await?,
     ))
 }
 
 /// Parts of a range with `step` rows each on `node`.
-async fn cut<H: Tables>(
+async fn split_range<H: Tables>(
     host: &H,
     node: NodeId,
     table: &str,
@@ -299,21 +303,21 @@ async fn cut<H: Tables>(
 }
 
 /// The keys of a small range that aren't the same everywhere.
-async fn differing<H: Tables>(
+async fn differing_keys<H: Tables>(
     host: &H,
     table: &str,
     range: &Range,
 ) -> Result<BTreeSet<Key>, ComparisonFailure> {
     let nodes = host.nodes();
     let all = try_join_all(nodes.iter().map(|n| host.rows(*n, table, range))).await?;
-    Ok(unlike(all).into_keys().collect())
+    Ok(unequal_rows(all).into_keys().collect())
 }
 
 /// Rows that aren't the same everywhere, with what each node holds.
-fn unlike(all: Vec<BTreeMap<Key, RowHash>>) -> BTreeMap<Key, Sighting> {
+fn unequal_rows(all: Vec<BTreeMap<Key, RowHash>>) -> BTreeMap<Key, HashesByNode> {
     let keys: BTreeSet<&Key> = all.iter().flat_map(BTreeMap::keys).collect();
     let sightings = keys.into_iter().map(|key| {
-        let sighting: Sighting = all.iter().map(|rows| rows.get(key).copied()).collect();
+        let sighting: HashesByNode = all.iter().map(|rows| rows.get(key).copied()).collect();
         (key.clone(), sighting)
     });
     sightings
@@ -322,25 +326,26 @@ fn unlike(all: Vec<BTreeMap<Key, RowHash>>) -> BTreeMap<Key, Sighting> {
 }
 
 /// Tells differences from rows that were on their way.
-async fn settle<H: Tables>(
+async fn confirm_differences<H: Tables>(
     host: &H,
     table: &str,
-    suspects: Vec<Key>,
+    candidates: Vec<Key>,
 ) -> Result<(Vec<Difference>, Vec<Key>), ComparisonFailure> {
-    let mut open: BTreeMap<Key, Option<Sighting>> =
-        suspects.into_iter().map(|key| (key, None)).collect();
+    let mut open: BTreeMap<Key, Option<HashesByNode>> =
+        candidates.into_iter().map(|key| (key, None)).collect();
     let mut different = Vec::new();
-    for _ in 0..LOOKS {
+    for _ in 0..READINGS_MAX {
         if open.is_empty() {
             break;
         }
         host.fence().await?;
         let keys: Vec<Key> = open.keys().cloned().collect();
         let mut seen = BTreeMap::new();
-        for batch in batches(&keys) {
+        for batch in split_into_batches(&keys) {
             let nodes = host.nodes();
-            let all = try_join_all(nodes.iter().map(|n| host.look(*n, table, batch))).await?;
-            seen.extend(unlike(all));
+            let all =
+                try_join_all(nodes.iter().map(|n| host.read_hashes(*n, table, batch))).await?;
+            seen.extend(unequal_rows(all));
         }
         for (key, before) in std::mem::take(&mut open) {
             match seen.remove(&key) {

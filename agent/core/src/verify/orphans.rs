@@ -24,24 +24,24 @@ pub struct Orphans {
 const KEPT_MAX: usize = 1_000;
 
 /// Keys that are told of each foreign key.
-const TOLD_MAX: usize = 20;
+const REPORTED_MAX: usize = 20;
 
 /// Where they were found: table, constraint, parent.
-type Which = (String, String, String);
+type ForeignKeyName = (String, String, String);
 
 /// What was found on each node so far.
 #[derive(Debug, Clone, Default)]
 pub struct OrphansFound {
-    by_key: BTreeMap<Which, BTreeMap<usize, BTreeSet<Key>>>,
+    by_key: BTreeMap<ForeignKeyName, BTreeMap<usize, BTreeSet<Key>>>,
 }
 
 impl OrphansFound {
     /// Takes what the node at this place has told of a part of a table.
-    pub fn take(&mut self, place: usize, told: Vec<Orphans>) {
-        for one in told {
+    pub fn take(&mut self, index: usize, reported: Vec<Orphans>) {
+        for one in reported {
             let which = (one.table, one.constraint, one.parent);
             let nodes = self.by_key.entry(which).or_default();
-            let kept = nodes.entry(place).or_default();
+            let kept = nodes.entry(index).or_default();
             let room = KEPT_MAX.saturating_sub(kept.len());
             kept.extend(one.keys.into_iter().take(room));
         }
@@ -49,9 +49,9 @@ impl OrphansFound {
 
     /// What has to be looked at again on the node at this place.
     #[must_use]
-    pub fn keys(&self, place: usize) -> BTreeSet<Key> {
+    pub fn keys_to_recheck(&self, index: usize) -> BTreeSet<Key> {
         let nodes = self.by_key.values();
-        let keys = nodes.filter_map(|nodes| nodes.get(&place));
+        let keys = nodes.filter_map(|nodes| nodes.get(&index));
         keys.flatten().cloned().collect()
     }
 
@@ -63,11 +63,11 @@ impl OrphansFound {
 
     /// What was found at both looks, a fence between them: what was on its way has arrived.
     #[must_use]
-    pub fn still(mut self, again: &OrphansFound) -> OrphansFound {
+    pub fn confirmed_by(mut self, again: &OrphansFound) -> OrphansFound {
         self.by_key.retain(|which, nodes| {
             let seen = again.by_key.get(which);
-            nodes.retain(|place, keys| {
-                let seen = seen.and_then(|nodes| nodes.get(place));
+            nodes.retain(|index, keys| {
+                let seen = seen.and_then(|nodes| nodes.get(index));
                 keys.retain(|key| seen.is_some_and(|seen| seen.contains(key)));
                 !keys.is_empty()
             });
@@ -78,20 +78,22 @@ impl OrphansFound {
 
     /// For the report, by so many nodes.
     #[must_use]
-    pub fn told(&self, nodes: usize) -> Vec<OrphanRows> {
-        let one =
-            |((table, constraint, parent), held): (&Which, &BTreeMap<usize, BTreeSet<Key>>)| {
-                let count = |place: usize| held.get(&place).map_or(0, BTreeSet::len);
-                let keys: BTreeSet<&Key> = held.values().flatten().collect();
-                OrphanRows {
-                    table: table.clone(),
-                    constraint: constraint.clone(),
-                    parent: parent.clone(),
-                    rows: (0..nodes).map(count).collect(),
-                    more: held.values().any(|keys| keys.len() >= KEPT_MAX),
-                    keys: keys.into_iter().take(TOLD_MAX).cloned().collect(),
-                }
-            };
+    pub fn to_report(&self, nodes: usize) -> Vec<OrphanRows> {
+        let one = |((table, constraint, parent), held): (
+            &ForeignKeyName,
+            &BTreeMap<usize, BTreeSet<Key>>,
+        )| {
+            let count = |index: usize| held.get(&index).map_or(0, BTreeSet::len);
+            let keys: BTreeSet<&Key> = held.values().flatten().collect();
+            OrphanRows {
+                table: table.clone(),
+                constraint: constraint.clone(),
+                parent: parent.clone(),
+                rows: (0..nodes).map(count).collect(),
+                more: held.values().any(|keys| keys.len() >= KEPT_MAX),
+                keys: keys.into_iter().take(REPORTED_MAX).cloned().collect(),
+            }
+        };
         self.by_key.iter().map(one).collect()
     }
 }
@@ -149,13 +151,13 @@ mod tests {
         found.take(0, orphans(&["1", "2"]));
         found.take(0, orphans(&["3"]));
         found.take(1, orphans(&["2"]));
-        assert_eq!(found.keys(0).len(), 3);
+        assert_eq!(found.keys_to_recheck(0).len(), 3);
         again.take(0, orphans(&["2"]));
-        let told = found.clone().still(&again).told(2);
-        assert_eq!(told.len(), 1);
-        assert_eq!((&told[0].rows, told[0].more), (&vec![1, 0], false));
-        assert_eq!(told[0].keys, [vec!["2".to_owned()]]);
-        assert!(found.still(&OrphansFound::default()).is_empty());
+        let reported = found.clone().confirmed_by(&again).to_report(2);
+        assert_eq!(reported.len(), 1);
+        assert_eq!((&reported[0].rows, reported[0].more), (&vec![1, 0], false));
+        assert_eq!(reported[0].keys, [vec!["2".to_owned()]]);
+        assert!(found.confirmed_by(&OrphansFound::default()).is_empty());
     }
 
     #[test]
@@ -166,8 +168,11 @@ mod tests {
             let part: Vec<&str> = part.iter().map(String::as_str).collect();
             found.take(1, orphans(&part));
         }
-        let told = found.told(2);
-        assert_eq!((&told[0].rows, told[0].more), (&vec![0, 1_000], true));
-        assert_eq!(told[0].keys.len(), 20);
+        let reported = found.to_report(2);
+        assert_eq!(
+            (&reported[0].rows, reported[0].more),
+            (&vec![0, 1_000], true)
+        );
+        assert_eq!(reported[0].keys.len(), 20);
     }
 }

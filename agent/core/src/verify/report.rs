@@ -38,7 +38,7 @@ pub struct ComparisonRequest {
 /// What comes out of a running comparison: progress, and one report at the end.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum News {
+pub enum ComparisonUpdate {
     /// So far.
     Progress {
         /// The table that is being compared.
@@ -50,7 +50,8 @@ pub enum News {
         /// Rows of it that have been compared.
         rows: u64,
         /// Rows that differ, or are on their way.
-        suspects: usize,
+        #[serde(rename = "suspects")]
+        candidates: usize,
     },
     /// The end.
     Report(Box<ComparisonReport>),
@@ -91,14 +92,14 @@ pub struct StructureReport {
     /// Nodes whose structures were not compared, though their rows may have been, and why.
     pub left_out: Vec<String>,
     /// What is not the same on all of them.
-    pub different: Vec<DifferentPiece>,
+    pub different: Vec<DifferentObject>,
     /// How many more pieces differ.
     pub more: usize,
 }
 
 /// A piece of the structure that is not the same on all nodes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct DifferentPiece {
+pub struct DifferentObject {
     /// table, column, index, constraint, privileges and so on.
     pub kind: String,
     /// schema.table.column, say, quoted where needed.
@@ -140,7 +141,8 @@ pub struct DifferentRow {
     pub held: Vec<Option<char>>,
     /// Who is right about it, and why, where that was asked for; or why it can't be repaired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ruling: Option<String>,
+    #[serde(rename = "ruling")]
+    pub resolution: Option<String>,
     /// Is it the same on all nodes by now, because it was repaired?
     #[serde(default)]
     pub repaired: bool,
@@ -177,7 +179,7 @@ impl ComparisonReport {
 }
 
 /// Of a definition so much is told, characters.
-const DEFINITION_TOLD: usize = 500;
+const EXCERPT_CHARS_MAX: usize = 500;
 
 /// So much of it before the place where definitions part.
 const BEFORE_PARTING: usize = 100;
@@ -195,11 +197,13 @@ impl StructureReport {
         outcome: super::StructureOutcome,
         name: impl Fn(crate::ids::NodeId) -> String,
     ) -> StructureReport {
-        let different = outcome.unlike.into_iter().map(|unlike| DifferentPiece {
-            held: letters(&unlike.held),
-            kind: unlike.piece.kind,
-            name: unlike.piece.name,
-            definitions: excerpts(unlike.texts.into_iter().map(|(_, text)| text).collect()),
+        let different = outcome.unlike.into_iter().map(|unlike| DifferentObject {
+            held: version_letters(&unlike.held),
+            kind: unlike.object.kind,
+            name: unlike.object.name,
+            definitions: differing_excerpts(
+                unlike.texts.into_iter().map(|(_, text)| text).collect(),
+            ),
         });
         let left_out = outcome.left_out.into_iter();
         StructureReport {
@@ -212,27 +216,27 @@ impl StructureReport {
 }
 
 /// Definitions as they are told: of long ones the part in which they differ.
-fn excerpts(texts: Vec<String>) -> Vec<String> {
+fn differing_excerpts(texts: Vec<String>) -> Vec<String> {
     let parting = |one: &String, other: &String| {
         let pairs = one.chars().zip(other.chars());
         pairs.take_while(|(one, other)| one == other).count()
     };
     let pairs = texts.windows(2).map(|pair| parting(&pair[0], &pair[1]));
     let parting = pairs.min().unwrap_or(0);
-    let begin = match parting + BEFORE_PARTING > DEFINITION_TOLD {
+    let begin = match parting + BEFORE_PARTING > EXCERPT_CHARS_MAX {
         true => parting - BEFORE_PARTING,
         false => 0,
     };
     let cut = |text: String| {
         let length = text.chars().count();
-        let told = text.chars().skip(begin).take(DEFINITION_TOLD);
+        let reported = text.chars().skip(begin).take(EXCERPT_CHARS_MAX);
         let before = if begin > 0 { "... " } else { "" };
-        let behind = if length > begin + DEFINITION_TOLD {
+        let behind = if length > begin + EXCERPT_CHARS_MAX {
             " ..."
         } else {
             ""
         };
-        format!("{before}{}{behind}", told.collect::<String>())
+        format!("{before}{}{behind}", reported.collect::<String>())
     };
     texts.into_iter().map(cut).collect()
 }
@@ -252,11 +256,11 @@ impl TableReport {
 
     /// A table that was compared.
     #[must_use]
-    pub fn compared(table: &str, verdict: super::Verdict) -> TableReport {
+    pub fn compared(table: &str, verdict: super::TableOutcome) -> TableReport {
         let different = verdict.different.into_iter().map(|row| DifferentRow {
-            held: letters(&row.held),
+            held: version_letters(&row.held),
             key: row.key,
-            ruling: None,
+            resolution: None,
             repaired: false,
         });
         TableReport {
@@ -286,15 +290,15 @@ impl TableReport {
 }
 
 /// The same letter for the same row: A for the first node's, and so on.
-fn letters(held: &super::Sighting) -> Vec<Option<char>> {
+fn version_letters(held: &super::HashesByNode) -> Vec<Option<char>> {
     let mut known = Vec::new();
     let mut letter = |hash: super::RowHash| {
-        let place = known.iter().position(|one| *one == hash);
-        let place = place.unwrap_or_else(|| {
+        let index = known.iter().position(|one| *one == hash);
+        let index = index.unwrap_or_else(|| {
             known.push(hash);
             known.len() - 1
         });
-        ('A'..='Z').nth(place).unwrap_or('?')
+        ('A'..='Z').nth(index).unwrap_or('?')
     };
     held.iter().map(|row| row.map(&mut letter)).collect()
 }
@@ -307,31 +311,35 @@ mod tests {
     #[test]
     fn equal_rows_have_the_same_letter() {
         let held = vec![Some([1, 2]), None, Some([3, 4]), Some([1, 2])];
-        assert_eq!(letters(&held), [Some('A'), None, Some('B'), Some('A')]);
+        assert_eq!(
+            version_letters(&held),
+            [Some('A'), None, Some('B'), Some('A')]
+        );
     }
 
     #[test]
     fn of_long_definitions_the_part_that_differs_is_told() {
         let short = vec!["a".to_owned(), "b".to_owned()];
-        assert_eq!(excerpts(short.clone()), short);
+        assert_eq!(differing_excerpts(short.clone()), short);
         let lead = "é".repeat(3_000);
         let long = |end: &str| format!("{lead}{end}{lead}");
-        let told = excerpts(vec![long("one"), long("two"), long("one")]);
+        let reported = differing_excerpts(vec![long("one"), long("two"), long("one")]);
         assert!(
-            told[0].contains("éone") && told[1].contains("étwo"),
-            "{told:?}"
+            reported[0].contains("éone") && reported[1].contains("étwo"),
+            "{reported:?}"
         );
         let framed = |text: &String| text.starts_with("... é") && text.ends_with("é ...");
-        assert!(told.iter().all(framed), "{told:?}");
+        assert!(reported.iter().all(framed), "{reported:?}");
         assert!(
-            told.iter()
-                .all(|text| text.chars().count() == DEFINITION_TOLD + 8)
+            reported
+                .iter()
+                .all(|text| text.chars().count() == EXCERPT_CHARS_MAX + 8)
         );
         assert_eq!(
-            excerpts(vec![lead.clone()])[0].chars().count(),
-            DEFINITION_TOLD + 4
+            differing_excerpts(vec![lead.clone()])[0].chars().count(),
+            EXCERPT_CHARS_MAX + 4
         );
-        assert_eq!(excerpts(Vec::new()), Vec::<String>::new());
+        assert_eq!(differing_excerpts(Vec::new()), Vec::<String>::new());
     }
 
     #[test]
@@ -342,7 +350,7 @@ mod tests {
             left_out: Vec::new(),
             tables: vec![TableReport::compared(
                 "public.t",
-                super::super::Verdict {
+                super::super::TableOutcome {
                     rows: 3,
                     different: Vec::new(),
                     undecided: Vec::new(),
@@ -358,13 +366,13 @@ mod tests {
         assert_eq!(report.finding(), ComparisonResult::Equal);
         report.structure = Some(StructureReport::default());
         assert_eq!(report.finding(), ComparisonResult::Equal);
-        let piece = DifferentPiece {
+        let object = DifferentObject {
             kind: "index".to_owned(),
             name: "public.i".to_owned(),
             held: vec![Some('A'), None],
             definitions: Vec::new(),
         };
-        let different = vec![piece];
+        let different = vec![object];
         report.structure = Some(StructureReport {
             different,
             ..StructureReport::default()
@@ -413,7 +421,7 @@ mod tests {
         let row = DifferentRow {
             key: vec!["1".to_owned()],
             held: vec![None, Some('A')],
-            ruling: None,
+            resolution: None,
             repaired: false,
         };
         report.tables[0].different.push(row);

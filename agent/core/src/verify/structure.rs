@@ -5,7 +5,7 @@
 //! aren't the same everywhere are looked at again, and count when two such looks saw the same.
 //! Must not know what a piece is, nor how it is read.
 
-use super::{ComparisonFailure, RowHash, Sighting};
+use super::{ComparisonFailure, HashesByNode, RowHash};
 use crate::ids::NodeId;
 use futures_util::future::{join_all, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use std::future::Future;
 const QUEUED_KEYS_MAX: usize = 5_000;
 
 /// Pieces whose definitions are fetched and told.
-const TOLD_MAX: usize = 500;
+const REPORTED_MAX: usize = 500;
 
 /// Pieces that are looked at by one call.
 const BATCH: usize = 1_000;
@@ -27,7 +27,7 @@ const TEXTS: usize = 50;
 const CHARACTERS_MAX: u32 = 10_000;
 
 /// How often suspects are looked at, a rest before each.
-const LOOKS: u32 = 6;
+const READINGS_MAX: u32 = 6;
 
 /// What is told first: others are parts of it.
 const KINDS: [&str; 11] = [
@@ -46,27 +46,27 @@ const KINDS: [&str; 11] = [
 
 /// What a piece is called. Ordered as the nodes list them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct PieceName {
+pub struct ObjectName {
     /// index, column, privileges and so on.
     pub kind: String,
     /// schema.table.column, say, quoted where needed.
     pub name: String,
 }
 
-impl PieceName {
-    fn rank(&self) -> (usize, &PieceName) {
-        let place = KINDS.iter().position(|kind| *kind == self.kind);
-        (place.unwrap_or(KINDS.len()), self)
+impl ObjectName {
+    fn rank(&self) -> (usize, &ObjectName) {
+        let index = KINDS.iter().position(|kind| *kind == self.kind);
+        (index.unwrap_or(KINDS.len()), self)
     }
 
     /// How others name it that are a part of it.
-    fn whole(&self) -> String {
+    fn parent_name(&self) -> String {
         format!("{} {}", self.kind, self.name)
     }
 }
 
 /// Some of the pieces of a node's database, and whether there are more behind them.
-pub type Pieces = (BTreeMap<PieceName, RowHash>, bool);
+pub type ObjectPage = (BTreeMap<ObjectName, RowHash>, bool);
 
 /// A piece on one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,29 +84,29 @@ pub trait Structures: Sync {
     /// All of them.
     fn nodes(&self) -> Vec<NodeId>;
     /// The pieces of a node's database behind one of them, in their order; as many as fit.
-    fn pieces(
+    fn schema_objects(
         &self,
         node: NodeId,
-        after: Option<&PieceName>,
-    ) -> impl Future<Output = Result<Pieces, ComparisonFailure>> + Send;
+        after: Option<&ObjectName>,
+    ) -> impl Future<Output = Result<ObjectPage, ComparisonFailure>> + Send;
     /// These pieces, as far as they are there, with the first `characters` of their definitions.
     fn definitions(
         &self,
         node: NodeId,
-        pieces: &[PieceName],
+        objects: &[ObjectName],
         characters: u32,
-    ) -> impl Future<Output = Result<BTreeMap<PieceName, Definition>, ComparisonFailure>> + Send;
+    ) -> impl Future<Output = Result<BTreeMap<ObjectName, Definition>, ComparisonFailure>> + Send;
     /// Rests for a second: a schema change is on its way from node to node.
     fn rest(&self) -> impl Future<Output = ()> + Send;
 }
 
 /// A piece that is not the same on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unlike {
+pub struct ObjectDifference {
     /// Which.
-    pub piece: PieceName,
+    pub object: ObjectName,
     /// What each node has, in the order of [`StructureOutcome::nodes`].
-    pub held: Sighting,
+    pub held: HashesByNode,
     /// The beginnings of its definitions.
     pub texts: Vec<(RowHash, String)>,
 }
@@ -119,7 +119,7 @@ pub struct StructureOutcome {
     /// Who was not, and why; failures name the node.
     pub left_out: Vec<(NodeId, ComparisonFailure)>,
     /// What differs, whole before part.
-    pub unlike: Vec<Unlike>,
+    pub unlike: Vec<ObjectDifference>,
     /// How many more differ.
     pub more: usize,
 }
@@ -128,13 +128,13 @@ pub struct StructureOutcome {
 type Failed = (NodeId, ComparisonFailure);
 
 /// Compares the structures of all nodes. A node that can't answer is left out.
-pub async fn structure<H: Structures>(host: &H) -> StructureOutcome {
+pub async fn compare_structure<H: Structures>(host: &H) -> StructureOutcome {
     let mut outcome = StructureOutcome {
         nodes: host.nodes(),
         ..StructureOutcome::default()
     };
     while outcome.nodes.len() > 1 {
-        match among(host, &outcome.nodes).await {
+        match compare_among(host, &outcome.nodes).await {
             Ok((unlike, more)) => {
                 (outcome.unlike, outcome.more) = (unlike, more);
                 return outcome;
@@ -148,39 +148,47 @@ pub async fn structure<H: Structures>(host: &H) -> StructureOutcome {
     outcome
 }
 
-async fn among<H: Structures>(host: &H, nodes: &[NodeId]) -> Result<(Vec<Unlike>, usize), Failed> {
-    let mut suspects: Vec<PieceName> = suspects(host, nodes).await?.into_iter().collect();
-    suspects.sort_by(|one, other| one.rank().cmp(&other.rank()));
-    let beyond = suspects.len().saturating_sub(QUEUED_KEYS_MAX);
-    suspects.truncate(QUEUED_KEYS_MAX);
-    let mut found = without_parts(settle(host, nodes, suspects).await?);
+async fn compare_among<H: Structures>(
+    host: &H,
+    nodes: &[NodeId],
+) -> Result<(Vec<ObjectDifference>, usize), Failed> {
+    let mut candidates: Vec<ObjectName> = candidate_differences(host, nodes)
+        .await?
+        .into_iter()
+        .collect();
+    candidates.sort_by(|one, other| one.rank().cmp(&other.rank()));
+    let beyond = candidates.len().saturating_sub(QUEUED_KEYS_MAX);
+    candidates.truncate(QUEUED_KEYS_MAX);
+    let mut found = without_parts(confirm_differences(host, nodes, candidates).await?);
     found.sort_by(|one, other| one.0.rank().cmp(&other.0.rank()));
-    let more = beyond + found.len().saturating_sub(TOLD_MAX);
-    found.truncate(TOLD_MAX);
-    let mut told = Vec::with_capacity(found.len());
+    let more = beyond + found.len().saturating_sub(REPORTED_MAX);
+    found.truncate(REPORTED_MAX);
+    let mut reported = Vec::with_capacity(found.len());
     for batch in found.chunks(TEXTS) {
-        told.extend(with_texts(host, nodes, batch).await?);
+        reported.extend(with_texts(host, nodes, batch).await?);
     }
-    Ok((told, more))
+    Ok((reported, more))
 }
 
 /// The pieces that aren't the same everywhere at first sight. All nodes are read side by side, so
 /// that no more than a page of each is held.
-async fn suspects<H: Structures>(
+async fn candidate_differences<H: Structures>(
     host: &H,
     nodes: &[NodeId],
-) -> Result<BTreeSet<PieceName>, Failed> {
+) -> Result<BTreeSet<ObjectName>, Failed> {
     let mut unlike = BTreeSet::new();
-    let mut after: Option<PieceName> = None;
+    let mut after: Option<ObjectName> = None;
     loop {
-        let asked = nodes.iter().map(|node| page(host, *node, after.as_ref()));
-        let pages = try_join_all(asked).await?;
+        let calls = nodes
+            .iter()
+            .map(|node| read_page(host, *node, after.as_ref()));
+        let pages = try_join_all(calls).await?;
         // Beyond the end of the shortest page nothing is known of all.
         let ends = pages.iter().filter(|(_, more)| *more);
         let end = ends.filter_map(|(page, _)| page.keys().next_back()).min();
         let end = end.cloned();
-        let known = |name: &PieceName| end.as_ref().is_none_or(|end| name <= end);
-        let names: BTreeSet<&PieceName> = pages.iter().flat_map(|(page, _)| page.keys()).collect();
+        let known = |name: &ObjectName| end.as_ref().is_none_or(|end| name <= end);
+        let names: BTreeSet<&ObjectName> = pages.iter().flat_map(|(page, _)| page.keys()).collect();
         for name in names.into_iter().filter(|name| known(name)) {
             let mut held = pages.iter().map(|(page, _)| page.get(name));
             let first = held.next();
@@ -195,20 +203,23 @@ async fn suspects<H: Structures>(
     }
 }
 
-async fn page<H: Structures>(
+async fn read_page<H: Structures>(
     host: &H,
     node: NodeId,
-    after: Option<&PieceName>,
-) -> Result<Pieces, Failed> {
-    let (pieces, more) = host.pieces(node, after).await.map_err(|why| (node, why))?;
-    let begins = pieces.keys().next();
+    after: Option<&ObjectName>,
+) -> Result<ObjectPage, Failed> {
+    let (objects, more) = host
+        .schema_objects(node, after)
+        .await
+        .map_err(|why| (node, why))?;
+    let begins = objects.keys().next();
     let goes_on = match (begins, after) {
         (None, _) => !more,
         (Some(first), Some(after)) => first > after,
         (Some(_), None) => true,
     };
     if goes_on {
-        return Ok((pieces, more));
+        return Ok((objects, more));
     }
     let text = format!(
         "{} lists its structure over and over; upgrade pgaa-agent there",
@@ -217,64 +228,64 @@ async fn page<H: Structures>(
     Err((node, ComparisonFailure(text)))
 }
 
-type Found = (PieceName, Sighting, Vec<String>);
+type Found = (ObjectName, HashesByNode, Vec<String>);
 
 /// What the nodes have of these pieces now: those that aren't the same everywhere.
-async fn look<H: Structures>(
+async fn read_differences<H: Structures>(
     host: &H,
     nodes: &[NodeId],
-    pieces: &[PieceName],
+    objects: &[ObjectName],
 ) -> Result<Vec<Found>, Failed> {
     let mut found = Vec::new();
-    for batch in pieces.chunks(BATCH) {
-        let all = everywhere(host, nodes, batch, 0).await?;
-        for piece in batch {
-            let here: Vec<Option<&Definition>> = all.iter().map(|node| node.get(piece)).collect();
-            let held: Sighting = here.iter().map(|one| one.map(|one| one.hash)).collect();
+    for batch in objects.chunks(BATCH) {
+        let all = read_everywhere(host, nodes, batch, 0).await?;
+        for object in batch {
+            let here: Vec<Option<&Definition>> = all.iter().map(|node| node.get(object)).collect();
+            let held: HashesByNode = here.iter().map(|one| one.map(|one| one.hash)).collect();
             if held.windows(2).any(|pair| pair[0] != pair[1]) {
                 let within = here.into_iter().flatten().next();
                 let within = within.map(|one| one.within.clone()).unwrap_or_default();
-                found.push((piece.clone(), held, within));
+                found.push((object.clone(), held, within));
             }
         }
     }
     Ok(found)
 }
 
-async fn everywhere<H: Structures>(
+async fn read_everywhere<H: Structures>(
     host: &H,
     nodes: &[NodeId],
-    pieces: &[PieceName],
+    objects: &[ObjectName],
     characters: u32,
-) -> Result<Vec<BTreeMap<PieceName, Definition>>, Failed> {
-    let asked = nodes
+) -> Result<Vec<BTreeMap<ObjectName, Definition>>, Failed> {
+    let calls = nodes
         .iter()
-        .map(|node| host.definitions(*node, pieces, characters));
-    let answers = join_all(asked).await.into_iter().zip(nodes);
+        .map(|node| host.definitions(*node, objects, characters));
+    let answers = join_all(calls).await.into_iter().zip(nodes);
     answers
         .map(|(answer, node)| answer.map_err(|why| (*node, why)))
         .collect()
 }
 
 /// Tells differences from changes on their way.
-async fn settle<H: Structures>(
+async fn confirm_differences<H: Structures>(
     host: &H,
     nodes: &[NodeId],
-    suspects: Vec<PieceName>,
+    candidates: Vec<ObjectName>,
 ) -> Result<Vec<Found>, Failed> {
-    let mut open = suspects;
-    let mut before: BTreeMap<PieceName, Sighting> = BTreeMap::new();
+    let mut open = candidates;
+    let mut before: BTreeMap<ObjectName, HashesByNode> = BTreeMap::new();
     let mut settled = Vec::new();
-    for round in 1..=LOOKS {
+    for round in 1..=READINGS_MAX {
         if open.is_empty() {
             break;
         }
         host.rest().await;
-        let seen = look(host, nodes, &open).await?;
+        let seen = read_differences(host, nodes, &open).await?;
         open.clear();
         for one in seen {
             // What still changes at the last look differs all the same.
-            if round == LOOKS || before.get(&one.0) == Some(&one.1) {
+            if round == READINGS_MAX || before.get(&one.0) == Some(&one.1) {
                 settled.push(one);
             } else {
                 open.push(one.0.clone());
@@ -288,15 +299,15 @@ async fn settle<H: Structures>(
 /// Where a node lacks a table, it lacks its columns, its indexes and its owner as well: they go
 /// without saying.
 fn without_parts(found: Vec<Found>) -> Vec<Found> {
-    let wholes: BTreeMap<String, Sighting> = found
+    let wholes: BTreeMap<String, HashesByNode> = found
         .iter()
-        .map(|(piece, held, _)| (piece.whole(), held.clone()))
+        .map(|(object, held, _)| (object.parent_name(), held.clone()))
         .collect();
     let goes_without_saying = |(_, held, within): &Found| {
         let mut present = held.iter().flatten();
         let first = present.next();
         let alike = present.all(|one| Some(one) == first);
-        let lacks = |held: &Sighting| held.iter().map(Option::is_none).collect::<Vec<bool>>();
+        let lacks = |held: &HashesByNode| held.iter().map(Option::is_none).collect::<Vec<bool>>();
         let absent = |whole: &String| wholes.get(whole).is_some_and(|w| lacks(w) == lacks(held));
         alike && held.contains(&None) && within.iter().any(absent)
     };
@@ -309,23 +320,23 @@ async fn with_texts<H: Structures>(
     host: &H,
     nodes: &[NodeId],
     batch: &[Found],
-) -> Result<Vec<Unlike>, Failed> {
-    let pieces: Vec<PieceName> = batch.iter().map(|(piece, _, _)| piece.clone()).collect();
-    let all = everywhere(host, nodes, &pieces, CHARACTERS_MAX).await?;
-    let told = batch.iter().map(|(piece, held, _)| {
+) -> Result<Vec<ObjectDifference>, Failed> {
+    let objects: Vec<ObjectName> = batch.iter().map(|(object, _, _)| object.clone()).collect();
+    let all = read_everywhere(host, nodes, &objects, CHARACTERS_MAX).await?;
+    let reported = batch.iter().map(|(object, held, _)| {
         let mut texts: Vec<(RowHash, String)> = Vec::new();
         for hash in held.iter().flatten() {
             let known = texts.iter().any(|(known, _)| known == hash);
-            let mut here = all.iter().filter_map(|node| node.get(piece));
+            let mut here = all.iter().filter_map(|node| node.get(object));
             if let (false, Some(one)) = (known, here.find(|one| one.hash == *hash)) {
                 texts.push((*hash, one.text.clone()));
             }
         }
-        Unlike {
-            piece: piece.clone(),
+        ObjectDifference {
+            object: object.clone(),
             held: held.clone(),
             texts,
         }
     });
-    Ok(told.collect())
+    Ok(reported.collect())
 }

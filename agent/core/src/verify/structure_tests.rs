@@ -1,7 +1,8 @@
 //! Against structures in memory that change while they are compared.
 
 use super::{
-    ComparisonFailure, Definition, PieceName, Pieces, StructureOutcome, Structures, structure,
+    ComparisonFailure, Definition, ObjectName, ObjectPage, StructureOutcome, Structures,
+    compare_structure,
 };
 use crate::ids::NodeId;
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use uuid::Uuid;
 
 /// What a node has: definitions, and what each is a part of.
-type Made = BTreeMap<PieceName, (String, Vec<String>)>;
+type Made = BTreeMap<ObjectName, (String, Vec<String>)>;
 
 /// A change of the model by a rest.
 type Change = Box<dyn Fn(&mut Vec<Made>, u32) + Send + Sync>;
@@ -30,8 +31,8 @@ fn node(number: usize) -> NodeId {
     NodeId(Uuid::from_u128(number as u128 + 1))
 }
 
-fn piece(kind: &str, name: &str) -> PieceName {
-    PieceName {
+fn object(kind: &str, name: &str) -> ObjectName {
+    ObjectName {
         kind: kind.to_owned(),
         name: name.to_owned(),
     }
@@ -39,7 +40,7 @@ fn piece(kind: &str, name: &str) -> PieceName {
 
 fn set(made: &mut Made, kind: &str, name: &str, text: &str, within: &[&str]) {
     let within = within.iter().map(|text| (*text).to_owned()).collect();
-    made.insert(piece(kind, name), (text.to_owned(), within));
+    made.insert(object(kind, name), (text.to_owned(), within));
 }
 
 fn hash(text: &str) -> [i64; 2] {
@@ -95,11 +96,11 @@ impl Structures for Model {
         (0..self.made.lock().unwrap().len()).map(node).collect()
     }
 
-    async fn pieces(
+    async fn schema_objects(
         &self,
         of: NodeId,
-        after: Option<&PieceName>,
-    ) -> Result<Pieces, ComparisonFailure> {
+        after: Option<&ObjectName>,
+    ) -> Result<ObjectPage, ComparisonFailure> {
         let made = self.of(of)?;
         let behind = made
             .iter()
@@ -114,17 +115,17 @@ impl Structures for Model {
     async fn definitions(
         &self,
         of: NodeId,
-        pieces: &[PieceName],
+        objects: &[ObjectName],
         characters: u32,
-    ) -> Result<BTreeMap<PieceName, Definition>, ComparisonFailure> {
+    ) -> Result<BTreeMap<ObjectName, Definition>, ComparisonFailure> {
         let mut made = self.of(of)?;
-        made.retain(|name, _| pieces.contains(name));
-        let define = |(name, (text, within)): (PieceName, (String, Vec<String>))| {
-            let told = text.chars().take(characters as usize).collect();
+        made.retain(|name, _| objects.contains(name));
+        let define = |(name, (text, within)): (ObjectName, (String, Vec<String>))| {
+            let reported = text.chars().take(characters as usize).collect();
             let hash = hash(&text);
             let definition = Definition {
                 hash,
-                text: told,
+                text: reported,
                 within,
             };
             (name, definition)
@@ -140,7 +141,7 @@ impl Structures for Model {
 }
 
 fn run(model: &Model) -> StructureOutcome {
-    let mut work = pin!(structure(model));
+    let mut work = pin!(compare_structure(model));
     match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(outcome) => outcome,
         Poll::Pending => panic!("the model never waits"),
@@ -150,7 +151,7 @@ fn run(model: &Model) -> StructureOutcome {
 fn names(outcome: &StructureOutcome) -> Vec<String> {
     let unlike = outcome.unlike.iter();
     unlike
-        .map(|one| format!("{} {}", one.piece.kind, one.piece.name))
+        .map(|one| format!("{} {}", one.object.kind, one.object.name))
         .collect()
 }
 
@@ -167,7 +168,7 @@ fn nodes_that_are_made_alike_are_looked_at_once() {
 fn what_differs_is_named_with_what_each_node_has() {
     let model = alike(3);
     model.on(1, |made| {
-        made.remove(&piece("index", "t2_by_a"));
+        made.remove(&object("index", "t2_by_a"));
         set(made, "column", "t4.c", "bigint", &["table t4"]);
     });
     model.on(2, |made| {
@@ -234,7 +235,7 @@ fn a_node_that_does_not_know_the_question_is_left_out() {
     let mut model = alike(3);
     model.old = Some(1);
     model.on(2, |made| {
-        made.remove(&piece("index", "t2_by_a"));
+        made.remove(&object("index", "t2_by_a"));
     });
     let outcome = run(&model);
     assert_eq!(outcome.nodes, [node(0), node(2)]);
@@ -254,18 +255,22 @@ impl Structures for Endless {
         self.0.nodes()
     }
 
-    async fn pieces(&self, of: NodeId, _: Option<&PieceName>) -> Result<Pieces, ComparisonFailure> {
-        let (pieces, _) = self.0.pieces(of, None).await?;
-        Ok((pieces, true))
+    async fn schema_objects(
+        &self,
+        of: NodeId,
+        _: Option<&ObjectName>,
+    ) -> Result<ObjectPage, ComparisonFailure> {
+        let (objects, _) = self.0.schema_objects(of, None).await?;
+        Ok((objects, true))
     }
 
     async fn definitions(
         &self,
         of: NodeId,
-        pieces: &[PieceName],
+        objects: &[ObjectName],
         characters: u32,
-    ) -> Result<BTreeMap<PieceName, Definition>, ComparisonFailure> {
-        self.0.definitions(of, pieces, characters).await
+    ) -> Result<BTreeMap<ObjectName, Definition>, ComparisonFailure> {
+        self.0.definitions(of, objects, characters).await
     }
 
     async fn rest(&self) {
@@ -276,7 +281,7 @@ impl Structures for Endless {
 #[test]
 fn a_node_that_never_ends_is_left_out() {
     let endless = Endless(alike(2));
-    let mut work = pin!(structure(&endless));
+    let mut work = pin!(compare_structure(&endless));
     match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(outcome) => assert_eq!(outcome.left_out.len(), 1, "the other is alone then"),
         Poll::Pending => panic!("the model never waits"),

@@ -2,7 +2,7 @@
 
 use super::{
     ComparisonFailure, ComparisonProgress, Difference, Digest, Key, REST_MAX, Range, RowHash,
-    Tables, Verdict, by_ranges, rest_after,
+    TableOutcome, Tables, by_ranges, rest_after,
 };
 use crate::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ struct Model {
     writes: bool,
     fences: Mutex<u32>,
     /// Progress as it was told, and after how many more ranges the nodes can't be reached.
-    told: Mutex<Vec<ComparisonProgress>>,
+    reported: Mutex<Vec<ComparisonProgress>>,
     reachable: Mutex<Option<usize>>,
     /// The smallest key that was hashed since this was emptied.
     lowest: Mutex<Option<Key>>,
@@ -49,7 +49,7 @@ impl Model {
             busy: Vec::new(),
             writes: false,
             fences: Mutex::new(0),
-            told: Mutex::default(),
+            reported: Mutex::default(),
             reachable: Mutex::new(None),
             lowest: Mutex::default(),
         }
@@ -158,7 +158,12 @@ impl Tables for Model {
         Ok(self.within(at, range))
     }
 
-    async fn look(&self, at: NodeId, _: &str, keys: &[Key]) -> Result<Table, ComparisonFailure> {
+    async fn read_hashes(
+        &self,
+        at: NodeId,
+        _: &str,
+        keys: &[Key],
+    ) -> Result<Table, ComparisonFailure> {
         let mut all = self.within(at, &Range::default());
         all.retain(|key, _| keys.contains(key));
         Ok(all)
@@ -179,14 +184,14 @@ impl Tables for Model {
     async fn rest(&self) {}
 
     fn compared(&self, _: &str, done: &ComparisonProgress) {
-        self.told.lock().unwrap().push(done.clone());
+        self.reported.lock().unwrap().push(done.clone());
         if let Some(left) = self.reachable.lock().unwrap().as_mut() {
             *left -= 1;
         }
     }
 }
 
-fn go_on(model: &Model, done: &mut ComparisonProgress) -> Result<Verdict, ComparisonFailure> {
+fn go_on(model: &Model, done: &mut ComparisonProgress) -> Result<TableOutcome, ComparisonFailure> {
     let mut work = pin!(by_ranges(model, "public.t", 4_000, done));
     match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(verdict) => verdict,
@@ -194,7 +199,7 @@ fn go_on(model: &Model, done: &mut ComparisonProgress) -> Result<Verdict, Compar
     }
 }
 
-fn run(model: &Model) -> Verdict {
+fn run(model: &Model) -> TableOutcome {
     go_on(model, &mut ComparisonProgress::default()).unwrap()
 }
 
@@ -284,9 +289,9 @@ fn a_comparison_that_was_broken_off_goes_on_where_it_was() {
             failed,
             Err(ComparisonFailure("a cable is pulled".to_owned()))
         );
-        let told = model.told.lock().unwrap().last().cloned();
+        let reported = model.reported.lock().unwrap().last().cloned();
         assert_eq!(
-            told.unwrap_or_default(),
+            reported.unwrap_or_default(),
             done,
             "what is told is what was done"
         );
@@ -309,8 +314,8 @@ fn one_that_has_hashed_everything_only_looks_at_its_suspects_again() {
     let model = Model::new(2, 9_000, 1);
     model.spoil(1, key(8_999), None);
     run(&model);
-    let mut done = model.told.lock().unwrap().last().cloned().unwrap();
-    assert!(done.ended && done.suspects == BTreeSet::from([key(8_999)]));
+    let mut done = model.reported.lock().unwrap().last().cloned().unwrap();
+    assert!(done.ended && done.candidates == BTreeSet::from([key(8_999)]));
     *model.lowest.lock().unwrap() = None;
     // Repaired since: found in the earlier part, and no difference any more.
     model.spoil(1, key(8_999), Some([8_999, 7]));

@@ -42,19 +42,22 @@ impl UncomparedReport {
 
     /// What the nodes have told, in their order.
     #[must_use]
-    pub fn of(told: Vec<Result<Vec<Unreplicated>, String>>) -> UncomparedReport {
-        let none: Vec<Option<u64>> = told.iter().map(|told| told.is_ok().then_some(0)).collect();
+    pub fn of(reported: Vec<Result<Vec<Unreplicated>, String>>) -> UncomparedReport {
+        let none: Vec<Option<u64>> = reported
+            .iter()
+            .map(|reported| reported.is_ok().then_some(0))
+            .collect();
         let mut report = UncomparedReport::default();
         let mut kinds = BTreeMap::new();
-        for (place, told) in told.into_iter().enumerate() {
-            let told = told.unwrap_or_else(|why| {
+        for (index, reported) in reported.into_iter().enumerate() {
+            let reported = reported.unwrap_or_else(|why| {
                 report.left_out.push(why);
                 Vec::new()
             });
-            for one in told.into_iter().filter(|one| one.count > 0) {
+            for one in reported.into_iter().filter(|one| one.count > 0) {
                 let kind = kinds.entry(one.kind);
                 let (counts, names) = kind.or_insert_with(|| (none.clone(), BTreeSet::new()));
-                counts[place] = Some(one.count);
+                counts[index] = Some(one.count);
                 names.extend(one.names);
             }
         }

@@ -27,7 +27,7 @@ pub fn write(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
         let since = words::age_of(running.since, now);
         let text = format!(
             "{}, {} %, started {since} ago",
-            running.kind.word(),
+            running.kind.label(),
             running.percent
         );
         page.paragraph("  running   ", Tint::Plain, &text);
@@ -36,7 +36,7 @@ pub fn write(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
         Some(last) => {
             let text = format!(
                 "{} of {}, {} ({} ago), {}",
-                last.kind.word(),
+                last.kind.label(),
                 named(&last.node_name, None),
                 words::time(last.stopped_at, &page.zone),
                 words::age_of(last.stopped_at, now),
@@ -48,7 +48,7 @@ pub fn write(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
         None => page.paragraph("  last      ", Tint::Odd, "none yet"),
     }
     if let Some((kind, at)) = &backup.next {
-        let text = format!("{}, {}", kind.word(), words::time(*at, &page.zone));
+        let text = format!("{}, {}", kind.label(), words::time(*at, &page.zone));
         page.paragraph("  next      ", Tint::Plain, &text);
     }
     // What isn't read is not known: that says "unread".
@@ -242,7 +242,7 @@ fn backups(page: &mut Page, stanzas: &[&StanzaContents], restorable: &Restorable
         table.row(vec![
             (named(&backup.node_name, node), Tint::Plain),
             (backup.label.clone(), Tint::Plain),
-            (backup.kind.word().to_owned(), Tint::Plain),
+            (backup.kind.label().to_owned(), Tint::Plain),
             (words::time(backup.stopped_at, &page.zone), Tint::Plain),
             (words::bytes(backup.size_bytes), Tint::Plain),
             (words::bytes(backup.stored_bytes), tint),

@@ -128,7 +128,7 @@ fn sources(page: &mut Page, report: &StatusReport) {
         let source = if clock.source == ClockSource::None {
             "-"
         } else {
-            clock.source.word()
+            clock.source.label()
         };
         let follows = good || clock.verdict == ClockVerdict::Drifting;
         let offset = clock

@@ -35,8 +35,8 @@ pub fn state_of(member: &MemberReport) -> (String, Tint) {
         return ("silent".to_owned(), Tint::Odd);
     };
     let text = match member.phase {
-        Some(phase) => format!("{}: {}", state.word(), phase.word()),
-        None => state.word().to_owned(),
+        Some(phase) => format!("{}: {}", state.label(), phase.label()),
+        None => state.label().to_owned(),
     };
     match member.reach {
         Reach::Down => (format!("was {text}"), Tint::Bad),

@@ -89,10 +89,10 @@ fn local(page: &mut Page, report: &StatusReport) {
     let node = &report.node;
     let phase = node
         .phase
-        .map(|phase| format!(" ({})", phase.word()))
+        .map(|phase| format!(" ({})", phase.label()))
         .unwrap_or_default();
     let because = if node.because.is_empty() { "" } else { ": " };
-    let state = format!("{}{phase}", node.state.word());
+    let state = format!("{}{phase}", node.state.label());
     let since = words::age_of(node.since, report.answered_by.at);
     let since = if since == "now" {
         "since just now".to_owned()

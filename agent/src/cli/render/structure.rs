@@ -1,7 +1,7 @@
 //! How the structures of the nodes' databases differ.
 
 use super::{Align, Page, Table, Tint};
-use pgaa_core::verify::{DifferentPiece, StructureReport};
+use pgaa_core::verify::{DifferentObject, StructureReport};
 
 /// Pieces that are shown at most; `-o json` has them all.
 const PIECES_SHOWN: usize = 20;
@@ -49,7 +49,7 @@ fn letters(page: &mut Page, report: &StructureReport) {
     table.write(page);
 }
 
-fn definitions(page: &mut Page, piece: &DifferentPiece) {
+fn definitions(page: &mut Page, piece: &DifferentObject) {
     page.gap();
     page.paragraph("", Tint::Plain, &format!("{} {}", piece.kind, piece.name));
     for (letter, definition) in ('A'..='Z').zip(&piece.definitions) {

@@ -146,7 +146,7 @@ fn a_comparison_that_found_something() {
         problem: None,
     };
     let row = |key: &[&str], held| DifferentRow {
-        ruling: None,
+        resolution: None,
         repaired: false,
         key: key.iter().map(|text| (*text).to_owned()).collect(),
         held,
@@ -158,7 +158,7 @@ fn a_comparison_that_found_something() {
             vec![Some('A'), Some('B'), Some('A')],
         ),
     ];
-    different[0].ruling = Some("as on a: live at its author".to_owned());
+    different[0].resolution = Some("as on a: live at its author".to_owned());
     different[0].repaired = true;
     let why = "b: PostgreSQL refused comparing a table: canceling statement".to_owned();
     let own = fixture::unreplicated;
@@ -187,7 +187,7 @@ fn a_comparison_that_found_something() {
         resumable: true,
     };
     for columns in [80, 100] {
-        let text = page(columns, |page| verify::write(page, &report));
+        let text = page(columns, |page| verify::write_report(page, &report));
         assert_golden("verify", columns, &text);
     }
 }
@@ -195,9 +195,9 @@ fn a_comparison_that_found_something() {
 #[test]
 fn a_comparison_of_databases_that_are_made_differently() {
     use pgaa_core::verify::{
-        ComparisonReport, DifferentPiece, OrphanRows, OrphansReport, StructureReport,
+        ComparisonReport, DifferentObject, OrphanRows, OrphansReport, StructureReport,
     };
-    let piece = |kind: &str, name: &str, held: &str, definitions: &[&str]| DifferentPiece {
+    let piece = |kind: &str, name: &str, held: &str, definitions: &[&str]| DifferentObject {
         kind: kind.to_owned(),
         name: name.to_owned(),
         held: held.chars().map(|c| (c != '-').then_some(c)).collect(),
@@ -257,7 +257,7 @@ fn a_comparison_of_databases_that_are_made_differently() {
         resumable: false,
     };
     for columns in [80, 100] {
-        let text = page(columns, |page| verify::write(page, &report));
+        let text = page(columns, |page| verify::write_report(page, &report));
         assert_golden("structure", columns, &text);
     }
 }

@@ -8,7 +8,7 @@ use pgaa_core::verify::{ComparisonReport, ComparisonResult, TableReport};
 const ROWS_SHOWN: usize = 20;
 
 /// Writes the outcome.
-pub fn write(page: &mut Page, report: &ComparisonReport) {
+pub fn write_report(page: &mut Page, report: &ComparisonReport) {
     // Whatever takes less than a second counts as one.
     let took = words::age(report.took_ms.max(1_000));
     let remark = format!("{} compared in {took}", report.nodes.join(", "));
@@ -19,7 +19,7 @@ pub fn write(page: &mut Page, report: &ComparisonReport) {
         ("OUTCOME", Align::Left),
     ]);
     for table in &report.tables {
-        let (outcome, tint) = outcome(table);
+        let (outcome, tint) = outcome_cell(table);
         tables.row(vec![
             (table.table.clone(), Tint::Plain),
             (table.rows.to_string(), Tint::Plain),
@@ -31,7 +31,7 @@ pub fn write(page: &mut Page, report: &ComparisonReport) {
         false => tables.write(page),
     }
     for table in &report.tables {
-        details(page, report, table);
+        write_details(page, report, table);
     }
     if let Some(report) = &report.structure {
         structure::write(page, report);
@@ -59,12 +59,15 @@ pub fn write(page: &mut Page, report: &ComparisonReport) {
         orphans::advise(page, found);
     }
     if report.finding() == ComparisonResult::Different {
-        let told = report.tables.iter().flat_map(|table| &table.different);
-        advise(page, told.into_iter().any(|row| row.ruling.is_some()));
+        let reported = report.tables.iter().flat_map(|table| &table.different);
+        write_advice(
+            page,
+            reported.into_iter().any(|row| row.resolution.is_some()),
+        );
     }
 }
 
-fn outcome(table: &TableReport) -> (String, Tint) {
+fn outcome_cell(table: &TableReport) -> (String, Tint) {
     let differ = table.different.len() as u64 + table.repaired_unlisted;
     match (table.finding(), &table.problem) {
         (_, Some(_)) => ("could not be compared".to_owned(), Tint::Odd),
@@ -102,7 +105,7 @@ fn outcome(table: &TableReport) -> (String, Tint) {
     }
 }
 
-fn details(page: &mut Page, report: &ComparisonReport, table: &TableReport) {
+fn write_details(page: &mut Page, report: &ComparisonReport, table: &TableReport) {
     if let Some(problem) = &table.problem {
         page.gap();
         page.paragraph(&format!("{}  ", table.table), Tint::Odd, problem);
@@ -115,12 +118,12 @@ fn details(page: &mut Page, report: &ComparisonReport, table: &TableReport) {
         "equal letters are equal rows; - where a node has none",
     );
     let nodes = report.nodes.iter().map(|name| (name.as_str(), Align::Left));
-    let ruled = table.different.iter().any(|row| row.ruling.is_some());
-    let ruling = ruled.then_some(("WINNER", Align::Left));
+    let ruled = table.different.iter().any(|row| row.resolution.is_some());
+    let resolution = ruled.then_some(("WINNER", Align::Left));
     let headings: Vec<(&str, Align)> = [("KEY", Align::Left)]
         .into_iter()
         .chain(nodes)
-        .chain(ruling)
+        .chain(resolution)
         .collect();
     let mut rows = Table::new(&headings);
     for row in table.different.iter().take(ROWS_SHOWN) {
@@ -133,9 +136,9 @@ fn details(page: &mut Page, report: &ComparisonReport, table: &TableReport) {
             true => Tint::Good,
             false => Tint::Plain,
         };
-        let ruling = row.ruling.clone().unwrap_or_default();
-        let ruling = ruled.then_some((ruling, tint));
-        rows.row([key].into_iter().chain(held).chain(ruling).collect());
+        let resolution = row.resolution.clone().unwrap_or_default();
+        let resolution = ruled.then_some((resolution, tint));
+        rows.row([key].into_iter().chain(held).chain(resolution).collect());
     }
     rows.write(page);
     let more = table.different.len().saturating_sub(ROWS_SHOWN);
@@ -149,9 +152,9 @@ fn details(page: &mut Page, report: &ComparisonReport, table: &TableReport) {
 }
 
 /// What repairs them, and how to see beforehand what that does.
-fn advise(page: &mut Page, told: bool) {
+fn write_advice(page: &mut Page, reported: bool) {
     page.gap();
-    let (text, command) = match told {
+    let (text, command) = match reported {
         false => (
             "the nodes hold different rows. Which version is right, and why:",
             "pgaa-agent verify --repair --dry-run",

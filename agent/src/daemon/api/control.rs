@@ -26,7 +26,7 @@ use pgaa_core::record::{EdgeState, NodeRecord};
 use pgaa_core::state::NodeState;
 use pgaa_core::status::StatusReport;
 use pgaa_core::time::Wall;
-use pgaa_core::verify::{ComparisonRequest, News};
+use pgaa_core::verify::{ComparisonRequest, ComparisonUpdate};
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -69,9 +69,9 @@ impl ControlHost for ControlService {
         }
     }
 
-    fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<News>> {
+    fn verify(&self, wish: ComparisonRequest) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>> {
         ensure_server(&self.0)?;
-        verify::start(&self.0.for_rows, wish)
+        verify::start_comparison(&self.0.for_rows, wish)
     }
 
     async fn conflicts(&self, query: Query) -> anyhow::Result<ConflictReport> {
@@ -207,7 +207,7 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
             conflict,
             apply_remote,
         } => conflicts::decide(&node.for_conflicts, conflict, apply_remote).await,
-        Act::Incident(act) => incidents::perform(&node.for_rows, act).await,
+        Act::Incident(act) => incidents::perform_act(&node.for_rows, act).await,
         Act::PromiseRelease { candidate } => promise_release(node, candidate),
         Act::BackupOwner { move_to: None } => backup::owner(&node.for_backup),
         Act::BackupOwner {

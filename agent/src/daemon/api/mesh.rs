@@ -191,12 +191,12 @@ impl MeshHost for MeshService {
         table: &str,
         ask: TableCompareRequest,
     ) -> Result<CompareAnswer, Refusal> {
-        let answer = verify::answer(&self.0.for_rows, table, ask).await;
+        let answer = verify::answer_request(&self.0.for_rows, table, ask).await;
         answer.map_err(|error| Refusal::new("compare", &format!("{error:#}")))
     }
 
     async fn check_rows(&self, table: &str, ask: RowCheckRequest) -> Result<CheckAnswer, Refusal> {
-        let answer = check::answer(&self.0.for_rows, table, ask).await;
+        let answer = check::answer_request(&self.0.for_rows, table, ask).await;
         answer.map_err(|error| Refusal::new("check", &format!("{error:#}")))
     }
 

@@ -138,7 +138,7 @@ fn fit(node: &BackupContext, roster: &Roster, target: NodeId) -> anyhow::Result<
     let record =
         record.with_context(|| format!("{name} has reported nothing yet: pgaa-agent node list"))?;
     if record.state != NodeState::Ready {
-        bail!("{name} is {}: wait until it is ready", record.state.word());
+        bail!("{name} is {}: wait until it is ready", record.state.label());
     }
     if !record.backup.able {
         bail!("{name} can't own the backups; pgaa-agent backup status there shows why");
@@ -178,13 +178,13 @@ pub fn run_now(node: &Arc<BackupContext>, kind: BackupKind) -> anyhow::Result<Ac
     if let Some(running) = report.running {
         bail!(
             "a {} backup is running: pgaa-agent backup status",
-            running.kind.word()
+            running.kind.label()
         );
     }
     node.backups.asked().backup = Some(kind);
     node.backups.wake();
     Ok(ActOutcome::done(format!(
         "a {} backup begins: pgaa-agent backup status shows the progress",
-        kind.word()
+        kind.label()
     )))
 }

@@ -329,7 +329,7 @@ impl BackupKeeper {
         let (kind, text) = match job {
             BackupJob::Backup(kind) => (
                 EventKind::BackupFailed,
-                format!("a {} backup failed: {problem}", kind.word()),
+                format!("a {} backup failed: {problem}", kind.label()),
             ),
             BackupJob::Push(..) | BackupJob::Prepare(_) => (
                 EventKind::ArchiveFailing,
@@ -370,7 +370,7 @@ impl BackupKeeper {
                 self.store_location();
                 self.pace.window_due = Some(now.mono.plus(WINDOW_DELAY));
                 self.pace.asked = self.pace.asked.filter(|asked| asked > kind);
-                let text = format!("a {} backup was taken", kind.word());
+                let text = format!("a {} backup was taken", kind.label());
                 self.node.event(EventKind::BackupTaken, text);
             }
             BackupJob::Meet | BackupJob::List => {}

@@ -126,7 +126,7 @@ async fn renew(node: &ClusterContext) -> anyhow::Result<()> {
             csr_der: csr.clone(),
         };
         if let Ok((_, crate::peer::PairingAnswer::Enrolled(enrolled))) =
-            node.formation.pairing.ask(address, ask).await
+            node.formation.pairing.request(address, ask).await
         {
             let ca = vec![enrolled.ca_der.into()];
             node.credentials

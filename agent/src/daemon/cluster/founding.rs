@@ -206,7 +206,7 @@ async fn carry(node: Arc<ClusterContext>, ask: founding::FoundingQuestion) -> Re
     let answer = node
         .formation
         .pairing
-        .ask(ask.to, PairingQuestion::Founding(ask.request.clone()))
+        .request(ask.to, PairingQuestion::Founding(ask.request.clone()))
         .await;
     node.formation
         .note_pairing(answer.as_ref().err(), node.clocks.mono());
@@ -332,7 +332,7 @@ async fn enrol_with(
         hello: hello.clone(),
         csr_der,
     };
-    match node.formation.pairing.ask(address, ask).await?.1 {
+    match node.formation.pairing.request(address, ask).await?.1 {
         PairingAnswer::Enrolled(enrolled) => Ok(enrolled),
         PairingAnswer::Founding(founding::Response::PromiseHeld { reason, .. }) => {
             bail!("{reason}")

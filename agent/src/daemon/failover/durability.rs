@@ -161,7 +161,7 @@ impl DurabilityKeeper {
         let progress = progress(&waits, &subscribers);
         let members = subscribers.keys().copied().collect();
         self.confirmations
-            .note(&members, &progress, now, self.policy.wait);
+            .note_progress(&members, &progress, now, self.policy.wait);
         let confirming = self.confirmations.confirming();
         // A full disk must not keep the others from going on.
         let kept = self.decide(&subscribers, &confirming, &waits).await;

@@ -211,7 +211,7 @@ impl Host for Joiner<'_> {
             .cluster
             .enter(Stage::Joining(phase))
             .map_err(failed)?;
-        info!("joining: {}", phase.word());
+        info!("joining: {}", phase.label());
         if phase > JoinPhase::Copying {
             self.0.join.set_progress(None);
         }

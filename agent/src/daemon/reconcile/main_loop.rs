@@ -427,8 +427,8 @@ impl Reconciler {
         if self.state != Some(state) {
             self.since = observation.now.wall;
             around.since = observation.now.wall;
-            let from = self.state.map_or("started", NodeState::word);
-            let text = format!("{from} -> {}", state.word());
+            let from = self.state.map_or("started", NodeState::label);
+            let text = format!("{from} -> {}", state.label());
             node.event(EventKind::StateChanged, text);
             self.state = Some(state);
         }

@@ -182,7 +182,7 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
         command: problem.command.clone(),
     }));
     findings.extend(rows_findings(node));
-    findings.extend(keyless::findings(&node.for_rows));
+    findings.extend(keyless::keyless_findings(&node.for_rows));
     findings.extend(node.failing_jobs.findings());
     findings
 }
@@ -393,7 +393,7 @@ pub fn failure_finding(failure: &str) -> Finding {
 /// One line for `systemctl status`.
 #[must_use]
 pub fn status_line(report: &StatusReport) -> String {
-    let state = report.node.state.word();
+    let state = report.node.state.label();
     let mesh = report.cluster.as_ref().map_or_else(String::new, |cluster| {
         format!("; {} of {} members ready", cluster.ready, cluster.members)
     });

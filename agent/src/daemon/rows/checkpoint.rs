@@ -40,9 +40,12 @@ struct CheckpointerInner {
 }
 
 /// The comparison that was broken off here last.
-pub fn interrupted(node: &AgentState) -> anyhow::Result<VerifyCheckpoint> {
+pub fn load_interrupted(node: &AgentState) -> anyhow::Result<VerifyCheckpoint> {
     let checkpoint = node.store.checkpoint().map_err(|error| {
-        let text = format!("{}; to start over: pgaa-agent verify", unreadable(&error));
+        let text = format!(
+            "{}; to start over: pgaa-agent verify",
+            unreadable_text(&error)
+        );
         anyhow::Error::msg(text)
     })?;
     checkpoint
@@ -50,7 +53,7 @@ pub fn interrupted(node: &AgentState) -> anyhow::Result<VerifyCheckpoint> {
 }
 
 /// Nothing is lost with these files but time: nobody has to bring them back.
-fn unreadable(error: &DurableError) -> String {
+fn unreadable_text(error: &DurableError) -> String {
     match error {
         DurableError::Damaged { path, source } => {
             format!("{} is damaged ({source})", path.display())
@@ -63,11 +66,11 @@ impl<'a> Checkpointer<'a> {
     /// A comparison that begins, in the place of any before.
     pub fn begin(
         node: &'a Arc<RowsContext>,
-        wish: ComparisonRequest,
+        request: ComparisonRequest,
         nodes: Vec<NodeId>,
     ) -> Checkpointer<'a> {
         let checkpoint = VerifyCheckpoint {
-            wish,
+            wish: request,
             nodes,
             finished: Vec::new(),
             begun: BTreeMap::new(),
@@ -104,7 +107,7 @@ impl<'a> Checkpointer<'a> {
         }
         inner.checkpoint.took_ms = inner.before_ms + self.ran_ms();
         if let Err(error) = self.node.store.set_checkpoint(Some(&inner.checkpoint)) {
-            let why = unreadable(&error);
+            let why = unreadable_text(&error);
             warn!("the comparison's progress can't be saved: {why}");
         }
     }
@@ -131,14 +134,14 @@ impl<'a> Checkpointer<'a> {
     }
 
     /// The report of a table that was compared before it was broken off.
-    pub fn finished(&self, table: &str) -> Option<TableReport> {
+    pub fn finished_report(&self, table: &str) -> Option<TableReport> {
         let inner = self.lock();
         let mut finished = inner.checkpoint.finished.iter();
         finished.find(|report| report.table == table).cloned()
     }
 
     /// Why it can't go on among those who are there now, if it can't.
-    pub fn parted(&self, participants: &Participants<'_>) -> Option<String> {
+    pub fn resume_obstacle(&self, participants: &Participants<'_>) -> Option<String> {
         let inner = self.lock();
         let (then, now) = (&inner.checkpoint.nodes, participants.nodes());
         let missing: Vec<String> = then
@@ -167,7 +170,7 @@ impl<'a> Checkpointer<'a> {
     }
 
     /// Where the comparison of a table goes on.
-    pub async fn part(&self, table: &str) -> ComparisonProgress {
+    pub async fn resume_point(&self, table: &str) -> ComparisonProgress {
         let part = self.lock().checkpoint.begun.get(table).cloned();
         match part {
             Some(part) if same_shape(self.node, table, part.shape).await => part.done,
@@ -176,7 +179,7 @@ impl<'a> Checkpointer<'a> {
     }
 
     /// The comparison of a table has come so far.
-    pub fn note(&self, table: &str, shape: i64, done: &ComparisonProgress) {
+    pub fn note_progress(&self, table: &str, shape: i64, done: &ComparisonProgress) {
         let mut inner = self.lock();
         let part = TableProgress {
             nodes: inner.checkpoint.nodes.clone(),
@@ -208,7 +211,7 @@ impl<'a> Checkpointer<'a> {
         } else if self.node.rows.newest_comparison() == self.number
             && let Err(error) = self.node.store.set_checkpoint(None)
         {
-            let why = unreadable(&error);
+            let why = unreadable_text(&error);
             warn!("the saved progress of a finished comparison can't be removed: {why}");
         }
         inner.open
@@ -252,14 +255,14 @@ impl<'a> BackgroundComparison<'a> {
             .store
             .background_checkpoints()
             .unwrap_or_else(|error| {
-                let why = unreadable(&error);
+                let why = unreadable_text(&error);
                 warn!("whole tables are compared from their beginning: {why}");
                 BackgroundCheckpoints::new()
             })
     }
 
     /// Where it goes on.
-    pub async fn part(&self) -> ComparisonProgress {
+    pub async fn resume_point(&self) -> ComparisonProgress {
         let part = self.read().remove(self.table);
         let fits = |part: &TableProgress| part.nodes == self.nodes && part.naming == self.naming;
         match part.filter(fits) {
@@ -269,7 +272,7 @@ impl<'a> BackgroundComparison<'a> {
     }
 
     /// It has come so far; `now`: it goes no further for the moment.
-    pub fn note(&self, shape: i64, done: &ComparisonProgress, now: bool) {
+    pub fn note_progress(&self, shape: i64, done: &ComparisonProgress, now: bool) {
         let part = TableProgress {
             nodes: self.nodes.clone(),
             shape,
@@ -299,7 +302,7 @@ impl<'a> BackgroundComparison<'a> {
             .store
             .set_background_checkpoints(background_checkpoints)
         {
-            let why = unreadable(&error);
+            let why = unreadable_text(&error);
             warn!("the progress of comparing whole tables can't be saved: {why}");
         }
     }

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Mono;
 use pgaa_core::verify::{
-    ComparisonFailure, ComparisonProgress, Digest, Key, News, Range, RowHash, Tables, rest_after,
+    ComparisonFailure, ComparisonProgress, ComparisonUpdate, Digest, Key, Range, RowHash, Tables,
+    rest_after,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 /// How often the progress is told.
-const TELL_EVERY: Duration = Duration::from_millis(200);
+const REPORT_PERIOD: Duration = Duration::from_millis(200);
 
 /// What becomes of differing rows when they are too many to keep.
 pub enum Overflow<'a> {
@@ -36,7 +37,7 @@ pub struct Progress<'a> {
     /// The table's place among `count` tables, from 1.
     pub number: usize,
     pub count: usize,
-    pub news: &'a mpsc::Sender<News>,
+    pub news: &'a mpsc::Sender<ComparisonUpdate>,
 }
 
 /// The members, as a comparison of one table sees them.
@@ -53,7 +54,7 @@ pub struct MemberTables<'a> {
     /// What the table looks like here.
     pub shape: Mutex<Option<i64>>,
     rested: Mutex<Mono>,
-    told: Mutex<Option<Mono>>,
+    reported: Mutex<Option<Mono>>,
     /// Keeps how far it has come, by what the table looks like.
     note: &'a (dyn Fn(i64, &ComparisonProgress) + Sync),
 }
@@ -77,12 +78,12 @@ impl<'a> MemberTables<'a> {
             progress,
             shape: Mutex::new(None),
             rested: Mutex::new(node.clocks.mono()),
-            told: Mutex::new(None),
+            reported: Mutex::new(None),
             note,
         }
     }
 
-    fn report_progress(&self, table: &str, suspects: usize) {
+    fn report_progress(&self, table: &str, candidates: usize) {
         let Some(Progress {
             number,
             count,
@@ -92,24 +93,29 @@ impl<'a> MemberTables<'a> {
             return;
         };
         let now = self.node.clocks.mono();
-        let mut told = self.told.lock();
-        if told.is_some_and(|told| now.since(told) < TELL_EVERY) {
+        let mut reported = self.reported.lock();
+        if reported.is_some_and(|reported| now.since(reported) < REPORT_PERIOD) {
             return;
         }
-        *told = Some(now);
+        *reported = Some(now);
         let drained = self.drained.load(Ordering::Relaxed);
         // Who reads slowly sees fewer lines.
-        let _ = news.try_send(News::Progress {
+        let _ = news.try_send(ComparisonUpdate::Progress {
             table: table.to_owned(),
             number,
             tables: count,
             rows: self.rows.load(Ordering::Relaxed).max(drained as u64),
-            suspects: suspects + drained,
+            candidates: candidates + drained,
         });
     }
 
     /// Do all that are compared have the same columns and key?
-    fn fits(&self, of: NodeId, table: &str, shape: i64) -> Result<(), ComparisonFailure> {
+    fn check_same_shape(
+        &self,
+        of: NodeId,
+        table: &str,
+        shape: i64,
+    ) -> Result<(), ComparisonFailure> {
         let mut known = self.shape.lock();
         if *known.get_or_insert(shape) == shape {
             return Ok(());
@@ -141,9 +147,9 @@ impl Tables for MemberTables<'_> {
             .compare(of, table, TableCompareRequest::Digest(range.clone()))
             .await?
         else {
-            return Err(self.participants.unfit(of));
+            return Err(self.participants.unexpected_answer(of));
         };
-        self.fits(of, table, shape)?;
+        self.check_same_shape(of, table, shape)?;
         Ok(digest)
     }
 
@@ -154,9 +160,10 @@ impl Tables for MemberTables<'_> {
         range: &Range,
         step: u64,
     ) -> Result<Option<Key>, ComparisonFailure> {
-        let ask = TableCompareRequest::Bound(range.clone(), step);
-        let CompareAnswer::Bound(bound) = self.participants.compare(of, table, ask).await? else {
-            return Err(self.participants.unfit(of));
+        let request = TableCompareRequest::Bound(range.clone(), step);
+        let CompareAnswer::Bound(bound) = self.participants.compare(of, table, request).await?
+        else {
+            return Err(self.participants.unexpected_answer(of));
         };
         Ok(bound)
     }
@@ -172,12 +179,12 @@ impl Tables for MemberTables<'_> {
             .compare(of, table, TableCompareRequest::Rows(range.clone()))
             .await?
         else {
-            return Err(self.participants.unfit(of));
+            return Err(self.participants.unexpected_answer(of));
         };
         Ok(rows)
     }
 
-    async fn look(
+    async fn read_hashes(
         &self,
         of: NodeId,
         table: &str,
@@ -188,7 +195,7 @@ impl Tables for MemberTables<'_> {
             .compare(of, table, TableCompareRequest::Look(keys.to_vec()))
             .await?
         else {
-            return Err(self.participants.unfit(of));
+            return Err(self.participants.unexpected_answer(of));
         };
         Ok(rows)
     }
@@ -196,9 +203,9 @@ impl Tables for MemberTables<'_> {
     async fn drain(
         &self,
         table: &str,
-        suspects: &mut BTreeSet<Key>,
+        candidates: &mut BTreeSet<Key>,
     ) -> Result<(), ComparisonFailure> {
-        let keys: Vec<Key> = suspects.iter().cloned().collect();
+        let keys: Vec<Key> = candidates.iter().cloned().collect();
         match self.overflow {
             Overflow::Stop => return Ok(()),
             Overflow::Repair(repaired) => {
@@ -211,7 +218,7 @@ impl Tables for MemberTables<'_> {
             }
         }
         self.drained
-            .fetch_add(std::mem::take(suspects).len(), Ordering::Relaxed);
+            .fetch_add(std::mem::take(candidates).len(), Ordering::Relaxed);
         // Only comparing earns a rest.
         *self.rested.lock() = self.node.clocks.mono();
         self.report_progress(table, 0);
@@ -237,6 +244,6 @@ impl Tables for MemberTables<'_> {
             (self.note)(shape, done);
         }
         self.rows.store(done.rows, Ordering::Relaxed);
-        self.report_progress(table, done.suspects.len());
+        self.report_progress(table, done.candidates.len());
     }
 }

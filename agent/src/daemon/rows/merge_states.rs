@@ -11,10 +11,10 @@ const JOB: Job = Job::every("expiring the states of merged rows", Duration::from
 
 /// For as long as the agent runs.
 pub async fn run(node: Arc<RowsContext>) {
-    JOB.repeat_with_pauses(&node, || expire(&node)).await;
+    JOB.repeat_with_pauses(&node, || expire_states(&node)).await;
 }
 
-async fn expire(node: &Arc<RowsContext>) -> anyhow::Result<Duration> {
+async fn expire_states(node: &Arc<RowsContext>) -> anyhow::Result<Duration> {
     let conflicts = &node.postgres.conflicts;
     if let Some(pause) = conflicts.expire_merge_states().await? {
         return Ok(pause);

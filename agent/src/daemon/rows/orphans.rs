@@ -17,7 +17,7 @@ use tokio::time::sleep;
 const BATCH: usize = 500;
 
 /// Looks through these tables; with `eager` there are no rests.
-pub async fn look(
+pub async fn find_orphans(
     participants: &Participants<'_>,
     tables: &[String],
     eager: bool,
@@ -32,7 +32,7 @@ pub async fn look(
     tables.retain(|table| referring.contains(table));
     for batch in tables.chunks(survey::BATCH) {
         let open = survey::may_have_orphans(participants, batch).await;
-        for group in survey::groups(participants.node(), &open, |table| table).await {
+        for group in survey::split_into_groups(participants.node(), &open, |table| table).await {
             let found = join_all(
                 group
                     .iter()
@@ -40,7 +40,9 @@ pub async fn look(
             );
             for (found, table) in found.await.into_iter().zip(group) {
                 match found {
-                    Ok(found) => report.found.extend(found.told(participants.nodes().len())),
+                    Ok(found) => report
+                        .found
+                        .extend(found.to_report(participants.nodes().len())),
                     Err(failure) => report.left_out.push(format!("{table}: {failure}")),
                 }
             }
@@ -65,13 +67,13 @@ async fn in_table(
     let mut range = Range::default();
     loop {
         let began = participants.node().clocks.mono();
-        range.upto = bound(participants, table, &range).await?;
-        let asked = participants.nodes().into_iter().map(|of| {
-            let ask = TableCompareRequest::Orphans(range.clone());
-            ask_one(participants, of, table, ask)
+        range.upto = range_bound(participants, table, &range).await?;
+        let calls = participants.nodes().into_iter().map(|of| {
+            let request = TableCompareRequest::Orphans(range.clone());
+            request_one(participants, of, table, request)
         });
-        for (place, told) in try_join_all(asked).await?.into_iter().enumerate() {
-            found.take(place, told);
+        for (index, reported) in try_join_all(calls).await?.into_iter().enumerate() {
+            found.take(index, reported);
         }
         let Some(upto) = range.upto.take() else {
             break;
@@ -87,11 +89,11 @@ async fn in_table(
     }
     participants.fence().await?;
     let mut again = OrphansFound::default();
-    for (place, of) in participants.nodes().into_iter().enumerate() {
-        let keys: Vec<Key> = found.keys(place).into_iter().collect();
+    for (index, of) in participants.nodes().into_iter().enumerate() {
+        let keys: Vec<Key> = found.keys_to_recheck(index).into_iter().collect();
         for batch in keys.chunks(BATCH) {
-            let ask = TableCompareRequest::OrphansAmong(batch.to_vec());
-            let confirmed = ask_one(participants, of, table, ask).await?;
+            let request = TableCompareRequest::OrphansAmong(batch.to_vec());
+            let confirmed = request_one(participants, of, table, request).await?;
             for orphans in confirmed.iter().filter(|_| of == participants.me()) {
                 let recorded = participants
                     .node()
@@ -101,33 +103,33 @@ async fn in_table(
                     .await;
                 recorded.map_err(|error| ComparisonFailure(error.to_string()))?;
             }
-            again.take(place, confirmed);
+            again.take(index, confirmed);
         }
     }
-    Ok(found.still(&again))
+    Ok(found.confirmed_by(&again))
 }
 
-async fn bound(
+async fn range_bound(
     participants: &Participants<'_>,
     table: &str,
     range: &Range,
 ) -> Result<Option<Key>, ComparisonFailure> {
     let me = participants.me();
-    let ask = TableCompareRequest::Bound(range.clone(), RANGE_ROWS);
-    let CompareAnswer::Bound(bound) = participants.compare(me, table, ask).await? else {
-        return Err(participants.unfit(me));
+    let request = TableCompareRequest::Bound(range.clone(), RANGE_ROWS);
+    let CompareAnswer::Bound(bound) = participants.compare(me, table, request).await? else {
+        return Err(participants.unexpected_answer(me));
     };
     Ok(bound)
 }
 
-async fn ask_one(
+async fn request_one(
     participants: &Participants<'_>,
     of: pgaa_core::ids::NodeId,
     table: &str,
-    ask: TableCompareRequest,
+    request: TableCompareRequest,
 ) -> Result<Vec<Orphans>, ComparisonFailure> {
-    let CompareAnswer::Orphans(found) = participants.compare(of, table, ask).await? else {
-        return Err(participants.unfit(of));
+    let CompareAnswer::Orphans(found) = participants.compare(of, table, request).await? else {
+        return Err(participants.unexpected_answer(of));
     };
     Ok(found)
 }

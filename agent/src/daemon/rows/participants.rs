@@ -22,7 +22,7 @@ use tokio::time::sleep;
 const FENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Between two looks at which heartbeats have arrived.
-const FENCE_LOOK: Duration = Duration::from_millis(50);
+const FENCE_POLL: Duration = Duration::from_millis(50);
 
 /// A repair takes four answers in a row, and must not expire meanwhile.
 const SLOW_ANSWER: Duration = Duration::from_millis(1_200);
@@ -72,7 +72,7 @@ impl<'a> Participants<'a> {
             let name = record.name.to_string();
             let up = record.node == node.id() || reach.get(&record.node) == Some(&Reach::Up);
             if !matches!(record.state, NodeState::Ready | NodeState::Leaving) {
-                left_out.push(format!("{name} is {}", record.state.word()));
+                left_out.push(format!("{name} is {}", record.state.label()));
             } else if !up {
                 left_out.push(format!("{name} does not answer; see: pgaa-agent node list"));
             } else {
@@ -114,7 +114,7 @@ impl<'a> Participants<'a> {
     }
 
     /// Declares the member with this name right in all repairs.
-    pub fn choose(&mut self, name: &str) {
+    pub fn choose_source(&mut self, name: &str) {
         self.chosen = self.members.iter().position(|member| member.name == name);
     }
 
@@ -170,12 +170,12 @@ impl<'a> Participants<'a> {
         address.ok_or_else(|| anyhow::anyhow!("it is not a member"))
     }
 
-    fn failed(&self, of: NodeId, error: &anyhow::Error) -> ComparisonFailure {
+    fn failure_of(&self, of: NodeId, error: &anyhow::Error) -> ComparisonFailure {
         ComparisonFailure(format!("{}: {error:#}", self.name(of)))
     }
 
     /// An answer that doesn't fit the question.
-    pub fn unfit(&self, of: NodeId) -> ComparisonFailure {
+    pub fn unexpected_answer(&self, of: NodeId) -> ComparisonFailure {
         let name = self.name(of);
         ComparisonFailure(format!(
             "{name} sent an unexpected answer; do both run the same version? pgaa-agent node list"
@@ -187,17 +187,17 @@ impl<'a> Participants<'a> {
         &self,
         of: NodeId,
         table: &str,
-        ask: TableCompareRequest,
+        request: TableCompareRequest,
     ) -> Result<CompareAnswer, ComparisonFailure> {
-        let asked = async {
+        let call = async {
             if of == self.node.id() {
-                return super::verify::answer(self.node, table, ask).await;
+                return super::verify::answer_request(self.node, table, request).await;
             }
             let address = self.address(of)?;
             let _slot = self.node.rows.call_slot(of).await;
-            Ok(self.node.peers.compare(of, address, table, ask).await?)
+            Ok(self.node.peers.compare(of, address, table, request).await?)
         };
-        asked.await.map_err(|error| self.failed(of, &error))
+        call.await.map_err(|error| self.failure_of(of, &error))
     }
 
     /// Asks one of them about rows that may differ, or to repair them.
@@ -205,26 +205,30 @@ impl<'a> Participants<'a> {
         &self,
         of: NodeId,
         table: &str,
-        ask: RowCheckRequest,
+        request: RowCheckRequest,
     ) -> Result<CheckAnswer, ComparisonFailure> {
-        let asked = async {
+        let call = async {
             if of == self.node.id() {
-                return super::check::answer(self.node, table, ask).await;
+                return super::check::answer_request(self.node, table, request).await;
             }
             let address = self.address(of)?;
             // A repair that has a slot may ask for parts.
-            let _slot = match matches!(ask, RowCheckRequest::Part(..)) {
+            let _slot = match matches!(request, RowCheckRequest::Part(..)) {
                 true => None,
                 false => self.node.rows.call_slot(of).await,
             };
-            Ok(self.node.peers.check_rows(of, address, table, ask).await?)
+            Ok(self
+                .node
+                .peers
+                .check_rows(of, address, table, request)
+                .await?)
         };
         let began = self.node.clocks.mono();
-        let answer = asked.await;
+        let answer = call.await;
         if self.node.clocks.mono().since(began) > SLOW_ANSWER {
             self.is_congested.store(true, Ordering::Relaxed);
         }
-        answer.map_err(|error| self.failed(of, &error))
+        answer.map_err(|error| self.failure_of(of, &error))
     }
 
     /// Have the members been slow to answer since the last call?
@@ -232,12 +236,12 @@ impl<'a> Participants<'a> {
         self.is_congested.swap(false, Ordering::Relaxed)
     }
 
-    async fn beats(&self) -> Result<BTreeMap<NodeId, u64>, ComparisonFailure> {
+    async fn write_heartbeats(&self) -> Result<BTreeMap<NodeId, u64>, ComparisonFailure> {
         let beat = async |of: NodeId| {
             let CompareAnswer::Beat(number) =
                 self.compare(of, "", TableCompareRequest::Beat).await?
             else {
-                return Err(self.unfit(of));
+                return Err(self.unexpected_answer(of));
             };
             Ok((of, number))
         };
@@ -246,15 +250,15 @@ impl<'a> Participants<'a> {
     }
 
     /// The first member, and whose heartbeat it lacks.
-    async fn lacking(
+    async fn first_lacking(
         &self,
         beats: &BTreeMap<NodeId, u64>,
     ) -> Result<Option<(NodeId, NodeId)>, ComparisonFailure> {
-        let ask = |member: &Member| self.compare(member.node, "", TableCompareRequest::Heartbeats);
-        let answers = try_join_all(self.members.iter().map(ask)).await?;
+        let call = |member: &Member| self.compare(member.node, "", TableCompareRequest::Heartbeats);
+        let answers = try_join_all(self.members.iter().map(call)).await?;
         for (member, answer) in self.members.iter().zip(answers) {
             let CompareAnswer::Heartbeats(arrived) = answer else {
-                return Err(self.unfit(member.node));
+                return Err(self.unexpected_answer(member.node));
             };
             let late = |(node, number): &(&NodeId, &u64)| {
                 arrived.get(*node).is_none_or(|have| have < *number)
@@ -280,9 +284,9 @@ impl<'a> Participants<'a> {
     }
 
     async fn pass_fence(&self) -> Result<(), ComparisonFailure> {
-        let beats = self.beats().await?;
+        let beats = self.write_heartbeats().await?;
         let began = self.node.clocks.mono();
-        while let Some((at, from)) = self.lacking(&beats).await? {
+        while let Some((at, from)) = self.first_lacking(&beats).await? {
             if self.node.clocks.mono().since(began) > FENCE_MAX {
                 return Err(ComparisonFailure(format!(
                     "changes of {} need more than {} s to reach {}, so rows that differ can't be \
@@ -302,7 +306,7 @@ impl<'a> Participants<'a> {
                     "a member has stopped answering; see pgaa-agent node list".to_owned(),
                 ));
             }
-            sleep(FENCE_LOOK).await;
+            sleep(FENCE_POLL).await;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use super::participants::Participants;
 use crate::postgres::{LARGE_OBJECTS, SqlError};
 
 /// The tables that replicate in full, from the catalog: `status` lags behind schema changes.
-pub async fn replicated(participants: &Participants<'_>) -> Result<Vec<String>, SqlError> {
+pub async fn replicated_tables(participants: &Participants<'_>) -> Result<Vec<String>, SqlError> {
     let node = participants.node();
     let tables = node.postgres.tables.replicated_in_full().await?;
     let has_just_changed = tables != node.status().tables.replicated;
@@ -16,7 +16,10 @@ pub async fn replicated(participants: &Participants<'_>) -> Result<Vec<String>, 
 }
 
 /// The tables by the names that an operator gave: with or without the schema.
-pub fn choose(replicated: &[String], wanted: &[String]) -> Vec<Result<String, (String, String)>> {
+pub fn choose_tables(
+    replicated: &[String],
+    wanted: &[String],
+) -> Vec<Result<String, (String, String)>> {
     let mut replicated = replicated.to_vec();
     if wanted.is_empty() {
         return replicated.into_iter().map(Ok).collect();

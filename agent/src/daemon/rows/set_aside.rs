@@ -7,7 +7,7 @@ use pgaa_core::status::{Finding, FindingCode, Health};
 use pgaa_core::text::counted;
 
 /// Tells of those behind the last ones. What was there before the agent started is no news.
-pub async fn report(node: &RowsContext, last: &mut Option<i64>) -> Result<(), SqlError> {
+pub async fn report_new(node: &RowsContext, last: &mut Option<i64>) -> Result<(), SqlError> {
     let (tables, newest) = node.postgres.ddl.rows_taken_away(last.unwrap_or(0)).await?;
     let news = last.replace(newest).is_some();
     for (table, count) in tables.into_iter().filter(|(_, count)| news && *count > 0) {
@@ -24,7 +24,7 @@ pub async fn report(node: &RowsContext, last: &mut Option<i64>) -> Result<(), Sq
 }
 
 /// Removes from `status` what people have deleted from the list.
-pub async fn look(node: &RowsContext) -> Result<(), SqlError> {
+pub async fn refresh_summary(node: &RowsContext) -> Result<(), SqlError> {
     if !node.rows.rows_aside().is_empty() {
         let waiting = node.postgres.ddl.rows_kept_aside().await?;
         node.rows.set_rows_aside(waiting);
@@ -33,7 +33,7 @@ pub async fn look(node: &RowsContext) -> Result<(), SqlError> {
 }
 
 /// What `status` says of them.
-pub fn findings(node: &RowsContext) -> Vec<Finding> {
+pub fn set_aside_findings(node: &RowsContext) -> Vec<Finding> {
     let waiting = node.rows.rows_aside();
     let finding = |(table, count): &(String, i64)| Finding {
         severity: Health::Degraded,

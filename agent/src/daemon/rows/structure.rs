@@ -7,8 +7,8 @@ use crate::peer::{CompareAnswer, TableCompareRequest};
 use crate::postgres::rows::deparsed::{has_expressions, normal_hash};
 use pgaa_core::ids::NodeId;
 use pgaa_core::verify::{
-    ComparisonFailure, Definition, PieceName, Pieces, RowHash, StructureReport, Structures,
-    structure,
+    ComparisonFailure, Definition, ObjectName, ObjectPage, RowHash, StructureReport, Structures,
+    compare_structure,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,9 +25,9 @@ const WHOLE_CHARACTERS: u32 = 500_000;
 const OLD_CHARACTERS: u32 = 10_000;
 
 /// Compares the structure of these tables or, where none is named, of everything.
-pub async fn report(participants: &Participants<'_>, tables: &[String]) -> StructureReport {
+pub async fn build_report(participants: &Participants<'_>, tables: &[String]) -> StructureReport {
     let nodes = participants.nodes();
-    let outcome = structure(&Members {
+    let outcome = compare_structure(&Members {
         participants,
         nodes,
         tables,
@@ -38,8 +38,11 @@ pub async fn report(participants: &Participants<'_>, tables: &[String]) -> Struc
 }
 
 /// The same for an operator: a difference is an event.
-pub async fn compare(participants: &Participants<'_>, tables: &[String]) -> StructureReport {
-    let report = report(participants, tables).await;
+pub async fn compare_for_operator(
+    participants: &Participants<'_>,
+    tables: &[String],
+) -> StructureReport {
+    let report = build_report(participants, tables).await;
     let count = report.different.len() + report.more;
     if count > 0 {
         let text = format!(
@@ -53,7 +56,7 @@ pub async fn compare(participants: &Participants<'_>, tables: &[String]) -> Stru
 /// Has a member the same structure as this node? `None` where one of them doesn't answer.
 pub async fn is_like(participants: &Participants<'_>, other: NodeId) -> Option<bool> {
     let nodes = vec![participants.me(), other];
-    let outcome = structure(&Members {
+    let outcome = compare_structure(&Members {
         participants,
         nodes,
         tables: &[],
@@ -79,13 +82,14 @@ impl Members<'_> {
     async fn printed(
         &self,
         of: NodeId,
-        pieces: &[PieceName],
+        objects: &[ObjectName],
         characters: u32,
-    ) -> Result<BTreeMap<PieceName, Definition>, ComparisonFailure> {
-        let ask = TableCompareRequest::Definitions(pieces.to_vec(), characters);
-        let CompareAnswer::Definitions(defined) = self.participants.compare(of, "", ask).await?
+    ) -> Result<BTreeMap<ObjectName, Definition>, ComparisonFailure> {
+        let request = TableCompareRequest::Definitions(objects.to_vec(), characters);
+        let CompareAnswer::Definitions(defined) =
+            self.participants.compare(of, "", request).await?
         else {
-            return Err(self.participants.unfit(of));
+            return Err(self.participants.unexpected_answer(of));
         };
         Ok(defined)
     }
@@ -94,18 +98,20 @@ impl Members<'_> {
     async fn normal_hashes(
         &self,
         of: NodeId,
-        mut pieces: Vec<PieceName>,
+        mut objects: Vec<ObjectName>,
     ) -> Result<Vec<(RowHash, RowHash)>, ComparisonFailure> {
         let (mut hashes, mut asked) = (Vec::new(), usize::MAX);
-        while (1..asked).contains(&pieces.len()) {
-            asked = pieces.len();
-            let batch = std::mem::take(&mut pieces);
-            for (piece, one) in self.printed(of, &batch, WHOLE_CHARACTERS).await? {
+        while (1..asked).contains(&objects.len()) {
+            asked = objects.len();
+            let batch = std::mem::take(&mut objects);
+            for (object, one) in self.printed(of, &batch, WHOLE_CHARACTERS).await? {
                 match u32::try_from(one.text.chars().count()) {
                     // The answer was full.
-                    Ok(0) => pieces.push(piece),
+                    Ok(0) => objects.push(object),
                     Ok(OLD_CHARACTERS | WHOLE_CHARACTERS) | Err(_) => {}
-                    Ok(_) => hashes.extend(Some(one.hash).zip(normal_hash(&piece.kind, &one.text))),
+                    Ok(_) => {
+                        hashes.extend(Some(one.hash).zip(normal_hash(&object.kind, &one.text)))
+                    }
                 }
             }
         }
@@ -118,30 +124,31 @@ impl Structures for Members<'_> {
         self.nodes.clone()
     }
 
-    async fn pieces(
+    async fn schema_objects(
         &self,
         of: NodeId,
-        after: Option<&PieceName>,
-    ) -> Result<Pieces, ComparisonFailure> {
-        let ask = TableCompareRequest::Pieces(self.tables.to_vec(), after.cloned());
-        let CompareAnswer::Pieces(pieces) = self.participants.compare(of, "", ask).await? else {
-            return Err(self.participants.unfit(of));
+        after: Option<&ObjectName>,
+    ) -> Result<ObjectPage, ComparisonFailure> {
+        let request = TableCompareRequest::Pieces(self.tables.to_vec(), after.cloned());
+        let CompareAnswer::Pieces(objects) = self.participants.compare(of, "", request).await?
+        else {
+            return Err(self.participants.unexpected_answer(of));
         };
-        Ok(pieces)
+        Ok(objects)
     }
 
     async fn definitions(
         &self,
         of: NodeId,
-        pieces: &[PieceName],
+        objects: &[ObjectName],
         characters: u32,
-    ) -> Result<BTreeMap<PieceName, Definition>, ComparisonFailure> {
-        let mut defined = self.printed(of, pieces, characters).await?;
+    ) -> Result<BTreeMap<ObjectName, Definition>, ComparisonFailure> {
+        let mut defined = self.printed(of, objects, characters).await?;
         let mut normal = self.normal.lock().await;
-        let unknown = defined
-            .iter()
-            .filter(|(piece, one)| has_expressions(&piece.kind) && !normal.contains_key(&one.hash));
-        let unknown = unknown.map(|(piece, _)| piece.clone()).collect();
+        let unknown = defined.iter().filter(|(object, one)| {
+            has_expressions(&object.kind) && !normal.contains_key(&one.hash)
+        });
+        let unknown = unknown.map(|(object, _)| object.clone()).collect();
         normal.extend(self.normal_hashes(of, unknown).await?);
         for one in defined.values_mut() {
             one.hash = normal.get(&one.hash).copied().unwrap_or(one.hash);

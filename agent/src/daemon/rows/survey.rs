@@ -14,9 +14,12 @@ use std::collections::BTreeMap;
 pub const BATCH: usize = 100;
 
 /// All members' answers, or none.
-async fn ask_all(participants: &Participants<'_>, ask: TableCompareRequest) -> Vec<CompareAnswer> {
+async fn request_all(
+    participants: &Participants<'_>,
+    request: TableCompareRequest,
+) -> Vec<CompareAnswer> {
     let nodes = participants.nodes().into_iter();
-    let answers = try_join_all(nodes.map(|of| participants.compare(of, "", ask.clone())));
+    let answers = try_join_all(nodes.map(|of| participants.compare(of, "", request.clone())));
     answers.await.unwrap_or_else(|failure| {
         debug!("small tables are compared one by one: {failure}");
         Vec::new()
@@ -24,8 +27,11 @@ async fn ask_all(participants: &Participants<'_>, ask: TableCompareRequest) -> V
 }
 
 /// Those of a batch that are small and equal on all members, with their numbers of rows.
-pub async fn equal(participants: &Participants<'_>, batch: Vec<String>) -> BTreeMap<String, u64> {
-    let mut answers = ask_all(participants, TableCompareRequest::DigestSmall(batch)).await;
+pub async fn equal_small_tables(
+    participants: &Participants<'_>,
+    batch: Vec<String>,
+) -> BTreeMap<String, u64> {
+    let mut answers = request_all(participants, TableCompareRequest::DigestSmall(batch)).await;
     let Some(CompareAnswer::Digests(digests)) = answers.pop() else {
         return BTreeMap::new();
     };
@@ -41,7 +47,7 @@ pub async fn equal(participants: &Participants<'_>, batch: Vec<String>) -> BTree
 
 /// Those of a batch that may violate a foreign key on some member.
 pub async fn may_have_orphans(participants: &Participants<'_>, batch: &[String]) -> Vec<String> {
-    let answers = ask_all(
+    let answers = request_all(
         participants,
         TableCompareRequest::WithoutOrphans(batch.to_vec()),
     )
@@ -58,7 +64,7 @@ pub async fn may_have_orphans(participants: &Participants<'_>, batch: &[String])
 }
 
 /// Cuts tables into groups that are compared side by side, and so share round trips. A large table has a group to itself.
-pub async fn groups<'a, T: Sync>(
+pub async fn split_into_groups<'a, T: Sync>(
     node: &RowsContext,
     tables: &'a [T],
     name: fn(&T) -> &String,

@@ -1,7 +1,7 @@
 //! Comparing tables on all members, for an operator, and this node's part of another's
 //! comparison. The choices are made in `pgaa_core::verify`.
 
-use super::checkpoint::{BackgroundComparison, Checkpointer, interrupted};
+use super::checkpoint::{BackgroundComparison, Checkpointer, load_interrupted};
 use super::member_tables::{MemberTables, Overflow, Progress};
 use super::participants::Participants;
 use super::{scope, survey};
@@ -16,7 +16,7 @@ use pgaa_core::status::SCHEMA_VERSION;
 use pgaa_core::text::counted;
 use pgaa_core::verify::{
     ComparisonFailure, ComparisonProgress, ComparisonReport, ComparisonRequest, ComparisonResult,
-    News, RepairMode, TableReport, UncomparedReport, Verdict, verify,
+    ComparisonUpdate, RepairMode, TableOutcome, TableReport, UncomparedReport, verify_table,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,20 +30,20 @@ const NEWS_MAX: usize = 64;
 pub const SEND_LARGE_OBJECTS: &str = "SELECT pgaa.send_large_objects('{OID,...}')";
 
 /// This node's part of a comparison.
-pub async fn answer(
+pub async fn answer_request(
     node: &RowsContext,
     table: &str,
-    ask: TableCompareRequest,
+    request: TableCompareRequest,
 ) -> anyhow::Result<CompareAnswer> {
     let sql = &node.postgres;
     let _slot = match matches!(
-        ask,
+        request,
         TableCompareRequest::Beat | TableCompareRequest::Heartbeats
     ) {
         true => None,
         false => node.rows.reading_slot().await,
     };
-    Ok(match ask {
+    Ok(match request {
         TableCompareRequest::Digest(range) => {
             let (shape, digest) = sql.rows.digest(table, &range).await?;
             CompareAnswer::Digest(shape, digest)
@@ -71,10 +71,10 @@ pub async fn answer(
             )
         }
         TableCompareRequest::Pieces(tables, after) => {
-            CompareAnswer::Pieces(sql.rows.pieces(&tables, after.as_ref()).await?)
+            CompareAnswer::Pieces(sql.rows.schema_objects(&tables, after.as_ref()).await?)
         }
-        TableCompareRequest::Definitions(pieces, characters) => {
-            CompareAnswer::Definitions(sql.rows.definitions(&pieces, characters).await?)
+        TableCompareRequest::Definitions(objects, characters) => {
+            CompareAnswer::Definitions(sql.rows.definitions(&objects, characters).await?)
         }
         TableCompareRequest::Orphans(range) => {
             CompareAnswer::Orphans(sql.rows.orphans_in(table, &range).await?)
@@ -97,11 +97,11 @@ pub async fn answer(
 
 /// Compares tables, and repairs them where that is wished. Ends when nobody reads the news any more,
 /// and can be gone on with then.
-pub fn start(
+pub fn start_comparison(
     node: &Arc<RowsContext>,
     request: ComparisonRequest,
-) -> anyhow::Result<mpsc::Receiver<News>> {
-    let before = request.resume.then(|| interrupted(node)).transpose()?;
+) -> anyhow::Result<mpsc::Receiver<ComparisonUpdate>> {
+    let before = request.resume.then(|| load_interrupted(node)).transpose()?;
     if let Some(name) = &request.from {
         let named = Participants::gather(node)
             .0
@@ -134,28 +134,28 @@ struct Comparison<'a> {
     left_out: &'a [String],
     kept: &'a Checkpointer<'a>,
     request: &'a ComparisonRequest,
-    news: &'a mpsc::Sender<News>,
+    news: &'a mpsc::Sender<ComparisonUpdate>,
 }
 
 async fn compare_all(
     node: &Arc<RowsContext>,
     request: ComparisonRequest,
     before: Option<VerifyCheckpoint>,
-    news: &mpsc::Sender<News>,
+    news: &mpsc::Sender<ComparisonUpdate>,
 ) {
     let (mut participants, mut left_out) = Participants::gather(node);
     let request = before
         .as_ref()
         .map_or(request, |before| before.wish.clone());
     if let Some(name) = &request.from {
-        participants.choose(name);
+        participants.choose_source(name);
     }
     let kept = match before {
         Some(checkpoint) => Checkpointer::go_on(node, checkpoint),
         None => Checkpointer::begin(node, request.clone(), participants.nodes()),
     };
     let names = participants.names();
-    let replicated = scope::replicated(&participants)
+    let replicated = scope::replicated_tables(&participants)
         .await
         .unwrap_or_else(|error| {
             left_out.push(format!("this node can't list its newest tables: {error}"));
@@ -169,16 +169,16 @@ async fn compare_all(
         news,
     };
     let (structure, tables) = tokio::join!(
-        super::structure::compare(&participants, &request.tables),
+        super::structure::compare_for_operator(&participants, &request.tables),
         each_table(comparison, &replicated)
     );
     // Behind what was repaired.
     let compared: Vec<String> = tables.iter().map(|table| table.table.clone()).collect();
     let known = BTreeSet::from_iter(replicated);
     let compared: Vec<String> = compared.into_iter().filter(|t| known.contains(t)).collect();
-    let orphans = super::orphans::look(&participants, &compared, request.eager).await;
+    let orphans = super::orphans::find_orphans(&participants, &compared, request.eager).await;
     let uncompared = match request.tables.is_empty() {
-        true => Some(uncompared(&participants, &known).await),
+        true => Some(report_uncompared(&participants, &known).await),
         false => None,
     };
     let report = ComparisonReport {
@@ -199,25 +199,25 @@ async fn compare_all(
         node.event(EventKind::RowsDiffer, text);
     }
     // Whoever asked has gone: the event stays.
-    let _ = news.send(News::Report(Box::new(report))).await;
+    let _ = news.send(ComparisonUpdate::Report(Box::new(report))).await;
 }
 
 /// What a comparison of everything leaves out, because it isn't replicated.
-async fn uncompared(
+async fn report_uncompared(
     participants: &Participants<'_>,
     compared: &BTreeSet<String>,
 ) -> UncomparedReport {
-    let asked = participants.nodes().into_iter().map(async |of| {
+    let calls = participants.nodes().into_iter().map(async |of| {
         let answer = participants
             .compare(of, "", TableCompareRequest::Unreplicated)
             .await;
         let answer = answer.map_err(|failure| failure.to_string())?;
         let CompareAnswer::Unreplicated(found) = answer else {
-            return Err(participants.unfit(of).to_string());
+            return Err(participants.unexpected_answer(of).to_string());
         };
         Ok(found)
     });
-    let mut report = UncomparedReport::of(join_all(asked).await);
+    let mut report = UncomparedReport::of(join_all(calls).await);
     let status = participants.node().status().clone();
     report.waiting.clone_from(&status.tables.waiting);
     report.waiting.retain(|one| !compared.contains(&one.table));
@@ -232,7 +232,7 @@ async fn each_table(comparison: Comparison<'_>, replicated: &[String]) -> Vec<Ta
         ..
     } = comparison;
     let node = participants.node();
-    let mut chosen = scope::choose(replicated, &request.tables);
+    let mut chosen = scope::choose_tables(replicated, &request.tables);
     // If that is unknown, the comparison shows why.
     let has_large_objects = node.postgres.rows.has_large_objects().await.unwrap_or(true);
     if request.tables.is_empty()
@@ -247,12 +247,12 @@ async fn each_table(comparison: Comparison<'_>, replicated: &[String]) -> Vec<Ta
         let cleared = clear_small(comparison, names).await;
         if let Some(report) = cleared.values().last() {
             // Who reads slowly sees fewer lines.
-            let _ = news.try_send(News::Progress {
+            let _ = news.try_send(ComparisonUpdate::Progress {
                 table: report.table.clone(),
                 number: tables.len() + 1,
                 tables: count,
                 rows: report.rows,
-                suspects: 0,
+                candidates: 0,
             });
         }
         let mut reports = cleared;
@@ -261,7 +261,7 @@ async fn each_table(comparison: Comparison<'_>, replicated: &[String]) -> Vec<Ta
             .flatten()
             .filter(|name| !reports.contains_key(*name));
         let open: Vec<String> = open.cloned().collect();
-        for group in survey::groups(node, &open, |name| name).await {
+        for group in survey::split_into_groups(node, &open, |name| name).await {
             let progress = Progress {
                 number: tables.len() + reports.len() + 1,
                 count,
@@ -299,17 +299,17 @@ async fn clear_small(
         return BTreeMap::new();
     };
     tables.retain(|name| {
-        kept.finished(name).is_none() && unverified.iter().all(|one| one.name != *name)
+        kept.finished_report(name).is_none() && unverified.iter().all(|one| one.name != *name)
     });
-    if tables.is_empty() || kept.parted(participants).is_some() {
+    if tables.is_empty() || kept.resume_obstacle(participants).is_some() {
         return BTreeMap::new();
     }
     let finish = |(name, rows): (String, u64)| {
         let report = TableReport::compared(
             &name,
-            Verdict {
+            TableOutcome {
                 rows,
-                ..Verdict::default()
+                ..TableOutcome::default()
             },
         );
         node.rows
@@ -317,7 +317,7 @@ async fn clear_small(
         kept.finish(&report);
         (name, report)
     };
-    survey::equal(participants, tables)
+    survey::equal_small_tables(participants, tables)
         .await
         .into_iter()
         .map(finish)
@@ -333,7 +333,7 @@ async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_
         request,
         ..
     } = comparison;
-    if let Some(report) = kept.finished(name) {
+    if let Some(report) = kept.finished_report(name) {
         return report;
     }
     let node = participants.node();
@@ -359,7 +359,7 @@ async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_
         .as_ref()
         .map_or(request.repair_mode, |_| RepairMode::Off);
     let mut report = match keyless {
-        true => super::keyless::verify(participants, name, request.eager, mode)
+        true => super::keyless::verify_and_repair(participants, name, request.eager, mode)
             .await
             .unwrap_or_else(|failure| TableReport::failed(name, failure.to_string())),
         false => keyed_table(comparison, name, mode, progress).await,
@@ -368,7 +368,7 @@ async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_
         report
             .different
             .iter_mut()
-            .for_each(|row| row.ruling.clone_from(&refusal));
+            .for_each(|row| row.resolution.clone_from(&refusal));
     }
     node.rows.update_view(|view| match report.finding() {
         ComparisonResult::Different => !needs_choice && view.differing.insert(name.to_owned()),
@@ -377,7 +377,7 @@ async fn one_table(comparison: Comparison<'_>, name: &str, progress: Progress<'_
     });
     if needs_choice
         && report.finding() == ComparisonResult::Equal
-        && let Err(failure) = super::keyless::announce(participants, name, false).await
+        && let Err(failure) = super::keyless::announce_result(participants, name, false).await
     {
         warn!("some members learn only later that {name} is equal: {failure}");
     }
@@ -399,19 +399,19 @@ async fn keyed_table(
         ..
     } = comparison;
     let repaired = AtomicUsize::new(0);
-    let compared = match kept.parted(participants) {
+    let compared = match kept.resume_obstacle(participants) {
         Some(why) => Err(ComparisonFailure(why)),
         None => {
-            let note = |shape, done: &ComparisonProgress| kept.note(name, shape, done);
+            let note = |shape, done: &ComparisonProgress| kept.note_progress(name, shape, done);
             let mut host = MemberTables::new(participants, request.eager, Some(progress), &note);
             if mode == RepairMode::On && participants.silent().is_empty() {
                 host.overflow = Overflow::Repair(&repaired);
             }
-            let first = verify(&host, name, &mut kept.part(name).await).await;
+            let first = verify_table(&host, name, &mut kept.resume_point(name).await).await;
             // Only another pass shows what the batches have left.
             if first.is_ok() && host.drained.swap(0, Ordering::Relaxed) > 0 {
                 host.overflow = Overflow::Stop;
-                verify(&host, name, &mut ComparisonProgress::default()).await
+                verify_table(&host, name, &mut ComparisonProgress::default()).await
             } else {
                 first
             }
@@ -422,7 +422,7 @@ async fn keyed_table(
         Err(failure) => TableReport::failed(name, failure.to_string()),
     };
     report.repaired_unlisted = repaired.into_inner() as u64;
-    super::check::treat(participants, left_out, &mut report, mode).await;
+    super::check::explain_and_repair(participants, left_out, &mut report, mode).await;
     report
 }
 
@@ -430,27 +430,27 @@ async fn keyed_table(
 pub async fn only_compare(
     participants: &Participants<'_>,
     table: &str,
-) -> Result<Verdict, ComparisonFailure> {
+) -> Result<TableOutcome, ComparisonFailure> {
     let host = MemberTables::new(participants, false, None, &|_, _| ());
     participants.fence().await?;
-    verify(&host, table, &mut ComparisonProgress::default()).await
+    verify_table(&host, table, &mut ComparisonProgress::default()).await
 }
 
 /// Compares a table as a whole, of this node's own accord, from where it was broken off.
 pub async fn in_background(
     participants: &Participants<'_>,
     queued: &QueuedRow,
-) -> Result<Verdict, ComparisonFailure> {
+) -> Result<TableOutcome, ComparisonFailure> {
     let table = &queued.table;
-    let own = BackgroundComparison::new(participants, table, queued.named_us());
-    let note = |shape, done: &ComparisonProgress| own.note(shape, done, false);
+    let own = BackgroundComparison::new(participants, table, queued.queued_us());
+    let note = |shape, done: &ComparisonProgress| own.note_progress(shape, done, false);
     let mut host = MemberTables::new(participants, false, None, &note);
     host.overflow = Overflow::Queue(queued);
-    let mut done = own.part().await;
-    let compared = verify(&host, table, &mut done).await;
+    let mut done = own.resume_point().await;
+    let compared = verify_table(&host, table, &mut done).await;
     match (&compared, *host.shape.lock()) {
         (Ok(_), _) => own.close(),
-        (Err(_), Some(shape)) => own.note(shape, &done, true),
+        (Err(_), Some(shape)) => own.note_progress(shape, &done, true),
         (Err(_), None) => {}
     }
     compared

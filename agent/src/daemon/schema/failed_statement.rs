@@ -94,5 +94,5 @@ async fn resend(node: &SchemaContext) -> Result<(), SqlError> {
         return Ok(());
     }
     node.postgres.ddl.resend_discarded().await?;
-    set_aside::report(&node.for_rows, &mut None).await
+    set_aside::report_new(&node.for_rows, &mut None).await
 }

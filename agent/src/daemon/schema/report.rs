@@ -99,7 +99,7 @@ pub fn findings(node: &SchemaContext) -> Vec<Finding> {
         )
     });
     let mut findings: Vec<Finding> = failed.chain(progress).collect();
-    findings.extend(set_aside::findings(&node.for_rows));
+    findings.extend(set_aside::set_aside_findings(&node.for_rows));
     findings.extend(super::views::findings(node));
     findings.extend(super::structure::finding(node));
     findings.extend(super::ranges::finding(node));
@@ -155,8 +155,8 @@ pub fn in_words(obstacle: &LeaseObstacle, roster: &Roster) -> String {
             let record = roster.records.get(joiner);
             let phase = record.and_then(|record| record.phase);
             let phase = match (phase, record.and_then(|record| record.copied_percent)) {
-                (Some(phase), Some(percent)) => format!(" ({}, {percent} % copied)", phase.word()),
-                (Some(phase), None) => format!(" ({})", phase.word()),
+                (Some(phase), Some(percent)) => format!(" ({}, {percent} % copied)", phase.label()),
+                (Some(phase), None) => format!(" ({})", phase.label()),
                 (None, _) => String::new(),
             };
             format!(

@@ -14,7 +14,7 @@ use pgaa_core::record::NodeRecord;
 use pgaa_core::schema::order::SchemaDifference;
 use pgaa_core::state::NodeState;
 use pgaa_core::status::{Finding, FindingCode, Health};
-use pgaa_core::verify::{DifferentPiece, StructureReport};
+use pgaa_core::verify::{DifferentObject, StructureReport};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -101,7 +101,7 @@ fn settled(node: &SchemaContext) -> Option<Settled> {
 /// Returns what differs, for people.
 async fn compare(node: &SchemaContext, settled: &Settled) -> Result<Option<String>> {
     let participants = Participants::gather(&node.for_rows).0;
-    let mut report = structure::report(&participants, &[]).await;
+    let mut report = structure::build_report(&participants, &[]).await;
     ensure!(report.left_out.is_empty(), "{}", report.left_out.join("; "));
     report.different.retain(counts);
     if report.different.is_empty() {
@@ -116,7 +116,7 @@ async fn compare(node: &SchemaContext, settled: &Settled) -> Result<Option<Strin
 }
 
 /// `CREATE INDEX CONCURRENTLY` has an invalid index on its node alone while it runs, and after it has failed.
-fn counts(piece: &DifferentPiece) -> bool {
+fn counts(piece: &DifferentObject) -> bool {
     let of_database = ["owner", "privileges"].contains(&piece.kind.as_str())
         && piece.name.starts_with("database ");
     let mut definitions = piece.definitions.iter();
@@ -126,7 +126,7 @@ fn counts(piece: &DifferentPiece) -> bool {
 
 /// "index public.by_name (a, b / c)": the nodes are grouped by what they have.
 fn describe(report: &StructureReport) -> String {
-    let one = |piece: &DifferentPiece| {
+    let one = |piece: &DifferentObject| {
         let mut groups: Vec<(Option<char>, Vec<&str>)> = Vec::new();
         for (held, name) in piece.held.iter().zip(&report.nodes) {
             match groups.iter_mut().find(|(other, _)| other == held) {

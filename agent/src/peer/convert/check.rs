@@ -7,8 +7,8 @@ use super::{
 };
 use crate::peer::types::{CheckAnswer, RowCheckRequest};
 use pgaa_core::rows::{
-    Collision, Content, Moment, Referrers, Repair, RepairOutcome, RightVersion, RowValues, Seen,
-    Stamp, ValuePart, Version, Winner,
+    Collision, Content, ReadTime, Referrers, Repair, RepairOutcome, RightVersion, RowState,
+    RowValues, Stamp, ValuePart, Version, Winner,
 };
 use pgaa_core::verify::Key;
 use pgaa_proto::v1 as wire;
@@ -47,12 +47,12 @@ fn stamp_out(stamp: Stamp) -> wire::RowStamp {
     }
 }
 
-fn moment(moment: Option<wire::Moment>) -> Taken<Moment> {
+fn moment(moment: Option<wire::Moment>) -> Taken<ReadTime> {
     let wire::Moment { run, at_ms } = required("check.moment", moment)?;
-    Ok(Moment { run, at_ms })
+    Ok(ReadTime { run, at_ms })
 }
 
-fn moment_out(moment: Moment) -> wire::Moment {
+fn moment_out(moment: ReadTime) -> wire::Moment {
     wire::Moment {
         run: moment.run,
         at_ms: moment.at_ms,
@@ -131,7 +131,7 @@ fn repair(repair: wire::Repair) -> Taken<Repair> {
         seen: repair.seen,
         right: repair.right.map(right).transpose()?,
         rule: repair.rule,
-        looked: moment(repair.looked)?,
+        read_at: moment(repair.looked)?,
         collision: repair.winner.map(key).transpose()?.map(|winner| Collision {
             winner,
             lost_us: repair.lost_us,
@@ -160,7 +160,7 @@ fn repair_out(repair: &Repair) -> wire::Repair {
         winner_right: winner.map(|winner| right_out(&winner.right)),
         winner_seen: winner.and_then(|winner| winner.seen),
         rule: text_out(&repair.rule, SHORT_BYTES_MAX),
-        looked: Some(moment_out(repair.looked)),
+        looked: Some(moment_out(repair.read_at)),
         winner: repair.collision.as_ref().map(|lost| key_out(&lost.winner)),
         lost_us: repair.collision.as_ref().map_or(0, |lost| lost.lost_us),
     }
@@ -192,7 +192,7 @@ pub(in crate::peer) fn row_check_request(
             let repairs = counted("check.repairs", repairs)?;
             RowCheckRequest::Repair(repairs.into_iter().map(repair).collect::<Taken<_>>()?)
         }
-        Ask::Keyless(ask) => RowCheckRequest::Keyless(keyless::ask(ask)?),
+        Ask::Keyless(ask) => RowCheckRequest::Keyless(keyless::decode_request(ask)?),
         Ask::Referrers(of) => RowCheckRequest::Referrers(key(of)?),
         Ask::Pending(_) => RowCheckRequest::Pending,
     };
@@ -223,7 +223,7 @@ pub(in crate::peer) fn row_check_request_out(
             let repairs = repairs.iter().map(repair_out).collect();
             Ask::Repair(wire::Repairs { repairs })
         }
-        RowCheckRequest::Keyless(ask) => Ask::Keyless(keyless::ask_out(ask)),
+        RowCheckRequest::Keyless(ask) => Ask::Keyless(keyless::encode_request(ask)),
         RowCheckRequest::Referrers(of) => Ask::Referrers(key_out(of)),
         RowCheckRequest::Pending => Ask::Pending(wire::StepDone {}),
     };
@@ -234,7 +234,7 @@ pub(in crate::peer) fn row_check_request_out(
     }
 }
 
-fn seen(row: wire::SeenRow) -> Taken<Seen> {
+fn seen(row: wire::SeenRow) -> Taken<RowState> {
     let version = |row: wire::RowVersion| {
         Ok(Version {
             stamp: row.stamp.map(stamp).transpose()?,
@@ -243,7 +243,7 @@ fn seen(row: wire::SeenRow) -> Taken<Seen> {
             repaired: row.repaired,
         })
     };
-    Ok(Seen {
+    Ok(RowState {
         row: row.row.map(version).transpose()?,
         deleted_us: row.deleted_us,
         deletes_since_us: row.deletes_since_us,
@@ -252,7 +252,7 @@ fn seen(row: wire::SeenRow) -> Taken<Seen> {
     })
 }
 
-fn seen_out(seen: &Seen) -> wire::SeenRow {
+fn seen_out(seen: &RowState) -> wire::SeenRow {
     wire::SeenRow {
         row: seen.row.map(|row| wire::RowVersion {
             stamp: row.stamp.map(stamp_out),
@@ -332,7 +332,7 @@ pub(in crate::peer) fn check_answer(reply: wire::CheckReply) -> Taken<CheckAnswe
             let rows = rows.into_iter().map(seen).collect::<Taken<_>>()?;
             CheckAnswer::Seen(moment(looked)?, rows)
         }
-        Reply::Keyless(reply) => CheckAnswer::Keyless(keyless::answer(reply)?),
+        Reply::Keyless(reply) => CheckAnswer::Keyless(keyless::decode_answer(reply)?),
         Reply::Keys(asked) => CheckAnswer::Keys(keys(asked)?.into_iter().collect()),
         Reply::Values(wire::AllValues { rows }) => {
             let rows = counted("check.rows", rows)?;
@@ -362,7 +362,7 @@ pub(in crate::peer) fn check_answer_out(answer: &CheckAnswer) -> wire::CheckRepl
             looked: Some(moment_out(*looked)),
             rows: rows.iter().map(seen_out).collect(),
         }),
-        CheckAnswer::Keyless(answer) => Reply::Keyless(keyless::answer_out(answer)),
+        CheckAnswer::Keyless(answer) => Reply::Keyless(keyless::encode_answer(answer)),
         CheckAnswer::Keys(keys) => Reply::Keys(keys_out(keys.iter())),
         CheckAnswer::Values(rows) => {
             let one = |row: &Option<Content>| {

@@ -194,7 +194,7 @@ fn unreplicated(found: wire::Unreplicated) -> Taken<Unreplicated> {
 
 fn unreplicated_out(found: &Unreplicated) -> wire::Unreplicated {
     wire::Unreplicated {
-        kind: found.kind.word().to_owned(),
+        kind: found.kind.label().to_owned(),
         count: found.count,
         names: found.names.clone(),
     }

@@ -7,7 +7,7 @@ use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair, HASH_BITS};
 use pgaa_proto::v1 as wire;
 use wire::keyless_request::Ask;
 
-pub(super) fn ask(request: wire::KeylessRequest) -> Taken<KeylessCheckRequest> {
+pub(super) fn decode_request(request: wire::KeylessRequest) -> Taken<KeylessCheckRequest> {
     let order = |order: wire::CountRepair| {
         Ok(CountRepair {
             hash: order.hash,
@@ -48,14 +48,14 @@ pub(super) fn ask(request: wire::KeylessRequest) -> Taken<KeylessCheckRequest> {
     })
 }
 
-pub(super) fn ask_out(ask: &KeylessCheckRequest) -> wire::KeylessRequest {
+pub(super) fn encode_request(request: &KeylessCheckRequest) -> wire::KeylessRequest {
     let order = |order: &CountRepair| wire::CountRepair {
         hash: order.hash,
         values: Some(values_out(&order.values)),
         seen: order.seen,
         right: order.right,
     };
-    let ask = match ask {
+    let request = match request {
         KeylessCheckRequest::Buckets(query, page) => Ask::Buckets(wire::BucketQuery {
             parents: query.parents.clone(),
             parent_shift: query.parent_shift,
@@ -72,10 +72,10 @@ pub(super) fn ask_out(ask: &KeylessCheckRequest) -> wire::KeylessRequest {
         }),
         KeylessCheckRequest::Differs(differs) => Ask::Differs(*differs),
     };
-    wire::KeylessRequest { ask: Some(ask) }
+    wire::KeylessRequest { ask: Some(request) }
 }
 
-pub(super) fn answer(reply: wire::KeylessReply) -> Taken<KeylessAnswer> {
+pub(super) fn decode_answer(reply: wire::KeylessReply) -> Taken<KeylessAnswer> {
     let bucket = |wire::Bucket { id, rows, sum }| (id, Bucket { rows, sum });
     let content =
         |row: wire::RowContent| Ok((row.hash, values(required("keyless.values", row.values)?)?));
@@ -91,7 +91,7 @@ pub(super) fn answer(reply: wire::KeylessReply) -> Taken<KeylessAnswer> {
     })
 }
 
-pub(super) fn answer_out(answer: &KeylessAnswer) -> wire::KeylessReply {
+pub(super) fn encode_answer(answer: &KeylessAnswer) -> wire::KeylessReply {
     let bucket = |(&id, &Bucket { rows, sum })| wire::Bucket { id, rows, sum };
     let content = |(&hash, row)| wire::RowContent {
         hash,

@@ -129,10 +129,10 @@ pub(super) fn record_out(record: &NodeRecord) -> wire::NodeRecord {
         postgres_version: record.versions.postgres,
         pglogical_version: text_out(&record.versions.pglogical, SHORT_BYTES_MAX),
         schema_version: record.versions.schema,
-        state: record.state.word().to_owned(),
+        state: record.state.label().to_owned(),
         phase: record
             .phase
-            .map(|phase| phase.word().to_owned())
+            .map(|phase| phase.label().to_owned())
             .unwrap_or_default(),
         gate_open: record.gate_open,
         slots_for: record
@@ -301,7 +301,7 @@ fn edge(edge: wire::Edge) -> Taken<(NodeId, EdgeReport)> {
 fn edge_out(provider: NodeId, edge: &EdgeReport) -> wire::Edge {
     wire::Edge {
         provider: node_out(provider),
-        state: edge.state.word().to_owned(),
+        state: edge.state.label().to_owned(),
         lag_ms: edge.lag_ms,
         heartbeat: edge.heartbeat,
         detail: text_out(&edge.detail, TEXT_BYTES_MAX),

@@ -4,7 +4,7 @@
 use super::compare::TABLE_BYTES_MAX;
 use super::{COUNT_MAX, Taken, bad, counted, required};
 use crate::peer::types::TableCompareRequest;
-use pgaa_core::verify::{Definition, PieceName, Pieces, RowHash};
+use pgaa_core::verify::{Definition, ObjectName, ObjectPage, RowHash};
 use pgaa_proto::v1 as wire;
 use std::collections::BTreeMap;
 
@@ -17,15 +17,15 @@ const TEXT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Most pieces of one page.
 const PIECES_MAX: usize = 50_000;
 
-fn name(piece: Option<wire::PieceName>) -> Taken<PieceName> {
+fn name(piece: Option<wire::PieceName>) -> Taken<ObjectName> {
     let wire::PieceName { kind, name } = required("structure.name", piece)?;
     if kind.is_empty() || kind.len() > KIND_BYTES_MAX || name.len() > NAME_BYTES_MAX {
         return bad("structure.name", "is empty or too long");
     }
-    Ok(PieceName { kind, name })
+    Ok(ObjectName { kind, name })
 }
 
-pub(super) fn name_out(piece: &PieceName) -> wire::PieceName {
+pub(super) fn name_out(piece: &ObjectName) -> wire::PieceName {
     wire::PieceName {
         kind: piece.kind.clone(),
         name: piece.name.clone(),
@@ -50,11 +50,11 @@ pub(super) fn definitions_ask(asked: wire::DefinitionsAsk) -> Taken<TableCompare
     ))
 }
 
-fn piece(piece: wire::Piece) -> Taken<(PieceName, RowHash)> {
+fn piece(piece: wire::Piece) -> Taken<(ObjectName, RowHash)> {
     Ok((name(piece.piece)?, [piece.first, piece.second]))
 }
 
-fn piece_out(name: &PieceName, hash: RowHash) -> wire::Piece {
+fn piece_out(name: &ObjectName, hash: RowHash) -> wire::Piece {
     wire::Piece {
         piece: Some(name_out(name)),
         first: hash[0],
@@ -62,7 +62,7 @@ fn piece_out(name: &PieceName, hash: RowHash) -> wire::Piece {
     }
 }
 
-pub(super) fn pieces(answer: wire::Pieces) -> Taken<Pieces> {
+pub(super) fn pieces(answer: wire::Pieces) -> Taken<ObjectPage> {
     if answer.pieces.len() > PIECES_MAX {
         return bad("structure.pieces", "has too many entries");
     }
@@ -70,7 +70,7 @@ pub(super) fn pieces(answer: wire::Pieces) -> Taken<Pieces> {
     Ok((pieces.collect::<Taken<_>>()?, answer.more))
 }
 
-pub(super) fn pieces_out((pieces, more): &Pieces) -> wire::Pieces {
+pub(super) fn pieces_out((pieces, more): &ObjectPage) -> wire::Pieces {
     let pieces = pieces.iter().map(|(name, hash)| piece_out(name, *hash));
     wire::Pieces {
         pieces: pieces.collect(),
@@ -78,7 +78,7 @@ pub(super) fn pieces_out((pieces, more): &Pieces) -> wire::Pieces {
     }
 }
 
-pub(super) fn definitions(answer: wire::Definitions) -> Taken<BTreeMap<PieceName, Definition>> {
+pub(super) fn definitions(answer: wire::Definitions) -> Taken<BTreeMap<ObjectName, Definition>> {
     let one = |definition: wire::Definition| {
         let wire::Definition {
             piece: of,
@@ -95,8 +95,8 @@ pub(super) fn definitions(answer: wire::Definitions) -> Taken<BTreeMap<PieceName
     definitions.into_iter().map(one).collect()
 }
 
-pub(super) fn definitions_out(answer: &BTreeMap<PieceName, Definition>) -> wire::Definitions {
-    let one = |(name, definition): (&PieceName, &Definition)| wire::Definition {
+pub(super) fn definitions_out(answer: &BTreeMap<ObjectName, Definition>) -> wire::Definitions {
+    let one = |(name, definition): (&ObjectName, &Definition)| wire::Definition {
         piece: Some(piece_out(name, definition.hash)),
         text: definition.text.clone(),
         within: definition.within.clone(),

@@ -51,7 +51,7 @@ impl PairingClient {
     }
 
     /// Dials `address`, proves the token and has it proven, and asks. Returns who answered.
-    pub async fn ask(
+    pub async fn request(
         &self,
         address: SocketAddr,
         ask: PairingQuestion,

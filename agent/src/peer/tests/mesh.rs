@@ -6,7 +6,7 @@ use crate::trust::verify::Unproven;
 use pgaa_core::ids::LineageId;
 use pgaa_core::membership::{MemberAsk, MemberBallot, MemberChange};
 use pgaa_core::rows::{Content, Repair, RepairOutcome, RightVersion, RowValues, ValuePart};
-use pgaa_core::verify::{Definition, Digest, PieceName, Range};
+use pgaa_core::verify::{Definition, Digest, ObjectName, Range};
 use pgaa_proto::v1 as wire;
 use std::time::Duration;
 
@@ -270,7 +270,7 @@ async fn questions_about_structure_keep_every_field_and_unknown_ones_are_told_ap
     );
     let peers = two.peers();
     let asked = async |ask| peers.compare(one.node, one.address, "", ask).await;
-    let piece = PieceName {
+    let piece = ObjectName {
         kind: "index".to_owned(),
         name: "public.\"a\u{1}\"".to_owned(),
     };
@@ -289,7 +289,7 @@ async fn questions_about_structure_keep_every_field_and_unknown_ones_are_told_ap
     };
     let expected = BTreeMap::from([(piece.clone(), definition)]);
     assert_eq!(defined.unwrap(), CompareAnswer::Definitions(expected));
-    let endless = PieceName {
+    let endless = ObjectName {
         name: "x".repeat(3_000),
         ..piece
     };
@@ -354,7 +354,7 @@ async fn what_is_said_of_rows_and_done_to_them_keeps_every_field() {
         seen,
         right,
         rule: "r".to_owned(),
-        looked: moment(),
+        read_at: moment(),
     };
     let right = |stamp| {
         let content = Content::Values(values.clone());

@@ -19,7 +19,7 @@ use pgaa_core::membership::MemberVerdict;
 use pgaa_core::record::Endpoints;
 use pgaa_core::roster::{Decree, FoundingMember, Roster};
 use pgaa_core::rows::{
-    Content, Moment, Referrers, Repair, RepairOutcome, Seen, Stamp, ValuePart, Version,
+    Content, ReadTime, Referrers, Repair, RepairOutcome, RowState, Stamp, ValuePart, Version,
 };
 use pgaa_core::time::Wall;
 use pgaa_core::unreplicated::{Unreplicated, UnreplicatedKind};
@@ -150,7 +150,7 @@ fn unreplicated() -> Vec<Unreplicated> {
     let one = |kind: UnreplicatedKind| Unreplicated {
         kind,
         count: u64::MAX,
-        names: vec![format!("public.{}", kind.word())],
+        names: vec![format!("public.{}", kind.label())],
     };
     UnreplicatedKind::ALL.into_iter().map(one).collect()
 }
@@ -357,7 +357,7 @@ impl MeshHost for Host {
                     (Some(u32::MAX), Some(right)) if right.stamp == Some(stamp()) => {
                         RepairOutcome::Refused(format!("{:?} {}", right.content, repair.rule))
                     }
-                    (None, Some(right)) if right.stamp.is_none() && repair.looked == moment() => {
+                    (None, Some(right)) if right.stamp.is_none() && repair.read_at == moment() => {
                         RepairOutcome::Done
                     }
                     (Some(0), None) => RepairOutcome::Blocked(repair.key),
@@ -434,8 +434,8 @@ impl MeshHost for Host {
     }
 }
 
-fn moment() -> Moment {
-    Moment {
+fn moment() -> ReadTime {
+    ReadTime {
         run: u64::MAX,
         at_ms: 3,
     }
@@ -467,8 +467,8 @@ fn stamp() -> Stamp {
 }
 
 /// A row with something in every field.
-fn seen() -> Seen {
-    Seen {
+fn seen() -> RowState {
+    RowState {
         row: Some(Version {
             stamp: Some(stamp()),
             hash: [i64::MIN, i64::MAX],

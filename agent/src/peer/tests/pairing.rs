@@ -29,7 +29,10 @@ async fn two_agents_with_one_token_pair() {
     let token = JoinToken::mint().unwrap();
     let (one, two) = (Agent::start(1, &token).await, Agent::start(2, &token).await);
     let client = two.pairing(&token);
-    let (from, answer) = client.ask(one.address, question(two.node)).await.unwrap();
+    let (from, answer) = client
+        .request(one.address, question(two.node))
+        .await
+        .unwrap();
     assert_eq!(from, one.node);
     assert_eq!(
         answer,
@@ -41,7 +44,7 @@ async fn two_agents_with_one_token_pair() {
         ballot: Ballot::default(),
     };
     client
-        .ask(one.address, PairingQuestion::Founding(release))
+        .request(one.address, PairingQuestion::Founding(release))
         .await
         .unwrap();
 }
@@ -56,11 +59,11 @@ async fn enrolment_makes_a_member_that_others_take() {
         hello: hello(two.node),
         csr_der: two.credentials.csr().unwrap(),
     };
-    let refused = client.ask(one.address, ask()).await;
+    let refused = client.request(one.address, ask()).await;
     assert_eq!(code(refused), "no_authority");
     one.renew(&authority);
     *one.host.authority.lock().unwrap() = Some(authority);
-    let (_, answer) = client.ask(one.address, ask()).await.unwrap();
+    let (_, answer) = client.request(one.address, ask()).await.unwrap();
     let PairingAnswer::Enrolled(enrolled) = answer else {
         panic!("{answer:?}")
     };
@@ -78,7 +81,7 @@ async fn enrolment_makes_a_member_that_others_take() {
     let three = Agent::start(3, &token).await;
     three
         .pairing(&token)
-        .ask(two.address, question(three.node))
+        .request(two.address, question(three.node))
         .await
         .unwrap();
 }
@@ -87,7 +90,7 @@ async fn enrolment_makes_a_member_that_others_take() {
 async fn what_does_not_fit_is_named_and_changes_nothing() {
     let token = JoinToken::mint().unwrap();
     let (one, two) = (Agent::start(1, &token).await, Agent::start(2, &token).await);
-    let ask = async |client: PairingClient| client.ask(one.address, question(two.node)).await;
+    let ask = async |client: PairingClient| client.request(one.address, question(two.node)).await;
 
     let mut forged = JoinToken::mint().unwrap();
     let unknown = ask(two.pairing(&forged)).await.unwrap_err();
@@ -139,7 +142,7 @@ async fn nobody_speaks_for_another_node() {
         }),
     ];
     for ask in questions {
-        assert_eq!(code(client.ask(one.address, ask).await), "malformed");
+        assert_eq!(code(client.request(one.address, ask).await), "malformed");
     }
     assert!(one.asked().is_empty());
 }
@@ -160,15 +163,15 @@ async fn a_member_s_uuid_is_worth_nothing_without_its_key() {
     let stolen = impostor.credentials.csr().unwrap();
     let as_member = impostor.pairing(&token);
     for ask in [question(id(2)), enrol(stolen.clone())] {
-        assert_eq!(code(as_member.ask(one.address, ask).await), "other_key");
+        assert_eq!(code(as_member.request(one.address, ask).await), "other_key");
     }
     let member = two.pairing(&token);
     assert_eq!(
-        code(member.ask(one.address, enrol(stolen)).await),
+        code(member.request(one.address, enrol(stolen)).await),
         "malformed"
     );
     assert!(one.asked().is_empty());
-    member.ask(one.address, enrol(own)).await.unwrap();
+    member.request(one.address, enrol(own)).await.unwrap();
 }
 
 #[tokio::test]
@@ -178,11 +181,11 @@ async fn a_node_knows_itself_from_its_twin() {
     let twin = Agent::start(1, &token).await;
     let client = one.pairing(&token);
     assert_eq!(
-        code(client.ask(one.address, question(one.node)).await),
+        code(client.request(one.address, question(one.node)).await),
         "myself"
     );
     assert_eq!(
-        code(client.ask(twin.address, question(one.node)).await),
+        code(client.request(twin.address, question(one.node)).await),
         "twin"
     );
 }
@@ -201,7 +204,7 @@ async fn no_agent_is_not_an_agent() {
     });
     let error = one
         .pairing(&token)
-        .ask(address, question(one.node))
+        .request(address, question(one.node))
         .await
         .unwrap_err();
     assert!(
@@ -210,7 +213,7 @@ async fn no_agent_is_not_an_agent() {
     );
     let error = one
         .pairing(&token)
-        .ask(address, question(one.node))
+        .request(address, question(one.node))
         .await
         .unwrap_err();
     assert!(
@@ -250,7 +253,7 @@ async fn a_man_in_the_middle_passes_on_nothing() {
     let client = two.pairing(&token);
     let middle = man_in_the_middle(evil.clone(), evil, one.address).await;
     assert_eq!(
-        code(client.ask(middle, question(two.node)).await),
+        code(client.request(middle, question(two.node)).await),
         "wrong_token"
     );
     // Even one who has stolen both nodes' keys, so that both certificates are the right ones:
@@ -258,11 +261,14 @@ async fn a_man_in_the_middle_passes_on_nothing() {
     let (inward, outward) = (one.credentials.clone(), two.credentials.clone());
     let middle = man_in_the_middle(inward, outward, one.address).await;
     assert_eq!(
-        code(client.ask(middle, question(two.node)).await),
+        code(client.request(middle, question(two.node)).await),
         "wrong_token"
     );
     assert!(one.asked().is_empty());
-    client.ask(one.address, question(two.node)).await.unwrap();
+    client
+        .request(one.address, question(two.node))
+        .await
+        .unwrap();
 }
 
 /// A client that says what it likes.
@@ -448,6 +454,9 @@ async fn a_server_must_prove_the_token_too() {
     let mirror = wire::pairing_server::PairingServer::new(Mirror(id(3)));
     let server = tonic::transport::Server::builder();
     tokio::spawn(server.serve_with_incoming(mirror, ReceiverStream::new(connections)));
-    let result = two.pairing(&token).ask(address, question(two.node)).await;
+    let result = two
+        .pairing(&token)
+        .request(address, question(two.node))
+        .await;
     assert_eq!(code(result), "unproven");
 }

@@ -96,8 +96,8 @@ impl Ddl {
         let session = self.pool.take(Purpose::Long).await?;
         session.begin().await?;
         let tables = session.written(&sql!("late_rows_settle"), &[]).await?;
-        let whole = |table: &String| QueuedKey::whole(table, QueueReason::Schema);
-        queue::name(&session, &tables.iter().map(whole).collect::<Vec<_>>()).await?;
+        let whole = |table: &String| QueuedKey::whole_table(table, QueueReason::Schema);
+        queue::enqueue_keys(&session, &tables.iter().map(whole).collect::<Vec<_>>()).await?;
         session.commit().await?;
         self.pool.give_back(session);
         Ok(())

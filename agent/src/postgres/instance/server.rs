@@ -99,7 +99,7 @@ pub enum InitFlush {
 }
 
 impl StopMode {
-    fn word(self) -> &'static str {
+    fn label(self) -> &'static str {
         match self {
             StopMode::Fast => "fast",
             StopMode::Immediate => "immediate",
@@ -327,7 +327,7 @@ impl Server {
             // The wrapper's own mode; with an option it would pass systemd by.
             (StopMode::Fast, LayoutKind::Debian { .. }) => Vec::new(),
             (StopMode::Fast | StopMode::Immediate, _) => {
-                vec![OsString::from("--mode"), OsString::from(mode.word())]
+                vec![OsString::from("--mode"), OsString::from(mode.label())]
             }
         };
         self.control("stop", &options, time_max)

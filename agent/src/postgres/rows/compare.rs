@@ -3,7 +3,7 @@
 //! Must not know what they are compared with.
 
 use super::Rows;
-use super::queries::{WHAT, number, queries, unexpected};
+use super::queries::{WHAT, number_parameter, table_queries, unexpected_result};
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
 use pgaa_core::verify::{Digest, Key, Range, RowHash};
@@ -18,14 +18,14 @@ const ROWS_MAX: i64 = 4_000;
 pub type ComparedTable = i64;
 
 /// Reads the result of a query that counts and hashes rows.
-pub(super) fn digest(row: &Row) -> Result<Digest, SqlError> {
+pub(super) fn read_digest(row: &Row) -> Result<Digest, SqlError> {
     Ok(Digest {
         rows: column::<i64>(WHAT, row, 0)?.unsigned_abs(),
         hash: [column(WHAT, row, 1)?, column(WHAT, row, 2)?],
     })
 }
 
-fn hashed(rows: &[Row]) -> Result<BTreeMap<Key, RowHash>, SqlError> {
+fn read_hashes(rows: &[Row]) -> Result<BTreeMap<Key, RowHash>, SqlError> {
     let what = WHAT;
     let one = |row: &Row| {
         let hash = [column(what, row, 1)?, column(what, row, 2)?];
@@ -47,7 +47,7 @@ impl Rows {
     /// The shape of a table.
     pub async fn shape(&self, table: &str) -> Result<ComparedTable, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
+        let queries = table_queries(&session, table).await?;
         self.pool.give_back(session);
         Ok(queries.shape)
     }
@@ -59,16 +59,16 @@ impl Rows {
         range: &Range,
     ) -> Result<(ComparedTable, Digest), SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
+        let queries = table_queries(&session, table).await?;
         let what = WHAT;
         let rows = session
             .rows_by(what, &queries.digest, &[&range.after, &range.upto])
             .await?;
         let row = rows
             .first()
-            .ok_or_else(|| unexpected("no row".to_owned()))?;
+            .ok_or_else(|| unexpected_result("no row".to_owned()))?;
         self.pool.give_back(session);
-        Ok((queries.shape, digest(row)?))
+        Ok((queries.shape, read_digest(row)?))
     }
 
     /// The key of the row number `step` of a range.
@@ -79,14 +79,14 @@ impl Rows {
         step: u64,
     ) -> Result<Option<Key>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
+        let queries = table_queries(&session, table).await?;
         let step = i64::try_from(step.max(1)).unwrap_or(i64::MAX);
         let what = WHAT;
         let rows = session
             .rows_by(
                 what,
                 &queries.bound,
-                &[&range.after, &range.upto, &number(step)],
+                &[&range.after, &range.upto, &number_parameter(step)],
             )
             .await?;
         let bound = rows.first().map(|row| column(what, row, 0)).transpose()?;
@@ -101,24 +101,24 @@ impl Rows {
         range: &Range,
     ) -> Result<BTreeMap<Key, RowHash>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
+        let queries = table_queries(&session, table).await?;
         let limit = ROWS_MAX + 1;
         let what = WHAT;
         let rows = session
             .rows_by(
                 what,
                 &queries.rows,
-                &[&range.after, &range.upto, &number(limit)],
+                &[&range.after, &range.upto, &number_parameter(limit)],
             )
             .await?;
         if i64::try_from(rows.len()).is_ok_and(|count| count > ROWS_MAX) {
-            return Err(unexpected(format!(
+            return Err(unexpected_result(format!(
                 "a small range of {table} has grown to more than {ROWS_MAX} rows meanwhile; compare it again when \
                  there are fewer writes: pgaa-agent verify {table}"
             )));
         }
         self.pool.give_back(session);
-        hashed(&rows)
+        read_hashes(&rows)
     }
 
     /// The rows with these keys, as far as they are there.
@@ -128,10 +128,12 @@ impl Rows {
         keys: &[Key],
     ) -> Result<BTreeMap<Key, RowHash>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
+        let queries = table_queries(&session, table).await?;
         let flat: Vec<&String> = keys.iter().flatten().collect();
-        let rows = session.rows_by(WHAT, &queries.look, &[&flat]).await?;
+        let rows = session
+            .rows_by(WHAT, &queries.hashes_by_key, &[&flat])
+            .await?;
         self.pool.give_back(session);
-        hashed(&rows)
+        read_hashes(&rows)
     }
 }

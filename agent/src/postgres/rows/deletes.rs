@@ -6,7 +6,7 @@
 //! what the list is for.
 
 use super::Rows;
-use super::queries::{canonical, queries_if_any};
+use super::queries::{canonical_keys, queries_if_any};
 use super::queue;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
@@ -14,8 +14,8 @@ use crate::postgres::replication::own_slots;
 use log::warn;
 use pgaa_core::ids::{Lsn, NodeId};
 use pgaa_core::rows::{
-    DecodedChange, DecodedRow, DeleteWatch, MeshProgress, QueueReason, QueuedKey, WalStep, decode,
-    key_of, row_change, written,
+    DecodedChange, DecodedRow, DeleteWatch, MeshProgress, QueueReason, QueuedKey, WalStep,
+    decode_removal, decode_write, key_of, row_change,
 };
 use pgaa_core::time::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +53,7 @@ pub struct Deletes {
     pub unknown: bool,
     /// Rows that were named, and whole tables: those that were emptied, or of which too much was
     /// deleted to name it row by row, or whose deletes don't tell their primary keys.
-    pub named: usize,
+    pub queued: usize,
     /// Is an application dropping many relations? If so, the WAL has to be read again soon.
     pub churn: bool,
 }
@@ -164,7 +164,7 @@ impl Rows {
         let slot = sql!(shared "deletes_slot");
         let mut deletes = Deletes::default();
         if let Some((_, now, _)) = at_rest {
-            deletes.churn = delete_counters.churns(&session, now).await?;
+            deletes.churn = delete_counters.track_relation_churn(&session, now).await?;
         }
         let found = session.maybe(&slot, &[&DELETES_SLOT]).await?;
         let readable = match &found {
@@ -218,16 +218,16 @@ impl Rows {
         }
         while read < end {
             let part = read_part(&session, end).await?;
-            let named = gone(&session, &part).await?;
+            let queued = deleted_keys(&session, &part).await?;
             session.begin().await?;
-            queue::name(&session, &named).await?;
+            queue::enqueue_keys(&session, &queued).await?;
             if part.is_truncated() {
                 // A row that is gone at its author then counts as deleted.
                 session.rows(&sql!("deletes_known_set"), &[&false]).await?;
                 delete_counters.truncated = true;
             }
             session.commit().await?;
-            deletes.named += named.len();
+            deletes.queued += queued.len();
             read = match part.upto {
                 Some(upto) if part.changes >= i64::from(CHANGES) => upto,
                 Some(_) | None => end,
@@ -242,7 +242,11 @@ impl Rows {
 
 impl DeleteCounters {
     /// Is an application dropping many relations? If so, has the server note which transactions run.
-    async fn churns(&mut self, session: &Session, now: Mono) -> Result<bool, SqlError> {
+    async fn track_relation_churn(
+        &mut self,
+        session: &Session,
+        now: Mono,
+    ) -> Result<bool, SqlError> {
         let sql = sql!("relations_dropped");
         let dropped = column(sql.name, &session.row(&sql, &[]).await?, 0)?;
         let before = self.dropped.replace(dropped);
@@ -300,14 +304,14 @@ async fn read_part(session: &Session, end: PgLsn) -> Result<WalPart, SqlError> {
 }
 
 /// What a part of the WAL has deleted.
-async fn gone(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey>, SqlError> {
+async fn deleted_keys(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey>, SqlError> {
     let mut rows: BTreeMap<String, Vec<(DecodedChange, i64, Option<DecodedRow>)>> = BTreeMap::new();
     let mut whole: BTreeSet<String> = BTreeSet::new();
     for ((line, at_us), next) in part.gone.iter().zip(&part.next) {
-        let message = written(line).ok().flatten();
+        let message = decode_write(line).ok().flatten();
         let (decoded, new) = match message.as_ref().and_then(row_change) {
             Some((old, new)) => (Ok(Some(old)), new),
-            None => (decode(line), message),
+            None => (decode_removal(line), message),
         };
         match decoded {
             Ok(Some(DecodedChange::Emptied { tables })) => whole.extend(tables),
@@ -319,7 +323,7 @@ async fn gone(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey>, SqlEr
                 list.push((
                     change,
                     *at_us,
-                    new.or_else(|| written(next.as_ref()?).ok()?),
+                    new.or_else(|| decode_write(next.as_ref()?).ok()?),
                 ));
             }
             Ok(None) => {}
@@ -345,7 +349,7 @@ async fn gone(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey>, SqlEr
             whole.insert(table);
             continue;
         }
-        let keys = match canonical(session, &queries, &keys).await {
+        let keys = match canonical_keys(session, &queries, &keys).await {
             Err(error) if error.retry() => return Err(error),
             // The table has another key since, or is another one.
             Err(_) => {
@@ -367,7 +371,7 @@ async fn gone(session: &Session, part: &WalPart) -> Result<Vec<QueuedKey>, SqlEr
     found.extend(
         whole
             .iter()
-            .map(|t| QueuedKey::whole(t, QueueReason::Delete)),
+            .map(|t| QueuedKey::whole_table(t, QueueReason::Delete)),
     );
     Ok(found)
 }

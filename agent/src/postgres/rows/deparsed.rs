@@ -45,7 +45,7 @@ pub fn has_expressions(kind: &str) -> bool {
 /// A hash that a dump and restore doesn't change, valid within this process. `None` for a text that can't be read.
 #[must_use]
 pub fn normal_hash(kind: &str, definition: &str) -> Option<RowHash> {
-    let mut terms = parse(definition)?;
+    let mut terms = parse_terms(definition)?;
     match kind {
         "view" => move_check_option(&mut terms),
         "column" => drop_null_default(&mut terms),
@@ -58,7 +58,7 @@ pub fn normal_hash(kind: &str, definition: &str) -> Option<RowHash> {
     }))
 }
 
-fn parse(text: &str) -> Option<Vec<Term<'_>>> {
+fn parse_terms(text: &str) -> Option<Vec<Term<'_>>> {
     let (mut outer, mut terms) = (Vec::new(), Vec::new());
     let mut rest = text.trim_start();
     while !rest.is_empty() {
@@ -69,7 +69,7 @@ fn parse(text: &str) -> Option<Vec<Term<'_>>> {
             "(" | "[" => outer.push(std::mem::take(&mut terms)),
             ")" => {
                 let inner = std::mem::replace(&mut terms, outer.pop()?);
-                terms.push(Parens(flatten(inner)));
+                terms.push(Parens(flatten_terms(inner)));
             }
             "]" => {
                 let inner = std::mem::replace(&mut terms, outer.pop()?);
@@ -106,7 +106,7 @@ fn token_bytes(text: &str) -> Option<usize> {
 }
 
 /// `(a AND b) AND c`, which `BETWEEN` and `IN` produce, becomes `a AND b AND c`. Likewise `OR`.
-fn flatten(mut terms: Vec<Term<'_>>) -> Vec<Term<'_>> {
+fn flatten_terms(mut terms: Vec<Term<'_>>) -> Vec<Term<'_>> {
     if let [Parens(left), operator @ Token("AND" | "OR"), ..] = terms.as_mut_slice()
         && left.contains(operator)
     {
@@ -174,8 +174,8 @@ fn move_check_option(terms: &mut [Term<'_>]) {
     let mut options = terms
         .chunks(3)
         .take_while(|option| matches!(option, [_, Token("="), _]));
-    let place = options.position(|option| option.starts_with(&[Token("check_option")]));
-    if let Some(options) = place.and_then(|place| terms.get_mut(..3 * place + 3)) {
+    let index = options.position(|option| option.starts_with(&[Token("check_option")]));
+    if let Some(options) = index.and_then(|index| terms.get_mut(..3 * index + 3)) {
         options.rotate_right(3);
     }
 }

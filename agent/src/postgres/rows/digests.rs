@@ -4,7 +4,7 @@
 
 use super::Rows;
 use super::hash_cursor::HashCursor;
-use super::queries::queries;
+use super::queries::table_queries;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError};
 use crate::postgres::source::begin;
@@ -12,7 +12,7 @@ use pgaa_core::verify::{Digest, Key};
 use std::sync::Arc;
 
 /// Needs a transaction.
-async fn digest(session: &Arc<Session>, table: &str) -> Result<Digest, SqlError> {
+async fn table_digest(session: &Arc<Session>, table: &str) -> Result<Digest, SqlError> {
     if let Some(mut cursor) = HashCursor::open(Arc::clone(session), table).await? {
         // Hashes are added, because a table without a key may have equal rows.
         let (mut rows, mut sum) = (0, 0_u128);
@@ -22,7 +22,7 @@ async fn digest(session: &Arc<Session>, table: &str) -> Result<Digest, SqlError>
         let hash = [(sum >> 64) as i64, sum as i64];
         return Ok(Digest { rows, hash });
     }
-    let queries = queries(session, table).await?;
+    let queries = table_queries(session, table).await?;
     let what = "hashing a table";
     let all: Option<Key> = None;
     let rows = session
@@ -32,7 +32,7 @@ async fn digest(session: &Arc<Session>, table: &str) -> Result<Digest, SqlError>
         what,
         found: "no row".to_owned(),
     })?;
-    super::compare::digest(row)
+    super::compare::read_digest(row)
 }
 
 impl Rows {
@@ -40,7 +40,7 @@ impl Rows {
     pub async fn digest_whole(&self, table: &str) -> Result<Digest, SqlError> {
         let session = Arc::new(self.pool.open(Purpose::CompareWhole).await?);
         session.begin().await?;
-        digest(&session, table).await
+        table_digest(&session, table).await
     }
 
     /// Hashes all rows that a snapshot shows, of each of these tables. The snapshot is needed only
@@ -54,7 +54,7 @@ impl Rows {
         session.script("a snapshot", &begin(snapshot)).await?;
         let mut digests = Vec::with_capacity(tables.len());
         for table in tables {
-            digests.push(digest(&session, table).await?);
+            digests.push(table_digest(&session, table).await?);
         }
         Ok(digests)
     }

@@ -1,7 +1,7 @@
 //! Reads the hashes of all rows of a table without a key, in their order. The server sorts them, so memory doesn't grow here.
 
 use super::Rows;
-use super::write_back::queries;
+use super::write_back::lost_row_queries;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column};
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use tokio_postgres::Row;
 const WHAT: &str = "hashing the rows of a table";
 
 /// One row.
-pub struct PlacedHash {
+pub struct LocatedHash {
     /// Equal for rows whose values print the same.
     pub hash: u128,
     /// Where it is in the table.
-    pub place: String,
+    pub location: String,
 }
 
 /// The rows that are still to be read.
@@ -26,7 +26,7 @@ pub struct HashCursor {
 impl HashCursor {
     /// Needs a transaction. `None` if the table has a key.
     pub(super) async fn open(session: Arc<Session>, table: &str) -> Result<Option<Self>, SqlError> {
-        let Some(hashes) = queries(&session, table).await?.hashes else {
+        let Some(hashes) = lost_row_queries(&session, table).await?.hashes else {
             return Ok(None);
         };
         let declare = ["CLOSE ALL; DECLARE hashes NO SCROLL CURSOR FOR ", &hashes].concat();
@@ -36,7 +36,7 @@ impl HashCursor {
     }
 
     /// `None` after the last row.
-    pub async fn next(&mut self) -> Result<Option<PlacedHash>, SqlError> {
+    pub async fn next(&mut self) -> Result<Option<LocatedHash>, SqlError> {
         if self.fetched.len() == 0 {
             let rows = self.session.rows_of(WHAT, "FETCH 10000 hashes").await?;
             self.fetched = rows.into_iter();
@@ -45,10 +45,10 @@ impl HashCursor {
             return Ok(None);
         };
         let texts: Vec<String> = column(WHAT, &row, 0)?;
-        let read = |[hash, place]: [String; 2]| {
-            Some(PlacedHash {
+        let read = |[hash, address]: [String; 2]| {
+            Some(LocatedHash {
                 hash: u128::from_str_radix(&hash, 16).ok()?,
-                place,
+                location: address,
             })
         };
         let found = texts.try_into().ok().and_then(read);

@@ -4,7 +4,7 @@
 
 use super::Rows;
 use super::compare::ComparedTable;
-use super::queries::{WHAT, unexpected};
+use super::queries::{WHAT, unexpected_result};
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair};
@@ -45,8 +45,8 @@ enum Reading {
 
 type Texts = [Option<String>];
 
-fn number(texts: &Texts, place: usize) -> Option<u64> {
-    texts.get(place)?.as_ref()?.parse().ok()
+fn number_at(texts: &Texts, index: usize) -> Option<u64> {
+    texts.get(index)?.as_ref()?.parse().ok()
 }
 
 impl Rows {
@@ -69,8 +69,8 @@ impl Rows {
     ) -> Result<TablePart<Bucket>, SqlError> {
         let bucket = |texts: &Texts| {
             Some(Bucket {
-                rows: number(texts, 1)?,
-                sum: number(texts, 2)?,
+                rows: number_at(texts, 1)?,
+                sum: number_at(texts, 2)?,
             })
         };
         self.read_part(table, page, Reading::Buckets, query, bucket)
@@ -95,7 +95,7 @@ impl Rows {
             table,
             page,
             Reading::Contents,
-            &BucketQuery::rows(hashes),
+            &BucketQuery::for_rows(hashes),
             values,
         )
         .await
@@ -114,7 +114,7 @@ impl Rows {
             .maybe(&sql!("keyless_queries" of columns), &[&table])
             .await?;
         let row = row.ok_or_else(|| {
-            unexpected(format!(
+            unexpected_result(format!(
                 "{table} is not replicated in full here, or has a key; see: pgaa-agent status"
             ))
         })?;
@@ -136,16 +136,16 @@ impl Rows {
         let parents: Vec<String> = query.parents.iter().map(u64::to_string).collect();
         let text = queries
             .get(reading as usize)
-            .ok_or_else(|| unexpected("a query is missing".to_owned()))?;
+            .ok_or_else(|| unexpected_result("a query is missing".to_owned()))?;
         let mut found = BTreeMap::new();
         for one in session
             .rows_by(WHAT, text, &[&bounds.as_slice(), &parents])
             .await?
         {
             let texts: Vec<Option<String>> = column(WHAT, &one, 0)?;
-            let (id, value) = number(&texts, 0)
+            let (id, value) = number_at(&texts, 0)
                 .zip(read(&texts))
-                .ok_or_else(|| unexpected("an unreadable row".to_owned()))?;
+                .ok_or_else(|| unexpected_result("an unreadable row".to_owned()))?;
             found.insert(id, value);
         }
         self.pool.give_back(session);
@@ -164,7 +164,7 @@ impl Rows {
         rule: &str,
     ) -> Result<(), SqlError> {
         let _alone = ORIGIN_IN_USE.lock().await;
-        let query = BucketQuery::rows(orders.iter().map(|order| order.hash).collect());
+        let query = BucketQuery::for_rows(orders.iter().map(|order| order.hash).collect());
         let (mut counts, mut next) = (BTreeMap::new(), Some(0));
         while let Some(page) = next {
             let part = self.buckets(table, &query, page).await?;

@@ -13,12 +13,12 @@ pub(in crate::postgres) struct Queries {
     pub(in crate::postgres) digest: String,
     pub(in crate::postgres) bound: String,
     pub(in crate::postgres) rows: String,
-    pub(in crate::postgres) look: String,
+    pub(in crate::postgres) hashes_by_key: String,
     pub(in crate::postgres) versions: String,
     pub(in crate::postgres) canonical: String,
     pub(in crate::postgres) begins: String,
     pub(in crate::postgres) values: String,
-    pub(in crate::postgres) rivals: String,
+    pub(in crate::postgres) conflicting: String,
     pub(in crate::postgres) part: String,
     /// `None` for large objects.
     pub(in crate::postgres) lock: Option<String>,
@@ -48,18 +48,18 @@ pub const LARGE_OBJECTS: &str = "pg_catalog.pg_largeobject";
 pub(in crate::postgres) const WHAT: &str = "comparing a table";
 
 /// That something doesn't fit.
-pub(in crate::postgres) fn unexpected(found: String) -> SqlError {
+pub(in crate::postgres) fn unexpected_result(found: String) -> SqlError {
     SqlError::Unexpected { what: WHAT, found }
 }
 
 /// The queries of a replicated table.
-pub(in crate::postgres) async fn queries(
+pub(in crate::postgres) async fn table_queries(
     session: &Session,
     table: &str,
 ) -> Result<Queries, SqlError> {
     let found = queries_if_any(session, table).await?;
     found.ok_or_else(|| {
-        unexpected(format!(
+        unexpected_result(format!(
             "{table} is not replicated here, or has no primary key; see: pgaa-agent status"
         ))
     })
@@ -114,7 +114,7 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
         <[String; 10]>::try_from(reading),
         <[_; 4]>::try_from(repairing),
     ) else {
-        return Err(unexpected("another number of queries".to_owned()));
+        return Err(unexpected_result("another number of queries".to_owned()));
     };
     let [
         digest,
@@ -125,22 +125,22 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
         canonical,
         begins,
         values,
-        rivals,
+        conflicting_rows,
         part,
     ] = reading;
-    let missing = || unexpected("a query is missing".to_owned());
+    let missing = || unexpected_result("a query is missing".to_owned());
     Ok(Some(Queries {
         shape: column(sql.name, &row, 0)?,
         runs_code: column(sql.name, &row, 1)?,
         digest,
         bound,
         rows,
-        look,
+        hashes_by_key: look,
         versions,
         canonical,
         begins,
         values,
-        rivals,
+        conflicting: conflicting_rows,
         part,
         lock,
         insert: insert.ok_or_else(missing)?,
@@ -154,12 +154,12 @@ async fn write_queries(session: &Session, table: &str) -> Result<Option<Queries>
 }
 
 /// A number as the queries take it.
-pub(in crate::postgres) fn number(number: i64) -> Vec<String> {
+pub(in crate::postgres) fn number_parameter(number: i64) -> Vec<String> {
     vec![number.to_string()]
 }
 
 /// These keys as this server itself would write them, in the same order: `true` for `t`.
-pub(in crate::postgres) async fn canonical(
+pub(in crate::postgres) async fn canonical_keys(
     session: &Session,
     queries: &Queries,
     keys: &[Key],
@@ -175,6 +175,8 @@ pub(in crate::postgres) async fn canonical(
     }
     match found.len() == keys.len() {
         true => Ok(found),
-        false => Err(unexpected("a key has another number of columns".to_owned())),
+        false => Err(unexpected_result(
+            "a key has another number of columns".to_owned(),
+        )),
     }
 }

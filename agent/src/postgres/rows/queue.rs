@@ -27,7 +27,7 @@ pub struct QueuedRow {
     /// See [`QueuedKey::moved_to`].
     pub moved_to: Option<(String, Key)>,
     pub(in crate::postgres) digest: Uuid,
-    named_us: i64,
+    queued_us: i64,
     skipped_us: Option<i64>,
     /// See [`QueuedKey::deleted_us`].
     pub deleted_us: Option<i64>,
@@ -36,8 +36,8 @@ pub struct QueuedRow {
 impl QueuedRow {
     /// When it was named last, microseconds of the server's clock: stands for this naming.
     #[must_use]
-    pub fn named_us(&self) -> i64 {
-        self.named_us
+    pub fn queued_us(&self) -> i64 {
+        self.queued_us
     }
 
     /// A row of the table, with what is known of the changes that this node has skipped.
@@ -52,7 +52,7 @@ impl QueuedRow {
 
     /// Its whole table, with the same.
     #[must_use]
-    pub fn table_of_it(&self) -> QueuedKey {
+    pub fn whole_table_entry(&self) -> QueuedKey {
         let by = match self.lost {
             true => QueueReason::Lost,
             false => QueueReason::Schema,
@@ -60,7 +60,7 @@ impl QueuedRow {
         QueuedKey {
             skipped_us: self.skipped_us,
             deleted_us: self.skipped_us.and(self.deleted_us),
-            ..QueuedKey::whole(&self.table, by)
+            ..QueuedKey::whole_table(&self.table, by)
         }
     }
 
@@ -73,14 +73,14 @@ impl QueuedRow {
 
 /// Names rows, in whichever transaction the session is in: where they are named for something that
 /// was read, the position behind it is stored in the same one, so that none is forgotten.
-pub(in crate::postgres) async fn name(
+pub(in crate::postgres) async fn enqueue_keys(
     session: &Session,
-    suspects: &[QueuedKey],
+    keys: &[QueuedKey],
 ) -> Result<(), SqlError> {
-    if suspects.is_empty() {
+    if keys.is_empty() {
         return Ok(());
     }
-    name_json(session, &as_json(suspects)?).await
+    name_json(session, &as_json(keys)?).await
 }
 
 /// The same for a list that is JSON already.
@@ -98,7 +98,7 @@ pub(in crate::postgres) async fn enqueue_all_tables(
     by: QueueReason,
 ) -> Result<(), SqlError> {
     let sql = sql!("suspects_name_all");
-    session.rows(&sql, &[&by.word()]).await.map(drop)
+    session.rows(&sql, &[&by.label()]).await.map(drop)
 }
 
 impl Rows {
@@ -118,15 +118,15 @@ impl Rows {
     }
 
     /// Names rows.
-    pub async fn enqueue_keys(&self, suspects: &[QueuedKey]) -> Result<(), SqlError> {
+    pub async fn enqueue_keys(&self, keys: &[QueuedKey]) -> Result<(), SqlError> {
         let session = self.pool.take(Purpose::Queue).await?;
-        name(&session, suspects).await?;
+        enqueue_keys(&session, keys).await?;
         self.pool.give_back(session);
         Ok(())
     }
 
     /// The rows that were named first, whole tables behind them; they stay in the list.
-    pub async fn suspects(&self, count_max: i64) -> Result<Vec<QueuedRow>, SqlError> {
+    pub async fn queued_rows(&self, count_max: i64) -> Result<Vec<QueuedRow>, SqlError> {
         let sql = sql!("suspects_take");
         let rows = self
             .pool
@@ -139,7 +139,7 @@ impl Rows {
                 key: column(sql.name, row, 1)?,
                 cut: column(sql.name, row, 2)?,
                 digest: column(sql.name, row, 3)?,
-                named_us: column(sql.name, row, 4)?,
+                queued_us: column(sql.name, row, 4)?,
                 ordered: column::<Option<i64>>(sql.name, row, 5)?
                     .map(|age_ms| Duration::from_millis(u64::try_from(age_ms).unwrap_or(0))),
                 skipped_us: column(sql.name, row, 6)?,
@@ -197,8 +197,8 @@ impl Rows {
     }
 
     async fn close_queued_keys(&self, how: &Sql, settled: &[QueuedRow]) -> Result<(), SqlError> {
-        let times: Vec<i64> = settled.iter().map(|named| named.named_us).collect();
-        let (tables, digests) = columns(settled);
+        let times: Vec<i64> = settled.iter().map(|queued| queued.queued_us).collect();
+        let (tables, digests) = tables_and_ids(settled);
         self.pool
             .pooled(Purpose::Queue)
             .rows(how, &[&tables, &digests, &times])
@@ -225,7 +225,7 @@ impl Rows {
 
     /// Nobody waits any more for repairs of these.
     pub async fn end_orders(&self, over: &[QueuedRow]) -> Result<(), SqlError> {
-        let (tables, digests) = columns(over);
+        let (tables, digests) = tables_and_ids(over);
         self.pool
             .pooled(Purpose::Queue)
             .rows(&sql!("suspects_orders_over"), &[&tables, &digests])
@@ -235,7 +235,7 @@ impl Rows {
 
     /// These are looked at again, after all others.
     pub async fn postpone_keys(&self, open: &[QueuedRow]) -> Result<(), SqlError> {
-        let (tables, digests) = columns(open);
+        let (tables, digests) = tables_and_ids(open);
         self.pool
             .pooled(Purpose::Queue)
             .rows(&sql!("suspects_put_off"), &[&tables, &digests])
@@ -252,7 +252,7 @@ pub(in crate::postgres) fn as_json<T: Serialize + ?Sized>(list: &T) -> Result<St
     })
 }
 
-fn columns(named: &[QueuedRow]) -> (Vec<&str>, Vec<Uuid>) {
-    let columns = named.iter().map(|one| (one.table.as_str(), one.digest));
+fn tables_and_ids(queued: &[QueuedRow]) -> (Vec<&str>, Vec<Uuid>) {
+    let columns = queued.iter().map(|one| (one.table.as_str(), one.digest));
     columns.unzip()
 }

@@ -5,7 +5,7 @@
 mod collision;
 
 use super::Rows;
-use super::queries::{Queries, WHAT, number, queries};
+use super::queries::{Queries, WHAT, number_parameter, table_queries};
 use super::queue::as_json;
 use super::versions::OLD_US;
 use crate::postgres::client::pool::Pool;
@@ -49,46 +49,46 @@ impl Rows {
         let _one_at_a_time = self.repairing.lock().await;
         let mut outcomes = vec![RepairOutcome::Raced; repairs.len()];
         let mut by_author: BTreeMap<Option<NodeId>, Vec<usize>> = BTreeMap::new();
-        for (place, repair) in repairs.iter().enumerate() {
+        for (index, repair) in repairs.iter().enumerate() {
             let stamp = collision::last_written(repair).and_then(|right| right.stamp);
             let list = by_author
                 .entry(stamp.map(|stamp| stamp.author))
                 .or_default();
-            list.push(place);
+            list.push(index);
         }
         let search = ConflictingRowSearch::new(&self.pool, table);
-        for (author, places) in by_author {
+        for (author, indexes) in by_author {
             let origin = repair_origin(me, author);
             let mut session = self.open_repairs(table, &origin).await?;
             // The statements write to no other table than the one that had the name just now.
             let oid = self.table_oid(table).await?;
             let valid = |repair: &Repair| valid(repair, oid);
-            let inserted = session.insert_missing(repairs, &places, &valid).await?;
+            let inserted = session.insert_missing(repairs, &indexes, &valid).await?;
             let mut queue = VecDeque::new();
-            for place in places {
-                match outcomes.get_mut(place) {
-                    Some(outcome) if inserted.contains(&place) => *outcome = RepairOutcome::Done,
-                    Some(_) | None => queue.push_back(place),
+            for index in indexes {
+                match outcomes.get_mut(index) {
+                    Some(outcome) if inserted.contains(&index) => *outcome = RepairOutcome::Done,
+                    Some(_) | None => queue.push_back(index),
                 }
             }
             // Those that another row keeps from being repaired are tried again when that one is repaired.
             let mut waiting: BTreeMap<Key, Vec<usize>> = BTreeMap::new();
             while !queue.is_empty() {
                 let part: Vec<usize> = queue.drain(..queue.len().min(session.at_once())).collect();
-                let attempts = session.mend_part(repairs, &part, &valid).await?;
+                let attempts = session.repair_part(repairs, &part, &valid).await?;
                 let failed = attempts.iter().any(|(_, _, done)| done.is_err());
-                for (place, repair, outcome) in search.outcomes(attempts).await? {
+                for (index, repair, outcome) in search.outcomes(attempts).await? {
                     match &outcome {
                         RepairOutcome::Done => {
                             let next = waiting.remove(&repair.key).into_iter().flatten();
-                            next.for_each(|place| queue.push_front(place));
+                            next.for_each(|index| queue.push_front(index));
                         }
-                        RepairOutcome::Blocked(rival) => {
-                            waiting.entry(rival.clone()).or_default().push(place);
+                        RepairOutcome::Blocked(conflicting) => {
+                            waiting.entry(conflicting.clone()).or_default().push(index);
                         }
                         RepairOutcome::Raced | RepairOutcome::Refused(_) => {}
                     }
-                    if let Some(place) = outcomes.get_mut(place) {
+                    if let Some(place) = outcomes.get_mut(index) {
                         *place = outcome;
                     }
                 }
@@ -114,7 +114,7 @@ impl Rows {
 
     async fn open_repairs(&self, table: &str, origin: &str) -> Result<Repairs, SqlError> {
         let session = self.pool.take(Purpose::Repair).await?;
-        let queries = queries(&session, table).await?;
+        let queries = table_queries(&session, table).await?;
         session.rows(&sql!("repair_session"), &[&origin]).await?;
         session
             .rows(&sql!(shared "copy_origin"), &[&origin])
@@ -163,21 +163,21 @@ impl Repairs {
     }
 
     /// Inserts missing rows that share a commit time together, and returns their places. The others are left to
-    /// [`Repairs::mend_part`], which also finds out why a row wasn't inserted.
+    /// [`Repairs::repair_part`], which also finds out why a row wasn't inserted.
     async fn insert_missing(
         &self,
         repairs: &[Repair],
-        places: &[usize],
+        indexes: &[usize],
         valid: impl Fn(&Repair) -> Option<Duration>,
     ) -> Result<BTreeSet<usize>, SqlError> {
         let mut commits: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for place in places {
-            if let Some(repair) = repairs.get(*place)
+        for index in indexes {
+            if let Some(repair) = repairs.get(*index)
                 && let (None, None, Some(right)) = (repair.seen, &repair.collision, &repair.right)
                 && let Some(values) = right.content.values()
             {
                 let rows = commits.entry((right.stamp, &repair.rule)).or_default();
-                rows.push((*place, repair, values));
+                rows.push((*index, repair, values));
             }
         }
         commits.retain(|_, rows| rows.len() >= TOGETHER_MIN);
@@ -202,7 +202,7 @@ impl Repairs {
             let done = rows
                 .iter()
                 .filter(|(_, repair, _)| keys.contains(&repair.key));
-            inserted.extend(done.map(|(place, ..)| *place));
+            inserted.extend(done.map(|(index, ..)| *index));
         }
         Ok(inserted)
     }
@@ -237,23 +237,23 @@ impl Repairs {
     }
 
     /// Repairs those of `repairs` that lie at `part`, as far as it isn't too late.
-    async fn mend_part<'a>(
+    async fn repair_part<'a>(
         &self,
         repairs: &'a [Repair],
         part: &[usize],
         valid: impl Fn(&Repair) -> Option<Duration>,
     ) -> Result<Vec<RepairAttempt<'a>>, SqlError> {
         let due = self.server_clock_us().await?;
-        let in_time = |place: &usize| {
-            let repair = repairs.get(*place)?;
+        let in_time = |index: &usize| {
+            let repair = repairs.get(*index)?;
             let left = valid(repair)?;
             let left_us = i64::try_from(left.as_micros()).ok()?;
-            Some((*place, repair, due.saturating_add(left_us)))
+            Some((*index, repair, due.saturating_add(left_us)))
         };
         let part: Vec<_> = part.iter().filter_map(in_time).collect();
         // One after the other in the server, without a pause for the answer to each. Transactions can't overlap like that.
         let mut done = Vec::new();
-        let is_statement = |repair: &Repair| collision::winner(repair).is_none();
+        let is_statement = |repair: &Repair| collision::winner_of(repair).is_none();
         for run in part.chunk_by(|one, next| is_statement(one.1) && is_statement(next.1)) {
             let repairs: Vec<_> = run
                 .iter()
@@ -263,7 +263,7 @@ impl Repairs {
         }
         let tried = part.into_iter().zip(done);
         Ok(tried
-            .map(|((place, repair, _), done)| (place, repair, done))
+            .map(|((index, repair, _), done)| (index, repair, done))
             .collect())
     }
 
@@ -276,7 +276,7 @@ impl Repairs {
     /// Repairs one row, if it still is what was seen, and it isn't later than `until_us` by the
     /// server's clock.
     async fn repair_one(&self, repair: &Repair, until_us: i64) -> Result<RepairOutcome, SqlError> {
-        let winner = collision::winner(repair);
+        let winner = collision::winner_of(repair);
         if winner.is_none() && !self.queries.deferrable {
             return self.write(repair, until_us).await;
         }
@@ -294,7 +294,7 @@ impl Repairs {
 
     /// The same in one statement. For a table with a deferrable constraint the caller rolls back unless it is done.
     async fn write(&self, repair: &Repair, until_us: i64) -> Result<RepairOutcome, SqlError> {
-        let seen = repair.seen.map(|seen| number(seen.into()));
+        let seen = repair.seen.map(|seen| number_parameter(seen.into()));
         let statement = match (&repair.right, &seen, &self.update) {
             (None, _, _) => &self.delete,
             (Some(_), None, _) => &self.insert,
@@ -329,7 +329,7 @@ impl Repairs {
         ];
         match &values {
             Some(values) if self.queries.deferrable => {
-                self.mend_checked(statement, &params, values, key).await
+                self.repair_checked(statement, &params, values, key).await
             }
             Some(_) | None => self.repair_by(statement, &params).await,
         }
@@ -354,7 +354,7 @@ impl Repairs {
     /// The same where the server doesn't check a deferrable constraint, because its check is a trigger that
     /// doesn't fire here. What others insert later waits for this transaction. What they have inserted and not
     /// committed yet isn't seen here: it is compared when it arrives on the other nodes.
-    async fn mend_checked(
+    async fn repair_checked(
         &self,
         statement: &Statement,
         params: &[&(dyn ToSql + Sync)],
@@ -362,11 +362,11 @@ impl Repairs {
         key: &Key,
     ) -> Result<RepairOutcome, SqlError> {
         let outcome = self.repair_by(statement, params).await?;
-        let rival = match outcome == RepairOutcome::Done {
-            true => self.rivals(values, key).await?.into_iter().next(),
+        let conflicting = match outcome == RepairOutcome::Done {
+            true => self.conflicting_keys(values, key).await?.into_iter().next(),
             false => None,
         };
-        Ok(rival.map_or(outcome, RepairOutcome::Blocked))
+        Ok(conflicting.map_or(outcome, RepairOutcome::Blocked))
     }
 
     /// Leaves its origin to the next one.

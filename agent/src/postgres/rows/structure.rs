@@ -5,7 +5,7 @@
 use super::Rows;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{SqlError, column, sql};
-use pgaa_core::verify::{Definition, PieceName, Pieces};
+use pgaa_core::verify::{Definition, ObjectName, ObjectPage};
 use std::collections::BTreeMap;
 
 /// Pieces of a page, and how long their names may be together, in bytes: a message has 4 MiB at
@@ -22,29 +22,29 @@ const TEXTS_BYTES_MAX: usize = 3 * 1024 * 1024;
 impl Rows {
     /// The pieces behind one of them, of these tables or, where none is named, of everything; and
     /// whether there are more.
-    pub async fn pieces(
+    pub async fn schema_objects(
         &self,
         tables: &[String],
-        after: Option<&PieceName>,
-    ) -> Result<Pieces, SqlError> {
-        match self.pieces_once(tables, after).await {
+        after: Option<&ObjectName>,
+    ) -> Result<ObjectPage, SqlError> {
+        match self.read_objects_once(tables, after).await {
             // What is dropped while its definition is written makes the server give up.
-            Err(error) if error.retry() => self.pieces_once(tables, after).await,
+            Err(error) if error.retry() => self.read_objects_once(tables, after).await,
             read => read,
         }
     }
 
-    async fn pieces_once(
+    async fn read_objects_once(
         &self,
         tables: &[String],
-        after: Option<&PieceName>,
-    ) -> Result<Pieces, SqlError> {
+        after: Option<&ObjectName>,
+    ) -> Result<ObjectPage, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let sql = sql!("structure");
         let tables = (!tables.is_empty()).then_some(tables);
         let none: Option<Vec<String>> = None;
-        let kind = after.map(|piece| piece.kind.as_str());
-        let name = after.map(|piece| piece.name.as_str());
+        let kind = after.map(|object| object.kind.as_str());
+        let name = after.map(|object| object.name.as_str());
         let limit = i64::try_from(PAGE_MAX + 1).unwrap_or(i64::MAX);
         let excluded = &self.pool.excluded_schemas;
         let mesh = &self.pool.mesh_role;
@@ -56,46 +56,46 @@ impl Rows {
                 ],
             )
             .await?;
-        let (mut pieces, mut bytes) = (BTreeMap::new(), 0);
+        let (mut objects, mut bytes) = (BTreeMap::new(), 0);
         for row in &rows {
             let kind: String = column(sql.name, row, 0)?;
             let name: String = column(sql.name, row, 1)?;
             bytes += kind.len() + name.len();
-            if pieces.len() == PAGE_MAX || bytes > PAGE_BYTES_MAX {
+            if objects.len() == PAGE_MAX || bytes > PAGE_BYTES_MAX {
                 break;
             }
             let hash = [column(sql.name, row, 2)?, column(sql.name, row, 3)?];
-            pieces.insert(PieceName { kind, name }, hash);
+            objects.insert(ObjectName { kind, name }, hash);
         }
         self.pool.give_back(session);
-        let more = pieces.len() < rows.len();
-        Ok((pieces, more))
+        let more = objects.len() < rows.len();
+        Ok((objects, more))
     }
 
     /// These pieces, as far as they are there, with the first `characters` of their definitions.
     pub async fn definitions(
         &self,
-        pieces: &[PieceName],
+        objects: &[ObjectName],
         characters: u32,
-    ) -> Result<BTreeMap<PieceName, Definition>, SqlError> {
-        match self.definitions_once(pieces, characters).await {
-            Err(error) if error.retry() => self.definitions_once(pieces, characters).await,
+    ) -> Result<BTreeMap<ObjectName, Definition>, SqlError> {
+        match self.definitions_once(objects, characters).await {
+            Err(error) if error.retry() => self.definitions_once(objects, characters).await,
             read => read,
         }
     }
 
     async fn definitions_once(
         &self,
-        pieces: &[PieceName],
+        objects: &[ObjectName],
         characters: u32,
-    ) -> Result<BTreeMap<PieceName, Definition>, SqlError> {
+    ) -> Result<BTreeMap<ObjectName, Definition>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let sql = sql!("structure");
         let none: Option<&str> = None;
         let all: Option<Vec<String>> = None;
-        let kinds: Vec<&str> = pieces.iter().map(|piece| piece.kind.as_str()).collect();
-        let names: Vec<&str> = pieces.iter().map(|piece| piece.name.as_str()).collect();
-        let limit = i64::try_from(pieces.len()).unwrap_or(i64::MAX);
+        let kinds: Vec<&str> = objects.iter().map(|object| object.kind.as_str()).collect();
+        let names: Vec<&str> = objects.iter().map(|object| object.name.as_str()).collect();
+        let limit = i64::try_from(objects.len()).unwrap_or(i64::MAX);
         let characters = i32::try_from(characters.min(CHARACTERS_MAX)).unwrap_or(0);
         let excluded = &self.pool.excluded_schemas;
         let mesh = &self.pool.mesh_role;
@@ -117,7 +117,7 @@ impl Rows {
             .await?;
         let (mut defined, mut bytes) = (BTreeMap::new(), 0);
         for row in &rows {
-            let piece = PieceName {
+            let object = ObjectName {
                 kind: column(sql.name, row, 0)?,
                 name: column(sql.name, row, 1)?,
             };
@@ -131,7 +131,7 @@ impl Rows {
                 text,
                 within: column(sql.name, row, 5)?,
             };
-            defined.insert(piece, definition);
+            defined.insert(object, definition);
         }
         self.pool.give_back(session);
         Ok(defined)

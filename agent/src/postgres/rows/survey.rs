@@ -3,7 +3,7 @@
 use super::Rows;
 use super::compare::ComparedTable;
 use super::foreign_keys;
-use super::queries::{WHAT, unexpected};
+use super::queries::{WHAT, unexpected_result};
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::verify::{Digest, Range};
@@ -16,7 +16,7 @@ const SMALL_BYTES: i64 = 256 << 10;
 /// Hashing a table of this size takes about as long as a round trip between sites.
 const LIGHT_BYTES: i64 = 8 << 20;
 
-async fn small(session: &Session, tables: &[String]) -> Result<Vec<Row>, SqlError> {
+async fn read_small_tables(session: &Session, tables: &[String]) -> Result<Vec<Row>, SqlError> {
     let sql = sql!("small_tables" of columns);
     session.rows(&sql, &[&tables, &SMALL_BYTES]).await
 }
@@ -36,13 +36,13 @@ impl Rows {
     ) -> Result<BTreeMap<String, (ComparedTable, Digest)>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
         let mut digests = BTreeMap::new();
-        for table in small(&session, tables).await? {
+        for table in read_small_tables(&session, tables).await? {
             let row = session.rows_of(WHAT, column(WHAT, &table, 2)?).await?.pop();
-            let row = row.ok_or_else(|| unexpected("no row".to_owned()))?;
+            let row = row.ok_or_else(|| unexpected_result("no row".to_owned()))?;
             let shape = column(WHAT, &table, 1)?;
             digests.insert(
                 column(WHAT, &table, 0)?,
-                (shape, super::compare::digest(&row)?),
+                (shape, super::compare::read_digest(&row)?),
             );
         }
         self.pool.give_back(session);
@@ -52,7 +52,7 @@ impl Rows {
     /// Those of the tables that are small and violate no foreign key.
     pub async fn small_without_orphans(&self, tables: &[String]) -> Result<Vec<String>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let found = small(&session, tables).await?;
+        let found = read_small_tables(&session, tables).await?;
         let names = found.iter().map(|table| column(WHAT, table, 0));
         let mut names: Vec<String> = names.collect::<Result<_, _>>()?;
         for orphans in foreign_keys::in_range(&session, &names, &Range::default()).await? {

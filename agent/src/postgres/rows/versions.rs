@@ -3,12 +3,14 @@
 //! Must not know who is right about a row.
 
 use super::Rows;
-use super::queries::{Queries, WHAT, canonical, number, queries, unexpected};
+use super::queries::{
+    Queries, WHAT, canonical_keys, number_parameter, table_queries, unexpected_result,
+};
 use super::queue::as_json;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column, sql};
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::{ANY_VERSION, Content, Seen, Stamp, ValuePart, Version};
+use pgaa_core::rows::{ANY_VERSION, Content, RowState, Stamp, ValuePart, Version};
 use pgaa_core::verify::Key;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +34,7 @@ pub(in crate::postgres) const OLD_US: i64 = 946_771_200_000_000;
 type Origins = BTreeMap<i64, (NodeId, bool)>;
 
 /// Whose rows carry which origin's number: those of `senders`, and repairs. Rows of joins are nobody's.
-async fn origins(
+async fn read_origins(
     session: &Session,
     me: NodeId,
     senders: &BTreeMap<u32, NodeId>,
@@ -66,17 +68,17 @@ impl Rows {
         keys: &[Key],
         senders: &BTreeMap<u32, NodeId>,
         needs_deletes: bool,
-    ) -> Result<(Vec<Seen>, usize), SqlError> {
+    ) -> Result<(Vec<RowState>, usize), SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
-        let origins = origins(&session, me, senders).await?;
-        let mut rows = versions(&session, &queries, keys, &origins).await?;
+        let queries = table_queries(&session, table).await?;
+        let origins = read_origins(&session, me, senders).await?;
+        let mut rows = read_versions(&session, &queries, keys, &origins).await?;
         let mut keys = Cow::from(keys);
         // A key that was found is written as the server writes it.
         if !keys.iter().all(|key| rows.contains_key(key)) {
-            let written = canonical(&session, &queries, &keys).await?;
+            let written = canonical_keys(&session, &queries, &keys).await?;
             if keys != written {
-                rows = versions(&session, &queries, &written, &origins).await?;
+                rows = read_versions(&session, &queries, &written, &origins).await?;
                 keys = written.into();
             }
         }
@@ -87,7 +89,7 @@ impl Rows {
         let named =
             match is_needless || keys.len() >= BATCH_MIN && self.has_read_since_fence().await {
                 true => 0,
-                false => self.name_deletes(None).await?.named,
+                false => self.name_deletes(None).await?.queued,
             };
         let session = self.pool.take(Purpose::Queue).await?;
         let deleted = own_deletes(&session, table, &keys).await?;
@@ -97,12 +99,12 @@ impl Rows {
             None => Some(i64::MAX),
         };
         self.pool.give_back(session);
-        let seen = keys.iter().enumerate().map(|(place, key)| {
-            let deleted = deleted.get(&place).copied().unwrap_or_default();
+        let seen = keys.iter().enumerate().map(|(index, key)| {
+            let deleted = deleted.get(&index).copied().unwrap_or_default();
             let row = rows.get(key).copied();
             // One that went with a dropped table is gone only if the new table with that name has none.
             let dropped_us = deleted.dropped_us.filter(|_| row.is_none());
-            Seen {
+            RowState {
                 row,
                 deleted_us: deleted.at_us.max(dropped_us),
                 deletes_since_us: since,
@@ -120,10 +122,14 @@ impl Rows {
         beginnings: &[Key],
     ) -> Result<BTreeSet<Key>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
+        let queries = table_queries(&session, table).await?;
         let flat: Vec<&String> = beginnings.iter().flatten().collect();
         let rows = session
-            .rows_by(WHAT, &queries.begins, &[&flat, &number(BEGINS_MAX)])
+            .rows_by(
+                WHAT,
+                &queries.begins,
+                &[&flat, &number_parameter(BEGINS_MAX)],
+            )
             .await?;
         self.pool.give_back(session);
         rows.iter().map(|row| column(WHAT, row, 0)).collect()
@@ -132,7 +138,7 @@ impl Rows {
     /// The columns whose values make a row: all but generated ones.
     pub async fn row_columns(&self, table: &str) -> Result<Vec<String>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
+        let queries = table_queries(&session, table).await?;
         self.pool.give_back(session);
         Ok(queries.columns)
     }
@@ -148,8 +154,8 @@ impl Rows {
     /// These keys as the server would write them, in their order.
     pub async fn canonical_keys(&self, table: &str, keys: &[Key]) -> Result<Vec<Key>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
-        let keys = canonical(&session, &queries, keys).await?;
+        let queries = table_queries(&session, table).await?;
+        let keys = canonical_keys(&session, &queries, keys).await?;
         self.pool.give_back(session);
         Ok(keys)
     }
@@ -163,7 +169,7 @@ impl Rows {
         versions: &[(Key, u32)],
     ) -> Result<Vec<Option<Content>>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
+        let queries = table_queries(&session, table).await?;
         let flat: Vec<&String> = versions.iter().flat_map(|(key, _)| key).collect();
         let names: usize = queries.columns.iter().map(String::len).sum();
         let share = (VALUES_BYTES / versions.len().max(1)).saturating_sub(names);
@@ -178,7 +184,7 @@ impl Rows {
                 .is_none();
         let mut found = BTreeMap::new();
         for row in &rows {
-            let token = token(column(WHAT, row, 1)?)?;
+            let token = version_token(column(WHAT, row, 1)?)?;
             let content = match column::<Option<Vec<Option<String>>>>(WHAT, row, 2)? {
                 Some(values) => {
                     Content::Values(queries.columns.iter().cloned().zip(values).collect())
@@ -205,7 +211,7 @@ impl Rows {
         from: u64,
     ) -> Result<Option<ValuePart>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
+        let queries = table_queries(&session, table).await?;
         let place = vec![
             name.to_owned(),
             (from + 1).to_string(),
@@ -216,7 +222,7 @@ impl Rows {
         let Some(row) = rows.first() else {
             return Ok(None);
         };
-        if token(column(WHAT, row, 0)?)? != *version {
+        if version_token(column(WHAT, row, 0)?)? != *version {
             return Ok(None);
         }
         let text: Option<String> = column(WHAT, row, 1)?;
@@ -228,11 +234,11 @@ impl Rows {
     }
 }
 
-pub(super) fn token(xmin: i64) -> Result<u32, SqlError> {
-    u32::try_from(xmin).map_err(|_| unexpected(format!("{xmin} is no transaction number")))
+pub(super) fn version_token(xmin: i64) -> Result<u32, SqlError> {
+    u32::try_from(xmin).map_err(|_| unexpected_result(format!("{xmin} is no transaction number")))
 }
 
-async fn versions(
+async fn read_versions(
     session: &Session,
     queries: &Queries,
     keys: &[Key],
@@ -251,7 +257,7 @@ async fn versions(
         let version = Version {
             stamp,
             hash: [column(WHAT, row, 1)?, column(WHAT, row, 2)?],
-            token: token(column(WHAT, row, 3)?)?,
+            token: version_token(column(WHAT, row, 3)?)?,
             repaired: author.is_some_and(|(_, repaired)| repaired),
         };
         Ok((column(WHAT, row, 0)?, version))
@@ -278,15 +284,15 @@ async fn own_deletes(
     let keys = as_json(keys)?;
     let mut found = BTreeMap::new();
     for row in session.rows(&sql, &[&table, &keys]).await? {
-        let place: i64 = column(sql.name, &row, 0)?;
-        let place = usize::try_from(place - 1).unwrap_or(usize::MAX);
+        let index: i64 = column(sql.name, &row, 0)?;
+        let index = usize::try_from(index - 1).unwrap_or(usize::MAX);
         let delete = OwnDelete {
             at_us: column(sql.name, &row, 1)?,
             ordered: column(sql.name, &row, 2)?,
             skipped_us: column(sql.name, &row, 3)?,
             dropped_us: column(sql.name, &row, 4)?,
         };
-        found.insert(place, delete);
+        found.insert(index, delete);
     }
     Ok(found)
 }

@@ -34,7 +34,10 @@ pub(super) struct LostRowQueries {
     pub(super) hashes: Option<String>,
 }
 
-pub(super) async fn queries(session: &Session, table: &str) -> Result<LostRowQueries, SqlError> {
+pub(super) async fn lost_row_queries(
+    session: &Session,
+    table: &str,
+) -> Result<LostRowQueries, SqlError> {
     let sql = sql!("row_queries" of columns);
     let Some(row) = session.maybe(&sql, &[&table]).await? else {
         return Err(SqlError::Unexpected {
@@ -60,7 +63,7 @@ pub(super) const AS_OWNER: Sql = Sql {
 
 /// Writes rows as an application of the table's owner does, so that triggers have no other rights;
 /// the keys of those that were written. Not idempotent.
-async fn write(
+async fn write_as_owner(
     session: Session,
     owner: &str,
     statement: &str,
@@ -93,7 +96,7 @@ impl Rows {
     /// A table's columns and key in words: a row of one fits where these are equal.
     pub async fn row_structure(&self, table: &str) -> Result<String, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
+        let queries = lost_row_queries(&session, table).await?;
         self.pool.give_back(session);
         Ok(queries.structure)
     }
@@ -101,7 +104,7 @@ impl Rows {
     /// The rows with these keys, as far as they are there.
     pub async fn whole_rows(&self, table: &str, keys: &[Key]) -> Result<Vec<WholeRow>, SqlError> {
         let session = self.pool.take(Purpose::Compare).await?;
-        let queries = queries(&session, table).await?;
+        let queries = lost_row_queries(&session, table).await?;
         let what = "reading whole rows";
         let flat: Vec<&String> = keys.iter().flatten().collect();
         let rows = session.rows_by(what, &queries.fetch, &[&flat]).await?;
@@ -121,8 +124,8 @@ impl Rows {
     /// Inserts rows, all or none; the keys of those that weren't in the way of another.
     pub async fn write_deleted(&self, table: &str, rows: &[String]) -> Result<Vec<Key>, SqlError> {
         let session = self.pool.open(Purpose::WriteBack).await?;
-        let queries = queries(&session, table).await?;
-        write(session, &queries.owner, &queries.insert, rows, &[]).await
+        let queries = lost_row_queries(&session, table).await?;
+        write_as_owner(session, &queries.owner, &queries.insert, rows, &[]).await
     }
 
     /// Sets rows to what they were where they are still what was seen, all or none; the keys of
@@ -134,10 +137,10 @@ impl Rows {
         seen: &[String],
     ) -> Result<Vec<Key>, SqlError> {
         let session = self.pool.open(Purpose::WriteBack).await?;
-        let queries = queries(&session, table).await?;
+        let queries = lost_row_queries(&session, table).await?;
         let Some(update) = &queries.update else {
             return Ok(Vec::new());
         };
-        write(session, &queries.owner, update, rows, seen).await
+        write_as_owner(session, &queries.owner, update, rows, seen).await
     }
 }

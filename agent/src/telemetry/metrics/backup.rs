@@ -56,7 +56,7 @@ fn owner(text: &mut Scrape, report: &StatusReport, backup: &BackupReport) {
         text.plain("backup_waiting_bytes_max", may, most as f64);
     }
     if let Some(running) = &backup.running {
-        let kind = labels(&[("kind", running.kind.word())]);
+        let kind = labels(&[("kind", running.kind.label())]);
         let percent = f64::from(running.percent);
         let help = "How much of the database the running backup has copied.";
         text.metric("backup_running_percent", help, &[(kind, percent)]);
@@ -65,7 +65,7 @@ fn owner(text: &mut Scrape, report: &StatusReport, backup: &BackupReport) {
 
 fn repository(text: &mut Scrape, backup: &BackupReport) {
     if let Some(last) = &backup.last {
-        let kind = labels(&[("kind", last.kind.word())]);
+        let kind = labels(&[("kind", last.kind.label())]);
         let help = "When the newest backup was complete, Unix time.";
         text.metric(
             "backup_last_seconds",

@@ -57,7 +57,7 @@ pub(super) fn mesh(report: &StatusReport) -> Markup {
     edges.sort_by_key(|edge| edge_state(edge).0 != Tone::Good);
     html! {
         @if ring.is_empty() {
-            p { "This node is " (report.node.state.word()) ", and in no cluster yet." }
+            p { "This node is " (report.node.state.label()) ", and in no cluster yet." }
         } @else {
             svg .mesh viewBox="-285 -230 570 440" role="img" aria-label="The nodes and their edges; the tables below have the same" {
                 @for site in sites() { (band(site, step)) }

@@ -27,15 +27,15 @@ pub(super) fn member_state(member: &MemberReport) -> (Tone, String) {
         (_, None) | (Reach::Unknown, _) => (Tone::Idle, "unknown".to_owned()),
         (_, Some(NodeState::Ready)) => (Tone::Good, "ready".to_owned()),
         (_, Some(state @ (NodeState::Quarantined | NodeState::Booting))) => {
-            (Tone::Bad, state.word().to_owned())
+            (Tone::Bad, state.label().to_owned())
         }
-        (_, Some(state)) => (Tone::Odd, state.word().replace('_', " ")),
+        (_, Some(state)) => (Tone::Odd, state.label().replace('_', " ")),
     }
 }
 
 /// The lag of an edge that replicates, or else its state.
 pub(super) fn edge_state(edge: &EdgeRow) -> (Tone, String) {
-    let word = || edge.state.word().replace('_', " ");
+    let word = || edge.state.label().replace('_', " ");
     match (edge.state, edge.lag_ms) {
         _ if edge.is_applying() => (Tone::Odd, "applying".to_owned()),
         (EdgeState::Down, _) if edge.relayed_by.is_some() => (Tone::Odd, "relayed".to_owned()),
@@ -116,7 +116,7 @@ fn node_row(report: &StatusReport, member: &MemberReport) -> Markup {
             th scope="row" { bdi { (member.name) } }
             td {
                 (tone.badge(&state))
-                @if let Some(phase) = member.phase { " " (phase.word().replace('_', " ")) }
+                @if let Some(phase) = member.phase { " " (phase.label().replace('_', " ")) }
                 @if let Some(percent) = percent { " " progress max="100" value=(percent) {} " " (percent) " %" }
             }
             td { bdi { (member.site) } }
@@ -190,7 +190,7 @@ pub(super) fn backups(report: &StatusReport) -> Markup {
                 @for gap in &backup.gaps { p { (Tone::Odd.badge("not from")) " " (time(gap.from)) " to " (time(gap.until)) } }
                 @if backup.windows.is_empty() && backup.partial.is_empty() { p { "Nothing yet." } }
                 @if let Some(running) = &backup.running {
-                    p { (running.kind.word()) " backup " progress max="100" value=(running.percent) {} " " (running.percent) " %" }
+                    p { (running.kind.label()) " backup " progress max="100" value=(running.percent) {} " " (running.percent) " %" }
                 }
                 p .faint {
                     @for owner in &backup.owners { bdi { (owner.name) } " keeps the backups. " }

@@ -61,7 +61,7 @@ fn stays_apart(yard: &Yard, clone: &Machine) -> Result<()> {
     yard.eventually(seconds(120), "the clone is set apart", || {
         let report = clone.status()?;
         let state = report.node.state;
-        ensure!(state == NodeState::Quarantined, "it is {}", state.word());
+        ensure!(state == NodeState::Quarantined, "it is {}", state.label());
         let names = "b answers at 10.77.0.12, and the machine at 10.77.0.14 has its identity";
         let finding = report
             .findings

@@ -151,7 +151,7 @@ fn becomes_founder(yard: &Yard, machine: &Machine) -> Result<()> {
         ensure!(
             state == NodeState::Ready,
             "{}: {:?}",
-            state.word(),
+            state.label(),
             report.waiting_on
         );
         Ok(())

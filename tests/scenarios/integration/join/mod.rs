@@ -55,7 +55,7 @@ fn ready(cluster: &Cluster, joiner: &Node) -> Result<Duration> {
         ensure!(
             report.node.state == NodeState::Ready,
             "{}: {:?} {:?}",
-            report.node.state.word(),
+            report.node.state.label(),
             report.waiting_on,
             report.findings
         );

@@ -212,7 +212,7 @@ fn strangers(cluster: &Cluster, new: [&Node; 2], old: &Node) -> Result<()> {
             ensure!(
                 report.node.state == NodeState::Forming,
                 "{}",
-                report.node.state.word()
+                report.node.state.label()
             );
             let waits = waiting(&report).join("; ");
             ensure!(waits.contains(&old.address().to_string()), "{waits}");
@@ -223,7 +223,7 @@ fn strangers(cluster: &Cluster, new: [&Node; 2], old: &Node) -> Result<()> {
     ensure!(
         seen.node.state == NodeState::Ready,
         "{}",
-        seen.node.state.word()
+        seen.node.state.label()
     );
     for node in new {
         let rows = node.sql("select count(*) from pglogical.subscription")?;

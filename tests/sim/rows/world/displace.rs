@@ -47,7 +47,7 @@ impl World {
                 seen: winner.seen,
                 right,
                 rule: String::new(),
-                looked: repair.looked,
+                read_at: repair.read_at,
                 collision: None,
             };
             return self.repair(at, &repair);

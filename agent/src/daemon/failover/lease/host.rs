@@ -199,7 +199,7 @@ impl Host for LeaseHost<'_> {
         self.node.home_lease.wake();
     }
 
-    async fn ask(&self, member: NodeId, ask: Ask) -> Reply {
+    async fn request(&self, member: NodeId, ask: Ask) -> Reply {
         let known = |roster: &Roster| Some(roster.record(member)?.endpoints.grpc);
         let Some(address) = self.node.cluster.with_roster(known).flatten() else {
             return Reply::Silent;

@@ -248,7 +248,7 @@ async fn complete_steps(
     crate::failpoint::reached("structured").await;
     if !done.contains(ROWS) {
         sql.copier.show_domain_checks(false).await?;
-        rows::copy(node, server, plan).await?;
+        rows::copy_tables(node, server, plan).await?;
         sql.copier.show_domain_checks(true).await?;
         sql.copier.finish_copy_step(snapshot, ROWS, &[]).await?;
     }

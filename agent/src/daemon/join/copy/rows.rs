@@ -34,32 +34,32 @@ struct Part {
 }
 
 /// Returns when all tables are here.
-pub(super) async fn copy(
+pub(super) async fn copy_tables(
     node: &JoinContext,
     server: &Source,
     plan: &CopyPlan,
 ) -> anyhow::Result<()> {
-    let mut outcome = round(node, server, plan).await;
+    let mut outcome = copy_round(node, server, plan).await;
     for _ in 1..ROUNDS {
         match &outcome {
             Err(error) if is_transient(error) => info!("the copy resumes: {error:#}"),
             Ok(()) | Err(_) => break,
         }
         sleep(ROUND_PAUSE).await;
-        outcome = round(node, server, plan).await;
+        outcome = copy_round(node, server, plan).await;
     }
     outcome?;
     node.postgres.copier.end_copy_sessions().await?;
     for worker in 1..copy_jobs() {
         node.postgres
             .copier
-            .retire_origin(&origin(node, worker))
+            .retire_origin(&origin_name(node, worker))
             .await?;
     }
     Ok(())
 }
 
-fn origin(node: &JoinContext, worker: usize) -> String {
+fn origin_name(node: &JoinContext, worker: usize) -> String {
     let first = format!("pgaa_copy_{}", node.id().0.simple());
     if worker == 0 {
         first
@@ -69,7 +69,7 @@ fn origin(node: &JoinContext, worker: usize) -> String {
 }
 
 /// Lists the tables as they are now. A worker that fails leaves its other tables to the next round.
-async fn round(node: &JoinContext, server: &Source, plan: &CopyPlan) -> anyhow::Result<()> {
+async fn copy_round(node: &JoinContext, server: &Source, plan: &CopyPlan) -> anyhow::Result<()> {
     node.postgres.copier.end_copy_sessions().await?;
     let done = node.postgres.copier.copy_steps(&plan.snapshot).await?;
     let readers = join_all((0..copy_jobs()).map(|_| server.reader(plan))).await;
@@ -79,15 +79,15 @@ async fn round(node: &JoinContext, server: &Source, plan: &CopyPlan) -> anyhow::
         .context("no reader")?
         .tables(plan)
         .await?;
-    let parts = parts(tables, &done)?;
-    let queue = Mutex::new(batches(&parts));
+    let parts = table_parts(tables, &done)?;
+    let queue = Mutex::new(plan_batches(&parts));
     let work = async |(worker, reader): (usize, SnapshotReader)| match node
         .postgres
         .copier
-        .copy_session(&origin(node, worker))
+        .copy_session(&origin_name(node, worker))
         .await
     {
-        Ok(session) => load(node, reader, session, &queue, &plan.snapshot).await,
+        Ok(session) => load_batches(node, reader, session, &queue, &plan.snapshot).await,
         // There may be no room for further origins.
         Err(_) if worker > 0 => Ok(()),
         Err(error) => Err(error.into()),
@@ -95,13 +95,13 @@ async fn round(node: &JoinContext, server: &Source, plan: &CopyPlan) -> anyhow::
     let workers: Vec<_> = readers.into_iter().enumerate().map(work).collect();
     tokio::select! {
         outcomes = join_all(workers) => outcomes.into_iter().collect::<anyhow::Result<()>>()?,
-        () = report(node, &parts) => {}
+        () = report_progress(node, &parts) => {}
     }
     info!("{} tables were copied", parts.len());
     Ok(())
 }
 
-fn parts(tables: Vec<SourceTable>, done: &BTreeSet<String>) -> anyhow::Result<Vec<Part>> {
+fn table_parts(tables: Vec<SourceTable>, done: &BTreeSet<String>) -> anyhow::Result<Vec<Part>> {
     let part = |table: SourceTable| {
         let is_done = done.contains(&table.name) || table.fate == TableSinceSnapshot::Dropped;
         if !is_done && table.fate == TableSinceSnapshot::Altered {
@@ -120,7 +120,7 @@ fn parts(tables: Vec<SourceTable>, done: &BTreeSet<String>) -> anyhow::Result<Ve
 }
 
 /// The small tables first: then a schema change rarely meets one that isn't copied. The large ones follow, the largest first.
-fn batches(parts: &[Part]) -> VecDeque<Vec<&Part>> {
+fn plan_batches(parts: &[Part]) -> VecDeque<Vec<&Part>> {
     let open = parts.iter().filter(|part| !part.is_done.load(Relaxed));
     let (small, large): (Vec<&Part>, Vec<&Part>) =
         open.partition(|part| part.table.bytes < BATCH_BYTES);
@@ -146,7 +146,7 @@ fn batches(parts: &[Part]) -> VecDeque<Vec<&Part>> {
     batches
 }
 
-async fn load(
+async fn load_batches(
     node: &JoinContext,
     mut reader: SnapshotReader,
     session: CopySession,
@@ -190,7 +190,7 @@ async fn load_table(
 
 /// Never returns. A table's size on disk is not that of its rows in transit: what is finished counts as it was, the rest as
 /// estimated.
-async fn report(node: &JoinContext, parts: &[Part]) {
+async fn report_progress(node: &JoinContext, parts: &[Part]) {
     let copied = || {
         parts
             .iter()

@@ -10,7 +10,7 @@ use pgaa_core::rows::QueueReason;
 use pgaa_core::state::NodeState;
 use std::collections::{BTreeMap, BTreeSet};
 
-fn edge(roster: &Roster, subscriber: NodeId, provider: NodeId) -> Option<&EdgeReport> {
+fn edge_between(roster: &Roster, subscriber: NodeId, provider: NodeId) -> Option<&EdgeReport> {
     roster.records.get(&subscriber)?.edges.get(&provider)
 }
 
@@ -26,7 +26,7 @@ pub(super) fn can_decide(participants: &Participants<'_>) -> bool {
             .is_some_and(|record| record.state == NodeState::Booting);
         let mut edges = nodes
             .iter()
-            .filter_map(|member| edge(roster, *member, *silent));
+            .filter_map(|member| edge_between(roster, *member, *silent));
         (no_server || reach.get(silent) != Some(&Reach::Up))
             && edges.all(|edge| edge.state != EdgeState::Replicating)
     };
@@ -66,7 +66,10 @@ impl Absences {
     }
 
     /// Queues the rows that a member's return or absence calls for. Returns whether there may be any.
-    pub(super) async fn follow(&mut self, participants: &Participants<'_>) -> anyhow::Result<bool> {
+    pub(super) async fn queue_affected_rows(
+        &mut self,
+        participants: &Participants<'_>,
+    ) -> anyhow::Result<bool> {
         let node = participants.node();
         let returned = self
             .parked_for
@@ -91,7 +94,8 @@ impl Absences {
             return Ok(returned);
         }
         for author in participants.silent().iter().copied() {
-            let position = |of: &NodeId| edge(&roster, *of, author).map(|edge| edge.position);
+            let position =
+                |of: &NodeId| edge_between(&roster, *of, author).map(|edge| edge.position);
             let known = position(&node.id()).max(self.compared.get(&author).copied());
             if let Some(ahead) = nodes
                 .iter()

@@ -12,7 +12,7 @@ const JOB: Job = Job::polling("comparing queued rows in time", Duration::from_se
 /// How long a row may wait for its next comparison: three times the longest pause between two rounds.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
-pub(super) async fn watch(node: &RowsContext) {
+pub(super) async fn watch_queue(node: &RowsContext) {
     JOB.repeat(node, || check_wait(node)).await;
 }
 

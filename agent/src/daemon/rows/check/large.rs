@@ -2,7 +2,7 @@
 //! values from the node that has them, part by part, and holds one such row at a time. That takes longer
 //! than an order is valid: so the values are kept for the order that follows.
 
-use super::moment;
+use super::current_moment;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::RowsContext;
 use crate::daemon::state::rows::LargeRow;
@@ -25,13 +25,13 @@ const GROUPS: [usize; 2] = [40, 5];
 type Pending<'a> = (Repair, &'a mut RepairOutcome);
 
 /// Repairs rows of this node; the outcomes in the same order.
-pub(super) async fn repair(
+pub(super) async fn repair_rows(
     node: &RowsContext,
     table: &str,
     repairs: Vec<Repair>,
 ) -> anyhow::Result<Vec<RepairOutcome>> {
     crate::failpoint::reached("repair_requested").await;
-    let valid = |max: Duration| validity(node, table, max);
+    let valid = |max: Duration| validity_check(node, table, max);
     let mut outcomes = node
         .postgres
         .rows
@@ -40,20 +40,20 @@ pub(super) async fn repair(
     let mut large: Vec<_> = repairs
         .into_iter()
         .zip(&mut outcomes)
-        .filter(|(repair, _)| holder(repair).is_some())
+        .filter(|(repair, _)| remote_holder(repair).is_some())
         .collect();
-    large.sort_by_key(|(repair, _)| holder(repair));
+    large.sort_by_key(|(repair, _)| remote_holder(repair));
     for size in GROUPS {
         large = repair_in_groups(node, table, large, size).await?;
     }
     for (repair, outcome) in large {
-        let Some((holder, token)) = holder(&repair) else {
+        let Some((holder, token)) = remote_holder(&repair) else {
             continue;
         };
         let max = repair.order_max();
         let mut held = node.rows.lock_large_row().await;
-        let repair = match fetched(node, table, &repair, holder, token, &mut held).await {
-            Ok(Some(values)) => with(repair, values),
+        let repair = match values_for_repair(node, table, &repair, holder, token, &mut held).await {
+            Ok(Some(values)) => with_values(repair, values),
             Ok(None) => continue,
             Err(error) => {
                 *outcome =
@@ -73,7 +73,7 @@ pub(super) async fn repair(
         }
         if *outcome != RepairOutcome::Raced {
             *held = None;
-        } else if let (Some(row), Some(values)) = (held.as_mut(), values(repair)) {
+        } else if let (Some(row), Some(values)) = (held.as_mut(), into_values(repair)) {
             row.values = values;
         }
     }
@@ -81,14 +81,16 @@ pub(super) async fn repair(
 }
 
 /// A repair expires after `max`, and when another table takes the name.
-fn validity<'a>(
+fn validity_check<'a>(
     node: &'a RowsContext,
     table: &'a str,
     max: Duration,
 ) -> impl Fn(&Repair, Option<u32>) -> Option<Duration> + 'a {
     move |one, oid| {
-        let is_same = node.rows.is_same_table(table, oid, Mono(one.looked.at_ms));
-        one.looked.valid_for(moment(node), max).filter(|_| is_same)
+        let is_same = node.rows.is_same_table(table, oid, Mono(one.read_at.at_ms));
+        one.read_at
+            .valid_for(current_moment(node), max)
+            .filter(|_| is_same)
     }
 }
 
@@ -102,30 +104,31 @@ async fn repair_in_groups<'a>(
     if pending.len() < 2 {
         return Ok(pending);
     }
-    let source = |(repair, _): &Pending<'_>| holder(repair).map(|(node, _)| node);
+    let source = |(repair, _): &Pending<'_>| remote_holder(repair).map(|(node, _)| node);
     let (mut pending, mut left) = (pending.into_iter().peekable(), Vec::new());
     while let Some(from) = pending.peek().and_then(source) {
         let group: Vec<_> =
             std::iter::from_fn(|| pending.next_if(|next| source(next) == Some(from)))
                 .take(size)
                 .collect();
-        let version = |(repair, _): &Pending<'_>| Some((repair.key.clone(), holder(repair)?.1));
+        let version =
+            |(repair, _): &Pending<'_>| Some((repair.key.clone(), remote_holder(repair)?.1));
         let versions = RowCheckRequest::Values(group.iter().filter_map(version).collect());
-        let CheckAnswer::Values(found) = ask_holder(node, from, table, versions).await? else {
+        let CheckAnswer::Values(found) = call_holder(node, from, table, versions).await? else {
             bail!("an unexpected answer");
         };
         let (mut repairs, mut outcomes) = (Vec::new(), Vec::new());
         for ((repair, outcome), content) in group.into_iter().zip(found) {
             match content {
                 Some(Content::Values(values)) => {
-                    repairs.push(with(repair, values));
+                    repairs.push(with_values(repair, values));
                     outcomes.push(outcome);
                 }
                 Some(Content::At(..)) => left.push((repair, outcome)),
                 None => {}
             }
         }
-        let valid = validity(node, table, LARGE_ORDER_MAX);
+        let valid = validity_check(node, table, LARGE_ORDER_MAX);
         let done = node
             .postgres
             .rows
@@ -138,11 +141,11 @@ async fn repair_in_groups<'a>(
     Ok(left)
 }
 
-async fn ask_holder(
+async fn call_holder(
     node: &AgentState,
     holder: NodeId,
     table: &str,
-    ask: RowCheckRequest,
+    request: RowCheckRequest,
 ) -> anyhow::Result<CheckAnswer> {
     let address = node
         .cluster
@@ -150,11 +153,14 @@ async fn ask_holder(
     let address = address
         .flatten()
         .context("the node that has them is not a member")?;
-    Ok(node.peers.check_rows(holder, address, table, ask).await?)
+    Ok(node
+        .peers
+        .check_rows(holder, address, table, request)
+        .await?)
 }
 
 /// Gives up a large row that nobody has asked for any more.
-pub(super) async fn forget(node: &RowsContext) {
+pub(super) async fn forget_unused(node: &RowsContext) {
     let now = node.clocks.mono();
     let mut held = node.rows.lock_large_row().await;
     if held
@@ -166,21 +172,21 @@ pub(super) async fn forget(node: &RowsContext) {
 }
 
 /// Who has the values, and the version's token there, where they don't come with the order.
-fn holder(repair: &Repair) -> Option<(NodeId, u32)> {
+fn remote_holder(repair: &Repair) -> Option<(NodeId, u32)> {
     match repair.right.as_ref()?.content {
         Content::At(node, token) => Some((node, token)),
         Content::Values(_) => None,
     }
 }
 
-fn with(mut repair: Repair, values: RowValues) -> Repair {
+fn with_values(mut repair: Repair, values: RowValues) -> Repair {
     if let Some(right) = &mut repair.right {
         right.content = Content::Values(values);
     }
     repair
 }
 
-fn values(repair: Repair) -> Option<RowValues> {
+fn into_values(repair: Repair) -> Option<RowValues> {
     match repair.right?.content {
         Content::Values(values) => Some(values),
         Content::At(..) => None,
@@ -188,7 +194,7 @@ fn values(repair: Repair) -> Option<RowValues> {
 }
 
 /// The values that a repair needs, taken out of `held`. `None`: the version is gone.
-async fn fetched(
+async fn values_for_repair(
     node: &RowsContext,
     table: &str,
     repair: &Repair,
@@ -200,7 +206,8 @@ async fn fetched(
     if held.as_ref().is_none_or(|row| row.version != version) {
         // The one before must be gone before the next comes.
         *held = None;
-        let Some(values) = fetch(node, table, holder, (repair.key.clone(), token)).await? else {
+        let Some(values) = fetch_values(node, table, holder, (repair.key.clone(), token)).await?
+        else {
             return Ok(None);
         };
         let since = node.clocks.mono();
@@ -213,15 +220,15 @@ async fn fetched(
     Ok(held.as_mut().map(|row| std::mem::take(&mut row.values)))
 }
 
-async fn fetch(
+async fn fetch_values(
     node: &RowsContext,
     table: &str,
     holder: NodeId,
     version: (Key, u32),
 ) -> anyhow::Result<Option<RowValues>> {
-    let ask = |ask| ask_holder(node, holder, table, ask);
+    let call = |request| call_holder(node, holder, table, request);
     let CheckAnswer::Values(mut found) =
-        ask(RowCheckRequest::Values(vec![version.clone()])).await?
+        call(RowCheckRequest::Values(vec![version.clone()])).await?
     else {
         bail!("an unexpected answer");
     };
@@ -237,7 +244,7 @@ async fn fetch(
         let mut from = 0;
         loop {
             let part = RowCheckRequest::Part(version.clone(), column.clone(), from);
-            let CheckAnswer::Part(part) = ask(part).await? else {
+            let CheckAnswer::Part(part) = call(part).await? else {
                 bail!("an unexpected answer");
             };
             let Some(part) = part else {

@@ -1,7 +1,7 @@
 //! Repairing rows that an operator has had compared.
 
 use super::{MemberRows, Participants};
-use pgaa_core::rows::{QueueReason, QueuedKey, RowResolution, check};
+use pgaa_core::rows::{QueueReason, QueuedKey, RowResolution, check_rows};
 use pgaa_core::verify::{ComparisonFailure, Key, RepairMode, TableReport};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const ROUNDS: u32 = 8;
 
 /// Tells of every row in the report what the rule says, and repairs them where that is wished.
-pub async fn treat(
+pub async fn explain_and_repair(
     participants: &Participants<'_>,
     left_out: &[String],
     report: &mut TableReport,
@@ -35,7 +35,7 @@ pub async fn repair_batch(
     keys: Vec<Key>,
 ) -> Result<usize, ComparisonFailure> {
     let asked = BTreeMap::from([(table.to_owned(), keys)]);
-    let rounds = check(&MemberRows::new(participants), &asked, true).await;
+    let rounds = check_rows(&MemberRows::new(participants), &asked, true).await;
     participants.node().rows.notify_queued();
     Ok(rounds?.values().map(|round| round.repaired.len()).sum())
 }
@@ -49,11 +49,11 @@ async fn treat_keys(
     let keys: BTreeSet<Key> = report.different.iter().map(|row| row.key.clone()).collect();
     if repair_mode == RepairMode::On && participants.chosen().is_none() {
         // Whatever becomes of this command, the node goes on with them, by the usual rule.
-        let named: Vec<QueuedKey> = keys
+        let queued: Vec<QueuedKey> = keys
             .iter()
             .map(|key| QueuedKey::row(&report.table, key, QueueReason::Verify))
             .collect();
-        let stored = node.postgres.rows.enqueue_keys(&named).await;
+        let stored = node.postgres.rows.enqueue_keys(&queued).await;
         stored.map_err(|error| ComparisonFailure(error.to_string()))?;
         node.rows.notify_queued();
     }
@@ -63,7 +63,7 @@ async fn treat_keys(
         let asked: Vec<Key> = open.iter().cloned().collect();
         let asked = BTreeMap::from([(report.table.clone(), asked)]);
         let repairs = repair_mode == RepairMode::On;
-        let Some(round) = check(&MemberRows::new(participants), &asked, repairs)
+        let Some(round) = check_rows(&MemberRows::new(participants), &asked, repairs)
             .await?
             .remove(&report.table)
         else {
@@ -77,21 +77,21 @@ async fn treat_keys(
         }
     }
     for row in &mut report.different {
-        let ruling = resolutions
+        let resolution = resolutions
             .get(&row.key)
-            .map(|ruling| words(participants, *ruling));
-        row.ruling = problems.remove(&row.key).or(ruling);
+            .map(|resolution| describe_resolution(participants, *resolution));
+        row.resolution = problems.remove(&row.key).or(resolution);
         row.repaired = !open.contains(&row.key);
     }
     Ok(())
 }
 
-fn words(participants: &Participants<'_>, ruling: RowResolution) -> String {
-    match ruling {
+fn describe_resolution(participants: &Participants<'_>, resolution: RowResolution) -> String {
+    match resolution {
         RowResolution::Equal => "the same everywhere".to_owned(),
-        RowResolution::Stays(place, reason) => {
+        RowResolution::Stays(index, reason) => {
             let names = participants.names();
-            let name = names.get(place).map_or("?", String::as_str);
+            let name = names.get(index).map_or("?", String::as_str);
             format!("as on {name}: {reason}")
         }
         RowResolution::Goes(reason) => format!("no row: {reason}"),

@@ -4,7 +4,7 @@ use crate::daemon::rows::participants::Participants;
 use crate::peer::{CheckAnswer, RowCheckRequest, TableCompareRequest};
 use futures_util::future::try_join_all;
 use pgaa_core::ids::NodeId;
-use pgaa_core::rows::{Content, Moment, Repair, RepairOutcome, Rows, Seen};
+use pgaa_core::rows::{Content, ReadTime, Repair, RepairOutcome, RowState, Rows};
 use pgaa_core::verify::{ComparisonFailure, Key, Range};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,19 +25,19 @@ impl<'a> MemberRows<'a> {
         table: &str,
         keys: &[Key],
         request: fn(Vec<Key>) -> RowCheckRequest,
-    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+    ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
         let answer = self.0.check(of, table, request(keys.to_vec())).await?;
-        let CheckAnswer::Seen(at, mut seen) = answer else {
-            return Err(self.0.unfit(of));
+        let CheckAnswer::Seen(at, mut states) = answer else {
+            return Err(self.0.unexpected_answer(of));
         };
         // A row whose author isn't asked now (it is being resynchronized, or is excluded) may have been
         // deleted there, so that author must not be treated as a removed member.
-        for row in seen.iter_mut().filter_map(|one| one.row.as_mut()) {
+        for row in states.iter_mut().filter_map(|one| one.row.as_mut()) {
             row.stamp = row.stamp.filter(|stamp| !self.0.is_absent(stamp.author));
         }
-        match seen.len() == keys.len() {
-            true => Ok((at, seen)),
-            false => Err(self.0.unfit(of)),
+        match states.len() == keys.len() {
+            true => Ok((at, states)),
+            false => Err(self.0.unexpected_answer(of)),
         }
     }
 
@@ -47,11 +47,11 @@ impl<'a> MemberRows<'a> {
             after: any.cloned(),
             upto: any.cloned(),
         };
-        let asked = self.nodes().into_iter().map(|of| {
+        let calls = self.nodes().into_iter().map(|of| {
             self.0
                 .compare(of, table, TableCompareRequest::Digest(empty.clone()))
         });
-        match try_join_all(asked)
+        match try_join_all(calls)
             .await?
             .windows(2)
             .all(|pair| pair[0] == pair[1])
@@ -73,12 +73,12 @@ impl Rows for MemberRows<'_> {
         self.0.nodes()
     }
 
-    async fn look(
+    async fn read_states(
         &self,
         of: NodeId,
         table: &str,
         keys: &[Key],
-    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+    ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
         self.read(of, table, keys, RowCheckRequest::Look).await
     }
 
@@ -87,7 +87,7 @@ impl Rows for MemberRows<'_> {
         of: NodeId,
         table: &str,
         keys: &[Key],
-    ) -> Result<(Moment, Vec<Seen>), ComparisonFailure> {
+    ) -> Result<(ReadTime, Vec<RowState>), ComparisonFailure> {
         self.read(of, table, keys, RowCheckRequest::Versions).await
     }
 
@@ -106,11 +106,11 @@ impl Rows for MemberRows<'_> {
             .check(of, table, RowCheckRequest::Values(versions.to_vec()))
             .await?;
         let CheckAnswer::Values(values) = answer else {
-            return Err(self.0.unfit(of));
+            return Err(self.0.unexpected_answer(of));
         };
         match values.len() == versions.len() {
             true => Ok(values),
-            false => Err(self.0.unfit(of)),
+            false => Err(self.0.unexpected_answer(of)),
         }
     }
 
@@ -157,11 +157,11 @@ impl Rows for MemberRows<'_> {
             .check(of, table, RowCheckRequest::Repair(repairs.to_vec()))
             .await?;
         let CheckAnswer::Repaired(done) = answer else {
-            return Err(self.0.unfit(of));
+            return Err(self.0.unexpected_answer(of));
         };
         match done.len() == repairs.len() {
             true => Ok(done),
-            false => Err(self.0.unfit(of)),
+            false => Err(self.0.unexpected_answer(of)),
         }
     }
 }

@@ -23,7 +23,7 @@ pub(super) async fn repair_and_track(
         .iter()
         .map(|it| it.right.as_ref().map(|_| it.key.clone()))
         .collect();
-    let outcomes = large::repair(node, table, repairs).await?;
+    let outcomes = large::repair_rows(node, table, repairs).await?;
     if removes {
         crate::failpoint::reached("rows_removed_temporarily").await;
     }

@@ -12,7 +12,7 @@ mod pending;
 mod queue;
 mod whole_tables;
 
-pub use manual::{repair_batch, treat};
+pub use manual::{explain_and_repair, repair_batch};
 pub use pending::ensure_repaired;
 pub use queue::queue_differing;
 
@@ -33,14 +33,14 @@ use pgaa_core::plan::follower_of_the_gone;
 use pgaa_core::record::EdgeState;
 use pgaa_core::roster::Roster;
 use pgaa_core::rows::{
-    CheckedTable, MeshProgress, Moment, ORDERED_FOR, OverdueRepairs, QueueOutcome, QueueReason,
-    QueuedKey, check, fate,
+    CheckedTable, MeshProgress, ORDERED_FOR, OverdueRepairs, QueueOutcome, QueueReason, QueuedKey,
+    ReadTime, check_rows, queue_outcome,
 };
 use pgaa_core::status::EdgeRow;
 use pgaa_core::text::counted;
 use pgaa_core::time::Mono;
 use pgaa_core::verify::{ComparisonFailure, Key};
-use queue::{by_table, canonical, comparable_now, name_beginnings, with_present_keys};
+use queue::{by_table, comparable_now, keep_canonical, name_beginnings, with_present_keys};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,14 +74,14 @@ const ROUND_MAX: i64 = 5_000;
 const COUNTED_MAX: i64 = 1_000_000;
 
 /// This node's part of another's check.
-pub async fn answer(
+pub async fn answer_request(
     node: &RowsContext,
     table: &str,
-    ask: RowCheckRequest,
+    request: RowCheckRequest,
 ) -> anyhow::Result<CheckAnswer> {
     let sql = &node.postgres;
     // Repairs run one at a time, and may wait for a member.
-    let _slot = match matches!(ask, RowCheckRequest::Repair(_)) {
+    let _slot = match matches!(request, RowCheckRequest::Repair(_)) {
         true => None,
         false => node.rows.reading_slot().await,
     };
@@ -89,12 +89,15 @@ pub async fn answer(
     if node.settings.writes.mode == WriteMode::Home && sql.rows.is_withdrawing().await? {
         bail!("a late commit of a former home is being withdrawn");
     }
-    let needs_deletes = !matches!(ask, RowCheckRequest::Versions(_));
-    Ok(match ask {
+    let needs_deletes = !matches!(request, RowCheckRequest::Versions(_));
+    Ok(match request {
         RowCheckRequest::Look(keys) | RowCheckRequest::Versions(keys) => {
             // Before the look: what is ordered by it is valid from then on.
-            let (looked, senders) = (moment(node), origins::read(node, &sql.conflicts).await?);
-            let (seen, named) = sql
+            let (read_at, senders) = (
+                current_moment(node),
+                origins::read(node, &sql.conflicts).await?,
+            );
+            let (states, named) = sql
                 .rows
                 .row_versions(node.id(), table, &keys, &senders, needs_deletes)
                 .await?;
@@ -103,7 +106,7 @@ pub async fn answer(
             if named > 0 {
                 node.rows.notify_queued();
             }
-            CheckAnswer::Seen(looked, seen)
+            CheckAnswer::Seen(read_at, states)
         }
         RowCheckRequest::Begins(keys) => {
             CheckAnswer::Keys(sql.rows.keys_that_begin(table, &keys).await?)
@@ -117,8 +120,8 @@ pub async fn answer(
         RowCheckRequest::Repair(repairs) => {
             CheckAnswer::Repaired(missing::repair_and_track(node, table, repairs).await?)
         }
-        RowCheckRequest::Keyless(ask) => {
-            CheckAnswer::Keyless(super::keyless::answer(node, table, ask).await?)
+        RowCheckRequest::Keyless(request) => {
+            CheckAnswer::Keyless(super::keyless::answer_request(node, table, request).await?)
         }
         RowCheckRequest::Pending => {
             CheckAnswer::Pending(sql.rows.pending_count(COUNTED_MAX).await?)
@@ -129,8 +132,8 @@ pub async fn answer(
     })
 }
 
-fn moment(node: &AgentState) -> Moment {
-    Moment {
+fn current_moment(node: &AgentState) -> ReadTime {
+    ReadTime {
         run: node.run,
         at_ms: node.clocks.mono().0,
     }
@@ -138,13 +141,13 @@ fn moment(node: &AgentState) -> Moment {
 
 /// Checks for as long as this node is a member.
 pub async fn run(node: Arc<RowsContext>) {
-    tokio::join!(repeat_turns(&node), backlog::watch(&node));
+    tokio::join!(repeat_turns(&node), backlog::watch_queue(&node));
 }
 
 async fn repeat_turns(node: &Arc<RowsContext>) {
     let mut state = CheckState {
         remembered: false,
-        look: true,
+        may_have_queued: true,
         schema_changes: 0,
         set_aside: None,
         failing: FailingTables::default(),
@@ -153,7 +156,7 @@ async fn repeat_turns(node: &Arc<RowsContext>) {
     };
     let mut failing = None;
     loop {
-        let pause = match turn(node, &mut state).await {
+        let pause = match run_once(node, &mut state).await {
             Ok(pause) => {
                 failing = None;
                 node.rows.update_view(|view| view.set_blocked(None));
@@ -172,7 +175,7 @@ async fn repeat_turns(node: &Arc<RowsContext>) {
         tokio::select! {
             () = node.clocks.pulse(REST), if pause == REST => {}
             () = sleep(pause), if pause != REST => {}
-            () = node.rows.queued() => state.look = true,
+            () = node.rows.queued() => state.may_have_queued = true,
         }
     }
 }
@@ -182,7 +185,7 @@ struct CheckState {
     /// Own deletes are remembered.
     remembered: bool,
     /// Something may be in the list.
-    look: bool,
+    may_have_queued: bool,
     /// The schema changes that were here at the last turn.
     schema_changes: u64,
     /// The last row that a schema change has taken away.
@@ -196,12 +199,12 @@ struct CheckState {
 type FailingTables = BTreeMap<String, Mono>;
 
 /// One turn. Returns how long to rest.
-async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result<Duration> {
+async fn run_once(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result<Duration> {
     let lifecycle = node.cluster.lifecycle();
     let facts = node.server.last_facts();
     let schema_changes = facts.as_ref().map_or(0, |facts| facts.schema_changes);
     let prepared = facts.is_some_and(|f| f.pglogical.is_some() && f.epoch.is_some());
-    large::forget(node).await;
+    large::forget_unused(node).await;
     if lifecycle.stage == Stage::Left || lifecycle.quarantined.is_some() {
         return Ok(REST);
     }
@@ -209,10 +212,10 @@ async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result
         return Ok(BEFORE);
     }
     if !state.remembered {
-        remember(node, lifecycle.stage).await?;
-        (state.remembered, state.look) = (true, true);
+        track_own_deletes(node, lifecycle.stage).await?;
+        (state.remembered, state.may_have_queued) = (true, true);
         if state.set_aside.is_none() {
-            set_aside::report(node, &mut state.set_aside).await?;
+            set_aside::report_new(node, &mut state.set_aside).await?;
         }
     }
     let begun = node.clocks.mono();
@@ -234,9 +237,10 @@ async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result
     }
     let rest = if deletes.churn { CHURN } else { REST };
     // One that leaves goes when a look says that nothing is left.
-    state.look |= deletes.named > 0 || leaves;
+    state.may_have_queued |= deletes.queued > 0 || leaves;
     // A schema change may have queued rows.
-    state.look |= std::mem::replace(&mut state.schema_changes, schema_changes) != schema_changes;
+    state.may_have_queued |=
+        std::mem::replace(&mut state.schema_changes, schema_changes) != schema_changes;
     if node
         .postgres
         .ddl
@@ -244,17 +248,17 @@ async fn turn(node: &Arc<RowsContext>, state: &mut CheckState) -> anyhow::Result
         .await?
     {
         node.postgres.ddl.settle_late_rows().await?;
-        set_aside::report(node, &mut state.set_aside).await?;
-        state.look = true;
+        set_aside::report_new(node, &mut state.set_aside).await?;
+        state.may_have_queued = true;
     }
-    set_aside::look(node).await?;
-    state.look |= lifecycle.stage == Stage::Ready && by_schedule(node).await?;
+    set_aside::refresh_summary(node).await?;
+    state.may_have_queued |= lifecycle.stage == Stage::Ready && by_schedule(node).await?;
     if !(lifecycle.stage == Stage::Ready || leaves) {
         return Ok(rest);
     }
     let (participants, left_out) = Participants::gather(node);
-    state.look |= state.absences.follow(&participants).await?;
-    if !state.look {
+    state.may_have_queued |= state.absences.queue_affected_rows(&participants).await?;
+    if !state.may_have_queued {
         return Ok(rest);
     }
     check_queue(
@@ -276,16 +280,16 @@ async fn check_queue(
     idle: Duration,
 ) -> anyhow::Result<Duration> {
     let node = participants.node();
-    let mut named = node.postgres.rows.suspects(ROUND_MAX).await?;
-    let waiting = waiting(node, named.len()).await?;
+    let mut queued = node.postgres.rows.queued_rows(ROUND_MAX).await?;
+    let waiting = count_queued(node, queued.len()).await?;
     missing::refresh_counts(node).await?;
     let lost = node.postgres.rows.has_lost_queued_keys().await?;
     node.rows
         .update_view(|view| view.set_waiting(waiting, lost));
-    let settled = named.is_empty() && state.remembered && !state.absences.has_parked();
+    let settled = queued.is_empty() && state.remembered && !state.absences.has_parked();
     node.rows.set_settled(settled.then_some(begun));
-    if named.is_empty() {
-        state.look = false;
+    if queued.is_empty() {
+        state.may_have_queued = false;
         state.failing.clear();
         state.overdue = OverdueRepairs::default();
         return Ok(idle);
@@ -293,32 +297,32 @@ async fn check_queue(
     if !absence::can_decide(participants) {
         bail!("{}", left_out.join("; "));
     }
-    if let Some(why) = trailing(node) {
+    if let Some(why) = trailing_removed_node(node) {
         bail!("{why}");
     }
     state.absences.note_parking(participants);
     let backlog = waiting > ROUND_MAX.unsigned_abs();
     // These would stay in the queue whatever a round finds.
     let is_pending = |one: &QueuedRow| one.ordered.is_some_and(|age| age < ORDERED_FOR);
-    let pending = named
+    let pending = queued
         .extract_if(.., |one| backlog && is_pending(one))
         .count();
-    if named.is_empty() {
+    if queued.is_empty() {
         return Ok(REST);
     }
-    let named = comparable_now(node, named).await?;
+    let queued = comparable_now(node, queued).await?;
     let (tables, rows): (Vec<QueuedRow>, Vec<QueuedRow>) =
-        named.into_iter().partition(QueuedRow::is_whole);
+        queued.into_iter().partition(QueuedRow::is_whole);
     let left = match rows.is_empty() {
-        true => Remaining::ForPeople,
-        false => round(node, participants, rows, state).await?,
+        true => Remaining::AwaitingOperator,
+        false => check_round(node, participants, rows, state).await?,
     };
     if left != Remaining::Open && !tables.is_empty() {
-        whole_tables::compare(participants, tables).await?;
+        whole_tables::compare_queued(participants, tables).await?;
         return Ok(SOON);
     }
     Ok(match left {
-        Remaining::ForPeople => FOR_PEOPLE,
+        Remaining::AwaitingOperator => FOR_PEOPLE,
         Remaining::Open | Remaining::Equal if pending > 0 => REST,
         Remaining::Open | Remaining::Equal if backlog => Duration::ZERO,
         Remaining::Open | Remaining::Equal => SOON,
@@ -331,13 +335,13 @@ enum Remaining {
     /// Rows that are not the same yet.
     Open,
     /// Those alone that wait for people.
-    ForPeople,
+    AwaitingOperator,
     /// Rows that are the same everywhere, until orders to repair them have ended.
     Equal,
 }
 
 /// Makes sure that own deletes are remembered.
-async fn remember(node: &RowsContext, stage: Stage) -> anyhow::Result<()> {
+async fn track_own_deletes(node: &RowsContext, stage: Stage) -> anyhow::Result<()> {
     // Nobody writes here before the node is ready; what a founder held before is nobody else's.
     let gap = node
         .postgres
@@ -380,7 +384,7 @@ async fn by_schedule(node: &RowsContext) -> anyhow::Result<bool> {
 }
 
 /// How many rows are queued.
-async fn waiting(node: &RowsContext, taken: usize) -> anyhow::Result<u64> {
+async fn count_queued(node: &RowsContext, taken: usize) -> anyhow::Result<u64> {
     if i64::try_from(taken).is_ok_and(|taken| taken < ROUND_MAX) {
         return Ok(u64::try_from(taken)?);
     }
@@ -394,7 +398,7 @@ fn is_any_edge_down(node: &AgentState) -> bool {
 }
 
 /// Takes rows out of the queue that are equal on all nodes of the circle.
-async fn settle(participants: &Participants<'_>, equal: &[QueuedRow]) -> anyhow::Result<()> {
+async fn dequeue_equal(participants: &Participants<'_>, equal: &[QueuedRow]) -> anyhow::Result<()> {
     let postgres = &participants.node().postgres;
     match participants.silent().is_empty() {
         true => postgres.rows.settle_queued_keys(equal).await?,
@@ -405,7 +409,7 @@ async fn settle(participants: &Participants<'_>, equal: &[QueuedRow]) -> anyhow:
 
 /// What a node that is gone has sent may still be applied somewhere, behind no fence: a row that is the
 /// same everywhere now needn't be so then, and what was known of it would be gone.
-fn trailing(node: &AgentState) -> Option<String> {
+fn trailing_removed_node(node: &AgentState) -> Option<String> {
     let trails = |roster: &Roster| {
         let (follower, gone) = follower_of_the_gone(roster)?;
         let follower = roster.name_of(follower);
@@ -418,40 +422,41 @@ fn trailing(node: &AgentState) -> Option<String> {
 }
 
 /// Checks rows that were named.
-async fn round(
+async fn check_round(
     node: &Arc<RowsContext>,
     participants: &Participants<'_>,
-    named: Vec<QueuedRow>,
+    queued: Vec<QueuedRow>,
     state: &mut CheckState,
 ) -> anyhow::Result<Remaining> {
-    let named = with_present_keys(node, named).await?;
-    let (cut, exact): (Vec<QueuedRow>, Vec<QueuedRow>) = named.into_iter().partition(|one| one.cut);
+    let queued = with_present_keys(node, queued).await?;
+    let (cut, exact): (Vec<QueuedRow>, Vec<QueuedRow>) =
+        queued.into_iter().partition(|one| one.cut);
     name_beginnings(node, participants, &cut).await?;
-    let exact = canonical(node, exact).await?;
-    let (suspects, began) = (by_table(&exact), node.clocks.mono());
-    let mut rounds = check(&MemberRows::new(participants), &suspects, true)
+    let exact = keep_canonical(node, exact).await?;
+    let (candidates, began) = (by_table(&exact), node.clocks.mono());
+    let mut rounds = check_rows(&MemberRows::new(participants), &candidates, true)
         .await
-        .map_err(told)?;
+        .map_err(to_error)?;
     let took = node.clocks.mono().since(began);
     debug!("{} queued rows were compared in {took:?}", exact.len());
-    super::incidents::find(participants, &exact, &rounds).await?;
+    super::incidents::record_incidents(participants, &exact, &rounds).await?;
     for (table, round) in &mut rounds {
         state.overdue.report(table, round, node.clocks.mono());
     }
-    conclude(participants, exact, &rounds, &mut state.failing).await?;
-    Ok(match rounds.values().all(CheckedTable::stands) {
+    conclude_round(participants, exact, &rounds, &mut state.failing).await?;
+    Ok(match rounds.values().all(CheckedTable::awaits_operator) {
         false => Remaining::Open,
-        true if rounds.values().any(CheckedTable::has_problems) => Remaining::ForPeople,
+        true if rounds.values().any(CheckedTable::has_problems) => Remaining::AwaitingOperator,
         true => Remaining::Equal,
     })
 }
 
-fn told(failure: ComparisonFailure) -> anyhow::Error {
+fn to_error(failure: ComparisonFailure) -> anyhow::Error {
     anyhow::anyhow!("{failure}")
 }
 
 /// Takes what is equal from the list, and tells what was repaired.
-async fn conclude(
+async fn conclude_round(
     participants: &Participants<'_>,
     checked: Vec<QueuedRow>,
     rounds: &BTreeMap<String, CheckedTable>,
@@ -463,7 +468,7 @@ async fn conclude(
         let round = rounds.get(&one.table);
         let equal = round.filter(|round| round.equal.contains(&one.key));
         let awaited = equal.is_some_and(|round| round.awaited.contains(&one.key));
-        match equal.map(|_| fate(one.ordered, awaited)) {
+        match equal.map(|_| queue_outcome(one.ordered, awaited)) {
             // The age of the orders was read before the rows.
             Some(QueueOutcome::OrdersOver) if !awaited => settled.push(one),
             Some(QueueOutcome::Goes) => settled.push(one),
@@ -471,7 +476,7 @@ async fn conclude(
             Some(QueueOutcome::Stays) | None => open.push(one),
         }
     }
-    settle(participants, &settled).await?;
+    dequeue_equal(participants, &settled).await?;
     node.postgres.rows.end_orders(&over).await?;
     node.postgres.rows.postpone_keys(&open).await?;
     let mut problems = Vec::new();
@@ -504,7 +509,7 @@ async fn conclude(
             node.event(EventKind::UniqueSettled, text);
         }
         let met = round
-            .rivals
+            .conflicting
             .iter()
             .map(|key| QueuedKey::row(table, key, QueueReason::Repair));
         node.postgres
@@ -514,6 +519,6 @@ async fn conclude(
     }
     let repaired: usize = rounds.values().map(|round| round.repaired.len()).sum();
     node.rows
-        .update_view(|view| view.conclude(repaired, problems));
+        .update_view(|view| view.conclude_round(repaired, problems));
     Ok(())
 }

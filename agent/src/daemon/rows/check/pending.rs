@@ -1,6 +1,6 @@
 //! `wait --for=repaired`: whether any member has rows left to compare.
 
-use super::told;
+use super::to_error;
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::state::context::RowsContext;
 use crate::peer::{CheckAnswer, RowCheckRequest};
@@ -12,14 +12,14 @@ use std::sync::Arc;
 pub async fn ensure_repaired(node: &Arc<RowsContext>) -> anyhow::Result<()> {
     let (participants, left_out) = Participants::gather(node);
     ensure!(left_out.is_empty(), "{}", left_out.join("; "));
-    participants.fence().await.map_err(told)?;
+    participants.fence().await.map_err(to_error)?;
     for member in participants.nodes() {
         let CheckAnswer::Pending(count) = participants
             .check(member, "", RowCheckRequest::Pending)
             .await
-            .map_err(told)?
+            .map_err(to_error)?
         else {
-            return Err(told(participants.unfit(member)));
+            return Err(to_error(participants.unexpected_answer(member)));
         };
         ensure!(
             count == 0,

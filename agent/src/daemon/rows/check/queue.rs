@@ -1,13 +1,13 @@
 //! Turns the entries of the queue into exact keys of tables that can be compared now.
 
-use super::{settle, told};
+use super::{dequeue_equal, to_error};
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::state::context::RowsContext;
 use crate::peer::{CheckAnswer, RowCheckRequest};
 use crate::postgres::{QueuedRow, SqlError};
 use anyhow::bail;
 use log::warn;
-use pgaa_core::rows::{Comparable, QueueReason, QueuedKey, comparable};
+use pgaa_core::rows::{Comparable, QueueReason, QueuedKey, classify_table};
 use pgaa_core::verify::Key;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// which are being created or changed, it is later.
 pub(super) async fn comparable_now(
     node: &RowsContext,
-    named: Vec<QueuedRow>,
+    queued: Vec<QueuedRow>,
 ) -> anyhow::Result<Vec<QueuedRow>> {
     let report = node.status().clone();
     if report.members.is_empty() {
@@ -24,8 +24,8 @@ pub(super) async fn comparable_now(
     let (mut now, mut later, mut never) = (Vec::new(), Vec::new(), Vec::new());
     // Asked only where a table is in no list: the report doesn't know the newest ones yet.
     let mut newest = None;
-    for one in named {
-        match comparable(&one.table, &report.tables) {
+    for one in queued {
+        match classify_table(&one.table, &report.tables) {
             Comparable::Now => now.push(one),
             Comparable::Later => later.push(one),
             Comparable::Never => {
@@ -48,9 +48,9 @@ pub(super) async fn comparable_now(
     Ok(now)
 }
 
-pub(super) fn by_table(named: &[QueuedRow]) -> BTreeMap<String, Vec<Key>> {
+pub(super) fn by_table(queued: &[QueuedRow]) -> BTreeMap<String, Vec<Key>> {
     let mut tables: BTreeMap<String, Vec<Key>> = BTreeMap::new();
-    for one in named {
+    for one in queued {
         tables
             .entry(one.table.clone())
             .or_default()
@@ -63,34 +63,34 @@ pub(super) fn by_table(named: &[QueuedRow]) -> BTreeMap<String, Vec<Key>> {
 /// primary keys since.
 pub(super) async fn with_present_keys(
     node: &RowsContext,
-    named: Vec<QueuedRow>,
+    queued: Vec<QueuedRow>,
 ) -> anyhow::Result<Vec<QueuedRow>> {
     let keys = node.postgres.rows.replicated_keys().await?;
     let fits = |one: &QueuedRow| {
         let columns = keys.get(&one.table);
         columns.is_none_or(|columns| columns.len() == one.key.len())
     };
-    let (fitting, old): (Vec<QueuedRow>, Vec<QueuedRow>) = named.into_iter().partition(fits);
+    let (fitting, old): (Vec<QueuedRow>, Vec<QueuedRow>) = queued.into_iter().partition(fits);
     compare_tables_of(node, &old).await?;
     Ok(fitting)
 }
 
 /// Has the tables of these rows compared as a whole instead of them.
 async fn compare_tables_of(node: &RowsContext, rows: &[QueuedRow]) -> anyhow::Result<()> {
-    let tables: Vec<QueuedKey> = rows.iter().map(QueuedRow::table_of_it).collect();
+    let tables: Vec<QueuedKey> = rows.iter().map(QueuedRow::whole_table_entry).collect();
     node.postgres.rows.enqueue_keys(&tables).await?;
     Ok(node.postgres.rows.settle_queued_keys(rows).await?)
 }
 
 /// Those whose keys are written as the server writes them. The others are named anew, so that each
 /// row is in the list but once.
-pub(super) async fn canonical(
+pub(super) async fn keep_canonical(
     node: &RowsContext,
-    named: Vec<QueuedRow>,
+    queued: Vec<QueuedRow>,
 ) -> anyhow::Result<Vec<QueuedRow>> {
     let mut right: BTreeMap<(String, Key), Key> = BTreeMap::new();
     let mut unreadable = BTreeSet::new();
-    for (table, keys) in by_table(&named) {
+    for (table, keys) in by_table(&queued) {
         match node.postgres.rows.canonical_keys(&table, &keys).await {
             Ok(canonical) => {
                 let pairs = keys.into_iter().zip(canonical);
@@ -102,17 +102,18 @@ pub(super) async fn canonical(
         }
     }
     let is_unreadable = |one: &QueuedRow| unreadable.contains(&one.table);
-    let (old, named): (Vec<QueuedRow>, Vec<QueuedRow>) = named.into_iter().partition(is_unreadable);
+    let (old, queued): (Vec<QueuedRow>, Vec<QueuedRow>) =
+        queued.into_iter().partition(is_unreadable);
     compare_tables_of(node, &old).await?;
     let is_right = |one: &QueuedRow| right.get(&(one.table.clone(), one.key.clone()));
-    let (kept, odd): (Vec<QueuedRow>, Vec<QueuedRow>) = named
+    let (kept, odd): (Vec<QueuedRow>, Vec<QueuedRow>) = queued
         .into_iter()
         .partition(|one| is_right(one) == Some(&one.key));
-    let anew: Vec<QueuedKey> = odd
+    let requeued: Vec<QueuedKey> = odd
         .iter()
         .filter_map(|one| Some(one.row_of_it(is_right(one)?, QueueReason::Conflict)))
         .collect();
-    node.postgres.rows.enqueue_keys(&anew).await?;
+    node.postgres.rows.enqueue_keys(&requeued).await?;
     node.postgres.rows.settle_queued_keys(&odd).await?;
     Ok(kept)
 }
@@ -126,10 +127,13 @@ pub(super) async fn name_beginnings(
     let mut found = BTreeSet::new();
     for (table, beginnings) in &by_table(cut) {
         for of in participants.nodes() {
-            let ask = RowCheckRequest::Begins(beginnings.clone());
-            let CheckAnswer::Keys(keys) = participants.check(of, table, ask).await.map_err(told)?
+            let request = RowCheckRequest::Begins(beginnings.clone());
+            let CheckAnswer::Keys(keys) = participants
+                .check(of, table, request)
+                .await
+                .map_err(to_error)?
             else {
-                return Err(told(participants.unfit(of)));
+                return Err(to_error(participants.unexpected_answer(of)));
             };
             found.extend(
                 keys.iter()
@@ -139,7 +143,7 @@ pub(super) async fn name_beginnings(
     }
     let found: Vec<QueuedKey> = found.into_iter().collect();
     node.postgres.rows.enqueue_keys(&found).await?;
-    settle(participants, cut).await
+    dequeue_equal(participants, cut).await
 }
 
 /// Queues rows that the comparison of a whole table has found.

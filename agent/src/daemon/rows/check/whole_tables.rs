@@ -1,13 +1,13 @@
 //! Compares the tables that are queued as a whole, and queues their rows that differ.
 
-use super::{queue_differing, settle, told};
+use super::{dequeue_equal, queue_differing, to_error};
 use crate::daemon::rows::participants::Participants;
 use crate::daemon::rows::{keyless, survey, verify};
 use crate::postgres::QueuedRow;
 use futures_util::future::join_all;
 
 /// Clears the small tables of one batch that are equal, and compares one group of the others.
-pub(super) async fn compare(
+pub(super) async fn compare_queued(
     participants: &Participants<'_>,
     mut queued: Vec<QueuedRow>,
 ) -> anyhow::Result<()> {
@@ -20,7 +20,7 @@ pub(super) async fn compare(
     let mut keyed = Vec::new();
     for one in queued {
         if rows.is_keyless(&one.table).await? || rows.needs_choice(&one.table).await? {
-            keyless::queue(node, &one.table).await?;
+            keyless::queue_table(node, &one.table).await?;
             rows.settle_queued_keys(&[one]).await?;
         } else {
             keyed.push(one);
@@ -30,14 +30,14 @@ pub(super) async fn compare(
         return Ok(());
     }
     // Earlier writes may still be in transit to a node that has none of them, so that all nodes would look equal.
-    participants.fence().await.map_err(told)?;
+    participants.fence().await.map_err(to_error)?;
     let names = keyed.iter().map(|one| one.table.clone()).collect();
-    let equal = survey::equal(participants, names).await;
+    let equal = survey::equal_small_tables(participants, names).await;
     let (cleared, open): (Vec<_>, Vec<_>) = keyed
         .into_iter()
         .partition(|one| equal.contains_key(&one.table));
-    settle(participants, &cleared).await?;
-    let groups = survey::groups(node, &open, |one| &one.table).await;
+    dequeue_equal(participants, &cleared).await?;
+    let groups = survey::split_into_groups(node, &open, |one| &one.table).await;
     let first = groups.into_iter().take(1).flatten();
     let outcomes = join_all(first.map(|one| compare_one(participants, one))).await;
     outcomes.into_iter().collect()
@@ -50,13 +50,13 @@ async fn compare_one(participants: &Participants<'_>, one: &QueuedRow) -> anyhow
         Err(failure) => {
             // It keeps no other table waiting.
             node.postgres.rows.postpone_keys(alone).await?;
-            return Err(told(failure));
+            return Err(to_error(failure));
         }
     };
     let different = verdict.different.into_iter().map(|row| row.key);
     queue_differing(node, one, different.chain(verdict.undecided).collect()).await?;
     match verdict.cut_short {
         true => Ok(node.postgres.rows.postpone_keys(alone).await?),
-        false => settle(participants, alone).await,
+        false => dequeue_equal(participants, alone).await,
     }
 }

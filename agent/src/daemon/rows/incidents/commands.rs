@@ -16,25 +16,27 @@ const LISTED_MAX: i64 = 200;
 const SHOWN_BYTES_MAX: usize = 1 << 20;
 
 /// Shows or decides incidents.
-pub async fn perform(node: &RowsContext, act: IncidentAct) -> anyhow::Result<ActOutcome> {
+pub async fn perform_act(node: &RowsContext, act: IncidentAct) -> anyhow::Result<ActOutcome> {
     let text = match act {
-        IncidentAct::Show(None) => return list(node).await,
-        IncidentAct::Show(Some(id)) => return show(node, &find(node, id).await?).await,
-        IncidentAct::Accept(id) => accept(node, id).await?,
-        IncidentAct::Restore(id, changes) => {
-            restore(node, &find(node, id).await?, &changes).await?
+        IncidentAct::Show(None) => return list_incidents(node).await,
+        IncidentAct::Show(Some(id)) => {
+            return show_incident(node, &find_incident(node, id).await?).await;
         }
-        IncidentAct::Merge(id) => merge(node, &find(node, id).await?).await?,
+        IncidentAct::Accept(id) => accept_incidents(node, id).await?,
+        IncidentAct::Restore(id, changes) => {
+            restore_incident(node, &find_incident(node, id).await?, &changes).await?
+        }
+        IncidentAct::Merge(id) => merge_incident(node, &find_incident(node, id).await?).await?,
         IncidentAct::DecideAll(decision, group) => {
-            return groups::decide(node, decision, &group).await;
+            return groups::decide_group(node, decision, &group).await;
         }
     };
     node.event(EventKind::IncidentDecided, text.clone());
-    super::refresh(node).await?;
+    super::refresh_summary(node).await?;
     Ok(ActOutcome::done(text))
 }
 
-async fn find(node: &RowsContext, id: i64) -> anyhow::Result<Incident> {
+async fn find_incident(node: &RowsContext, id: i64) -> anyhow::Result<Incident> {
     let found = node
         .postgres
         .rows
@@ -50,7 +52,7 @@ pub(super) async fn prepare_decision(node: &RowsContext) -> anyhow::Result<()> {
         super::is_member(node),
         "this node is not ready: decide on another one"
     );
-    let lacking = super::lacking(node);
+    let lacking = super::members_without_support(node);
     ensure!(
         lacking.is_empty(),
         "upgrade pgaa-agent on {} first",
@@ -59,7 +61,7 @@ pub(super) async fn prepare_decision(node: &RowsContext) -> anyhow::Result<()> {
     Ok(node.postgres.rows.publish_incidents().await?)
 }
 
-fn summary(incident: &Incident) -> String {
+fn incident_summary(incident: &Incident) -> String {
     let Incident {
         id,
         table,
@@ -113,7 +115,7 @@ fn is_restorable(incident: &Incident) -> bool {
         )
 }
 
-async fn list(node: &RowsContext) -> anyhow::Result<ActOutcome> {
+async fn list_incidents(node: &RowsContext) -> anyhow::Result<ActOutcome> {
     let open = node
         .postgres
         .rows
@@ -123,7 +125,7 @@ async fn list(node: &RowsContext) -> anyhow::Result<ActOutcome> {
     let (large, small): (Vec<_>, Vec<_>) = all
         .iter()
         .partition(|group| group.count > groups::LISTED_SINGLY_MAX);
-    let mut lines: Vec<String> = large.into_iter().map(groups::summary).collect();
+    let mut lines: Vec<String> = large.into_iter().map(groups::group_summary).collect();
     for id in small
         .iter()
         .flat_map(|group| &group.first)
@@ -138,7 +140,7 @@ async fn list(node: &RowsContext) -> anyhow::Result<ActOutcome> {
                     .await?
             }
         };
-        lines.extend(found.iter().map(summary));
+        lines.extend(found.iter().map(incident_summary));
     }
     if small.iter().map(|group| group.count).sum::<i64>() > LISTED_MAX {
         lines.push(
@@ -164,7 +166,7 @@ async fn other_row(node: &RowsContext, incident: &Incident) -> anyhow::Result<Op
     }
 }
 
-fn describe(change: &WithdrawnChange) -> String {
+fn describe_change(change: &WithdrawnChange) -> String {
     let table = &change.table;
     match (&change.old_row, &change.new_row) {
         (None, Some(new)) => format!("  insert into {table} {}", json!(new)),
@@ -174,7 +176,7 @@ fn describe(change: &WithdrawnChange) -> String {
     }
 }
 
-async fn show(node: &RowsContext, incident: &Incident) -> anyhow::Result<ActOutcome> {
+async fn show_incident(node: &RowsContext, incident: &Incident) -> anyhow::Result<ActOutcome> {
     let row = match incident.key.is_empty() {
         true => None,
         false => {
@@ -185,7 +187,7 @@ async fn show(node: &RowsContext, incident: &Incident) -> anyhow::Result<ActOutc
         }
     };
     let other = other_row(node, incident).await?;
-    let (id, mut lines) = (incident.id, vec![summary(incident)]);
+    let (id, mut lines) = (incident.id, vec![incident_summary(incident)]);
     for (title, values) in [
         ("The version that lost", &incident.lost_row),
         ("The row now", &row),
@@ -205,7 +207,7 @@ async fn show(node: &RowsContext, incident: &Incident) -> anyhow::Result<ActOutc
             "\nNo node has these changes. Repeat them in the application if they are wanted:"
                 .to_owned(),
         );
-        lines.extend(incident.changes.iter().map(describe));
+        lines.extend(incident.changes.iter().map(describe_change));
     }
     lines.push(format!(
         "\nTo leave the rows as they are: pgaa-agent conflict accept {id}"
@@ -233,10 +235,10 @@ async fn show(node: &RowsContext, incident: &Incident) -> anyhow::Result<ActOutc
         .with_json(json!({ "incident": incident, "row": row, "other_row": other })))
 }
 
-async fn accept(node: &RowsContext, id: Option<i64>) -> anyhow::Result<String> {
+async fn accept_incidents(node: &RowsContext, id: Option<i64>) -> anyhow::Result<String> {
     prepare_decision(node).await?;
     if let Some(id) = id {
-        find(node, id).await?;
+        find_incident(node, id).await?;
     }
     let count = node
         .postgres
@@ -248,7 +250,7 @@ async fn accept(node: &RowsContext, id: Option<i64>) -> anyhow::Result<String> {
     ))
 }
 
-async fn restore(
+async fn restore_incident(
     node: &RowsContext,
     incident: &Incident,
     changes: &RowValues,
@@ -280,7 +282,7 @@ async fn restore(
     Ok(format!("the lost version of incident {id} is restored"))
 }
 
-async fn merge(node: &RowsContext, incident: &Incident) -> anyhow::Result<String> {
+async fn merge_incident(node: &RowsContext, incident: &Incident) -> anyhow::Result<String> {
     let id = incident.id;
     prepare_decision(node).await?;
     ensure!(

@@ -14,7 +14,7 @@ pub(super) const LISTED_SINGLY_MAX: i64 = 10;
 /// The kinds that have lost a version which can be written back.
 const RESTORABLE: [&str; 4] = ["removed", "undone", "late_insert", "late_update"];
 
-pub(super) fn summary(group: &IncidentCount) -> String {
+pub(super) fn group_summary(group: &IncidentCount) -> String {
     let IncidentCount {
         table,
         kind,
@@ -40,7 +40,7 @@ pub(super) fn summary(group: &IncidentCount) -> String {
 }
 
 /// An incident that fails stays open, and keeps no other from being decided.
-pub(super) async fn decide(
+pub(super) async fn decide_group(
     node: &RowsContext,
     decision: Decision,
     group: &IncidentGroup,
@@ -73,7 +73,7 @@ pub(super) async fn decide(
     let text = format!("incidents {word}: {}", ids.len() - failed.len());
     if failed.len() < ids.len() {
         node.event(EventKind::IncidentDecided, text.clone());
-        super::refresh(node).await?;
+        super::refresh_summary(node).await?;
     }
     if let Some((id, error)) = failed.first() {
         bail!(

@@ -5,7 +5,7 @@ mod groups;
 mod orphans;
 mod splits;
 
-pub use commands::perform;
+pub use commands::perform_act;
 
 use super::participants::Participants;
 use crate::daemon::state::agent::AgentState;
@@ -31,14 +31,15 @@ const CLOSE_ORPHANS: Job = Job::every(
 /// For as long as the agent runs.
 pub async fn run(node: Arc<RowsContext>) {
     let close_orphans = || async {
-        let is_due = node.rows.view().incidents.orphan > 0 && lacking(&node).is_empty();
+        let is_due =
+            node.rows.view().incidents.orphan > 0 && members_without_support(&node).is_empty();
         match is_due {
             true => orphans::close_corrected(&node).await,
             false => Ok(()),
         }
     };
     tokio::join!(
-        COUNT.repeat(&node, || refresh(&node)),
+        COUNT.repeat(&node, || refresh_summary(&node)),
         CLOSE_ORPHANS.repeat(&node, close_orphans)
     );
 }
@@ -52,14 +53,14 @@ fn is_member(node: &AgentState) -> bool {
 }
 
 /// The members whose streams an incident or a decision would stop.
-fn lacking(node: &AgentState) -> Vec<String> {
+fn members_without_support(node: &AgentState) -> Vec<String> {
     let names = node
         .cluster
         .with_roster(|roster| outdated(roster, node.id(), SINCE));
     names.unwrap_or_default()
 }
 
-async fn refresh(node: &RowsContext) -> anyhow::Result<()> {
+async fn refresh_summary(node: &RowsContext) -> anyhow::Result<()> {
     // `status` must show the incidents even if this fails.
     let settled = node.postgres.rows.settle_withdrawals().await;
     let (counts, unpublished) = node.postgres.rows.incident_counts().await?;
@@ -69,19 +70,19 @@ async fn refresh(node: &RowsContext) -> anyhow::Result<()> {
     {
         node.cluster.changed.notify_one();
     }
-    if unpublished && lacking(node).is_empty() {
+    if unpublished && members_without_support(node).is_empty() {
         node.postgres.rows.publish_incidents().await?;
     }
     Ok(settled?)
 }
 
 /// Records the incidents among rows that a round has found equal. They must stay queued until this has succeeded.
-pub async fn find(
+pub async fn record_incidents(
     participants: &Participants<'_>,
     checked: &[QueuedRow],
     rounds: &BTreeMap<String, CheckedTable>,
 ) -> anyhow::Result<()> {
-    orphans::find(participants, rounds).await?;
-    splits::find(participants, checked, rounds).await?;
-    refresh(participants.node()).await
+    orphans::check_foreign_keys(participants, rounds).await?;
+    splits::record_splits(participants, checked, rounds).await?;
+    refresh_summary(participants.node()).await
 }

@@ -21,7 +21,7 @@ const NAMED_MAX: usize = 5;
 const RECHECKED_MAX: i64 = 1_000;
 
 /// Checks the foreign keys of and to rows that are equal everywhere, and so on this node alone.
-pub(super) async fn find(
+pub(super) async fn check_foreign_keys(
     participants: &Participants<'_>,
     rounds: &BTreeMap<String, CheckedTable>,
 ) -> anyhow::Result<()> {
@@ -41,7 +41,7 @@ pub(super) async fn find(
         match node.postgres.rows.orphans(table, &keys).await {
             Ok(found) => {
                 for orphans in found {
-                    record(node, &orphans).await?;
+                    record_orphans(node, &orphans).await?;
                 }
             }
             Err(error) if error.retry() => return Err(error.into()),
@@ -51,7 +51,7 @@ pub(super) async fn find(
     Ok(())
 }
 
-async fn record(node: &RowsContext, orphans: &Orphans) -> anyhow::Result<()> {
+async fn record_orphans(node: &RowsContext, orphans: &Orphans) -> anyhow::Result<()> {
     let new = node.postgres.rows.record_orphans(orphans).await?;
     if !new.is_empty() {
         let keys: Vec<String> = new
@@ -81,7 +81,7 @@ pub(super) async fn close_corrected(node: &Arc<RowsContext>) -> anyhow::Result<(
         .rows
         .open_incidents(None, Some("orphan"), RECHECKED_MAX)
         .await?;
-    let candidates = corrected(node, open.clone()).await?;
+    let candidates = corrected_incidents(node, open.clone()).await?;
     if candidates.is_empty() {
         return Ok(());
     }
@@ -94,11 +94,11 @@ pub(super) async fn close_corrected(node: &Arc<RowsContext>) -> anyhow::Result<(
     if !participants.silent().is_empty() || !node.rows.view().checked {
         return Ok(());
     }
-    let corrected = corrected(node, candidates).await?;
+    let corrected = corrected_incidents(node, candidates).await?;
     if i64::try_from(open.len()) == Ok(RECHECKED_MAX) {
         // Those beyond the limit of a query are not recorded yet.
         let tables: BTreeSet<String> = corrected.iter().map(|one| one.table.clone()).collect();
-        orphans::look(&participants, &Vec::from_iter(tables), false).await;
+        orphans::find_orphans(&participants, &Vec::from_iter(tables), false).await;
     }
     let ids: Vec<i64> = corrected.iter().map(|one| one.id).collect();
     node.postgres
@@ -108,7 +108,10 @@ pub(super) async fn close_corrected(node: &Arc<RowsContext>) -> anyhow::Result<(
     Ok(())
 }
 
-async fn corrected(node: &RowsContext, mut open: Vec<Incident>) -> anyhow::Result<Vec<Incident>> {
+async fn corrected_incidents(
+    node: &RowsContext,
+    mut open: Vec<Incident>,
+) -> anyhow::Result<Vec<Incident>> {
     let mut by_table: BTreeMap<String, Vec<Key>> = BTreeMap::new();
     for one in &open {
         by_table

@@ -9,7 +9,7 @@ use pgaa_core::verify::Key;
 use std::collections::BTreeMap;
 
 /// Records those among the rows that a round has checked.
-pub(super) async fn find(
+pub(super) async fn record_splits(
     participants: &Participants<'_>,
     checked: &[QueuedRow],
     rounds: &BTreeMap<String, CheckedTable>,
@@ -31,7 +31,7 @@ pub(super) async fn find(
         }
     }
     // Older agents don't note where they have moved a row.
-    if deleted.is_empty() || !super::lacking(node).is_empty() {
+    if deleted.is_empty() || !super::members_without_support(node).is_empty() {
         return Ok(());
     }
     let rows: Vec<&QueuedRow> = deleted.values().copied().collect();

@@ -37,19 +37,19 @@ impl<'a> MemberTable<'a> {
             .map_or(Reason::Majority, |_| Reason::Chosen)
     }
 
-    pub async fn ask(
+    pub async fn call_member(
         &self,
         node: usize,
-        ask: KeylessCheckRequest,
+        request: KeylessCheckRequest,
     ) -> Result<KeylessAnswer, ComparisonFailure> {
         let of = self.participants.nodes().get(node).copied();
         let of = of.ok_or_else(|| ComparisonFailure("a node is not a member".to_owned()))?;
         let CheckAnswer::Keyless(answer) = self
             .participants
-            .check(of, self.name, RowCheckRequest::Keyless(ask))
+            .check(of, self.name, RowCheckRequest::Keyless(request))
             .await?
         else {
-            return Err(self.participants.unfit(of));
+            return Err(self.participants.unexpected_answer(of));
         };
         Ok(answer)
     }
@@ -57,11 +57,11 @@ impl<'a> MemberTable<'a> {
     async fn read(
         &self,
         node: usize,
-        ask: KeylessCheckRequest,
+        request: KeylessCheckRequest,
     ) -> Result<KeylessAnswer, ComparisonFailure> {
         let clocks = &self.participants.node().clocks;
         let began = clocks.mono();
-        let answer = self.ask(node, ask).await?;
+        let answer = self.call_member(node, request).await?;
         if *self.shape.get_or_init(|| answer.shape) != answer.shape {
             return Err(ComparisonFailure(format!(
                 "{} has other columns on some nodes; see pgaa-agent status",
@@ -112,7 +112,7 @@ impl KeylessTable for MemberTable<'_> {
             let part = self
                 .read(node, KeylessCheckRequest::Contents(hashes.to_vec(), page))
                 .await?;
-            bytes += part.contents.values().map(size).sum::<usize>();
+            bytes += part.contents.values().map(estimated_bytes).sum::<usize>();
             contents.extend(part.contents);
             next = part.next_page;
         }
@@ -127,11 +127,11 @@ impl KeylessTable for MemberTable<'_> {
         while !orders.is_empty() {
             let mut bytes = 0;
             let fitting = orders.iter().take_while(|order| {
-                bytes += size(&order.values);
+                bytes += estimated_bytes(&order.values);
                 bytes < ORDER_BYTES
             });
             let batch = orders.drain(..fitting.count().max(1)).collect();
-            self.ask(
+            self.call_member(
                 node,
                 KeylessCheckRequest::Repair(batch, self.reason().to_string()),
             )
@@ -146,7 +146,7 @@ impl KeylessTable for MemberTable<'_> {
 }
 
 /// About the bytes of a row in a message.
-fn size(row: &RowValues) -> usize {
+fn estimated_bytes(row: &RowValues) -> usize {
     row.iter()
         .map(|(name, value)| 16 + name.len() + value.as_ref().map_or(0, String::len))
         .sum()

@@ -4,8 +4,8 @@ mod mesh;
 mod report;
 mod unverified;
 
-pub use report::verify;
-pub use unverified::{announce, findings, queue};
+pub use report::verify_and_repair;
+pub use unverified::{announce_result, keyless_findings, queue_table};
 
 use super::participants::Participants;
 use crate::daemon::state::context::RowsContext;
@@ -28,14 +28,14 @@ pub async fn apply_arrived(node: &RowsContext) -> anyhow::Result<()> {
 }
 
 /// This node's part of another's comparison or repair.
-pub async fn answer(
+pub async fn answer_request(
     node: &RowsContext,
     table: &str,
-    ask: KeylessCheckRequest,
+    request: KeylessCheckRequest,
 ) -> anyhow::Result<KeylessAnswer> {
     let sql = &node.postgres;
     let mut answer = KeylessAnswer::default();
-    match ask {
+    match request {
         KeylessCheckRequest::Buckets(query, page) => {
             if page == 0 {
                 apply_arrived(node).await?;
@@ -55,7 +55,7 @@ pub async fn answer(
         KeylessCheckRequest::Differs(differs) => {
             if differs || sql.rows.needs_choice(table).await? {
                 sql.rows.mark_unverified(table, differs).await?;
-                unverified::publish(node).await?;
+                unverified::publish_list(node).await?;
             }
         }
     }
@@ -66,16 +66,16 @@ pub async fn answer(
 pub async fn run(node: Arc<RowsContext>) {
     let schedule = unverified::Schedule::default();
     tokio::join!(
-        repeat(&node, "checking changes that found no row", || {
+        repeat_job(&node, "checking changes that found no row", || {
             settle_unapplied(&node)
         }),
-        repeat(&node, "checking tables that may differ", || schedule
+        repeat_job(&node, "checking tables that may differ", || schedule
             .compare_due(&node)),
     );
 }
 
 /// The report of the rows names these jobs too, by what they check.
-async fn repeat<F: Future<Output = anyhow::Result<()>>>(
+async fn repeat_job<F: Future<Output = anyhow::Result<()>>>(
     node: &RowsContext,
     name: &'static str,
     work: impl Fn() -> F,

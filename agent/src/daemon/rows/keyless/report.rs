@@ -2,10 +2,12 @@
 
 use super::mesh::MemberTable;
 use crate::daemon::rows::participants::Participants;
-use pgaa_core::keyless::{CountedRows, compare, contents, repair, right_count};
+use pgaa_core::keyless::{
+    CountedRows, compare_keyless, fetch_contents, repair_keyless, right_count,
+};
 use pgaa_core::rows::RowValues;
 use pgaa_core::verify::{
-    ComparisonFailure, Difference, Key, QUEUED_KEYS_MAX, RepairMode, TableReport, Verdict,
+    ComparisonFailure, Difference, Key, QUEUED_KEYS_MAX, RepairMode, TableOutcome, TableReport,
 };
 use std::collections::BTreeMap;
 
@@ -13,25 +15,30 @@ use std::collections::BTreeMap;
 const SHOWN_MAX: usize = 40;
 
 /// Compares the table, and repairs it for as long as that makes progress.
-pub async fn verify(
+pub async fn verify_and_repair(
     participants: &Participants<'_>,
     name: &str,
     eager: bool,
     mode: RepairMode,
 ) -> Result<TableReport, ComparisonFailure> {
     let table = MemberTable::new(participants, name, eager);
-    let mut counted = compare(&table).await?;
+    let mut counted = compare_keyless(&table).await?;
     let listed: BTreeMap<_, _> = counted
         .different
         .clone()
         .into_iter()
         .take(QUEUED_KEYS_MAX)
         .collect();
-    let mut report = describe(name, &counted, &listed, &contents(&table, &listed).await?);
+    let mut report = describe_counts(
+        name,
+        &counted,
+        &listed,
+        &fetch_contents(&table, &listed).await?,
+    );
     let mut repaired = 0;
     while mode == RepairMode::On && !counted.different.is_empty() {
-        repair(&table, &counted.different, participants.chosen()).await?;
-        let before = std::mem::replace(&mut counted, compare(&table).await?);
+        repair_keyless(&table, &counted.different, participants.chosen()).await?;
+        let before = std::mem::replace(&mut counted, compare_keyless(&table).await?);
         let progress = before
             .different
             .keys()
@@ -45,7 +52,7 @@ pub async fn verify(
     for (row, (hash, counts)) in report.different.iter_mut().zip(&listed) {
         row.repaired = !counted.different.contains_key(hash);
         repaired = repaired.saturating_sub(row.repaired.into());
-        row.ruling =
+        row.resolution =
             (mode != RepairMode::Off).then(|| match right_count(counts, participants.chosen()) {
                 Some(count) => format!("keep {count}: {}", table.reason()),
                 None => "no majority: choose a node with --from".to_owned(),
@@ -61,7 +68,7 @@ pub async fn verify(
 }
 
 /// A row's values stand in the place of its key. Nodes that have it equally often get the same letter.
-fn describe(
+fn describe_counts(
     name: &str,
     counted: &CountedRows,
     listed: &BTreeMap<u64, Vec<u64>>,
@@ -83,7 +90,7 @@ fn describe(
             .map(|count| (*count > 0).then_some([count.cast_signed(), 0]))
             .collect(),
     });
-    let verdict = Verdict {
+    let verdict = TableOutcome {
         rows: counted.rows,
         different: different.collect(),
         undecided: counted

@@ -7,7 +7,7 @@ use crate::daemon::state::context::RowsContext;
 use crate::peer::KeylessCheckRequest;
 use crate::postgres::{LARGE_OBJECTS, UnverifiedTable};
 use anyhow::{anyhow, ensure};
-use pgaa_core::keyless::compare;
+use pgaa_core::keyless::compare_keyless;
 use pgaa_core::rows::{QueueReason, QueuedKey};
 use pgaa_core::status::{Finding, FindingCode, Health};
 use pgaa_core::time::Mono;
@@ -36,7 +36,7 @@ struct LastComparison {
 }
 
 impl LastComparison {
-    fn rest(&self, table: &UnverifiedTable) -> Duration {
+    fn pause_for(&self, table: &UnverifiedTable) -> Duration {
         match self.queued_at == table.queued_at && self.failure.is_none() {
             true => REST_MIN.max(REST_FACTOR * self.took),
             false => self.took,
@@ -47,17 +47,17 @@ impl LastComparison {
 impl Schedule {
     /// Fails if the last comparison of any table has.
     pub async fn compare_due(&self, node: &Arc<RowsContext>) -> anyhow::Result<()> {
-        let (mut last, tables) = (self.0.lock().await, publish(node).await?);
+        let (mut last, tables) = (self.0.lock().await, publish_list(node).await?);
         last.retain(|name, _| tables.iter().any(|table| table.name == *name));
         for table in tables {
             let began = node.clocks.mono();
             if last
                 .get(&table.name)
-                .is_some_and(|last| began.since(last.ended) < last.rest(&table))
+                .is_some_and(|last| began.since(last.ended) < last.pause_for(&table))
             {
                 continue;
             }
-            let failure = check(node, &table)
+            let failure = check_table(node, &table)
                 .await
                 .err()
                 .map(|error| format!("{}: {error:#}", table.name));
@@ -78,7 +78,7 @@ impl Schedule {
     }
 }
 
-async fn check(node: &Arc<RowsContext>, table: &UnverifiedTable) -> anyhow::Result<()> {
+async fn check_table(node: &Arc<RowsContext>, table: &UnverifiedTable) -> anyhow::Result<()> {
     let (participants, left_out) = Participants::gather(node);
     ensure!(
         participants.silent().is_empty() && participants.nodes().contains(&node.id()),
@@ -86,7 +86,7 @@ async fn check(node: &Arc<RowsContext>, table: &UnverifiedTable) -> anyhow::Resu
         left_out.join("; ")
     );
     let compared = if node.postgres.rows.is_keyless(&table.name).await? {
-        let counted = compare(&MemberTable::new(&participants, &table.name, false)).await;
+        let counted = compare_keyless(&MemberTable::new(&participants, &table.name, false)).await;
         counted.map(|found| {
             (
                 !found.different.is_empty(),
@@ -105,28 +105,28 @@ async fn check(node: &Arc<RowsContext>, table: &UnverifiedTable) -> anyhow::Resu
         // It has got a key since, so the row check can decide.
         node.postgres
             .rows
-            .enqueue_keys(&[QueuedKey::whole(&table.name, QueueReason::Verify)])
+            .enqueue_keys(&[QueuedKey::whole_table(&table.name, QueueReason::Verify)])
             .await?;
         node.rows.notify_queued();
         Ok((false, false))
     };
     let (differs, open) = compared.map_err(|failure| anyhow!("{failure}"))?;
     if differs {
-        return announce(&participants, &table.name, true)
+        return announce_result(&participants, &table.name, true)
             .await
             .map_err(|failure| anyhow!("{failure}"));
     }
     ensure!(!open, "its rows change too fast to be compared");
     // The others may rest for long after a slow comparison, and report the table meanwhile.
     if node.postgres.rows.clear_unverified(table).await? {
-        let told = announce(&participants, &table.name, false).await;
+        let told = announce_result(&participants, &table.name, false).await;
         told.map_err(|failure| anyhow!("{failure}"))?;
     }
     Ok(())
 }
 
 /// Tells all members that a table differs, or that those which believe so should compare it again.
-pub async fn announce(
+pub async fn announce_result(
     participants: &Participants<'_>,
     name: &str,
     differs: bool,
@@ -134,20 +134,20 @@ pub async fn announce(
     let table = MemberTable::new(participants, name, true);
     for node in 0..participants.nodes().len() {
         table
-            .ask(node, KeylessCheckRequest::Differs(differs))
+            .call_member(node, KeylessCheckRequest::Differs(differs))
             .await?;
     }
     Ok(())
 }
 
 /// Adds a table to the list.
-pub async fn queue(node: &RowsContext, table: &str) -> anyhow::Result<()> {
+pub async fn queue_table(node: &RowsContext, table: &str) -> anyhow::Result<()> {
     node.postgres.rows.mark_unverified(table, false).await?;
-    publish(node).await.map(drop)
+    publish_list(node).await.map(drop)
 }
 
 /// Reads the list, and shows it in `status`.
-pub async fn publish(node: &RowsContext) -> anyhow::Result<Vec<UnverifiedTable>> {
+pub async fn publish_list(node: &RowsContext) -> anyhow::Result<Vec<UnverifiedTable>> {
     let tables = node.postgres.rows.unverified_tables().await?;
     let names = |differs| -> BTreeSet<String> {
         tables
@@ -169,7 +169,7 @@ pub async fn publish(node: &RowsContext) -> anyhow::Result<Vec<UnverifiedTable>>
 }
 
 /// Tables that differ, and work that fails.
-pub fn findings(node: &RowsContext) -> Vec<Finding> {
+pub fn keyless_findings(node: &RowsContext) -> Vec<Finding> {
     let view = node.rows.view();
     let diverged = view.diverged.iter().map(|table| Finding {
         severity: Health::Degraded,

@@ -9,9 +9,11 @@ use crate::trust::Tokens;
 use pgaa_core::join::{
     JoinLeaseRequest, LeaseAnswer, LeaseKind, LeaseVerdict, MemberStep, StepAnswer, StepRequest,
 };
-use pgaa_core::rows::{Content, Moment, Repair, RepairOutcome, RightVersion, Seen, Stamp, Version};
+use pgaa_core::rows::{
+    Content, ReadTime, Repair, RepairOutcome, RightVersion, RowState, Stamp, Version,
+};
 use pgaa_core::schema::lease::{Answer, Ask, Denial, RequestKind, Term};
-use pgaa_core::verify::{Definition, Digest, PieceName, Range};
+use pgaa_core::verify::{Definition, Digest, ObjectName, Range};
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
@@ -291,7 +293,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         after: Some(key.clone()),
         upto: None,
     };
-    let piece = PieceName {
+    let piece = ObjectName {
         kind: "column".to_owned(),
         name: "public.orders.id".to_owned(),
     };
@@ -346,7 +348,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         ("note".to_owned(), None),
     ];
     let content = Content::Values(values.into());
-    let looked = Moment { run: 5, at_ms: 6 };
+    let looked = ReadTime { run: 5, at_ms: 6 };
     let repair = Repair {
         collision: None,
         key: key.clone(),
@@ -356,7 +358,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
             content: content.clone(),
         }),
         rule: "newer".to_owned(),
-        looked,
+        read_at: looked,
     };
     for asked in [
         RowCheckRequest::Look(vec![key.clone()]),
@@ -374,7 +376,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         token: 901,
         repaired: true,
     };
-    let seen = Seen {
+    let seen = RowState {
         row: Some(version),
         deleted_us: Some(8),
         deletes_since_us: Some(9),
@@ -382,7 +384,7 @@ fn rows(note: &mut impl FnMut(&str, Vec<u8>)) {
         skipped_us: Some(10),
     };
     for told in [
-        CheckAnswer::Seen(looked, vec![seen, Seen::default()]),
+        CheckAnswer::Seen(looked, vec![seen, RowState::default()]),
         CheckAnswer::Keys([key.clone()].into()),
         CheckAnswer::Values(vec![Some(content), None]),
         CheckAnswer::Repaired(vec![

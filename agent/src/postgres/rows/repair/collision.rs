@@ -4,8 +4,8 @@ use super::{RepairAttempt, Repairs, in_order};
 use crate::postgres::client::pool::Pool;
 use crate::postgres::client::purpose::Purpose;
 use crate::postgres::client::session::{Session, SqlError, column};
-use crate::postgres::rows::queries::{Queries, WHAT, queries, unexpected};
-use crate::postgres::rows::versions::token;
+use crate::postgres::rows::queries::{Queries, WHAT, table_queries, unexpected_result};
+use crate::postgres::rows::versions::version_token;
 use futures_util::future::{try_join_all, try_join3};
 use pgaa_core::rows::{Reason, Repair, RepairOutcome, RightVersion, Winner};
 use pgaa_core::verify::Key;
@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 use tokio_postgres::Statement;
 
 /// The key and the version of the row that is to take this one's unique value.
-pub(super) fn winner(repair: &Repair) -> Option<(&Key, &Winner)> {
+pub(super) fn winner_of(repair: &Repair) -> Option<(&Key, &Winner)> {
     let collision = repair.collision.as_ref()?;
     Some((&collision.winner, collision.replacement.as_ref()?))
 }
@@ -23,13 +23,13 @@ pub(super) fn last_written(repair: &Repair) -> Option<&RightVersion> {
     repair
         .right
         .as_ref()
-        .or(winner(repair).map(|(_, winner)| &winner.right))
+        .or(winner_of(repair).map(|(_, winner)| &winner.right))
 }
 
 /// They are prepared when the first collision needs them.
 pub(super) struct CollisionStatements {
     lock: Statement,
-    rivals: Statement,
+    conflicting: Statement,
 }
 
 impl Repairs {
@@ -47,14 +47,14 @@ impl Repairs {
         let values = in_order(&self.queries, values);
         // With prepared statements, these three are sent in this order without waiting for the answers.
         self.statements().await?;
-        let (seen, rivals, winner_seen) = try_join3(
+        let (seen, conflicting_rows, winner_seen) = try_join3(
             self.lock(&repair.key),
-            self.rivals(&values, key),
+            self.conflicting_keys(&values, key),
             self.lock(key),
         )
         .await?;
         let Some(seen) =
-            seen.filter(|_| rivals.contains(&repair.key) && winner_seen == winner.seen)
+            seen.filter(|_| conflicting_rows.contains(&repair.key) && winner_seen == winner.seen)
         else {
             return Ok(RepairOutcome::Raced);
         };
@@ -67,7 +67,7 @@ impl Repairs {
                 until_us,
             )
             .await?;
-        if outcome != RepairOutcome::Done || repair.right.is_some() || rivals.len() > 1 {
+        if outcome != RepairOutcome::Done || repair.right.is_some() || conflicting_rows.len() > 1 {
             return Ok(outcome);
         }
         let winner = Repair {
@@ -75,7 +75,7 @@ impl Repairs {
             seen: winner.seen,
             right: Some(winner.right.clone()),
             rule: Reason::LiveAtAuthor.to_string(),
-            looked: repair.looked,
+            read_at: repair.read_at,
             collision: None,
         };
         Ok(match self.write(&winner, until_us).await? {
@@ -87,14 +87,14 @@ impl Repairs {
     }
 
     /// The other rows that can't exist beside one with these values.
-    pub(super) async fn rivals(
+    pub(super) async fn conflicting_keys(
         &self,
         values: &[Option<&str>],
         key: &Key,
     ) -> Result<Vec<Key>, SqlError> {
         let rows = self
             .session
-            .rows_prepared(WHAT, &self.statements().await?.rivals, &[&values, key])
+            .rows_prepared(WHAT, &self.statements().await?.conflicting, &[&values, key])
             .await?;
         rows.iter().map(|row| column(WHAT, row, 0)).collect()
     }
@@ -106,7 +106,7 @@ impl Repairs {
             .rows_prepared(WHAT, &self.statements().await?.lock, &[key])
             .await?;
         rows.first()
-            .map(|row| token(column(WHAT, row, 0)?))
+            .map(|row| version_token(column(WHAT, row, 0)?))
             .transpose()
     }
 
@@ -116,10 +116,13 @@ impl Repairs {
                 .queries
                 .lock
                 .as_ref()
-                .ok_or_else(|| unexpected("its rows can't collide".to_owned()))?;
+                .ok_or_else(|| unexpected_result("its rows can't collide".to_owned()))?;
             Ok(CollisionStatements {
                 lock: self.session.prepare(WHAT, lock).await?,
-                rivals: self.session.prepare(WHAT, &self.queries.rivals).await?,
+                conflicting: self
+                    .session
+                    .prepare(WHAT, &self.queries.conflicting)
+                    .await?,
             })
         };
         self.collisions.get_or_try_init(prepare).await
@@ -148,23 +151,27 @@ impl<'a> ConflictingRowSearch<'a> {
         attempts: Vec<RepairAttempt<'r>>,
     ) -> Result<Vec<(usize, &'r Repair, RepairOutcome)>, SqlError> {
         let mut pending = Vec::new();
-        for (place, repair, done) in attempts {
+        for (index, repair, done) in attempts {
             pending.push(async move {
                 let outcome = match done {
                     Ok(outcome) => outcome,
-                    Err(error) => self.explain(repair, &error).await?,
+                    Err(error) => self.classify_error(repair, &error).await?,
                 };
-                Ok((place, repair, outcome))
+                Ok((index, repair, outcome))
             });
         }
         try_join_all(pending).await
     }
 
     /// Locks and transactions that met are a race; a unique column has a rival; anything else won't pass by itself.
-    async fn explain(&self, repair: &Repair, error: &SqlError) -> Result<RepairOutcome, SqlError> {
+    async fn classify_error(
+        &self,
+        repair: &Repair,
+        error: &SqlError,
+    ) -> Result<RepairOutcome, SqlError> {
         // An application has taken the value while the loser was removed.
         if error.retry()
-            || error.has_conflicting_row() && repair.right.is_none() && winner(repair).is_some()
+            || error.has_conflicting_row() && repair.right.is_none() && winner_of(repair).is_some()
         {
             return Ok(RepairOutcome::Raced);
         }
@@ -178,16 +185,19 @@ impl<'a> ConflictingRowSearch<'a> {
         };
         let open = || async {
             let session = self.pool.take(Purpose::Compare).await?;
-            let queries = queries(&session, self.table).await?;
-            let statement = session.prepare(WHAT, &queries.rivals).await?;
+            let queries = table_queries(&session, self.table).await?;
+            let statement = session.prepare(WHAT, &queries.conflicting).await?;
             Ok::<_, SqlError>((session, queries, statement))
         };
         let (session, queries, statement) = self.open.get_or_try_init(open).await?;
-        let rivals = session
+        let conflicting_rows = session
             .rows_prepared(WHAT, statement, &[&in_order(queries, values), &repair.key])
             .await?;
-        let rival = rivals.first().map(|row| column(WHAT, row, 0)).transpose()?;
-        Ok(rival.map_or(refused, RepairOutcome::Blocked))
+        let conflicting = conflicting_rows
+            .first()
+            .map(|row| column(WHAT, row, 0))
+            .transpose()?;
+        Ok(conflicting.map_or(refused, RepairOutcome::Blocked))
     }
 
     pub(super) fn close(self) {
