@@ -5,7 +5,7 @@
 use crate::seeds::{Run, Tally, try_all};
 use pgaa_core::backup::claim::{
     BackupCandidate, BackupClaim, BackupRecord, ClaimInputs, ClaimVerdict, OwnerRequest, Vacancy,
-    decide, highest, settle,
+    apply_verdict, decide_claim, highest_epoch,
 };
 use pgaa_core::ids::{ClusterId, NodeId};
 use pgaa_core::time::{Mono, Wall};
@@ -180,9 +180,9 @@ impl World {
                 } else {
                     word.able
                 },
-                place: self.nodes[number].place,
+                preference: self.nodes[number].place,
                 claim: word.claim,
-                wish: if number == reader {
+                owner_request: if number == reader {
                     node.wish
                 } else {
                     word.wish
@@ -202,10 +202,10 @@ impl World {
             members: &members,
         };
         let node = &mut self.nodes[number];
-        let verdict = decide(&inputs, &node.disk.standing, &mut node.vacancy);
-        let heard = highest(&inputs, &node.disk.standing);
+        let verdict = decide_claim(&inputs, &node.disk.standing, &mut node.vacancy);
+        let heard = highest_epoch(&inputs, &node.disk.standing);
         let now = Wall(i64::try_from(self.now_s).unwrap_or(i64::MAX));
-        node.disk.standing = settle(&node.disk.standing, verdict, heard, now);
+        node.disk.standing = apply_verdict(&node.disk.standing, verdict, heard, now);
         if let Some(claim) = &mut node.disk.standing.claim {
             // A full backup takes a minute here.
             claim.covered |= now.0 - claim.since.0 > 60;
@@ -354,7 +354,7 @@ fn wished(world: &mut World, tally: &mut Tally) -> Result<(), String> {
         hand_over: Duration::from_secs(HAND_OVER_S),
         members: &members,
     };
-    let epoch = highest(&inputs, &world.nodes[asked].disk.standing) + 1;
+    let epoch = highest_epoch(&inputs, &world.nodes[asked].disk.standing) + 1;
     world.nodes[asked].wish = Some(OwnerRequest {
         target: id(target),
         epoch,

@@ -28,7 +28,7 @@ pub enum BackupConfError {
     /// A secret is missing.
     #[error(
         "{what} is in none of {}: put it there, readable by postgres; the agent retries",
-        places(files)
+        list_paths(files)
     )]
     NoSecret {
         /// Which secret.
@@ -46,7 +46,7 @@ pub enum BackupConfError {
     },
 }
 
-fn places(files: &[PathBuf]) -> String {
+fn list_paths(files: &[PathBuf]) -> String {
     let places: Vec<String> = files
         .iter()
         .map(|file| file.display().to_string())
@@ -55,7 +55,7 @@ fn places(files: &[PathBuf]) -> String {
 }
 
 /// Writes the file where it differs from what is there.
-pub fn write(
+pub fn write_if_changed(
     settings: &Settings,
     own: Option<&Stanza>,
     directory: &Path,
@@ -63,7 +63,7 @@ pub fn write(
 ) -> Result<bool, BackupConfError> {
     durable::make_directory(directory, 0o700)?;
     durable::make_directory(&directory.join("lock"), 0o700)?;
-    let text = render(settings, own, directory)?;
+    let text = render_config(settings, own, directory)?;
     let before = durable::read(file)?.map(Zeroizing::new);
     if before.is_some_and(|before| before.as_slice() == text.as_bytes()) {
         return Ok(false);
@@ -76,7 +76,7 @@ pub fn write(
 pub fn has_all_secrets(settings: &Settings, file: &Path) -> bool {
     const CIPHER: &str = "\nrepo1-cipher-pass=";
     let written = Zeroizing::new(std::fs::read_to_string(file).unwrap_or_default());
-    render(settings, None, Path::new("/"))
+    render_config(settings, None, Path::new("/"))
         .is_ok_and(|text| text.contains(CIPHER) || !written.contains(CIPHER))
 }
 
@@ -101,7 +101,7 @@ impl Lines {
     }
 }
 
-fn render(
+fn render_config(
     settings: &Settings,
     own: Option<&Stanza>,
     directory: &Path,
@@ -116,8 +116,8 @@ fn render(
     if let Some(repository) = &backup.repository {
         of_repository(&mut lines, repository, backup)?;
     }
-    encryption(&mut lines, backup)?;
-    retention(&mut lines, backup);
+    add_encryption(&mut lines, backup)?;
+    add_retention(&mut lines, backup);
     lines.add("compress-type", &backup.compress);
     lines.add("process-max", &backup.processes.to_string());
     lines.add("lock-path", &directory.join("lock").to_string_lossy());
@@ -152,7 +152,7 @@ fn of_repository(
 ) -> Result<(), BackupConfError> {
     let key = repository
         .has_key()
-        .then(|| key(backup, repository))
+        .then(|| repository_key(backup, repository))
         .transpose()?;
     let key = key.as_ref().map(|key| key.as_str()).unwrap_or_default();
     match repository {
@@ -232,7 +232,7 @@ fn of_repository(
 }
 
 /// What goes into the file for the secret: mostly itself, sometimes the name of its file.
-fn key(
+fn repository_key(
     backup: &BackupSettings,
     repository: &Repository,
 ) -> Result<Zeroizing<String>, BackupConfError> {
@@ -247,7 +247,7 @@ fn key(
         let file = there.ok_or_else(|| no_secret(WHAT, &backup.key_files))?;
         return Ok(Zeroizing::new(file.to_string_lossy().into_owned()));
     }
-    secret(WHAT, &backup.key_files)?.ok_or_else(|| no_secret(WHAT, &backup.key_files))
+    read_secret(WHAT, &backup.key_files)?.ok_or_else(|| no_secret(WHAT, &backup.key_files))
 }
 
 fn no_secret(what: &'static str, files: &[PathBuf]) -> BackupConfError {
@@ -257,9 +257,9 @@ fn no_secret(what: &'static str, files: &[PathBuf]) -> BackupConfError {
     }
 }
 
-fn encryption(lines: &mut Lines, backup: &BackupSettings) -> Result<(), BackupConfError> {
+fn add_encryption(lines: &mut Lines, backup: &BackupSettings) -> Result<(), BackupConfError> {
     const WHAT: &str = "pass phrase of the repository";
-    match secret(WHAT, &backup.cipher_files)? {
+    match read_secret(WHAT, &backup.cipher_files)? {
         Some(phrase) => {
             lines.add("repo1-cipher-type", "aes-256-cbc");
             lines.add("repo1-cipher-pass", &phrase);
@@ -271,7 +271,7 @@ fn encryption(lines: &mut Lines, backup: &BackupSettings) -> Result<(), BackupCo
     }
 }
 
-fn retention(lines: &mut Lines, backup: &BackupSettings) {
+fn add_retention(lines: &mut Lines, backup: &BackupSettings) {
     match backup.keep.days {
         Some(days) => {
             lines.add("repo1-retention-full-type", "time");
@@ -285,7 +285,7 @@ fn retention(lines: &mut Lines, backup: &BackupSettings) {
 }
 
 /// The secret in the first of the files that exists.
-fn secret(
+fn read_secret(
     what: &'static str,
     files: &[PathBuf],
 ) -> Result<Option<Zeroizing<String>>, BackupConfError> {
@@ -346,8 +346,8 @@ mod tests {
         ));
         let state = dir.path().join("state/backup");
         let conf = state.join("pgbackrest.conf");
-        assert!(write(&settings, Some(&stanza()), &state, &conf).unwrap());
-        assert!(!write(&settings, Some(&stanza()), &state, &conf).unwrap());
+        assert!(write_if_changed(&settings, Some(&stanza()), &state, &conf).unwrap());
+        assert!(!write_if_changed(&settings, Some(&stanza()), &state, &conf).unwrap());
         let text = fs::read_to_string(&conf).unwrap();
         let expected = format!(
             "# Written by pgaa-agent from [backup] of its configuration; changes to this file are overwritten.\n\
@@ -368,7 +368,7 @@ mod tests {
         let mode = fs::metadata(&conf).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         fs::write(&key, "another").unwrap();
-        assert!(write(&settings, Some(&stanza()), &state, &conf).unwrap());
+        assert!(write_if_changed(&settings, Some(&stanza()), &state, &conf).unwrap());
     }
 
     #[test]
@@ -381,7 +381,7 @@ mod tests {
         ));
         let error = |settings: &Settings| {
             let state = dir.path().join("backup");
-            let failed = write(settings, None, &state, &state.join("x")).unwrap_err();
+            let failed = write_if_changed(settings, None, &state, &state.join("x")).unwrap_err();
             failed.to_string()
         };
         assert!(error(&s3).contains("put it there"), "{}", error(&s3));
@@ -430,7 +430,7 @@ mod tests {
             ),
         ] {
             let settings = settings(&format!("{backup}\n{key}"));
-            let text = render(&settings, None, dir.path()).unwrap();
+            let text = render_config(&settings, None, dir.path()).unwrap();
             for line in lines {
                 assert!(
                     text.lines().any(|found| found == line),

@@ -5,7 +5,7 @@
 
 use super::error::BackupError;
 use super::run::{self, Invocation, Priority};
-use super::{ASK_MAX, PgBackRest};
+use super::{PgBackRest, REQUEST_TIME_MAX};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use pgaa_core::backup::Stanza;
 use pgaa_core::backup::coverage::Coverage;
@@ -13,11 +13,11 @@ use serde::Serialize;
 use std::fs::File;
 use std::io::{self, Seek};
 
-fn path(stanza: &Stanza) -> String {
+fn coverage_path(stanza: &Stanza) -> String {
     format!("coverage/{stanza}.json")
 }
 
-fn raw() -> [String; 1] {
+fn raw_option() -> [String; 1] {
     ["--raw".to_owned()]
 }
 
@@ -36,14 +36,15 @@ impl PgBackRest {
         coverage: &Coverage,
     ) -> Result<(), BackupError> {
         // Else it would create the path, on a file system that isn't mounted, for example.
-        if super::info::directories(&self.list(&format!("archive/{own}")).await?)?.is_empty() {
+        if super::info::parse_directories(&self.list(&format!("archive/{own}")).await?)?.is_empty()
+        {
             return Err(BackupError::NoArchive(own.to_string()));
         }
         let coverage = Coverage {
             archive_timeout_s: Some(self.settings.backup.archive_timeout_s),
             ..coverage.clone()
         };
-        self.put(&path(own), &coverage).await
+        self.put(&coverage_path(own), &coverage).await
     }
 
     /// Writes a small file outside of the stanzas.
@@ -56,32 +57,39 @@ impl PgBackRest {
             program: self.program.clone(),
             source,
         })?;
-        let (config, options) = (self.config_file(), raw());
+        let (config, options) = (self.config_file(), raw_option());
         let arguments = ["repo-put", path];
         let invocation = Invocation {
             held: Some(input),
             ..self.invocation(&config, &arguments, &options, Priority::Usual)
         };
-        run::run(invocation, ASK_MAX, &mut |_| {}).await.map(drop)
+        run::run_pgbackrest(invocation, REQUEST_TIME_MAX, &mut |_| {})
+            .await
+            .map(drop)
     }
 
     /// Fails where there is none, as for releases up to 0.2.0.
     pub(super) async fn coverage(&self, stanza: &Stanza) -> Result<Coverage, BackupError> {
         let stored = self
             .run(
-                &["repo-get", &path(stanza)],
-                &raw(),
-                ASK_MAX,
+                &["repo-get", &coverage_path(stanza)],
+                &raw_option(),
+                REQUEST_TIME_MAX,
                 Priority::Usual,
             )
             .await?;
         serde_json::from_str(&stored.stdout)
-            .map_err(|error| BackupError::Nonsense(error.to_string()))
+            .map_err(|error| BackupError::InvalidOutput(error.to_string()))
     }
 
     pub(super) async fn remove_coverage(&self, stanza: &Stanza) -> Result<(), BackupError> {
-        self.run(&["repo-rm", &path(stanza)], &[], ASK_MAX, Priority::Usual)
-            .await
-            .map(drop)
+        self.run(
+            &["repo-rm", &coverage_path(stanza)],
+            &[],
+            REQUEST_TIME_MAX,
+            Priority::Usual,
+        )
+        .await
+        .map(drop)
     }
 }

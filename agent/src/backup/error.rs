@@ -50,7 +50,7 @@ pub enum BackupError {
     },
     /// Its answer isn't what its documentation says.
     #[error("pgBackRest's output can't be parsed: {0}; upgrade pgaa-agent")]
-    Nonsense(String),
+    InvalidOutput(String),
     /// The repository has no WAL of this stanza.
     #[error("the repository has no WAL of the stanza {0}")]
     NoArchive(String),
@@ -84,7 +84,7 @@ impl BackupError {
             | BackupError::Slow { .. }
             | BackupError::Ended { .. }
             | BackupError::NoArchive(_)
-            | BackupError::Nonsense(_) => None,
+            | BackupError::InvalidOutput(_) => None,
         }
     }
 }

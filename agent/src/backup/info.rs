@@ -41,25 +41,26 @@ impl BackupNotes {
     pub(super) fn options(&self) -> impl Iterator<Item = String> {
         let gap = self
             .gap_since
-            .map(|since| option(NOTE_GAP, &since.0.to_string()));
+            .map(|since| annotation_option(NOTE_GAP, &since.0.to_string()));
         mesh_options(&self.mesh)
-            .chain([option(NOTE_NODE, &self.node)])
+            .chain([annotation_option(NOTE_NODE, &self.node)])
             .chain(gap)
             .chain(
                 self.restore_request
                     .as_ref()
-                    .map(|it| option(NOTE_RESTORE, it)),
+                    .map(|it| annotation_option(NOTE_RESTORE, it)),
             )
     }
 }
 
 pub(super) fn mesh_options(mesh: &MeshLabel) -> impl Iterator<Item = String> {
     let ancestors: Vec<String> = mesh.ancestors.iter().map(ToString::to_string).collect();
-    let ancestors = (!ancestors.is_empty()).then(|| option(NOTE_ANCESTORS, &ancestors.join(",")));
-    std::iter::once(option(NOTE_MESH, &mesh.id.to_string())).chain(ancestors)
+    let ancestors =
+        (!ancestors.is_empty()).then(|| annotation_option(NOTE_ANCESTORS, &ancestors.join(",")));
+    std::iter::once(annotation_option(NOTE_MESH, &mesh.id.to_string())).chain(ancestors)
 }
 
-fn option(note: &str, value: &str) -> String {
+fn annotation_option(note: &str, value: &str) -> String {
     format!("--annotation={note}={value}")
 }
 
@@ -96,11 +97,11 @@ struct WireDatabase {
 
 #[derive(Deserialize)]
 struct WireRepo {
-    status: WireTold,
+    status: WireRepositoryStatus,
 }
 
 #[derive(Deserialize)]
-struct WireTold {
+struct WireRepositoryStatus {
     code: u32,
     message: String,
 }
@@ -175,19 +176,19 @@ struct WireEntry {
     time: Option<i64>,
 }
 
-fn nonsense(error: &serde_json::Error) -> BackupError {
-    BackupError::Nonsense(error.to_string())
+fn invalid_output(error: &serde_json::Error) -> BackupError {
+    BackupError::InvalidOutput(error.to_string())
 }
 
-fn seconds(seconds: i64) -> Wall {
+fn wall_from_seconds(seconds: i64) -> Wall {
     Wall(seconds.saturating_mul(1000))
 }
 
 /// Reads the answer of `info`. Stanzas that aren't ours are left out.
-pub fn read(text: &str) -> Result<Vec<StanzaContents>, BackupError> {
+pub fn parse_info(text: &str) -> Result<Vec<StanzaContents>, BackupError> {
     // An error quotes what a wrong pass phrase has decrypted, and doesn't escape it.
     let text = text.replace(char::is_control, " ");
-    let stanzas: Vec<WireStanza> = serde_json::from_str(&text).map_err(|e| nonsense(&e))?;
+    let stanzas: Vec<WireStanza> = serde_json::from_str(&text).map_err(|e| invalid_output(&e))?;
     let mut repositories = stanzas.iter().flat_map(|stanza| &stanza.repo);
     if let Some(unread) = repositories.find(|repo| repo.status.code == UNREAD) {
         let text = &unread.status.message;
@@ -210,17 +211,18 @@ pub fn read(text: &str) -> Result<Vec<StanzaContents>, BackupError> {
     let ours = stanzas
         .into_iter()
         .filter_map(|stanza| Some((Stanza::read(&stanza.name)?, stanza)));
-    ours.map(|(name, stanza)| contents(name, stanza)).collect()
+    ours.map(|(name, stanza)| stanza_contents(name, stanza))
+        .collect()
 }
 
-fn contents(name: Stanza, wire: WireStanza) -> Result<StanzaContents, BackupError> {
+fn stanza_contents(name: Stanza, wire: WireStanza) -> Result<StanzaContents, BackupError> {
     let mesh = wire.backup.iter().rev().find_map(mesh_of);
     let restore_request = wire
         .backup
         .iter()
         .find_map(|it| it.annotation.get(NOTE_RESTORE).cloned());
     let backups: Result<Vec<BackupSet>, BackupError> =
-        wire.backup.into_iter().map(backup).collect();
+        wire.backup.into_iter().map(backup_set).collect();
     let mut backups = backups?;
     backups.sort_by_key(|backup| backup.stopped_at);
     // 0: all is well; 2: no backups yet. The rest, 1 (no such stanza) among it, is a problem.
@@ -239,19 +241,23 @@ fn contents(name: Stanza, wire: WireStanza) -> Result<StanzaContents, BackupErro
     })
 }
 
-fn backup(wire: WireBackup) -> Result<BackupSet, BackupError> {
+fn backup_set(wire: WireBackup) -> Result<BackupSet, BackupError> {
     let kind = match wire.kind.as_str() {
         "full" => BackupKind::Full,
         "diff" => BackupKind::Differential,
         "incr" => BackupKind::Incremental,
-        other => return Err(BackupError::Nonsense(format!("a backup of type {other:?}"))),
+        other => {
+            return Err(BackupError::InvalidOutput(format!(
+                "a backup of type {other:?}"
+            )));
+        }
     };
     let gap = wire.annotation.get(NOTE_GAP);
     Ok(BackupSet {
         label: wire.label,
         kind,
-        started_at: seconds(wire.timestamp.start),
-        stopped_at: seconds(wire.timestamp.stop),
+        started_at: wall_from_seconds(wire.timestamp.start),
+        stopped_at: wall_from_seconds(wire.timestamp.stop),
         wal_start: wire.lsn.as_ref().map(|lsn| lsn.start).unwrap_or_default(),
         wal_stop: wire.lsn.as_ref().map(|lsn| lsn.stop).unwrap_or_default(),
         size_bytes: wire.info.size,
@@ -262,27 +268,27 @@ fn backup(wire: WireBackup) -> Result<BackupSet, BackupError> {
     })
 }
 
-fn entries(text: &str) -> Result<BTreeMap<String, WireEntry>, BackupError> {
-    serde_json::from_str(text).map_err(|error| nonsense(&error))
+fn parse_entries(text: &str) -> Result<BTreeMap<String, WireEntry>, BackupError> {
+    serde_json::from_str(text).map_err(|error| invalid_output(&error))
 }
 
 /// The directories that `repo-ls` has listed.
-pub fn directories(text: &str) -> Result<Vec<String>, BackupError> {
-    let listed = entries(text)?.into_iter();
+pub fn parse_directories(text: &str) -> Result<Vec<String>, BackupError> {
+    let listed = parse_entries(text)?.into_iter();
     let paths = listed.filter(|(name, entry)| entry.kind == "path" && name != ".");
     Ok(paths.map(|(name, _)| name).collect())
 }
 
 /// When the file that begins with this segment's name was written; `None` where there is none.
 pub fn time_of(text: &str, segment: &str) -> Result<Option<Wall>, BackupError> {
-    let listed = entries(text)?.into_iter();
+    let listed = parse_entries(text)?.into_iter();
     let written = listed
         .filter(|(name, _)| {
             name.strip_prefix(segment)
                 .is_some_and(|rest| rest.starts_with('-'))
         })
         .filter_map(|(_, entry)| entry.time);
-    Ok(written.max().map(seconds))
+    Ok(written.max().map(wall_from_seconds))
 }
 
 #[cfg(test)]
@@ -300,7 +306,7 @@ mod tests {
 
     #[test]
     fn what_pgbackrest_prints_is_read() {
-        let all = read(&printed()).unwrap();
+        let all = parse_info(&printed()).unwrap();
         let [contents] = all.as_slice() else {
             panic!("{all:?}")
         };
@@ -326,7 +332,7 @@ mod tests {
     fn an_answer_that_is_cut_or_odd_is_an_error() {
         let whole = printed();
         for end in (0..whole.len()).step_by(97) {
-            assert!(read(&whole[..end]).is_err(), "{end} bytes were taken");
+            assert!(parse_info(&whole[..end]).is_err(), "{end} bytes were taken");
         }
         for (from, to) in [
             ("\"type\":\"full\"", "\"type\":\"half\""),
@@ -334,16 +340,19 @@ mod tests {
             ("\"size\":22992587}", "\"size\":-1}"),
             ("0/2000028", "nowhere"),
         ] {
-            assert!(read(&whole.replace(from, to)).is_err(), "{to} was taken");
+            assert!(
+                parse_info(&whole.replace(from, to)).is_err(),
+                "{to} was taken"
+            );
         }
-        assert_eq!(read("[]").unwrap(), []);
+        assert_eq!(parse_info("[]").unwrap(), []);
     }
 
     #[test]
     fn a_repository_that_can_not_be_read_is_not_an_empty_one() {
         // What 2.45 printed, ending with 0.
         let printed = r#"[{"archive":[],"backup":[],"cipher":"none","db":[],"name":"[invalid]","repo":[{"cipher":"none","key":1,"status":{"code":99,"message":"[CryptoError] unable to verify certificate presented by 'x:9443': [18] self-signed certificate\n            HINT: is or was the repo encrypted?"}}],"status":{"code":99,"lock":{"backup":{"held":false}},"message":"other"}}]"#;
-        let error = read(printed).unwrap_err();
+        let error = parse_info(printed).unwrap_err();
         assert_eq!(error.cause(), Some(Cause::Certificate));
         assert!(!error.to_string().contains("HINT"), "{error}");
     }
@@ -352,7 +361,7 @@ mod tests {
     fn noise_in_an_error_points_to_the_pass_phrase() {
         let status = "{\"code\":99,\"message\":\"[FormatError] key/value found outside of section: \u{1}\u{1b}\"}";
         let text = format!(r#"[{{"name":"x","repo":[{{"status":{status}}}],"status":{status}}}]"#);
-        let error = read(&text).unwrap_err();
+        let error = parse_info(&text).unwrap_err();
         assert!(
             matches!(
                 error,
@@ -368,7 +377,7 @@ mod tests {
     #[test]
     fn the_archive_is_listed() {
         let listed = r#"{".":{"type":"path"},"15-1":{"type":"path"},"archive.info":{"type":"file","size":253,"time":1}}"#;
-        assert_eq!(directories(listed).unwrap(), ["15-1"]);
+        assert_eq!(parse_directories(listed).unwrap(), ["15-1"]);
         let listed = r#"{".":{"type":"path"},"000000010000000000000002-c0bc.zst":{"type":"file","size":676,"time":1795291797},"000000010000000000000002.00000028.backup":{"type":"file","size":371,"time":1795291799}}"#;
         let at = |segment| time_of(listed, segment).unwrap();
         assert_eq!(

@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Asking the repository; it may be slow, or at the other end of the world.
-const ASK_MAX: Duration = Duration::from_secs(120);
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// Making a stanza asks the server as well, and waits for its locks.
 const MAKE_MAX: Duration = Duration::from_secs(180);
@@ -96,17 +96,18 @@ impl PgBackRest {
     /// Writes the configuration file, for this node's stanza where it is known. Says whether it
     /// changed. Secrets are read anew each time, so that a new one is taken up without a restart.
     pub fn write_config(&self, own: Option<&Stanza>) -> Result<bool, BackupConfError> {
-        conf::write(&self.settings, own, &self.directory, &self.config_file())
+        conf::write_if_changed(&self.settings, own, &self.directory, &self.config_file())
     }
 
     /// Asks the program which version it is, and whether it will do for this repository.
     pub async fn version(&self) -> Result<PgBackRestVersion, BackupError> {
         let answer = self
-            .run(&["version"], &[], ASK_MAX, Priority::Usual)
+            .run(&["version"], &[], REQUEST_TIME_MAX, Priority::Usual)
             .await?;
-        let version = PgBackRestVersion::read(&answer.stdout)
-            .ok_or_else(|| BackupError::Nonsense(format!("{:?} as its version", answer.stdout)))?;
-        version.fits(self.settings.backup.repository.as_ref())?;
+        let version = PgBackRestVersion::read(&answer.stdout).ok_or_else(|| {
+            BackupError::InvalidOutput(format!("{:?} as its version", answer.stdout))
+        })?;
+        version.check_supports(self.settings.backup.repository.as_ref())?;
         Ok(version)
     }
 
@@ -116,9 +117,9 @@ impl PgBackRest {
         let mut options = vec!["--output=json".to_owned()];
         options.extend(stanza.map(stanza_option));
         let answer = self
-            .run(&["info"], &options, ASK_MAX, Priority::Usual)
+            .run(&["info"], &options, REQUEST_TIME_MAX, Priority::Usual)
             .await?;
-        info::read(&answer.stdout)
+        info::parse_info(&answer.stdout)
     }
 
     /// The same, with the moment up to which the WAL of each stanza was archived, and its coverage.
@@ -150,7 +151,7 @@ impl PgBackRest {
         let directory = format!("archive/{}", contents.stanza);
         let listed = self.list(&directory).await?;
         let mut newest = None;
-        for id in info::directories(&listed)? {
+        for id in info::parse_directories(&listed)? {
             let upper = last.get(..16).unwrap_or_default();
             let listed = self.list(&format!("{directory}/{id}/{upper}")).await?;
             newest = newest.max(info::time_of(&listed, last)?);
@@ -162,7 +163,7 @@ impl PgBackRest {
         let options = ["--output=json".to_owned()];
         let arguments = ["repo-ls", path];
         let answer = self
-            .run(&arguments, &options, ASK_MAX, Priority::Usual)
+            .run(&arguments, &options, REQUEST_TIME_MAX, Priority::Usual)
             .await?;
         Ok(answer.stdout)
     }
@@ -187,7 +188,7 @@ impl PgBackRest {
     ) -> Result<(), BackupError> {
         let mut options = vec![
             stanza_option(own),
-            format!("--type={}", short(kind)),
+            format!("--type={}", type_option(kind)),
             "--start-fast".to_owned(),
             // A restored server has no subscriptions.
             "--exclude=pgaa_spool".to_owned(),
@@ -197,7 +198,9 @@ impl PgBackRest {
         options.extend(notes.options());
         let config = self.config_file();
         let invocation = self.invocation(&config, &["backup"], &options, Priority::Low);
-        run::run(invocation, BACKUP_MAX, progress).await.map(drop)
+        run::run_pgbackrest(invocation, BACKUP_MAX, progress)
+            .await
+            .map(drop)
     }
 
     /// Labels a backup of an earlier release with its mesh.
@@ -209,7 +212,7 @@ impl PgBackRest {
     ) -> Result<(), BackupError> {
         let mut options = vec![stanza_option(stanza), format!("--set={backup}")];
         options.extend(info::mesh_options(mesh));
-        self.run(&["annotate"], &options, ASK_MAX, Priority::Usual)
+        self.run(&["annotate"], &options, REQUEST_TIME_MAX, Priority::Usual)
             .await
             .map(drop)
     }
@@ -243,7 +246,8 @@ impl PgBackRest {
         // no server runs in the stanza's data directory: there is none on this machine.
         let stanza = stanza_option(former);
         let stop = std::slice::from_ref(&stanza);
-        self.run(&["stop"], stop, ASK_MAX, Priority::Usual).await?;
+        self.run(&["stop"], stop, REQUEST_TIME_MAX, Priority::Usual)
+            .await?;
         let nowhere = self.directory.join("no-cluster");
         let options = [stanza, format!("--pg1-path={}", nowhere.display())];
         self.run(&["stanza-delete"], &options, MAKE_MAX, Priority::Low)
@@ -254,13 +258,13 @@ impl PgBackRest {
     /// What `archive_command` is on the owner.
     #[must_use]
     pub fn archive_command(&self, own: &Stanza) -> String {
-        format!("{} archive-push %p", self.prefix(own))
+        format!("{} archive-push %p", self.command_prefix(own))
     }
 
     /// What `restore_command` is where this stanza's WAL is replayed.
     #[must_use]
     pub fn restore_command(&self, stanza: &Stanza) -> String {
-        format!("{} archive-get %f %p", self.prefix(stanza))
+        format!("{} archive-get %f %p", self.command_prefix(stanza))
     }
 
     /// Restores a stanza's backup into `directory`, with these further options ("--type=time",
@@ -285,12 +289,14 @@ impl PgBackRest {
             held: Some(held),
             ..self.invocation(&config, &["restore"], &options, priority)
         };
-        run::run(invocation, BACKUP_MAX, progress).await.map(drop)
+        run::run_pgbackrest(invocation, BACKUP_MAX, progress)
+            .await
+            .map(drop)
     }
 
     /// A command line for the server's shell, up to the command. In it `%` stands for itself when
     /// it is doubled (PostgreSQL's manual, archive_command).
-    fn prefix(&self, stanza: &Stanza) -> String {
+    fn command_prefix(&self, stanza: &Stanza) -> String {
         let quoted = |path: &Path| {
             let text = path.to_string_lossy().replace('%', "%%");
             format!("'{}'", text.replace('\'', "'\\''"))
@@ -312,7 +318,7 @@ impl PgBackRest {
     ) -> Result<ProgramOutput, BackupError> {
         let config = self.config_file();
         let invocation = self.invocation(&config, arguments, options, priority);
-        run::run(invocation, within, &mut |_| {}).await
+        run::run_pgbackrest(invocation, within, &mut |_| {}).await
     }
 
     fn invocation<'a>(
@@ -337,7 +343,7 @@ fn stanza_option(stanza: &Stanza) -> String {
     format!("--stanza={stanza}")
 }
 
-fn short(kind: BackupKind) -> &'static str {
+fn type_option(kind: BackupKind) -> &'static str {
     match kind {
         BackupKind::Full => "full",
         BackupKind::Differential => "diff",

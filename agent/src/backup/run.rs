@@ -116,9 +116,9 @@ pub struct CopyProgress {
 
 /// Asks the program to end when nobody waits for it any more. pgBackRest then ends the backup on
 /// the server as well, and releases its lock.
-struct Ending(Option<Pid>);
+struct TerminateOnDrop(Option<Pid>);
 
-impl Drop for Ending {
+impl Drop for TerminateOnDrop {
     fn drop(&mut self) {
         if let Some(pid) = self.0 {
             // It may have ended by itself at this moment.
@@ -128,7 +128,7 @@ impl Drop for Ending {
 }
 
 /// Runs it.
-pub async fn run(
+pub async fn run_pgbackrest(
     mut invocation: Invocation<'_>,
     within: Duration,
     progress: &mut (dyn FnMut(CopyProgress) + Send),
@@ -139,28 +139,32 @@ pub async fn run(
     };
     let mut child = invocation.command().spawn().map_err(not_run)?;
     let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
-    let mut ending = Ending(pid.map(Pid::from_raw));
-    let ended = timeout(within, read(&mut child, progress)).await;
+    let mut ending = TerminateOnDrop(pid.map(Pid::from_raw));
+    let ended = timeout(within, read_output(&mut child, progress)).await;
     let Ok(ended) = ended else {
         return Err(BackupError::Slow {
             command: invocation.name(),
             within,
         });
     };
-    let (stdout, said, status) = ended.map_err(not_run)?;
+    let (stdout, logged, status) = ended.map_err(not_run)?;
     ending.0 = None;
-    let config_warning = said.config_warning.clone();
-    judge(&invocation, status, said)?;
+    let config_warning = logged.config_warning.clone();
+    check_exit(&invocation, status, logged)?;
     Ok(ProgramOutput {
         stdout,
         config_warning,
     })
 }
 
-fn judge(invocation: &Invocation<'_>, status: ExitStatus, said: Said) -> Result<(), BackupError> {
+fn check_exit(
+    invocation: &Invocation<'_>,
+    status: ExitStatus,
+    logged: LoggedError,
+) -> Result<(), BackupError> {
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(()),
-        (Some(exit), _) => Err(refusal(invocation, exit, said)),
+        (Some(exit), _) => Err(refusal_error(invocation, exit, logged)),
         (None, signal) => Err(BackupError::Ended {
             command: invocation.name(),
             signal: signal.unwrap_or_default(),
@@ -168,26 +172,26 @@ fn judge(invocation: &Invocation<'_>, status: ExitStatus, said: Said) -> Result<
     }
 }
 
-fn refusal(invocation: &Invocation<'_>, exit: i32, said: Said) -> BackupError {
-    let code = said.code.unwrap_or(exit);
+fn refusal_error(invocation: &Invocation<'_>, exit: i32, logged: LoggedError) -> BackupError {
+    let code = logged.code.unwrap_or(exit);
     // `nice` and `ionice` say with these that they found no program.
-    if matches!(exit, 126 | 127) && said.code.is_none() {
+    if matches!(exit, 126 | 127) && logged.code.is_none() {
         return BackupError::Program {
             program: invocation.program.to_owned(),
             source: std::io::Error::from(std::io::ErrorKind::NotFound),
         };
     }
-    let text = match said.words.as_str() {
+    let text = match logged.words.as_str() {
         "" => "exited without a message".to_owned(),
         words => words.to_owned(),
     };
     BackupError::refused(invocation.name(), code, text)
 }
 
-async fn read(
+async fn read_output(
     child: &mut Child,
     progress: &mut (dyn FnMut(CopyProgress) + Send),
-) -> std::io::Result<(String, Said, ExitStatus)> {
+) -> std::io::Result<(String, LoggedError, ExitStatus)> {
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
     let answer = async {
         let mut bytes = Vec::new();
@@ -199,31 +203,31 @@ async fn read(
         }
         Ok::<_, std::io::Error>(bytes)
     };
-    let (bytes, said) = tokio::try_join!(answer, listen(stderr, progress))?;
+    let (bytes, logged) = tokio::try_join!(answer, read_stderr(stderr, progress))?;
     let status = child.wait().await?;
-    Ok((String::from_utf8_lossy(&bytes).into_owned(), said, status))
+    Ok((String::from_utf8_lossy(&bytes).into_owned(), logged, status))
 }
 
-async fn listen(
+async fn read_stderr(
     stderr: Option<ChildStderr>,
     progress: &mut (dyn FnMut(CopyProgress) + Send),
-) -> std::io::Result<Said> {
-    let mut said = Said::default();
+) -> std::io::Result<LoggedError> {
+    let mut logged = LoggedError::default();
     let Some(stderr) = stderr else {
-        return Ok(said);
+        return Ok(logged);
     };
     let mut lines = BufReader::new(stderr);
     loop {
         let mut line = Vec::new();
         let mut bounded = (&mut lines).take(LINE_BYTES_MAX);
         if bounded.read_until(b'\n', &mut line).await? == 0 {
-            return Ok(said);
+            return Ok(logged);
         }
         let line = String::from_utf8_lossy(&line);
-        if let Some(step) = step(&line) {
+        if let Some(step) = parse_progress(&line) {
             progress(step);
         }
-        said.hear(&line);
+        logged.add_line(&line);
     }
 }
 
@@ -232,7 +236,7 @@ const SET_IN: &str = "      ";
 
 /// What its log says of a failure.
 #[derive(Debug, Default)]
-struct Said {
+struct LoggedError {
     config_warning: Option<String>,
     code: Option<i32>,
     words: String,
@@ -240,9 +244,9 @@ struct Said {
     open: bool,
 }
 
-impl Said {
+impl LoggedError {
     /// Takes in a line: "ERROR: [103]: words", and lines that are set in below it.
-    fn hear(&mut self, line: &str) {
+    fn add_line(&mut self, line: &str) {
         let line = line.trim_end();
         if line.starts_with("WARN: configuration file") {
             self.config_warning.get_or_insert_with(|| line.to_owned());
@@ -279,7 +283,7 @@ impl Said {
 }
 
 /// Reads "DETAIL: backup file /data/base/1/1255 (744KB, 45.12%) checksum ...".
-fn step(line: &str) -> Option<CopyProgress> {
+fn parse_progress(line: &str) -> Option<CopyProgress> {
     let rest = line.strip_prefix("DETAIL: ")?;
     let rest = rest
         .strip_prefix("backup file ")
@@ -304,23 +308,23 @@ mod tests {
     use super::*;
     use crate::backup::Cause;
 
-    fn hear(text: &str) -> Said {
-        let mut said = Said::default();
-        text.lines().for_each(|line| said.hear(line));
-        said
+    fn hear(text: &str) -> LoggedError {
+        let mut logged = LoggedError::default();
+        text.lines().for_each(|line| logged.add_line(line));
+        logged
     }
 
     #[test]
     fn the_first_error_counts_with_the_lines_below_it() {
-        let said = hear(
+        let logged = hear(
             "WARN: odd\nERROR: [103]: unable to find a valid repository:\n            \
              repo1: [FileOpenError] unable to open '/r': [13] Permission denied\n            \
              HINT: has a stanza-create been performed?\nINFO: aborted\n            \
              not of it\nERROR: [104]: expire command encountered 1 error(s)\n",
         );
-        assert_eq!(said.code, Some(103));
+        assert_eq!(logged.code, Some(103));
         assert_eq!(
-            said.words,
+            logged.words,
             "unable to find a valid repository: repo1: [FileOpenError] unable to open '/r': [13] \
              Permission denied"
         );
@@ -342,8 +346,8 @@ mod tests {
             file: "/d/base/1/1255".to_owned(),
             done: 4512,
         };
-        assert_eq!(step(line), Some(expected));
-        let done = |line: &str| step(line).map(|step| step.done);
+        assert_eq!(parse_progress(line), Some(expected));
+        let done = |line: &str| parse_progress(line).map(|step| step.done);
         assert_eq!(
             done("DETAIL: restore file /x (1) y (0B, 100.00%)"),
             Some(10_000)
@@ -354,7 +358,7 @@ mod tests {
             "DETAIL: store zero-length file /d/base/1/1417",
             "DETAIL: backup file /d (1, ä.b%)",
         ] {
-            assert_eq!(step(odd), None, "{odd}");
+            assert_eq!(parse_progress(odd), None, "{odd}");
         }
     }
 
@@ -368,7 +372,7 @@ mod tests {
             priority: Priority::Low,
             held: None,
         };
-        run(invocation, within, &mut |_| {}).await
+        run_pgbackrest(invocation, within, &mut |_| {}).await
     }
 
     #[tokio::test]

@@ -1,6 +1,6 @@
 //! Tries new settings on the repository before they apply. It leaves nothing there.
 
-use super::{ASK_MAX, Cause, PgBackRest, Priority};
+use super::{Cause, PgBackRest, Priority, REQUEST_TIME_MAX};
 use crate::config::Repository;
 use anyhow::{Context, bail};
 use uuid::Uuid;
@@ -33,7 +33,7 @@ impl PgBackRest {
         }
         let path = format!("coverage/trial-{}", Uuid::new_v4());
         self.put(&path, &"trial").await?;
-        self.run(&["repo-rm", &path], &[], ASK_MAX, Priority::Usual)
+        self.run(&["repo-rm", &path], &[], REQUEST_TIME_MAX, Priority::Usual)
             .await?;
         Ok(())
     }
@@ -42,7 +42,10 @@ impl PgBackRest {
     async fn try_options(&self) -> anyhow::Result<()> {
         let options = ["--stanza=pgaa-trial", "--pg1-path=/nonexistent"].map(str::to_owned);
         for command in [&["backup"][..], &["archive-push", "/nonexistent/segment"]] {
-            match self.run(command, &options, ASK_MAX, Priority::Usual).await {
+            match self
+                .run(command, &options, REQUEST_TIME_MAX, Priority::Usual)
+                .await
+            {
                 Err(error) if error.cause() == Some(Cause::Configuration) => {
                     return Err(error.into());
                 }
@@ -50,7 +53,12 @@ impl PgBackRest {
             }
         }
         let listed = self
-            .run(&["repo-ls", "pgaa-trial"], &[], ASK_MAX, Priority::Usual)
+            .run(
+                &["repo-ls", "pgaa-trial"],
+                &[],
+                REQUEST_TIME_MAX,
+                Priority::Usual,
+            )
             .await?;
         if let Some(warning) = listed.config_warning {
             bail!("pgbackrest: {warning}; correct backup.options");

@@ -63,7 +63,7 @@ impl PgBackRestVersion {
     }
 
     /// Will it do for this repository?
-    pub fn fits(self, repository: Option<&Repository>) -> Result<(), Unfit> {
+    pub fn check_supports(self, repository: Option<&Repository>) -> Result<(), Unfit> {
         if self < OLDEST {
             return Err(Unfit::TooOld(self));
         }
@@ -121,17 +121,27 @@ mod tests {
             known_hosts: None,
         };
         let debian = read("pgBackRest 2.45");
-        assert_eq!(debian.fits(Some(&Repository::Posix)), Ok(()));
-        assert_eq!(debian.fits(Some(&sftp)), Err(Unfit::NoSftp(debian)));
-        assert_eq!(read("pgBackRest 2.46").fits(Some(&sftp)), Ok(()));
+        assert_eq!(debian.check_supports(Some(&Repository::Posix)), Ok(()));
+        assert_eq!(
+            debian.check_supports(Some(&sftp)),
+            Err(Unfit::NoSftp(debian))
+        );
+        assert_eq!(read("pgBackRest 2.46").check_supports(Some(&sftp)), Ok(()));
         let checked = Repository::Sftp {
             host: "h".to_owned(),
             user: "u".to_owned(),
             known_hosts: Some("/k".into()),
         };
-        assert!(read("pgBackRest 2.47").fits(Some(&checked)).is_err());
-        assert_eq!(read("pgBackRest 2.48").fits(Some(&checked)), Ok(()));
+        assert!(
+            read("pgBackRest 2.47")
+                .check_supports(Some(&checked))
+                .is_err()
+        );
+        assert_eq!(
+            read("pgBackRest 2.48").check_supports(Some(&checked)),
+            Ok(())
+        );
         let old = read("pgBackRest 2.40");
-        assert_eq!(old.fits(None), Err(Unfit::TooOld(old)));
+        assert_eq!(old.check_supports(None), Err(Unfit::TooOld(old)));
     }
 }

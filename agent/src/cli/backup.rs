@@ -14,13 +14,13 @@ use pgaa_core::backup::BackupKind;
 use pgaa_core::status::{BackupReport, StatusReport};
 
 /// Runs one of them.
-pub async fn backup(global: &Global, command: KeepCommand) -> Result<Exit, CommandFailure> {
+pub async fn run_backup(global: &Global, command: KeepCommand) -> Result<Exit, CommandFailure> {
     match command {
         KeepCommand::Owner { move_to, output } => {
             act(global, Act::BackupOwner { move_to }, output.output).await
         }
-        KeepCommand::List(OutputArg { output }) => list(global, output).await,
-        KeepCommand::Status(OutputArg { output }) => status(global, output).await,
+        KeepCommand::List(OutputArg { output }) => list_backups(global, output).await,
+        KeepCommand::Status(OutputArg { output }) => show_status(global, output).await,
         KeepCommand::Run { kind } => {
             let kind = match kind {
                 BackupKindArg::Full => BackupKind::Full,
@@ -32,12 +32,12 @@ pub async fn backup(global: &Global, command: KeepCommand) -> Result<Exit, Comma
     }
 }
 
-async fn list(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
+async fn list_backups(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
     let outcome = match Client::connect(&sockets(global)).await {
         Err(ClientError::NotRunning { .. })
             if global.socket.is_none() || global.config.is_some() =>
         {
-            super::restore::list(global).await?
+            super::restore::list_without_agent(global).await?
         }
         client => client?.act(Act::BackupList).await?,
     };
@@ -45,7 +45,7 @@ async fn list(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
     match (listing, output) {
         (Ok(listing), Output::Text) if outcome.done && listing.count() > 0 => {
             let mut page = page();
-            render::list(&mut page, &listing);
+            render::write_list(&mut page, &listing);
             print(&page.into_text())?;
             Ok(Exit::Ok)
         }
@@ -53,24 +53,24 @@ async fn list(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
     }
 }
 
-async fn status(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
+async fn show_status(global: &Global, output: Output) -> Result<Exit, CommandFailure> {
     let report: StatusReport = read(&connect(global).await?.status().await?)?;
     let Some(backup) = &report.backup else {
         let text = "backups are off: set backup.repository (pgaa-agent config sample shows how)";
         return Err(CommandFailure::new(Exit::Degraded, text));
     };
     match output {
-        Output::Json => print(&format!("{}\n", json(backup)?))?,
+        Output::Json => print(&format!("{}\n", to_json(backup)?))?,
         Output::Text => {
             let mut page = page();
-            render::write(&mut page, backup, &report);
+            render::write_status(&mut page, backup, &report);
             print(&page.into_text())?;
         }
     }
     Ok(Exit::Ok)
 }
 
-fn json(backup: &BackupReport) -> Result<String, CommandFailure> {
+fn to_json(backup: &BackupReport) -> Result<String, CommandFailure> {
     serde_json::to_string(backup).map_err(|error| {
         CommandFailure::new(Exit::Unreachable, format!("it can't be printed: {error}"))
     })

@@ -146,9 +146,9 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
         }
         Command::Backup(BackupCommand::Restore(command)) => {
             log_to_stderr(g)?;
-            restore::restore(g, command)
+            restore::run_command(g, command)
         }
-        Command::Backup(BackupCommand::Keep(command)) => drive(backup::backup(g, command)),
+        Command::Backup(BackupCommand::Keep(command)) => drive(backup::run_backup(g, command)),
         Command::Cluster(ClusterCommand::Restart { all }) => {
             drive(config::restart::restart(g, all))
         }
@@ -165,11 +165,11 @@ fn command(global: Global, command: Command) -> Result<Exit, CommandFailure> {
         }) => {
             log_to_stderr(g)?;
             if abandon {
-                return restore::abandon(g, yes);
+                return restore::run_abandon(g, yes);
             }
-            restore::cluster(g, &past, join, yes)
+            restore::run_cluster_restore(g, &past, join, yes)
         }
-        Command::Dump => restore::dump(g),
+        Command::Dump => restore::run_dump(g),
         Command::Conflict(command) => conflict(g, command),
         Command::Node(command) => node(g, command),
         Command::Home(args::HomeCommand::Move { node }) => {

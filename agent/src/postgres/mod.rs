@@ -23,7 +23,7 @@ mod schema;
 mod source;
 mod tables;
 
-pub use backup::recovery::{RecoveryProgress, recovery};
+pub use backup::recovery::{RecoveryProgress, recovery_progress};
 pub use checkup::examine_database;
 pub use client::session::{ServerPlace, SqlError};
 pub use client::wire::{ServerRefusal, WireError};

@@ -4,7 +4,7 @@
 use super::choice::{ChosenBackup, RestoreSource, choose_backup};
 use super::programs;
 use super::scratch::{RestorePurpose, RestoreStage, Scratch, ScratchError};
-use super::side::{Lasting, RestoredInstance};
+use super::side::{CopyDurability, RestoredInstance};
 use crate::backup::{CopyProgress, PgBackRest, Priority};
 use crate::cli::render::words;
 use crate::clock::Clocks;
@@ -28,7 +28,7 @@ use tokio::time::sleep;
 /// How long the live server may take to archive the segment that is being written.
 const ARCHIVE_MAX: Duration = Duration::from_secs(60);
 /// Between two looks at that.
-const ARCHIVE_LOOK: Duration = Duration::from_millis(100);
+const ARCHIVE_POLL: Duration = Duration::from_millis(100);
 
 /// More processes than this gain nothing on one disk.
 const PROCESSES_MAX: usize = 16;
@@ -46,30 +46,33 @@ pub struct RestoreRequest {
 
 /// Brings it about, and says what is being done. What an earlier attempt has done in the same
 /// directory for the same target is not done again.
-pub async fn bring(
+pub async fn restore_copy(
     settings: &Settings,
-    wish: &RestoreRequest,
-    told: &mut (dyn FnMut(&str) + Send),
+    request: &RestoreRequest,
+    on_progress: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<RestoredInstance> {
     let program = program_of(settings)?;
-    let mut side = match Scratch::open(&wish.directory)? {
-        Some(scratch) => RestoredInstance::new(same(scratch, wish)?, settings),
-        None => RestoredInstance::new(begin(settings, &program, wish, told).await?, settings),
+    let mut side = match Scratch::open(&request.directory)? {
+        Some(scratch) => RestoredInstance::new(require_same_request(scratch, request)?, settings),
+        None => RestoredInstance::new(
+            create_scratch(settings, &program, request, on_progress).await?,
+            settings,
+        ),
     };
     let stanza = side.scratch().manifest().stanza.clone();
     if side.scratch().manifest().stage == RestoreStage::Restoring {
         let clocks = Clocks::start();
         failpoint::reached("restore_made").await;
-        copy(&program, &side, &stanza, told).await?;
+        copy_backup(&program, &side, &stanza, on_progress).await?;
         failpoint::reached("restore_copied").await;
-        side.restored(clocks.mono().since(Mono(0)))?;
+        side.note_restored(clocks.mono().since(Mono(0)))?;
     }
     if side.scratch().manifest().stage == RestoreStage::Recovering {
-        told("replaying WAL");
+        on_progress("replaying WAL");
     }
-    let lasting = match wish.purpose {
-        RestorePurpose::Side | RestorePurpose::Anew => Lasting::Yes,
-        RestorePurpose::Passing => Lasting::No,
+    let lasting = match request.purpose {
+        RestorePurpose::Side | RestorePurpose::Anew => CopyDurability::Yes,
+        RestorePurpose::Passing => CopyDurability::No,
     };
     let restore_command = restore_command(&program, &side, &stanza);
     side.configure(&restore_command, lasting)?;
@@ -99,10 +102,17 @@ fn restore_command(program: &PgBackRest, side: &RestoredInstance, stanza: &Stanz
 }
 
 /// Is what lies there what is wanted?
-fn same(scratch: Scratch, wish: &RestoreRequest) -> Result<Scratch, ScratchError> {
+fn require_same_request(
+    scratch: Scratch,
+    request: &RestoreRequest,
+) -> Result<Scratch, ScratchError> {
     let has = scratch.manifest();
-    let stanza = wish.source.stanza.as_deref().unwrap_or(has.stanza.as_str());
-    if (has.target, &has.mesh) == (wish.source.target, &wish.source.mesh)
+    let stanza = request
+        .source
+        .stanza
+        .as_deref()
+        .unwrap_or(has.stanza.as_str());
+    if (has.target, &has.mesh) == (request.source.target, &request.source.mesh)
         && has.stanza.as_str() == stanza
     {
         return Ok(scratch);
@@ -124,53 +134,56 @@ pub fn in_words(target: Target) -> String {
 }
 
 /// Fails if the request can't be restored on this machine. Creates no copy, and returns what one may lack.
-pub async fn check(settings: &Settings, wish: &RestoreRequest) -> anyhow::Result<Option<String>> {
-    let chosen = choose_startable(settings, &program_of(settings)?, wish).await?;
-    Ok(chosen.warning(wish.source.target))
+pub async fn check_request(
+    settings: &Settings,
+    request: &RestoreRequest,
+) -> anyhow::Result<Option<String>> {
+    let chosen = choose_startable(settings, &program_of(settings)?, request).await?;
+    Ok(chosen.warning(request.source.target))
 }
 
 async fn choose_startable(
     settings: &Settings,
     program: &PgBackRest,
-    wish: &RestoreRequest,
+    request: &RestoreRequest,
 ) -> anyhow::Result<ChosenBackup> {
-    let chosen = choose_backup(settings, program, &wish.source).await?;
+    let chosen = choose_backup(settings, program, &request.source).await?;
     if let Some(major) = chosen.contents.major {
-        can_start(settings, major, wish.purpose)?;
+        can_start(settings, major, request.purpose)?;
     }
     Ok(chosen)
 }
 
 /// Chooses the backup and makes the directory.
-async fn begin(
+async fn create_scratch(
     settings: &Settings,
     program: &PgBackRest,
-    wish: &RestoreRequest,
-    told: &mut (dyn FnMut(&str) + Send),
+    request: &RestoreRequest,
+    on_progress: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<Scratch> {
-    told("asking the repository");
-    let chosen = choose_startable(settings, program, wish).await?;
+    on_progress("asking the repository");
+    let chosen = choose_startable(settings, program, request).await?;
     let (stanza, backup) = (&chosen.contents.stanza, &chosen.backup);
-    room(settings, &wish.directory, backup.size_bytes)?;
+    check_disk_space(settings, &request.directory, backup.size_bytes)?;
     if chosen.is_archived_here
         && let Err(error) = archive_now(&Postgres::new(settings)).await
     {
-        told(&format!("{error:#}"));
+        on_progress(&format!("{error:#}"));
     }
     let size = size_in_words(backup.size_bytes);
-    told(&format!("backup {} of {stanza}, {size}", backup.label));
+    on_progress(&format!("backup {} of {stanza}, {size}", backup.label));
     chosen
-        .warning(wish.source.target)
+        .warning(request.source.target)
         .iter()
-        .for_each(|text| told(text));
+        .for_each(|text| on_progress(text));
     let mut scratch = Scratch::create(
-        &wish.directory,
-        wish.purpose,
-        wish.source.target,
+        &request.directory,
+        request.purpose,
+        request.source.target,
         stanza,
         &backup.label,
     )?;
-    scratch.set_mesh(wish.source.mesh.clone(), chosen.ancestors)?;
+    scratch.set_mesh(request.source.mesh.clone(), chosen.ancestors)?;
     Ok(scratch)
 }
 
@@ -188,7 +201,11 @@ fn can_start(settings: &Settings, major: u32, purpose: RestorePurpose) -> anyhow
 
 /// Refuses what doesn't fit. On the disk of the live database the reserve stays free that slots
 /// leave as well.
-fn room(settings: &Settings, directory: &Path, database_bytes: u64) -> anyhow::Result<()> {
+fn check_disk_space(
+    settings: &Settings,
+    directory: &Path,
+    database_bytes: u64,
+) -> anyhow::Result<()> {
     let above = directory
         .ancestors()
         .find(|path| path.exists())
@@ -222,8 +239,8 @@ async fn archive_now(live: &Postgres) -> anyhow::Result<()> {
     let (_, segment) = live.archive.end_segment().await?;
     let there = |last: Option<String>| last.is_some_and(|last| is_archived(&segment, &last));
     let waited = async {
-        while !there(live.archive.archived().await?) {
-            sleep(ARCHIVE_LOOK).await;
+        while !there(live.archive.last_archived().await?) {
+            sleep(ARCHIVE_POLL).await;
         }
         Ok::<(), anyhow::Error>(())
     };
@@ -238,11 +255,11 @@ async fn archive_now(live: &Postgres) -> anyhow::Result<()> {
 
 /// Copies the backup. What an attempt before has copied is kept, where pgBackRest finds its own
 /// list of files.
-async fn copy(
+async fn copy_backup(
     program: &PgBackRest,
     side: &RestoredInstance,
     stanza: &Stanza,
-    told: &mut (dyn FnMut(&str) + Send),
+    on_progress: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<()> {
     let manifest = side.scratch().manifest();
     let data = side.scratch().path("data");
@@ -273,12 +290,12 @@ async fn copy(
         // It creates the directories before that file, and refuses to restore into them.
         side.scratch().clear()?;
     }
-    told(&format!("copying to {}", data.display()));
+    on_progress(&format!("copying to {}", data.display()));
     let mut tenths = 0;
     let mut progress = |step: CopyProgress| {
         if step.done / 1_000 > tenths && manifest.purpose == RestorePurpose::Anew {
             tenths = step.done / 1_000;
-            told(&format!("copied {tenths}0 %"));
+            on_progress(&format!("copied {tenths}0 %"));
         }
     };
     program
@@ -286,7 +303,7 @@ async fn copy(
             stanza,
             &data,
             (&options, priority),
-            side.scratch().hold()?,
+            side.scratch().share_lock()?,
             &mut progress,
         )
         .await

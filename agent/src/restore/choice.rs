@@ -11,7 +11,7 @@ use pgaa_core::backup::Stanza;
 use pgaa_core::backup::meshes::{MeshBackups, MeshRelation, Meshes, OwnMesh, UnclearMesh};
 use pgaa_core::backup::repository::{BackupSet, StanzaContents};
 use pgaa_core::ids::ClusterId;
-use pgaa_core::restore::{Target, Unreachable, choose};
+use pgaa_core::restore::{Target, Unreachable, nearest_backup};
 use pgaa_core::roster::Roster;
 use pgaa_core::time::Wall;
 
@@ -81,10 +81,10 @@ pub async fn choose_backup(
     let meshes = Meshes::new(contents.clone(), own_mesh(settings)?.as_ref());
     let candidates = match source.stanza {
         Some(_) => contents,
-        None => history(&meshes, source)?,
+        None => select_history(&meshes, source)?,
     };
-    let chosen = choose(&candidates, source.stanza.as_deref(), source.target);
-    let (stanza, backup) = chosen.map_err(|error| explained(error, &meshes, &candidates))?;
+    let chosen = nearest_backup(&candidates, source.stanza.as_deref(), source.target);
+    let (stanza, backup) = chosen.map_err(|error| explain_error(error, &meshes, &candidates))?;
     let holds = |it: &&StanzaContents| it.stanza == *stanza;
     let found = meshes
         .all()
@@ -99,24 +99,24 @@ pub async fn choose_backup(
     })
 }
 
-fn history(meshes: &Meshes, source: &RestoreSource) -> anyhow::Result<Vec<StanzaContents>> {
+fn select_history(meshes: &Meshes, source: &RestoreSource) -> anyhow::Result<Vec<StanzaContents>> {
     let unclear = match meshes.history(source.mesh.as_deref()) {
         Ok(history) => return Ok(history),
         Err(unclear) => unclear,
     };
     // Without labels each former owner looks like a mesh. A time may still leave only one.
-    let leads = |mesh: &&MeshBackups| choose(&mesh.stanzas, None, source.target).is_ok();
+    let leads = |mesh: &&MeshBackups| nearest_backup(&mesh.stanzas, None, source.target).is_ok();
     if unclear == UnclearMesh::Several
         && meshes.all().iter().all(MeshBackups::is_unlabelled)
         && let [one] = meshes.all().iter().filter(leads).collect::<Vec<_>>()[..]
     {
         return Ok(one.stanzas.clone());
     }
-    Err(anyhow!("{unclear}. {}", naming(meshes.all().iter())))
+    Err(anyhow!("{unclear}. {}", naming_hint(meshes.all().iter())))
 }
 
 /// How to name one of these meshes.
-fn naming<'a>(meshes: impl Iterator<Item = &'a MeshBackups>) -> String {
+fn naming_hint<'a>(meshes: impl Iterator<Item = &'a MeshBackups>) -> String {
     let listed: Vec<String> = meshes.map(mesh_in_words).collect();
     if listed.is_empty() {
         return "It holds no backup: check backup.path".to_owned();
@@ -140,12 +140,16 @@ pub fn mesh_in_words(mesh: &MeshBackups) -> String {
     format!(
         "{} ({} to {}{parent})",
         mesh.label.id,
-        time(mesh.first()),
-        time(mesh.last())
+        time(mesh.first_backup_at()),
+        time(mesh.last_write_at())
     )
 }
 
-fn explained(error: Unreachable, meshes: &Meshes, candidates: &[StanzaContents]) -> anyhow::Error {
+fn explain_error(
+    error: Unreachable,
+    meshes: &Meshes,
+    candidates: &[StanzaContents],
+) -> anyhow::Error {
     let time = |at| words::time(at, &TimeZone::system());
     let is_unused = |mesh: &&MeshBackups| {
         let is_candidate =
@@ -179,7 +183,7 @@ fn explained(error: Unreachable, meshes: &Meshes, candidates: &[StanzaContents])
     match others.peek() {
         Some(_) => anyhow!(
             "{text}. Other meshes have backups there. {}",
-            naming(others)
+            naming_hint(others)
         ),
         None => anyhow!(text),
     }
@@ -188,7 +192,7 @@ fn explained(error: Unreachable, meshes: &Meshes, candidates: &[StanzaContents])
 /// The stanza that this machine's server archives to, if it does.
 async fn archived_here(live: &Postgres, contents: &[StanzaContents]) -> Option<Stanza> {
     // A server that doesn't run has nothing to add.
-    let facts = live.archive.archiver().await.ok()?;
+    let facts = live.archive.observe_archiver().await.ok()?;
     let counts = facts.enabled && facts.library.is_empty();
     let mut stanzas = contents.iter().map(|of| &of.stanza).filter(|_| counts);
     stanzas

@@ -208,7 +208,7 @@ impl Sides<'_> {
     async fn show(&self, found: &mut TableDifferences, rows_max: usize) -> anyhow::Result<()> {
         let changed = found.changed.iter().map(|(key, _)| key);
         let mut keys: Vec<Key> = found.deleted.iter().chain(changed).cloned().collect();
-        keys.sort_by_cached_key(readable);
+        keys.sort_by_cached_key(readable_order);
         keys.truncate(rows_max);
         for keys in keys.chunks(BATCH) {
             let table = &found.table.table;
@@ -228,8 +228,8 @@ impl Sides<'_> {
                     } else {
                         then.key
                     },
-                    then: values(&then.values)?,
-                    now: now.map(|row| values(&row.values)).transpose()?,
+                    then: parse_values(&then.values)?,
+                    now: now.map(|row| parse_values(&row.values)).transpose()?,
                     changed_at: committed,
                 });
             }
@@ -260,7 +260,7 @@ impl Sides<'_> {
     ) -> Result<(), SqlError> {
         let table = &found.table.table;
         for keys in found.deleted.chunks(BATCH) {
-            let rows: Vec<String> = texts(self.past.rows.whole_rows(table, keys).await?);
+            let rows: Vec<String> = row_texts(self.past.rows.whole_rows(table, keys).await?);
             let done = self.live.rows.write_deleted(table, &rows).await?.len();
             written.inserted += done as u64;
             written.left += keys.len().saturating_sub(done) as u64;
@@ -294,7 +294,7 @@ fn by_key(rows: Vec<WholeRow>) -> BTreeMap<Key, WholeRow> {
 }
 
 /// An order for people: numbers by their size, the rest as text.
-fn readable(key: &Key) -> Vec<(i128, String)> {
+fn readable_order(key: &Key) -> Vec<(i128, String)> {
     let part = |text: &String| match text.parse::<i128>() {
         Ok(number) => (number, String::new()),
         Err(_) => (i128::MAX, text.clone()),
@@ -302,11 +302,11 @@ fn readable(key: &Key) -> Vec<(i128, String)> {
     key.iter().map(part).collect()
 }
 
-fn texts(rows: Vec<WholeRow>) -> Vec<String> {
+fn row_texts(rows: Vec<WholeRow>) -> Vec<String> {
     rows.into_iter().map(|row| row.text).collect()
 }
 
-fn values(json: &str) -> anyhow::Result<Values> {
+fn parse_values(json: &str) -> anyhow::Result<Values> {
     serde_json::from_str(json).context("the server's answer can't be parsed; upgrade pgaa-agent")
 }
 
@@ -320,7 +320,7 @@ mod tests {
             .iter()
             .map(|part| vec![(*part).to_owned()])
             .collect();
-        keys.sort_by_cached_key(readable);
+        keys.sort_by_cached_key(readable_order);
         assert_eq!(keys.concat(), ["-1", "9", "10", "a", "b"]);
     }
 }

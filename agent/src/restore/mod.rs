@@ -15,7 +15,7 @@ pub mod scratch;
 mod side;
 mod workers;
 
-pub use bring::{RestoreRequest, bring, in_words, program_of};
+pub use bring::{RestoreRequest, in_words, program_of, restore_copy};
 pub use choice::{RestoreSource, mesh_in_words, own_mesh};
 pub use scratch::{RestorePurpose, Scratch};
 pub use side::RestoredInstance;

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const ASK_MAX: Duration = Duration::from_secs(30);
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The major version of this node's own programs.
 pub fn own_major(settings: &Settings) -> anyhow::Result<u32> {
     let program = settings.postgres.bin_dir.join("pg_ctl");
     // "pg_ctl (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)"
-    let printed = run(Command::new(&program).arg("--version"), ASK_MAX)?;
+    let printed = run(Command::new(&program).arg("--version"), REQUEST_TIME_MAX)?;
     let mut numbers = printed.split(|c: char| !c.is_ascii_digit());
     let major = numbers.find_map(|number| number.parse().ok());
     major.with_context(|| format!("{} prints no version", program.display()))

@@ -6,7 +6,7 @@
 //! two are the same rows or the backup is wrong, however much is written meanwhile, and nobody
 //! waits for a lock.
 
-use super::bring::{RestoreRequest, bring, program_of};
+use super::bring::{RestoreRequest, program_of, restore_copy};
 use super::choice::RestoreSource;
 use super::discard_left;
 use super::scratch::RestorePurpose;
@@ -44,12 +44,12 @@ const DAMAGE_MAX: usize = 600;
 
 /// Where the outcome is remembered.
 #[must_use]
-pub fn file(settings: &Settings) -> PathBuf {
+pub fn outcome_file(settings: &Settings) -> PathBuf {
     settings.paths.state_dir.join("backup").join("proofs.json")
 }
 
 /// What the live server held at one moment.
-struct Marked {
+struct LiveState {
     moment: Wall,
     position: Lsn,
     tables: Vec<(String, Digest)>,
@@ -66,16 +66,16 @@ pub struct NothingLeft;
 /// Proves this node's backups, below `above`, and remembers the outcome. That a backup could not be
 /// restored because it was removed meanwhile says nothing of those that are there: it is tried
 /// again, or fails as [`NothingLeft`], which isn't remembered.
-pub async fn prove(
+pub async fn prove_backups(
     settings: &Settings,
     above: &Path,
-    told: &mut (dyn FnMut(&str) + Send),
+    on_progress: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<Proof> {
     let clocks = Clocks::start();
     let mut tries = 1;
     let attempt = loop {
         let before = own_backups(settings).await;
-        let attempt = attempt(settings, above, clocks, told).await;
+        let attempt = attempt_proof(settings, above, clocks, on_progress).await;
         discard_left(settings, above).await;
         let after = own_backups(settings).await;
         let (Err(error), Ok((_, before)), Ok((_, after))) = (&attempt, before, after) else {
@@ -87,24 +87,24 @@ pub async fn prove(
         if after.is_empty() {
             return Err(NothingLeft.into());
         }
-        told(&format!(
+        on_progress(&format!(
             "a backup was removed meanwhile: once more ({error:#})"
         ));
         tries += 1;
     };
-    let path = file(settings);
+    let path = outcome_file(settings);
     let mut proofs: Proofs = durable::read_json(&path)?.unwrap_or_default();
     let outcome = attempt.as_ref().map(Clone::clone);
-    proofs.note(clocks.wall(), outcome.map_err(|error| format!("{error:#}")));
+    proofs.note_attempt(clocks.wall(), outcome.map_err(|error| format!("{error:#}")));
     durable::write_json(&path, &proofs)?;
     attempt
 }
 
-async fn attempt(
+async fn attempt_proof(
     settings: &Settings,
     above: &Path,
     clocks: Clocks,
-    told: &mut (dyn FnMut(&str) + Send),
+    on_progress: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<Proof> {
     discard_left(settings, above).await;
     let live = Postgres::new(settings);
@@ -115,9 +115,9 @@ async fn attempt(
              pgaa-agent status names"
         );
     }
-    told("reading what the live server holds now");
-    let marked = mark(settings, &live, clocks).await?;
-    let wish = RestoreRequest {
+    on_progress("reading what the live server holds now");
+    let marked = mark_live_state(settings, &live, clocks).await?;
+    let request = RestoreRequest {
         directory: above.join(format!("proof-{}", std::process::id())),
         purpose: RestorePurpose::Passing,
         source: RestoreSource {
@@ -126,8 +126,8 @@ async fn attempt(
             mesh: None,
         },
     };
-    let side = bring(settings, &wish, told).await?;
-    told("comparing every row");
+    let side = restore_copy(settings, &request, on_progress).await?;
+    on_progress("comparing every row");
     let past = side.postgres();
     let mut tables = Vec::with_capacity(marked.tables.len());
     for (table, held) in &marked.tables {
@@ -138,10 +138,10 @@ async fn attempt(
             .map_err(|error| error.to_string());
         tables.push(ProvenTable::of(table, *held, restored));
     }
-    told("looking for damaged pages and indexes");
-    let damage = damage(settings, &side).await?;
+    on_progress("looking for damaged pages and indexes");
+    let damage = find_damage(settings, &side).await?;
     let manifest = side.scratch().manifest();
-    let (copy_ms, replay_ms) = side.took();
+    let (copy_ms, replay_ms) = side.durations_ms();
     let proof = Proof {
         at: clocks.wall(),
         stanza,
@@ -158,7 +158,7 @@ async fn attempt(
 }
 
 /// Is there a backup of this node's in the repository, as far as that can be said?
-pub async fn provable(settings: &Settings) -> bool {
+pub async fn has_own_backup(settings: &Settings) -> bool {
     let found = own_backups(settings).await;
     found.is_ok_and(|(_, backups)| !backups.is_empty())
 }
@@ -182,7 +182,11 @@ async fn own_backups(settings: &Settings) -> anyhow::Result<(Stanza, BTreeSet<St
     Ok((own, backups))
 }
 
-async fn mark(settings: &Settings, live: &Postgres, clocks: Clocks) -> anyhow::Result<Marked> {
+async fn mark_live_state(
+    settings: &Settings,
+    live: &Postgres,
+    clocks: Clocks,
+) -> anyhow::Result<LiveState> {
     let conninfo = live.replication.local_conninfo()?;
     let source = Source::new(settings, conninfo.clone(), conninfo);
     let exported = timeout(SNAPSHOT_MAX, source.export_passing(SLOT)).await;
@@ -200,7 +204,7 @@ async fn mark(settings: &Settings, live: &Postgres, clocks: Clocks) -> anyhow::R
         names.push(LARGE_OBJECTS.to_owned());
     }
     let tables = live.rows.digests_under(&snapshot.name, &names).await?;
-    Ok(Marked {
+    Ok(LiveState {
         moment,
         position: snapshot.position,
         tables: names.into_iter().zip(tables).collect(),
@@ -209,8 +213,11 @@ async fn mark(settings: &Settings, live: &Postgres, clocks: Clocks) -> anyhow::R
 
 /// What pg_amcheck has to say; nothing when all is sound. It needs the extension, which is made in
 /// the copy, whose triggers stay asleep.
-async fn damage(settings: &Settings, side: &RestoredInstance) -> anyhow::Result<Option<String>> {
-    let place = side.place();
+async fn find_damage(
+    settings: &Settings,
+    side: &RestoredInstance,
+) -> anyhow::Result<Option<String>> {
+    let address = side.address();
     // The option takes a pattern, in which double quotes keep capitals and wildcards as they are.
     let literal = settings.policy.database.replace('"', "\"\"");
     let mut command = Command::new(settings.postgres.bin_dir.join("pg_amcheck"));
@@ -218,9 +225,9 @@ async fn damage(settings: &Settings, side: &RestoredInstance) -> anyhow::Result<
         .kill_on_drop(true)
         .arg("--install-missing")
         .arg("--host")
-        .arg(&place.socket_dir)
-        .arg(format!("--port={}", place.port))
-        .arg(format!("--username={}", place.role))
+        .arg(&address.socket_dir)
+        .arg(format!("--port={}", address.port))
+        .arg(format!("--username={}", address.role))
         .arg(format!("--database=\"{literal}\""));
     let asleep = ("session_replication_role", "replica");
     pinned::environment(command.as_std_mut(), &[asleep]);
@@ -229,7 +236,7 @@ async fn damage(settings: &Settings, side: &RestoredInstance) -> anyhow::Result<
     let failed = || "pg_amcheck can't be run: apt install postgresql-contrib";
     let mut child = command.spawn().with_context(failed)?;
     let (out, err) = (child.stdout.take(), child.stderr.take());
-    let (out, err) = tokio::join!(beginning(out), beginning(err));
+    let (out, err) = tokio::join!(read_beginning(out), read_beginning(err));
     let ended = child.wait().await.with_context(failed)?;
     // 2: corruption was found (pg_amcheck's manual). Other codes: it could not look.
     match ended.code() {
@@ -240,7 +247,7 @@ async fn damage(settings: &Settings, side: &RestoredInstance) -> anyhow::Result<
 }
 
 /// The first words of a program; the rest is read and dropped, so that it can end.
-async fn beginning(stream: Option<impl tokio::io::AsyncRead + Unpin>) -> String {
+async fn read_beginning(stream: Option<impl tokio::io::AsyncRead + Unpin>) -> String {
     let (mut kept, mut piece) = (Vec::new(), [0; 4_096]);
     if let Some(mut stream) = stream {
         while let Ok(count) = stream.read(&mut piece).await {

@@ -79,7 +79,7 @@ pub enum ScratchError {
     },
 }
 
-fn failed(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ScratchError {
+fn io_error(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ScratchError {
     let path = path.to_owned();
     move |source| ScratchError::Io { verb, path, source }
 }
@@ -159,14 +159,14 @@ impl Scratch {
         let made_directory = match made {
             Ok(()) => true,
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
-            Err(error) => return Err(failed("made", directory)(error)),
+            Err(error) => return Err(io_error("made", directory)(error)),
         };
-        let mut entries = fs::read_dir(directory).map_err(failed("read", directory))?;
+        let mut entries = fs::read_dir(directory).map_err(io_error("read", directory))?;
         if entries.next().is_some() {
             return Err(ScratchError::NotOurs(directory.to_owned()));
         }
-        let lock = lock(directory)?;
-        let seen = fs::metadata(directory).map_err(failed("read", directory))?;
+        let lock = lock_directory(directory)?;
+        let seen = fs::metadata(directory).map_err(io_error("read", directory))?;
         let scratch = Scratch {
             directory: directory.to_owned(),
             manifest: Manifest {
@@ -194,11 +194,13 @@ impl Scratch {
         let Some(manifest) = durable::read_json::<Manifest>(&directory.join(MANIFEST))? else {
             return Ok(None);
         };
-        let seen = fs::symlink_metadata(directory).map_err(failed("read", directory))?;
-        if !seen.is_dir() || (seen.dev(), seen.ino()) != (manifest.device, manifest.inode) {
+        let metadata = fs::symlink_metadata(directory).map_err(io_error("read", directory))?;
+        if !metadata.is_dir()
+            || (metadata.dev(), metadata.ino()) != (manifest.device, manifest.inode)
+        {
             return Err(ScratchError::Stranger(directory.to_owned()));
         }
-        let lock = lock(directory)?;
+        let lock = lock_directory(directory)?;
         if !workers::kill_orphans(&directory.join("data")) {
             return Err(ScratchError::Busy(directory.to_owned()));
         }
@@ -221,9 +223,9 @@ impl Scratch {
 
     /// The lock, for a program that writes to the directory: one that outlives this process keeps
     /// others from it until it has ended.
-    pub fn hold(&self) -> Result<File, ScratchError> {
+    pub fn share_lock(&self) -> Result<File, ScratchError> {
         let held = self.lock.try_clone();
-        held.map_err(failed("held", &self.path(LOCK)))
+        held.map_err(io_error("held", &self.path(LOCK)))
     }
 
     /// Where it is.
@@ -255,7 +257,7 @@ impl Scratch {
     }
 
     /// Notes how far it has come.
-    pub fn reached(
+    pub fn note_reached(
         &mut self,
         stage: RestoreStage,
         recovered_to: Option<String>,
@@ -283,7 +285,7 @@ impl Scratch {
             let path = self.path(part);
             match remove_tree(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(failed("removed", &path)(error));
+                    return Err(io_error("removed", &path)(error));
                 }
                 Ok(()) | Err(_) => {}
             }
@@ -323,19 +325,19 @@ fn remove_tree(path: &Path) -> io::Result<()> {
     fs::remove_dir_all(path)
 }
 
-fn lock(directory: &Path) -> Result<File, ScratchError> {
+fn lock_directory(directory: &Path) -> Result<File, ScratchError> {
     let path = directory.join(LOCK);
     let file = File::options()
         .write(true)
         .create(true)
         .truncate(false)
         .open(&path)
-        .map_err(failed("opened", &path))?;
+        .map_err(io_error("opened", &path))?;
     // Let go by the kernel when the last handle is closed, by whichever process.
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(ScratchError::Busy(directory.to_owned())),
-        Err(TryLockError::Error(error)) => Err(failed("locked", &path)(error)),
+        Err(TryLockError::Error(error)) => Err(io_error("locked", &path)(error)),
     }
 }
 
@@ -405,7 +407,7 @@ mod tests {
         let busy = Scratch::open(scratch.directory()).unwrap_err();
         assert!(matches!(busy, ScratchError::Busy(_)), "{busy}");
         // A program that copies into it may outlive whoever began it.
-        let held = scratch.hold().unwrap();
+        let held = scratch.share_lock().unwrap();
         drop(scratch);
         assert_eq!(Scratch::left_behind(root.path()).len(), 0);
         drop(held);

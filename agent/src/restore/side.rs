@@ -12,7 +12,7 @@ use crate::durable;
 use crate::failpoint;
 use crate::postgres::instance::library::Library;
 use crate::postgres::instance::owner::{Owner, run};
-use crate::postgres::recovery;
+use crate::postgres::recovery_progress;
 use crate::postgres::{Postgres, RecoveryProgress, ServerPlace};
 use anyhow::{Context, bail};
 use jiff::Timestamp;
@@ -29,9 +29,9 @@ const PORT: u16 = 5432;
 /// A start returns at once, a stop waits for a checkpoint.
 const CONTROL_MAX: Duration = Duration::from_secs(180);
 /// How often is looked whether it has recovered.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 /// After so many looks it is asked whether it runs at all: it has ended, or never began.
-const GONE_LOOKS: u32 = 50;
+const EXIT_POLLS: u32 = 50;
 /// How much of its log is shown when it fails, lines.
 const LOG_LINES: usize = 8;
 /// What PostgreSQL says when the WAL isn't enough (xlogrecovery.c).
@@ -50,7 +50,7 @@ pub struct RestoredInstance {
 
 /// May it lose what it writes when the machine fails? It only may when it is removed anyway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lasting {
+pub enum CopyDurability {
     /// No.
     Yes,
     /// Yes: recovery is faster.
@@ -77,7 +77,7 @@ impl RestoredInstance {
 
     /// Where it can be reached.
     #[must_use]
-    pub fn place(&self) -> ServerPlace {
+    pub fn address(&self) -> ServerPlace {
         ServerPlace {
             socket_dir: self.scratch.path("sock"),
             port: PORT,
@@ -96,22 +96,22 @@ impl RestoredInstance {
 
     /// How long the copying took, and the replay: milliseconds.
     #[must_use]
-    pub fn took(&self) -> (u64, u64) {
+    pub fn durations_ms(&self) -> (u64, u64) {
         (self.copy_ms, self.replay_ms)
     }
 
     /// Notes that the backup has been copied, and how long it took.
-    pub fn restored(&mut self, took: Duration) -> anyhow::Result<()> {
+    pub fn note_restored(&mut self, took: Duration) -> anyhow::Result<()> {
         self.copy_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         // Once only: the server removes it when it has recovered, and must not do that twice.
         let signal = self.scratch.path("data").join("recovery.signal");
         durable::write(&signal, b"", 0o600)?;
-        Ok(self.scratch.reached(RestoreStage::Recovering, None)?)
+        Ok(self.scratch.note_reached(RestoreStage::Recovering, None)?)
     }
 
     /// Writes its configuration. What the backup brings along counts no more: not the settings
     /// made by ALTER SYSTEM, nor who may log in.
-    pub fn configure(&self, restore_command: &str, lasting: Lasting) -> anyhow::Result<()> {
+    pub fn configure(&self, restore_command: &str, lasting: CopyDurability) -> anyhow::Result<()> {
         let data = self.scratch.path("data");
         durable::write(&data.join("postgresql.auto.conf"), b"", 0o600)?;
         let prepared = self.prepared_transactions()?;
@@ -137,16 +137,24 @@ impl RestoredInstance {
     fn conf(
         &self,
         restore_command: &str,
-        lasting: Lasting,
+        lasting: CopyDurability,
         prepared: u32,
     ) -> anyhow::Result<String> {
         let at = |part: &str| self.scratch.path(part).display().to_string();
         let quoted = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"));
-        let anew = self.scratch.manifest().purpose == RestorePurpose::Anew;
+        let is_resync = self.scratch.manifest().purpose == RestorePurpose::Anew;
         // Without it the server forgets all commit times, and with them the numbers of the origins
         // that the old mesh had: none of the new one's is taken for it.
-        let (commit_times, read_only) = if anew { ("off", "off") } else { ("on", "on") };
-        let fsync = if lasting == Lasting::Yes { "on" } else { "off" };
+        let (commit_times, read_only) = if is_resync {
+            ("off", "off")
+        } else {
+            ("on", "on")
+        };
+        let fsync = if lasting == CopyDurability::Yes {
+            "on"
+        } else {
+            "off"
+        };
         let mut lines = vec![
             "# A restored database, apart from the mesh. Written by pgaa-agent.".to_owned(),
             format!("data_directory = '{}'", at("data")),
@@ -185,9 +193,9 @@ impl RestoredInstance {
 
     /// The module keeps recovery out of the live tablespaces, and confines users' functions while the agent reads a temporary copy.
     /// One that is kept depends on no library afterwards.
-    fn libraries(&self, lasting: Lasting) -> anyhow::Result<String> {
+    fn libraries(&self, lasting: CopyDurability) -> anyhow::Result<String> {
         let recovers = self.scratch.manifest().stage != RestoreStage::Ready;
-        let module = (recovers || lasting == Lasting::No)
+        let module = (recovers || lasting == CopyDurability::No)
             .then(|| self.module())
             .flatten();
         if recovers && module.is_none() {
@@ -255,20 +263,20 @@ impl RestoredInstance {
         let clocks = Clocks::start();
         let log = self.scratch.path("log");
         // A pid file alone says nothing: a machine that failed has left it.
-        if !self.runs() {
+        if !self.is_running() {
             let log = log.display().to_string();
             self.control(&["start", "--no-wait", "--silent", "--log", &log])?;
         }
         let mut looks: u32 = 0;
         let recovered_to = loop {
-            match recovery(&self.place()).await {
+            match recovery_progress(&self.address()).await {
                 RecoveryProgress::Done(last) => break last,
                 RecoveryProgress::NotYet(_) => looks = looks.wrapping_add(1),
             }
-            if looks.is_multiple_of(GONE_LOOKS) && !self.runs() {
+            if looks.is_multiple_of(EXIT_POLLS) && !self.is_running() {
                 bail!("{}", self.why_it_ended(&log));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         };
         self.replay_ms = clocks.mono().0;
         failpoint::reached("restore_replayed").await;
@@ -279,7 +287,7 @@ impl RestoredInstance {
         // Known only until the first restart.
         let known = self.scratch.manifest().recovered_to.clone();
         self.scratch
-            .reached(RestoreStage::Ready, known.or(recovered_to))?;
+            .note_reached(RestoreStage::Ready, known.or(recovered_to))?;
         Ok(())
     }
 
@@ -314,17 +322,17 @@ impl RestoredInstance {
 
     /// Stops its server, if it runs.
     pub fn stop(&self) -> anyhow::Result<()> {
-        if !self.runs() {
+        if !self.is_running() {
             return Ok(());
         }
         match self.control(&["stop", "--wait", "--mode", "fast", "--silent"]) {
-            Err(error) if self.runs() => Err(error),
+            Err(error) if self.is_running() => Err(error),
             Ok(()) | Err(_) => Ok(()),
         }
     }
 
     /// After a crash the pid file may name another process, even the live server. A server works in its data directory.
-    fn runs(&self) -> bool {
+    fn is_running(&self) -> bool {
         let text = fs::read_to_string(self.pid_file()).unwrap_or_default();
         let pid = text.lines().next().unwrap_or_default();
         let identity = |path: &Path| fs::metadata(path).map(|it| (it.dev(), it.ino()));

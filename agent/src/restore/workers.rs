@@ -17,7 +17,7 @@ const POLLS: u32 = 200;
 /// Kills the workers that restore into this data directory, and returns whether all are gone. Needs the directory's lock.
 pub(super) fn kill_orphans(data: &Path) -> bool {
     for _ in 0..POLLS {
-        let found = workers(data);
+        let found = find_workers(data);
         if found.is_empty() {
             return true;
         }
@@ -30,7 +30,7 @@ pub(super) fn kill_orphans(data: &Path) -> bool {
     false
 }
 
-fn workers(data: &Path) -> Vec<Pid> {
+fn find_workers(data: &Path) -> Vec<Pid> {
     let target = format!("--pg1-path={}", data.display());
     let is_worker = |pid: &i32| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();

@@ -40,7 +40,7 @@ pub fn render(report: &StatusReport, loop_age_ms: u64) -> String {
     text.plain("rows_waiting", waiting, report.rows.waiting as f64);
     let repaired = "Rows that were repaired since the agent started.";
     text.plain("rows_repaired", repaired, report.rows.repaired as f64);
-    backup::backups(&mut text, report);
+    backup::backup_metrics(&mut text, report);
     text.into_text()
 }
 

@@ -13,7 +13,7 @@ use crate::time::Wall;
 use serde::{Deserialize, Serialize};
 
 /// What lets WAL go ('' would make it pile up).
-pub const LETS_GO: &str = "/bin/true";
+pub const DISCARD_COMMAND: &str = "/bin/true";
 
 /// What the server says of archiving.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -51,14 +51,14 @@ impl ArchiverFacts {
 
     /// Has the last attempt failed?
     #[must_use]
-    pub fn failing(&self) -> bool {
+    pub fn is_failing(&self) -> bool {
         self.waiting > 0 && self.failed_at.is_some() && self.failed_at > self.archived_at
     }
 
     /// Does it hang? The server waits for its command, however long that takes, and calls nothing a
     /// failure before it has ended.
     #[must_use]
-    pub fn hanging(&self, now: Wall) -> bool {
+    pub fn is_hanging(&self, now: Wall) -> bool {
         let moved = self.waiting_since.max(self.archived_at).max(self.failed_at);
         let still_ms = moved.map_or(0, |moved| now.0.saturating_sub(moved.0));
         self.waiting > 0 && still_ms >= HANGING_MS
@@ -67,17 +67,17 @@ impl ArchiverFacts {
     /// Does WAL wait, though it is let go? That takes no time, once the server does it.
     #[must_use]
     pub fn let_go_in_vain(&self) -> bool {
-        self.waiting > 0 && self.library.is_empty() && self.command == LETS_GO
+        self.waiting > 0 && self.library.is_empty() && self.command == DISCARD_COMMAND
     }
 
     /// Why archiving isn't ours to switch; `ours` is what the agent would set.
     #[must_use]
-    pub fn foreign(&self, ours: &str) -> Option<String> {
+    pub fn foreign_archiver(&self, ours: &str) -> Option<String> {
         if !self.enabled {
             return Some("archive_mode is off".to_owned());
         }
         let name = if self.library.is_empty() {
-            let known = [LETS_GO, ours, ""];
+            let known = [DISCARD_COMMAND, ours, ""];
             if known.contains(&self.command.trim()) {
                 return None;
             }
@@ -85,11 +85,11 @@ impl ArchiverFacts {
         } else {
             "archive_library"
         };
-        let place = match self.place.as_str() {
+        let address = match self.place.as_str() {
             "" => String::new(),
-            place => format!(" at {place}"),
+            address => format!(" at {address}"),
         };
-        Some(format!("{name} is set{place}, and stays as it is"))
+        Some(format!("{name} is set{address}, and stays as it is"))
     }
 }
 
@@ -166,7 +166,7 @@ pub fn waiting_max(
 
 /// Decides. `archives` is what the claim says; `ours` the command that archives.
 #[must_use]
-pub fn decide(
+pub fn decide_archiving(
     now: Wall,
     archives: bool,
     state: &Archiving,
@@ -174,12 +174,12 @@ pub fn decide(
     ours: &str,
     bytes_max: Option<u64>,
 ) -> ArchivingStep {
-    if facts.foreign(ours).is_some() {
+    if facts.foreign_archiver(ours).is_some() {
         return ArchivingStep::Stay;
     }
     let on = facts.command == ours;
     if !archives {
-        return leave_off(now, state, facts, on);
+        return stop_archiving(now, state, facts, on);
     }
     if state.let_go {
         return ArchivingStep::Probe;
@@ -201,7 +201,7 @@ pub fn decide(
 }
 
 /// What a node does that archives, and is not to any more.
-fn leave_off(now: Wall, state: &Archiving, facts: &ArchiverFacts, on: bool) -> ArchivingStep {
+fn stop_archiving(now: Wall, state: &Archiving, facts: &ArchiverFacts, on: bool) -> ArchivingStep {
     if state.since.is_none() {
         let idle = !state.let_go && !on;
         return if idle {
@@ -228,7 +228,7 @@ fn leave_off(now: Wall, state: &Archiving, facts: &ArchiverFacts, on: bool) -> A
 impl Archiving {
     /// From now on all is archived. `before` is up to when this node's WAL is in the repository.
     #[must_use]
-    pub fn begun(&self, now: Wall, before: Option<Wall>) -> Archiving {
+    pub fn after_start(&self, now: Wall, before: Option<Wall>) -> Archiving {
         Archiving {
             since: Some(now),
             gap_since: self.gap_since.or(before),
@@ -243,13 +243,13 @@ impl Archiving {
     pub fn given_up(&self, until: Option<Wall>) -> Archiving {
         Archiving {
             let_go: true,
-            ..self.ended(until)
+            ..self.after_end(until)
         }
     }
 
     /// Another node archives. `until` is the latest moment that can be restored.
     #[must_use]
-    pub fn ended(&self, until: Option<Wall>) -> Archiving {
+    pub fn after_end(&self, until: Option<Wall>) -> Archiving {
         // What was archived before it all began isn't in the repository.
         let until = until.filter(|until| self.since.is_some_and(|since| since <= *until));
         Archiving {
@@ -263,7 +263,7 @@ impl Archiving {
 
     /// It is about to end, or, by `None`, goes on after all.
     #[must_use]
-    pub fn closing(&self, since: Option<Wall>) -> Archiving {
+    pub fn closing_since(&self, since: Option<Wall>) -> Archiving {
         Archiving {
             closing: since,
             ..self.clone()
@@ -272,7 +272,7 @@ impl Archiving {
 
     /// What is archived leads to this moment.
     #[must_use]
-    pub fn reached(&self, until: Option<Wall>) -> Archiving {
+    pub fn archived_until(&self, until: Option<Wall>) -> Archiving {
         Archiving {
             until: self.until.max(until),
             ..self.clone()
@@ -281,7 +281,7 @@ impl Archiving {
 
     /// The repository takes WAL again: archiving begins anew.
     #[must_use]
-    pub fn back(&self) -> Archiving {
+    pub fn after_outage(&self) -> Archiving {
         Archiving {
             let_go: false,
             ..self.clone()
@@ -290,7 +290,7 @@ impl Archiving {
 
     /// A full backup was taken since it began.
     #[must_use]
-    pub fn covered(&self) -> Archiving {
+    pub fn after_full_backup(&self) -> Archiving {
         Archiving {
             gap_since: None,
             ..self.clone()
@@ -325,7 +325,7 @@ mod tests {
     fn archiving_follows_the_claim() {
         let off = Archiving::default();
         let step = |archives, state: &Archiving, command| {
-            decide(
+            decide_archiving(
                 Wall(9),
                 archives,
                 state,
@@ -334,23 +334,26 @@ mod tests {
                 Some(1 << 30),
             )
         };
-        assert_eq!(step(false, &off, LETS_GO), ArchivingStep::Stay);
-        assert_eq!(step(true, &off, LETS_GO), ArchivingStep::Begin);
+        assert_eq!(step(false, &off, DISCARD_COMMAND), ArchivingStep::Stay);
+        assert_eq!(step(true, &off, DISCARD_COMMAND), ArchivingStep::Begin);
         assert_eq!(step(true, &since(5), OURS), ArchivingStep::Stay);
-        assert_eq!(step(true, &since(5), LETS_GO), ArchivingStep::Repeat);
+        assert_eq!(
+            step(true, &since(5), DISCARD_COMMAND),
+            ArchivingStep::Repeat
+        );
         assert_eq!(step(false, &since(5), OURS), ArchivingStep::Close);
         assert_eq!(step(false, &off, OURS), ArchivingStep::End);
     }
 
     #[test]
     fn the_last_segment_is_archived_before_it_ends() {
-        let closing = since(5).closing(Some(Wall(50)));
+        let closing = since(5).closing_since(Some(Wall(50)));
         let step = |now, waiting, archived_at: i64| {
             let facts = ArchiverFacts {
                 archived_at: Some(Wall(archived_at)),
                 ..facts(OURS, waiting)
             };
-            decide(Wall(now), false, &closing, &facts, OURS, None)
+            decide_archiving(Wall(now), false, &closing, &facts, OURS, None)
         };
         assert_eq!(step(60, 1, 40), ArchivingStep::Stay);
         assert_eq!(step(60, 0, 40), ArchivingStep::Stay);
@@ -358,17 +361,17 @@ mod tests {
         assert_eq!(step(50 + CLOSING_MS_MAX, 1, 40), ArchivingStep::End);
         // A clock that was set back is no reason to wait for ever.
         assert_eq!(step(10, 1, 40), ArchivingStep::End);
-        let again = closing.closing(None);
+        let again = closing.closing_since(None);
         let facts = facts(OURS, 0);
         assert_eq!(
-            decide(Wall(60), true, &again, &facts, OURS, None),
+            decide_archiving(Wall(60), true, &again, &facts, OURS, None),
             ArchivingStep::Stay
         );
     }
 
     #[test]
     fn what_may_wait_is_bounded_and_a_gap_is_remembered_until_a_full_backup() {
-        let step = decide(
+        let step = decide_archiving(
             Wall(9),
             true,
             &since(5),
@@ -381,7 +384,7 @@ mod tests {
             bytes_max: 1 << 30,
         };
         assert_eq!(step, expected);
-        let unknown = decide(Wall(9), true, &since(5), &facts(OURS, 1 << 40), OURS, None);
+        let unknown = decide_archiving(Wall(9), true, &since(5), &facts(OURS, 1 << 40), OURS, None);
         assert_eq!(
             unknown,
             ArchivingStep::Stay,
@@ -392,25 +395,42 @@ mod tests {
             (gone.since, gone.gap_since, gone.let_go),
             (None, Some(Wall(40)), true)
         );
-        let step =
-            |state: &Archiving| decide(Wall(9), true, state, &facts(LETS_GO, 0), OURS, Some(1));
+        let step = |state: &Archiving| {
+            decide_archiving(
+                Wall(9),
+                true,
+                state,
+                &facts(DISCARD_COMMAND, 0),
+                OURS,
+                Some(1),
+            )
+        };
         assert_eq!(step(&gone), ArchivingStep::Probe);
-        assert_eq!(step(&gone.back()), ArchivingStep::Begin);
-        let again = gone.back().begun(Wall(90), Some(Wall(41)));
+        assert_eq!(step(&gone.after_outage()), ArchivingStep::Begin);
+        let again = gone.after_outage().after_start(Wall(90), Some(Wall(41)));
         assert_eq!(
             (again.since, again.gap_since),
             (Some(Wall(90)), Some(Wall(40)))
         );
         // It fails once more before the full backup: the gap began where it began.
-        let twice = again.given_up(Some(Wall(95))).back().begun(Wall(120), None);
+        let twice = again
+            .given_up(Some(Wall(95)))
+            .after_outage()
+            .after_start(Wall(120), None);
         assert_eq!(twice.gap_since, Some(Wall(40)));
-        assert_eq!(twice.covered().gap_since, None);
+        assert_eq!(twice.after_full_backup().gap_since, None);
     }
 
     #[test]
     fn what_the_server_archived_before_is_no_end_of_ours() {
-        assert_eq!(since(50).ended(Some(Wall(40))).gap_since, Some(Wall(50)));
-        assert_eq!(Archiving::default().ended(Some(Wall(40))).gap_since, None);
+        assert_eq!(
+            since(50).after_end(Some(Wall(40))).gap_since,
+            Some(Wall(50))
+        );
+        assert_eq!(
+            Archiving::default().after_end(Some(Wall(40))).gap_since,
+            None
+        );
     }
 
     #[test]
@@ -422,7 +442,7 @@ mod tests {
                 failed_at: failed.map(Wall),
                 ..facts(OURS, waiting)
             };
-            facts.hanging(Wall(100_000))
+            facts.is_hanging(Wall(100_000))
         };
         assert!(hanging(1, 40_000, 39_000, None));
         assert!(!hanging(1, 40_001, 39_000, None), "it may be slow");
@@ -438,22 +458,25 @@ mod tests {
     fn a_command_of_somebody_elses_is_left_alone() {
         let mut theirs = facts("wal-g wal-push %p", 9);
         theirs.place = "/etc/x.conf:3".to_owned();
-        let why = theirs.foreign(OURS);
+        let why = theirs.foreign_archiver(OURS);
         assert_eq!(
             why.as_deref(),
             Some("archive_command is set at /etc/x.conf:3, and stays as it is")
         );
         assert_eq!(
-            decide(Wall(9), true, &since(5), &theirs, OURS, Some(0)),
+            decide_archiving(Wall(9), true, &since(5), &theirs, OURS, Some(0)),
             ArchivingStep::Stay
         );
         let mut library = facts("", 0);
         library.library = "basic_archive".to_owned();
-        assert!(library.foreign(OURS).is_some());
-        let mut off = facts(LETS_GO, 0);
+        assert!(library.foreign_archiver(OURS).is_some());
+        let mut off = facts(DISCARD_COMMAND, 0);
         off.enabled = false;
-        assert_eq!(off.foreign(OURS).as_deref(), Some("archive_mode is off"));
-        assert_eq!(facts("", 0).foreign(OURS), None);
+        assert_eq!(
+            off.foreign_archiver(OURS).as_deref(),
+            Some("archive_mode is off")
+        );
+        assert_eq!(facts("", 0).foreign_archiver(OURS), None);
     }
 
     #[test]

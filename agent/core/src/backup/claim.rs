@@ -52,7 +52,8 @@ pub struct BackupAnnouncement {
     /// Does it?
     pub claim: Option<BackupClaim>,
     /// What an operator has said to it.
-    pub wish: Option<OwnerRequest>,
+    #[serde(rename = "wish")]
+    pub owner_request: Option<OwnerRequest>,
     /// Up to when its WAL is in the repository, while it archives.
     pub archived_until: Option<Wall>,
     /// The end of what was archived without a gap, where archiving has ended or begun anew and no
@@ -91,11 +92,11 @@ pub struct BackupCandidate {
     /// Is it ready, and able to own the backups?
     pub able: bool,
     /// Where the operator's preferences put it, 0 first; `None` where they exclude it.
-    pub place: Option<usize>,
+    pub preference: Option<usize>,
     /// Its claim.
     pub claim: Option<BackupClaim>,
     /// An operator's wish that it carries.
-    pub wish: Option<OwnerRequest>,
+    pub owner_request: Option<OwnerRequest>,
 }
 
 /// What a node must not forget.
@@ -128,7 +129,7 @@ pub enum ClaimVerdict {
         /// Under this epoch.
         epoch: u64,
         /// Because an operator said so.
-        wished: bool,
+        is_requested: bool,
     },
     /// Another's claim is higher.
     Yield {
@@ -174,46 +175,47 @@ pub struct ClaimInputs<'a> {
 
 /// Decides, and notes whether an owner is seen.
 #[must_use]
-pub fn decide(
+pub fn decide_claim(
     inputs: &ClaimInputs<'_>,
-    standing: &BackupRecord,
+    ownership: &BackupRecord,
     vacancy: &mut Vacancy,
 ) -> ClaimVerdict {
     let Some(me) = inputs.members.iter().find(|m| m.node == inputs.me) else {
         return ClaimVerdict::Stay;
     };
-    let highest = highest(inputs, standing);
-    if let Some(own) = standing.claim {
+    let highest = highest_epoch(inputs, ownership);
+    if let Some(own) = ownership.claim {
         vacancy.since = None;
-        return keep(inputs, me, &own);
+        return decide_as_owner(inputs, me, &own);
     }
-    let wished = wish(inputs).filter(|wish| wish.epoch > claimed(inputs));
-    if let Some(wish) = wished.filter(|wish| wish.target == inputs.me)
+    let requested = newest_owner_request(inputs)
+        .filter(|request| request.epoch > highest_claimed_epoch(inputs));
+    if let Some(request) = requested.filter(|request| request.target == inputs.me)
         && me.able
     {
         vacancy.since = None;
-        let epoch = wish.epoch.max(highest_claim(inputs, standing) + 1);
+        let epoch = request.epoch.max(highest_claim(inputs, ownership) + 1);
         return ClaimVerdict::Take {
             epoch,
-            wished: true,
+            is_requested: true,
         };
     }
-    if let Some(epoch) = standing.archives_for
-        && relieved(inputs, epoch)
+    if let Some(epoch) = ownership.archives_for
+        && is_relieved(inputs, epoch)
     {
         return ClaimVerdict::Relieved;
     }
-    if owner(inputs).is_some_and(|owner| owner.reachable && owner.able) {
+    if current_owner(inputs).is_some_and(|owner| owner.reachable && owner.able) {
         vacancy.since = None;
         return ClaimVerdict::Stay;
     }
     let since = *vacancy.since.get_or_insert(inputs.now);
-    match patience(inputs, me, highest) {
-        Some(patience) if inputs.now.since(since) >= patience => {
+    match takeover_delay(inputs, me, highest) {
+        Some(time_limit) if inputs.now.since(since) >= time_limit => {
             vacancy.since = None;
             ClaimVerdict::Take {
                 epoch: highest + 1,
-                wished: false,
+                is_requested: false,
             }
         }
         Some(_) | None => ClaimVerdict::Stay,
@@ -221,14 +223,23 @@ pub fn decide(
 }
 
 /// What a node does that has a claim.
-fn keep(inputs: &ClaimInputs<'_>, me: &BackupCandidate, own: &BackupClaim) -> ClaimVerdict {
-    if me.place.is_none() {
+fn decide_as_owner(
+    inputs: &ClaimInputs<'_>,
+    me: &BackupCandidate,
+    own: &BackupClaim,
+) -> ClaimVerdict {
+    if me.preference.is_none() {
         return ClaimVerdict::Resign;
     }
-    let mine = (own.epoch, weight(inputs.cluster, inputs.me));
+    let mine = (own.epoch, rendezvous_weight(inputs.cluster, inputs.me));
     let others = inputs.members.iter().filter(|m| m.node != inputs.me);
     let higher = others
-        .filter_map(|m| Some(((m.claim?.epoch, weight(inputs.cluster, m.node)), m.node)))
+        .filter_map(|m| {
+            Some((
+                (m.claim?.epoch, rendezvous_weight(inputs.cluster, m.node)),
+                m.node,
+            ))
+        })
         .filter(|(theirs, _)| *theirs > mine)
         .max();
     match higher {
@@ -238,10 +249,14 @@ fn keep(inputs: &ClaimInputs<'_>, me: &BackupCandidate, own: &BackupClaim) -> Cl
 }
 
 /// How long this node sees no owner before it takes over; `None` when it can't.
-fn patience(inputs: &ClaimInputs<'_>, me: &BackupCandidate, highest: u64) -> Option<Duration> {
+fn takeover_delay(
+    inputs: &ClaimInputs<'_>,
+    me: &BackupCandidate,
+    highest: u64,
+) -> Option<Duration> {
     let rank = |m: &BackupCandidate| {
-        let weight = weight(inputs.cluster, m.node);
-        m.place.map(|place| (place, Reverse(weight), m.node))
+        let weight = rendezvous_weight(inputs.cluster, m.node);
+        m.preference.map(|index| (index, Reverse(weight), m.node))
     };
     let mine = rank(me).filter(|_| me.able)?;
     let others = inputs.members.iter().filter(|m| m.node != inputs.me);
@@ -253,7 +268,7 @@ fn patience(inputs: &ClaimInputs<'_>, me: &BackupCandidate, highest: u64) -> Opt
         .members
         .iter()
         .any(|m| !m.reachable && m.node != inputs.me);
-    let claimed = owner(inputs).is_some();
+    let claimed = current_owner(inputs).is_some();
     let base = if claimed || (hidden && highest > 0) {
         inputs.hand_over
     } else {
@@ -264,35 +279,35 @@ fn patience(inputs: &ClaimInputs<'_>, me: &BackupCandidate, highest: u64) -> Opt
 
 /// Who has the highest claim, reachable or not.
 #[must_use]
-pub fn owner<'a>(inputs: &ClaimInputs<'a>) -> Option<&'a BackupCandidate> {
+pub fn current_owner<'a>(inputs: &ClaimInputs<'a>) -> Option<&'a BackupCandidate> {
     let claimed = inputs.members.iter().filter_map(|m| Some((m.claim?, m)));
     claimed
-        .max_by_key(|(claim, m)| (claim.epoch, weight(inputs.cluster, m.node)))
+        .max_by_key(|(claim, m)| (claim.epoch, rendezvous_weight(inputs.cluster, m.node)))
         .map(|(_, m)| m)
 }
 
-fn claimed(inputs: &ClaimInputs<'_>) -> u64 {
+fn highest_claimed_epoch(inputs: &ClaimInputs<'_>) -> u64 {
     let claims = inputs.members.iter().filter_map(|m| m.claim);
     claims.map(|claim| claim.epoch).max().unwrap_or(0)
 }
 
-fn wish(inputs: &ClaimInputs<'_>) -> Option<OwnerRequest> {
-    let wishes = inputs.members.iter().filter_map(|m| m.wish);
-    wishes.max_by_key(|wish| wish.epoch)
+fn newest_owner_request(inputs: &ClaimInputs<'_>) -> Option<OwnerRequest> {
+    let requests = inputs.members.iter().filter_map(|m| m.owner_request);
+    requests.max_by_key(|request| request.epoch)
 }
 
-fn highest_claim(inputs: &ClaimInputs<'_>, standing: &BackupRecord) -> u64 {
-    claimed(inputs).max(standing.highest)
+fn highest_claim(inputs: &ClaimInputs<'_>, ownership: &BackupRecord) -> u64 {
+    highest_claimed_epoch(inputs).max(ownership.highest)
 }
 
 /// The highest epoch that was heard of, those of wishes among them.
 #[must_use]
-pub fn highest(inputs: &ClaimInputs<'_>, standing: &BackupRecord) -> u64 {
-    let wished = wish(inputs).map_or(0, |wish| wish.epoch);
-    highest_claim(inputs, standing).max(wished)
+pub fn highest_epoch(inputs: &ClaimInputs<'_>, ownership: &BackupRecord) -> u64 {
+    let requested = newest_owner_request(inputs).map_or(0, |request| request.epoch);
+    highest_claim(inputs, ownership).max(requested)
 }
 
-fn relieved(inputs: &ClaimInputs<'_>, epoch: u64) -> bool {
+fn is_relieved(inputs: &ClaimInputs<'_>, epoch: u64) -> bool {
     let claims = inputs.members.iter().filter_map(|m| m.claim);
     claims
         .into_iter()
@@ -301,15 +316,15 @@ fn relieved(inputs: &ClaimInputs<'_>, epoch: u64) -> bool {
 
 /// What becomes of the standing by a verdict. It has to be on disk before others hear of it.
 #[must_use]
-pub fn settle(
-    standing: &BackupRecord,
+pub fn apply_verdict(
+    ownership: &BackupRecord,
     verdict: ClaimVerdict,
     highest: u64,
     now: Wall,
 ) -> BackupRecord {
     let mut next = BackupRecord {
-        highest: standing.highest.max(highest),
-        ..standing.clone()
+        highest: ownership.highest.max(highest),
+        ..ownership.clone()
     };
     match verdict {
         ClaimVerdict::Stay => {}
@@ -338,7 +353,7 @@ pub fn settle(
 
 /// Where the operator's preferences put a node; `None` where they exclude it.
 #[must_use]
-pub fn place(policy: &BackupPolicy, name: &str, site: &str) -> Option<usize> {
+pub fn preference_rank(policy: &BackupPolicy, name: &str, site: &str) -> Option<usize> {
     let at = |list: &[String], wanted: &str| list.iter().position(|entry| entry == wanted);
     if at(&policy.exclude_nodes, name).is_some() || at(&policy.exclude_sites, site).is_some() {
         return None;
@@ -357,7 +372,7 @@ pub fn place(policy: &BackupPolicy, name: &str, site: &str) -> Option<usize> {
 /// which one more or less moves nobody else. FNV-1a (Fowler, Noll, Vo) over both names, with its
 /// bits mixed once more: alone it hardly spreads the last ones.
 #[must_use]
-pub fn weight(cluster: ClusterId, node: NodeId) -> u64 {
+pub fn rendezvous_weight(cluster: ClusterId, node: NodeId) -> u64 {
     let bytes = cluster.0.as_bytes().iter().chain(node.0.as_bytes());
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)

@@ -4,7 +4,7 @@
 //! mesh had committed: such a span is *partial*. Only the owner knows these spans and the last commit in its WAL, so it stores
 //! both in the repository.
 
-use super::repository::{Gap, RestoreWindow, StanzaContents, gaps, windows};
+use super::repository::{Gap, RestoreWindow, StanzaContents, gaps_between, restore_windows};
 use crate::ids::NodeId;
 use crate::time::Wall;
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ pub struct LagSpans {
 impl LagSpans {
     /// `missing` has the members whose changes are overdue, each with the time of the last that has arrived. A removed node's
     /// span is dropped: the mesh lacks those changes too.
-    pub fn note(
+    pub fn note_missing(
         &mut self,
         now: Wall,
         members: &BTreeSet<NodeId>,
@@ -78,12 +78,12 @@ impl LagSpans {
         let pairs = self.closed.iter().zip(self.closed.iter().skip(1));
         let distances = pairs.map(|(first, next)| next.from.0.saturating_sub(first.until.0));
         let closest = distances.zip(0..).min();
-        let Some((_, place)) = closest.filter(|(ms, _)| *ms <= 0 || self.closed.len() > SPANS_MAX)
+        let Some((_, index)) = closest.filter(|(ms, _)| *ms <= 0 || self.closed.len() > SPANS_MAX)
         else {
             return false;
         };
-        let next = self.closed.remove(place + 1);
-        if let Some(first) = self.closed.get_mut(place) {
+        let next = self.closed.remove(index + 1);
+        if let Some(first) = self.closed.get_mut(index) {
             first.until = first.until.max(next.until);
         }
         true
@@ -127,7 +127,7 @@ impl Restorable {
             let started = contents.backups.last().map(|it| it.started_at);
             let end = confirmed.archived_at.max(started).unwrap_or_default();
             let lagged = contents.coverage.as_ref().map(|it| it.partial.clone());
-            for window in windows(&[confirmed]) {
+            for window in restore_windows(&[confirmed]) {
                 let from = Wall(window.from.0.saturating_add(ROUNDING_MS));
                 found.split(
                     &window,
@@ -137,7 +137,7 @@ impl Restorable {
                 all.push(window);
             }
         }
-        found.gaps = gaps(&all);
+        found.gaps = gaps_between(&all);
         found.windows.sort_by_key(|it| it.from);
         found.partial.sort_by_key(|it| it.from);
         found
@@ -201,13 +201,13 @@ mod tests {
     #[test]
     fn a_span_ends_with_the_nodes_return_and_vanishes_with_its_removal() {
         let mut lag = LagSpans::default();
-        lag.note(Wall(20_000), &[B].into(), &[(B, Wall(5_000))].into());
-        lag.note(Wall(30_000), &[B].into(), &[(B, Wall(9_000))].into());
+        lag.note_missing(Wall(20_000), &[B].into(), &[(B, Wall(5_000))].into());
+        lag.note_missing(Wall(30_000), &[B].into(), &[(B, Wall(9_000))].into());
         assert_eq!(lag.spans(), [span(5_000, OPEN.0)]);
         let mut removed = lag.clone();
-        removed.note(Wall(40_000), &[].into(), &[].into());
+        removed.note_missing(Wall(40_000), &[].into(), &[].into());
         assert_eq!(removed.spans(), []);
-        lag.note(Wall(40_000), &[B].into(), &[].into());
+        lag.note_missing(Wall(40_000), &[B].into(), &[].into());
         assert_eq!(lag.spans(), [span(5_000, 40_000)]);
     }
 
@@ -216,8 +216,8 @@ mod tests {
         let mut lag = LagSpans::default();
         let starts = (1..100).map(|number| number * number * 100_000);
         for from in starts.clone() {
-            lag.note(Wall(from + 11_000), &[B].into(), &[(B, Wall(from))].into());
-            lag.note(Wall(from + 12_000), &[B].into(), &[].into());
+            lag.note_missing(Wall(from + 11_000), &[B].into(), &[(B, Wall(from))].into());
+            lag.note_missing(Wall(from + 12_000), &[B].into(), &[].into());
         }
         let coverage = Coverage {
             archive_timeout_s: None,

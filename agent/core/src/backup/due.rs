@@ -18,13 +18,13 @@ pub enum DueReason {
 /// What is due now, if anything. `next` gives the first time after another that the schedule of a
 /// kind names.
 #[must_use]
-pub fn due(
+pub fn due_backup(
     now: Wall,
     archiving_since: Wall,
     backups: &[BackupSet],
     next: &dyn Fn(BackupKind, Wall) -> Option<Wall>,
 ) -> Option<(BackupKind, DueReason)> {
-    if !covered(archiving_since, backups) {
+    if !has_full_backup_since(archiving_since, backups) {
         return Some((BackupKind::Full, DueReason::NothingYet));
     }
     // The one that covers most serves for all that are due.
@@ -38,7 +38,7 @@ pub fn due(
 
 /// Was a full backup taken since archiving began?
 #[must_use]
-pub fn covered(archiving_since: Wall, backups: &[BackupSet]) -> bool {
+pub fn has_full_backup_since(archiving_since: Wall, backups: &[BackupSet]) -> bool {
     // pgBackRest counts in whole seconds.
     let since = archiving_since.0.saturating_sub(1_000);
     backups
@@ -80,7 +80,7 @@ mod tests {
     }
 
     fn due_at(hour: i64, backups: &[BackupSet]) -> Option<(BackupKind, DueReason)> {
-        due(Wall(hour * HOUR), Wall(HOUR), backups, &next)
+        due_backup(Wall(hour * HOUR), Wall(HOUR), backups, &next)
     }
 
     #[test]
@@ -114,6 +114,6 @@ mod tests {
     fn without_a_schedule_nothing_more_is_due() {
         let never = |_: BackupKind, _: Wall| None;
         let full = [backup(BackupKind::Full, 1)];
-        assert_eq!(due(Wall(i64::MAX), Wall(HOUR), &full, &never), None);
+        assert_eq!(due_backup(Wall(i64::MAX), Wall(HOUR), &full, &never), None);
     }
 }

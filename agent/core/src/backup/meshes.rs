@@ -75,13 +75,13 @@ pub struct MeshBackups {
 impl MeshBackups {
     /// When its oldest backup was complete.
     #[must_use]
-    pub fn first(&self) -> Option<Wall> {
+    pub fn first_backup_at(&self) -> Option<Wall> {
         self.backup_times().min()
     }
 
     /// When it last wrote to the repository.
     #[must_use]
-    pub fn last(&self) -> Option<Wall> {
+    pub fn last_write_at(&self) -> Option<Wall> {
         let archived = self.stanzas.iter().filter_map(|it| it.archived_at);
         self.backup_times().chain(archived).max()
     }
@@ -165,9 +165,9 @@ impl Meshes {
         let own = own.map(|own| own.label.clone());
         let mut all: Vec<MeshBackups> = by_id.into_values().collect();
         for mesh in &mut all {
-            mesh.relation = relation(mesh, own.as_ref());
+            mesh.relation = relation_to_own(mesh, own.as_ref());
         }
-        all.sort_by_key(MeshBackups::first);
+        all.sort_by_key(MeshBackups::first_backup_at);
         Meshes { all, own }
     }
 
@@ -184,7 +184,7 @@ impl Meshes {
     }
 
     /// The one whose ID begins like this.
-    pub fn named(&self, name: &str) -> Result<&MeshBackups, UnclearMesh> {
+    pub fn find_by_prefix(&self, name: &str) -> Result<&MeshBackups, UnclearMesh> {
         let prefix = name.to_ascii_lowercase();
         let fits = |mesh: &&MeshBackups| mesh.label.id.to_string().starts_with(&prefix);
         match self.all.iter().filter(fits).collect::<Vec<_>>()[..] {
@@ -197,7 +197,7 @@ impl Meshes {
     /// Its ancestors add the time before it.
     pub fn history(&self, name: Option<&str>) -> Result<Vec<StanzaContents>, UnclearMesh> {
         let head = match (name, &self.own) {
-            (Some(name), _) => &self.named(name)?.label,
+            (Some(name), _) => &self.find_by_prefix(name)?.label,
             (None, Some(own)) => own,
             (None, None) => match self.heads()[..] {
                 [] => return Ok(Vec::new()),
@@ -212,10 +212,14 @@ impl Meshes {
             .filter_map(|it| Some((it.generation(&line)?, it)));
         let (mut history, mut end) = (Vec::new(), None);
         for mesh in placed.collect::<BTreeMap<_, _>>().into_values() {
-            history.extend(mesh.stanzas.iter().filter_map(|it| before(it, end)));
+            history.extend(
+                mesh.stanzas
+                    .iter()
+                    .filter_map(|it| contents_before(it, end)),
+            );
             // Stanzas without a label may be those of one mesh, side by side.
             if mesh.label.id == head.id || !mesh.is_unlabelled() {
-                end = end.into_iter().chain(mesh.first()).min();
+                end = end.into_iter().chain(mesh.first_backup_at()).min();
             }
         }
         Ok(history)
@@ -246,7 +250,8 @@ impl Meshes {
         let is_succeeded = |mesh: &MeshBackups| {
             let mut others = self.all.iter().filter(|it| it.label.id != mesh.label.id);
             others.any(|later| {
-                mesh.is_related(&later.label.ancestors) && mesh.last() <= later.first()
+                mesh.is_related(&later.label.ancestors)
+                    && mesh.last_write_at() <= later.first_backup_at()
             })
         };
         self.all.iter().filter(|it| !is_succeeded(it)).collect()
@@ -265,7 +270,7 @@ fn label_of(contents: &StanzaContents, own: Option<&OwnMesh>) -> Option<MeshLabe
     label.cloned().or(alone)
 }
 
-fn relation(mesh: &MeshBackups, own: Option<&MeshLabel>) -> MeshRelation {
+fn relation_to_own(mesh: &MeshBackups, own: Option<&MeshLabel>) -> MeshRelation {
     match own {
         Some(own) if own.id == mesh.label.id => MeshRelation::Own,
         Some(own) if mesh.generation(&own.ancestors).is_some() => MeshRelation::Ancestor,
@@ -275,7 +280,7 @@ fn relation(mesh: &MeshBackups, own: Option<&MeshLabel>) -> MeshRelation {
 }
 
 /// The part of a stanza before `end`, if there is one.
-fn before(contents: &StanzaContents, end: Option<Wall>) -> Option<StanzaContents> {
+fn contents_before(contents: &StanzaContents, end: Option<Wall>) -> Option<StanzaContents> {
     let mut part = contents.clone();
     let Some(end) = end.map(|end| Wall(end.0.saturating_sub(1))) else {
         return Some(part);

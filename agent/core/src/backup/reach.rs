@@ -36,13 +36,13 @@ pub fn is_archived(segment: &str, archived: &str) -> bool {
 
 /// Moments, by the segments that must be in the repository for them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Marks {
+pub struct ArchiveMarks {
     by_segment: BTreeMap<String, Wall>,
 }
 
-impl Marks {
+impl ArchiveMarks {
     /// Notes that something was committed after `at`, and lies in `segment` or before it.
-    pub fn note(&mut self, at: Wall, segment: String) {
+    pub fn note_commit(&mut self, at: Wall, segment: String) {
         let last = self.by_segment.entry(segment).or_insert(at);
         *last = at.max(*last);
         while self.by_segment.len() > MARKS_MAX {
@@ -52,7 +52,7 @@ impl Marks {
 
     /// Takes out those that are in the repository when `archived` was the last segment to come there;
     /// the latest of them.
-    pub fn reached(&mut self, archived: &str) -> Option<Wall> {
+    pub fn take_archived(&mut self, archived: &str) -> Option<Wall> {
         let mut latest = None;
         while let Some(first) = self.by_segment.first_entry() {
             if !is_archived(first.key(), archived) {
@@ -79,42 +79,42 @@ mod tests {
 
     #[test]
     fn a_moment_is_reached_when_the_segment_behind_it_is_archived() {
-        let mut marks = Marks::default();
-        marks.note(Wall(10), name(5));
-        marks.note(Wall(20), name(5));
-        marks.note(Wall(30), name(6));
-        assert_eq!(marks.reached(&name(4)), None);
-        assert_eq!(marks.reached(&name(5)), Some(Wall(20)));
-        assert_eq!(marks.reached(&name(5)), None, "it was told twice");
+        let mut marks = ArchiveMarks::default();
+        marks.note_commit(Wall(10), name(5));
+        marks.note_commit(Wall(20), name(5));
+        marks.note_commit(Wall(30), name(6));
+        assert_eq!(marks.take_archived(&name(4)), None);
+        assert_eq!(marks.take_archived(&name(5)), Some(Wall(20)));
+        assert_eq!(marks.take_archived(&name(5)), None, "it was told twice");
         // Whatever has waited behind a repository that was away is told by what it holds.
-        assert_eq!(marks.reached(&name(900)), Some(Wall(30)));
+        assert_eq!(marks.take_archived(&name(900)), Some(Wall(30)));
     }
 
     #[test]
     fn names_that_are_no_segments_are_read_for_what_they_are() {
-        let mut marks = Marks::default();
-        marks.note(Wall(10), name(5));
+        let mut marks = ArchiveMarks::default();
+        marks.note_commit(Wall(10), name(5));
         // It is the greater word, and says nothing of segments.
-        assert_eq!(marks.reached("00000002.history"), None);
-        assert_eq!(marks.reached(""), None);
+        assert_eq!(marks.take_archived("00000002.history"), None);
+        assert_eq!(marks.take_archived(""), None);
         let backup = format!("{}.00000028.backup", name(5));
-        assert_eq!(marks.reached(&backup), Some(Wall(10)));
+        assert_eq!(marks.take_archived(&backup), Some(Wall(10)));
         // A later timeline goes on where the one before has ended.
-        marks.note(Wall(20), name(6));
+        marks.note_commit(Wall(20), name(6));
         let later = format!("00000002{}", name(7).get(8..).unwrap());
-        assert_eq!(marks.reached(&later), Some(Wall(20)));
+        assert_eq!(marks.take_archived(&later), Some(Wall(20)));
     }
 
     #[test]
     fn a_repository_that_takes_nothing_for_long_costs_no_memory() {
-        let mut marks = Marks::default();
+        let mut marks = ArchiveMarks::default();
         for number in 0..20_000 {
-            marks.note(Wall(i64::from(number)), name(number));
+            marks.note_commit(Wall(i64::from(number)), name(number));
         }
         assert_eq!(marks.by_segment.len(), MARKS_MAX);
-        assert_eq!(marks.reached(&name(19_999)), Some(Wall(19_999)));
-        marks.note(Wall(1), name(7));
+        assert_eq!(marks.take_archived(&name(19_999)), Some(Wall(19_999)));
+        marks.note_commit(Wall(1), name(7));
         marks.clear();
-        assert_eq!(marks.reached(&name(7)), None);
+        assert_eq!(marks.take_archived(&name(7)), None);
     }
 }

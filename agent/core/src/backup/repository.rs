@@ -94,7 +94,7 @@ pub struct Gap {
 /// What the repository alone doesn't show: how far each node's WAL came since it was listed, and
 /// where a gap is that no backup notes yet. `word_of` is what the node of a stanza last said.
 #[must_use]
-pub fn as_said(
+pub fn with_announcements(
     mut contents: Vec<StanzaContents>,
     word_of: &dyn Fn(&Stanza) -> Option<BackupAnnouncement>,
 ) -> Vec<StanzaContents> {
@@ -114,7 +114,7 @@ pub fn as_said(
 
 /// The windows of all stanzas, by their first moments. They may overlap.
 #[must_use]
-pub fn windows(stanzas: &[StanzaContents]) -> Vec<RestoreWindow> {
+pub fn restore_windows(stanzas: &[StanzaContents]) -> Vec<RestoreWindow> {
     let mut all: Vec<RestoreWindow> = stanzas.iter().flat_map(windows_of).collect();
     all.sort_by(|a, b| (a.from, a.until, &a.stanza).cmp(&(b.from, b.until, &b.stanza)));
     all
@@ -156,7 +156,7 @@ pub fn reach_of(contents: &StanzaContents, backup: &BackupSet) -> Option<Wall> {
 
 /// What lies between the windows, whoever's they are.
 #[must_use]
-pub fn gaps(windows: &[RestoreWindow]) -> Vec<Gap> {
+pub fn gaps_between(windows: &[RestoreWindow]) -> Vec<Gap> {
     let mut spans: Vec<(Wall, Wall)> = windows.iter().map(|w| (w.from, w.until)).collect();
     spans.sort_unstable();
     let mut spans = spans.into_iter();
@@ -234,13 +234,13 @@ pub(crate) mod tests {
             Some(100),
         );
         let second = stanza(2, vec![backup(130, 140, None)], Some(200));
-        let found = windows(&[second, first]);
+        let found = restore_windows(&[second, first]);
         assert_eq!(spans(&found), [(20, 100), (140, 200)]);
         let gap = Gap {
             from: Wall(100),
             until: Wall(140),
         };
-        assert_eq!(gaps(&found), [gap]);
+        assert_eq!(gaps_between(&found), [gap]);
         assert!(window_at(&found, Wall(120)).is_none());
         assert_eq!(window_at(&found, Wall(20)), found.first());
     }
@@ -256,7 +256,7 @@ pub(crate) mod tests {
             ],
             Some(120),
         );
-        assert_eq!(spans(&windows(&[own])), [(20, 40), (95, 120)]);
+        assert_eq!(spans(&restore_windows(&[own])), [(20, 40), (95, 120)]);
     }
 
     #[test]
@@ -268,8 +268,8 @@ pub(crate) mod tests {
                 gap_since: gap_since.map(Wall),
                 ..BackupAnnouncement::default()
             };
-            let said = as_said(vec![own], &|_| Some(word.clone()));
-            spans(&windows(&said))
+            let said = with_announcements(vec![own], &|_| Some(word.clone()));
+            spans(&restore_windows(&said))
         };
         assert_eq!(said(None), [(20, 90)], "the file's time stands in");
         assert_eq!(said(Some(40)), [(20, 40)]);
@@ -295,23 +295,23 @@ pub(crate) mod tests {
     fn two_owners_at_a_time_leave_no_gap() {
         let first = stanza(1, vec![backup(10, 20, None)], Some(150));
         let second = stanza(2, vec![backup(100, 120, None)], Some(200));
-        let found = windows(&[first, second]);
-        assert_eq!(gaps(&found), []);
+        let found = restore_windows(&[first, second]);
+        assert_eq!(gaps_between(&found), []);
         let at = window_at(&found, Wall(130)).map(|window| window.until);
         assert_eq!(at, Some(Wall(200)));
     }
 
     #[test]
     fn nothing_is_promised_without_a_backup_or_beyond_what_is_known() {
-        assert_eq!(windows(&[stanza(1, Vec::new(), Some(9))]), []);
-        assert_eq!(gaps(&[]), []);
+        assert_eq!(restore_windows(&[stanza(1, Vec::new(), Some(9))]), []);
+        assert_eq!(gaps_between(&[]), []);
         // A clock that was set back makes no window that ends before it begins.
         let odd = stanza(
             1,
             vec![backup(50, 60, None), backup(40, 45, Some(10))],
             None,
         );
-        for window in windows(&[odd]) {
+        for window in restore_windows(&[odd]) {
             assert!(window.from <= window.until, "{window:?}");
         }
     }

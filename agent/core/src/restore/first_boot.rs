@@ -51,7 +51,7 @@ pub enum FirstBoot {
 impl RestoreSettings {
     /// The section as one word for the backups' annotations, if it names a state that later meshes supersede.
     #[must_use]
-    pub fn request(&self) -> Option<String> {
+    pub fn request_label(&self) -> Option<String> {
         let mesh = self.mesh.as_deref().map(str::to_ascii_lowercase);
         match self.target? {
             Target::Time(us) => Some(format!("{us}@{}", mesh.unwrap_or_default())),
@@ -74,13 +74,13 @@ impl RestoreSettings {
         now: Wall,
     ) -> FirstBoot {
         let meshes = Meshes::new(contents.to_vec(), None);
-        let request = self.request().filter(|_| !self.is_drill);
+        let request = self.request_label().filter(|_| !self.is_drill);
         let successor = request.and_then(|it| meshes.newest_restored_by(&it));
         // No operator has decided that the old mesh is lost.
         let is_unattended = successor.is_some() || self.is_automatic && !self.is_drill;
         let activity = contents
             .iter()
-            .filter_map(|it| activity(it, archive_timeout_s))
+            .filter_map(|it| last_activity(it, archive_timeout_s))
             .max();
         if let Some((until, archived_at)) =
             activity.filter(|(until, _)| is_unattended && now < *until)
@@ -138,7 +138,7 @@ fn last_write(contents: &StanzaContents) -> Option<Wall> {
 }
 
 /// When a stanza's owner will have missed two segments, and when it has last written.
-fn activity(contents: &StanzaContents, archive_timeout_s: u32) -> Option<(Wall, Wall)> {
+fn last_activity(contents: &StanzaContents, archive_timeout_s: u32) -> Option<(Wall, Wall)> {
     let (coverage, last) = (contents.coverage.as_ref(), last_write(contents)?);
     let period_s = match coverage
         .and_then(|it| it.archive_timeout_s)
@@ -225,7 +225,7 @@ mod tests {
             ..RestoreSettings::default()
         };
         let mut restored = [stanza(1, vec![backup(1, 2, None)], Some(1_000))];
-        restored[0].restore_request = at(5).request();
+        restored[0].restore_request = at(5).request_label();
         assert_eq!(at(5).decide(&restored, 60, Wall(0)), WAIT);
         let again = at(5).decide(&restored, 60, Wall(131_000));
         assert!(matches!(

@@ -95,7 +95,7 @@ pub struct MeshRestoreState {
 impl MeshRestoreState {
     /// The steps that are left.
     #[must_use]
-    pub fn left(&self) -> Vec<RestoreStep> {
+    pub fn remaining_steps(&self) -> Vec<RestoreStep> {
         let steps = self.role.steps().iter();
         steps
             .filter(|step| !self.done.contains(step))
@@ -127,15 +127,15 @@ mod tests {
             config: MeshConfig::default(),
             warning: None,
         };
-        assert_eq!(journey.left(), Role::Founder.steps());
+        assert_eq!(journey.remaining_steps(), Role::Founder.steps());
         journey.finish(RestoreStep::Restore);
         journey.finish(RestoreStep::Restore);
-        assert_eq!(journey.left().first(), Some(&RestoreStep::Strip));
+        assert_eq!(journey.remaining_steps().first(), Some(&RestoreStep::Strip));
         assert_eq!(journey.done.len(), 1);
         for step in Role::Founder.steps() {
             journey.finish(*step);
         }
-        assert_eq!(journey.left(), []);
+        assert_eq!(journey.remaining_steps(), []);
     }
 
     /// With the new database under the old identity a node would speak for a member that it isn't

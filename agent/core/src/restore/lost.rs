@@ -25,7 +25,7 @@ pub struct LostRow {
 impl LostRow {
     /// The columns whose values differ, with then and now; none for a row that was deleted.
     #[must_use]
-    pub fn differing(&self) -> Vec<(&str, Option<&str>, Option<&str>)> {
+    pub fn differing_columns(&self) -> Vec<(&str, Option<&str>, Option<&str>)> {
         let Some(now) = &self.now else {
             return Vec::new();
         };
@@ -128,12 +128,12 @@ mod tests {
             now,
             changed_at: None,
         };
-        assert_eq!(row(None).differing(), []);
+        assert_eq!(row(None).differing_columns(), []);
         assert_eq!(
-            row(Some(values(None))).differing(),
+            row(Some(values(None))).differing_columns(),
             [("a", Some("x"), None)]
         );
-        assert_eq!(row(Some(values(Some("x")))).differing(), []);
+        assert_eq!(row(Some(values(Some("x")))).differing_columns(), []);
     }
 
     #[test]

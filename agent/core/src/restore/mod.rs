@@ -70,12 +70,12 @@ const SECOND_US: i64 = 1_000_000;
 /// whose WAL leads there, the last one, of all stanzas or of the one that is wanted. One with damaged
 /// pages is taken only when there is no other. A position means something in the stanza it was read in
 /// alone.
-pub fn choose<'a>(
+pub fn nearest_backup<'a>(
     stanzas: &'a [StanzaContents],
     wanted: Option<&str>,
     target: Target,
 ) -> Result<(&'a Stanza, &'a BackupSet), Unreachable> {
-    let all = candidates(stanzas, wanted)?;
+    let all = candidate_backups(stanzas, wanted)?;
     let fits = |of: &&Candidate<'_>| match target {
         Target::Latest => true,
         Target::Time(us) => of.backup.stopped_at.0.saturating_mul(1_000) <= us,
@@ -138,7 +138,7 @@ impl Candidate<'_> {
     }
 }
 
-fn candidates<'a>(
+fn candidate_backups<'a>(
     stanzas: &'a [StanzaContents],
     wanted: Option<&str>,
 ) -> Result<Vec<Candidate<'a>>, Unreachable> {
@@ -236,7 +236,7 @@ mod tests {
     }
 
     fn chosen(wanted: Option<&str>, target: Target) -> Result<String, Unreachable> {
-        choose(&stanzas(), wanted, target).map(|(_, backup)| backup.label.clone())
+        nearest_backup(&stanzas(), wanted, target).map(|(_, backup)| backup.label.clone())
     }
 
     #[test]
@@ -264,7 +264,8 @@ mod tests {
         b.backups.truncate(1);
         (a.archived_at, b.archived_at) = (Some(Wall(90_000)), Some(Wall(33_000)));
         let both = [a, b];
-        let chosen = |target| choose(&both, None, target).map(|(_, backup)| backup.label.as_str());
+        let chosen =
+            |target| nearest_backup(&both, None, target).map(|(_, backup)| backup.label.as_str());
         let at = |s: i64| Target::Time(s * 1_000_000);
         assert_eq!(chosen(at(32)), Ok("b1"));
         assert_eq!(
@@ -291,7 +292,7 @@ mod tests {
             partial: vec![crate::backup::repository::Gap { from, until }],
         });
         let both = [a, b];
-        let at = |s: i64| choose(&both, None, Target::Time(s * 1_000_000));
+        let at = |s: i64| nearest_backup(&both, None, Target::Time(s * 1_000_000));
         assert_eq!(at(35).unwrap().1.label, "a2");
         assert_eq!(at(39).unwrap().1.label, "b1");
     }
@@ -304,7 +305,7 @@ mod tests {
             second.gap_since = Some(Wall(12_000));
         }
         let stanzas = [a];
-        let at = |s: i64| choose(&stanzas, None, Target::Time(s * 1_000_000));
+        let at = |s: i64| nearest_backup(&stanzas, None, Target::Time(s * 1_000_000));
         assert_eq!(at(12).unwrap().1.label, "a1");
         let gap = Unreachable::NotCovered {
             until: Wall(12_000),
@@ -318,7 +319,10 @@ mod tests {
     fn a_damaged_backup_is_the_last_resort() {
         assert_eq!(chosen(None, Target::Latest).unwrap(), "b1");
         let only = [stanza(1, vec![backup("x", 1, true)])];
-        assert_eq!(choose(&only, None, Target::Latest).unwrap().1.label, "x");
+        assert_eq!(
+            nearest_backup(&only, None, Target::Latest).unwrap().1.label,
+            "x"
+        );
     }
 
     #[test]
@@ -333,7 +337,7 @@ mod tests {
         let nowhere = chosen(Some("c"), Target::Latest).unwrap_err();
         assert!(nowhere.to_string().contains("it has: pgaa-"), "{nowhere}");
         assert_eq!(
-            choose(&[], Some("c"), Target::Latest),
+            nearest_backup(&[], Some("c"), Target::Latest),
             Err(Unreachable::Empty)
         );
     }

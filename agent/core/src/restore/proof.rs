@@ -66,7 +66,7 @@ pub struct Proof {
 impl Proof {
     /// Was everything as it should be?
     #[must_use]
-    pub fn holds(&self) -> bool {
+    pub fn has_passed(&self) -> bool {
         self.damage.is_none() && self.tables.iter().all(|table| table.problem.is_none())
     }
 
@@ -105,13 +105,13 @@ pub struct Proofs {
 impl Proofs {
     /// When the last attempt ended, however it went.
     #[must_use]
-    pub fn last(&self) -> Option<Wall> {
+    pub fn last_attempt_at(&self) -> Option<Wall> {
         let held = self.held.as_ref().map(|proof| proof.at);
         held.max(self.failed.as_ref().map(|(at, _)| *at))
     }
 
     /// Notes an attempt.
-    pub fn note(&mut self, at: Wall, attempt: Result<Proof, String>) {
+    pub fn note_attempt(&mut self, at: Wall, attempt: Result<Proof, String>) {
         let flaw = match attempt {
             Ok(proof) => match proof.flaw() {
                 None => {
@@ -171,7 +171,7 @@ mod tests {
         ];
         for (restored, expected) in bad.into_iter().zip(words) {
             let proof = proof(vec![table(Ok(digest(3, 7))), table(restored)]);
-            assert!(!proof.holds());
+            assert!(!proof.has_passed());
             assert_eq!(proof.flaw(), Some(format!("t: {expected}")));
         }
     }
@@ -180,17 +180,17 @@ mod tests {
     fn a_failure_does_not_take_back_what_was_proven() {
         let mut proofs = Proofs::default();
         let good = proof(vec![ProvenTable::of("t", digest(3, 7), Ok(digest(3, 7)))]);
-        proofs.note(Wall(1), Ok(good.clone()));
+        proofs.note_attempt(Wall(1), Ok(good.clone()));
         let damaged = Proof {
             damage: Some("a page".to_owned()),
             ..good.clone()
         };
-        proofs.note(Wall(2), Ok(damaged));
+        proofs.note_attempt(Wall(2), Ok(damaged));
         assert_eq!(proofs.held.as_ref(), Some(&good));
         assert_eq!(proofs.failed, Some((Wall(2), "a page".to_owned())));
-        proofs.note(Wall(3), Err("no disk".to_owned()));
+        proofs.note_attempt(Wall(3), Err("no disk".to_owned()));
         assert_eq!(proofs.failed, Some((Wall(3), "no disk".to_owned())));
-        proofs.note(Wall(4), Ok(good));
+        proofs.note_attempt(Wall(4), Ok(good));
         assert_eq!(proofs.failed, None);
         assert_eq!(proofs.held.map(|proof| proof.recovery_ms()), Some(5));
     }

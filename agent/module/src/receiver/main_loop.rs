@@ -104,7 +104,7 @@ impl Receiver {
             {
                 self.start_over("a crash has lost what its next transaction depends on")?;
             }
-            self.turn(&stream, now)?;
+            self.run_once(&stream, now)?;
             is_called = self.wait();
         }
     }
@@ -117,7 +117,7 @@ impl Receiver {
         self.room == Room::Plenty || self.room == Room::AtBound && !self.has_backlog()
     }
 
-    fn turn(&mut self, stream: &Stream, now: u64) -> io::Result<()> {
+    fn run_once(&mut self, stream: &Stream, now: u64) -> io::Result<()> {
         let is_tick = now >= self.ticks_at;
         let received = self.receive(stream, now);
         if let Err(reason) = self.spool.write().map_err(unwritable).and(received) {

@@ -3,7 +3,7 @@
 use super::args::RenderArgs;
 use super::{secret_entry, text_entry};
 use crate::cli::exit::{CommandFailure, Exit};
-use crate::cli::restore::target;
+use crate::cli::restore::parse_target;
 use crate::config::Settings;
 use anyhow::Context;
 use jiff::Timestamp;
@@ -23,7 +23,7 @@ const LIFETIME_H: i64 = 87_600;
 pub(super) const INSTALL: &str = "  - \"command -v pgbackrest >/dev/null || { apt-get update; apt-get install --yes pgbackrest; }\"\n";
 
 /// Adds `[backup]` and `[restore]` to the configuration.
-pub(super) fn configure(
+pub(super) fn configure_backups(
     document: &mut DocumentMut,
     arguments: &RenderArgs,
 ) -> Result<(), CommandFailure> {
@@ -33,7 +33,7 @@ pub(super) fn configure(
     let wrong = |why: String| {
         CommandFailure::new(Exit::Configuration, format!("{}: {why}", file.display()))
     };
-    let given: DocumentMut = read(file)?
+    let given: DocumentMut = read_text(file)?
         .parse()
         .map_err(|error| wrong(format!("{error}")))?;
     let section = given
@@ -57,10 +57,13 @@ pub(super) fn configure(
             CIPHER_FILE
         });
     }
-    restore(document, arguments)
+    configure_restore(document, arguments)
 }
 
-fn restore(document: &mut DocumentMut, arguments: &RenderArgs) -> Result<(), CommandFailure> {
+fn configure_restore(
+    document: &mut DocumentMut,
+    arguments: &RenderArgs,
+) -> Result<(), CommandFailure> {
     let given = &arguments.backups;
     let Some(text) = &given.restore else {
         return Ok(());
@@ -70,7 +73,7 @@ fn restore(document: &mut DocumentMut, arguments: &RenderArgs) -> Result<(), Com
         "auto".to_owned()
     } else {
         // The machines may have another time zone, and boot later.
-        match target("--restore", text)? {
+        match parse_target("--restore", text)? {
             Target::Time(us) => Timestamp::from_microsecond(us)
                 .context("--restore")?
                 .to_string(),
@@ -89,7 +92,7 @@ fn restore(document: &mut DocumentMut, arguments: &RenderArgs) -> Result<(), Com
 }
 
 /// The entries of `write_files`. Secrets that are handed over as credentials are only checked.
-pub(super) fn entries(
+pub(super) fn file_entries(
     arguments: &RenderArgs,
     settings: &Settings,
 ) -> Result<String, CommandFailure> {
@@ -115,20 +118,20 @@ pub(super) fn entries(
         ));
     }
     let mut text = String::new();
-    for (name, file) in secrets(arguments) {
-        let secret = zeroize::Zeroizing::new(read(file)?);
+    for (name, file) in secret_files(arguments) {
+        let secret = zeroize::Zeroizing::new(read_text(file)?);
         if arguments.token_file.is_none() {
             text += &secret_entry(arguments, name, &secret);
         }
     }
     if let Some(file) = &given.backup_ca_file {
-        text += &text_entry(CA_FILE, "root:root", "0644", &read(file)?);
+        text += &text_entry(CA_FILE, "root:root", "0644", &read_text(file)?);
     }
     Ok(text)
 }
 
 /// The name of each secret, and its file.
-pub(super) fn secrets(arguments: &RenderArgs) -> impl Iterator<Item = (&'static str, &Path)> {
+pub(super) fn secret_files(arguments: &RenderArgs) -> impl Iterator<Item = (&'static str, &Path)> {
     let given = &arguments.backups;
     let files = [
         ("backup-key", &given.backup_key_file),
@@ -140,7 +143,7 @@ pub(super) fn secrets(arguments: &RenderArgs) -> impl Iterator<Item = (&'static 
 }
 
 /// A text that YAML can hold as it is, without a byte order mark and with Unix line ends.
-fn read(file: &Path) -> Result<String, CommandFailure> {
+fn read_text(file: &Path) -> Result<String, CommandFailure> {
     let wrong =
         |why: String| CommandFailure::new(Exit::Configuration, format!("{} {why}", file.display()));
     let text =

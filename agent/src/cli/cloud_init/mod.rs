@@ -69,7 +69,7 @@ pub fn render(arguments: &RenderArgs) -> Result<Exit, CommandFailure> {
         "pgaa-agent: {holder} can join the mesh {validity}. Keep it out of logs \
          and repositories; later machines get one of their own from `pgaa-agent token create`"
     );
-    for (name, file) in backups::secrets(arguments) {
+    for (name, file) in backups::secret_files(arguments) {
         let file = file.display();
         let _ = match arguments.token_file {
             Some(_) => writeln!(
@@ -130,14 +130,14 @@ fn user_data(arguments: &RenderArgs, token: &str) -> Result<String, CommandFailu
         let clients: Array = arguments.clients.iter().collect();
         document["postgres"]["clients"] = toml_edit::value(clients);
     }
-    backups::configure(&mut document, arguments)?;
+    backups::configure_backups(&mut document, arguments)?;
     for assignment in &arguments.set {
         config::mesh::assign(&mut document, assignment)
             .map_err(|why| CommandFailure::new(Exit::Configuration, why))?;
     }
     let configuration = format!("{}\n\n", document.to_string().trim_end());
     let settings = config::check_text(&configuration)?;
-    let entries = password_entry(arguments)? + &backups::entries(arguments, &settings)?;
+    let entries = password_entry(arguments)? + &backups::file_entries(arguments, &settings)?;
     // Placeholders are replaced only in the template, not in what the user has given.
     let after = match (&arguments.package_url, &arguments.package_sha256) {
         (Some(url), Some(sha256)) if arguments.token_file.is_some() => {

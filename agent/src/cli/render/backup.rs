@@ -9,7 +9,7 @@ use pgaa_core::ids::NodeId;
 use pgaa_core::status::{BackupOwner, BackupReport, StatusReport};
 
 /// Writes the section of the status.
-pub fn write(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
+pub fn write_status(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
     page.heading("BACKUPS", &backup.repository);
     let now = report.answered_by.at;
     for (number, owner) in backup.owners.iter().enumerate() {
@@ -37,7 +37,7 @@ pub fn write(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
             let text = format!(
                 "{} of {}, {} ({} ago), {}",
                 last.kind.label(),
-                named(&last.node_name, None),
+                node_label(&last.node_name, None),
                 words::time(last.stopped_at, &page.zone),
                 words::age_of(last.stopped_at, now),
                 words::bytes(last.stored_bytes)
@@ -58,9 +58,9 @@ pub fn write(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
             partial: backup.partial.clone(),
             gaps: backup.gaps.clone(),
         };
-        spans(page, &restorable, backup.last.is_some(), STATUS_SPANS_MAX);
+        write_spans(page, &restorable, backup.last.is_some(), STATUS_SPANS_MAX);
     }
-    waiting(page, backup, report);
+    write_waiting_wal(page, backup, report);
     if let Some(why) = &backup.unread {
         page.paragraph("  unread    ", Tint::Odd, why);
     }
@@ -88,7 +88,7 @@ fn owner_text(page: &Page, number: usize, owner: &BackupOwner) -> String {
     text
 }
 
-fn waiting(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
+fn write_waiting_wal(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
     if backup.waiting_bytes == 0 {
         return;
     }
@@ -108,7 +108,7 @@ fn waiting(page: &mut Page, backup: &BackupReport, report: &StatusReport) {
 /// `status` shows only the newest spans.
 const STATUS_SPANS_MAX: usize = 4;
 
-fn spans(page: &mut Page, restorable: &Restorable, has_backup: bool, shown_max: usize) {
+fn write_spans(page: &mut Page, restorable: &Restorable, has_backup: bool, shown_max: usize) {
     let Restorable {
         windows,
         partial,
@@ -127,7 +127,7 @@ fn spans(page: &mut Page, restorable: &Restorable, has_backup: bool, shown_max: 
             "{} to {}, from {}",
             words::time(window.from, &page.zone),
             words::time(window.until, &page.zone),
-            named(
+            node_label(
                 &window.node_name,
                 window.stanza.parts().map(|(node, _)| node)
             )
@@ -165,7 +165,7 @@ fn spans(page: &mut Page, restorable: &Restorable, has_backup: bool, shown_max: 
     }
 }
 
-fn named(name: &str, node: Option<NodeId>) -> String {
+fn node_label(name: &str, node: Option<NodeId>) -> String {
     match (name, node) {
         ("", Some(node)) => node.short(),
         ("", None) => "a node".to_owned(),
@@ -174,10 +174,10 @@ fn named(name: &str, node: Option<NodeId>) -> String {
 }
 
 /// Writes what the repository holds, mesh by mesh.
-pub fn list(page: &mut Page, listing: &Listing) {
+pub fn write_list(page: &mut Page, listing: &Listing) {
     if listing.meshes.is_empty() {
         page.heading("BACKUPS", "the oldest first");
-        backups(
+        write_backups(
             page,
             &listing.stanzas.iter().collect::<Vec<_>>(),
             &listing.restorable,
@@ -189,7 +189,7 @@ pub fn list(page: &mut Page, listing: &Listing) {
             .stanzas
             .iter()
             .filter(|it| mesh.stanzas.contains(&it.stanza));
-        backups(page, &stanzas.collect::<Vec<_>>(), &mesh.restorable);
+        write_backups(page, &stanzas.collect::<Vec<_>>(), &mesh.restorable);
     }
     for contents in &listing.stanzas {
         if let Some(problem) = &contents.problem {
@@ -212,7 +212,7 @@ fn mesh_heading(mesh: &ListedMesh) -> String {
     }
 }
 
-fn backups(page: &mut Page, stanzas: &[&StanzaContents], restorable: &Restorable) {
+fn write_backups(page: &mut Page, stanzas: &[&StanzaContents], restorable: &Restorable) {
     let mut table = Table::new(&[
         ("NODE", Align::Left),
         ("BACKUP", Align::Left),
@@ -240,7 +240,7 @@ fn backups(page: &mut Page, stanzas: &[&StanzaContents], restorable: &Restorable
         };
         let node = contents.stanza.parts().map(|(node, _)| node);
         table.row(vec![
-            (named(&backup.node_name, node), Tint::Plain),
+            (node_label(&backup.node_name, node), Tint::Plain),
             (backup.label.clone(), Tint::Plain),
             (backup.kind.label().to_owned(), Tint::Plain),
             (words::time(backup.stopped_at, &page.zone), Tint::Plain),
@@ -250,7 +250,7 @@ fn backups(page: &mut Page, stanzas: &[&StanzaContents], restorable: &Restorable
     }
     table.write(page);
     page.gap();
-    spans(page, restorable, has_backup, usize::MAX);
+    write_spans(page, restorable, has_backup, usize::MAX);
     for contents in stanzas {
         let wal = contents
             .archived_at

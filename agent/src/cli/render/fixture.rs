@@ -2,7 +2,9 @@
 
 use pgaa_core::backup::coverage::Coverage;
 use pgaa_core::backup::meshes::{MeshLabel, OwnMesh};
-use pgaa_core::backup::repository::{BackupSet, Gap, StanzaContents, gaps, windows};
+use pgaa_core::backup::repository::{
+    BackupSet, Gap, StanzaContents, gaps_between, restore_windows,
+};
 use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::clock::{ClockCause, ClockReading, ClockSource, ClockVerdict};
 use pgaa_core::conflicts::report::ConflictsReport;
@@ -446,7 +448,7 @@ pub fn own_mesh() -> OwnMesh {
 /// A mesh whose first node owns the backups, and archives.
 #[must_use]
 pub fn backed_up() -> StatusReport {
-    let windows = windows(&repository()[..2]);
+    let windows = restore_windows(&repository()[..2]);
     let backup = BackupReport {
         repository: "s3 shop-backups at s3.example.com, /pgaa/shop".into(),
         owners: vec![BackupOwner {
@@ -476,7 +478,7 @@ pub fn backed_up() -> StatusReport {
             stored_bytes: 9_100_000_000,
         }),
         next: Some((BackupKind::Full, Wall(NOW.0 + 24 * 3_600_000))),
-        gaps: gaps(&windows),
+        gaps: gaps_between(&windows),
         partial: Vec::new(),
         windows,
         unable: None,

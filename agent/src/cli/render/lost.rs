@@ -93,7 +93,7 @@ fn in_words(row: &LostRow) -> (&'static str, Tint, String) {
         return ("gone", Tint::Bad, columns.join(" "));
     }
     let changes: Vec<String> = row
-        .differing()
+        .differing_columns()
         .iter()
         .map(|(column, then, now)| format!("{column}: {} -> {}", value(*then), value(*now)))
         .collect();

@@ -40,7 +40,7 @@ pub fn write(page: &mut Page, proof: &Proof) {
         None => page.line("pages and indexes are sound (pg_amcheck)"),
         Some(damage) => page.paragraph("damaged  ", Tint::Bad, damage),
     }
-    if !proof.holds() {
+    if !proof.has_passed() {
         page.paragraph(
             "critical  ",
             Tint::Bad,

@@ -26,7 +26,7 @@ pub fn write(page: &mut Page, report: &StatusReport) {
     }
     edges(page, report);
     if let Some(backups) = &report.backup {
-        backup::write(page, backups, report);
+        backup::write_status(page, backups, report);
     }
     if let Some(proofs) = &report.proofs {
         page.heading("PROOF", "of this node's backups");

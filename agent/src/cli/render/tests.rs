@@ -71,13 +71,13 @@ fn the_backups() {
             ("backups-trouble", fixture::backups_in_trouble()),
         ] {
             let text = page(columns, |page| {
-                backup::write(page, report.backup.as_ref().unwrap(), &report);
+                backup::write_status(page, report.backup.as_ref().unwrap(), &report);
             });
             assert_golden(name, columns, &text);
         }
         let listing =
             crate::backup::Listing::new(fixture::repository(), Some(&fixture::own_mesh()));
-        let text = page(columns, |page| backup::list(page, &listing));
+        let text = page(columns, |page| backup::write_list(page, &listing));
         assert_golden("backup-list", columns, &text);
     }
 }

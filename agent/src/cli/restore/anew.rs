@@ -1,6 +1,6 @@
 //! `cluster restore`: the whole mesh's way back, node by node.
 
-use super::tell;
+use super::print_progress;
 use crate::cli::exit::{CommandFailure, Exit};
 use crate::cli::terminal::print;
 use crate::clock::Clocks;
@@ -9,16 +9,22 @@ use crate::restore::found::{MeshRestore, MeshRestoreRequest};
 use pgaa_core::restore::found::Role;
 
 /// Shows the steps, and does them where that was said.
-pub async fn anew(
+pub async fn restore_mesh(
     loaded: &Loaded,
     request: MeshRestoreRequest,
     yes: bool,
 ) -> Result<Exit, CommandFailure> {
     let (role, settings) = (request.role, &loaded.settings);
-    let restore = MeshRestore::plan(settings, request, Clocks::start().wall(), &mut tell).await?;
+    let restore = MeshRestore::plan(
+        settings,
+        request,
+        Clocks::start().wall(),
+        &mut print_progress,
+    )
+    .await?;
     if !yes {
         let steps = restore.in_words().into_iter();
-        return preview(steps.map(|(step, done)| {
+        return preview_steps(steps.map(|(step, done)| {
             if done {
                 format!("{step}  (done)")
             } else {
@@ -26,7 +32,7 @@ pub async fn anew(
             }
         }));
     }
-    let summary = restore.finish(loaded, &mut tell).await.map_err(|error| {
+    let summary = restore.finish(loaded, &mut print_progress).await.map_err(|error| {
         anyhow::anyhow!("{error:#}\nRepeat the command, with other arguments if necessary, or undo it with --abandon")
     })?;
     if role == Role::Founder {
@@ -44,10 +50,10 @@ pub async fn anew(
 }
 
 /// `cluster restore --abandon`
-pub fn abandon(settings: &Settings, yes: bool) -> Result<Exit, CommandFailure> {
+pub fn abandon_restore(settings: &Settings, yes: bool) -> Result<Exit, CommandFailure> {
     let restore = MeshRestore::to_abandon(settings)?;
     if !yes {
-        return preview(restore.abandon_in_words().into_iter());
+        return preview_steps(restore.abandon_in_words().into_iter());
     }
     restore.abandon()?;
     print(
@@ -56,7 +62,7 @@ pub fn abandon(settings: &Settings, yes: bool) -> Result<Exit, CommandFailure> {
     Ok(Exit::Ok)
 }
 
-fn preview(steps: impl Iterator<Item = String>) -> Result<Exit, CommandFailure> {
+fn preview_steps(steps: impl Iterator<Item = String>) -> Result<Exit, CommandFailure> {
     for (step, number) in steps.zip(1..) {
         print(&format!("{number}. {step}\n"))?;
     }

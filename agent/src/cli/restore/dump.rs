@@ -12,13 +12,13 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 
 /// Writes the database to standard output.
-pub fn dump(global: &Global) -> Result<Exit, CommandFailure> {
+pub fn run_dump(global: &Global) -> Result<Exit, CommandFailure> {
     let settings = session::load(global)?.settings;
     become_owner(&settings, None)?;
-    drive(async { Ok(write(&settings).await.map(|()| Exit::Ok)?) })
+    drive(async { Ok(write_dump(&settings).await.map(|()| Exit::Ok)?) })
 }
 
-async fn write(settings: &Settings) -> anyhow::Result<()> {
+async fn write_dump(settings: &Settings) -> anyhow::Result<()> {
     let postgres = Postgres::new(settings);
     let (roles, local) = (
         postgres.archive.plain_roles().await?,

@@ -9,8 +9,8 @@ mod repository;
 mod time;
 
 pub use args::{PastArgs, RestoreCommand};
-pub use dump::dump;
-pub use repository::list;
+pub use dump::run_dump;
+pub use repository::list_without_agent;
 
 use super::args::{Global, Output};
 use super::exit::{CommandFailure, Exit};
@@ -23,8 +23,8 @@ use crate::postgres::instance::owner::Owner;
 use crate::restore::diff::{Sides, TableDifferences};
 use crate::restore::found::MeshRestoreRequest;
 use crate::restore::{
-    RestorePurpose, RestoreRequest, RestoreSource, RestoredInstance, Scratch, bring, discard_left,
-    scratch_root,
+    RestorePurpose, RestoreRequest, RestoreSource, RestoredInstance, Scratch, discard_left,
+    restore_copy, scratch_root,
 };
 use anyhow::{Context, anyhow};
 use args::DiffArgs;
@@ -44,12 +44,12 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
 /// Runs one of them.
-pub fn restore(global: &Global, command: RestoreCommand) -> Result<Exit, CommandFailure> {
+pub fn run_command(global: &Global, command: RestoreCommand) -> Result<Exit, CommandFailure> {
     let settings = session::load(global)?.settings;
     match command {
         RestoreCommand::Restore { to, past, output } => {
             become_owner(&settings, Some(&to))?;
-            drive(side(&settings, to, &past, output.output))
+            drive(restore_beside(&settings, to, &past, output.output))
         }
         RestoreCommand::RemoveCopy { directory } => {
             become_owner(&settings, None)?;
@@ -61,11 +61,11 @@ pub fn restore(global: &Global, command: RestoreCommand) -> Result<Exit, Command
         }
         RestoreCommand::Verify { scratch, output } => {
             become_owner(&settings, scratch.as_deref())?;
-            drive(prove::prove(&settings, scratch, output.output))
+            drive(prove::verify_backups(&settings, scratch, output.output))
         }
         RestoreCommand::Diff(arguments) => {
             become_owner(&settings, arguments.scratch.as_deref())?;
-            drive(diff(&settings, &arguments, None))
+            drive(run_diff(&settings, &arguments, None))
         }
         RestoreCommand::RecoverRows {
             diff: arguments,
@@ -73,13 +73,17 @@ pub fn restore(global: &Global, command: RestoreCommand) -> Result<Exit, Command
             yes,
         } => {
             become_owner(&settings, arguments.scratch.as_deref())?;
-            drive(diff(&settings, &arguments, Some(Recovery { changed, yes })))
+            drive(run_diff(
+                &settings,
+                &arguments,
+                Some(Recovery { changed, yes }),
+            ))
         }
     }
 }
 
 /// `cluster restore`
-pub fn cluster(
+pub fn run_cluster_restore(
     global: &Global,
     past: &PastArgs,
     join: bool,
@@ -89,17 +93,17 @@ pub fn cluster(
     become_owner(&loaded.settings, None)?;
     let request = MeshRestoreRequest {
         role: if join { Role::Joiner } else { Role::Founder },
-        source: source(past)?,
+        source: parse_source(past)?,
         typed: past.target_time.clone(),
     };
-    drive(anew::anew(&loaded, request, yes))
+    drive(anew::restore_mesh(&loaded, request, yes))
 }
 
 /// `cluster restore --abandon`
-pub fn abandon(global: &Global, yes: bool) -> Result<Exit, CommandFailure> {
+pub fn run_abandon(global: &Global, yes: bool) -> Result<Exit, CommandFailure> {
     let settings = session::load(global)?.settings;
     become_owner(&settings, None)?;
-    anew::abandon(&settings, yes)
+    anew::abandon_restore(&settings, yes)
 }
 
 /// How `backup recover-rows` writes rows.
@@ -161,9 +165,9 @@ fn make_for(owner: &Owner, directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn source(past: &PastArgs) -> Result<RestoreSource, CommandFailure> {
+fn parse_source(past: &PastArgs) -> Result<RestoreSource, CommandFailure> {
     Ok(RestoreSource {
-        target: target(
+        target: parse_target(
             "--target-time",
             past.target_time.as_deref().unwrap_or("latest"),
         )?,
@@ -173,48 +177,48 @@ fn source(past: &PastArgs) -> Result<RestoreSource, CommandFailure> {
 }
 
 /// Reads the value of an option.
-pub fn target(option: &str, text: &str) -> Result<Target, CommandFailure> {
+pub fn parse_target(option: &str, text: &str) -> Result<Target, CommandFailure> {
     if text == "latest" {
         return Ok(Target::Latest);
     }
     let now = crate::clock::Clocks::start().wall().0;
     let now = Timestamp::from_millisecond(now).context("this machine's clock")?;
-    let read = time::read(text, now, &TimeZone::system());
+    let read = time::parse_time(text, now, &TimeZone::system());
     let us = read.map_err(|why| CommandFailure::new(Exit::Usage, format!("{option}: {why}")))?;
     Ok(Target::Time(us))
 }
 
-fn tell(text: &str) {
+fn print_progress(text: &str) {
     let _ = writeln!(io::stderr(), "{}", super::render::clean(text));
 }
 
 /// `backup restore`
-async fn side(
+async fn restore_beside(
     settings: &Settings,
     to: PathBuf,
     past: &PastArgs,
     output: Output,
 ) -> Result<Exit, CommandFailure> {
-    let wish = RestoreRequest {
+    let request = RestoreRequest {
         directory: to,
         purpose: RestorePurpose::Side,
-        source: source(past)?,
+        source: parse_source(past)?,
     };
-    let side = bring(settings, &wish, &mut tell).await?;
+    let side = restore_copy(settings, &request, &mut print_progress).await?;
     let manifest = side.scratch().manifest();
     let directory = side.scratch().directory().display().to_string();
-    let place = side.place();
-    let socket = place.socket_dir.display().to_string();
+    let address = side.address();
+    let socket = address.socket_dir.display().to_string();
     let psql = format!(
         "psql -h {socket} -p {} -U {} -d {}",
-        place.port, place.role, settings.policy.database
+        address.port, address.role, settings.policy.database
     );
     if output == Output::Json {
         let document = json!({
             "schema_version": SCHEMA_VERSION,
             "directory": directory,
             "socket_directory": socket,
-            "port": place.port,
+            "port": address.port,
             "database": settings.policy.database,
             "stanza": manifest.stanza,
             "backup": manifest.backup,
@@ -254,7 +258,7 @@ fn remove_copy(settings: &Settings, directory: &Path) -> Result<Exit, CommandFai
 }
 
 /// `backup diff`, and `backup recover-rows`
-async fn diff(
+async fn run_diff(
     settings: &Settings,
     arguments: &DiffArgs,
     recovery: Option<Recovery>,
@@ -270,21 +274,21 @@ async fn diff(
         })?;
         let mut side = RestoredInstance::new(scratch, settings);
         side.start().await?;
-        return compare(settings, &side, arguments, recovery).await;
+        return compare_with_live(settings, &side, arguments, recovery).await;
     }
     let above = match &arguments.scratch {
         Some(directory) => directory.clone(),
         None => scratch_root(settings),
     };
     discard_left(settings, &above).await;
-    let wish = RestoreRequest {
+    let request = RestoreRequest {
         directory: above.join(format!("diff-{}", std::process::id())),
         purpose: RestorePurpose::Passing,
-        source: source(&arguments.past)?,
+        source: parse_source(&arguments.past)?,
     };
     let work = async {
-        let side = bring(settings, &wish, &mut tell).await?;
-        compare(settings, &side, arguments, recovery).await
+        let side = restore_copy(settings, &request, &mut print_progress).await?;
+        compare_with_live(settings, &side, arguments, recovery).await
     };
     let done = tokio::select! {
         done = work => done,
@@ -295,7 +299,7 @@ async fn diff(
     done
 }
 
-async fn compare(
+async fn compare_with_live(
     settings: &Settings,
     side: &RestoredInstance,
     arguments: &DiffArgs,
@@ -307,10 +311,10 @@ async fn compare(
         live: &live,
     };
     let past_tables = past.rows.user_tables().await.map_err(anyhow::Error::from)?;
-    let tables = tables(&live, &past_tables, &arguments.tables).await?;
+    let tables = select_tables(&live, &past_tables, &arguments.tables).await?;
     let mut compared = Vec::with_capacity(tables.len());
     for table in &tables {
-        tell(&format!("comparing {table}"));
+        print_progress(&format!("comparing {table}"));
         compared.push(sides.compare(table, arguments.rows).await);
     }
     if arguments.tables.is_empty() {
@@ -320,25 +324,25 @@ async fn compare(
             .filter(|table| !live_tables.contains(table));
         compared.extend(dropped.map(TableDifferences::dropped));
     }
-    let mut report = report(side, &compared);
+    let mut report = build_report(side, &compared);
     let (deleted, differing) = report.totals();
     if let Some(Recovery { changed, yes }) = recovery
         && (deleted > 0 || changed && differing > 0)
     {
         if !yes {
-            confirm(&report, changed)?;
+            confirm_recovery(&report, changed)?;
         }
         for table in &mut compared {
             sides.write_back(table, changed).await;
         }
         report.tables = compared.iter().map(|of| of.table.clone()).collect();
     }
-    show(&report, arguments.output.output, recovery)?;
-    Ok(ending(&report, recovery))
+    show_report(&report, arguments.output.output, recovery)?;
+    Ok(exit_code(&report, recovery))
 }
 
 /// The tables by the names that were given, parents first. Those that are newer than the copy have lost nothing.
-async fn tables(
+async fn select_tables(
     live: &Postgres,
     past: &[String],
     wanted: &[String],
@@ -375,7 +379,7 @@ async fn tables(
         let (old, newer): (Vec<String>, Vec<String>) =
             known.into_iter().partition(|table| past.contains(table));
         for table in newer {
-            tell(&format!(
+            print_progress(&format!(
                 "{table} did not exist at that time: nothing to compare"
             ));
         }
@@ -384,7 +388,7 @@ async fn tables(
     Ok(parents_first(&chosen, &references))
 }
 
-fn report(side: &RestoredInstance, compared: &[TableDifferences]) -> LostReport {
+fn build_report(side: &RestoredInstance, compared: &[TableDifferences]) -> LostReport {
     let manifest = side.scratch().manifest();
     LostReport {
         schema_version: SCHEMA_VERSION,
@@ -396,7 +400,7 @@ fn report(side: &RestoredInstance, compared: &[TableDifferences]) -> LostReport 
     }
 }
 
-fn confirm(report: &LostReport, changed: bool) -> Result<(), CommandFailure> {
+fn confirm_recovery(report: &LostReport, changed: bool) -> Result<(), CommandFailure> {
     if !io::stdin().is_terminal() {
         let text =
             "standard input is not a terminal: add --yes to insert the rows without confirmation";
@@ -423,7 +427,7 @@ fn confirm(report: &LostReport, changed: bool) -> Result<(), CommandFailure> {
     }
 }
 
-fn show(
+fn show_report(
     report: &LostReport,
     output: Output,
     recovery: Option<Recovery>,
@@ -443,7 +447,7 @@ fn show(
 }
 
 /// As diff(1): 0 when nothing was lost, or all of it was written back.
-fn ending(report: &LostReport, recovery: Option<Recovery>) -> Exit {
+fn exit_code(report: &LostReport, recovery: Option<Recovery>) -> Exit {
     let deleted_only = recovery.is_some_and(|recovery| !recovery.changed);
     let whole = report.tables.iter().all(|table| {
         let back = table.written.unwrap_or_default();

@@ -1,6 +1,6 @@
 //! `backup verify`
 
-use super::tell;
+use super::print_progress;
 use crate::cli::args::Output;
 use crate::cli::exit::{CommandFailure, Exit};
 use crate::cli::render::proof as render;
@@ -12,16 +12,16 @@ use std::path::PathBuf;
 
 /// Proves this node's backups: 0 when they hold, 1 when they could not be looked at, 2 when they
 /// don't.
-pub async fn prove(
+pub async fn verify_backups(
     settings: &Settings,
     scratch: Option<PathBuf>,
     output: Output,
 ) -> Result<Exit, CommandFailure> {
     let above = scratch.unwrap_or_else(|| scratch_root(settings));
-    let mut told = tell;
+    let mut reported = print_progress;
     // What is begun before an interruption is removed by the next.
     let proof = tokio::select! {
-        proof = proof::prove(settings, &above, &mut told) => proof?,
+        proof = proof::prove_backups(settings, &above, &mut reported) => proof?,
         _ = tokio::signal::ctrl_c() => {
             crate::restore::discard_left(settings, &above).await;
             return Err(CommandFailure::new(Exit::Degraded, "interrupted"));
@@ -38,7 +38,7 @@ pub async fn prove(
             print(&page.into_text())?;
         }
     }
-    Ok(if proof.holds() {
+    Ok(if proof.has_passed() {
         Exit::Ok
     } else {
         Exit::Critical

@@ -13,7 +13,7 @@ use anyhow::{Context, bail};
 use pgaa_core::backup::meshes::{MeshRelation, Meshes};
 
 /// What an agent would answer.
-pub async fn list(global: &Global) -> Result<ActOutcome, CommandFailure> {
+pub async fn list_without_agent(global: &Global) -> Result<ActOutcome, CommandFailure> {
     let settings = session::load(global)?.settings;
     become_owner(&settings, None)?;
     let contents = program_of(&settings)?
@@ -29,11 +29,11 @@ pub async fn remove_mesh(
     name: &str,
     yes: bool,
 ) -> Result<Exit, CommandFailure> {
-    print(&removed(settings, name, yes).await?)?;
+    print(&remove_backups(settings, name, yes).await?)?;
     Ok(Exit::Ok)
 }
 
-async fn removed(settings: &Settings, name: &str, yes: bool) -> anyhow::Result<String> {
+async fn remove_backups(settings: &Settings, name: &str, yes: bool) -> anyhow::Result<String> {
     let own = own_mesh(settings)?
         .context("this node is in no mesh: run it on a member of the mesh that stays")?;
     if settings.restore.is_drill {
@@ -42,14 +42,14 @@ async fn removed(settings: &Settings, name: &str, yes: bool) -> anyhow::Result<S
     let program = program_of(settings)?;
     let meshes = Meshes::new(program.contents().await?, Some(&own));
     let mesh = meshes
-        .named(name)
+        .find_by_prefix(name)
         .context("nothing was deleted; pgaa-agent backup list shows the IDs")?;
     if mesh.relation == MeshRelation::Own {
         bail!(
             "that is this node's mesh, whose backups expire by backup.keep_full or backup.keep_days"
         );
     }
-    if meshes.own().and_then(|own| own.first()).is_none() {
+    if meshes.own().and_then(|own| own.first_backup_at()).is_none() {
         bail!("this mesh has no backup of its own yet: wait for it with pgaa-agent backup status");
     }
     let which = mesh_in_words(mesh);

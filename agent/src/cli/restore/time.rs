@@ -7,11 +7,11 @@ use jiff::{SignedDuration, Timestamp};
 
 /// Microseconds since 1970 UTC. A time without an offset is one of `zone`; what lies ahead of `now`
 /// can't be restored.
-pub fn read(text: &str, now: Timestamp, zone: &TimeZone) -> Result<i64, String> {
+pub fn parse_time(text: &str, now: Timestamp, zone: &TimeZone) -> Result<i64, String> {
     let text = text.trim();
     let time = match text.strip_suffix("ago") {
-        Some(span) => ago(span.trim(), now)?,
-        None => moment(text, zone)?,
+        Some(span) => parse_ago(span.trim(), now)?,
+        None => parse_timestamp(text, zone)?,
     };
     if time > now {
         return Err(format!(
@@ -21,7 +21,7 @@ pub fn read(text: &str, now: Timestamp, zone: &TimeZone) -> Result<i64, String> 
     Ok(time.as_microsecond())
 }
 
-fn ago(span: &str, now: Timestamp) -> Result<Timestamp, String> {
+fn parse_ago(span: &str, now: Timestamp) -> Result<Timestamp, String> {
     let span = read_duration(span)?;
     let ms = i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
     let too_long = |_| format!("{span:?} ago is out of range; give a shorter interval");
@@ -29,7 +29,7 @@ fn ago(span: &str, now: Timestamp) -> Result<Timestamp, String> {
         .map_err(too_long)
 }
 
-fn moment(text: &str, zone: &TimeZone) -> Result<Timestamp, String> {
+fn parse_timestamp(text: &str, zone: &TimeZone) -> Result<Timestamp, String> {
     let bad = || {
         format!(
             "{text:?} is not a time; write 2026-11-21 20:10:00, 2026-11-21T20:10:00Z, or 20m ago"
@@ -65,7 +65,7 @@ mod tests {
     fn times_are_read_as_people_and_servers_write_them() {
         let now: Timestamp = "2026-11-21T21:00:00Z".parse().unwrap();
         let berlin = TimeZone::fixed(jiff::tz::offset(1));
-        let read = |text| read(text, now, &berlin).map(|us| us / 1_000_000);
+        let read = |text| parse_time(text, now, &berlin).map(|us| us / 1_000_000);
         let evening = 1_795_291_800;
         for same in [
             "2026-11-21T20:10:00Z",
@@ -78,7 +78,7 @@ mod tests {
             assert_eq!(read(same), Ok(evening), "{same}");
         }
         assert_eq!(
-            super::read("2026-11-21 20:10:24.016725+00", now, &berlin),
+            super::parse_time("2026-11-21 20:10:24.016725+00", now, &berlin),
             Ok(1_795_291_824_016_725)
         );
         for bad in [

@@ -153,7 +153,7 @@ impl Check<'_> {
     }
 
     /// A text that may be left empty in general, and not with this repository.
-    fn wanted(&mut self, key: &str, kind: &str, what: &str) -> String {
+    fn required_text(&mut self, key: &str, kind: &str, what: &str) -> String {
         let text = self.text(key).unwrap_or_default();
         if text.is_empty() {
             self.problem(key, format!("must be set for {kind}: {what}"));
@@ -183,33 +183,33 @@ impl Check<'_> {
             "s3" => {
                 let key_type = self.key_type(&kind, &["shared", "auto", "web-id"]);
                 let key_id = match key_type.as_str() {
-                    "shared" => self.wanted("backup.key_id", &kind, "the access key's id"),
+                    "shared" => self.required_text("backup.key_id", &kind, "the access key's id"),
                     _ => String::new(),
                 };
                 Some(Repository::S3 {
-                    bucket: self.wanted("backup.bucket", &kind, "the bucket"),
-                    endpoint: self.wanted("backup.endpoint", &kind, "the host"),
-                    region: self.wanted("backup.region", &kind, "the region"),
+                    bucket: self.required_text("backup.bucket", &kind, "the bucket"),
+                    endpoint: self.required_text("backup.endpoint", &kind, "the host"),
+                    region: self.required_text("backup.region", &kind, "the region"),
                     uri_style,
                     key_type,
                     key_id,
                 })
             }
             "azure" => Some(Repository::Azure {
-                container: self.wanted("backup.bucket", &kind, "the container"),
+                container: self.required_text("backup.bucket", &kind, "the container"),
                 endpoint,
                 uri_style,
                 key_type: self.key_type(&kind, &["shared", "sas", "auto"]),
-                account: self.wanted("backup.key_id", &kind, "the account"),
+                account: self.required_text("backup.key_id", &kind, "the account"),
             }),
             "gcs" => Some(Repository::Gcs {
-                bucket: self.wanted("backup.bucket", &kind, "the bucket"),
+                bucket: self.required_text("backup.bucket", &kind, "the bucket"),
                 endpoint,
                 key_type: self.key_type(&kind, &["service", "auto", "token"]),
             }),
             "sftp" => Some(Repository::Sftp {
-                host: self.wanted("backup.endpoint", &kind, "the server"),
-                user: self.wanted("backup.key_id", &kind, "the account there"),
+                host: self.required_text("backup.endpoint", &kind, "the server"),
+                user: self.required_text("backup.key_id", &kind, "the account there"),
                 known_hosts: self.path("backup.known_hosts_file"),
             }),
             _ => None,
@@ -252,7 +252,7 @@ impl Check<'_> {
     fn options(&mut self) -> Vec<(String, String)> {
         let mut options = Vec::new();
         for text in self.list("backup.options") {
-            match option(&text) {
+            match parse_option(&text) {
                 Ok(option) => options.push(option),
                 Err(why) => self.problem("backup.options", why),
             }
@@ -262,7 +262,7 @@ impl Check<'_> {
 }
 
 /// Reads "NAME=VALUE".
-fn option(text: &str) -> Result<(String, String), String> {
+fn parse_option(text: &str) -> Result<(String, String), String> {
     let shape = || format!("{text:?} is not NAME=VALUE, like \"repo1-s3-kms-key-id=alias/shop\"");
     let (name, value) = text.split_once('=').ok_or_else(shape)?;
     let (name, value) = (name.trim(), value.trim());

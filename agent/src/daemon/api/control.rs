@@ -209,11 +209,11 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
         } => conflicts::decide(&node.for_conflicts, conflict, apply_remote).await,
         Act::Incident(act) => incidents::perform_act(&node.for_rows, act).await,
         Act::PromiseRelease { candidate } => promise_release(node, candidate),
-        Act::BackupOwner { move_to: None } => backup::owner(&node.for_backup),
+        Act::BackupOwner { move_to: None } => backup::show_owner(&node.for_backup),
         Act::BackupOwner {
             move_to: Some(wanted),
         } => backup::move_to(&node.for_backup, &wanted).await,
-        Act::BackupList => backup::list(&node.for_backup).await,
+        Act::BackupList => backup::list_backups(&node.for_backup).await,
         Act::BackupRun { kind } => backup::run_now(&node.for_backup, kind),
         Act::Rejoin { node: named } => rejoin(node, &named).await,
     }

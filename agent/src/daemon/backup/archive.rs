@@ -11,17 +11,19 @@ use crate::postgres;
 use log::{debug, warn};
 use nix::sys::signal::Signal;
 use pgaa_core::backup::Stanza;
-use pgaa_core::backup::archiving::{ArchiverFacts, ArchivingStep, LETS_GO, decide, waiting_max};
+use pgaa_core::backup::archiving::{
+    ArchiverFacts, ArchivingStep, DISCARD_COMMAND, decide_archiving, waiting_max,
+};
 use pgaa_core::backup::repository::StanzaContents;
 use pgaa_core::time::{Mono, Now, Wall};
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// Between two looks at the archiver while this node archives: WAL fills a disk within minutes.
-const LOOK_ARCHIVING: Duration = Duration::from_secs(2);
+const POLL_ARCHIVING: Duration = Duration::from_secs(2);
 
 /// Between two looks otherwise.
-const LOOK: Duration = Duration::from_secs(15);
+const POLL_PERIOD: Duration = Duration::from_secs(15);
 
 /// Between two times that the server is told once more what its command is.
 const REPEAT: Duration = Duration::from_secs(30);
@@ -42,33 +44,33 @@ pub(super) struct ArchiverObservation {
 }
 
 impl BackupKeeper {
-    pub(super) async fn look(&mut self, now: Now) {
-        let period = match self.held.archiving.since.is_some() || self.held.standing.archives() {
-            true => LOOK_ARCHIVING,
-            false => LOOK,
+    pub(super) async fn observe_archiver(&mut self, now: Now) {
+        let period = match self.held.archiving.since.is_some() || self.held.ownership.archives() {
+            true => POLL_ARCHIVING,
+            false => POLL_PERIOD,
         };
-        let fresh = |looked: &ArchiverObservation| {
-            let patience = if looked.facts.is_ok() {
+        let fresh = |observation: &ArchiverObservation| {
+            let time_limit = if observation.facts.is_ok() {
                 period
             } else {
-                LOOK_ARCHIVING
+                POLL_ARCHIVING
             };
-            now.mono.since(looked.at) < patience
+            now.mono.since(observation.at) < time_limit
         };
         // Before there is a database there is nobody to ask.
-        if self.looked.as_ref().is_some_and(fresh) || self.own.is_none() {
+        if self.observation.as_ref().is_some_and(fresh) || self.own.is_none() {
             return;
         }
-        let facts = self.node.postgres.archive.archiver().await;
+        let facts = self.node.postgres.archive.observe_archiver().await;
         let facts = facts.map_err(|error| format!("{:#}", anyhow::Error::from(error)));
         if let Ok(facts) = &facts {
-            self.reach(facts, now.mono).await;
-            self.end_what_hangs(facts, now).await;
+            self.track_archived_time(facts, now.mono).await;
+            self.end_hanging_command(facts, now).await;
         }
         let policy = &self.node.settings.policy;
         let disk = postgres::wal_disk(&self.node.settings.postgres.data_dir).ok();
         let waiting = facts.as_ref().map_or(0, ArchiverFacts::waiting_bytes);
-        self.looked = Some(ArchiverObservation {
+        self.observation = Some(ArchiverObservation {
             at: now.mono,
             facts,
             bytes_max: waiting_max(&policy.backup, &policy.slots, disk.as_ref(), waiting),
@@ -76,18 +78,18 @@ impl BackupKeeper {
     }
 
     /// Notes up to which moment the archived WAL leads, and a later one for when more is.
-    async fn reach(&mut self, facts: &ArchiverFacts, now: Mono) {
+    async fn track_archived_time(&mut self, facts: &ArchiverFacts, now: Mono) {
         let own = self.own.as_ref().map(|own| self.tool.archive_command(own));
         if self.held.archiving.since.is_none() || own.as_deref() != Some(facts.command.as_str()) {
             return;
         }
         if let Some(archived) = &facts.archived {
-            let reached = self.marks.reached(archived);
+            let reached = self.marks.take_archived(archived);
             self.until = self.until.max(reached);
         }
         match self.node.postgres.archive.mark_segment().await {
             Ok((at, segment)) => {
-                self.marks.note(at, segment.clone());
+                self.marks.note_commit(at, segment.clone());
                 self.enforce_timeout(segment, now).await;
             }
             Err(error) => debug!("how far the WAL leads can't be noted: {error}"),
@@ -109,7 +111,7 @@ impl BackupKeeper {
             || self.is_window_due(now)
         {
             match self.node.postgres.archive.end_segment().await {
-                Ok((at, segment)) => self.marks.note(at, segment),
+                Ok((at, segment)) => self.marks.note_commit(at, segment),
                 Err(error) => debug!("the overdue segment can't be ended: {error}"),
             }
         }
@@ -122,7 +124,7 @@ impl BackupKeeper {
 
     /// The server is told to let its WAL go, and waits for a command of before: one that hangs would
     /// have WAL pile up beyond what may wait.
-    async fn end_what_hangs(&mut self, facts: &ArchiverFacts, now: Now) {
+    async fn end_hanging_command(&mut self, facts: &ArchiverFacts, now: Now) {
         let Some(own) = self.own.as_ref().filter(|_| facts.let_go_in_vain()) else {
             self.ending_since = None;
             return;
@@ -159,27 +161,30 @@ impl BackupKeeper {
             |until: Wall| before.is_none_or(|b| until.0.saturating_sub(b.0) >= KEEP_UNTIL_MS);
         if until.is_some_and(later) {
             let held = BackupMemory {
-                archiving: self.held.archiving.reached(until),
+                archiving: self.held.archiving.archived_until(until),
                 ..self.held.clone()
             };
-            self.hold(held);
+            self.store_memory(held);
         }
     }
 
     /// What the last look has found, where it has found something.
     pub(super) fn facts(&self) -> Option<&ArchiverFacts> {
-        self.looked.as_ref()?.facts.as_ref().ok()
+        self.observation.as_ref()?.facts.as_ref().ok()
     }
 
     pub(super) fn step(&self) -> ArchivingStep {
         let (Some(own), Some(facts)) = (&self.own, self.facts()) else {
             return ArchivingStep::Stay;
         };
-        let bytes_max = self.looked.as_ref().and_then(|looked| looked.bytes_max);
+        let bytes_max = self
+            .observation
+            .as_ref()
+            .and_then(|observation| observation.bytes_max);
         let now = self.node.clocks.wall();
-        let archives = self.held.standing.archives();
+        let archives = self.held.ownership.archives();
         let command = self.tool.archive_command(own);
-        decide(
+        decide_archiving(
             now,
             archives,
             &self.held.archiving,
@@ -203,57 +208,59 @@ impl BackupKeeper {
             // The stanza has to be there first.
             ArchivingStep::Begin if !self.pace.prepared => return,
             ArchivingStep::Begin => {
-                let next = archiving.begun(now.wall, self.archived_before(&own));
-                self.switch(Some(&own), next).await;
+                let next = archiving.after_start(now.wall, self.archived_before(&own));
+                self.switch_archiving(Some(&own), next).await;
             }
             // Somebody's own file may say otherwise, and say it again.
             ArchivingStep::Repeat if self.repeated_lately(now) => return,
             ArchivingStep::Repeat => {
                 self.pace.repeated_at = Some(now.mono);
                 let next = archiving.clone();
-                self.switch(Some(&own), next).await;
+                self.switch_archiving(Some(&own), next).await;
             }
             ArchivingStep::End => {
-                let next = archiving.ended(until);
-                self.switch(None, next).await;
+                let next = archiving.after_end(until);
+                self.switch_archiving(None, next).await;
             }
             ArchivingStep::LetGo {
                 waiting_bytes,
                 bytes_max,
             } => {
                 let next = archiving.given_up(until);
-                if self.switch(None, next).await {
+                if self.switch_archiving(None, next).await {
                     self.pace.prepared = false;
                     // At once: the next look may be the first after it.
-                    if let Some(Ok(facts)) = self.looked.take().map(|looked| looked.facts) {
+                    if let Some(Ok(facts)) =
+                        self.observation.take().map(|observation| observation.facts)
+                    {
                         let facts = ArchiverFacts {
-                            command: LETS_GO.to_owned(),
+                            command: DISCARD_COMMAND.to_owned(),
                             ..facts
                         };
-                        self.end_what_hangs(&facts, now).await;
+                        self.end_hanging_command(&facts, now).await;
                     }
                     self.report_wal_discarded(waiting_bytes, bytes_max);
                 }
             }
         }
         // What the server does now has to be seen anew.
-        self.looked = None;
+        self.observation = None;
     }
 
     /// Completes the segment that is being written, to be the last that is archived.
     async fn close(&mut self, now: Now) {
         match self.node.postgres.archive.end_segment().await {
-            Ok((at, segment)) => self.marks.note(at, segment),
+            Ok((at, segment)) => self.marks.note_commit(at, segment),
             Err(error) => {
                 warn!("the last segment can't be completed: {error}");
                 return;
             }
         }
         let held = BackupMemory {
-            archiving: self.held.archiving.closing(Some(now.wall)),
+            archiving: self.held.archiving.closing_since(Some(now.wall)),
             ..self.held.clone()
         };
-        self.hold(held);
+        self.store_memory(held);
     }
 
     fn repeated_lately(&self, now: Now) -> bool {
@@ -284,7 +291,7 @@ impl BackupKeeper {
     }
 
     /// Has the server archive for this stanza, or let its WAL go.
-    async fn switch(
+    async fn switch_archiving(
         &mut self,
         stanza: Option<&Stanza>,
         archiving: pgaa_core::backup::archiving::Archiving,
@@ -311,14 +318,14 @@ impl BackupKeeper {
             let text = "the WAL of this node is not archived any more";
             self.node.event(EventKind::Archiving, text);
         }
-        self.hold(held)
+        self.store_memory(held)
     }
 
     /// A segment that the server is done with, or that it fails with.
     pub(super) fn segment(&self) -> Option<PathBuf> {
         let facts = self.facts()?;
         let wal = self.node.settings.postgres.data_dir.join("pg_wal");
-        let failed = facts.failed.iter().filter(|_| facts.failing());
+        let failed = facts.failed.iter().filter(|_| facts.is_failing());
         let named = failed.chain(&facts.archived).map(|name| wal.join(name));
         named
             .into_iter()
@@ -355,6 +362,9 @@ async fn set_command(
 }
 
 /// The contents of one stanza.
-pub(super) fn of<'a>(all: &'a [StanzaContents], stanza: &Stanza) -> Option<&'a StanzaContents> {
+pub(super) fn find_stanza<'a>(
+    all: &'a [StanzaContents],
+    stanza: &Stanza,
+) -> Option<&'a StanzaContents> {
     all.iter().find(|contents| contents.stanza == *stanza)
 }

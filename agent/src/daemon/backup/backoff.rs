@@ -16,7 +16,7 @@ pub(super) struct Backoff {
     /// Is the stanza there?
     pub prepared: bool,
     /// The backup that an operator has asked for, until it was taken.
-    pub asked: Option<BackupKind>,
+    pub requested: Option<BackupKind>,
     /// When the server was told once more what its command is.
     pub repeated_at: Option<Mono>,
     /// When the segment after a backup is to be archived.
@@ -38,7 +38,7 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub fn may(&self, now: Mono) -> bool {
+    pub fn is_due(&self, now: Mono) -> bool {
         self.not_before.is_none_or(|at| now >= at)
     }
 
@@ -47,7 +47,7 @@ impl Attempt {
         self.problem.as_deref()
     }
 
-    pub fn failed(&mut self, now: Mono, problem: String, pause_max: Duration) {
+    pub fn note_failure(&mut self, now: Mono, problem: String, pause_max: Duration) {
         let pause = AGAIN_MIN.saturating_mul(1 << self.failures.min(10));
         self.not_before = Some(now.plus(pause.min(pause_max)));
         self.failures += 1;
@@ -61,7 +61,7 @@ impl Attempt {
     }
 
     /// Says whether one had failed before.
-    pub fn succeeded(&mut self, now: Mono, pause: Duration) -> bool {
+    pub fn note_success(&mut self, now: Mono, pause: Duration) -> bool {
         let failed = self.problem.is_some();
         *self = Attempt {
             not_before: Some(now.plus(pause)),
@@ -72,7 +72,7 @@ impl Attempt {
     }
 
     /// It may be tried at once, and at short pauses again. What was wrong is known until it succeeds.
-    fn hurry(&mut self) {
+    fn retry_now(&mut self) {
         self.not_before = None;
         self.failures = 0;
     }
@@ -100,11 +100,11 @@ impl Backoff {
     }
 
     /// An operator wants a backup. It may be that the stanza is gone: then it is made anew.
-    pub fn ask(&mut self, kind: BackupKind) {
-        self.asked = self.asked.max(Some(kind));
+    pub fn request_backup(&mut self, kind: BackupKind) {
+        self.requested = self.requested.max(Some(kind));
         self.prepared = false;
-        self.prepare.hurry();
-        self.backup.hurry();
+        self.prepare.retry_now();
+        self.backup.retry_now();
     }
 
     /// The server archives by itself: says whether it was known not to.
@@ -113,15 +113,15 @@ impl Backoff {
     }
 
     /// The repository is back: what has failed meanwhile is tried at once.
-    pub fn hurry(&mut self) {
+    pub fn retry_now(&mut self) {
         for attempt in [&mut self.prepare, &mut self.backup, &mut self.list] {
-            attempt.hurry();
+            attempt.retry_now();
         }
     }
 
-    pub fn of(&mut self, job: &BackupJob) -> &mut Attempt {
+    pub fn of_job(&mut self, job: &BackupJob) -> &mut Attempt {
         match job {
-            BackupJob::Meet => &mut self.meet,
+            BackupJob::ProbeTool => &mut self.meet,
             BackupJob::Prepare(_) => &mut self.prepare,
             BackupJob::Push(..) => &mut self.push,
             BackupJob::Backup(_) => &mut self.backup,
@@ -143,21 +143,21 @@ mod tests {
         let mut pace = Backoff::default();
         let backup = BackupJob::Backup(BackupKind::Full);
         for _ in 0..20 {
-            pace.of(&backup)
-                .failed(at(100), "full".to_owned(), AGAIN_MAX);
+            pace.of_job(&backup)
+                .note_failure(at(100), "full".to_owned(), AGAIN_MAX);
         }
-        assert!(!pace.of(&backup).may(at(699)) && pace.of(&backup).may(at(700)));
-        pace.hurry();
-        assert!(pace.of(&backup).may(at(100)));
+        assert!(!pace.of_job(&backup).is_due(at(699)) && pace.of_job(&backup).is_due(at(700)));
+        pace.retry_now();
+        assert!(pace.of_job(&backup).is_due(at(100)));
         // It is wrong until it has succeeded.
         assert_eq!(pace.backup_problem(), Some("full"));
-        pace.of(&backup)
-            .failed(at(100), "full".to_owned(), AGAIN_MAX);
-        assert!(pace.of(&backup).may(at(110)));
-        pace.of(&backup).postpone(at(110));
-        assert!(!pace.of(&backup).may(at(119)) && pace.of(&backup).may(at(120)));
+        pace.of_job(&backup)
+            .note_failure(at(100), "full".to_owned(), AGAIN_MAX);
+        assert!(pace.of_job(&backup).is_due(at(110)));
+        pace.of_job(&backup).postpone(at(110));
+        assert!(!pace.of_job(&backup).is_due(at(119)) && pace.of_job(&backup).is_due(at(120)));
         assert_eq!(pace.backup_problem(), Some("full"));
-        assert!(pace.of(&backup).succeeded(at(111), Duration::ZERO));
+        assert!(pace.of_job(&backup).note_success(at(111), Duration::ZERO));
         assert_eq!(pace.backup_problem(), None);
     }
 
@@ -167,9 +167,9 @@ mod tests {
             prepared: true,
             ..Backoff::default()
         };
-        pace.ask(BackupKind::Full);
-        pace.ask(BackupKind::Incremental);
-        assert_eq!(pace.asked, Some(BackupKind::Full));
+        pace.request_backup(BackupKind::Full);
+        pace.request_backup(BackupKind::Incremental);
+        assert_eq!(pace.requested, Some(BackupKind::Full));
         assert!(
             !pace.prepared,
             "a stanza that is gone would never be made anew"

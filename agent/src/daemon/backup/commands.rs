@@ -1,6 +1,6 @@
 //! What operators ask for: who owns the backups, what there is, one now.
 
-use super::report::announcement;
+use super::report::announcement_for;
 use crate::backup::{Listing, PgBackRest};
 use crate::control::ActOutcome;
 use crate::daemon::cluster::membership;
@@ -11,7 +11,7 @@ use anyhow::{Context, bail};
 use pgaa_core::backup::BackupKind;
 use pgaa_core::backup::claim::OwnerRequest;
 use pgaa_core::backup::meshes::OwnMesh;
-use pgaa_core::backup::repository::{StanzaContents, as_said};
+use pgaa_core::backup::repository::{StanzaContents, with_announcements};
 use pgaa_core::ids::NodeId;
 use pgaa_core::observed::Reach;
 use pgaa_core::roster::Roster;
@@ -23,20 +23,20 @@ use tokio::time::{sleep, timeout};
 /// How long a move is watched before the operator is told to look for it.
 const MOVED_WITHIN: Duration = Duration::from_secs(8);
 
-fn tool(node: &BackupContext) -> anyhow::Result<&PgBackRest> {
+fn require_tool(node: &BackupContext) -> anyhow::Result<&PgBackRest> {
     node.backups.tool.as_ref().context(
         "backups are off: set backup.repository (pgaa-agent config sample shows how), then: systemctl \
          restart pgaa-agent",
     )
 }
 
-fn roster(node: &AgentState) -> anyhow::Result<Roster> {
+fn require_roster(node: &AgentState) -> anyhow::Result<Roster> {
     node.cluster.roster().context("this node is in no cluster")
 }
 
 /// Who owns the backups, as this node knows it.
-pub fn owner(node: &BackupContext) -> anyhow::Result<ActOutcome> {
-    tool(node)?;
+pub fn show_owner(node: &BackupContext) -> anyhow::Result<ActOutcome> {
+    require_tool(node)?;
     let report = node
         .backups
         .report()
@@ -67,11 +67,11 @@ pub fn owner(node: &BackupContext) -> anyhow::Result<ActOutcome> {
 /// Has another node own the backups. The wish is in this node's record; the one that is named
 /// takes over when it reads it.
 pub async fn move_to(node: &Arc<BackupContext>, wanted: &str) -> anyhow::Result<ActOutcome> {
-    tool(node)?;
-    let roster = roster(node)?;
+    require_tool(node)?;
+    let roster = require_roster(node)?;
     let target = membership::find(&roster, wanted)?;
     let name = roster.name_of(target);
-    fit(node, &roster, target)?;
+    check_can_own(node, &roster, target)?;
     let report = node.backups.report().unwrap_or_default();
     if report
         .owners
@@ -85,21 +85,21 @@ pub async fn move_to(node: &Arc<BackupContext>, wanted: &str) -> anyhow::Result<
         .values()
         .filter_map(|record| record.backup.claim);
     let own = node.backups.word.borrow().claim;
-    let wishes = roster
+    let requests = roster
         .records
         .values()
-        .filter_map(|record| record.backup.wish);
+        .filter_map(|record| record.backup.owner_request);
     let epochs = claims
         .chain(own)
         .map(|claim| claim.epoch)
-        .chain(wishes.map(|wish| wish.epoch));
+        .chain(requests.map(|request| request.epoch));
     let epoch = epochs.max().unwrap_or(0) + 1;
-    node.backups.asked().wish = Some(OwnerRequest { target, epoch });
+    node.backups.requests().owner_request = Some(OwnerRequest { target, epoch });
     node.backups.wake();
     let text = format!("the backups were moved to {name} by command");
     node.event(EventKind::BackupMove, text);
     let moved = async {
-        while !owns(node, target) {
+        while !owns_backups(node, target) {
             sleep(Duration::from_millis(100)).await;
         }
     };
@@ -113,7 +113,7 @@ pub async fn move_to(node: &Arc<BackupContext>, wanted: &str) -> anyhow::Result<
     Ok(ActOutcome::done(text))
 }
 
-fn owns(node: &BackupContext, target: NodeId) -> bool {
+fn owns_backups(node: &BackupContext, target: NodeId) -> bool {
     let report = node.backups.report().unwrap_or_default();
     report
         .owners
@@ -122,7 +122,7 @@ fn owns(node: &BackupContext, target: NodeId) -> bool {
 }
 
 /// Can it own them?
-fn fit(node: &BackupContext, roster: &Roster, target: NodeId) -> anyhow::Result<()> {
+fn check_can_own(node: &BackupContext, roster: &Roster, target: NodeId) -> anyhow::Result<()> {
     let name = roster.name_of(target);
     if target == node.id() {
         if let Some(why) = node.backups.report().and_then(|report| report.unable) {
@@ -147,23 +147,27 @@ fn fit(node: &BackupContext, roster: &Roster, target: NodeId) -> anyhow::Result<
 }
 
 /// What all nodes have in the repository, looked up now, and what they say of it.
-pub async fn contents(node: &BackupContext) -> anyhow::Result<Vec<StanzaContents>> {
-    let contents = tool(node)?.clone().for_restores()?.contents().await?;
+pub async fn read_contents(node: &BackupContext) -> anyhow::Result<Vec<StanzaContents>> {
+    let contents = require_tool(node)?
+        .clone()
+        .for_restores()?
+        .contents()
+        .await?;
     let roster = node.cluster.roster();
-    Ok(as_said(contents, &|stanza| {
-        announcement(node, roster.as_ref(), stanza)
+    Ok(with_announcements(contents, &|stanza| {
+        announcement_for(node, roster.as_ref(), stanza)
     }))
 }
 
 /// What the repository holds, looked up now.
-pub async fn list(node: &Arc<BackupContext>) -> anyhow::Result<ActOutcome> {
+pub async fn list_backups(node: &Arc<BackupContext>) -> anyhow::Result<ActOutcome> {
     let own = node.cluster.with_roster(OwnMesh::of);
-    Listing::new(contents(node).await?, own.as_ref()).into_outcome()
+    Listing::new(read_contents(node).await?, own.as_ref()).into_outcome()
 }
 
 /// A backup outside the schedule.
 pub fn run_now(node: &Arc<BackupContext>, kind: BackupKind) -> anyhow::Result<ActOutcome> {
-    tool(node)?;
+    require_tool(node)?;
     if node.settings.restore.is_drill {
         bail!(
             "this mesh is a drill, and takes no backups: remove restore.drill on all nodes, and restart the agents"
@@ -181,7 +185,7 @@ pub fn run_now(node: &Arc<BackupContext>, kind: BackupKind) -> anyhow::Result<Ac
             running.kind.label()
         );
     }
-    node.backups.asked().backup = Some(kind);
+    node.backups.requests().backup = Some(kind);
     node.backups.wake();
     Ok(ActOutcome::done(format!(
         "a {} backup begins: pgaa-agent backup status shows the progress",

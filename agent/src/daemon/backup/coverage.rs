@@ -24,7 +24,7 @@ const STORE_RETRY: Duration = Duration::from_secs(20);
 impl BackupKeeper {
     /// Notes whose changes are overdue.
     pub(super) fn note_lag(&mut self, roster: &Roster, now: Now) {
-        let mut missing = self.missing(roster, now.wall);
+        let mut missing = self.missing_members(roster, now.wall);
         let reach = self.node.cluster.reach(now.mono);
         let answers = |node: &&NodeId| reach.get(node) == Some(&pgaa_core::observed::Reach::Up);
         self.behind = missing
@@ -38,15 +38,15 @@ impl BackupKeeper {
             missing.insert(self.node.id(), now.wall);
         }
         let mut lag = self.held.lag.clone();
-        lag.note(now.wall, &roster.members(), &missing);
-        self.hold(BackupMemory {
+        lag.note_missing(now.wall, &roster.members(), &missing);
+        self.store_memory(BackupMemory {
             lag,
             ..self.held.clone()
         });
     }
 
     /// The members that take writes, as far as is known, and whose heartbeats are overdue; each with its last one.
-    fn missing(&self, roster: &Roster, now: Wall) -> BTreeMap<NodeId, Wall> {
+    fn missing_members(&self, roster: &Roster, now: Wall) -> BTreeMap<NodeId, Wall> {
         let facts = self.node.server.last_facts();
         let others = roster
             .records
@@ -66,7 +66,7 @@ impl BackupKeeper {
 }
 
 /// Stores this node's coverage in the repository whenever it changes, also while a backup runs.
-pub(super) async fn store(node: &BackupContext, tool: &PgBackRest) {
+pub(super) async fn store_on_change(node: &BackupContext, tool: &PgBackRest) {
     let mut word = node.backups.word.subscribe();
     let (mut stored, mut has_archived, mut has_failed) = (None, false, false);
     loop {

@@ -1,9 +1,9 @@
 //! What is asked of pgBackRest and the repository, one at a time, beside the loop.
 
 use super::BackupKeeper;
-use super::archive::of;
+use super::archive::find_stanza;
 use super::backoff::AGAIN_MAX;
-use super::retention::{expire, former, kept_from, label};
+use super::retention::{expire_former_stanzas, former_stanzas, kept_from, label_stanzas};
 use crate::backup::{
     BackupError, BackupNotes, CopyProgress as Copied, PgBackRest, PgBackRestVersion,
 };
@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use log::{debug, info, warn};
 use pgaa_core::backup::archiving::{ArchiverFacts, ArchivingStep};
-use pgaa_core::backup::due::{covered, due};
+use pgaa_core::backup::due::{due_backup, has_full_backup_since};
 use pgaa_core::backup::meshes::OwnMesh;
 use pgaa_core::backup::repository::StanzaContents;
 use pgaa_core::backup::{BackupKind, Stanza};
@@ -47,7 +47,7 @@ const WINDOW_DELAY: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum BackupJob {
     /// Which pgBackRest is this, and what does the repository hold?
-    Meet,
+    ProbeTool,
     /// Make this node's stanza.
     Prepare(Stanza),
     /// Archive one segment by hand: does the repository take WAL, and what does it say if not?
@@ -79,7 +79,7 @@ pub(super) struct RunningJob {
 
 impl BackupKeeper {
     /// Begins what is most urgent, when nothing is under way.
-    pub(super) fn jobs(&mut self, now: Now) {
+    pub(super) fn start_next_job(&mut self, now: Now) {
         if self.doing.is_some() {
             return;
         }
@@ -96,17 +96,17 @@ impl BackupKeeper {
             let text = format!("{:#}", anyhow::Error::from(error));
             self.fitness = Some(Err(text.clone()));
             self.pace
-                .of(&BackupJob::Meet)
-                .failed(now.mono, text, AGAIN_MAX);
+                .of_job(&BackupJob::ProbeTool)
+                .note_failure(now.mono, text, AGAIN_MAX);
             return;
         }
         debug!("backups: {job:?}");
         let done = Arc::new(AtomicU32::new(0));
         let work: Pin<Box<dyn Future<Output = JobOutcome> + Send>> = match job.clone() {
-            BackupJob::Meet => Box::pin(meet(tool)),
-            BackupJob::Prepare(own) => Box::pin(prepare(tool, own)),
-            BackupJob::Push(own, segment) => Box::pin(push(tool, own, segment)),
-            BackupJob::List => Box::pin(list(tool)),
+            BackupJob::ProbeTool => Box::pin(probe_tool(tool)),
+            BackupJob::Prepare(own) => Box::pin(prepare_stanza(tool, own)),
+            BackupJob::Push(own, segment) => Box::pin(push_segment(tool, own, segment)),
+            BackupJob::List => Box::pin(list_repository(tool)),
             BackupJob::Backup(kind) => Box::pin(self.backup(tool, kind, Arc::clone(&done))),
         };
         self.doing = Some(RunningJob {
@@ -119,7 +119,7 @@ impl BackupKeeper {
 
     fn next(&mut self, now: Now) -> Option<BackupJob> {
         if !matches!(self.fitness, Some(Ok(_))) {
-            return self.may(BackupJob::Meet, now);
+            return self.if_due(BackupJob::ProbeTool, now);
         }
         let Some(own) = self.own.clone() else {
             return self.look_up(now);
@@ -127,14 +127,14 @@ impl BackupKeeper {
         let has_moved = self.follow_location();
         self.take_backup_request();
         let step = self.step();
-        let stuck = |facts: &ArchiverFacts| facts.failing() || facts.hanging(now.wall);
+        let stuck = |facts: &ArchiverFacts| facts.is_failing() || facts.is_hanging(now.wall);
         let fails = self.held.archiving.since.is_some() && self.facts().is_some_and(stuck);
         let trouble = fails || step == ArchivingStep::Probe;
         if !self.pace.prepared
             && (step == ArchivingStep::Begin
-                || ((trouble || has_moved) && self.pace.asked.is_some()))
+                || ((trouble || has_moved) && self.pace.requested.is_some()))
         {
-            let job = self.may(BackupJob::Prepare(own.clone()), now);
+            let job = self.if_due(BackupJob::Prepare(own.clone()), now);
             if job.is_some() || step == ArchivingStep::Begin {
                 return job;
             }
@@ -146,12 +146,12 @@ impl BackupKeeper {
         if self.pace.archives_again() {
             self.repository_answers();
         }
-        let backup = self.wanted(now).map(BackupJob::Backup);
+        let backup = self.wanted_backup(now).map(BackupJob::Backup);
         backup.or_else(|| self.look_up(now))
     }
 
-    fn may(&mut self, job: BackupJob, now: Now) -> Option<BackupJob> {
-        self.pace.of(&job).may(now.mono).then_some(job)
+    fn if_due(&mut self, job: BackupJob, now: Now) -> Option<BackupJob> {
+        self.pace.of_job(&job).is_due(now.mono).then_some(job)
     }
 
     fn location(&self) -> Option<String> {
@@ -164,7 +164,7 @@ impl BackupKeeper {
     }
 
     fn store_location(&mut self) {
-        self.hold(BackupMemory {
+        self.store_memory(BackupMemory {
             location: self.location(),
             ..self.held.clone()
         });
@@ -172,23 +172,23 @@ impl BackupKeeper {
 
     /// Requests a full backup if the settings name another repository than before. Returns whether they do.
     fn follow_location(&mut self) -> bool {
-        if self.held.location.is_none() || self.held.standing.claim.is_none() {
+        if self.held.location.is_none() || self.held.ownership.claim.is_none() {
             self.store_location();
         }
         let has_moved = self.held.location != self.location();
-        if has_moved && self.pace.asked.is_none() {
-            self.pace.ask(BackupKind::Full);
+        if has_moved && self.pace.requested.is_none() {
+            self.pace.request_backup(BackupKind::Full);
         }
         has_moved
     }
 
     /// What an operator has asked for is done by whoever owns the backups.
     fn take_backup_request(&mut self) {
-        if let Some(kind) = self.node.backups.asked().backup.take() {
-            self.pace.ask(kind);
+        if let Some(kind) = self.node.backups.requests().backup.take() {
+            self.pace.request_backup(kind);
         }
-        if self.held.standing.claim.is_none() {
-            self.pace.asked = None;
+        if self.held.ownership.claim.is_none() {
+            self.pace.requested = None;
         }
     }
 
@@ -198,7 +198,7 @@ impl BackupKeeper {
             // There is nothing to try it with: archiving itself will tell.
             self.repository_is_back();
         }
-        self.may(BackupJob::Push(own, segment?), now)
+        self.if_due(BackupJob::Push(own, segment?), now)
     }
 
     fn look_up(&mut self, now: Now) -> Option<BackupJob> {
@@ -211,14 +211,14 @@ impl BackupKeeper {
             .any(|it| it.code == "backup_other_mesh" && it.severity > Health::Ok);
         let period = if has_strangers {
             LIST_STRANGERS
-        } else if self.held.standing.claim.is_some() {
+        } else if self.held.ownership.claim.is_some() {
             LIST_OWNER
         } else {
             LIST
         };
         let fresh = |at: Mono| now.mono.since(at) < period && self.listed_for == self.claims();
         let old = !self.contents_at.is_some_and(fresh);
-        old.then(|| self.may(BackupJob::List, now)).flatten()
+        old.then(|| self.if_due(BackupJob::List, now)).flatten()
     }
 
     fn claims(&self) -> Vec<(u64, bool)> {
@@ -227,26 +227,26 @@ impl BackupKeeper {
     }
 
     /// The backup that is to be taken now.
-    fn wanted(&mut self, now: Now) -> Option<BackupKind> {
-        self.held.standing.claim?;
+    fn wanted_backup(&mut self, now: Now) -> Option<BackupKind> {
+        self.held.ownership.claim?;
         // A restore would prefer that backup, although it lacks rows.
         let lifecycle = self.node.cluster.lifecycle();
         if lifecycle.stage != Stage::Ready || lifecycle.quarantined.is_some() {
             return None;
         }
         let since = self.held.archiving.since?;
-        self.may(BackupJob::Backup(BackupKind::Full), now)?;
+        self.if_due(BackupJob::Backup(BackupKind::Full), now)?;
         let own = self.own.as_ref()?;
         // What the repository holds isn't known: a full backup might be there.
         self.contents_at?;
         let none = Vec::new();
-        let backups = of(&self.contents, own).map_or(&none, |contents| &contents.backups);
+        let backups = find_stanza(&self.contents, own).map_or(&none, |contents| &contents.backups);
         let schedules = &self.node.settings.backup.schedules;
-        let due = due(now.wall, since, backups, &|kind, after| {
+        let due = due_backup(now.wall, since, backups, &|kind, after| {
             next_of(schedules, kind, after)
         });
         // The larger of the two serves for both.
-        due.map(|(kind, _)| kind).max(self.pace.asked)
+        due.map(|(kind, _)| kind).max(self.pace.requested)
     }
 
     fn backup(
@@ -275,21 +275,21 @@ impl BackupKeeper {
                 restore_request: node
                     .settings
                     .restore
-                    .request()
+                    .request_label()
                     .filter(|_| !mesh.label.ancestors.is_empty()),
             };
             let mut progress = |step: Copied| done.store(step.done, Ordering::Relaxed);
             tool.backup(&own, kind, &notes, &mut progress)
                 .await
-                .map_err(words)?;
-            let contents = tool.contents().await.map_err(words)?;
-            let former = former(&contents, &own, &idle_nodes(&node));
+                .map_err(error_text)?;
+            let contents = tool.contents().await.map_err(error_text)?;
+            let former = former_stanzas(&contents, &own, &idle_nodes(&node));
             let keep = node.settings.backup.keep;
             let from = kept_from(&contents, &own, keep, node.clocks.wall());
-            label(&tool, &contents, &former, &mesh.label).await;
-            expire(&tool, &contents, &former, from).await;
+            label_stanzas(&tool, &contents, &former, &mesh.label).await;
+            expire_former_stanzas(&tool, &contents, &former, from).await;
             Ok(JobResult {
-                contents: Some(tool.contents().await.map_err(words)?),
+                contents: Some(tool.contents().await.map_err(error_text)?),
                 ..JobResult::default()
             })
         }
@@ -299,10 +299,10 @@ impl BackupKeeper {
     pub(super) fn came_back(&mut self, job: BackupJob, outcome: JobOutcome) {
         let now = self.node.clocks.now();
         match outcome {
-            Ok(brought) => self.succeeded(&job, brought, now),
-            Err(_) if gone(&job) => self.pace.of(&job).postpone(now.mono),
+            Ok(brought) => self.note_success(&job, brought, now),
+            Err(_) if is_segment_removed(&job) => self.pace.of_job(&job).postpone(now.mono),
             Err(problem) => {
-                if self.pace.of(&job).problem() != Some(problem.as_str()) {
+                if self.pace.of_job(&job).problem() != Some(problem.as_str()) {
                     warn!("backups: {problem}");
                     self.report_failure(&job, &problem);
                     if matches!(job, BackupJob::Push(..)) {
@@ -310,17 +310,19 @@ impl BackupKeeper {
                         self.contents_at = None;
                     }
                 }
-                if job == BackupJob::Meet {
+                if job == BackupJob::ProbeTool {
                     self.fitness = Some(Err(problem.clone()));
                 }
                 let pause_max = match job {
                     BackupJob::Push(..) => PROBE,
-                    BackupJob::Meet
+                    BackupJob::ProbeTool
                     | BackupJob::Prepare(_)
                     | BackupJob::Backup(_)
                     | BackupJob::List => AGAIN_MAX,
                 };
-                self.pace.of(&job).failed(now.mono, problem, pause_max);
+                self.pace
+                    .of_job(&job)
+                    .note_failure(now.mono, problem, pause_max);
             }
         }
     }
@@ -335,19 +337,20 @@ impl BackupKeeper {
                 EventKind::ArchiveFailing,
                 format!("the repository takes no WAL: {problem}"),
             ),
-            BackupJob::Meet | BackupJob::List => return,
+            BackupJob::ProbeTool | BackupJob::List => return,
         };
         self.node.event(kind, text);
     }
 
-    fn succeeded(&mut self, job: &BackupJob, brought: JobResult, now: Now) {
+    fn note_success(&mut self, job: &BackupJob, brought: JobResult, now: Now) {
         let pause = match job {
             BackupJob::Push(..) => PROBE,
-            BackupJob::Meet | BackupJob::Prepare(_) | BackupJob::Backup(_) | BackupJob::List => {
-                Duration::ZERO
-            }
+            BackupJob::ProbeTool
+            | BackupJob::Prepare(_)
+            | BackupJob::Backup(_)
+            | BackupJob::List => Duration::ZERO,
         };
-        let failed = self.pace.of(job).succeeded(now.mono, pause);
+        let failed = self.pace.of_job(job).note_success(now.mono, pause);
         if let Some(version) = brought.version {
             self.fitness = Some(Ok(version));
         }
@@ -369,27 +372,27 @@ impl BackupKeeper {
             BackupJob::Backup(kind) => {
                 self.store_location();
                 self.pace.window_due = Some(now.mono.plus(WINDOW_DELAY));
-                self.pace.asked = self.pace.asked.filter(|asked| asked > kind);
+                self.pace.requested = self.pace.requested.filter(|asked| asked > kind);
                 let text = format!("a {} backup was taken", kind.label());
                 self.node.event(EventKind::BackupTaken, text);
             }
-            BackupJob::Meet | BackupJob::List => {}
+            BackupJob::ProbeTool | BackupJob::List => {}
         }
     }
 
     /// What has failed meanwhile is tried at once, and what is there looked up.
     fn repository_answers(&mut self) {
-        self.pace.hurry();
+        self.pace.retry_now();
         self.contents_at = None;
     }
 
     /// The repository takes WAL again after some was let go.
     fn repository_is_back(&mut self) {
         let held = BackupMemory {
-            archiving: self.held.archiving.back(),
+            archiving: self.held.archiving.after_outage(),
             ..self.held.clone()
         };
-        if self.hold(held) {
+        if self.store_memory(held) {
             let text =
                 "the repository accepts WAL again: archiving starts over, with a full backup";
             self.node.event(EventKind::RepositoryBack, text);
@@ -402,16 +405,16 @@ impl BackupKeeper {
         let (Some(own), Some(since)) = (&self.own, self.held.archiving.since) else {
             return;
         };
-        let backups = of(&self.contents, own).map(|contents| contents.backups.as_slice());
-        if !covered(since, backups.unwrap_or_default()) {
+        let backups = find_stanza(&self.contents, own).map(|contents| contents.backups.as_slice());
+        if !has_full_backup_since(since, backups.unwrap_or_default()) {
             return;
         }
         let mut held = self.held.clone();
-        held.archiving = held.archiving.covered();
-        if let Some(claim) = &mut held.standing.claim {
+        held.archiving = held.archiving.after_full_backup();
+        if let Some(claim) = &mut held.ownership.claim {
             claim.covered = true;
         }
-        self.hold(held);
+        self.store_memory(held);
     }
 
     /// When the next backup of any kind is due, for people.
@@ -425,10 +428,12 @@ impl BackupKeeper {
 
 /// Was it about a segment that the server has removed meanwhile, as it does with WAL that is let go? Then
 /// its failure says nothing of the repository.
-fn gone(job: &BackupJob) -> bool {
+fn is_segment_removed(job: &BackupJob) -> bool {
     match job {
         BackupJob::Push(_, segment) => !segment.exists(),
-        BackupJob::Meet | BackupJob::Prepare(_) | BackupJob::Backup(_) | BackupJob::List => false,
+        BackupJob::ProbeTool | BackupJob::Prepare(_) | BackupJob::Backup(_) | BackupJob::List => {
+            false
+        }
     }
 }
 
@@ -441,12 +446,12 @@ fn next_of(schedules: &Schedules, kind: BackupKind, after: Wall) -> Option<Wall>
     Some(Wall(next.timestamp().as_millisecond()))
 }
 
-fn words(error: BackupError) -> String {
+fn error_text(error: BackupError) -> String {
     format!("{:#}", anyhow::Error::from(error))
 }
 
-async fn meet(tool: PgBackRest) -> JobOutcome {
-    let version = tool.version().await.map_err(words)?;
+async fn probe_tool(tool: PgBackRest) -> JobOutcome {
+    let version = tool.version().await.map_err(error_text)?;
     info!("pgBackRest {version}");
     Ok(JobResult {
         version: Some(version),
@@ -454,19 +459,19 @@ async fn meet(tool: PgBackRest) -> JobOutcome {
     })
 }
 
-async fn prepare(tool: PgBackRest, own: Stanza) -> JobOutcome {
-    tool.make_stanza(&own).await.map_err(words)?;
-    list(tool).await
+async fn prepare_stanza(tool: PgBackRest, own: Stanza) -> JobOutcome {
+    tool.make_stanza(&own).await.map_err(error_text)?;
+    list_repository(tool).await
 }
 
-async fn push(tool: PgBackRest, own: Stanza, segment: PathBuf) -> JobOutcome {
-    tool.push(&own, &segment).await.map_err(words)?;
+async fn push_segment(tool: PgBackRest, own: Stanza, segment: PathBuf) -> JobOutcome {
+    tool.push(&own, &segment).await.map_err(error_text)?;
     Ok(JobResult::default())
 }
 
-async fn list(tool: PgBackRest) -> JobOutcome {
+async fn list_repository(tool: PgBackRest) -> JobOutcome {
     Ok(JobResult {
-        contents: Some(tool.contents().await.map_err(words)?),
+        contents: Some(tool.contents().await.map_err(error_text)?),
         ..JobResult::default()
     })
 }

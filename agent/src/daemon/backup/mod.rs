@@ -14,7 +14,7 @@ mod report;
 mod retention;
 mod unconfigured;
 
-pub use commands::{list, move_to, owner, run_now};
+pub use commands::{list_backups, move_to, run_now, show_owner};
 
 use super::state::backups::BackupMemory;
 use super::state::context::BackupContext;
@@ -25,8 +25,8 @@ use backoff::Backoff;
 use job::{BackupJob, RunningJob};
 use log::warn;
 use pgaa_core::backup::Stanza;
-use pgaa_core::backup::claim::{self, BackupCandidate, ClaimVerdict, Vacancy, highest};
-use pgaa_core::backup::reach::Marks;
+use pgaa_core::backup::claim::{self, BackupCandidate, ClaimVerdict, Vacancy, highest_epoch};
+use pgaa_core::backup::reach::ArchiveMarks;
 use pgaa_core::backup::repository::StanzaContents;
 use pgaa_core::ids::NodeId;
 use pgaa_core::lifecycle::Stage;
@@ -50,9 +50,9 @@ struct BackupKeeper {
     fitness: Option<Result<PgBackRestVersion, String>>,
     /// This node's own stanza, once its server was seen.
     own: Option<Stanza>,
-    looked: Option<ArchiverObservation>,
+    observation: Option<ArchiverObservation>,
     /// Moments that can be restored once more is archived, and the last that can.
-    marks: Marks,
+    marks: ArchiveMarks,
     until: Option<Wall>,
     /// The segment that is being written, and when it has to be archived at the latest.
     open_segment: Option<(String, Mono)>,
@@ -80,12 +80,12 @@ pub async fn run(node: Arc<BackupContext>) {
         return std::future::pending().await;
     }
     tokio::join!(
-        keep(Arc::clone(&node), tool.clone()),
-        coverage::store(&node, &tool)
+        manage_backups(Arc::clone(&node), tool.clone()),
+        coverage::store_on_change(&node, &tool)
     );
 }
 
-async fn keep(node: Arc<BackupContext>, tool: PgBackRest) {
+async fn manage_backups(node: Arc<BackupContext>, tool: PgBackRest) {
     let held = node.store.backup().unwrap_or_else(|error| {
         warn!("the stored owner of the backups can't be read: {error}");
         BackupMemory::default()
@@ -96,8 +96,8 @@ async fn keep(node: Arc<BackupContext>, tool: PgBackRest) {
         vacancy: Vacancy::default(),
         fitness: None,
         own: None,
-        looked: None,
-        marks: Marks::default(),
+        observation: None,
+        marks: ArchiveMarks::default(),
         until: None,
         open_segment: None,
         behind: None,
@@ -111,14 +111,14 @@ async fn keep(node: Arc<BackupContext>, tool: PgBackRest) {
         node,
     };
     loop {
-        keeper.turn().await;
-        keeper.rest().await;
+        keeper.run_once().await;
+        keeper.await_next_step().await;
     }
 }
 
 impl BackupKeeper {
     /// Until the next turn; what was begun goes on meanwhile.
-    async fn rest(&mut self) {
+    async fn await_next_step(&mut self) {
         let node = Arc::clone(&self.node);
         let Some(doing) = &mut self.doing else {
             tokio::select! {
@@ -139,22 +139,22 @@ impl BackupKeeper {
         }
     }
 
-    async fn turn(&mut self) {
+    async fn run_once(&mut self) {
         let now = self.node.clocks.now();
         self.own = self.stanza().or(self.own.take());
         self.note_stanza();
-        self.look(now).await;
+        self.observe_archiver(now).await;
         let roster = self.node.cluster.roster();
         if let Some(roster) = &roster {
             self.note_lag(roster, now);
             self.members = self.members_of(roster, now);
-            if self.claim(roster, now) {
+            if self.update_claim(roster, now) {
                 self.members = self.members_of(roster, now);
             }
             self.note_covered();
         }
         self.archive(now).await;
-        self.jobs(now);
+        self.start_next_job(now);
         self.publish(roster.as_ref(), now);
     }
 
@@ -171,10 +171,10 @@ impl BackupKeeper {
         let mut held = self.held.clone();
         if held.stanza.is_some() {
             held = BackupMemory {
-                standing: held.standing,
+                ownership: held.ownership,
                 ..BackupMemory::default()
             };
-            held.standing
+            held.ownership
                 .claim
                 .iter_mut()
                 .for_each(|claim| claim.covered = false);
@@ -182,11 +182,11 @@ impl BackupKeeper {
             (self.until, self.pace.prepared) = (None, false);
         }
         held.stanza.clone_from(&self.own);
-        self.hold(held);
+        self.store_memory(held);
     }
 
     /// Why this node can't own the backups; `None` when it could.
-    fn unable(&self) -> Option<String> {
+    fn inability_reason(&self) -> Option<String> {
         let lifecycle = self.node.cluster.lifecycle();
         if lifecycle.stage != Stage::Ready || lifecycle.quarantined.is_some() {
             return Some("this node is not ready".to_owned());
@@ -196,7 +196,7 @@ impl BackupKeeper {
             Some(Err(why)) => return Some(why.clone()),
             Some(Ok(_)) => {}
         }
-        let (Some(own), Some(looked)) = (&self.own, &self.looked) else {
+        let (Some(own), Some(observation)) = (&self.own, &self.observation) else {
             return Some("PostgreSQL has not answered yet".to_owned());
         };
         let behind = || {
@@ -205,9 +205,9 @@ impl BackupKeeper {
                 self.behind.as_ref()?
             ))
         };
-        match &looked.facts {
+        match &observation.facts {
             Ok(facts) => facts
-                .foreign(&self.tool.archive_command(own))
+                .foreign_archiver(&self.tool.archive_command(own))
                 .or_else(behind),
             Err(why) => Some(why.clone()),
         }
@@ -217,8 +217,8 @@ impl BackupKeeper {
         let me = self.node.id();
         let policy = &self.node.settings.policy.backup;
         let reach = self.node.cluster.reach(now.mono);
-        let able = self.unable().is_none();
-        let wish = self.node.backups.asked().wish;
+        let able = self.inability_reason().is_none();
+        let request = self.node.backups.requests().owner_request;
         let view = |node: NodeId| {
             let local = node == me;
             let record = roster.records.get(&node);
@@ -240,14 +240,14 @@ impl BackupKeeper {
                 } else {
                     record.is_some_and(said)
                 },
-                place: claim::place(policy, &name, &site),
+                preference: claim::preference_rank(policy, &name, &site),
                 claim: match local {
-                    true => self.held.standing.claim,
+                    true => self.held.ownership.claim,
                     false => word.and_then(|word| word.claim),
                 },
-                wish: match local {
-                    true => wish,
-                    false => word.and_then(|word| word.wish),
+                owner_request: match local {
+                    true => request,
+                    false => word.and_then(|word| word.owner_request),
                 },
             }
         };
@@ -255,7 +255,7 @@ impl BackupKeeper {
     }
 
     /// Decides about the claim; says whether anything has changed.
-    fn claim(&mut self, roster: &Roster, now: Now) -> bool {
+    fn update_claim(&mut self, roster: &Roster, now: Now) -> bool {
         // One that is set apart, or gone, speaks for nobody. Others that aren't ready are not able,
         // but hear of higher claims.
         let lifecycle = self.node.cluster.lifecycle();
@@ -270,21 +270,21 @@ impl BackupKeeper {
             hand_over: self.node.settings.policy.backup.hand_over,
             members: &self.members,
         };
-        let verdict = claim::decide(&inputs, &self.held.standing, &mut self.vacancy);
-        let heard = highest(&inputs, &self.held.standing);
-        let standing = claim::settle(&self.held.standing, verdict, heard, now.wall);
-        if standing == self.held.standing {
+        let verdict = claim::decide_claim(&inputs, &self.held.ownership, &mut self.vacancy);
+        let heard = highest_epoch(&inputs, &self.held.ownership);
+        let ownership = claim::apply_verdict(&self.held.ownership, verdict, heard, now.wall);
+        if ownership == self.held.ownership {
             return false;
         }
-        let archives = standing.archives();
+        let archives = ownership.archives();
         let closing = self.held.archiving.closing.filter(|_| !archives);
         let held = BackupMemory {
-            standing,
-            archiving: self.held.archiving.closing(closing),
+            ownership,
+            archiving: self.held.archiving.closing_since(closing),
             ..self.held.clone()
         };
         // What others are told has to be on disk before.
-        let held = self.hold(held);
+        let held = self.store_memory(held);
         if held {
             self.note_verdict(roster, verdict);
         }
@@ -292,7 +292,7 @@ impl BackupKeeper {
     }
 
     /// Stores what must not be forgotten; only what is stored counts.
-    fn hold(&mut self, held: BackupMemory) -> bool {
+    fn store_memory(&mut self, held: BackupMemory) -> bool {
         if held == self.held {
             return true;
         }
@@ -311,8 +311,11 @@ impl BackupKeeper {
     fn note_verdict(&mut self, roster: &Roster, verdict: ClaimVerdict) {
         let text = match verdict {
             ClaimVerdict::Stay => return,
-            ClaimVerdict::Take { epoch, wished } => {
-                let why = if wished { ", by command" } else { "" };
+            ClaimVerdict::Take {
+                epoch,
+                is_requested,
+            } => {
+                let why = if is_requested { ", by command" } else { "" };
                 format!("this node owns the backups now (epoch {epoch}){why}")
             }
             ClaimVerdict::Yield { to, epoch } => format!(

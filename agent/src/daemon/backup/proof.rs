@@ -19,41 +19,54 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 /// How often is looked whether one is due, or was made by somebody else.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_EVERY: Duration = Duration::from_secs(5);
 
 /// After so long one is made again at the earliest, whatever the schedule says, or how it went.
 const PROVE_AGAIN: Duration = Duration::from_secs(600);
 
 /// After so long a repository is asked again that had nothing to prove, or didn't answer.
-const ASK_AGAIN: Duration = Duration::from_secs(30);
+const REQUEST_RETRY: Duration = Duration::from_secs(30);
 
 /// Keeps at it for as long as the task lives.
 pub async fn run(node: Arc<BackupContext>) {
     let schedules = &node.settings.backup.schedules;
     let enabled = node.settings.backup.repository.is_some();
-    let file = proof::file(&node.settings);
+    let file = proof::outcome_file(&node.settings);
     let since = node.clocks.wall();
-    let (mut seen, mut ask) = (None, Mono(0));
+    let (mut seen, mut request_at) = (None, Mono(0));
     loop {
-        seen = look(&node, &file, seen);
-        let last = node.backups.proofs().as_ref().and_then(Proofs::last);
+        seen = reload_if_changed(&node, &file, seen);
+        let last = node
+            .backups
+            .proofs()
+            .as_ref()
+            .and_then(Proofs::last_attempt_at);
         let due = schedules.prove.as_ref().is_some_and(|schedule| {
-            next(schedule, last.unwrap_or(since)).is_some_and(|at| at <= node.clocks.wall())
+            next_scheduled(schedule, last.unwrap_or(since))
+                .is_some_and(|at| at <= node.clocks.wall())
         });
         let now = node.clocks.mono();
-        if enabled && due && now >= ask && node.postgres.archive.archives().await.unwrap_or(false) {
-            let provable = proof::provable(&node.settings).await;
+        if enabled
+            && due
+            && now >= request_at
+            && node.postgres.archive.archives().await.unwrap_or(false)
+        {
+            let provable = proof::has_own_backup(&node.settings).await;
             if provable {
-                prove(&node.agent).await;
+                verify_backups(&node.agent).await;
             }
-            ask = now.plus(if provable { PROVE_AGAIN } else { ASK_AGAIN });
+            request_at = now.plus(if provable { PROVE_AGAIN } else { REQUEST_RETRY });
         }
-        node.clocks.pulse(LOOK_EVERY).await;
+        node.clocks.pulse(POLL_EVERY).await;
     }
 }
 
 /// Reads the file when it isn't the one that was seen.
-fn look(node: &BackupContext, file: &Path, seen: Option<SystemTime>) -> Option<SystemTime> {
+fn reload_if_changed(
+    node: &BackupContext,
+    file: &Path,
+    seen: Option<SystemTime>,
+) -> Option<SystemTime> {
     let changed = std::fs::metadata(file)
         .and_then(|found| found.modified())
         .ok();
@@ -69,17 +82,17 @@ fn look(node: &BackupContext, file: &Path, seen: Option<SystemTime>) -> Option<S
 }
 
 /// The first time after `after` that the schedule names, by the machine's time zone.
-fn next(schedule: &Cron, after: Wall) -> Option<Wall> {
+fn next_scheduled(schedule: &Cron, after: Wall) -> Option<Wall> {
     let after = Timestamp::from_millisecond(after.0).ok()?;
     let after = after.to_zoned(TimeZone::system());
     let next = schedule.find_next_occurrence(&after, false).ok()?;
     Some(Wall(next.timestamp().as_millisecond()))
 }
 
-async fn prove(node: &Arc<AgentState>) {
+async fn verify_backups(node: &Arc<AgentState>) {
     let above = scratch_root(&node.settings);
-    let mut told = |text: &str| info!("verifying the backups: {text}");
-    match proof::prove(&node.settings, &above, &mut told).await {
+    let mut on_progress = |text: &str| info!("verifying the backups: {text}");
+    match proof::prove_backups(&node.settings, &above, &mut on_progress).await {
         Ok(proof) => match proof.flaw() {
             None => {
                 let text = format!(
@@ -89,14 +102,14 @@ async fn prove(node: &Arc<AgentState>) {
                 );
                 node.event(EventKind::BackupVerified, text);
             }
-            Some(flaw) => failed(node, &flaw),
+            Some(flaw) => report_failure(node, &flaw),
         },
         Err(error) if error.is::<proof::NothingLeft>() => info!("verifying the backups: {error}"),
-        Err(error) => failed(node, &format!("{error:#}")),
+        Err(error) => report_failure(node, &format!("{error:#}")),
     }
 }
 
-fn failed(node: &AgentState, why: &str) {
+fn report_failure(node: &AgentState, why: &str) {
     let text = format!("the backups could not be verified: {why}; pgaa-agent backup verify");
     node.event(EventKind::BackupUnproven, text);
 }

@@ -1,7 +1,7 @@
 //! What is said of the backups: this node's word to the mesh, the report, the findings.
 
 use super::BackupKeeper;
-use super::archive::of;
+use super::archive::find_stanza;
 use super::job::{BackupJob, RunningJob};
 use crate::backup::Cause;
 use crate::daemon::state::context::BackupContext;
@@ -11,7 +11,7 @@ use pgaa_core::backup::archiving::ArchiverFacts;
 use pgaa_core::backup::claim::{self, BackupAnnouncement, BackupCandidate};
 use pgaa_core::backup::coverage::Restorable;
 use pgaa_core::backup::meshes::{MeshRelation, Meshes, OwnMesh};
-use pgaa_core::backup::repository::{StanzaContents, as_said};
+use pgaa_core::backup::repository::{StanzaContents, with_announcements};
 use pgaa_core::ids::NodeId;
 use pgaa_core::restore::first_boot::RestoreSettings;
 use pgaa_core::roster::Roster;
@@ -36,22 +36,22 @@ impl BackupKeeper {
     pub(super) fn publish(&mut self, roster: Option<&Roster>, now: Now) {
         let problem = self.problem(now);
         let word = BackupAnnouncement {
-            able: self.unable().is_none(),
-            claim: self.held.standing.claim,
-            wish: self.open_owner_request(),
+            able: self.inability_reason().is_none(),
+            claim: self.held.ownership.claim,
+            owner_request: self.open_owner_request(),
             archived_until: self.archived_until(),
             gap_since: self.held.archiving.gap_since,
             problem: problem.as_ref().map(|p| p.text.clone()).unwrap_or_default(),
             partial: self.held.lag.spans(),
-            had_owner: self.held.standing.highest > 0,
+            had_owner: self.held.ownership.highest > 0,
         };
         self.node.backups.word.send_if_modified(|said| {
             let changed = *said != word;
             said.clone_from(&word);
             changed
         });
-        let contents = as_said(self.contents.clone(), &|stanza| {
-            announcement(&self.node, roster, stanza)
+        let contents = with_announcements(self.contents.clone(), &|stanza| {
+            announcement_for(&self.node, roster, stanza)
         });
         let meshes = Meshes::new(contents, roster.map(OwnMesh::of).as_ref());
         let report = self.report(roster, &meshes.history(None).unwrap_or_default(), now);
@@ -66,18 +66,20 @@ impl BackupKeeper {
 
     /// The operator's wish, until a claim has answered it.
     fn open_owner_request(&self) -> Option<claim::OwnerRequest> {
-        let mut asked = self.node.backups.asked();
+        let mut asked = self.node.backups.requests();
         let claims = self.members.iter().filter_map(|m| m.claim);
         let highest = claims.map(|claim| claim.epoch).max().unwrap_or(0);
-        asked.wish = asked.wish.filter(|wish| wish.epoch > highest);
-        asked.wish
+        asked.owner_request = asked
+            .owner_request
+            .filter(|request| request.epoch > highest);
+        asked.owner_request
     }
 
     /// What is wrong with archiving or backups here, the worst of it.
     fn problem(&self, now: Now) -> Option<Finding> {
         let archiving = &self.held.archiving;
         let critical =
-            |code: FindingCode, text: String| finding(Health::Critical, code, text, SHOW);
+            |code: FindingCode, text: String| new_finding(Health::Critical, code, text, SHOW);
         let why = self.pace.archive_problem().map(str::to_owned);
         let why = why.or_else(|| self.unanswered(now));
         if archiving.let_go {
@@ -88,17 +90,17 @@ impl BackupKeeper {
             );
             return Some(critical(FindingCode::WalDiscarded, text));
         }
-        if let Some(text) = self.failing(now) {
-            return Some(finding(
+        if let Some(text) = self.failing_reason(now) {
+            return Some(new_finding(
                 Health::Degraded,
                 FindingCode::ArchiveFailing,
                 text,
                 SHOW,
             ));
         }
-        if let (true, None, Some(why)) = (self.held.standing.archives(), archiving.since, why) {
+        if let (true, None, Some(why)) = (self.held.ownership.archives(), archiving.since, why) {
             let text = format!("archiving can't begin: {why}");
-            return Some(finding(
+            return Some(new_finding(
                 Health::Degraded,
                 FindingCode::ArchiveFailing,
                 text,
@@ -106,7 +108,7 @@ impl BackupKeeper {
             ));
         }
         let failed = self.pace.backup_problem()?;
-        let covered = self.held.standing.claim.is_some_and(|claim| claim.covered);
+        let covered = self.held.ownership.claim.is_some_and(|claim| claim.covered);
         let (severity, what) = match covered {
             true => (Health::Degraded, "the last backup failed"),
             false => (
@@ -114,7 +116,7 @@ impl BackupKeeper {
                 "there is no backup of this node yet, and taking one failed",
             ),
         };
-        Some(finding(
+        Some(new_finding(
             severity,
             FindingCode::BackupFailed,
             format!("{what}: {failed}"),
@@ -122,8 +124,8 @@ impl BackupKeeper {
         ))
     }
 
-    fn failing(&self, now: Now) -> Option<String> {
-        let stuck = |facts: &&ArchiverFacts| facts.failing() || facts.hanging(now.wall);
+    fn failing_reason(&self, now: Now) -> Option<String> {
+        let stuck = |facts: &&ArchiverFacts| facts.is_failing() || facts.is_hanging(now.wall);
         let facts = self.facts().filter(stuck)?;
         self.held.archiving.since?;
         let since = facts.waiting_since?;
@@ -140,13 +142,16 @@ impl BackupKeeper {
         let why = why
             .or_else(|| self.unanswered(now))
             .unwrap_or_else(otherwise);
-        let may = self.looked.as_ref().and_then(|looked| looked.bytes_max);
+        let may = self
+            .observation
+            .as_ref()
+            .and_then(|observation| observation.bytes_max);
         let may = may.map_or_else(String::new, |may| {
             format!(" (the limit is {} MB)", may >> 20)
         });
         Some(format!(
             "archiving {} for {} s, {} MB of WAL wait{may}: {why}",
-            if facts.failing() { "fails" } else { "hangs" },
+            if facts.is_failing() { "fails" } else { "hangs" },
             age_ms / 1000,
             facts.waiting_bytes() >> 20
         ))
@@ -175,7 +180,7 @@ impl BackupKeeper {
             partial,
             gaps,
         } = Restorable::of(contents);
-        let mut owners = owners(&self.members);
+        let mut owners = claiming_owners(&self.members);
         owners.sort_by_key(|(rank, _)| std::cmp::Reverse(*rank));
         let named = |node: NodeId| roster.map_or_else(|| node.short(), |r| r.name_of(node));
         let owner = |member: &BackupCandidate| {
@@ -206,14 +211,17 @@ impl BackupKeeper {
             archiving: self.held.archiving.since,
             waiting_bytes: facts.map_or(0, |facts| facts.waiting_bytes()),
             waiting_since: facts.and_then(|facts| facts.waiting_since),
-            waiting_bytes_max: self.looked.as_ref().and_then(|looked| looked.bytes_max),
-            running: self.doing.as_ref().and_then(running),
-            last: last(contents),
-            next: self.held.standing.claim.and(self.next_scheduled(now.wall)),
+            waiting_bytes_max: self
+                .observation
+                .as_ref()
+                .and_then(|observation| observation.bytes_max),
+            running: self.doing.as_ref().and_then(running_backup),
+            last: last_backup(contents),
+            next: self.held.ownership.claim.and(self.next_scheduled(now.wall)),
             gaps,
             partial,
             windows,
-            unable: self.unable(),
+            unable: self.inability_reason(),
             unread: self
                 .pace
                 .list_problem()
@@ -250,7 +258,7 @@ impl BackupKeeper {
                     "{}, which owns the backups, reports: {}",
                     owner.name, owner.problem
                 );
-                findings.push(finding(
+                findings.push(new_finding(
                     Health::Degraded,
                     FindingCode::BackupProblem,
                     text,
@@ -258,18 +266,18 @@ impl BackupKeeper {
                 ));
             }
         }
-        findings.extend(self.vacant(roster, report, now));
-        findings.extend(self.lost());
+        findings.extend(self.vacancy_finding(roster, report, now));
+        findings.extend(self.lost_backups_finding());
         // Before all was looked at, it isn't known yet.
-        let looked = self.fitness.is_some() && self.looked.is_some() && roster.is_some();
-        let unable = self.unable().filter(|_| looked);
-        if let (Some(why), true) = (unable, self.ready()) {
+        let looked = self.fitness.is_some() && self.observation.is_some() && roster.is_some();
+        let unable = self.inability_reason().filter(|_| looked);
+        if let (Some(why), true) = (unable, self.is_ready()) {
             let text = format!("this node can't own the backups: {why}");
             let severity = match report.owners.is_empty() {
                 true => Health::Degraded,
                 false => Health::Ok,
             };
-            findings.push(finding(
+            findings.push(new_finding(
                 severity,
                 FindingCode::BackupUnable,
                 text,
@@ -280,15 +288,15 @@ impl BackupKeeper {
     }
 
     /// What this node had in the repository is there no more.
-    fn lost(&self) -> Option<Finding> {
-        self.held.standing.claim.filter(|claim| claim.covered)?;
+    fn lost_backups_finding(&self) -> Option<Finding> {
+        self.held.ownership.claim.filter(|claim| claim.covered)?;
         let (own, _) = (self.own.as_ref()?, self.contents_at?);
-        if of(&self.contents, own).is_some_and(|contents| !contents.backups.is_empty()) {
+        if find_stanza(&self.contents, own).is_some_and(|contents| !contents.backups.is_empty()) {
             return None;
         }
         let text = "the repository holds none of the backups that were taken: check backup.path, and that the repository is \
          intact. If it is lost for good, the command below creates a new one, which covers only later changes";
-        Some(finding(
+        Some(new_finding(
             Health::Critical,
             FindingCode::BackupLost,
             text.to_owned(),
@@ -296,11 +304,16 @@ impl BackupKeeper {
         ))
     }
 
-    fn ready(&self) -> bool {
+    fn is_ready(&self) -> bool {
         self.node.cluster.lifecycle().stage == pgaa_core::lifecycle::Stage::Ready
     }
 
-    fn vacant(&self, roster: Option<&Roster>, report: &BackupReport, now: Now) -> Option<Finding> {
+    fn vacancy_finding(
+        &self,
+        roster: Option<&Roster>,
+        report: &BackupReport,
+        now: Now,
+    ) -> Option<Finding> {
         roster?;
         let since = self.vacancy.since()?;
         let hand_over = self.node.settings.policy.backup.hand_over;
@@ -317,7 +330,7 @@ impl BackupKeeper {
                 age.as_secs(),
                 hand_over.as_secs()
             );
-            return Some(finding(
+            return Some(new_finding(
                 Health::Degraded,
                 FindingCode::BackupOwnerGone,
                 text,
@@ -328,7 +341,7 @@ impl BackupKeeper {
         late.then(|| {
             let text =
                 "no node owns the backups: every node is excluded, not ready, or unable to take them".to_owned();
-            finding(
+            new_finding(
                 Health::Critical,
                 FindingCode::BackupNoOwner,
                 text,
@@ -339,7 +352,7 @@ impl BackupKeeper {
 }
 
 /// What the node of a stanza says about it. A node's earlier stanzas are of data directories that it has lost.
-pub(super) fn announcement(
+pub(super) fn announcement_for(
     node: &BackupContext,
     roster: Option<&Roster>,
     stanza: &Stanza,
@@ -362,12 +375,12 @@ fn other_mesh(meshes: &Meshes, roster: &Roster, restore: &RestoreSettings) -> Op
         .all()
         .iter()
         .filter(|it| it.relation == MeshRelation::Other);
-    let other = others.max_by_key(|it| it.last())?;
-    let own_first = meshes.own().and_then(|own| own.first());
-    let is_older = own_first.is_none_or(|own| other.first() < Some(own));
+    let other = others.max_by_key(|it| it.last_write_at())?;
+    let own_first = meshes.own().and_then(|own| own.first_backup_at());
+    let is_older = own_first.is_none_or(|own| other.first_backup_at() < Some(own));
     let is_superseded = is_older && other.is_related(&roster.decree.ancestors);
     let severity = if is_older && !roster.decree.founder_holds_data
-        || is_superseded && restore.request().is_some()
+        || is_superseded && restore.request_label().is_some()
     {
         Health::Degraded
     } else {
@@ -386,7 +399,7 @@ fn other_mesh(meshes: &Meshes, roster: &Roster, restore: &RestoreSettings) -> Op
     let command = format!(
         "to restore them: pgaa-agent cluster restore --mesh {id}; else change backup.path, or delete them: pgaa-agent backup remove-mesh {id}"
     );
-    Some(finding(
+    Some(new_finding(
         severity,
         FindingCode::BackupOtherMesh,
         text,
@@ -400,7 +413,7 @@ const MOVE: &str = "pgaa-agent backup owner --move-to NAME, to move the backups 
 const CONFIGURATION: &str =
     "pgaa-agent backup status, and [backup] in pgaa-agent config show --origin";
 
-fn finding(severity: Health, code: FindingCode, text: String, command: &str) -> Finding {
+fn new_finding(severity: Health, code: FindingCode, text: String, command: &str) -> Finding {
     Finding {
         severity,
         code: code.into(),
@@ -410,12 +423,12 @@ fn finding(severity: Health, code: FindingCode, text: String, command: &str) -> 
 }
 
 /// Who claims to own the backups, with the rank of the claim.
-fn owners(members: &[BackupCandidate]) -> Vec<(u64, BackupCandidate)> {
+fn claiming_owners(members: &[BackupCandidate]) -> Vec<(u64, BackupCandidate)> {
     let claimed = members.iter().filter_map(|m| Some((m.claim?.epoch, *m)));
     claimed.collect()
 }
 
-fn running(doing: &RunningJob) -> Option<RunningBackup> {
+fn running_backup(doing: &RunningJob) -> Option<RunningBackup> {
     let BackupJob::Backup(kind) = &doing.job else {
         return None;
     };
@@ -427,7 +440,7 @@ fn running(doing: &RunningJob) -> Option<RunningBackup> {
 }
 
 /// The newest backup of all.
-fn last(contents: &[StanzaContents]) -> Option<LastBackup> {
+fn last_backup(contents: &[StanzaContents]) -> Option<LastBackup> {
     let all = contents.iter().flat_map(|contents| &contents.backups);
     all.max_by_key(|backup| backup.stopped_at)
         .map(|backup| LastBackup {

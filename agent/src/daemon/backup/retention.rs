@@ -1,17 +1,21 @@
 //! What goes from the repository: the owner's retention, for the stanzas of those before it as well.
 
-use super::archive::of;
+use super::archive::find_stanza;
 use crate::backup::PgBackRest;
 use crate::config::Keep;
 use log::{info, warn};
 use pgaa_core::backup::meshes::MeshLabel;
-use pgaa_core::backup::repository::{StanzaContents, windows};
+use pgaa_core::backup::repository::{StanzaContents, restore_windows};
 use pgaa_core::backup::{BackupKind, Stanza};
 use pgaa_core::ids::NodeId;
 use pgaa_core::time::Wall;
 
 /// The stanzas of `idle`, this mesh's nodes that don't archive. One of an unknown node may be another mesh's.
-pub(super) fn former(contents: &[StanzaContents], own: &Stanza, idle: &[NodeId]) -> Vec<Stanza> {
+pub(super) fn former_stanzas(
+    contents: &[StanzaContents],
+    own: &Stanza,
+    idle: &[NodeId],
+) -> Vec<Stanza> {
     let others = contents.iter().map(|contents| &contents.stanza);
     let former = others.filter(|stanza| {
         let owner = stanza.parts().map(|(node, _)| node);
@@ -21,7 +25,7 @@ pub(super) fn former(contents: &[StanzaContents], own: &Stanza, idle: &[NodeId])
 }
 
 /// Labels former owners' stanzas of earlier releases, so that a machine without this roster knows their mesh.
-pub(super) async fn label(
+pub(super) async fn label_stanzas(
     tool: &PgBackRest,
     contents: &[StanzaContents],
     former: &[Stanza],
@@ -46,7 +50,7 @@ pub(super) fn kept_from(
     now: Wall,
 ) -> Option<Wall> {
     const DAY_MS: i64 = 24 * 3_600 * 1_000;
-    let own = of(contents, own)?;
+    let own = find_stanza(contents, own)?;
     let full = own.backups.iter().filter(|b| b.kind == BackupKind::Full);
     let mut full: Vec<Wall> = full.map(|backup| backup.stopped_at).collect();
     full.sort_unstable_by_key(|stopped_at| std::cmp::Reverse(*stopped_at));
@@ -60,21 +64,21 @@ pub(super) fn kept_from(
 
 /// Former owners' stanzas go by the same retention. pgBackRest always keeps the last full backup
 /// of a stanza: one that ends before all that the retention keeps is removed whole.
-pub(super) async fn expire(
+pub(super) async fn expire_former_stanzas(
     tool: &PgBackRest,
     contents: &[StanzaContents],
     former: &[Stanza],
     from: Option<Wall>,
 ) {
     for stanza in former {
-        let all = windows(contents);
+        let all = restore_windows(contents);
         let until = all
             .iter()
             .filter(|w| w.stanza == *stanza)
             .map(|w| w.until)
             .max();
         // If its WAL could not be listed, its window only seems to end with its last backup.
-        let is_listed = of(contents, stanza)
+        let is_listed = find_stanza(contents, stanza)
             .is_some_and(|it| it.archived_at.is_some() || it.wal_last.is_none());
         let outlived =
             is_listed && from.is_some_and(|from| until.is_some_and(|until| until < from));
@@ -159,6 +163,6 @@ mod tests {
     fn only_stanzas_of_known_nodes_that_archive_no_more_are_former_ones() {
         let all = [contents(1, &[1]), contents(2, &[1]), contents(3, &[1])];
         let idle = [1, 3].map(|node| NodeId(Uuid::from_u128(node)));
-        assert_eq!(former(&all, &stanza(1), &idle), [stanza(3)]);
+        assert_eq!(former_stanzas(&all, &stanza(1), &idle), [stanza(3)]);
     }
 }

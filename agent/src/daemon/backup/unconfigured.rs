@@ -17,24 +17,25 @@ pub(super) async fn run(node: &BackupContext) {
     }
     let mut held = node.store.backup().unwrap_or_default();
     loop {
-        let (had_owner, has_owner) = node.cluster.with_roster(owners).unwrap_or_default();
-        if had_owner && held.standing.highest == 0 {
-            held.standing.highest = 1;
+        let (had_owner, has_owner) = node.cluster.with_roster(owner_presence).unwrap_or_default();
+        if had_owner && held.ownership.highest == 0 {
+            held.ownership.highest = 1;
             if let Err(error) = node.store.set_backup(&held) {
                 warn!("the record that this mesh has backups can't be stored: {error}");
             }
         }
-        let had_owner = held.standing.highest > 0;
+        let had_owner = held.ownership.highest > 0;
         node.backups
             .word
             .send_modify(|word| word.had_owner = had_owner);
-        node.backups.shown().findings = Vec::from_iter(had_owner.then(|| finding(has_owner)));
+        node.backups.shown().findings =
+            Vec::from_iter(had_owner.then(|| unconfigured_finding(has_owner)));
         node.clocks.pulse(PERIOD).await;
     }
 }
 
 /// Has any member heard of an owner, and is there a member that is or could be one?
-fn owners(roster: &Roster) -> (bool, bool) {
+fn owner_presence(roster: &Roster) -> (bool, bool) {
     let words = || roster.records.values().map(|record| &record.backup);
     (
         words().any(|word| word.had_owner || word.claim.is_some()),
@@ -42,7 +43,7 @@ fn owners(roster: &Roster) -> (bool, bool) {
     )
 }
 
-fn finding(has_owner: bool) -> Finding {
+fn unconfigured_finding(has_owner: bool) -> Finding {
     let (severity, code, text) = if has_owner {
         (
             Health::Ok,

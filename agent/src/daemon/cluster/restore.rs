@@ -34,7 +34,7 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 pub async fn run(node: Arc<ClusterContext>) {
     let mut retry = RETRY_MIN;
     let mut reported = String::new();
-    while let Err(error) = attempt(&node).await {
+    while let Err(error) = attempt_restore(&node).await {
         let text = format!("the backup can't be restored, so no mesh forms: {error:#}");
         if text != reported {
             node.event(EventKind::RestoreFailed, &text);
@@ -50,7 +50,7 @@ pub async fn run(node: Arc<ClusterContext>) {
 }
 
 /// Returns when the database is restored, or when this node is a member.
-async fn attempt(node: &ClusterContext) -> anyhow::Result<()> {
+async fn attempt_restore(node: &ClusterContext) -> anyhow::Result<()> {
     let settings = &node.settings;
     let mut on_progress = |text: &str| {
         info!("restoring the mesh: {text}");
@@ -60,7 +60,7 @@ async fn attempt(node: &ClusterContext) -> anyhow::Result<()> {
     let is_member = node.cluster.with_roster(|_| ()).is_some();
     let restore = match MeshRestore::interrupted(settings)?.filter(|_| !is_member) {
         Some(restore) => Some(restore),
-        None => prepare(node, &mut on_progress).await?,
+        None => prepare_copy(node, &mut on_progress).await?,
     };
     let Some(restore) = restore else {
         return MeshRestore::discard_unused(settings).await;
@@ -76,7 +76,7 @@ async fn attempt(node: &ClusterContext) -> anyhow::Result<()> {
 }
 
 /// Restores a copy beside the empty database. `None` if this node is not to found the mesh.
-async fn prepare(
+async fn prepare_copy(
     node: &ClusterContext,
     on_progress: &mut (dyn FnMut(&str) + Send),
 ) -> anyhow::Result<Option<MeshRestore>> {

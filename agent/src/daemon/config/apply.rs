@@ -37,7 +37,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) async fn turn(&mut self, node: &Arc<ConfigContext>) {
+    pub(super) async fn run_once(&mut self, node: &Arc<ConfigContext>) {
         if let Some(wanted) = self.due(node) {
             self.tried_at = Some(node.clocks.mono());
             let _busy = node.config.busy.lock().await;

@@ -37,9 +37,9 @@ pub async fn run(node: Arc<ConfigContext>, hangup: Arc<Notify>) {
     let (mut follower, mut watcher) =
         (apply::Follower::default(), restart::StartWatcher::default());
     loop {
-        follower.turn(&node).await;
+        follower.run_once(&node).await;
         if !node.settings.policy.is_witness {
-            let watched = watcher.turn(&node).await;
+            let watched = watcher.run_once(&node).await;
             for error in [watched, module::keep_required(&node).await]
                 .into_iter()
                 .filter_map(Result::err)

@@ -295,7 +295,7 @@ pub(super) struct StartWatcher {
 }
 
 impl StartWatcher {
-    pub(super) async fn turn(&mut self, node: &AgentState) -> anyhow::Result<()> {
+    pub(super) async fn run_once(&mut self, node: &AgentState) -> anyhow::Result<()> {
         let Ok(_busy) = node.config.busy.try_lock() else {
             self.absence = Absence::default();
             return Ok(());

@@ -57,7 +57,7 @@ pub async fn run(node: Arc<ConflictsContext>) {
     };
     let mut told = String::new();
     loop {
-        match reader.turn().await {
+        match reader.run_once().await {
             Ok(true) => {}
             Ok(false) => {
                 told.clear();
@@ -92,7 +92,7 @@ struct ConflictReader {
 
 impl ConflictReader {
     /// Returns whether more is waiting.
-    async fn turn(&mut self) -> anyhow::Result<bool> {
+    async fn run_once(&mut self) -> anyhow::Result<bool> {
         if self.node.server.summary().epoch.is_none() || !*self.node.server.migrated() {
             return Ok(false);
         }

@@ -51,7 +51,7 @@ pub async fn run(node: Arc<FailoverContext>) {
     let policy = node.settings.policy.durability;
     let mut keeper = DurabilityKeeper::new(node, policy);
     loop {
-        match keeper.turn().await {
+        match keeper.run_once().await {
             Ok(()) if policy.copies < 2 => return std::future::pending().await,
             Ok(()) => keeper.rest().await,
             Err(error) => {
@@ -143,7 +143,7 @@ impl DurabilityKeeper {
         }
     }
 
-    async fn turn(&mut self) -> anyhow::Result<()> {
+    async fn run_once(&mut self) -> anyhow::Result<()> {
         if self.policy.copies < 2 && written(&self.node)?.is_empty() {
             return Ok(());
         }

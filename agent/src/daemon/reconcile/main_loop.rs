@@ -150,7 +150,7 @@ impl Reconciler {
             prepare_settings(&node).await;
         }
         loop {
-            let pause = self.turn().await;
+            let pause = self.run_once().await;
             self.systemd.ready();
             self.systemd.watchdog();
             tokio::select! {
@@ -170,7 +170,7 @@ impl Reconciler {
     }
 
     /// One turn. Returns how long the next may wait when nothing wakes it.
-    async fn turn(&mut self) -> Duration {
+    async fn run_once(&mut self) -> Duration {
         let mut observation = self.observe().await;
         if self.upgrade(&observation).await {
             observation = self.observe().await;

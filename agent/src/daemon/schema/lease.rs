@@ -86,7 +86,7 @@ async fn serve(node: &Arc<SchemaContext>, joins: &mut bool) -> anyhow::Result<()
     node.schema.votes.set_able(keeper.claim.settled());
     loop {
         tokio::select! {
-            turned = keeper.turn(), if replicated => turned?,
+            turned = keeper.run_once(), if replicated => turned?,
             changed = stage.changed() => return Ok(changed?),
         }
     }
@@ -168,7 +168,7 @@ impl<'a> LeaseKeeper<'a> {
     }
 
     /// Looks, does what is to be done, and waits for the next thing to happen.
-    async fn turn(&mut self) -> anyhow::Result<()> {
+    async fn run_once(&mut self) -> anyhow::Result<()> {
         // While the end of a transaction was awaited nobody has listened, and without these the lease runs out.
         while let Ok((from, asked, answer)) = self.answers.1.try_recv() {
             self.claim.answered(from, asked, answer);

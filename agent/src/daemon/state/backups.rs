@@ -23,7 +23,7 @@ pub struct Backups {
     /// For the report.
     shown: Mutex<BackupStatus>,
     /// What an operator has asked for.
-    asked: Mutex<BackupRequests>,
+    requests: Mutex<BackupRequests>,
     /// Notified when an operator has asked for something.
     changed: Notify,
     proofs: watch::Sender<Option<Proofs>>,
@@ -37,7 +37,7 @@ pub struct BackupStatus {
 
 #[derive(Debug, Default)]
 pub struct BackupRequests {
-    pub wish: Option<OwnerRequest>,
+    pub owner_request: Option<OwnerRequest>,
     pub backup: Option<BackupKind>,
 }
 
@@ -49,7 +49,7 @@ impl Backups {
             tool,
             word: watch::channel(BackupAnnouncement::default()).0,
             shown: Mutex::default(),
-            asked: Mutex::default(),
+            requests: Mutex::default(),
             changed: Notify::new(),
             proofs: watch::Sender::default(),
         }
@@ -59,8 +59,8 @@ impl Backups {
         self.shown.lock()
     }
 
-    pub fn asked(&self) -> MutexGuard<'_, BackupRequests> {
-        self.asked.lock()
+    pub fn requests(&self) -> MutexGuard<'_, BackupRequests> {
+        self.requests.lock()
     }
 
     /// What is remembered of proofs of the backups.
@@ -97,7 +97,8 @@ impl Backups {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupMemory {
     /// Who this node is to the backups.
-    pub standing: BackupRecord,
+    #[serde(rename = "standing")]
+    pub ownership: BackupRecord,
     /// What its server does with WAL.
     pub archiving: Archiving,
     /// The stanza that `archiving` and `lag` are about.

@@ -239,7 +239,7 @@ fn backup(word: Option<wire::BackupWord>) -> Taken<BackupAnnouncement> {
     Ok(BackupAnnouncement {
         able: word.able,
         claim: word.claim.map(claim),
-        wish: word.wish.map(wish).transpose()?,
+        owner_request: word.wish.map(wish).transpose()?,
         archived_until: word.archived_until_ms.map(Wall),
         gap_since: word.gap_since_ms.map(Wall),
         problem: text("record.backup.problem", word.problem, TEXT_BYTES_MAX)?,
@@ -262,7 +262,7 @@ fn backup_out(word: &BackupAnnouncement) -> wire::BackupWord {
             since_ms: claim.since.0,
             covered: claim.covered,
         }),
-        wish: word.wish.map(|wish| wire::BackupWish {
+        wish: word.owner_request.map(|wish| wire::BackupWish {
             target: node_out(wish.target),
             epoch: wish.epoch,
         }),

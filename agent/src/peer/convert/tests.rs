@@ -194,7 +194,7 @@ impl Maker {
                     since: Wall(make.0.random()),
                     covered: make.0.random(),
                 }),
-                wish: self.maybe(|make| OwnerRequest {
+                owner_request: self.maybe(|make| OwnerRequest {
                     target: make.node(),
                     epoch: make.0.random(),
                 }),

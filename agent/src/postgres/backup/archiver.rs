@@ -11,7 +11,7 @@ use std::fs;
 
 impl Archive {
     /// Looks at the archiver.
-    pub async fn archiver(&self) -> Result<ArchiverFacts, SqlError> {
+    pub async fn observe_archiver(&self) -> Result<ArchiverFacts, SqlError> {
         let sql = sql!("archiver");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         let number = |at: usize| column::<Option<i64>>(sql.name, &row, at);
@@ -40,17 +40,17 @@ impl Archive {
         let archiver = rows.first().map(|row| column::<i32>(sql.name, row, 0));
         let archiver = archiver.transpose()?;
         // Only what the archiver has started, and what a shell between them has.
-        let mut told = 0;
+        let mut reported = 0;
         let children = archiver.map(children_of).unwrap_or_default();
         let below: Vec<i32> = children.iter().copied().flat_map(children_of).collect();
         for pid in below.into_iter().chain(children) {
             let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             // One that has ended by itself meanwhile is what is wanted.
             if line.contains(word) && kill(Pid::from_raw(pid), how).is_ok() {
-                told += 1;
+                reported += 1;
             }
         }
-        Ok(told)
+        Ok(reported)
     }
 }
 

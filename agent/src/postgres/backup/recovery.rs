@@ -20,15 +20,15 @@ pub enum RecoveryProgress {
 }
 
 /// How far a server has come, asked in the database that every cluster has.
-pub async fn recovery(place: &ServerPlace) -> RecoveryProgress {
-    let asked = async {
-        let session = Session::open(place, "template1", Purpose::Observe).await?;
+pub async fn recovery_progress(address: &ServerPlace) -> RecoveryProgress {
+    let call = async {
+        let session = Session::open(address, "template1", Purpose::Observe).await?;
         let sql = sql!("recovery");
         let row = session.row(&sql, &[]).await?;
         let (going, last) = (column(sql.name, &row, 0)?, column(sql.name, &row, 1)?);
         Ok::<(bool, Option<String>), SqlError>((going, last))
     };
-    match asked.await {
+    match call.await {
         Ok((false, last)) => RecoveryProgress::Done(last),
         Ok((true, _)) => RecoveryProgress::NotYet("it is being recovered".to_owned()),
         Err(error) => RecoveryProgress::NotYet(error.to_string()),
@@ -101,7 +101,7 @@ impl Archive {
     }
 
     /// The name of what was archived last.
-    pub async fn archived(&self) -> Result<Option<String>, SqlError> {
+    pub async fn last_archived(&self) -> Result<Option<String>, SqlError> {
         let sql = sql!("wal_archived");
         let row = self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?;
         let answer = column(sql.name, &row, 0)?;
@@ -119,7 +119,7 @@ impl Archive {
     }
 
     /// Takes everything of a mesh out of a restored database; says what could not be.
-    pub async fn strip(&self) -> Result<Vec<String>, SqlError> {
+    pub async fn strip_mesh(&self) -> Result<Vec<String>, SqlError> {
         let session = self.pool.open(Purpose::Long).await?;
         let sql = sql!("strip");
         session.script(sql.name, sql.text).await?;

@@ -37,12 +37,12 @@ fn index_memory() -> String {
 impl Source {
     /// Restores what precedes the rows.
     pub async fn restore_tables(&self, plan: &CopyPlan, from: &Path) -> Result<(), SourceError> {
-        let listed = without(&self.list("pre-data", from).await?, &BTreeMap::new());
+        let listed = filter_contents(&self.list("pre-data", from).await?, &BTreeMap::new());
         let mut part = String::new();
         for line in listed.split_inclusive('\n') {
             part.push_str(line);
             if let Some(statement) =
-                object(line, PG_CLASS).and_then(|oid| plan.column_orders.get(oid))
+                object_oid(line, PG_CLASS).and_then(|oid| plan.column_orders.get(oid))
             {
                 self.restore_listed(plan, from, &take(&mut part), &["--exit-on-error"])
                     .await?;
@@ -55,14 +55,17 @@ impl Source {
 
     /// Restores what follows the rows, except the plan's foreign keys. What an interrupted run has created stays.
     pub async fn restore_indexes(&self, plan: &CopyPlan, from: &Path) -> Result<(), SourceError> {
-        let listed = without(&self.list("post-data", from).await?, &plan.foreign_keys);
+        let listed = filter_contents(&self.list("post-data", from).await?, &plan.foreign_keys);
         match self
             .restore_listed(plan, from, &listed, &[&format!("--jobs={}", copy_jobs())])
             .await
         {
             Err(SourceError::Failed { complaint, .. }) if has_only_duplicates(&complaint) => Ok(()),
             Err(SourceError::Failed { program, complaint }) => {
-                let complaint = errors(&complaint).next().unwrap_or(&complaint).to_owned();
+                let complaint = relevant_errors(&complaint)
+                    .next()
+                    .unwrap_or(&complaint)
+                    .to_owned();
                 Err(SourceError::Failed { program, complaint })
             }
             outcome => outcome,
@@ -77,7 +80,7 @@ impl Source {
             self.list("post-data", from).await?,
         ]
         .concat();
-        let wanted = write_list(from, &without(&listed, &BTreeMap::new()))?;
+        let wanted = write_list(from, &filter_contents(&listed, &BTreeMap::new()))?;
         let mut restore = self.command("pg_restore");
         restore
             .args(["--no-tablespaces", "--file=-", "--use-list"])
@@ -182,7 +185,7 @@ fn write_list(archive: &Path, listed: &str) -> Result<PathBuf, SourceError> {
 }
 
 /// The errors of `pg_restore`, without those about objects that exist.
-fn errors(complaint: &str) -> impl Iterator<Item = &str> {
+fn relevant_errors(complaint: &str) -> impl Iterator<Item = &str> {
     let is_duplicate = |line: &str| {
         line.ends_with(" already exists")
             || line.contains("ERROR:  multiple primary keys for table ")
@@ -193,11 +196,11 @@ fn errors(complaint: &str) -> impl Iterator<Item = &str> {
 }
 
 fn has_only_duplicates(complaint: &str) -> bool {
-    complaint.contains("errors ignored on restore") && errors(complaint).next().is_none()
+    complaint.contains("errors ignored on restore") && relevant_errors(complaint).next().is_none()
 }
 
 /// The OID of an entry in a table of contents, if it is of this catalog. A line begins "3347; 2606 16401 FK CONSTRAINT".
-fn object<'a>(line: &'a str, catalog: &str) -> Option<&'a str> {
+fn object_oid<'a>(line: &'a str, catalog: &str) -> Option<&'a str> {
     let mut words = line.split(' ').skip(1);
     words.next().filter(|word| *word == catalog)?;
     words.next()
@@ -205,10 +208,10 @@ fn object<'a>(line: &'a str, catalog: &str) -> Option<&'a str> {
 
 /// The table of contents of a dump without our own event triggers, which belong to no schema and
 /// are here already, and without these constraints.
-fn without(listed: &[u8], constraints: &BTreeMap<String, String>) -> String {
+fn filter_contents(listed: &[u8], constraints: &BTreeMap<String, String>) -> String {
     let text = String::from_utf8_lossy(listed);
     let left_out = |line: &str| {
-        object(line, PG_CONSTRAINT).is_some_and(|oid| constraints.contains_key(oid))
+        object_oid(line, PG_CONSTRAINT).is_some_and(|oid| constraints.contains_key(oid))
             || line.contains(" EVENT TRIGGER - pgaa_")
     };
     let mut kept = String::with_capacity(text.len());

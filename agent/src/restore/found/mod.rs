@@ -10,7 +10,7 @@ mod undo;
 
 pub use records::RestoreRecord;
 
-use super::bring::{RestoreRequest, bring, check, in_words};
+use super::bring::{RestoreRequest, check_request, in_words, restore_copy};
 use super::choice::RestoreSource;
 use super::scratch::{Manifest, RestorePurpose, Scratch};
 use super::side::RestoredInstance;
@@ -24,7 +24,7 @@ use pgaa_core::mesh_config::MeshConfig;
 use pgaa_core::restore::Target;
 use pgaa_core::restore::found::{MeshRestoreState, RestoreStep, Role};
 use pgaa_core::time::Wall;
-use places::{Places, move_identity, rename};
+use places::{RestorePaths, move_identity, rename_once};
 use std::path::Path;
 
 /// How far it has come, in the state directory.
@@ -80,7 +80,7 @@ impl MeshRestoreRequest {
 #[derive(Debug, Clone)]
 pub struct MeshRestore {
     settings: Settings,
-    places: Places,
+    paths: RestorePaths,
     progress_record: MeshRestoreState,
     /// An unfinished one with other arguments, which is abandoned first.
     replaces: Option<Box<MeshRestore>>,
@@ -123,9 +123,9 @@ impl MeshRestore {
         if is_command {
             checks::ensure_new_token(settings)?;
         }
-        restore.places.ensure_movable()?;
+        restore.paths.ensure_movable()?;
         if request.role != Role::Joiner {
-            restore.progress_record.warning = check(settings, &restore.request()).await?;
+            restore.progress_record.warning = check_request(settings, &restore.request()).await?;
             restore
                 .progress_record
                 .warning
@@ -147,7 +147,7 @@ impl MeshRestore {
         let found = under_way(&settings.paths.state_dir)?.filter(|it| it.role == Role::NewMachine);
         match found.map(|progress_record| MeshRestore::of(settings, progress_record)) {
             Some(unused) if !unused.has_done(RestoreStep::StopServer) => {
-                blocking(move || unused.abandon()).await
+                run_blocking(move || unused.abandon()).await
             }
             Some(_) => Ok(durable::remove(&settings.paths.state_dir.join(FILE))?),
             None => Ok(()),
@@ -157,7 +157,7 @@ impl MeshRestore {
     fn of(settings: &Settings, progress_record: MeshRestoreState) -> MeshRestore {
         MeshRestore {
             settings: settings.clone(),
-            places: Places::new(settings, &progress_record.stamp),
+            paths: RestorePaths::new(settings, &progress_record.stamp),
             progress_record,
             replaces: None,
         }
@@ -180,12 +180,12 @@ impl MeshRestore {
     }
 
     fn step_in_words(&self, step: RestoreStep) -> String {
-        let places = &self.places;
-        let data = places.data.display();
+        let paths = &self.paths;
+        let data = paths.data.display();
         match step {
             RestoreStep::Restore => format!(
                 "restore a backup to {}, and recover it: {}",
-                places.restored().display(),
+                paths.restored().display(),
                 in_words(self.request().source.target)
             ),
             RestoreStep::Strip => {
@@ -193,12 +193,12 @@ impl MeshRestore {
             }
             RestoreStep::SetIdentityAside => format!(
                 "set identity, certificates, CA, keyring and roster aside: {}",
-                places.old_identity().display()
+                paths.old_identity().display()
             ),
             RestoreStep::SetDatabaseAside => {
                 format!(
                     "set the old database aside: {data} -> {}",
-                    places.old_data().display()
+                    paths.old_data().display()
                 )
             }
             RestoreStep::PutInPlace => format!("put the restored one in its place: {data}"),
@@ -215,10 +215,10 @@ impl MeshRestore {
     ) -> anyhow::Result<()> {
         if let Some(earlier) = self.replaces.take() {
             on_progress("abandon the unfinished restore");
-            blocking(move || earlier.abandon()).await?;
+            run_blocking(move || earlier.abandon()).await?;
         }
         self.save()?;
-        for step in self.progress_record.left() {
+        for step in self.progress_record.remaining_steps() {
             if [RestoreStep::Restore, RestoreStep::Strip].contains(&step) {
                 self.perform(step, loaded, on_progress).await?;
             }
@@ -233,14 +233,16 @@ impl MeshRestore {
         on_progress: OnProgress<'_>,
     ) -> anyhow::Result<String> {
         self.prepare(loaded, on_progress).await?;
-        for step in self.progress_record.left() {
+        for step in self.progress_record.remaining_steps() {
             self.perform(step, loaded, on_progress).await?;
         }
-        let file = self.places.state.join(FILE);
-        let record = RestoreRecord::read(&self.places.state)?.unwrap_or_default();
+        let file = self.paths.state.join(FILE);
+        let record = RestoreRecord::read(&self.paths.state)?.unwrap_or_default();
         match self.progress_record.role {
             Role::NewMachine => durable::remove(&file)?,
-            Role::Founder | Role::Joiner => rename(&file, &self.places.old_identity().join(FILE))?,
+            Role::Founder | Role::Joiner => {
+                rename_once(&file, &self.paths.old_identity().join(FILE))?
+            }
         }
         Ok(record.summary)
     }
@@ -256,23 +258,27 @@ impl MeshRestore {
         match step {
             RestoreStep::Restore => self.restore(on_progress).await?,
             RestoreStep::Strip => self.strip(on_progress).await?,
-            RestoreStep::SetIdentityAside => blocking(move || this.set_identity_aside()).await?,
-            RestoreStep::SetDatabaseAside => blocking(move || this.set_database_aside()).await?,
-            RestoreStep::PutInPlace => blocking(move || this.put_in_place(&loaded)).await?,
+            RestoreStep::SetIdentityAside => {
+                run_blocking(move || this.set_identity_aside()).await?
+            }
+            RestoreStep::SetDatabaseAside => {
+                run_blocking(move || this.set_database_aside()).await?
+            }
+            RestoreStep::PutInPlace => run_blocking(move || this.put_in_place(&loaded)).await?,
             // Noted first: an agent that finds the server down is no candidate, and has to know that it must go on.
             RestoreStep::StopServer => {}
             RestoreStep::StartServer => {
-                blocking(move || Ok(server::restart(&this.settings).map(drop)?)).await?
+                run_blocking(move || Ok(server::restart(&this.settings).map(drop)?)).await?
             }
         }
-        failpoint::reached(point(step)).await;
+        failpoint::reached(failpoint_name(step)).await;
         self.progress_record.finish(step);
         self.save()
     }
 
     fn save(&self) -> anyhow::Result<()> {
         Ok(durable::write_json(
-            &self.places.state.join(FILE),
+            &self.paths.state.join(FILE),
             &self.progress_record,
         )?)
     }
@@ -284,7 +290,7 @@ impl MeshRestore {
             .clone()
             .unwrap_or((Target::Latest, None));
         RestoreRequest {
-            directory: self.places.restored(),
+            directory: self.paths.restored(),
             purpose: RestorePurpose::Anew,
             source: RestoreSource {
                 target,
@@ -295,7 +301,7 @@ impl MeshRestore {
     }
 
     async fn restore(&mut self, on_progress: OnProgress<'_>) -> anyhow::Result<()> {
-        let side = bring(&self.settings, &self.request(), on_progress).await?;
+        let side = restore_copy(&self.settings, &self.request(), on_progress).await?;
         if !side.postgres().archive.is_of_a_mesh().await? {
             bail!(
                 "{:?} is not the database that the backup's mesh has replicated: correct postgres.database",
@@ -311,19 +317,19 @@ impl MeshRestore {
 
     async fn strip(&self, on_progress: OnProgress<'_>) -> anyhow::Result<()> {
         // It runs still, unless this is another attempt.
-        let side = bring(&self.settings, &self.request(), on_progress).await?;
-        let left = side.postgres().archive.strip().await?;
+        let side = restore_copy(&self.settings, &self.request(), on_progress).await?;
+        let left = side.postgres().archive.strip_mesh().await?;
         if !left.is_empty() {
             bail!(
                 "this is still in the restored database: {}",
                 left.join(", ")
             );
         }
-        blocking(move || side.stop()).await
+        run_blocking(move || side.stop()).await
     }
 
     fn set_identity_aside(&self) -> anyhow::Result<()> {
-        move_identity(&self.places.state, &self.places.old_identity())
+        move_identity(&self.paths.state, &self.paths.old_identity())
     }
 
     fn set_database_aside(&self) -> anyhow::Result<()> {
@@ -331,27 +337,27 @@ impl MeshRestore {
             Server::new(&self.settings.postgres)?.shut_down()?;
         } else {
             let token_file = checks::token_file(&self.settings);
-            RestoreRecord::update(&self.places.state, |record| record.token_file = token_file)?;
+            RestoreRecord::update(&self.paths.state, |record| record.token_file = token_file)?;
         }
-        rename(&self.places.data, &self.places.old_data())
+        rename_once(&self.paths.data, &self.paths.old_data())
     }
 
     fn put_in_place(&self, loaded: &Loaded) -> anyhow::Result<()> {
-        if let Some(scratch) = Scratch::open(&self.places.restored())? {
+        if let Some(scratch) = Scratch::open(&self.paths.restored())? {
             // A node that has settings of the old mesh has newer ones, and those of the repository.
             let inherits = self.progress_record.role == Role::NewMachine
-                || mesh::read(&self.places.state)?.is_initial();
+                || mesh::read(&self.paths.state)?.is_initial();
             let inherited = inherits.then(|| mesh::inherit(&self.progress_record.config, loaded));
             let (manifest, (config, changes)) = (scratch.manifest(), inherited.unwrap_or_default());
-            RestoreRecord::update(&self.places.state, |record| {
+            RestoreRecord::update(&self.paths.state, |record| {
                 record.system_identifier = manifest.stanza.parts().map(|(_, system)| system);
                 record.ancestors.clone_from(&manifest.ancestors);
                 record.summary = self.summary(manifest, changes);
             })?;
             if !config.is_initial() {
-                mesh::store(&self.places.state, &config)?;
+                mesh::store(&self.paths.state, &config)?;
             }
-            self.places.install_restored()?;
+            self.paths.install_restored()?;
         }
         self.discard_copy()
     }
@@ -379,7 +385,7 @@ impl MeshRestore {
     }
 
     fn discard_copy(&self) -> anyhow::Result<()> {
-        let scratch = Scratch::open(&self.places.restored())?;
+        let scratch = Scratch::open(&self.paths.restored())?;
         if let Some(scratch) = scratch.filter(|it| it.manifest().purpose == RestorePurpose::Anew) {
             RestoredInstance::new(scratch, &self.settings).discard()?;
         }
@@ -391,19 +397,19 @@ impl MeshRestore {
 fn free_stamp(settings: &Settings, now: Wall) -> anyhow::Result<String> {
     let times = (now.0 / 1_000..).map_while(|second| Timestamp::from_second(second).ok());
     let mut stamps = times.map(|time| time.strftime("%Y%m%dT%H%M%SZ").to_string());
-    let free = stamps.find(|stamp| !Places::new(settings, stamp).is_taken());
+    let free = stamps.find(|stamp| !RestorePaths::new(settings, stamp).is_taken());
     free.context("this machine's clock is wrong")
 }
 
 /// A shutdown waits for a checkpoint, and the agent's loop must not.
-async fn blocking(
+async fn run_blocking(
     work: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
 ) -> anyhow::Result<()> {
     tokio::task::spawn_blocking(work).await?
 }
 
 /// Where tests end it: the step is done, and not noted yet.
-fn point(step: RestoreStep) -> &'static str {
+fn failpoint_name(step: RestoreStep) -> &'static str {
     match step {
         RestoreStep::Restore => "found_restored",
         RestoreStep::Strip => "found_stripped",

@@ -28,16 +28,16 @@ const SETTINGS: [&str; 5] = [
 
 /// The directories of one restore.
 #[derive(Debug, Clone)]
-pub(super) struct Places {
+pub(super) struct RestorePaths {
     pub data: PathBuf,
     pub state: PathBuf,
     /// When it began.
     stamp: String,
 }
 
-impl Places {
-    pub fn new(settings: &Settings, stamp: &str) -> Places {
-        Places {
+impl RestorePaths {
+    pub fn new(settings: &Settings, stamp: &str) -> RestorePaths {
+        RestorePaths {
             data: settings.postgres.data_dir.clone(),
             state: settings.paths.state_dir.clone(),
             stamp: stamp.to_owned(),
@@ -46,11 +46,11 @@ impl Places {
 
     /// The copy that is being restored.
     pub fn restored(&self) -> PathBuf {
-        beside(&self.data, "restored")
+        sibling_path(&self.data, "restored")
     }
 
     pub fn old_data(&self) -> PathBuf {
-        beside(&self.data, &format!("{BEFORE}{}", self.stamp))
+        sibling_path(&self.data, &format!("{BEFORE}{}", self.stamp))
     }
 
     pub fn old_identity(&self) -> PathBuf {
@@ -58,7 +58,7 @@ impl Places {
     }
 
     pub fn abandoned_data(&self) -> PathBuf {
-        beside(&self.data, &format!("{ABANDONED}{}", self.stamp))
+        sibling_path(&self.data, &format!("{ABANDONED}{}", self.stamp))
     }
 
     pub fn abandoned_identity(&self) -> PathBuf {
@@ -105,7 +105,7 @@ impl Places {
             self.keep_settings(&restored)?;
             self.move_tablespaces(&restored)?;
         }
-        rename(&restored, &self.data)
+        rename_once(&restored, &self.data)
     }
 
     /// On a cluster whose settings lie in its data directory they stay this node's own.
@@ -129,7 +129,7 @@ impl Places {
     /// They go beside the data directory. Their former places still hold the old database's files, if they exist at all.
     fn move_tablespaces(&self, restored: &Path) -> anyhow::Result<()> {
         let from = self.restored().join("tablespaces");
-        let to = beside(&self.data, &format!("tablespaces-{}", self.stamp));
+        let to = sibling_path(&self.data, &format!("tablespaces-{}", self.stamp));
         let links = restored.join("pg_tblspc");
         for entry in fs::read_dir(&links)? {
             let link = entry?.path();
@@ -141,9 +141,9 @@ impl Places {
                 fs::rename(&new, &link)?;
             }
         }
-        sync(&links)?;
+        sync_directory(&links)?;
         if fs::read_dir(&from).is_ok_and(|mut entries| entries.next().is_some()) {
-            rename(&from, &to)?;
+            rename_once(&from, &to)?;
         }
         Ok(())
     }
@@ -161,24 +161,24 @@ pub(super) fn move_identity(from: &Path, to: &Path) -> anyhow::Result<()> {
             && !text.starts_with(BEFORE)
             && !text.starts_with(ABANDONED)
         {
-            rename(&entry.path(), &to.join(&name))?;
+            rename_once(&entry.path(), &to.join(&name))?;
         }
     }
     Ok(())
 }
 
 /// "/srv/main" and "x": "/srv/main.x".
-fn beside(path: &Path, suffix: &str) -> PathBuf {
+fn sibling_path(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{suffix}"));
     path.with_file_name(name)
 }
 
 /// Renames what wasn't renamed yet, and never over something.
-pub(super) fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
+pub(super) fn rename_once(from: &Path, to: &Path) -> anyhow::Result<()> {
     match (from.exists(), to.exists()) {
         (true, false) => fs::rename(from, to)
-            .and_then(|()| sync(to.parent().unwrap_or(to)))
+            .and_then(|()| sync_directory(to.parent().unwrap_or(to)))
             .with_context(|| format!("{} can't be renamed to {}", from.display(), to.display())),
         (false, _) => Ok(()),
         (true, true) => bail!(
@@ -189,7 +189,7 @@ pub(super) fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
     }
 }
 
-fn sync(directory: &Path) -> std::io::Result<()> {
+fn sync_directory(directory: &Path) -> std::io::Result<()> {
     fs::File::open(directory)?.sync_all()
 }
 
@@ -202,15 +202,15 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let (from, to) = (
             root.path().join("main"),
-            beside(&root.path().join("main"), "old"),
+            sibling_path(&root.path().join("main"), "old"),
         );
         assert!(to.ends_with("main.old"));
         fs::create_dir(&from).unwrap();
-        rename(&from, &to).unwrap();
-        rename(&from, &to).unwrap();
+        rename_once(&from, &to).unwrap();
+        rename_once(&from, &to).unwrap();
         assert!(to.is_dir() && !from.exists());
         fs::create_dir(&from).unwrap();
-        let refused = rename(&from, &to).unwrap_err().to_string();
+        let refused = rename_once(&from, &to).unwrap_err().to_string();
         assert!(refused.contains("move one of them away"), "{refused}");
     }
 }

@@ -1,6 +1,6 @@
 //! Abandons a restore of the mesh on this node: the old database and identity return, and the new ones are set aside.
 
-use super::places::{BEFORE, move_identity, rename};
+use super::places::{BEFORE, move_identity, rename_once};
 use super::{FILE, MeshRestore, checks, under_way};
 use crate::config::Settings;
 use crate::durable;
@@ -23,23 +23,19 @@ impl MeshRestore {
     /// What [`MeshRestore::abandon`] does.
     #[must_use]
     pub fn abandon_in_words(&self) -> Vec<String> {
-        let places = &self.places;
+        let paths = &self.paths;
         let put_back = |what: &str, old: std::path::PathBuf, new: std::path::PathBuf| {
             let (from, to) = (old.display(), new.display());
             old.exists().then(|| {
                 format!("put the old {what} back from {from}, and keep a newer one as {to}")
             })
         };
-        let copy = places.restored();
+        let copy = paths.restored();
         let steps = [
             copy.exists()
                 .then(|| format!("remove the unfinished copy {}", copy.display())),
-            put_back("database", places.old_data(), places.abandoned_data()),
-            put_back(
-                "identity",
-                places.old_identity(),
-                places.abandoned_identity(),
-            ),
+            put_back("database", paths.old_data(), paths.abandoned_data()),
+            put_back("identity", paths.old_identity(), paths.abandoned_identity()),
             Some("let the agent start again".to_owned()),
         ];
         steps.into_iter().flatten().collect()
@@ -47,8 +43,8 @@ impl MeshRestore {
 
     /// Takes back the steps that are done. Each is forgotten before its files move, so that a crash repeats nothing.
     pub fn abandon(mut self) -> anyhow::Result<()> {
-        let places = self.places.clone();
-        rename(&places.old_identity().join(FILE), &places.state.join(FILE))?;
+        let paths = self.paths.clone();
+        rename_once(&paths.old_identity().join(FILE), &paths.state.join(FILE))?;
         self.forget(&[
             RestoreStep::Restore,
             RestoreStep::Strip,
@@ -57,19 +53,19 @@ impl MeshRestore {
         ])?;
         self.discard_copy()?;
         if self.has_done(RestoreStep::SetDatabaseAside) {
-            rename(&places.data, &places.abandoned_data())?;
+            rename_once(&paths.data, &paths.abandoned_data())?;
             self.forget(&[RestoreStep::SetDatabaseAside])?;
         }
-        rename(&places.old_data(), &places.data)?;
+        rename_once(&paths.old_data(), &paths.data)?;
         if self.has_done(RestoreStep::SetIdentityAside) {
-            move_identity(&places.state, &places.abandoned_identity())?;
+            move_identity(&paths.state, &paths.abandoned_identity())?;
             self.forget(&[RestoreStep::SetIdentityAside])?;
         }
-        if self.progress_record.role != Role::NewMachine && places.old_identity().exists() {
-            move_identity(&places.old_identity(), &places.state)?;
-            fs::remove_dir(places.old_identity())?;
+        if self.progress_record.role != Role::NewMachine && paths.old_identity().exists() {
+            move_identity(&paths.old_identity(), &paths.state)?;
+            fs::remove_dir(paths.old_identity())?;
         }
-        Ok(durable::remove(&places.state.join(FILE))?)
+        Ok(durable::remove(&paths.state.join(FILE))?)
     }
 
     fn forget(&mut self, steps: &[RestoreStep]) -> anyhow::Result<()> {

@@ -5,17 +5,17 @@ use super::{Labels, Scrape, flag, labels};
 use pgaa_core::status::{BackupReport, StatusReport};
 use pgaa_core::time::Wall;
 
-pub(super) fn backups(text: &mut Scrape, report: &StatusReport) {
+pub(super) fn backup_metrics(text: &mut Scrape, report: &StatusReport) {
     if let Some(backup) = &report.backup {
-        owner(text, report, backup);
-        repository(text, backup);
+        owner_metrics(text, report, backup);
+        repository_metrics(text, backup);
     }
     let Some(proofs) = &report.proofs else {
         return;
     };
     if let Some(proof) = &proofs.held {
         let proven = "Up to which time the newest verified backup was restored, Unix time.";
-        text.plain("backup_proven_seconds", proven, seconds(proof.moment));
+        text.plain("backup_proven_seconds", proven, unix_seconds(proof.moment));
     }
     let failed = proofs.failed.is_some();
     text.plain(
@@ -25,7 +25,7 @@ pub(super) fn backups(text: &mut Scrape, report: &StatusReport) {
     );
 }
 
-fn owner(text: &mut Scrape, report: &StatusReport, backup: &BackupReport) {
+fn owner_metrics(text: &mut Scrape, report: &StatusReport, backup: &BackupReport) {
     let own = report.answered_by.node;
     let owners: Vec<(Labels, f64)> = backup
         .owners
@@ -63,29 +63,29 @@ fn owner(text: &mut Scrape, report: &StatusReport, backup: &BackupReport) {
     }
 }
 
-fn repository(text: &mut Scrape, backup: &BackupReport) {
+fn repository_metrics(text: &mut Scrape, backup: &BackupReport) {
     if let Some(last) = &backup.last {
         let kind = labels(&[("kind", last.kind.label())]);
         let help = "When the newest backup was complete, Unix time.";
         text.metric(
             "backup_last_seconds",
             help,
-            &[(kind, seconds(last.stopped_at))],
+            &[(kind, unix_seconds(last.stopped_at))],
         );
     }
     let from = backup.windows.iter().map(|window| window.from).min();
     let until = backup.windows.iter().map(|window| window.until).max();
     if let (Some(from), Some(until)) = (from, until) {
         let help = "The first moment that can be restored, Unix time.";
-        text.plain("backup_restorable_from_seconds", help, seconds(from));
+        text.plain("backup_restorable_from_seconds", help, unix_seconds(from));
         let help = "The last one, as far as this node knows.";
-        text.plain("backup_restorable_until_seconds", help, seconds(until));
+        text.plain("backup_restorable_until_seconds", help, unix_seconds(until));
     }
     let gaps = "Gaps between, in which nothing can be restored.";
     text.plain("backup_gaps", gaps, backup.gaps.len() as f64);
 }
 
-fn seconds(at: Wall) -> f64 {
+fn unix_seconds(at: Wall) -> f64 {
     at.0 as f64 / 1000.0
 }
 

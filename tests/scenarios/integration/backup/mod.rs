@@ -283,7 +283,8 @@ fn proven_by_schedule(cluster: &Cluster, nodes: &[&Node]) -> Result<()> {
         let proofs = reports?.into_iter().filter_map(|report| report.proofs);
         let held: Vec<_> = proofs.filter_map(|proofs| proofs.held).collect();
         ensure!(
-            held.iter().any(|proof| proof.holds() && proof.rows() > 0),
+            held.iter()
+                .any(|proof| proof.has_passed() && proof.rows() > 0),
             "{held:?}"
         );
         Ok(())

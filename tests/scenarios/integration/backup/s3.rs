@@ -114,7 +114,7 @@ fn s3_over_tls_holds_encrypted_backups_that_are_proven() -> Result<()> {
         let proof = output(&mut node.agent_command(&["backup", "verify", "-o", "json"]))?;
         let said = String::from_utf8_lossy(&proof.stderr).into_owned();
         let proof: Proof = serde_json::from_slice(&proof.stdout).context(said)?;
-        ensure!(proof.holds() && proof.rows() > 500, "{proof:?}");
+        ensure!(proof.has_passed() && proof.rows() > 500, "{proof:?}");
         unseen()?;
         wrong_key(cluster, node, &key, &s3.secret)?;
         nobody_listens(cluster, node)?;

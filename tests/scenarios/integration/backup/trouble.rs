@@ -234,7 +234,7 @@ fn lost_for_good(scene: &Scene<'_>) -> Result<()> {
     let proven = output(&mut owner.agent_command(&["backup", "verify", "-o", "json"]))?;
     let said = String::from_utf8_lossy(&proven.stderr).into_owned();
     let proof: Proof = serde_json::from_slice(&proven.stdout).context(said)?;
-    ensure!(proof.holds() && proof.rows() > 500, "{proof:?}");
+    ensure!(proof.has_passed() && proof.rows() > 500, "{proof:?}");
     Ok(())
 }
 

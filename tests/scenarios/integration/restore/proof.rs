@@ -39,7 +39,7 @@ fn a_backup_is_proven_under_load_and_a_false_one_is_not() -> Result<()> {
         // Nothing of what is written meanwhile makes a difference: three times in a row.
         for _ in 0..3 {
             let proof = prove(a)?;
-            ensure!(proof.holds(), "{proof:?}");
+            ensure!(proof.has_passed(), "{proof:?}");
             ensure!(proof.tables.len() >= 8, "{proof:?}");
             ensure!(proof.rows() > 500, "{proof:?}");
             ensure!(
@@ -120,7 +120,7 @@ fn proven_though_its_backup_goes(cluster: &Cluster, a: &Node, backups: &Backups)
         "{said}"
     );
     let proof: Proof = serde_json::from_slice(&output.stdout)?;
-    ensure!(proof.holds(), "{proof:?}");
+    ensure!(proof.has_passed(), "{proof:?}");
     remembered(cluster, a)
 }
 
@@ -128,7 +128,7 @@ fn remembered(cluster: &Cluster, a: &Node) -> Result<()> {
     cluster.eventually(seconds(20), "status says what was proven", |_| {
         let proofs = a.status()?.proofs.context("nothing is remembered")?;
         let held = proofs.held.context("nothing was proven")?;
-        ensure!(held.holds() && proofs.failed.is_none(), "{held:?}");
+        ensure!(held.has_passed() && proofs.failed.is_none(), "{held:?}");
         Ok(())
     })?;
     let text = a.ask(&["status"])?.stdout;

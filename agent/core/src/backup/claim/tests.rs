@@ -18,9 +18,9 @@ fn member(number: u128, epoch: Option<u64>) -> BackupCandidate {
         node: node(number),
         reachable: true,
         able: true,
-        place: Some(0),
+        preference: Some(0),
         claim: epoch.map(claim),
-        wish: None,
+        owner_request: None,
     }
 }
 
@@ -35,7 +35,7 @@ fn claim(epoch: u64) -> BackupClaim {
 /// Who comes first, second and third by rendezvous among 1, 2 and 3.
 fn order() -> [u128; 3] {
     let mut order = [1, 2, 3];
-    order.sort_by_key(|number| Reverse(weight(cluster(), node(*number))));
+    order.sort_by_key(|number| Reverse(rendezvous_weight(cluster(), node(*number))));
     order
 }
 
@@ -69,14 +69,14 @@ impl Seat {
             hand_over: HAND_OVER,
             members,
         };
-        decide(&inputs, &self.standing, &mut self.vacancy)
+        decide_claim(&inputs, &self.standing, &mut self.vacancy)
     }
 }
 
 fn take(epoch: u64) -> ClaimVerdict {
     ClaimVerdict::Take {
         epoch,
-        wished: false,
+        is_requested: false,
     }
 }
 
@@ -123,7 +123,7 @@ fn who_can_not_own_them_takes_nothing_and_is_not_waited_for() {
         member(third, None),
     ];
     members[0].able = false;
-    members[1].place = None;
+    members[1].preference = None;
     let mut seats = [Seat::of(first), Seat::of(second), Seat::of(third)];
     let verdicts = |seats: &mut [Seat; 3], at| seats.each_mut().map(|seat| seat.at(at, &members));
     assert_eq!(verdicts(&mut seats, 0), [ClaimVerdict::Stay; 3]);
@@ -138,7 +138,7 @@ fn preferences_come_before_the_order() {
     let [first, _, third] = order();
     let mut members = [member(1, None), member(2, None), member(3, None)];
     for member in &mut members {
-        member.place = Some(usize::from(member.node != node(third)));
+        member.preference = Some(usize::from(member.node != node(third)));
     }
     let (mut early, mut preferred) = (Seat::of(first), Seat::of(third));
     let _ = (early.at(0, &members), preferred.at(0, &members));
@@ -186,7 +186,7 @@ fn who_hands_over_archives_until_the_other_has_a_full_backup() {
     ];
     let mut seat = Seat::owning(second, 4);
     let verdict = seat.at(0, &members);
-    seat.standing = settle(&seat.standing, verdict, 5, Wall(2));
+    seat.standing = apply_verdict(&seat.standing, verdict, 5, Wall(2));
     assert!(seat.standing.claim.is_none() && seat.standing.archives());
     assert_eq!(seat.at(1, &members), ClaimVerdict::Stay);
     members[0].claim = Some(BackupClaim {
@@ -194,7 +194,7 @@ fn who_hands_over_archives_until_the_other_has_a_full_backup() {
         ..claim(5)
     });
     assert_eq!(seat.at(2, &members), ClaimVerdict::Relieved);
-    seat.standing = settle(&seat.standing, ClaimVerdict::Relieved, 5, Wall(3));
+    seat.standing = apply_verdict(&seat.standing, ClaimVerdict::Relieved, 5, Wall(3));
     assert!(!seat.standing.archives());
     assert_eq!(seat.standing.highest, 5);
 }
@@ -207,18 +207,18 @@ fn a_wish_is_followed_once_by_whom_it_names() {
         member(second, None),
         member(third, None),
     ];
-    members[2].wish = Some(OwnerRequest {
+    members[2].owner_request = Some(OwnerRequest {
         target: node(second),
         epoch: 6,
     });
     assert_eq!(Seat::owning(first, 5).at(0, &members), ClaimVerdict::Stay);
     assert_eq!(Seat::of(third).at(0, &members), ClaimVerdict::Stay);
     let mut seat = Seat::of(second);
-    let wished = ClaimVerdict::Take {
+    let requested = ClaimVerdict::Take {
         epoch: 6,
-        wished: true,
+        is_requested: true,
     };
-    assert_eq!(seat.at(0, &members), wished);
+    assert_eq!(seat.at(0, &members), requested);
     // Taken over by somebody else since: the wish is void, though a record still carries it.
     members[1].claim = None;
     members[0].claim = Some(claim(7));
@@ -233,10 +233,10 @@ fn an_owner_that_is_excluded_resigns_and_the_next_does_not_wait_for_it() {
         member(second, None),
         member(third, None),
     ];
-    members[0].place = None;
+    members[0].preference = None;
     let mut seat = Seat::owning(first, 5);
     assert_eq!(seat.at(0, &members), ClaimVerdict::Resign);
-    seat.standing = settle(&seat.standing, ClaimVerdict::Resign, 5, Wall(2));
+    seat.standing = apply_verdict(&seat.standing, ClaimVerdict::Resign, 5, Wall(2));
     members[0].claim = None;
     assert!(seat.standing.archives());
     let mut next = Seat::of(second);
@@ -257,7 +257,7 @@ fn the_order_is_spread_over_the_nodes() {
     let mut firsts = [0; 5];
     for number in 0..500 {
         let cluster = ClusterId(Uuid::from_u128(number));
-        let first = (0..5).max_by_key(|n| weight(cluster, node(*n as u128 + 1)));
+        let first = (0..5).max_by_key(|n| rendezvous_weight(cluster, node(*n as u128 + 1)));
         firsts[first.unwrap_or_default()] += 1;
     }
     assert!(
@@ -276,7 +276,7 @@ fn places_follow_the_lists() {
         exclude_sites: list(&["branch"]),
         ..BackupPolicy::default()
     };
-    let at = |name, site| place(&policy, name, site);
+    let at = |name, site| preference_rank(&policy, name, site);
     assert_eq!(at("a", "west"), None);
     assert_eq!(at("b", "branch"), None);
     assert_eq!(
@@ -285,5 +285,5 @@ fn places_follow_the_lists() {
     );
     assert_eq!(at("b", ""), Some(3));
     // A site without a name is in no list.
-    assert_eq!(place(&BackupPolicy::default(), "b", ""), Some(0));
+    assert_eq!(preference_rank(&BackupPolicy::default(), "b", ""), Some(0));
 }

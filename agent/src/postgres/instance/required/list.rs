@@ -3,7 +3,7 @@
 use super::{Item, Note, RequiredSettings, Rule, SettingInputs};
 use crate::postgres::instance::conf::{Assigned, split_list};
 use crate::postgres::instance::layout::LayoutKind;
-use pgaa_core::backup::archiving::LETS_GO;
+use pgaa_core::backup::archiving::DISCARD_COMMAND;
 use pgaa_core::guard;
 use std::path::Path;
 
@@ -368,7 +368,7 @@ impl<'a> List<'a> {
         let Some(command) = self.inputs.archive else {
             self.exactly(
                 "archive_command",
-                LETS_GO,
+                DISCARD_COMMAND,
                 "this node doesn't archive while another node owns the backups",
             );
             return;
