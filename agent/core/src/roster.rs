@@ -294,19 +294,21 @@ impl Roster {
     /// Takes over new keys, and forgets whoever has no place under them.
     fn take_keys(&mut self, keys: Option<KeyChange>) {
         self.keys = keys;
-        let kept = self.all_records().filter(|record| self.keeps(record));
+        let kept = self
+            .all_records()
+            .filter(|record| self.is_kept_by_rekey(record));
         let kept: BTreeSet<NodeId> = kept.map(|record| record.node).collect();
         self.retain_records(|record| kept.contains(&record.node));
     }
 
     /// Does the last change of the keys name this node with this key?
-    fn keeps(&self, record: &NodeRecord) -> bool {
+    fn is_kept_by_rekey(&self, record: &NodeRecord) -> bool {
         let named = |keys: &KeyChange| keys.members.get(&record.node) == record.key.as_ref();
         self.keys.as_ref().is_none_or(named)
     }
 
     fn is_known(&self, record: &NodeRecord) -> bool {
-        self.record(record.node).is_some() || self.keeps(record)
+        self.record(record.node).is_some() || self.is_kept_by_rekey(record)
     }
 
     /// The ready member with the lowest UUID: it does what one does for all.

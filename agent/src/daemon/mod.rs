@@ -286,12 +286,12 @@ fn spawn_workers(tasks: &mut Tasks, node: &DaemonContext) {
         ("answers", with(&node.for_failover, pings::ask_all)),
         ("durability", with(&node.for_failover, durability::run)),
         ("flow", with(&node.for_failover, failover::flow::run)),
-        ("leases", with(&node.for_join, join::lease::expire)),
+        ("leases", with(&node.for_join, join::lease::expire_leases)),
         (
             "replaced",
             with(&node.for_join, join::replacement::export_when_replaced),
         ),
-        ("vouch", with(&node.for_cluster, clones::prove)),
+        ("vouch", with(&node.for_cluster, clones::prove_unique)),
         ("address", with(&node.agent, watch_address)),
     ] {
         if runs(node, name) {
@@ -311,13 +311,19 @@ fn spawn_speakers(tasks: &mut Tasks, node: &DaemonContext) {
             with(for_cluster, |it| exchange::run(it, hinted)),
         ),
         ("gossip", with(for_cluster, |it| gossip::run(it, hints))),
-        ("heartbeat", with(agent, cluster::heartbeat::beat)),
-        ("compaction", with(agent, cluster::heartbeat::compact)),
+        (
+            "heartbeat",
+            with(agent, cluster::heartbeat::write_heartbeats),
+        ),
+        ("compaction", with(agent, cluster::heartbeat::compact_table)),
         ("clocks", with(&node.for_clock, clock::measure)),
         ("trust", with(for_cluster, certificates::keep_trust)),
         ("keys", with(for_cluster, keys::run)),
         ("rotation", with(for_cluster, rotation::run)),
-        ("membership", with(for_cluster, membership::finish)),
+        (
+            "membership",
+            with(for_cluster, membership::finish_abandoned),
+        ),
         ("home", with(&node.for_failover, failover::lease::run)),
         (
             "admission",

@@ -79,10 +79,10 @@ impl Resolver {
         let mut addresses = BTreeSet::new();
         let mut errors = Vec::new();
         for seed in self.seeds.clone() {
-            let answer = match timeout(SEED_TIME, self.one(&seed)).await {
+            let answer = match timeout(SEED_TIME, self.resolve_seed(&seed)).await {
                 Ok(answer) => answer,
                 Err(_) => Err(ResolveError::Slow {
-                    seed: describe(&seed),
+                    seed: describe_seed(&seed),
                 }),
             };
             match answer {
@@ -93,16 +93,20 @@ impl Resolver {
         (addresses.into_iter().take(ADDRESSES_MAX).collect(), errors)
     }
 
-    async fn one(&mut self, seed: &Seed) -> Result<Vec<SocketAddr>, ResolveError> {
+    async fn resolve_seed(&mut self, seed: &Seed) -> Result<Vec<SocketAddr>, ResolveError> {
         match seed {
             Seed::Address(address) => Ok(vec![*address]),
-            Seed::Dns { name, port } => self.dns(name, *port).await,
-            Seed::Exec(program) => self.exec(program).await,
+            Seed::Dns { name, port } => self.resolve_dns(name, *port).await,
+            Seed::Exec(program) => self.resolve_exec(program).await,
         }
     }
 
     /// SRV `_pgaa._tcp.<name>` where there is one, else the name's addresses.
-    async fn dns(&mut self, name: &str, port: u16) -> Result<Vec<SocketAddr>, ResolveError> {
+    async fn resolve_dns(
+        &mut self,
+        name: &str,
+        port: u16,
+    ) -> Result<Vec<SocketAddr>, ResolveError> {
         let failed = |why: String| ResolveError::Dns {
             name: name.to_owned(),
             why,
@@ -110,7 +114,7 @@ impl Resolver {
         let answer = if self.without_srv.contains(name) {
             None
         } else {
-            timeout(SRV_TIME, self.srv(name)).await.ok()
+            timeout(SRV_TIME, self.resolve_srv(name)).await.ok()
         };
         let srv = if let Some(srv) = answer {
             srv.unwrap_or_default()
@@ -118,7 +122,7 @@ impl Resolver {
             self.without_srv.insert(name.to_owned());
             return Ok(found.collect());
         } else {
-            self.srv(name).await.unwrap_or_default()
+            self.resolve_srv(name).await.unwrap_or_default()
         };
         if !srv.is_empty() {
             let mut addresses = Vec::new();
@@ -134,7 +138,7 @@ impl Resolver {
             .map_err(|error| failed(error.to_string()))
     }
 
-    async fn srv(&mut self, name: &str) -> Option<Vec<(String, u16)>> {
+    async fn resolve_srv(&mut self, name: &str) -> Option<Vec<(String, u16)>> {
         if self.dns.is_none() {
             self.dns = TokioResolver::builder_tokio().ok()?.build().ok();
         }
@@ -158,12 +162,12 @@ impl Resolver {
     }
 
     /// One address or name a line; what follows a `#` is a comment.
-    async fn exec(&mut self, program: &Path) -> Result<Vec<SocketAddr>, ResolveError> {
+    async fn resolve_exec(&mut self, program: &Path) -> Result<Vec<SocketAddr>, ResolveError> {
         let failed = |why: String| ResolveError::Exec {
             program: program.to_owned(),
             why,
         };
-        let output = run(program).await.map_err(failed)?;
+        let output = run_program(program).await.map_err(failed)?;
         let mut addresses = Vec::new();
         for line in output.lines() {
             let entry = line.split('#').next().unwrap_or_default().trim();
@@ -197,7 +201,7 @@ fn split_port(entry: &str, default: u16) -> Option<(&str, u16)> {
     (!name.is_empty() && name.chars().all(allowed)).then_some((name, port))
 }
 
-fn describe(seed: &Seed) -> String {
+fn describe_seed(seed: &Seed) -> String {
     match seed {
         Seed::Address(address) => address.to_string(),
         Seed::Dns { name, .. } => name.clone(),
@@ -206,7 +210,7 @@ fn describe(seed: &Seed) -> String {
 }
 
 /// Runs a program and takes what it prints. It is ended when it takes too long.
-async fn run(program: &Path) -> Result<String, String> {
+async fn run_program(program: &Path) -> Result<String, String> {
     let mut child = Command::new(program)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

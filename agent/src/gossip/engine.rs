@@ -92,7 +92,7 @@ pub struct Engine {
     connected: bool,
     left: bool,
     look_at: Mono,
-    looked: Mono,
+    checked_at: Mono,
     backlog: usize,
     haste_at: Option<Mono>,
     hasted: Mono,
@@ -105,7 +105,7 @@ impl Engine {
         let (sender, heard) = channel();
         let foca = Foca::with_custom_broadcast(
             me,
-            tuning::config(network, 1),
+            tuning::foca_config(network, 1),
             rng.fork(),
             PostcardCodec,
             HintBook::new(sender),
@@ -124,7 +124,7 @@ impl Engine {
             connected: false,
             left: false,
             look_at: now.plus(tuning::knock_period(network)),
-            looked: now,
+            checked_at: now,
             backlog: 0,
             haste_at: None,
             hasted: now,
@@ -138,7 +138,7 @@ impl Engine {
     }
 
     /// Takes in a packet from another member.
-    pub fn datagram(&mut self, now: Mono, bytes: &[u8]) -> Result<(), GossipError> {
+    pub fn receive_datagram(&mut self, now: Mono, bytes: &[u8]) -> Result<(), GossipError> {
         if self.left {
             return Ok(());
         }
@@ -151,7 +151,7 @@ impl Engine {
             // foca needs the timer back, but does nothing with it now: it isn't worth a wake-up of its own.
             self.timers.expedite_indirect_probe(&header.src, now);
         }
-        self.settle(now);
+        self.drain_runtime(now);
         Ok(result?)
     }
 
@@ -167,14 +167,14 @@ impl Engine {
             if let Err(error) = self.foca.handle_timer(timer, &mut self.runtime) {
                 result = Err(error.into());
             }
-            self.settle(now);
+            self.drain_runtime(now);
         }
         if self.haste_at.is_some_and(|at| at <= now) {
             self.haste_at = None;
             self.hasted = now;
             let spread = self.foca.gossip(&mut self.runtime);
             result = result.and(spread.map_err(GossipError::from));
-            self.settle(now);
+            self.drain_runtime(now);
         }
         if self.look_at <= now {
             result = result.and(self.look_around(now));
@@ -195,7 +195,7 @@ impl Engine {
         let result = self
             .foca
             .announce(GossipMember::at(addr), &mut self.runtime);
-        self.settle(now);
+        self.drain_runtime(now);
         Ok(result?)
     }
 
@@ -227,18 +227,18 @@ impl Engine {
             .foca
             .apply_many(fresh.into_iter(), false, &mut self.runtime);
         self.resize();
-        self.settle(now);
+        self.drain_runtime(now);
         Ok(result?)
     }
 
     /// Tells everybody that this node has written version `version` of its record.
-    pub fn hint(&mut self, now: Mono, version: u64) -> Result<(), GossipError> {
+    pub fn send_hint(&mut self, now: Mono, version: u64) -> Result<(), GossipError> {
         let hint = Hint {
             node: self.me().node,
             version,
         };
         if self.foca.add_broadcast(&hint.encode()?)? {
-            self.hasten(now);
+            self.schedule_early_gossip(now);
         }
         Ok(())
     }
@@ -250,7 +250,7 @@ impl Engine {
             return Ok(());
         }
         let result = self.foca.leave_cluster(&mut self.runtime);
-        self.settle(now);
+        self.drain_runtime(now);
         self.left = true;
         Ok(result?)
     }

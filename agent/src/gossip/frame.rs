@@ -164,16 +164,18 @@ impl Header {
             return Err(short);
         }
         let mut rest = frame;
-        let [version] = take(&mut rest).ok_or(short.clone())?;
+        let [version] = take_bytes(&mut rest).ok_or(short.clone())?;
         if version != VERSION {
             return Err(FrameError::Version(version));
         }
         let header = Header {
-            key_id: u32::from_be_bytes(take(&mut rest).ok_or(short.clone())?),
-            sender: NodeId(Uuid::from_bytes(take(&mut rest).ok_or(short.clone())?)),
-            generation: u64::from_be_bytes(take(&mut rest).ok_or(short.clone())?),
-            salt: take(&mut rest).ok_or(short.clone())?,
-            counter: u64::from_be_bytes(take(&mut rest).ok_or(short)?),
+            key_id: u32::from_be_bytes(take_bytes(&mut rest).ok_or(short.clone())?),
+            sender: NodeId(Uuid::from_bytes(
+                take_bytes(&mut rest).ok_or(short.clone())?,
+            )),
+            generation: u64::from_be_bytes(take_bytes(&mut rest).ok_or(short.clone())?),
+            salt: take_bytes(&mut rest).ok_or(short.clone())?,
+            counter: u64::from_be_bytes(take_bytes(&mut rest).ok_or(short)?),
         };
         Ok((header, rest))
     }
@@ -198,7 +200,7 @@ impl Header {
     }
 }
 
-fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+fn take_bytes<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (taken, left) = rest.split_first_chunk::<N>()?;
     *rest = left;
     Some(*taken)

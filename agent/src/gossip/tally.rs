@@ -29,7 +29,7 @@ impl GossipErrors {
     /// `text` says what happened and what to do.
     pub fn count(&mut self, now: Mono, level: Level, kind: &'static str, text: impl Display) {
         if let Some(unsaid) = self.add(now, kind) {
-            log!(level, "gossip: {text}{}", Unsaid(unsaid));
+            log!(level, "gossip: {text}{}", SuppressedCount(unsaid));
         }
     }
 
@@ -55,9 +55,9 @@ impl GossipErrors {
     }
 }
 
-struct Unsaid(u64);
+struct SuppressedCount(u64);
 
-impl Display for Unsaid {
+impl Display for SuppressedCount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             0 => Ok(()),
@@ -84,7 +84,7 @@ mod tests {
             BTreeMap::from([("forged", 1001), ("short", 1)])
         );
         assert_eq!(
-            Unsaid(999).to_string(),
+            SuppressedCount(999).to_string(),
             " (999 more of the kind since the last such line)"
         );
     }

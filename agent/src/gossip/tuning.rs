@@ -18,7 +18,7 @@ pub const PACKET_BYTES_MAX: usize = DATAGRAM_BYTES_MAX - super::frame::OVERHEAD_
 
 /// How long to wait between looks at who is missing.
 #[must_use]
-pub fn look_period(network: NetworkProfile) -> Duration {
+pub fn poll_period(network: NetworkProfile) -> Duration {
     match network {
         NetworkProfile::Lan => Duration::from_millis(1000),
         NetworkProfile::Wan => Duration::from_millis(2000),
@@ -48,7 +48,7 @@ const PULSE_MS: u64 = 500;
 
 /// `at`, or up to `slack` earlier, towards the agent's last wake-up before it.
 #[must_use]
-pub fn coalesced(at: Mono, slack: Duration) -> Mono {
+pub fn coalesced_deadline(at: Mono, slack: Duration) -> Mono {
     let slack_ms = u64::try_from(slack.as_millis()).unwrap_or(u64::MAX);
     Mono(at.0 - (at.0 % PULSE_MS).min(slack_ms))
 }
@@ -67,7 +67,7 @@ pub fn transmissions_max(members: usize) -> NonZeroU8 {
 
 /// foca's configuration for a cluster of `members`, this one included.
 #[must_use]
-pub fn config(network: NetworkProfile, members: usize) -> Config {
+pub fn foca_config(network: NetworkProfile, members: usize) -> Config {
     let (probe_ms, rtt_ms, suspicion_ms, gossip_ms, gossip_to) = match network {
         // A suspicion of 2.5 s, so that a probe that comes late still ends within 5 s.
         NetworkProfile::Lan => (500, 200, 2500, 200, 3),
@@ -76,28 +76,28 @@ pub fn config(network: NetworkProfile, members: usize) -> Config {
     Config {
         probe_period: Duration::from_millis(probe_ms),
         probe_rtt: Duration::from_millis(rtt_ms),
-        num_indirect_probes: count(3),
+        num_indirect_probes: nonzero_count(3),
         max_transmissions: transmissions_max(members),
         suspect_to_down_after: Duration::from_millis(suspicion_ms),
         // Never: the roster would bring a member that died long ago back to life for a moment,
         // each time it was removed. There is one entry an address, so they don't pile up.
         remove_down_after: None,
-        max_packet_size: count(PACKET_BYTES_MAX),
+        max_packet_size: nonzero_count(PACKET_BYTES_MAX),
         notify_down_members: true,
-        periodic_announce: every(Duration::from_secs(30), 1),
-        periodic_announce_to_down_members: every(Duration::from_secs(60), 1),
-        periodic_gossip: every(Duration::from_millis(gossip_ms), gossip_to),
+        periodic_announce: periodic_params(Duration::from_secs(30), 1),
+        periodic_announce_to_down_members: periodic_params(Duration::from_secs(60), 1),
+        periodic_gossip: periodic_params(Duration::from_millis(gossip_ms), gossip_to),
     }
 }
 
-fn every(frequency: Duration, members: usize) -> Option<PeriodicParams> {
+fn periodic_params(frequency: Duration, members: usize) -> Option<PeriodicParams> {
     Some(PeriodicParams {
         frequency,
-        num_members: count(members),
+        num_members: nonzero_count(members),
     })
 }
 
-fn count(n: usize) -> NonZeroUsize {
+fn nonzero_count(n: usize) -> NonZeroUsize {
     NonZeroUsize::new(n).unwrap_or(NonZeroUsize::MIN)
 }
 
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn a_probe_can_end_before_the_next_begins() {
         for network in [NetworkProfile::Lan, NetworkProfile::Wan] {
-            let config = config(network, 3);
+            let config = foca_config(network, 3);
             assert!(config.probe_rtt * 2 < config.probe_period);
             assert!(config.suspect_to_down_after > config.probe_period * 3);
         }

@@ -128,7 +128,7 @@ pub async fn run(
         tokio::select! {
             biased;
             command = commands.recv() => match command {
-                Some(command) => link.obey(command).await,
+                Some(command) => link.apply_command(command).await,
                 None => return,
             },
             received = link.socket.recv_from(&mut buffer) => {
@@ -184,11 +184,11 @@ impl GossipLink<'_> {
         }
     }
 
-    async fn obey(&mut self, command: GossipCommand) {
+    async fn apply_command(&mut self, command: GossipCommand) {
         let now = self.clocks.mono();
         let result = match command {
             GossipCommand::Announce(addr) => self.engine.announce(now, addr),
-            GossipCommand::Hint(version) => self.engine.hint(now, version),
+            GossipCommand::Hint(version) => self.engine.send_hint(now, version),
             GossipCommand::Known(known) => {
                 let generations = known.iter().map(|member| (member.node, member.generation));
                 self.seals.opener.expect_generations(generations.collect());
@@ -244,7 +244,7 @@ impl GossipLink<'_> {
         let now = self.clocks.mono();
         let opened = self.seals.opener.open(&self.keyring.borrow(), frame);
         let result = match opened {
-            Ok(opened) => self.engine.datagram(now, &opened.packet),
+            Ok(opened) => self.engine.receive_datagram(now, &opened.packet),
             Err(error) => {
                 let text = format_args!("from {from}: {error}");
                 return self.tally.count(now, Level::Warn, error.kind(), text);
@@ -260,7 +260,7 @@ impl GossipLink<'_> {
             changed |= !matches!(output, GossipOutput::Send { .. } | GossipOutput::Hint(_));
             match output {
                 GossipOutput::Send { to, bytes } => self.send(to, &bytes).await,
-                GossipOutput::Hint(hint) => self.keep(hint),
+                GossipOutput::Hint(hint) => self.queue_hint(hint),
                 GossipOutput::Up { member } => {
                     info!("gossip: {} is up at {}", member.node, member.addr);
                 }
@@ -281,7 +281,7 @@ impl GossipLink<'_> {
     }
 
     /// Keeps a hint until it is taken.
-    fn keep(&mut self, hint: Hint) {
+    fn queue_hint(&mut self, hint: Hint) {
         let newest = self.pending.entry(hint.node).or_default();
         *newest = hint.version.max(*newest);
         if self.pending.len() > HINTS_KEPT_MAX {

@@ -38,7 +38,7 @@ impl Default for ReplayWindow {
     }
 }
 
-fn slot(counter: u64) -> (usize, u64) {
+fn bit_position(counter: u64) -> (usize, u64) {
     let bit = counter % WINDOW;
     ((bit / WORD_BITS) as usize, 1 << (bit % WORD_BITS))
 }
@@ -53,7 +53,7 @@ impl ReplayWindow {
         if self.next - counter > WINDOW {
             return Freshness::Old;
         }
-        let (word, mask) = slot(counter);
+        let (word, mask) = bit_position(counter);
         match self.seen.get(word) {
             Some(bits) if bits & mask != 0 => Freshness::Seen,
             Some(_) | None => Freshness::New,
@@ -74,7 +74,7 @@ impl ReplayWindow {
     }
 
     fn set(&mut self, counter: u64, seen: bool) {
-        let (word, mask) = slot(counter);
+        let (word, mask) = bit_position(counter);
         if let Some(bits) = self.seen.get_mut(word) {
             *bits = if seen { *bits | mask } else { *bits & !mask };
         }

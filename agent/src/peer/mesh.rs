@@ -122,11 +122,11 @@ impl wire::mesh_server::Mesh for MeshService {
         let from = caller(&request)?;
         let asked = request.into_inner();
         let have = convert::versions(asked.have).map_err(|bad| malformed(&bad))?;
-        let offer = convert::roster(asked.offer).map_err(|bad| malformed(&bad))?;
+        let offer = convert::decode_roster(asked.offer).map_err(|bad| malformed(&bad))?;
         let answer = self.host.exchange(from, have, offer).await;
         let (roster, want) = answer.map_err(|refusal| refused(&refusal))?;
         Ok(Response::new(wire::ExchangeReply {
-            roster: Some(convert::roster_out(&roster)),
+            roster: Some(convert::encode_roster(&roster)),
             want: want.into_iter().map(convert::node_out).collect(),
         }))
     }
@@ -164,10 +164,10 @@ impl wire::mesh_server::Mesh for MeshService {
         let mut asked = request.into_inner();
         let keys = asked.keys.take().map(convert::sent_keys).transpose();
         let keys = keys.map_err(|bad| malformed(&bad))?;
-        let ask = convert::membership_request(asked).map_err(|bad| malformed(&bad))?;
+        let ask = convert::decode_membership_request(asked).map_err(|bad| malformed(&bad))?;
         let answer = self.host.membership(from, ask, keys).await;
         let answer = answer.map_err(|refusal| refused(&refusal))?;
-        Ok(Response::new(convert::membership_answer_out(&answer)))
+        Ok(Response::new(convert::encode_membership_answer(&answer)))
     }
 
     async fn fetch_keys(&self, request: Request<wire::KeysRequest>) -> Reply<wire::KeysReply> {
@@ -204,14 +204,14 @@ impl wire::mesh_server::Mesh for MeshService {
 
     async fn lease(&self, request: Request<wire::LeaseRequest>) -> Reply<wire::LeaseReply> {
         let from = caller(&request)?;
-        let ask =
-            convert::join_lease_request(request.into_inner()).map_err(|bad| malformed(&bad))?;
+        let ask = convert::decode_join_lease_request(request.into_inner())
+            .map_err(|bad| malformed(&bad))?;
         let answer = self
             .host
             .lease(from, ask)
             .await
             .map_err(|refusal| refused(&refusal))?;
-        Ok(Response::new(convert::lease_answer_out(&answer)))
+        Ok(Response::new(convert::encode_lease_answer(&answer)))
     }
 
     async fn join_step(
@@ -219,10 +219,11 @@ impl wire::mesh_server::Mesh for MeshService {
         request: Request<wire::JoinStepRequest>,
     ) -> Reply<wire::JoinStepReply> {
         let from = caller(&request)?;
-        let ask = convert::step_request(request.into_inner()).map_err(|bad| malformed(&bad))?;
+        let ask =
+            convert::decode_step_request(request.into_inner()).map_err(|bad| malformed(&bad))?;
         let answer = self.host.join_step(from, ask).await;
         let answer = answer.map_err(|refusal| refused(&refusal))?;
-        Ok(Response::new(convert::step_answer_out(&answer)))
+        Ok(Response::new(convert::encode_step_answer(&answer)))
     }
 
     async fn compare_rows(

@@ -210,7 +210,7 @@ impl Peers {
     ) -> Result<(Roster, Vec<NodeId>), PeerError> {
         let request = wire::ExchangeRequest {
             have: convert::versions_out(&have),
-            offer: Some(convert::roster_out(&offer)),
+            offer: Some(convert::encode_roster(&offer)),
         };
         let again = request.clone();
         let call = async |mut stub: Stub| stub.exchange(request).await;
@@ -225,7 +225,7 @@ impl Peers {
         };
         let want = reply.want.iter().map(|bytes| convert::node("want", bytes));
         Ok((
-            convert::roster(reply.roster)?,
+            convert::decode_roster(reply.roster)?,
             want.collect::<Result<_, _>>()?,
         ))
     }
@@ -277,10 +277,10 @@ impl Peers {
         ask: &MembershipRequest,
         keys: Option<&SentKeys>,
     ) -> Result<MembershipAnswer, PeerError> {
-        let mut request = convert::membership_request_out(ask);
+        let mut request = convert::encode_membership_request(ask);
         request.keys = keys.map(convert::sent_keys_out);
         let call = async |mut stub: Stub| stub.change_members(request).await;
-        Ok(convert::membership_answer(
+        Ok(convert::decode_membership_answer(
             self.call((node, address), LEASE_TIMEOUT, call).await?,
         )?)
     }
@@ -345,9 +345,9 @@ impl Peers {
         address: SocketAddr,
         ask: JoinLeaseRequest,
     ) -> Result<LeaseAnswer, PeerError> {
-        let request = convert::join_lease_request_out(&ask);
+        let request = convert::encode_join_lease_request(&ask);
         let call = async |mut stub: Stub| stub.lease(request).await;
-        Ok(convert::lease_answer(
+        Ok(convert::decode_lease_answer(
             self.call((node, address), LEASE_TIMEOUT, call).await?,
         )?)
     }
@@ -359,9 +359,9 @@ impl Peers {
         address: SocketAddr,
         ask: StepRequest,
     ) -> Result<StepAnswer, PeerError> {
-        let request = convert::step_request_out(&ask);
+        let request = convert::encode_step_request(&ask);
         let call = async |mut stub: Stub| stub.join_step(request).await;
-        Ok(convert::step_answer(
+        Ok(convert::decode_step_answer(
             self.call((node, address), STEP_TIMEOUT, call).await?,
         )?)
     }

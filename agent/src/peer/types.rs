@@ -11,7 +11,7 @@ use pgaa_core::home_lease;
 use pgaa_core::ids::{KeyPrint, LineageId, Name, NodeId};
 use pgaa_core::join::{JoinLeaseRequest, LeaseAnswer, StepAnswer, StepRequest};
 use pgaa_core::keyless::{Bucket, BucketQuery, CountRepair};
-use pgaa_core::membership::{MemberAsk, MemberChange, MemberVerdict};
+use pgaa_core::membership::{MemberChange, MemberVerdict, VoteRequest};
 use pgaa_core::mesh_config::{AppliedConfig, MeshConfig};
 use pgaa_core::roster::Roster;
 use pgaa_core::rows::{
@@ -149,7 +149,7 @@ pub struct MembershipRequest {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MembershipQuestion {
     /// A vote is wanted.
-    Vote(MemberAsk),
+    Vote(VoteRequest),
     /// This was decided.
     Decided {
         /// The link that it follows; `None` for the first.

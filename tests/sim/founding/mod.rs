@@ -85,8 +85,8 @@ fn play(story: Story, traced: bool) -> Run {
                     "{} {}: {:?}, waiting {:#?}",
                     machine.address,
                     machine.disk.setup.node,
-                    node.founding.standing(world.now),
-                    node.founding.waiting(world.now)
+                    node.founding.stage(world.now),
+                    node.founding.waiting_on(world.now)
                 ));
             }
         }
@@ -103,7 +103,7 @@ fn tally(story: &Story, world: &World<Node>) -> Tally {
     let standings = || world.machines.iter().filter_map(|m| m.running.as_ref());
     let quarantined = standings().filter(|n| {
         matches!(
-            n.founding.standing(world.now),
+            n.founding.stage(world.now),
             FoundingStage::Quarantined { .. }
         )
     });
@@ -240,7 +240,7 @@ fn all_belong(world: &World<Node>) -> Result<(), String> {
         .collect();
     for (i, node) in nodes(world) {
         let disk = &world.machines[i].disk;
-        let standing = node.founding.standing(world.now);
+        let standing = node.founding.stage(world.now);
         let fits = match &standing {
             FoundingStage::Founder(_) | FoundingStage::Decreed(_) => disk.member.is_some(),
             FoundingStage::Member(_) => true,
@@ -261,7 +261,7 @@ fn all_belong(world: &World<Node>) -> Result<(), String> {
         if !fits {
             return Err(format!(
                 "{i} is {standing:?}: {:?}",
-                node.founding.waiting(world.now)
+                node.founding.waiting_on(world.now)
             ));
         }
     }
@@ -270,7 +270,7 @@ fn all_belong(world: &World<Node>) -> Result<(), String> {
 
 fn all_say(world: &World<Node>, kind: &str) -> Result<(), String> {
     for (i, node) in nodes(world) {
-        let waiting = node.founding.waiting(world.now);
+        let waiting = node.founding.waiting_on(world.now);
         if !waiting.iter().any(|w| w.kind == kind) {
             return Err(format!("{i} says nothing of {kind}: {waiting:?}"));
         }
@@ -281,7 +281,7 @@ fn all_say(world: &World<Node>, kind: &str) -> Result<(), String> {
 /// Everyone says what they wait for, and who is promised to a dead candidate says the command.
 fn all_explain(world: &World<Node>) -> Result<(), String> {
     for (i, node) in nodes(world) {
-        let waiting = node.founding.waiting(world.now);
+        let waiting = node.founding.waiting_on(world.now);
         if waiting.is_empty() {
             return Err(format!("{i} says nothing"));
         }

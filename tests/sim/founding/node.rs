@@ -3,8 +3,8 @@
 
 use crate::world::{Program, Turn};
 use pgaa_core::founding::{
-    Ballot, DataHeld, Durable, Founding, FoundingQuestion, FoundingStage, Hello, Released, Request,
-    Response,
+    Ballot, DataHeld, Founding, FoundingQuestion, FoundingStage, Hello, Released, Request,
+    Response, StoredFounding,
 };
 use pgaa_core::ids::{ClusterId, DataEpoch, Name, NodeId};
 use pgaa_core::policy::{ConflictResolution, FoundingSet, Policy};
@@ -66,7 +66,7 @@ impl Seeds {
 pub struct Disk {
     pub setup: Setup,
     pub generation: u64,
-    pub durable: Durable,
+    pub durable: StoredFounding,
     pub member: Option<ClusterId>,
 }
 
@@ -76,7 +76,7 @@ impl Disk {
         Disk {
             setup,
             generation: 0,
-            durable: Durable::default(),
+            durable: StoredFounding::default(),
             member,
         }
     }
@@ -248,7 +248,7 @@ impl Node {
         if step.persist && !self.persist(turn) {
             return;
         }
-        for ask in step.asks {
+        for ask in step.requests {
             turn.shared.releases +=
                 u64::from(matches!(ask.request, Request::ReleasePromise { .. }));
             let body = Body::Ask(
@@ -263,7 +263,7 @@ impl Node {
     }
 
     fn note_standing(&mut self, turn: &mut Turn<'_, Node>) {
-        let standing = self.founding.standing(turn.now);
+        let standing = self.founding.stage(turn.now);
         let candidate = matches!(standing, FoundingStage::Candidate { .. });
         let minted = matches!(standing, FoundingStage::Founder(_));
         turn.shared.withdrawals += u64::from(self.was_candidate && !candidate && !minted);
@@ -275,9 +275,9 @@ impl Node {
 
     /// Asks whoever can to take this node in, once a cluster is known.
     fn enrol(&mut self, turn: &mut Turn<'_, Node>) {
-        let to = match self.founding.standing(turn.now) {
+        let to = match self.founding.stage(turn.now) {
             FoundingStage::ClusterFound { via, .. } => via.first().map(|(_, at)| *at),
-            FoundingStage::Decreed(_) => self.founding.fellows().first().map(|(_, at)| *at),
+            FoundingStage::Decreed(_) => self.founding.known_members().first().map(|(_, at)| *at),
             FoundingStage::Founder(decree) => {
                 self.join(turn, decree.cluster);
                 None
@@ -316,7 +316,7 @@ impl Node {
             return false;
         }
         self.disk.durable = self.founding.durable().clone();
-        self.founding.saved();
+        self.founding.note_saved();
         turn.persist(self.disk.clone());
         true
     }
@@ -355,7 +355,7 @@ impl Node {
         for (ask, sent) in &mut self.asked {
             if sent.is_some_and(|sent| now.since(sent) >= patience) {
                 *sent = None;
-                self.founding.unanswered(now, ask, "no answer");
+                self.founding.note_unanswered(now, ask, "no answer");
             }
         }
     }
@@ -397,7 +397,9 @@ impl Program for Node {
     fn receive(&mut self, turn: &mut Turn<'_, Node>, from: SocketAddr, message: Message) {
         match message.body {
             Body::Ask(number, request) => {
-                let (response, changed) = self.founding.request(turn.now, message.from, &request);
+                let (response, changed) =
+                    self.founding
+                        .answer_request(turn.now, message.from, &request);
                 turn.shared.promises += u64::from(matches!(response, Response::Promised { .. }));
                 turn.shared.refusals += u64::from(matches!(response, Response::PromiseHeld { .. }));
                 if !changed || self.persist(turn) {
@@ -410,17 +412,17 @@ impl Program for Node {
                 if let Some((ask, sent)) = self.asked.get_mut(number).filter(|_| ours) {
                     *sent = None;
                     self.founding
-                        .answered(turn.now, ask, message.from, response);
+                        .note_answered(turn.now, ask, message.from, response);
                 }
             }
             Body::Enrol => {
                 if let Some(cluster) = self.disk.member {
-                    self.founding.settled(message.from);
+                    self.founding.note_settled(message.from);
                     self.send(turn, from, Body::Enrolled(cluster));
                 }
             }
             Body::Enrolled(cluster) => {
-                let still = match self.founding.standing(turn.now) {
+                let still = match self.founding.stage(turn.now) {
                     FoundingStage::ClusterFound { cluster: found, .. } => found == cluster,
                     FoundingStage::Decreed(decree) => decree.cluster == cluster,
                     FoundingStage::Discovering

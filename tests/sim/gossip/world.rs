@@ -176,7 +176,9 @@ impl World {
         engine
             .apply_known(now, node.records.values().map(|(_, member)| *member))
             .expect("known members are taken");
-        engine.hint(now, node.version).expect("a hint is taken");
+        engine
+            .send_hint(now, node.version)
+            .expect("a hint is taken");
         for seed in seeds {
             engine.announce(now, seed).expect("a seed is taken");
         }
@@ -229,7 +231,7 @@ impl World {
         let (id, version) = (node.id, node.version);
         let engine = node.engine.as_mut().expect("the node runs");
         node.records.insert(id, (version, engine.me()));
-        engine.hint(now, version).expect("a hint is taken");
+        engine.send_hint(now, version).expect("a hint is taken");
         self.settle(index);
         version
     }
@@ -371,7 +373,9 @@ impl World {
             }
             Event::Datagram { to, bytes } => {
                 if let Some(engine) = &mut self.nodes[to].engine {
-                    engine.datagram(now, &bytes).expect("a packet of an engine");
+                    engine
+                        .receive_datagram(now, &bytes)
+                        .expect("a packet of an engine");
                     self.settle(to);
                 }
             }

@@ -3,7 +3,7 @@
 use super::postgres::Snapshot;
 use super::world::World;
 use pgaa_core::ids::{Lsn, NodeId};
-use pgaa_core::join::{Done, JoinFailure};
+use pgaa_core::join::{JoinFailure, JoinResult};
 use std::collections::BTreeSet;
 
 /// A copy that can be resumed. It survives a restart of the agent.
@@ -18,7 +18,7 @@ pub struct Checkpoint {
 
 impl World {
     /// Fails unless the joiner's server runs and reaches that of the source.
-    pub fn connect_copy(&self, joiner: usize, source: usize) -> Done<()> {
+    pub fn connect_copy(&self, joiner: usize, source: usize) -> JoinResult<()> {
         match self.serves(joiner, source) && self.nodes[joiner].server.up {
             true => Ok(()),
             false => Err(JoinFailure::new("the copy was cut short")),
@@ -26,7 +26,7 @@ impl World {
     }
 
     /// Empties the joiner, and creates its slot on the source, which then holds the slot's snapshot.
-    pub fn export_snapshot(&mut self, joiner: usize, source: usize) -> Done<()> {
+    pub fn export_snapshot(&mut self, joiner: usize, source: usize) -> JoinResult<()> {
         self.connect_copy(joiner, source)?;
         self.check_frozen(joiner, "the export of the snapshot");
         self.emptied(joiner);
@@ -45,7 +45,7 @@ impl World {
     }
 
     /// The joiner has read the structure, and writes its checkpoint.
-    pub fn finish_structure(&mut self, joiner: usize, source: usize) -> Done<()> {
+    pub fn finish_structure(&mut self, joiner: usize, source: usize) -> JoinResult<()> {
         self.connect_copy(joiner, source)?;
         self.check_frozen(joiner, "the end of the structure");
         self.nodes[joiner].agent.checkpoint = Some(Checkpoint {
@@ -57,7 +57,7 @@ impl World {
     }
 
     /// Stores the rows of the snapshot, and returns its position. The copy starts over if the source has lost it.
-    pub fn finish_rows(&mut self, joiner: usize, source: usize) -> Done<Lsn> {
+    pub fn finish_rows(&mut self, joiner: usize, source: usize) -> JoinResult<Lsn> {
         let Some(snapshot) = self.nodes[source].server.snapshots.remove(&joiner) else {
             self.nodes[joiner].agent.checkpoint = None;
             return Err(JoinFailure::new("the source has lost the snapshot"));
@@ -76,7 +76,7 @@ impl World {
     }
 
     /// Where the stream starts, if an earlier attempt has stored the rows.
-    pub fn copied_position(&self, joiner: usize) -> Done<Option<Lsn>> {
+    pub fn copied_position(&self, joiner: usize) -> JoinResult<Option<Lsn>> {
         let start = self.checkpoint(joiner).map(|it| it.start);
         start.ok_or_else(|| JoinFailure::new("the members have changed"))
     }

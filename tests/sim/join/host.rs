@@ -6,8 +6,8 @@ use super::wire::{Ask, Said};
 use super::world::{Event, World};
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, Ordinal};
 use pgaa_core::join::{
-    CallError, Done, Forward, Host, JoinFailure, JoinLeaseRequest, JoinProblem, LeaseAnswer,
-    MemberStep, OtherMember, ServerFacts, StepAnswer, StepRequest,
+    CallError, Forward, JoinFailure, JoinHost, JoinLeaseRequest, JoinProblem, JoinResult,
+    LeaseAnswer, MemberStep, OtherMember, ServerFacts, StepAnswer, StepRequest,
 };
 use pgaa_core::lifecycle::Stage;
 use pgaa_core::observed::{Reach, Route};
@@ -41,7 +41,7 @@ impl Joiner {
         look(&mut world)
     }
 
-    fn server<T>(&self, look: impl FnOnce(&mut Server) -> T) -> Done<T> {
+    fn server<T>(&self, look: impl FnOnce(&mut Server) -> T) -> JoinResult<T> {
         self.with(|world| {
             let server = &mut world.nodes[self.node].server;
             if server.up {
@@ -90,28 +90,28 @@ impl Joiner {
     }
 
     /// The provider of one of this node's subscriptions.
-    fn provider(&self, name: &str) -> Done<usize> {
+    fn provider(&self, name: &str) -> JoinResult<usize> {
         let found = self.with(|world| world.names[self.node].iter().position(|have| have == name));
         found.ok_or_else(|| JoinFailure(format!("{name} is no subscription of this node")))
     }
 
-    fn number(&self, member: &OtherMember) -> Done<usize> {
+    fn number(&self, member: &OtherMember) -> JoinResult<usize> {
         let found = self.with(|world| world.of(member.node));
         found.ok_or_else(|| JoinFailure(format!("{} is nobody", member.name)))
     }
 
-    fn advance(&self, provider: usize, start: Lsn) -> Done<()> {
+    fn advance(&self, provider: usize, start: Lsn) -> JoinResult<()> {
         let advanced = self.server(|server| server.advance(provider, start.0))?;
         advanced.ok_or_else(|| JoinFailure::new("no subscription"))
     }
 }
 
-impl Host for Joiner {
+impl JoinHost for Joiner {
     fn me(&self) -> NodeId {
         self.with(|world| world.nodes[self.node].id)
     }
 
-    fn epoch(&self) -> Done<DataEpoch> {
+    fn epoch(&self) -> JoinResult<DataEpoch> {
         Ok(self.with(|world| world.nodes[self.node].epoch))
     }
 
@@ -119,22 +119,22 @@ impl Host for Joiner {
         self.with(|world| world.nodes[self.node].agent.lifecycle.stage)
     }
 
-    fn enter(&self, phase: JoinPhase) -> Done<()> {
+    fn enter(&self, phase: JoinPhase) -> JoinResult<()> {
         self.with(|world| world.enter(self.node, Stage::Joining(phase)));
         Ok(())
     }
 
-    fn roster(&self) -> Done<Roster> {
+    fn roster(&self) -> JoinResult<Roster> {
         let roster = self.with(|world| world.nodes[self.node].agent.roster.clone());
         roster.ok_or_else(|| JoinFailure::new("this node is in no cluster"))
     }
 
-    fn merge(&self, theirs: &Roster) -> Done<()> {
+    fn merge(&self, theirs: &Roster) -> JoinResult<()> {
         self.with(|world| world.merge(self.node, theirs));
         Ok(())
     }
 
-    fn take_ordinal(&self, free: Ordinal) -> Done<()> {
+    fn take_ordinal(&self, free: Ordinal) -> JoinResult<()> {
         self.with(|world| {
             world.nodes[self.node].agent.lifecycle.ordinal = Some(free);
         });
@@ -163,7 +163,7 @@ impl Host for Joiner {
         })
     }
 
-    fn set_absent(&self, members: BTreeSet<NodeId>) -> Done<()> {
+    fn set_absent(&self, members: BTreeSet<NodeId>) -> JoinResult<()> {
         self.with(|world| world.nodes[self.node].agent.lifecycle.joined_without = members);
         Ok(())
     }
@@ -230,11 +230,11 @@ impl Host for Joiner {
         }
     }
 
-    async fn forget(&self, _: NodeId) -> Done<()> {
+    async fn forget(&self, _: NodeId) -> JoinResult<()> {
         Err(JoinFailure::new("this node takes nobody's place"))
     }
 
-    async fn facts(&self) -> Done<ServerFacts> {
+    async fn facts(&self) -> JoinResult<ServerFacts> {
         self.busy(STATEMENT).await;
         self.server(|_| server_facts())
     }
@@ -244,7 +244,7 @@ impl Host for Joiner {
         false
     }
 
-    async fn export_unsent(&self, _: &OtherMember) -> Done<()> {
+    async fn export_unsent(&self, _: &OtherMember) -> JoinResult<()> {
         Err(JoinFailure::new(
             "no member refuses anything in this simulation",
         ))
@@ -254,11 +254,11 @@ impl Host for Joiner {
         false
     }
 
-    async fn renew(&self) -> Done<()> {
+    async fn renew(&self) -> JoinResult<()> {
         Err(JoinFailure::new("nothing was given up"))
     }
 
-    async fn clear(&self) -> Done<()> {
+    async fn clear(&self) -> JoinResult<()> {
         let edges = self.server(|server| {
             let subscriptions: Vec<usize> = server.subscriptions.keys().copied().collect();
             let slots: Vec<usize> = server.slots.keys().copied().collect();
@@ -277,20 +277,20 @@ impl Host for Joiner {
         Ok(())
     }
 
-    async fn export_snapshot(&self, source: &OtherMember) -> Done<String> {
+    async fn export_snapshot(&self, source: &OtherMember) -> JoinResult<String> {
         self.busy(STATEMENT).await;
         let source = self.number(source)?;
         self.with(|world| world.export_snapshot(self.node, source))?;
         Ok(String::new())
     }
 
-    async fn copy_structure(&self, source: &OtherMember, _: Option<Vec<u8>>) -> Done<()> {
+    async fn copy_structure(&self, source: &OtherMember, _: Option<Vec<u8>>) -> JoinResult<()> {
         self.busy(COPYING).await;
         let source = self.number(source)?;
         self.with(|world| world.finish_structure(self.node, source))
     }
 
-    async fn copy(&self, source: &OtherMember) -> Done<Lsn> {
+    async fn copy(&self, source: &OtherMember) -> JoinResult<Lsn> {
         let source = self.number(source)?;
         if let Some(start) = self.with(|world| world.copied_position(self.node))? {
             self.with(|world| world.count("catch-ups resumed"));
@@ -310,12 +310,12 @@ impl Host for Joiner {
         self.with(|world| world.resumable(self.node))
     }
 
-    fn discard_copy(&self) -> Done<()> {
+    fn discard_copy(&self) -> JoinResult<()> {
         self.with(|world| world.nodes[self.node].agent.checkpoint = None);
         Ok(())
     }
 
-    async fn subscribe(&self, name: &str, to: &OtherMember, forward: Forward) -> Done<()> {
+    async fn subscribe(&self, name: &str, to: &OtherMember, forward: Forward) -> JoinResult<()> {
         self.busy(STATEMENT).await;
         let provider = self.provider(name)?;
         if provider != self.number(to)? {
@@ -326,7 +326,7 @@ impl Host for Joiner {
         Ok(())
     }
 
-    async fn start(&self, name: &str, at: Lsn) -> Done<()> {
+    async fn start(&self, name: &str, at: Lsn) -> JoinResult<()> {
         self.busy(STATEMENT).await;
         let provider = self.provider(name)?;
         self.server(|_| ())?;
@@ -337,7 +337,7 @@ impl Host for Joiner {
         Ok(())
     }
 
-    async fn revive(&self, names: &[String]) -> Done<()> {
+    async fn revive(&self, names: &[String]) -> JoinResult<()> {
         self.busy(STATEMENT).await;
         for name in names {
             let provider = self.provider(name)?;
@@ -353,7 +353,7 @@ impl Host for Joiner {
         Ok(())
     }
 
-    async fn stop(&self, name: &str) -> Done<Lsn> {
+    async fn stop(&self, name: &str) -> JoinResult<Lsn> {
         self.busy(STATEMENT).await;
         let provider = self.provider(name)?;
         self.server(|_| ())?;
@@ -373,7 +373,7 @@ impl Host for Joiner {
             .ok_or_else(|| JoinFailure::new("nothing has been applied yet"))
     }
 
-    async fn origins(&self) -> Done<BTreeMap<String, Lsn>> {
+    async fn origins(&self) -> JoinResult<BTreeMap<String, Lsn>> {
         self.busy(STATEMENT).await;
         self.server(Server::flush)?;
         Ok(self.with(|world| world.origins(self.node)))
@@ -384,7 +384,7 @@ impl Host for Joiner {
         through: &str,
         starts: &BTreeMap<String, Lsn>,
         relayed: &BTreeSet<String>,
-    ) -> Done<()> {
+    ) -> JoinResult<()> {
         self.busy(STATEMENT).await;
         let through = self.provider(through)?;
         let mut direct = vec![through];
@@ -414,7 +414,7 @@ impl Host for Joiner {
         Ok(())
     }
 
-    async fn heartbeats(&self) -> Done<BTreeMap<NodeId, (DataEpoch, u64)>> {
+    async fn heartbeats(&self) -> JoinResult<BTreeMap<NodeId, (DataEpoch, u64)>> {
         let beats = self.server(|server| server.beats.clone())?;
         let known = |(node, number): (usize, u64)| {
             self.with(|world| (world.nodes[node].id, (world.nodes[node].epoch, number)))
@@ -422,17 +422,17 @@ impl Host for Joiner {
         Ok(beats.into_iter().map(known).collect())
     }
 
-    async fn adopt_tables(&self, _: BTreeSet<String>) -> Done<()> {
+    async fn adopt_tables(&self, _: BTreeSet<String>) -> JoinResult<()> {
         self.busy(STATEMENT).await;
         self.server(|_| ())
     }
 
-    fn resync(&self) -> Done<()> {
+    fn resync(&self) -> JoinResult<()> {
         self.with(|world| world.enter(self.node, Stage::Resyncing));
         Ok(())
     }
 
-    fn reopen(&self) -> Done<()> {
+    fn reopen(&self) -> JoinResult<()> {
         self.with(|world| {
             world.count("reopened");
             world.enter(self.node, Stage::Ready);
@@ -440,12 +440,12 @@ impl Host for Joiner {
         Ok(())
     }
 
-    async fn shut(&self) -> Done<()> {
+    async fn block_applications(&self) -> JoinResult<()> {
         self.busy(STATEMENT).await;
         self.server(|server| server.gate_open = false)
     }
 
-    async fn fence(&self) -> Done<(u64, Lsn)> {
+    async fn fence(&self) -> JoinResult<(u64, Lsn)> {
         self.busy(STATEMENT).await;
         self.server(|_| ())?;
         let unlooked = || JoinFailure("it has not looked yet".to_owned());
@@ -455,7 +455,7 @@ impl Host for Joiner {
         Ok((number, Lsn(self.server(|server| server.end())?)))
     }
 
-    async fn confirmed(&self, member: &OtherMember) -> Done<Option<Lsn>> {
+    async fn confirmed(&self, member: &OtherMember) -> JoinResult<Option<Lsn>> {
         self.busy(STATEMENT).await;
         let subscriber = self.number(member)?;
         let anew = self.with(|world| {
@@ -469,7 +469,7 @@ impl Host for Joiner {
         Ok(confirmed.filter(|_| !anew))
     }
 
-    async fn export(&self) -> Done<()> {
+    async fn export(&self) -> JoinResult<()> {
         self.busy(COPYING).await;
         self.with(|world| world.count("exported"));
         self.server(|_| ())

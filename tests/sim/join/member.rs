@@ -7,8 +7,8 @@ use super::world::{Event, World};
 use pgaa_core::beats;
 use pgaa_core::ids::Lsn;
 use pgaa_core::join::{
-    CallError, Fenced, Heard, JoinLeaseRequest, Lease, LeaseAnswer, LeaseKind, LeaseVerdict,
-    MemberStep, ServerFacts, StepAnswer, StepRequest, relied_on,
+    CallError, JoinLeaseRequest, Lease, LeaseAnswer, LeaseKind, LeaseVerdict, MemberStep,
+    RequesterState, ServerFacts, StepAnswer, StepRefusal, StepRequest, relied_on,
 };
 use pgaa_core::time::Wall;
 use rand::RngExt;
@@ -50,18 +50,18 @@ impl World {
             let text = "this node is in no cluster yet".to_owned();
             return Err(CallError::Refused(text));
         };
-        let heard = Heard::of(from, &roster);
+        let heard = RequesterState::of(from, &roster);
         let me = (
             self.nodes[call.to].id,
             self.nodes[call.to].agent.lifecycle.stage,
         );
-        let begins = matches!(ask.kind, LeaseKind::Acquire | LeaseKind::AcquireAnew);
+        let begins = matches!(ask.kind, LeaseKind::Acquire | LeaseKind::AcquireForResync);
         let is_changing_schema = self.is_changing_schema(call.to);
         let lease = &mut self.nodes[call.to].agent.lease;
         if let Some(next) = lease.contested(from, now) {
             *lease = next;
         }
-        let mut verdict = lease.judge(me, (from, heard), ask, now);
+        let mut verdict = lease.decide(me, (from, heard), ask, now);
         if verdict == LeaseVerdict::Granted && begins && !lease.allows_schema && is_changing_schema
         {
             verdict = LeaseVerdict::Denied {
@@ -70,7 +70,7 @@ impl World {
             };
         }
         if verdict == LeaseVerdict::Granted {
-            *lease = lease.after(from, ask, now);
+            *lease = lease.after_grant(from, ask, now);
             self.lapsed.remove(&(call.to, call.from));
         }
         let epoch = self.nodes[call.to].agent.lease.epoch;
@@ -90,10 +90,10 @@ impl World {
         let now = self.wall();
         let from = self.nodes[call.from].id;
         let agent = &mut self.nodes[call.to].agent;
-        if let Err(why) = agent.lease.admit(from, ask, now) {
+        if let Err(why) = agent.lease.admit_step(from, ask, now) {
             match why {
-                Fenced::Lapsed => self.count("steps fenced"),
-                Fenced::Late => self.count("late steps fenced"),
+                StepRefusal::Lapsed => self.count("steps fenced"),
+                StepRefusal::Late => self.count("late steps fenced"),
             }
             self.note(|| {
                 format!(
@@ -264,13 +264,13 @@ impl World {
         }
         let now = self.wall();
         let agent = &self.nodes[me].agent;
-        let Some(id) = agent.lease.expired(now) else {
+        let Some(id) = agent.lease.expired_joiner(now) else {
             return;
         };
         let roster = agent.roster.as_ref();
         let record = roster.and_then(|roster| roster.records.get(&id));
         let ready = record.is_some_and(relied_on);
-        let kept = agent.lease.keeps(id, ready);
+        let kept = agent.lease.keeps_slots(id, ready);
         let joiner = self.of(id).unwrap_or_default();
         if !self.nodes[me].server.up || (!kept && self.drop_slots(me, joiner).is_err()) {
             return;

@@ -24,7 +24,7 @@ mod world;
 
 use crate::seeds::{Run, try_all};
 use host::Joiner;
-use pgaa_core::join::{JoinFailure, attempt};
+use pgaa_core::join::{JoinFailure, attempt_join};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -318,7 +318,7 @@ impl Play {
         let world = Arc::clone(&self.world);
         let (_, running) = self.attempts.entry(node).or_insert_with(|| {
             let joiner = Joiner { world, node, task };
-            let begun: Attempt = Box::pin(async move { attempt(&joiner).await });
+            let begun: Attempt = Box::pin(async move { attempt_join(&joiner).await });
             (task, begun)
         });
         let mut context = Context::from_waker(Waker::noop());

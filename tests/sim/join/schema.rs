@@ -33,7 +33,9 @@ impl World {
         let until = self.now + self.rng.random_range(1..=longest);
         for node in 0..self.nodes.len() {
             let agent = &mut self.nodes[node].agent;
-            if !agent.up || agent.lifecycle.stage != Stage::Ready || agent.lease.freezes().is_some()
+            if !agent.up
+                || agent.lifecycle.stage != Stage::Ready
+                || agent.lease.schema_frozen_for().is_some()
             {
                 continue;
             }
@@ -85,7 +87,7 @@ impl World {
             {
                 continue;
             }
-            if lease.freezes() != Some(id) || self.is_changing_schema(member) {
+            if lease.schema_frozen_for() != Some(id) || self.is_changing_schema(member) {
                 self.accuse(format!(
                     "{joiner} is at {point}, and the schema is not frozen on {member}"
                 ));

@@ -5,9 +5,9 @@
 use super::record;
 use crate::world::{Program, Turn};
 use pgaa_core::ids::{LineageId, NodeId};
-use pgaa_core::membership::proposer::{Proposer, Step};
+use pgaa_core::membership::proposer::{Proposer, ProposerStep};
 use pgaa_core::membership::voter::{MemberVoterContext, Vote};
-use pgaa_core::membership::{MemberAsk, MemberChange, MemberVerdict, voters};
+use pgaa_core::membership::{MemberChange, MemberVerdict, VoteRequest, membership_voters};
 use pgaa_core::roster::Roster;
 use pgaa_core::time::Mono;
 use rand::RngExt;
@@ -35,7 +35,7 @@ const TRIES: u32 = 12;
 
 #[derive(Debug, Clone)]
 pub enum Message {
-    Vote(u64, MemberAsk),
+    Vote(u64, VoteRequest),
     Voted(u64, MemberVerdict),
     Decided(u64, Option<LineageId>, MemberChange),
     Known(u64),
@@ -125,7 +125,10 @@ impl Disk {
     pub fn members(&self) -> BTreeSet<NodeId> {
         let all = self.roster.members();
         let confirmed = self.confirmed.intersection(&all).copied();
-        voters(&self.roster).into_iter().chain(confirmed).collect()
+        membership_voters(&self.roster)
+            .into_iter()
+            .chain(confirmed)
+            .collect()
     }
 }
 
@@ -189,7 +192,7 @@ impl Machine {
         self.go_on(turn, attempt, step);
     }
 
-    fn go_on(&mut self, turn: Now<'_, '_>, mut attempt: Attempt, step: Step) {
+    fn go_on(&mut self, turn: Now<'_, '_>, mut attempt: Attempt, step: ProposerStep) {
         let me = id(turn.machine);
         self.numbers += 1;
         attempt.number = turn.now.0 * 1_000 + self.numbers % 1_000;
@@ -197,16 +200,16 @@ impl Machine {
         attempt.asking = false;
         attempt.until = Mono(turn.now.0 + turn.rng.random_range(20..LOOK_MS));
         match step {
-            Step::Settled => return,
-            Step::Retry => turn.shared.outbid += 1,
-            Step::Missing(_) => attempt.until = Mono(turn.now.0 + ROUND_MS),
-            Step::Compare(with) => {
+            ProposerStep::Settled => return,
+            ProposerStep::Retry => turn.shared.outbid += 1,
+            ProposerStep::Missing(_) => attempt.until = Mono(turn.now.0 + ROUND_MS),
+            ProposerStep::Compare(with) => {
                 for member in with {
                     let roster = self.disk.roster.clone();
                     turn.send(address_of(member), Message::Exchange(roster));
                 }
             }
-            Step::Ask(ask) => {
+            ProposerStep::Request(ask) => {
                 attempt.asking = true;
                 attempt.until = Mono(turn.now.0 + ROUND_MS);
                 attempt.asked = 0;
@@ -222,7 +225,7 @@ impl Machine {
                     turn.send(address_of(other), vote);
                 }
             }
-            Step::Decided(change) => {
+            ProposerStep::Decided(change) => {
                 let after = self.disk.roster.lineage.last().copied();
                 let removed = change.removed.as_ref().map(|(node, _)| *node);
                 let others = self.disk.roster.members().into_iter();
@@ -266,7 +269,7 @@ impl Machine {
         }
     }
 
-    fn vote(&mut self, turn: Now<'_, '_>, ask: &MemberAsk) -> MemberVerdict {
+    fn vote(&mut self, turn: Now<'_, '_>, ask: &VoteRequest) -> MemberVerdict {
         let around = MemberVoterContext {
             me: id(turn.machine),
             roster: &self.disk.roster,
@@ -348,11 +351,11 @@ impl Machine {
         let known = disk.roster.members().contains(&joiner);
         known
             && !late
-            && (disk.confirmed.contains(&joiner) || disk.vote.confirms(&disk.roster, told))
+            && (disk.confirmed.contains(&joiner) || disk.vote.confirms_join(&disk.roster, told))
     }
 
     fn joined(&self, me: NodeId) -> bool {
-        voters(&self.disk.roster).contains(&me)
+        membership_voters(&self.disk.roster).contains(&me)
     }
 
     fn join(&mut self, turn: Now<'_, '_>) {

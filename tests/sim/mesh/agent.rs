@@ -11,7 +11,7 @@ use pgaa_core::action::Action;
 use pgaa_core::beats;
 use pgaa_core::check::check;
 use pgaa_core::clock::ClockView;
-use pgaa_core::founding::{DataHeld, Durable, Founding, FoundingQuestion, Hello};
+use pgaa_core::founding::{DataHeld, Founding, FoundingQuestion, Hello, StoredFounding};
 use pgaa_core::ids::{ClusterId, DataEpoch, KeyPrint, Name, NodeId};
 use pgaa_core::lifecycle::{Lifecycle, Stage};
 use pgaa_core::memory::Memory;
@@ -62,7 +62,7 @@ pub struct Setup {
 pub struct Disk {
     pub setup: Rc<Setup>,
     pub generation: u64,
-    pub founding: Durable,
+    pub founding: StoredFounding,
     pub lifecycle: Lifecycle,
     pub roster: Option<Rc<Roster>>,
     pub version: u64,
@@ -74,7 +74,7 @@ impl Disk {
         Disk {
             setup: Rc::new(setup),
             generation: 0,
-            founding: Durable::default(),
+            founding: StoredFounding::default(),
             lifecycle: Lifecycle::default(),
             roster: None,
             version: 0,
@@ -165,7 +165,7 @@ impl Agent {
 
     pub(super) fn persist(&mut self, turn: &mut Turn<'_, Agent>) {
         self.disk.founding = self.founding.durable().clone();
-        self.founding.saved();
+        self.founding.note_saved();
         turn.persist(self.disk.clone());
     }
 
@@ -349,7 +349,7 @@ impl Agent {
             return Some(heartbeat);
         }
         if let Some(engine) = &mut self.engine {
-            let _ = engine.hint(turn.now, record.version);
+            let _ = engine.send_hint(turn.now, record.version);
         }
         self.exchange_with(turn, &self.addresses().into_keys().collect());
         self.listen(turn);

@@ -90,7 +90,7 @@ fn play(seed: u64, traced: bool) -> Run {
     if let Some(trace) = &mut world.trace {
         for machine in &world.machines {
             if let Some(agent) = &machine.running {
-                let founding = agent.founding.waiting(world.now);
+                let founding = agent.founding.waiting_on(world.now);
                 trace.push(format!(
                     "{}: {:?}, {:#?} {founding:#?}, reach {:?}",
                     agent.disk.setup.name,
@@ -253,7 +253,7 @@ fn is_whole(world: &World<Agent>) -> Result<(), String> {
                 "{name} is {:?}, waiting for {:?} {:?}",
                 agent.disk.lifecycle.stage,
                 agent.plan.waiting,
-                agent.founding.waiting(world.now)
+                agent.founding.waiting_on(world.now)
             ));
         }
         if !world.shared.servers.all[*machine].gate_open {

@@ -59,7 +59,7 @@ impl Agent {
         for (ask, sent) in &mut self.asked {
             if sent.is_some_and(|sent| turn.now.since(sent) >= PATIENCE) {
                 *sent = None;
-                self.founding.unanswered(turn.now, ask, "no answer");
+                self.founding.note_unanswered(turn.now, ask, "no answer");
             }
         }
         // Until the database is prepared the agent has nothing to say of itself.
@@ -76,7 +76,7 @@ impl Agent {
         if step.persist {
             self.persist(turn);
         }
-        for ask in step.asks {
+        for ask in step.requests {
             let number: Connection = (self.disk.generation, self.asked.len());
             let body = Body::Ask(number, ask.request.clone());
             self.send(turn, ask.to, body);
@@ -89,7 +89,7 @@ impl Agent {
 
     /// Turns a standing into membership.
     pub(super) fn settle(&mut self, turn: &mut Turn<'_, Agent>) {
-        let via = match self.founding.standing(turn.now) {
+        let via = match self.founding.stage(turn.now) {
             FoundingStage::Founder(decree) => {
                 let stage = match decree.founder_holds_data {
                     true => Stage::Ready,
@@ -98,7 +98,7 @@ impl Agent {
                 self.disk.authority = true;
                 return self.adopt(turn, Roster::founded(decree), stage);
             }
-            FoundingStage::Decreed(_) => self.founding.fellows(),
+            FoundingStage::Decreed(_) => self.founding.known_members(),
             FoundingStage::ClusterFound { via, .. } => via,
             FoundingStage::Discovering
             | FoundingStage::Forming
@@ -266,7 +266,7 @@ impl Agent {
                     return;
                 }
                 self.founding.set_me(self.hello());
-                let (response, changed) = self.founding.request(turn.now, who, &request);
+                let (response, changed) = self.founding.answer_request(turn.now, who, &request);
                 if changed {
                     self.persist(turn);
                 }
@@ -277,7 +277,7 @@ impl Agent {
                 let ours = lifecycle == self.disk.generation;
                 if let Some((ask, sent)) = self.asked.get_mut(number).filter(|_| ours) {
                     *sent = None;
-                    self.founding.answered(turn.now, ask, who, response);
+                    self.founding.note_answered(turn.now, ask, who, response);
                     self.due.founding = turn.now;
                 }
             }
@@ -288,7 +288,7 @@ impl Agent {
                     .clone()
                     .filter(|r| self.disk.authority && !removed(r));
                 if let Some(roster) = roster {
-                    self.founding.settled(who);
+                    self.founding.note_settled(who);
                     self.send(turn, from, Body::Enrolled(Rc::new(roster)));
                 }
             }
@@ -318,14 +318,14 @@ impl Agent {
             }
             Body::Gossip(bytes) => {
                 if let Some(engine) = &mut self.engine {
-                    let _ = engine.datagram(turn.now, &bytes);
+                    let _ = engine.receive_datagram(turn.now, &bytes);
                 }
             }
         }
     }
 
     pub(super) fn enrolled(&mut self, turn: &mut Turn<'_, Agent>, roster: &Roster) {
-        let wanted = match self.founding.standing(turn.now) {
+        let wanted = match self.founding.stage(turn.now) {
             FoundingStage::Decreed(decree) => decree.cluster == roster.decree.cluster,
             FoundingStage::ClusterFound { cluster, .. } => cluster == roster.decree.cluster,
             FoundingStage::Discovering

@@ -406,7 +406,8 @@ impl Machine {
         for member in 0..turn.shared.count {
             if member == turn.machine {
                 let answer = self.vote(turn, id(member), ask);
-                self.claim.answered(id(member), (ask.term, clock), answer);
+                self.claim
+                    .note_answered(id(member), (ask.term, clock), answer);
             } else {
                 turn.send(address(member), Message::Ask(ask.clone(), clock));
             }
@@ -491,7 +492,7 @@ impl Program for Machine {
                 }
             }
             Message::Answer(asked, answer) if agent => {
-                self.claim.answered(id(sender), asked, answer);
+                self.claim.note_answered(id(sender), asked, answer);
             }
             Message::Ask(..) | Message::Answer(..) => {}
             Message::Log(at, entries) => self.follow(turn, sender, at, &entries),

@@ -1,7 +1,7 @@
 //! What this node answers to the questions of others.
 
 use super::machine::{Founding, Promise};
-use super::obstacle::{FoundingObstacle, rank};
+use super::obstacle::{FoundingObstacle, candidate_rank};
 use super::{Ballot, DataHeld, Hello, Request, Response};
 use crate::ids::NodeId;
 use crate::policy::FoundingSet;
@@ -14,9 +14,14 @@ const SEEN_MAX: usize = 256;
 
 impl Founding {
     /// Answers a question that `from` asked, as the connection proved. When the second value is
-    /// true, [`Founding::durable`] must be on disk, and [`Founding::saved`] called, before the
+    /// true, [`Founding::durable`] must be on disk, and [`Founding::note_saved`] called, before the
     /// answer is sent; if it can't be written, no answer may be sent.
-    pub fn request(&mut self, now: Mono, from: NodeId, request: &Request) -> (Response, bool) {
+    pub fn answer_request(
+        &mut self,
+        now: Mono,
+        from: NodeId,
+        request: &Request,
+    ) -> (Response, bool) {
         let response = match request {
             Request::Hello(hello) => {
                 self.book.observe(now, &self.me, from, hello);
@@ -34,13 +39,13 @@ impl Founding {
             }
             Request::ReleasePromise { candidate, ballot } => {
                 if *candidate == from {
-                    self.void(*candidate, *ballot);
+                    self.void_promise(*candidate, *ballot);
                 }
                 Response::Released
             }
             Request::Decree(decree) => match self.may_obey(from, decree) {
                 Ok(()) => {
-                    self.obey(decree);
+                    self.accept_decree(decree);
                     Response::Accepted
                 }
                 Err(reason) => Response::PromiseHeld {
@@ -57,11 +62,11 @@ impl Founding {
         &self,
         now: Mono,
         from: NodeId,
-        asker: &Hello,
+        requester: &Hello,
         ballot: Ballot,
     ) -> Result<(), (NodeId, String)> {
         let mine = |reason: String| Err((self.me.node, reason));
-        if asker.node != from || from == self.me.node {
+        if requester.node != from || from == self.me.node {
             return mine("a node asks for itself".to_owned());
         }
         if let Some(cluster) = self.cluster() {
@@ -72,13 +77,13 @@ impl Founding {
                 "its database has rows, so only this node itself can form the cluster".to_owned(),
             );
         }
-        if !self.suits(asker) || !self.is_of_the_set(asker) {
+        if !self.is_compatible(requester) || !self.is_of_the_set(requester) {
             return mine(
                 "the requesting node is not among the founding nodes that are configured here"
                     .to_owned(),
             );
         }
-        if self.lacks_backup(asker) {
+        if self.lacks_backup(requester) {
             return mine(
                 "votes only for a node that has restored the backup (restore.target_time)"
                     .to_owned(),
@@ -88,23 +93,23 @@ impl Founding {
         if let Some(obstacle) = obstacles.iter().find(|obstacle| obstacle.forbids_promise()) {
             return mine(obstacle.text());
         }
-        self.is_not_given(asker, ballot)
+        self.is_not_given(requester, ballot)
     }
 
     /// Is the promise free for this ballot?
-    fn is_not_given(&self, asker: &Hello, ballot: Ballot) -> Result<(), (NodeId, String)> {
+    fn is_not_given(&self, requester: &Hello, ballot: Ballot) -> Result<(), (NodeId, String)> {
         if let Some(held) = &self.durable.promise {
-            if held.candidate != asker.node {
+            if held.candidate != requester.node {
                 return Err((
                     held.candidate,
                     format!("has voted for {} ({})", held.name, held.at),
                 ));
             }
-            let moved = held.at != asker.endpoints.grpc;
+            let moved = held.at != requester.endpoints.grpc;
             if moved && held.ballot.generation == ballot.generation {
                 let text = FoundingObstacle::Twin {
-                    name: asker.name.to_string(),
-                    at: [held.at, asker.endpoints.grpc],
+                    name: requester.name.to_string(),
+                    at: [held.at, requester.endpoints.grpc],
                 };
                 return Err((
                     held.candidate,
@@ -118,14 +123,14 @@ impl Founding {
         if self
             .durable
             .seen
-            .get(&asker.node)
+            .get(&requester.node)
             .is_some_and(|seen| *seen >= ballot)
         {
             let reason = "the request is older than an earlier one; if this lasts, the other machine was \
                  reset to an earlier state";
             return Err((self.me.node, reason.to_owned()));
         }
-        if self.candidacy.is_some() && rank(&self.me) < rank(asker) {
+        if self.candidacy.is_some() && candidate_rank(&self.me) < candidate_rank(requester) {
             return Err((
                 self.me.node,
                 "is a candidate itself, and has priority".to_owned(),
@@ -134,33 +139,33 @@ impl Founding {
         Ok(())
     }
 
-    fn is_of_the_set(&self, asker: &Hello) -> bool {
+    fn is_of_the_set(&self, requester: &Hello) -> bool {
         match &self.set {
             FoundingSet::Any => true,
             FoundingSet::Addresses(addresses) => addresses.iter().any(|at| {
-                *at == asker.endpoints.grpc || self.book.node_at(*at) == Some(asker.node)
+                *at == requester.endpoints.grpc || self.book.node_at(*at) == Some(requester.node)
             }),
         }
     }
 
     /// Gives the promise. A candidacy of our own ends with it, and what others promised us is
     /// released as soon as they say so.
-    fn promise(&mut self, asker: &Hello, ballot: Ballot) {
+    fn promise(&mut self, requester: &Hello, ballot: Ballot) {
         let promise = Promise {
-            candidate: asker.node,
+            candidate: requester.node,
             ballot,
-            name: asker.name.clone(),
-            at: asker.endpoints.grpc,
+            name: requester.name.clone(),
+            at: requester.endpoints.grpc,
         };
         self.candidacy = None;
-        self.durable.seen.insert(asker.node, ballot);
+        self.durable.seen.insert(requester.node, ballot);
         self.unsaved |= self.durable.promise.as_ref() != Some(&promise);
         self.durable.promise = Some(promise);
     }
 
     /// Voids what was promised to a candidate for this ballot or an earlier one, and remembers
     /// the ballot, so that a question still on its way is recognised.
-    pub(super) fn void(&mut self, candidate: NodeId, ballot: Ballot) {
+    pub(super) fn void_promise(&mut self, candidate: NodeId, ballot: Ballot) {
         let held = self.durable.promise.as_ref();
         let voided = held.is_some_and(|p| p.candidate == candidate && p.ballot <= ballot);
         if voided {
@@ -211,7 +216,7 @@ impl Founding {
         }
     }
 
-    fn obey(&mut self, decree: &Decree) {
+    fn accept_decree(&mut self, decree: &Decree) {
         if self.cluster().is_some() {
             return;
         }

@@ -34,7 +34,7 @@ pub(super) struct Peer {
 
 /// One address that is dialled.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Lane {
+pub(super) struct DialState {
     /// Who answered there last.
     node: Option<NodeId>,
     /// Has any attempt ended?
@@ -47,7 +47,7 @@ pub(super) struct Lane {
 
 /// Two machines that say they are the same node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Twin {
+pub(super) struct DuplicateNode {
     pub(super) at: [SocketAddr; 2],
     seen: Mono,
 }
@@ -56,13 +56,13 @@ pub(super) struct Twin {
 #[derive(Debug, Clone, Default)]
 pub(super) struct FoundingBook {
     pub(super) peers: BTreeMap<NodeId, Peer>,
-    lanes: BTreeMap<SocketAddr, Lane>,
+    lanes: BTreeMap<SocketAddr, DialState>,
     rumours: BTreeMap<SocketAddr, Mono>,
     /// Clusters of our name whose members were heard, and these members. A silent member isn't
     /// forgotten while the agent runs, since the cluster may be there still; only one that takes
     /// it back is.
     pub(super) clusters: BTreeMap<ClusterId, BTreeMap<NodeId, SocketAddr>>,
-    pub(super) twins: BTreeMap<NodeId, Twin>,
+    pub(super) twins: BTreeMap<NodeId, DuplicateNode>,
     /// Nodes of another cluster name.
     pub(super) strangers: BTreeMap<NodeId, (Hello, Mono)>,
     /// Why founding members refuse the decree.
@@ -77,7 +77,7 @@ impl FoundingBook {
         }
         if from == me.node {
             if hello.endpoints.grpc != me.endpoints.grpc {
-                self.twin(now, from, [me.endpoints.grpc, hello.endpoints.grpc]);
+                self.note_duplicate(now, from, [me.endpoints.grpc, hello.endpoints.grpc]);
             }
             return;
         }
@@ -105,7 +105,7 @@ impl FoundingBook {
                 self.rumours.insert(*at, now);
             }
         }
-        let moved_from = self.movement(now, hello);
+        let moved_from = self.note_movement(now, hello);
         if self.peers.len() < PEERS_MAX || self.peers.contains_key(&from) {
             self.peers.insert(
                 from,
@@ -130,7 +130,7 @@ impl FoundingBook {
 
     /// A node that answers at a new address has moved; one that then answers at the old address
     /// again is two machines.
-    fn movement(&mut self, now: Mono, hello: &Hello) -> Option<(SocketAddr, Mono)> {
+    fn note_movement(&mut self, now: Mono, hello: &Hello) -> Option<(SocketAddr, Mono)> {
         let known = self.peers.get(&hello.node)?;
         let (before, at) = (known.hello.endpoints.grpc, hello.endpoints.grpc);
         if before == at || hello.generation > known.hello.generation {
@@ -138,29 +138,29 @@ impl FoundingBook {
         }
         let moved = known.moved_from;
         if moved.is_some_and(|(from, when)| from == at && now.since(when) < FORGOTTEN_AFTER) {
-            self.twin(now, hello.node, [before, at]);
+            self.note_duplicate(now, hello.node, [before, at]);
         }
         Some((before, now))
     }
 
-    pub(super) fn twin(&mut self, now: Mono, node: NodeId, at: [SocketAddr; 2]) {
-        self.twins.insert(node, Twin { at, seen: now });
+    pub(super) fn note_duplicate(&mut self, now: Mono, node: NodeId, at: [SocketAddr; 2]) {
+        self.twins.insert(node, DuplicateNode { at, seen: now });
     }
 
     /// A hello was answered at this address.
-    pub(super) fn answered(&mut self, now: Mono, at: SocketAddr, by: NodeId) {
+    pub(super) fn note_answered(&mut self, now: Mono, at: SocketAddr, by: NodeId) {
         let sent = self.lanes.get(&at).and_then(|lane| lane.sent).or(Some(now));
-        let lane = Lane {
+        let lane = DialState {
             node: Some(by),
             tried: true,
             sent,
-            ..Lane::default()
+            ..DialState::default()
         };
         self.lanes.insert(at, lane);
     }
 
     /// Nothing answered there.
-    pub(super) fn unanswered(&mut self, now: Mono, at: SocketAddr, why: &str) {
+    pub(super) fn note_unanswered(&mut self, now: Mono, at: SocketAddr, why: &str) {
         let lane = self.lanes.entry(at).or_default();
         lane.tried = true;
         lane.pending = false;
@@ -175,7 +175,7 @@ impl FoundingBook {
     }
 
     /// Where of the addresses `wanted` to say hello now.
-    pub(super) fn due(
+    pub(super) fn due_addresses(
         &mut self,
         now: Mono,
         wanted: BTreeSet<SocketAddr>,
@@ -185,12 +185,12 @@ impl FoundingBook {
         let mut due = Vec::new();
         for at in wanted {
             let lane = self.lanes.entry(at).or_default();
-            let patience = if lane.pending {
+            let time_limit = if lane.pending {
                 super::outbox::ANSWER_WITHIN
             } else {
                 every
             };
-            if lane.sent.is_none_or(|sent| now >= sent.plus(patience)) {
+            if lane.sent.is_none_or(|sent| now >= sent.plus(time_limit)) {
                 if lane.pending {
                     lane.tried = true;
                     let silent = lane.silent.take().unwrap_or((now, "no answer".to_owned()));
@@ -249,7 +249,7 @@ impl FoundingBook {
     }
 
     /// Everyone who answers.
-    pub(super) fn fresh(&self, now: Mono) -> impl Iterator<Item = &Hello> {
+    pub(super) fn responsive_peers(&self, now: Mono) -> impl Iterator<Item = &Hello> {
         let fresh = move |peer: &&Peer| now.since(peer.heard) < FRESH;
         self.peers.values().filter(fresh).map(|peer| &peer.hello)
     }
@@ -312,13 +312,13 @@ impl FoundingBook {
     }
 
     /// Addresses that were dialled and never answered or failed yet.
-    pub(super) fn untried(&self) -> Vec<SocketAddr> {
+    pub(super) fn untried_addresses(&self) -> Vec<SocketAddr> {
         let open = self.lanes.iter().filter(|(_, lane)| !lane.tried);
         open.map(|(at, _)| *at).collect()
     }
 
     /// Two nodes among `me` and those who answer for whom `alike` holds.
-    pub(super) fn pair<'a>(
+    pub(super) fn find_pair<'a>(
         &'a self,
         me: &'a Hello,
         alike: impl Fn(&Hello, &Hello) -> bool,

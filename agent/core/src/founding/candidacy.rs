@@ -23,7 +23,7 @@ pub(super) struct Candidacy {
 
 impl Founding {
     /// Begins or ends a candidacy.
-    pub(super) fn reconsider(&mut self, now: Mono) {
+    pub(super) fn reconsider_candidacy(&mut self, now: Mono) {
         let obstacles = match self.cluster() {
             Some(_) => return self.candidacy = None,
             None => self.obstacles(now),
@@ -50,7 +50,7 @@ impl Founding {
         }
     }
 
-    pub(super) fn mint(&mut self, uuids: &mut dyn FnMut() -> Uuid) {
+    pub(super) fn mint_decree(&mut self, uuids: &mut dyn FnMut() -> Uuid) {
         let candidacy = self.candidacy.as_ref().filter(|_| !self.has_to_restore());
         if let Some(members) = candidacy.and_then(|c| self.founders(&c.granted)) {
             self.found_with(&members, uuids);
@@ -63,7 +63,7 @@ impl Founding {
             self.book
                 .peers
                 .get(node)
-                .is_some_and(|p| self.suits(&p.hello))
+                .is_some_and(|p| self.is_compatible(&p.hello))
         };
         let promised = granted.iter().copied().filter(may);
         let expect = usize::from(self.me.expect.max(1));

@@ -1,11 +1,11 @@
 //! The state of one founding node, and the level-triggered step that moves it.
 //!
 //! Everything is decided again from what is known at each [`Founding::tick`]; only what can't be
-//! taken back is kept in [`Durable`].
+//! taken back is kept in [`StoredFounding`].
 
 use super::book::FoundingBook;
 use super::candidacy::Candidacy;
-use super::outbox::Posted;
+use super::outbox::SentMessage;
 use super::{Ballot, DataHeld, Hello, Request, Response};
 use crate::ids::{ClusterId, Name, NodeId};
 use crate::policy::{FoundingSet, Policy};
@@ -17,9 +17,9 @@ use std::net::{IpAddr, SocketAddr};
 use uuid::Uuid;
 
 /// What a node must remember through a crash. The shell writes it where [`FoundingStep::persist`] or
-/// [`Founding::request`] says so.
+/// [`Founding::answer_request`] says so.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Durable {
+pub struct StoredFounding {
     /// The highest ballot seen of each candidate; an older one is refused.
     #[serde(default)]
     pub seen: BTreeMap<NodeId, Ballot>,
@@ -60,13 +60,13 @@ pub struct FoundingQuestion {
 #[must_use]
 pub struct FoundingStep {
     /// [`Founding::durable`] has changed and must be on disk before anything else happens: before
-    /// `asks` are sent, and before [`Founding::standing`] is acted upon; then call
-    /// [`Founding::saved`]. If it can't be written, do nothing of all that: the next step says so
+    /// `asks` are sent, and before [`Founding::stage`] is acted upon; then call
+    /// [`Founding::note_saved`]. If it can't be written, do nothing of all that: the next step says so
     /// again.
     pub persist: bool,
-    /// Questions to ask. Each must end in [`Founding::answered`] or [`Founding::unanswered`];
+    /// Questions to ask. Each must end in [`Founding::note_answered`] or [`Founding::note_unanswered`];
     /// one that ends in neither is asked again after 3 s.
-    pub asks: Vec<FoundingQuestion>,
+    pub requests: Vec<FoundingQuestion>,
 }
 
 /// The founding protocol as one node lives it.
@@ -77,7 +77,7 @@ pub struct Founding {
     /// May only a node with a restored database found the cluster?
     pub(super) restores: bool,
     pub(super) ancestors: Vec<ClusterId>,
-    pub(super) durable: Durable,
+    pub(super) durable: StoredFounding,
     pub(super) book: FoundingBook,
     pub(super) resolved: Option<Vec<SocketAddr>>,
     pub(super) answering: BTreeSet<SocketAddr>,
@@ -87,14 +87,14 @@ pub struct Founding {
     pub(super) accepted: BTreeSet<NodeId>,
     /// Has `durable` changed since it was written?
     pub(super) unsaved: bool,
-    pub(super) posted: BTreeMap<NodeId, Posted>,
+    pub(super) posted: BTreeMap<NodeId, SentMessage>,
 }
 
 impl Founding {
     /// Picks up where the durable state says. `me.generation` must be higher than at any earlier
     /// start: it is what makes the ballots of an earlier life void.
     #[must_use]
-    pub fn restore(me: Hello, policy: &Policy, durable: Durable) -> Founding {
+    pub fn restore(me: Hello, policy: &Policy, durable: StoredFounding) -> Founding {
         let resolved = match &policy.founding_set {
             FoundingSet::Addresses(addresses) => Some(addresses.clone()),
             FoundingSet::Any => None,
@@ -185,12 +185,12 @@ impl Founding {
 
     /// What must be on disk.
     #[must_use]
-    pub fn durable(&self) -> &Durable {
+    pub fn durable(&self) -> &StoredFounding {
         &self.durable
     }
 
     /// [`Founding::durable`] is on disk.
-    pub fn saved(&mut self) {
+    pub fn note_saved(&mut self) {
         self.unsaved = false;
     }
 
@@ -212,35 +212,35 @@ impl Founding {
     pub fn tick(&mut self, now: Mono, uuids: &mut dyn FnMut() -> Uuid) -> FoundingStep {
         self.started.get_or_insert(now);
         self.book.expire(now);
-        self.reconsider(now);
-        self.mint(uuids);
-        let mut asks = self.dial(now);
-        asks.extend(self.post(now));
+        self.reconsider_candidacy(now);
+        self.mint_decree(uuids);
+        let mut requests = self.due_hellos(now);
+        requests.extend(self.due_requests(now));
         FoundingStep {
             persist: self.unsaved,
-            asks,
+            requests,
         }
     }
 
     /// An answer came. `from` is who gave it, as the connection proved.
-    pub fn answered(
+    pub fn note_answered(
         &mut self,
         now: Mono,
-        ask: &FoundingQuestion,
+        request: &FoundingQuestion,
         from: NodeId,
         response: Response,
     ) {
-        if let Some(posted) = self.posted.get_mut(&ask.node.unwrap_or(from)) {
+        if let Some(posted) = self.posted.get_mut(&request.node.unwrap_or(from)) {
             posted.pending = false;
         }
-        match (&ask.request, response) {
+        match (&request.request, response) {
             (Request::Hello(_), Response::Hello(hello)) => {
-                self.book.answered(now, ask.to, from);
+                self.book.note_answered(now, request.to, from);
                 self.book.observe(now, &self.me, from, &hello);
             }
             // It is there, and can't say yet what it is.
             (Request::Hello(_), Response::PromiseHeld { reason, .. }) => {
-                self.book.unanswered(now, ask.to, &reason);
+                self.book.note_unanswered(now, request.to, &reason);
             }
             (Request::AskPromise { ballot: asked, .. }, Response::Promised { ballot }) => {
                 let current = self.candidacy.as_mut().filter(|c| c.ballot == ballot);
@@ -280,9 +280,9 @@ impl Founding {
     }
 
     /// No answer came; `why` is for people.
-    pub fn unanswered(&mut self, now: Mono, ask: &FoundingQuestion, why: &str) {
-        match (&ask.request, ask.node) {
-            (Request::Hello(_), _) => self.book.unanswered(now, ask.to, why),
+    pub fn note_unanswered(&mut self, now: Mono, request: &FoundingQuestion, why: &str) {
+        match (&request.request, request.node) {
+            (Request::Hello(_), _) => self.book.note_unanswered(now, request.to, why),
             (_, Some(node)) => {
                 if let Some(posted) = self.posted.get_mut(&node) {
                     posted.pending = false;

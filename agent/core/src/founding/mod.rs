@@ -25,7 +25,7 @@ mod standing;
 #[cfg(test)]
 mod tests;
 
-pub use machine::{Durable, Founding, FoundingQuestion, FoundingStep, Promise};
+pub use machine::{Founding, FoundingQuestion, FoundingStep, Promise, StoredFounding};
 pub use operator::{OnlyMeRefused, ReleaseRefused, Released};
 pub use standing::FoundingStage;
 

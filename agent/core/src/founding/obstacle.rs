@@ -202,7 +202,7 @@ impl FoundingObstacle {
 }
 
 /// Orders candidates: who holds rows goes first and a witness last, then who has the lowest UUID.
-pub(super) fn rank(hello: &Hello) -> (Reverse<bool>, bool, NodeId) {
+pub(super) fn candidate_rank(hello: &Hello) -> (Reverse<bool>, bool, NodeId) {
     (
         Reverse(hello.data == DataHeld::Rows),
         hello.epoch.is_witness(),
@@ -229,8 +229,10 @@ impl Founding {
         if found
             .iter()
             .all(|o| !matches!(o, FoundingObstacle::Promised(_)))
-            && let Some(best) = better.map(|p| &p.hello).min_by_key(|hello| rank(hello))
-            && rank(best) < rank(&self.me)
+            && let Some(best) = better
+                .map(|p| &p.hello)
+                .min_by_key(|hello| candidate_rank(hello))
+            && candidate_rank(best) < candidate_rank(&self.me)
         {
             found.push(FoundingObstacle::Better(format!(
                 "{} is the better candidate to form the cluster; `pgaa-agent status` there shows what it \
@@ -238,7 +240,7 @@ impl Founding {
                 best.name
             )));
         }
-        found.extend(self.absent(now));
+        found.extend(self.absent_peers(now));
         if self.me.epoch.is_witness() && found.is_empty() {
             let text = "a witness can't form a cluster: start a node with PostgreSQL, and list it in cluster.seeds";
             found.push(FoundingObstacle::Better(text.to_owned()));
@@ -261,7 +263,7 @@ impl Founding {
             .map(|(cluster, _, at)| FoundingObstacle::TwoClusters([here, (cluster, at)]))
             .into_iter()
             .collect();
-        if let Some(decree) = self.orphaned(now) {
+        if let Some(decree) = self.orphaned_decree(now) {
             let name = decree.member(decree.founder).map(|m| m.name.to_string());
             found.push(FoundingObstacle::Orphaned {
                 name: name.unwrap_or_else(|| decree.founder.short()),
@@ -273,7 +275,7 @@ impl Founding {
 
     /// The decree this node obeys, when neither its founder nor anyone else who could let this
     /// node in answers.
-    pub(super) fn orphaned(&self, now: Mono) -> Option<&Decree> {
+    pub(super) fn orphaned_decree(&self, now: Mono) -> Option<&Decree> {
         let outside = self.me.cluster.is_none();
         let decree = self
             .durable
@@ -282,14 +284,14 @@ impl Founding {
             .filter(|d| outside && d.founder != self.me.node)?;
         let mut fellows = self
             .book
-            .fresh(now)
+            .responsive_peers(now)
             .filter(|h| h.cluster == Some(decree.cluster));
         let helped = fellows.any(|hello| hello.enrols || hello.node == decree.founder);
         (!helped).then_some(decree)
     }
 
     /// Why this node is set apart, if it is.
-    pub(super) fn quarantine(&self, now: Mono) -> Option<String> {
+    pub(super) fn quarantine_reason(&self, now: Mono) -> Option<String> {
         let heard = self.clusters_heard(now);
         if let Some(two @ FoundingObstacle::TwoClusters(_)) = heard.first() {
             return Some(two.text());
@@ -312,7 +314,7 @@ impl Founding {
             (Some((cluster, _, at)), None) => {
                 let answers = self
                     .book
-                    .fresh(now)
+                    .responsive_peers(now)
                     .any(|hello| hello.cluster == Some(cluster));
                 vec![FoundingObstacle::Cluster {
                     cluster,
@@ -342,7 +344,7 @@ impl Founding {
             }
             (FoundingSet::Any, None) => Some(FoundingObstacle::Unresolved),
             (FoundingSet::Any, Some(resolved)) => {
-                let machines = self.machines(resolved);
+                let machines = self.count_machines(resolved);
                 (machines >= usize::from(expect) * 2)
                     .then_some(FoundingObstacle::TooMany { machines, expect })
             }
@@ -351,7 +353,7 @@ impl Founding {
 
     /// How many machines may take part: nodes that were heard, and addresses where nobody was
     /// heard yet. Several addresses of one node count once.
-    fn machines(&self, resolved: &[SocketAddr]) -> usize {
+    fn count_machines(&self, resolved: &[SocketAddr]) -> usize {
         let forming = self
             .book
             .peers
@@ -387,19 +389,20 @@ impl Founding {
         }
         let names =
             |[a, b]: [&Hello; 2]| [a, b].map(|h| format!("{} ({})", h.name, h.endpoints.grpc));
-        let pair =
-            |alike: fn(&Hello, &Hello) -> bool| FoundingBook::pair(&self.book, &self.me, alike);
+        let pair = |alike: fn(&Hello, &Hello) -> bool| {
+            FoundingBook::find_pair(&self.book, &self.me, alike)
+        };
         found.extend(pair(same_system).map(|both| FoundingObstacle::SameSystem(names(both))));
         found.extend(pair(both_hold_rows).map(|both| FoundingObstacle::TwoWithData(names(both))));
         found
     }
 
     /// Who is missing.
-    fn absent(&self, now: Mono) -> Option<FoundingObstacle> {
+    fn absent_peers(&self, now: Mono) -> Option<FoundingObstacle> {
         let present = self.founding_nodes(now).len();
         let expect = self.me.expect;
         if present >= usize::from(expect.max(1)) {
-            let mut untried = self.book.untried();
+            let mut untried = self.book.untried_addresses();
             untried.extend(self.set_addresses().filter(|at| !self.book.was_tried(*at)));
             untried.sort_unstable();
             untried.dedup();
@@ -407,7 +410,10 @@ impl Founding {
         }
         let silent = self.set_addresses().filter(|at| self.book.is_silent(*at));
         let mut absent: Vec<String> = silent.map(|at| self.silence_text(now, at)).collect();
-        let unready = self.book.fresh(now).filter(|h| h.data == DataHeld::Unknown);
+        let unready = self
+            .book
+            .responsive_peers(now)
+            .filter(|h| h.data == DataHeld::Unknown);
         absent.extend(unready.map(|h| format!("{} waits for its PostgreSQL", h.name)));
         let strangers = self.book.strangers.values();
         absent.extend(strangers.map(|(h, _)| {
@@ -445,7 +451,7 @@ impl Founding {
                 self.book
                     .peers
                     .get(node)
-                    .is_some_and(|p| self.suits(&p.hello))
+                    .is_some_and(|p| self.is_compatible(&p.hello))
             };
             *node == self.me.node || (fresh() && peer())
         };
@@ -463,7 +469,7 @@ impl Founding {
     }
 
     /// Could this node be a founding member beside us?
-    pub(super) fn suits(&self, hello: &Hello) -> bool {
+    pub(super) fn is_compatible(&self, hello: &Hello) -> bool {
         hello.data != DataHeld::Unknown
             && hello.cluster.is_none()
             && hello.expect == self.me.expect

@@ -64,13 +64,13 @@ pub enum Released {
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum ReleaseRefused {
     /// Not promised to that node.
-    #[error("this node has not voted for {asked}{}", match held {
+    #[error("this node has not voted for {requested}{}", match held {
         Some(held) => format!(", but to {held}"),
         None => String::new(),
     })]
     NotHeld {
         /// Who was named.
-        asked: NodeId,
+        requested: NodeId,
         /// Who holds the promise.
         held: Option<NodeId>,
     },
@@ -92,7 +92,7 @@ impl Founding {
         self.found_with(&BTreeSet::from([self.me.node]), uuids);
         Ok(FoundingStep {
             persist: self.unsaved,
-            asks: Vec::new(),
+            requests: Vec::new(),
         })
     }
 
@@ -111,7 +111,7 @@ impl Founding {
                 "{cluster} (member at {at})"
             )));
         }
-        if let Some(peer) = self.book.fresh(now).next() {
+        if let Some(peer) = self.book.responsive_peers(now).next() {
             let text = format!("{} ({})", peer.name, peer.endpoints.grpc);
             return Err(OnlyMeRefused::Answers(text));
         }
@@ -136,14 +136,14 @@ impl Founding {
 
     /// Voids the promise held by `candidate`, a machine destroyed for ever, or its decree, as
     /// long as nobody could be enrolled by it. On `Ok`, [`Founding::durable`] must be on disk, and
-    /// [`Founding::saved`] called, before the operator is told.
+    /// [`Founding::note_saved`] called, before the operator is told.
     pub fn release_promise(
         &mut self,
         now: Mono,
         candidate: NodeId,
     ) -> Result<Released, ReleaseRefused> {
         if self
-            .orphaned(now)
+            .orphaned_decree(now)
             .is_some_and(|decree| decree.founder == candidate)
         {
             self.durable.decree = None;
@@ -154,7 +154,7 @@ impl Founding {
         let Some(promise) = held.filter(|promise| promise.candidate == candidate) else {
             let held = held.map(|promise| promise.candidate);
             return Err(ReleaseRefused::NotHeld {
-                asked: candidate,
+                requested: candidate,
                 held,
             });
         };
@@ -165,7 +165,7 @@ impl Founding {
             )));
         }
         let ballot = promise.ballot;
-        self.void(candidate, ballot);
+        self.void_promise(candidate, ballot);
         Ok(Released::Promise)
     }
 }

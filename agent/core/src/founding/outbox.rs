@@ -21,26 +21,26 @@ const HELLO_EVERY_LATER: Duration = Duration::from_secs(2);
 /// with no other seed than itself: it would never find the cluster.
 const MEMBER_HELLO_EVERY: Duration = Duration::from_secs(30);
 /// How soon a question that was refused is asked again.
-const ASK_AGAIN: Duration = Duration::from_millis(250);
+const REQUEST_RETRY: Duration = Duration::from_millis(250);
 
 /// What was last asked of a node, beside who it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Letter {
+pub(super) enum PendingMessage {
     Promise(Ballot),
     Release(Ballot),
     Decree,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Posted {
-    letter: Letter,
+pub(super) struct SentMessage {
+    letter: PendingMessage,
     at: Mono,
     pub(super) pending: bool,
 }
 
 impl Founding {
     /// Says hello wherever somebody may be.
-    pub(super) fn dial(&mut self, now: Mono) -> Vec<FoundingQuestion> {
+    pub(super) fn due_hellos(&mut self, now: Mono) -> Vec<FoundingQuestion> {
         let mut wanted: BTreeSet<SocketAddr> = self.set_addresses().collect();
         let settled = self.me.cluster.is_some() && self.unaccepted().is_empty();
         let eager = now.since(self.started.unwrap_or(now)) < EAGER_FOR;
@@ -56,59 +56,59 @@ impl Founding {
             wanted.extend(self.book.addresses());
             wanted.remove(&self.me.endpoints.grpc);
         }
-        let due = self.book.due(now, wanted, every);
+        let due = self.book.due_addresses(now, wanted, every);
         if due.is_empty() {
             return Vec::new();
         }
         let hello = self.hello();
-        let ask = |(to, node)| FoundingQuestion {
+        let call = |(to, node)| FoundingQuestion {
             to,
             node,
             request: Request::Hello(hello.clone()),
         };
-        due.into_iter().map(ask).collect()
+        due.into_iter().map(call).collect()
     }
 
     /// Asks for promises, releases them, tells the decree.
-    pub(super) fn post(&mut self, now: Mono) -> Vec<FoundingQuestion> {
-        let mut asks = Vec::new();
-        for (node, letter) in self.letters(now) {
+    pub(super) fn due_requests(&mut self, now: Mono) -> Vec<FoundingQuestion> {
+        let mut requests = Vec::new();
+        for (node, letter) in self.pending_messages(now) {
             let Some(to) = self.book.address_of(node) else {
                 continue;
             };
             let due = self.posted.get(&node).is_none_or(|posted| {
-                let patience = if posted.pending {
+                let time_limit = if posted.pending {
                     ANSWER_WITHIN
                 } else {
-                    ASK_AGAIN
+                    REQUEST_RETRY
                 };
-                posted.letter != letter || now >= posted.at.plus(patience)
+                posted.letter != letter || now >= posted.at.plus(time_limit)
             });
             if due {
                 self.posted.insert(
                     node,
-                    Posted {
+                    SentMessage {
                         letter,
                         at: now,
                         pending: true,
                     },
                 );
-                asks.extend(self.request_of(letter).map(|request| FoundingQuestion {
+                requests.extend(self.request_of(letter).map(|request| FoundingQuestion {
                     to,
                     node: Some(node),
                     request,
                 }));
             }
         }
-        asks
+        requests
     }
 
-    fn letters(&self, now: Mono) -> BTreeMap<NodeId, Letter> {
+    fn pending_messages(&self, now: Mono) -> BTreeMap<NodeId, PendingMessage> {
         if self.cluster().is_some() {
             return self
                 .unaccepted()
                 .into_iter()
-                .map(|node| (node, Letter::Decree))
+                .map(|node| (node, PendingMessage::Decree))
                 .collect();
         }
         if let Some(candidacy) = &self.candidacy {
@@ -116,7 +116,7 @@ impl Founding {
             asked.retain(|node| *node != self.me.node && !candidacy.granted.contains(node));
             return asked
                 .into_iter()
-                .map(|n| (n, Letter::Promise(candidacy.ballot)))
+                .map(|n| (n, PendingMessage::Promise(candidacy.ballot)))
                 .collect();
         }
         let held = |node: &NodeId| {
@@ -129,22 +129,22 @@ impl Founding {
             let (candidate, ballot) = held(node)?;
             // A ballot above our own was used by a twin, or before this machine was rolled back.
             let ours = candidate == self.me.node && ballot <= self.ballot();
-            ours.then_some((*node, Letter::Release(ballot)))
+            ours.then_some((*node, PendingMessage::Release(ballot)))
         };
         self.book.peers.keys().filter_map(stale).collect()
     }
 
-    fn request_of(&self, letter: Letter) -> Option<Request> {
+    fn request_of(&self, letter: PendingMessage) -> Option<Request> {
         Some(match letter {
-            Letter::Promise(ballot) => Request::AskPromise {
+            PendingMessage::Promise(ballot) => Request::AskPromise {
                 hello: self.hello(),
                 ballot,
             },
-            Letter::Release(ballot) => Request::ReleasePromise {
+            PendingMessage::Release(ballot) => Request::ReleasePromise {
                 candidate: self.me.node,
                 ballot,
             },
-            Letter::Decree => Request::Decree(self.durable.decree.clone()?),
+            PendingMessage::Decree => Request::Decree(self.durable.decree.clone()?),
         })
     }
 }

@@ -50,7 +50,7 @@ pub enum FoundingStage {
 impl Founding {
     /// Where this node stands.
     #[must_use]
-    pub fn standing(&self, now: Mono) -> FoundingStage {
+    pub fn stage(&self, now: Mono) -> FoundingStage {
         if let Some(decree) = &self.durable.decree {
             let decree = decree.clone();
             return match decree.founder == self.me.node {
@@ -61,7 +61,7 @@ impl Founding {
         if let Some(cluster) = self.me.cluster {
             return FoundingStage::Member(cluster);
         }
-        if let Some(reason) = self.quarantine(now) {
+        if let Some(reason) = self.quarantine_reason(now) {
             return FoundingStage::Quarantined { reason };
         }
         if let Some(candidacy) = &self.candidacy {
@@ -83,12 +83,14 @@ impl Founding {
             // answers, it is given the time to say so. The promise is kept even then, until this
             // node is durably a member: whoever crashed in between could give it twice.
             (Some(promise), Some(cluster)) if self.is_silent_or_member(now, promise.candidate) => {
-                self.found(cluster)
+                self.stage_after_discovery(cluster)
             }
             (Some(promise), Some(_) | None) => FoundingStage::Promised {
                 to: promise.candidate,
             },
-            (None, Some(cluster)) if self.me.data == DataHeld::Empty => self.found(cluster),
+            (None, Some(cluster)) if self.me.data == DataHeld::Empty => {
+                self.stage_after_discovery(cluster)
+            }
             (None, Some(_) | None) if self.book.peers.is_empty() => FoundingStage::Discovering,
             (None, Some(_) | None) => FoundingStage::Forming,
         }
@@ -98,7 +100,7 @@ impl Founding {
         !self.book.is_fresh(now, candidate) || self.book.cluster_of(candidate).is_some()
     }
 
-    fn found(&self, cluster: ClusterId) -> FoundingStage {
+    fn stage_after_discovery(&self, cluster: ClusterId) -> FoundingStage {
         FoundingStage::ClusterFound {
             cluster,
             via: self.book.members_of(cluster),
@@ -108,7 +110,7 @@ impl Founding {
     /// Members of this node's cluster that were heard: the founder first, which holds the CA, then
     /// others that can enrol.
     #[must_use]
-    pub fn fellows(&self) -> Vec<(NodeId, SocketAddr)> {
+    pub fn known_members(&self) -> Vec<(NodeId, SocketAddr)> {
         let Some(cluster) = self.cluster() else {
             return Vec::new();
         };
@@ -143,14 +145,14 @@ impl Founding {
     }
 
     /// A founding member has been enrolled or forgotten: it need not be told the decree any more.
-    pub fn settled(&mut self, node: NodeId) {
+    pub fn note_settled(&mut self, node: NodeId) {
         self.accepted.insert(node);
     }
 
     /// What is waited for, most important first; empty once this node is decreed and nothing is
     /// wrong.
     #[must_use]
-    pub fn waiting(&self, now: Mono) -> Vec<WaitingOn> {
+    pub fn waiting_on(&self, now: Mono) -> Vec<WaitingOn> {
         let obstacles = match self.cluster() {
             Some(_) => self.obstacles_of_a_member(now),
             None => self.obstacles(now),
@@ -163,14 +165,14 @@ impl Founding {
 
     /// Names of the nodes that are there and can take part, this one included.
     #[must_use]
-    pub fn present(&self, now: Mono) -> Vec<String> {
+    pub fn present_names(&self, now: Mono) -> Vec<String> {
         let nodes = self.founding_nodes(now);
         nodes.iter().map(|node| self.name_of(*node)).collect()
     }
 
     /// Addresses that don't answer.
     #[must_use]
-    pub fn missing(&self) -> Vec<SocketAddr> {
+    pub fn missing_addresses(&self) -> Vec<SocketAddr> {
         self.set_addresses()
             .filter(|at| self.book.is_silent(*at))
             .collect()

@@ -61,7 +61,7 @@ fn policy(expect: u16, founding_set: FoundingSet) -> Policy {
 
 fn node(n: u128, data: DataHeld) -> Founding {
     let set = FoundingSet::Addresses((1..=3).map(address).collect());
-    Founding::restore(hello(n, data), &policy(3, set), Durable::default())
+    Founding::restore(hello(n, data), &policy(3, set), StoredFounding::default())
 }
 
 fn uuids() -> impl FnMut() -> Uuid {
@@ -79,18 +79,18 @@ fn run(nodes: &mut [Founding], rounds: u64) {
     for round in 0..rounds {
         let now = Mono(1_000 * round);
         for i in 0..nodes.len() {
-            for ask in nodes[i].tick(now, &mut mint).asks {
+            for request in nodes[i].tick(now, &mut mint).requests {
                 let from = nodes[i].hello().node;
                 let to = nodes
                     .iter()
-                    .position(|n| n.hello().endpoints.grpc == ask.to);
+                    .position(|n| n.hello().endpoints.grpc == request.to);
                 let Some(to) = to else {
-                    nodes[i].unanswered(now, &ask, "connection refused");
+                    nodes[i].note_unanswered(now, &request, "connection refused");
                     continue;
                 };
-                let (response, _) = nodes[to].request(now, from, &ask.request);
+                let (response, _) = nodes[to].answer_request(now, from, &request.request);
                 let by = nodes[to].hello().node;
-                nodes[i].answered(now, &ask, by, response);
+                nodes[i].note_answered(now, &request, by, response);
             }
         }
     }
@@ -109,13 +109,13 @@ fn ask(n: u128, round: u64) -> Request {
 
 /// Puts a question, and saves what it changed.
 fn put(it: &mut Founding, from: u128, request: &Request) -> (Response, bool) {
-    let answer = it.request(START, id(from), request);
-    it.saved();
+    let answer = it.answer_request(START, id(from), request);
+    it.note_saved();
     answer
 }
 
 fn texts(node: &Founding, now: Mono) -> String {
-    let waiting = node.waiting(now);
+    let waiting = node.waiting_on(now);
     waiting
         .iter()
         .map(|w| format!("{}: {}\n", w.kind, w.text))
@@ -126,7 +126,7 @@ fn texts(node: &Founding, now: Mono) -> String {
 fn three_empty_nodes_found_one_cluster_under_the_lowest() {
     let mut nodes = [3, 1, 2].map(|n| node(n, DataHeld::Empty));
     run(&mut nodes, 6);
-    let FoundingStage::Founder(decree) = nodes[1].standing(START) else {
+    let FoundingStage::Founder(decree) = nodes[1].stage(START) else {
         panic!("{nodes:?}")
     };
     let ordinals: Vec<_> = decree
@@ -137,12 +137,12 @@ fn three_empty_nodes_found_one_cluster_under_the_lowest() {
     assert_eq!(ordinals, [(id(1), 1), (id(2), 2), (id(3), 3)]);
     assert!(!decree.founder_holds_data);
     assert_eq!(
-        nodes[0].standing(START),
+        nodes[0].stage(START),
         FoundingStage::Decreed(decree.clone())
     );
-    assert_eq!(nodes[2].standing(START), FoundingStage::Decreed(decree));
+    assert_eq!(nodes[2].stage(START), FoundingStage::Decreed(decree));
     assert!(nodes[1].unaccepted().is_empty());
-    assert!(nodes.iter().all(|n| n.waiting(START).is_empty()));
+    assert!(nodes.iter().all(|n| n.waiting_on(START).is_empty()));
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn the_node_with_data_founds() {
         node(3, DataHeld::Rows),
     ];
     run(&mut nodes, 6);
-    let FoundingStage::Founder(decree) = nodes[2].standing(START) else {
+    let FoundingStage::Founder(decree) = nodes[2].stage(START) else {
         panic!("{nodes:?}")
     };
     assert!(decree.founder_holds_data);
@@ -184,7 +184,7 @@ fn a_mesh_that_is_to_be_restored_forms_only_from_the_restored_node() {
     let mut alone = Founding::restore(
         hello(1, DataHeld::Empty),
         &policy(1, FoundingSet::Addresses(vec![address(1)])),
-        Durable::default(),
+        StoredFounding::default(),
     );
     alone.restores = true;
     run(std::slice::from_mut(&mut alone), 3);
@@ -201,8 +201,8 @@ fn two_nodes_with_data_found_nothing_and_are_named() {
     run(&mut nodes, 10);
     for node in &nodes {
         assert!(node.durable().decree.is_none());
-        let said = texts(node, Mono(9_000));
-        assert!(said.contains("node-2") && said.contains("node-3"), "{said}");
+        let text = texts(node, Mono(9_000));
+        assert!(text.contains("node-2") && text.contains("node-3"), "{text}");
     }
 }
 
@@ -247,7 +247,7 @@ fn a_promise_is_given_to_one_and_a_late_question_is_refused() {
 #[test]
 fn who_is_unknown_or_holds_rows_gives_no_promise() {
     for data in [DataHeld::Unknown, DataHeld::Rows] {
-        let (answer, changed) = node(3, data).request(START, id(1), &ask(1, 1));
+        let (answer, changed) = node(3, data).answer_request(START, id(1), &ask(1, 1));
         assert!(
             matches!(answer, Response::PromiseHeld { .. }) && !changed,
             "{data:?}"
@@ -284,8 +284,11 @@ fn a_member_says_hello_only_where_no_member_answers() {
     });
     let mut greeted = |up: &[u128], minute: u64| {
         it.set_answering(up.iter().copied().map(address).collect());
-        let asks = it.tick(Mono(60_000 * minute), &mut uuids()).asks;
-        asks.iter().map(|ask| ask.to).collect::<Vec<_>>()
+        let requests = it.tick(Mono(60_000 * minute), &mut uuids()).requests;
+        requests
+            .iter()
+            .map(|request| request.to)
+            .collect::<Vec<_>>()
     };
     assert_eq!(greeted(&[2, 3], 1), []);
     assert_eq!(greeted(&[3], 2), [address(2)], "it may be made anew");
@@ -301,8 +304,8 @@ fn rows_facing_a_member_are_quarantined_and_empty_nodes_join() {
     };
     for data in [DataHeld::Rows, DataHeld::Empty] {
         let mut it = node(1, data);
-        let _ = it.request(START, id(9), &Request::Hello(member.clone()));
-        match (data, it.standing(START)) {
+        let _ = it.answer_request(START, id(9), &Request::Hello(member.clone()));
+        match (data, it.stage(START)) {
             (DataHeld::Rows, FoundingStage::Quarantined { reason }) => {
                 assert!(reason.contains("not from the mesh"), "{reason}");
             }
@@ -323,9 +326,9 @@ fn two_clusters_are_both_named_and_neither_is_joined() {
             cluster,
             ..hello(n, DataHeld::Empty)
         };
-        let _ = it.request(START, id(n), &Request::Hello(member));
+        let _ = it.answer_request(START, id(n), &Request::Hello(member));
     }
-    let FoundingStage::Quarantined { reason } = it.standing(START) else {
+    let FoundingStage::Quarantined { reason } = it.stage(START) else {
         panic!()
     };
     assert!(
@@ -341,7 +344,7 @@ fn clones_are_refused_and_named() {
         node: id(1),
         ..hello(2, DataHeld::Empty)
     };
-    let _ = it.request(START, id(1), &Request::Hello(twin));
+    let _ = it.answer_request(START, id(1), &Request::Hello(twin));
     assert!(
         texts(&it, START).contains("10.0.0.2:7432: one is a clone"),
         "{}",
@@ -352,7 +355,7 @@ fn clones_are_refused_and_named() {
         system_identifier: 1,
         ..hello(2, DataHeld::Empty)
     };
-    let _ = it.request(START, id(2), &Request::Hello(copy.clone()));
+    let _ = it.answer_request(START, id(2), &Request::Hello(copy.clone()));
     assert!(
         texts(&it, START).contains("equal system identifiers"),
         "{}",
@@ -362,11 +365,11 @@ fn clones_are_refused_and_named() {
         generation: 1,
         round: 1,
     };
-    let asked = Request::AskPromise {
+    let request = Request::AskPromise {
         hello: copy,
         ballot,
     };
-    let (answer, _) = it.request(START, id(2), &asked);
+    let (answer, _) = it.answer_request(START, id(2), &request);
     assert!(matches!(answer, Response::PromiseHeld { .. }), "{answer:?}");
 }
 
@@ -377,7 +380,7 @@ fn another_expect_is_named() {
         expect: 5,
         ..hello(2, DataHeld::Empty)
     };
-    let _ = it.request(START, id(2), &Request::Hello(other));
+    let _ = it.answer_request(START, id(2), &Request::Hello(other));
     assert!(
         texts(&it, START).contains("cluster.bootstrap_expect = 5"),
         "{}",
@@ -393,7 +396,7 @@ fn seeds_that_resolve_to_too_many_are_refused() {
             ..hello(1, DataHeld::Empty)
         },
         &policy(1, FoundingSet::Any),
-        Durable::default(),
+        StoredFounding::default(),
     );
     let mut mint = uuids();
     let _ = it.tick(START, &mut mint);
@@ -404,8 +407,8 @@ fn seeds_that_resolve_to_too_many_are_refused() {
     );
     it.set_resolved(vec![address(1), address(2)]);
     let step = it.tick(START, &mut mint);
-    for ask in step.asks {
-        it.unanswered(START, &ask, "connection refused");
+    for request in step.requests {
+        it.note_unanswered(START, &request, "connection refused");
     }
     assert!(!it.tick(START, &mut mint).persist);
     assert!(
@@ -418,22 +421,22 @@ fn seeds_that_resolve_to_too_many_are_refused() {
         it.tick(START, &mut mint).persist,
         "bootstrap_expect = 1 founds alone"
     );
-    assert!(matches!(it.standing(START), FoundingStage::Founder(_)));
+    assert!(matches!(it.stage(START), FoundingStage::Founder(_)));
 }
 
 #[test]
 fn a_vanished_candidate_is_waited_for_until_an_operator_releases_its_promise() {
     let mut it = node(3, DataHeld::Empty);
-    let _ = it.request(START, id(2), &ask(2, 1));
+    let _ = it.answer_request(START, id(2), &ask(2, 1));
     assert!(it.release_promise(START, id(1)).is_err());
     let answers = it.release_promise(START, id(2)).unwrap_err();
     assert!(matches!(answers, ReleaseRefused::Answers(_)));
     let later = Mono(60_000);
     let _ = it.tick(later, &mut uuids());
-    let said = texts(&it, later);
+    let text = texts(&it, later);
     assert!(
-        said.contains(&format!("bootstrap vote release {}", id(2))),
-        "{said}"
+        text.contains(&format!("bootstrap vote release {}", id(2))),
+        "{text}"
     );
     assert_eq!(it.release_promise(later, id(2)), Ok(Released::Promise));
     assert!(it.durable().promise.is_none());
@@ -444,14 +447,14 @@ fn only_me_is_refused_while_anyone_answers_or_holds_the_promise() {
     let mut it = node(3, DataHeld::Empty);
     let mut mint = uuids();
     let at = |it: &mut Founding, now| {
-        for ask in it.tick(now, &mut uuids()).asks {
-            it.unanswered(now, &ask, "no route to host");
+        for request in it.tick(now, &mut uuids()).requests {
+            it.note_unanswered(now, &request, "no route to host");
         }
     };
     at(&mut it, START);
     let early = it.found_only_me(START, None, &mut mint).unwrap_err();
     assert!(matches!(early, OnlyMeRefused::TooEarly(_)), "{early}");
-    let _ = it.request(START, id(2), &ask(2, 1));
+    let _ = it.answer_request(START, id(2), &ask(2, 1));
     let answers = it.found_only_me(Mono(1_000), None, &mut mint).unwrap_err();
     assert!(matches!(answers, OnlyMeRefused::Answers(_)), "{answers}");
     let later = Mono(60_000);
@@ -463,29 +466,29 @@ fn only_me_is_refused_while_anyone_answers_or_holds_the_promise() {
             .unwrap()
             .persist
     );
-    assert!(matches!(it.standing(later), FoundingStage::Founder(_)));
+    assert!(matches!(it.stage(later), FoundingStage::Founder(_)));
 }
 
 #[test]
 fn what_could_not_be_written_is_not_said_the_second_time_either() {
     let mut it = node(3, DataHeld::Empty);
-    assert!(it.request(START, id(2), &ask(2, 1)).1);
+    assert!(it.answer_request(START, id(2), &ask(2, 1)).1);
     assert!(
-        it.request(START, id(2), &ask(2, 1)).1,
+        it.answer_request(START, id(2), &ask(2, 1)).1,
         "the disk was full, and still may be"
     );
     assert!(it.tick(START, &mut uuids()).persist);
-    it.saved();
-    assert!(!it.request(START, id(2), &ask(2, 1)).1);
+    it.note_saved();
+    assert!(!it.answer_request(START, id(2), &ask(2, 1)).1);
 }
 
 #[test]
 fn durable_state_survives_json() {
     let mut it = node(3, DataHeld::Empty);
-    let _ = it.request(START, id(2), &ask(2, 1));
+    let _ = it.answer_request(START, id(2), &ask(2, 1));
     let text = serde_json::to_string(it.durable()).unwrap();
     assert_eq!(
-        &serde_json::from_str::<Durable>(&text).unwrap(),
+        &serde_json::from_str::<StoredFounding>(&text).unwrap(),
         it.durable()
     );
 }
@@ -497,32 +500,38 @@ fn a_grant_for_a_ballot_that_was_given_up_does_not_count() {
     let mut meet = |it: &mut Founding, now: Mono, peers: &[u128]| {
         for n in peers {
             let said = Request::Hello(hello(*n, DataHeld::Empty));
-            let _ = it.request(now, id(*n), &said);
+            let _ = it.answer_request(now, id(*n), &said);
         }
-        let asks = it.tick(now, &mut mint).asks;
-        for ask in asks
+        let requests = it.tick(now, &mut mint).requests;
+        for question in requests
             .iter()
-            .filter(|ask| matches!(ask.request, Request::Hello(_)))
+            .filter(|question| matches!(question.request, Request::Hello(_)))
         {
-            let n = if ask.to == address(1) { 4 } else { 3 };
-            it.answered(now, ask, id(n), Response::Hello(hello(n, DataHeld::Empty)));
+            let n = if question.to == address(1) { 4 } else { 3 };
+            it.note_answered(
+                now,
+                question,
+                id(n),
+                Response::Hello(hello(n, DataHeld::Empty)),
+            );
         }
         it.tick(now, &mut mint)
-            .asks
+            .requests
             .into_iter()
-            .chain(asks)
+            .chain(requests)
             .collect::<Vec<FoundingQuestion>>()
     };
     // Node 4 answers where node 1 will be, so that node 2 is the best of the set at first.
-    let asks = meet(&mut it, START, &[3]);
-    let promise = |ask: &&FoundingQuestion| matches!(ask.request, Request::AskPromise { .. });
-    let first = asks
+    let requests = meet(&mut it, START, &[3]);
+    let promise =
+        |question: &&FoundingQuestion| matches!(question.request, Request::AskPromise { .. });
+    let first = requests
         .iter()
         .find(promise)
         .expect("node 2 is a candidate")
         .clone();
     let _ = meet(&mut it, Mono(1_000), &[]);
-    let lost = it.request(Mono(2_000), id(1), &ask(1, 1)).0;
+    let lost = it.answer_request(Mono(2_000), id(1), &ask(1, 1)).0;
     assert!(matches!(lost, Response::Promised { .. }), "{lost:?}");
     let void = Request::ReleasePromise {
         candidate: id(1),
@@ -531,30 +540,30 @@ fn a_grant_for_a_ballot_that_was_given_up_does_not_count() {
             round: 1,
         },
     };
-    let _ = it.request(Mono(3_000), id(1), &void);
-    it.saved();
-    let asks = meet(&mut it, Mono(40_000), &[3]);
+    let _ = it.answer_request(Mono(3_000), id(1), &void);
+    it.note_saved();
+    let requests = meet(&mut it, Mono(40_000), &[3]);
     assert!(
-        asks.iter().any(|ask| promise(&ask)),
-        "node 2 stands again: {asks:?}"
+        requests.iter().any(|question| promise(&question)),
+        "node 2 stands again: {requests:?}"
     );
     let Request::AskPromise { ballot, .. } = first.request else {
         panic!()
     };
     for n in [3, 4] {
-        it.answered(Mono(40_001), &first, id(n), Response::Promised { ballot });
+        it.note_answered(Mono(40_001), &first, id(n), Response::Promised { ballot });
     }
     assert!(
         !it.tick(Mono(40_002), &mut uuids()).persist,
         "minted with promises given up"
     );
     let now = Mono(40_003);
-    for ask in asks.iter().filter(promise) {
-        let Request::AskPromise { ballot, .. } = ask.request else {
+    for question in requests.iter().filter(promise) {
+        let Request::AskPromise { ballot, .. } = question.request else {
             panic!()
         };
-        let node = ask.node.unwrap();
-        it.answered(now, ask, node, Response::Promised { ballot });
+        let node = question.node.unwrap();
+        it.note_answered(now, question, node, Response::Promised { ballot });
     }
     assert!(
         it.tick(now, &mut uuids()).persist,
@@ -565,16 +574,16 @@ fn a_grant_for_a_ballot_that_was_given_up_does_not_count() {
 #[test]
 fn a_promise_outlives_the_news_that_its_candidate_is_a_member() {
     let mut it = node(3, DataHeld::Empty);
-    let _ = it.request(START, id(2), &ask(2, 1));
+    let _ = it.answer_request(START, id(2), &ask(2, 1));
     let member = Hello {
         cluster: Some(ClusterId(Uuid::from_u128(9))),
         generation: 2,
         ..hello(2, DataHeld::Empty)
     };
-    let _ = it.request(START, id(2), &Request::Hello(member));
+    let _ = it.answer_request(START, id(2), &Request::Hello(member));
     let _ = it.tick(START, &mut uuids());
     assert!(matches!(
-        it.standing(START),
+        it.stage(START),
         FoundingStage::ClusterFound { .. }
     ));
     assert!(

@@ -1,7 +1,7 @@
 //! Steps 2 to 4 of the join: from one stream through the source to direct streams from every member, at exact positions.
 
 use super::JoinFailure;
-use super::host::{Forward, Host, MemberStep, OtherMember, StepAnswer};
+use super::host::{Forward, JoinHost, MemberStep, OtherMember, StepAnswer};
 use super::leases::HeldLeases;
 use crate::ids::{Lsn, pglogical_node_name, subscription_name};
 use futures_util::future::try_join_all;
@@ -29,13 +29,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 type Starts = BTreeMap<String, Lsn>;
 
 /// The name of this node's subscription to a member.
-fn subscription_to<H: Host>(host: &H, member: &OtherMember) -> Result<String, JoinFailure> {
+fn subscription_to<H: JoinHost>(host: &H, member: &OtherMember) -> Result<String, JoinFailure> {
     let me = (host.me(), host.epoch()?);
     Ok(subscription_name(me, (member.node, member.epoch)))
 }
 
 /// Makes this node's subscriptions, disabled: no slot need be there for that.
-pub(super) async fn subscribe<H: Host>(
+pub(super) async fn subscribe_disabled<H: JoinHost>(
     host: &H,
     source: &OtherMember,
     members: &[OtherMember],
@@ -53,7 +53,7 @@ pub(super) async fn subscribe<H: Host>(
 
 /// Follows the source from where the copy was taken, with everything it forwards, until its
 /// newest heartbeat has arrived.
-pub(super) async fn catch_up<H: Host>(
+pub(super) async fn catch_up<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
@@ -71,20 +71,21 @@ pub(super) async fn catch_up<H: Host>(
     }
 }
 
-fn unexpected(member: &OtherMember) -> JoinFailure {
+fn unexpected_answer(member: &OtherMember) -> JoinFailure {
     let name = &member.name;
     JoinFailure(format!("{name} sent an unexpected answer"))
 }
 
 /// Has a member write a heartbeat and waits until it is here, through one of `streams`.
-async fn await_heartbeat<H: Host>(
+async fn await_heartbeat<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     member: &OtherMember,
     streams: &[String],
 ) -> Result<(), JoinFailure> {
-    let StepAnswer::Heartbeat(number) = held.step(host, member, MemberStep::Beat).await? else {
-        return Err(unexpected(member));
+    let StepAnswer::Heartbeat(number) = held.request_step(host, member, MemberStep::Beat).await?
+    else {
+        return Err(unexpected_answer(member));
     };
     let (mut last, mut advanced) = (None, host.now());
     let mut revived = advanced;
@@ -112,7 +113,7 @@ async fn await_heartbeat<H: Host>(
 }
 
 /// Replaces the stream through the source by a direct stream from each member.
-pub(super) async fn hand_over<H: Host>(
+pub(super) async fn hand_over<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
@@ -122,14 +123,16 @@ pub(super) async fn hand_over<H: Host>(
     let slots = try_join_all(others.iter().map(|m| create_slot(host, held, m))).await?;
     host.reached("prepared").await;
     let through = subscription_to(host, source)?;
-    let StepAnswer::Position(since) = held.step(host, source, MemberStep::InsertPosition).await?
+    let StepAnswer::Position(since) = held
+        .request_step(host, source, MemberStep::InsertPosition)
+        .await?
     else {
-        return Err(unexpected(source));
+        return Err(unexpected_answer(source));
     };
     // The source keeps relaying what it applies of absent members, and that advances their origins.
-    let absent = super::absent(host)?;
+    let absent = super::absent_members(host)?;
     let absent: Vec<&OtherMember> = absent.iter().collect();
-    let relayed = ask_source(host, held, source, &absent, MemberStep::AppliedPositions).await?;
+    let relayed = call_source(host, held, source, &absent, MemberStep::AppliedPositions).await?;
     // These heartbeats follow the slots in their members' WAL.
     await_relayed_heartbeats(host, held, source, &others, &through).await?;
     // Relayed transactions advance their authors' origins. Only one of the source's own advances that of `through`.
@@ -144,7 +147,7 @@ pub(super) async fn hand_over<H: Host>(
         Some(starts) => starts,
         None => {
             let step = MemberStep::OriginPositions { since, until };
-            ask_source(host, held, source, &others, step).await?
+            call_source(host, held, source, &others, step).await?
         }
     };
     host.reached("placed").await;
@@ -163,7 +166,7 @@ pub(super) async fn hand_over<H: Host>(
 
 /// Waits for a heartbeat of every other member through the source. The source relays a transaction when it has flushed
 /// it, which takes up to 200 ms unless a commit of its own does so earlier.
-async fn await_relayed_heartbeats<H: Host>(
+async fn await_relayed_heartbeats<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
@@ -180,7 +183,7 @@ async fn await_relayed_heartbeats<H: Host>(
         for _ in 0..FLUSH_REQUESTS {
             host.sleep(FLUSH_INTERVAL).await;
             // If this fails, so does the next step, which reports it.
-            let _ = held.step(host, source, MemberStep::Beat).await;
+            let _ = held.request_step(host, source, MemberStep::Beat).await;
         }
         std::future::pending::<JoinFailure>().await
     });
@@ -192,7 +195,7 @@ async fn await_relayed_heartbeats<H: Host>(
 
 /// Fails if the source has lost its original slot on a member. What it has relayed may then have a gap, which its record
 /// may not show yet.
-async fn ensure_no_gap<H: Host>(
+async fn ensure_no_gap<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
@@ -201,7 +204,7 @@ async fn ensure_no_gap<H: Host>(
     let theirs = (member.node, member.epoch);
     let subscription = subscription_name((source.node, source.epoch), theirs);
     match held
-        .step(host, member, MemberStep::FindSlot { subscription })
+        .request_step(host, member, MemberStep::FindSlot { subscription })
         .await?
     {
         StepAnswer::Absent => Err(JoinFailure(format!(
@@ -218,22 +221,22 @@ async fn ensure_no_gap<H: Host>(
 }
 
 /// Creates this node's slot on a member, and returns its position.
-async fn create_slot<H: Host>(
+async fn create_slot<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     member: &OtherMember,
 ) -> Result<Lsn, JoinFailure> {
     let subscription = subscription_to(host, member)?;
     let step = MemberStep::CreateSlot { subscription };
-    let StepAnswer::Position(position) = held.step(host, member, step).await? else {
-        return Err(unexpected(member));
+    let StepAnswer::Position(position) = held.request_step(host, member, step).await? else {
+        return Err(unexpected_answer(member));
     };
     Ok(position)
 }
 
 /// How far this node has applied each of these members. `None` unless all its origins have passed their `slots`: without a
 /// server module that relays, the source forwards transactions under its own origin.
-async fn own_positions<H: Host>(
+async fn own_positions<H: JoinHost>(
     host: &H,
     members: &[&OtherMember],
     slots: &[Lsn],
@@ -251,7 +254,7 @@ async fn own_positions<H: Host>(
 }
 
 /// How far the source has applied each of these members, by its answer to `step`.
-async fn ask_source<H: Host>(
+async fn call_source<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
@@ -262,8 +265,8 @@ async fn ask_source<H: Host>(
     if members.is_empty() {
         return Ok(starts);
     }
-    let StepAnswer::Origins(origins) = held.step(host, source, step).await? else {
-        return Err(unexpected(source));
+    let StepAnswer::Origins(origins) = held.request_step(host, source, step).await? else {
+        return Err(unexpected_answer(source));
     };
     for member in members {
         let subscription =

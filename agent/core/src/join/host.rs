@@ -45,7 +45,7 @@ pub enum LeaseKind {
     Acquire,
     /// Give it to a member that is to be synchronised anew: its slots are a member's, and are kept
     /// whatever becomes of the lease, until it has them dropped itself.
-    AcquireAnew,
+    AcquireForResync,
     /// Let it last longer.
     Renew,
     /// The joiner is done.
@@ -206,10 +206,10 @@ pub enum Forward {
 }
 
 /// The result of a step on the local server.
-pub type Done<T> = Result<T, JoinFailure>;
+pub type JoinResult<T> = Result<T, JoinFailure>;
 
 /// Every point of the protocol where tests interrupt it, in its order; "structured" and
-/// "rows_copied" lie within [`Host::copy`].
+/// "rows_copied" lie within [`JoinHost::copy`].
 pub const POINTS: [&str; 12] = [
     "leased",
     "copying",
@@ -229,21 +229,21 @@ pub const POINTS: [&str; 12] = [
 pub const POINTS_OF_RESYNC: [&str; 3] = ["resyncing", "drained", "exported"];
 
 /// The world of one joiner: its own server, the clock, and the other members' agents.
-pub trait Host: Sync {
+pub trait JoinHost: Sync {
     /// This node.
     fn me(&self) -> NodeId;
     /// The epoch of its database.
-    fn epoch(&self) -> Done<DataEpoch>;
+    fn epoch(&self) -> JoinResult<DataEpoch>;
     /// The durable stage of its life.
     fn stage(&self) -> Stage;
     /// Goes on to a phase, durably, before it returns.
-    fn enter(&self, phase: JoinPhase) -> Done<()>;
+    fn enter(&self, phase: JoinPhase) -> JoinResult<()>;
     /// What this node knows of the cluster.
-    fn roster(&self) -> Done<Roster>;
+    fn roster(&self) -> JoinResult<Roster>;
     /// Learns from another's roster.
-    fn merge(&self, theirs: &Roster) -> Done<()>;
+    fn merge(&self, theirs: &Roster) -> JoinResult<()>;
     /// Takes an ordinal, durably, in place of the one it may have.
-    fn take_ordinal(&self, free: Ordinal) -> Done<()>;
+    fn take_ordinal(&self, free: Ordinal) -> JoinResult<()>;
     /// The ordinal that this node has, if it has one.
     fn ordinal(&self) -> Option<Ordinal>;
     /// Who answers.
@@ -265,7 +265,7 @@ pub trait Host: Sync {
         BTreeSet::new()
     }
     /// Changes that, durably.
-    fn set_absent(&self, _members: BTreeSet<NodeId>) -> Done<()> {
+    fn set_absent(&self, _members: BTreeSet<NodeId>) -> JoinResult<()> {
         Ok(())
     }
     /// The name of the dead node whose place this one takes, if it takes one's.
@@ -289,63 +289,66 @@ pub trait Host: Sync {
     fn lease(
         &self,
         member: (NodeId, SocketAddr),
-        ask: JoinLeaseRequest,
+        request: JoinLeaseRequest,
     ) -> impl Future<Output = Result<LeaseAnswer, CallError>> + Send;
     /// Asks a member for a step.
     fn step(
         &self,
         member: (NodeId, SocketAddr),
-        ask: StepRequest,
+        request: StepRequest,
     ) -> impl Future<Output = Result<StepAnswer, CallError>> + Send;
     /// Buries a dead member whose place this node takes.
-    fn forget(&self, member: NodeId) -> impl Future<Output = Done<()>> + Send;
+    fn forget(&self, member: NodeId) -> impl Future<Output = JoinResult<()>> + Send;
 
     /// What the local server is like.
-    fn facts(&self) -> impl Future<Output = Done<ServerFacts>> + Send;
+    fn facts(&self) -> impl Future<Output = JoinResult<ServerFacts>> + Send;
     /// Drops every edge of this node: what an earlier attempt has left.
-    fn clear(&self) -> impl Future<Output = Done<()>> + Send;
+    fn clear(&self) -> impl Future<Output = JoinResult<()>> + Send;
     /// Was this node set apart, and has its operator given up what it holds?
     fn given_up(&self) -> bool;
     /// Gives the database, of which nothing is left on members, a new epoch, durably: what it held is
     /// not given up any more, but gone. Returns when everything here speaks of that epoch.
-    fn renew(&self) -> impl Future<Output = Done<()>> + Send;
+    fn renew(&self) -> impl Future<Output = JoinResult<()>> + Send;
     /// Makes the slot for this node on the source, and returns the name of the snapshot at its position.
-    fn export_snapshot(&self, source: &OtherMember) -> impl Future<Output = Done<String>> + Send;
+    fn export_snapshot(
+        &self,
+        source: &OtherMember,
+    ) -> impl Future<Output = JoinResult<String>> + Send;
     /// Reads all that depends on the source's schema, and restores the structure in place of the user's objects. `dump`: what
     /// the source has dumped itself. The copy can be resumed from here on, while these are the members.
     fn copy_structure(
         &self,
         _source: &OtherMember,
         _dump: Option<Vec<u8>>,
-    ) -> impl Future<Output = Done<()>> + Send {
+    ) -> impl Future<Output = JoinResult<()>> + Send {
         async { Ok(()) }
     }
     /// Brings the rows here that are missing, as they are in the snapshot, and builds the indexes. Returns its position.
-    fn copy(&self, source: &OtherMember) -> impl Future<Output = Done<Lsn>> + Send;
+    fn copy(&self, source: &OtherMember) -> impl Future<Output = JoinResult<Lsn>> + Send;
     /// The source of a copy that can be resumed.
     fn resumable(&self) -> Option<NodeId> {
         None
     }
     /// Makes the next attempt start over.
-    fn discard_copy(&self) -> Done<()> {
+    fn discard_copy(&self) -> JoinResult<()> {
         Ok(())
     }
     /// Notes how far the members have gone in their sequences since the snapshot.
-    fn copy_positions(&self, _source: &OtherMember) -> impl Future<Output = Done<()>> + Send {
+    fn copy_positions(&self, _source: &OtherMember) -> impl Future<Output = JoinResult<()>> + Send {
         async { Ok(()) }
     }
     /// Which of these extensions can't be created here, each with the reason.
     fn try_extensions(
         &self,
         _names: &BTreeSet<String>,
-    ) -> impl Future<Output = Done<BTreeMap<String, String>>> + Send {
+    ) -> impl Future<Output = JoinResult<BTreeMap<String, String>>> + Send {
         async { Ok(BTreeMap::new()) }
     }
     /// Replaces the structure by the source's, and rolls that back. Returns why it can't be restored here, if so.
     fn try_structure(
         &self,
         _source: &OtherMember,
-    ) -> impl Future<Output = Done<Option<String>>> + Send {
+    ) -> impl Future<Output = JoinResult<Option<String>>> + Send {
         async { Ok(None) }
     }
     /// Makes a subscription, disabled. Its slot need not be there yet.
@@ -354,17 +357,17 @@ pub trait Host: Sync {
         name: &str,
         to: &OtherMember,
         forward: Forward,
-    ) -> impl Future<Output = Done<()>> + Send;
+    ) -> impl Future<Output = JoinResult<()>> + Send;
     /// Enables a subscription, to start at this position, and gets its worker going.
-    fn start(&self, name: &str, at: Lsn) -> impl Future<Output = Done<()>> + Send;
+    fn start(&self, name: &str, at: Lsn) -> impl Future<Output = JoinResult<()>> + Send;
     /// Gets the workers going of those of the enabled subscriptions that have none: a sender that
     /// was ended, or a server that was restarted, makes pglogical wait for minutes.
-    fn revive(&self, names: &[String]) -> impl Future<Output = Done<()>> + Send;
+    fn revive(&self, names: &[String]) -> impl Future<Output = JoinResult<()>> + Send;
     /// Disables a subscription, waits until its worker is gone, and returns how far it had come
     /// in its provider's WAL.
-    fn stop(&self, name: &str) -> impl Future<Output = Done<Lsn>> + Send;
+    fn stop(&self, name: &str) -> impl Future<Output = JoinResult<Lsn>> + Send;
     /// How far each of this node's replication origins is applied, by its name.
-    fn origins(&self) -> impl Future<Output = Done<BTreeMap<String, Lsn>>> + Send;
+    fn origins(&self) -> impl Future<Output = JoinResult<BTreeMap<String, Lsn>>> + Send;
     /// In one transaction: every stream in `starts` goes on where it says, `through` forwards
     /// nothing any more but relays those in `relayed`, and all others are enabled. Then gets their workers going.
     fn hand_over(
@@ -372,12 +375,15 @@ pub trait Host: Sync {
         through: &str,
         starts: &BTreeMap<String, Lsn>,
         relayed: &BTreeSet<String>,
-    ) -> impl Future<Output = Done<()>> + Send;
+    ) -> impl Future<Output = JoinResult<()>> + Send;
     /// The newest heartbeat of each node that has arrived: its epoch and number.
-    fn heartbeats(&self) -> impl Future<Output = Done<BTreeMap<NodeId, (DataEpoch, u64)>>> + Send;
+    fn heartbeats(
+        &self,
+    ) -> impl Future<Output = JoinResult<BTreeMap<NodeId, (DataEpoch, u64)>>> + Send;
     /// Puts the tables, named as the source names them, into the own replication set, and gives
     /// sequences the ranges of this node.
-    fn adopt_tables(&self, tables: BTreeSet<String>) -> impl Future<Output = Done<()>> + Send;
+    fn adopt_tables(&self, tables: BTreeSet<String>)
+    -> impl Future<Output = JoinResult<()>> + Send;
     /// The member that this node must be copied from, because only that one is known to have the right schema.
     fn wanted_source(&self) -> Option<NodeId> {
         None
@@ -386,20 +392,23 @@ pub trait Host: Sync {
     /// Has this node found a gap in a stream, or that its schema has diverged from that of a member?
     fn has_diverged(&self) -> bool;
     /// Becomes, durably, a member that is synchronised anew: its gate stays shut.
-    fn resync(&self) -> Done<()>;
+    fn resync(&self) -> JoinResult<()>;
     /// Becomes a ready member again, durably.
-    fn reopen(&self) -> Done<()>;
+    fn reopen(&self) -> JoinResult<()>;
     /// Shuts the gate, and returns when nobody who came through it is in any more.
-    fn shut(&self) -> impl Future<Output = Done<()>> + Send;
+    fn block_applications(&self) -> impl Future<Output = JoinResult<()>> + Send;
     /// Writes a heartbeat; returns its number, and a position in the own WAL behind it.
-    fn fence(&self) -> impl Future<Output = Done<(u64, Lsn)>> + Send;
+    fn fence(&self) -> impl Future<Output = JoinResult<(u64, Lsn)>> + Send;
     /// Up to where in the own WAL a member has everything on disk, as the slot that it reads here
     /// says; nothing when that slot is lost.
-    fn confirmed(&self, member: &OtherMember) -> impl Future<Output = Done<Option<Lsn>>> + Send;
+    fn confirmed(
+        &self,
+        member: &OtherMember,
+    ) -> impl Future<Output = JoinResult<Option<Lsn>>> + Send;
     /// Exports what the own database holds, to a file that status names.
-    fn export(&self) -> impl Future<Output = Done<()>> + Send;
+    fn export(&self) -> impl Future<Output = JoinResult<()>> + Send;
     /// Exports the changes of this node that a member has not applied, to a file that status names.
-    fn export_unsent(&self, member: &OtherMember) -> impl Future<Output = Done<()>> + Send;
+    fn export_unsent(&self, member: &OtherMember) -> impl Future<Output = JoinResult<()>> + Send;
     /// Returns when the plan sees every edge of this node alive both ways, or the node ready.
     fn linked(&self) -> impl Future<Output = ()> + Send;
     /// Returns when this node has declared itself ready.

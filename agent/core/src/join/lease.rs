@@ -1,7 +1,7 @@
 //! A joiner's lease on a member: one joiner at a time, with a fencing epoch, so that joins are
 //! serialised and a joiner that was given up can't act any more.
 //!
-//! Pure: the member stores what [`Lease::after`] returns before it answers.
+//! Pure: the member stores what [`Lease::after_grant`] returns before it answers.
 
 use super::host::{JoinLeaseRequest, LeaseKind, LeaseVerdict, StepRequest};
 use crate::ids::NodeId;
@@ -41,7 +41,7 @@ pub struct Lease {
 
 /// Why a step is not done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fenced {
+pub enum StepRefusal {
     /// The joiner no longer holds the lease.
     Lapsed,
     /// A newer step has overtaken this one.
@@ -50,7 +50,7 @@ pub enum Fenced {
 
 /// What the record of the node that asks says, if it has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Heard {
+pub enum RequesterState {
     /// It has not.
     Nothing,
     /// How far its join has come; a member's says nothing of that.
@@ -59,15 +59,17 @@ pub enum Heard {
     Refused,
 }
 
-impl Heard {
+impl RequesterState {
     /// What a roster has of a node.
     #[must_use]
-    pub fn of(node: NodeId, roster: &Roster) -> Heard {
+    pub fn of(node: NodeId, roster: &Roster) -> RequesterState {
         if super::refused_member(roster, &[]).is_some_and(|it| it.node == node) {
-            return Heard::Refused;
+            return RequesterState::Refused;
         }
         let record = roster.record(node);
-        record.map_or(Heard::Nothing, |record| Heard::Phase(record.phase))
+        record.map_or(RequesterState::Nothing, |record| {
+            RequesterState::Phase(record.phase)
+        })
     }
 }
 
@@ -80,7 +82,7 @@ impl Lease {
 
     /// The joiner whose lease has run out and was not put away yet.
     #[must_use]
-    pub fn expired(&self, now: Wall) -> Option<NodeId> {
+    pub fn expired_joiner(&self, now: Wall) -> Option<NodeId> {
         let grace_ms =
             i64::try_from(GRACE.as_millis()).unwrap_or_default() * i64::from(self.allows_schema);
         self.holder
@@ -89,7 +91,7 @@ impl Lease {
 
     /// The joiner for whose sake the schema must not change.
     #[must_use]
-    pub fn freezes(&self) -> Option<NodeId> {
+    pub fn schema_frozen_for(&self) -> Option<NodeId> {
         self.holder.filter(|_| !self.allows_schema)
     }
 
@@ -107,11 +109,11 @@ impl Lease {
     /// Answers a question of `from` on the member `me`. Without its record nobody here could tell
     /// which slots are its, and drop them when it is gone.
     #[must_use]
-    pub fn judge(
+    pub fn decide(
         &self,
         me: (NodeId, Stage),
-        (from, heard): (NodeId, Heard),
-        ask: &JoinLeaseRequest,
+        (from, heard): (NodeId, RequesterState),
+        request: &JoinLeaseRequest,
         now: Wall,
     ) -> LeaseVerdict {
         let denied = |holder, reason: &str| LeaseVerdict::Denied {
@@ -119,13 +121,13 @@ impl Lease {
             reason: reason.to_owned(),
         };
         let own = self.holder == Some(from);
-        match ask.kind {
-            LeaseKind::Release | LeaseKind::Renew if !own || ask.epoch != self.epoch => {
+        match request.kind {
+            LeaseKind::Release | LeaseKind::Renew if !own || request.epoch != self.epoch => {
                 denied(self.holder, "this lease is no longer valid")
             }
             LeaseKind::Release | LeaseKind::Renew => LeaseVerdict::Granted,
-            LeaseKind::Acquire | LeaseKind::AcquireAnew => match me.1 {
-                _ if heard == Heard::Nothing => denied(
+            LeaseKind::Acquire | LeaseKind::AcquireForResync => match me.1 {
+                _ if heard == RequesterState::Nothing => denied(
                     None,
                     "the record of the joining node has not arrived there yet",
                 ),
@@ -141,14 +143,14 @@ impl Lease {
                 | Stage::Joining(_)
                 | Stage::Ready
                 | Stage::Resyncing
-                | Stage::Left => self.lend(from, now),
+                | Stage::Left => self.grant(from, now),
             },
         }
     }
 
     /// A lease that ran out is still its holder's until it was put away: whoever got it before
     /// would cover up that slots have to be dropped, and they would hold WAL back for ever.
-    fn lend(&self, to: NodeId, now: Wall) -> LeaseVerdict {
+    fn grant(&self, to: NodeId, now: Wall) -> LeaseVerdict {
         let reason = match self.holder {
             Some(holder) if holder == to => return LeaseVerdict::Granted,
             None => return LeaseVerdict::Granted,
@@ -163,16 +165,16 @@ impl Lease {
 
     /// The lease after a question of `from` was granted.
     #[must_use]
-    pub fn after(&self, from: NodeId, ask: &JoinLeaseRequest, now: Wall) -> Lease {
-        let ttl_ms = i64::try_from(ask.ttl.min(TTL_MAX).as_millis()).unwrap_or(i64::MAX);
+    pub fn after_grant(&self, from: NodeId, request: &JoinLeaseRequest, now: Wall) -> Lease {
+        let ttl_ms = i64::try_from(request.ttl.min(TTL_MAX).as_millis()).unwrap_or(i64::MAX);
         let expires = Wall(now.0.saturating_add(ttl_ms));
         let mut committed = self.committed.clone();
-        if ask.kind == LeaseKind::AcquireAnew {
+        if request.kind == LeaseKind::AcquireForResync {
             // Its record may say that it is booting when the lease runs out.
             committed.insert(from);
         }
-        match ask.kind {
-            LeaseKind::Acquire | LeaseKind::AcquireAnew => Lease {
+        match request.kind {
+            LeaseKind::Acquire | LeaseKind::AcquireForResync => Lease {
                 epoch: self.epoch.saturating_add(1),
                 holder: Some(from),
                 expires,
@@ -193,35 +195,40 @@ impl Lease {
     }
 
     /// May `from` have this step done? Notes its number.
-    pub fn admit(&mut self, from: NodeId, ask: &StepRequest, now: Wall) -> Result<(), Fenced> {
-        let holds = ask.joiner == from && self.in_force(now) == Some(from);
-        if !holds || self.epoch != ask.epoch {
-            return Err(Fenced::Lapsed);
+    pub fn admit_step(
+        &mut self,
+        from: NodeId,
+        request: &StepRequest,
+        now: Wall,
+    ) -> Result<(), StepRefusal> {
+        let holds = request.joiner == from && self.in_force(now) == Some(from);
+        if !holds || self.epoch != request.epoch {
+            return Err(StepRefusal::Lapsed);
         }
-        if ask.sequence <= self.sequence {
-            return Err(Fenced::Late);
+        if request.sequence <= self.sequence {
+            return Err(StepRefusal::Late);
         }
-        self.sequence = ask.sequence;
+        self.sequence = request.sequence;
         Ok(())
     }
 
     /// Are the slots of a joiner kept when its lease runs out? Those of one that is ready, or may
     /// be because every member has promised it.
     #[must_use]
-    pub fn keeps(&self, joiner: NodeId, ready: bool) -> bool {
+    pub fn keeps_slots(&self, joiner: NodeId, ready: bool) -> bool {
         ready || self.committed.contains(&joiner)
     }
 }
 
 /// Does a node that is joining itself go before another joiner? One that others subscribe to
 /// already does; else a refused member; else the lower UUID.
-fn joins_before(me: (NodeId, JoinPhase), other: (NodeId, Heard)) -> bool {
+fn joins_before(me: (NodeId, JoinPhase), other: (NodeId, RequesterState)) -> bool {
     let linked = |phase: JoinPhase| phase >= JoinPhase::Linking;
-    let other_linked = matches!(other.1, Heard::Phase(Some(phase)) if linked(phase));
+    let other_linked = matches!(other.1, RequesterState::Phase(Some(phase)) if linked(phase));
     match (linked(me.1), other_linked) {
         (true, false) => true,
         (false, true) => false,
-        (false, false) if other.1 == Heard::Refused => false,
+        (false, false) if other.1 == RequesterState::Refused => false,
         (true, true) | (false, false) => me.0 < other.0,
     }
 }
@@ -247,9 +254,15 @@ mod tests {
         }
     }
 
-    fn judge(lease: &Lease, stage: Stage, from: u128, ask: &JoinLeaseRequest, now: Wall) -> bool {
-        let heard = Heard::Phase(Some(JoinPhase::Leasing));
-        lease.judge((id(5), stage), (id(from), heard), ask, now) == LeaseVerdict::Granted
+    fn judge(
+        lease: &Lease,
+        stage: Stage,
+        from: u128,
+        request: &JoinLeaseRequest,
+        now: Wall,
+    ) -> bool {
+        let heard = RequesterState::Phase(Some(JoinPhase::Leasing));
+        lease.decide((id(5), stage), (id(from), heard), request, now) == LeaseVerdict::Granted
     }
 
     #[test]
@@ -257,17 +270,17 @@ mod tests {
         let lease = Lease::default();
         let judge = |heard| {
             let acquire = ask(1, LeaseKind::Acquire, 0);
-            lease.judge((id(5), Stage::Ready), (id(1), heard), &acquire, NOW)
+            lease.decide((id(5), Stage::Ready), (id(1), heard), &acquire, NOW)
         };
-        assert_ne!(judge(Heard::Nothing), LeaseVerdict::Granted);
-        assert_eq!(judge(Heard::Phase(None)), LeaseVerdict::Granted);
+        assert_ne!(judge(RequesterState::Nothing), LeaseVerdict::Granted);
+        assert_eq!(judge(RequesterState::Phase(None)), LeaseVerdict::Granted);
     }
 
     #[test]
     fn a_joiner_that_waits_for_a_refused_member_lets_it_go_first() {
         let me = (id(5), JoinPhase::Leasing);
-        assert!(joins_before(me, (id(6), Heard::Phase(None))));
-        assert!(!joins_before(me, (id(6), Heard::Refused)));
+        assert!(joins_before(me, (id(6), RequesterState::Phase(None))));
+        assert!(!joins_before(me, (id(6), RequesterState::Refused)));
     }
 
     #[test]
@@ -275,11 +288,11 @@ mod tests {
         let acquire = |joiner| ask(joiner, LeaseKind::Acquire, 0);
         let free = Lease::default();
         assert!(judge(&free, Stage::Ready, 1, &acquire(1), NOW));
-        let held = free.after(id(1), &acquire(1), NOW);
+        let held = free.after_grant(id(1), &acquire(1), NOW);
         assert!(!judge(&held, Stage::Ready, 2, &acquire(2), NOW));
         assert!(judge(&held, Stage::Ready, 1, &acquire(1), NOW));
         let later = Wall(NOW.0 + 15_000);
-        assert_eq!(held.expired(later), Some(id(1)));
+        assert_eq!(held.expired_joiner(later), Some(id(1)));
         // Not before what the first one made was dropped.
         assert!(!judge(&held, Stage::Ready, 2, &acquire(2), later));
         let put_away = Lease {
@@ -287,7 +300,7 @@ mod tests {
             ..held
         };
         assert!(judge(&put_away, Stage::Ready, 2, &acquire(2), later));
-        let taken = put_away.after(id(2), &acquire(2), later);
+        let taken = put_away.after_grant(id(2), &acquire(2), later);
         assert_eq!(taken.epoch, 2);
         let renew = ask(1, LeaseKind::Renew, 1);
         assert!(!judge(&taken, Stage::Ready, 1, &renew, later));
@@ -295,15 +308,16 @@ mod tests {
 
     #[test]
     fn the_slots_of_a_member_are_kept_when_its_lease_runs_out() {
-        let joins = Lease::default().after(id(1), &ask(1, LeaseKind::Acquire, 0), NOW);
-        assert!(!joins.keeps(id(1), false));
-        let anew = Lease::default().after(id(1), &ask(1, LeaseKind::AcquireAnew, 0), NOW);
-        assert!(anew.keeps(id(1), false) && anew.in_force(NOW) == Some(id(1)));
+        let joins = Lease::default().after_grant(id(1), &ask(1, LeaseKind::Acquire, 0), NOW);
+        assert!(!joins.keeps_slots(id(1), false));
+        let anew =
+            Lease::default().after_grant(id(1), &ask(1, LeaseKind::AcquireForResync, 0), NOW);
+        assert!(anew.keeps_slots(id(1), false) && anew.in_force(NOW) == Some(id(1)));
         assert!(!judge(
             &anew,
             Stage::Ready,
             2,
-            &ask(2, LeaseKind::AcquireAnew, 0),
+            &ask(2, LeaseKind::AcquireForResync, 0),
             NOW
         ));
     }
@@ -316,8 +330,8 @@ mod tests {
         assert!(judge(&lease, me, 4, &acquire(4), NOW));
         assert!(!judge(&lease, me, 6, &acquire(6), NOW));
         // Whoever is subscribed to already goes first, whatever the UUIDs.
-        let linked = (id(6), Heard::Phase(Some(JoinPhase::Linking)));
-        let verdict = lease.judge((id(5), me), linked, &acquire(6), NOW);
+        let linked = (id(6), RequesterState::Phase(Some(JoinPhase::Linking)));
+        let verdict = lease.decide((id(5), me), linked, &acquire(6), NOW);
         assert_eq!(verdict, LeaseVerdict::Granted);
         let far = Stage::Joining(JoinPhase::Checking);
         assert!(!judge(&lease, far, 4, &acquire(4), NOW));
@@ -325,23 +339,38 @@ mod tests {
 
     #[test]
     fn late_and_foreign_steps_are_fenced() {
-        let mut lease = Lease::default().after(id(1), &ask(1, LeaseKind::Acquire, 0), NOW);
+        let mut lease = Lease::default().after_grant(id(1), &ask(1, LeaseKind::Acquire, 0), NOW);
         let step = |joiner: u128, epoch, sequence| StepRequest {
             joiner: id(joiner),
             epoch,
             sequence,
             step: MemberStep::Beat,
         };
-        assert_eq!(lease.admit(id(1), &step(1, 1, 2), NOW), Ok(()));
-        assert_eq!(lease.admit(id(1), &step(1, 1, 2), NOW), Err(Fenced::Late));
-        assert_eq!(lease.admit(id(1), &step(1, 1, 1), NOW), Err(Fenced::Late));
-        assert_eq!(lease.admit(id(1), &step(1, 0, 3), NOW), Err(Fenced::Lapsed));
-        assert_eq!(lease.admit(id(2), &step(2, 1, 3), NOW), Err(Fenced::Lapsed));
-        assert_eq!(lease.admit(id(2), &step(1, 1, 3), NOW), Err(Fenced::Lapsed));
+        assert_eq!(lease.admit_step(id(1), &step(1, 1, 2), NOW), Ok(()));
+        assert_eq!(
+            lease.admit_step(id(1), &step(1, 1, 2), NOW),
+            Err(StepRefusal::Late)
+        );
+        assert_eq!(
+            lease.admit_step(id(1), &step(1, 1, 1), NOW),
+            Err(StepRefusal::Late)
+        );
+        assert_eq!(
+            lease.admit_step(id(1), &step(1, 0, 3), NOW),
+            Err(StepRefusal::Lapsed)
+        );
+        assert_eq!(
+            lease.admit_step(id(2), &step(2, 1, 3), NOW),
+            Err(StepRefusal::Lapsed)
+        );
+        assert_eq!(
+            lease.admit_step(id(2), &step(1, 1, 3), NOW),
+            Err(StepRefusal::Lapsed)
+        );
         let later = Wall(NOW.0 + 15_000);
         assert_eq!(
-            lease.admit(id(1), &step(1, 1, 3), later),
-            Err(Fenced::Lapsed)
+            lease.admit_step(id(1), &step(1, 1, 3), later),
+            Err(StepRefusal::Lapsed)
         );
     }
 }

@@ -2,11 +2,12 @@
 //! joiners meet at the first member and not crosswise.
 
 use super::host::{
-    CallError, Host, JoinLeaseRequest, LeaseKind, LeaseVerdict, MemberStep, OtherMember, StepAnswer,
+    CallError, JoinHost, JoinLeaseRequest, LeaseKind, LeaseVerdict, MemberStep, OtherMember,
+    StepAnswer,
 };
-use super::{JoinFailure, StepRequest, Way};
+use super::{JoinFailure, JoinPreparation, StepRequest};
 use crate::ids::{NodeId, Ordinal};
-use crate::membership::voters;
+use crate::membership::membership_voters;
 use crate::quorum::is_majority;
 use crate::record::{JoinPhase, NodeRecord};
 use crate::roster::Roster;
@@ -44,30 +45,31 @@ pub(super) struct HeldLeases {
 
 /// Gives this node an ordinal of its own, now that every member has told whom it knows. One that it
 /// took in an earlier attempt may have gone to another node, if no member had heard of it by then.
-fn settle_ordinal<H: Host>(host: &H, free: Ordinal) -> Result<(), JoinFailure> {
+fn settle_ordinal<H: JoinHost>(host: &H, free: Ordinal) -> Result<(), JoinFailure> {
     let roster = host.roster()?;
     let lost = match host.ordinal() {
         Some(own) => roster.is_taken(own, host.me()),
         None => true,
     };
-    match Way::of(host.stage()) {
+    match JoinPreparation::of(host.stage()) {
         _ if !lost => Ok(()),
-        Way::Fill => host.take_ordinal(free),
+        JoinPreparation::Fill => host.take_ordinal(free),
         // Its sequences are in step already, and rows may carry such keys.
-        Way::Confirm => {
+        JoinPreparation::Confirm => {
             host.enter(JoinPhase::Leasing)?;
             let text = "another node took this node's ordinal while it was down";
             Err(JoinFailure::new(text))
         }
         // A member's ordinal is in every roster: whoever came later had to take another.
-        Way::Resync => Ok(()),
+        JoinPreparation::Resync => Ok(()),
     }
 }
 
 /// Does this node take the place of a member that doesn't answer? One that only resynchronises takes nobody's.
-async fn is_replaced<H: Host>(host: &H, member: NodeId, name: &str) -> bool {
+async fn is_replaced<H: JoinHost>(host: &H, member: NodeId, name: &str) -> bool {
     host.replaces().as_deref() == Some(name)
-        || Way::of(host.stage()) != Way::Resync && host.is_abandoned(member).await
+        || JoinPreparation::of(host.stage()) != JoinPreparation::Resync
+            && host.is_abandoned(member).await
 }
 
 /// Why a member has not given its lease.
@@ -78,7 +80,7 @@ enum Denial {
 
 /// Can this node join while `member` is down? One that is resynchronised needs every member with a database: each has edges
 /// with it. A member that was about to leave, to be emptied or to become ready may have done that since.
-fn can_do_without<H: Host>(host: &H, roster: &Roster, member: NodeId) -> bool {
+fn can_do_without<H: JoinHost>(host: &H, roster: &Roster, member: NodeId) -> bool {
     let record = roster.record(member);
     let is_current = |record: &NodeRecord| {
         record.node == host.me()
@@ -91,7 +93,7 @@ fn can_do_without<H: Host>(host: &H, roster: &Roster, member: NodeId) -> bool {
             record.phase < Some(JoinPhase::Linking) && record.phase != Some(JoinPhase::Founding)
         }
     };
-    let is_new = Way::of(host.stage()) == Way::Fill
+    let is_new = JoinPreparation::of(host.stage()) == JoinPreparation::Fill
         && !roster.record(host.me()).is_some_and(|own| own.joined);
     let is_dispensable = roster.is_witness(member)
         || (is_new || host.is_witness()) && record.is_some_and(is_at_rest);
@@ -100,10 +102,10 @@ fn can_do_without<H: Host>(host: &H, roster: &Roster, member: NodeId) -> bool {
 
 impl HeldLeases {
     /// Acquires the lease of every member and witness, until the rosters they return name nobody new. A minority may be down.
-    pub(super) async fn acquire<H: Host>(&mut self, host: &H) -> Result<(), JoinFailure> {
+    pub(super) async fn acquire<H: JoinHost>(&mut self, host: &H) -> Result<(), JoinFailure> {
         let mut ordinals = Vec::new();
         // After the hand-over a member that has returned has no edge with this node all the same.
-        let is_settled = Way::of(host.stage()) != Way::Fill;
+        let is_settled = JoinPreparation::of(host.stage()) != JoinPreparation::Fill;
         let mut absent = if is_settled {
             host.absent()
         } else {
@@ -150,13 +152,13 @@ impl HeldLeases {
     }
 
     /// A majority keeps other joiners and schema changes away, and knows of every node that has joined before.
-    fn require_majority<H: Host>(
+    fn require_majority<H: JoinHost>(
         &self,
         host: &H,
         roster: &Roster,
         absent: &BTreeSet<NodeId>,
     ) -> Result<(), JoinFailure> {
-        let voters = voters(roster);
+        let voters = membership_voters(roster);
         let agreed = voters
             .iter()
             .filter(|voter| self.epochs.contains_key(voter) || **voter == host.me())
@@ -176,7 +178,7 @@ impl HeldLeases {
     }
 
     /// Asks every member and witness for a step that older agents don't know. Those keep the schema frozen throughout.
-    pub(super) async fn tell_newer<H: Host>(
+    pub(super) async fn announce_newer<H: JoinHost>(
         &self,
         host: &H,
         step: MemberStep,
@@ -191,27 +193,27 @@ impl HeldLeases {
         try_join_all(
             newer
                 .iter()
-                .map(|member| self.step(host, member, step.clone())),
+                .map(|member| self.request_step(host, member, step.clone())),
         )
         .await
         .map(drop)
     }
 
     /// Asks for a step once.
-    pub(super) async fn try_step<H: Host>(
+    pub(super) async fn try_step<H: JoinHost>(
         &self,
         host: &H,
         member: NodeId,
         step: MemberStep,
     ) -> Option<StepAnswer> {
         let (address, epoch) = self.epochs.get(&member)?;
-        let ask = StepRequest {
+        let request = StepRequest {
             joiner: host.me(),
             epoch: *epoch,
             sequence: self.sequence.fetch_add(1, Ordering::Relaxed) + 1,
             step,
         };
-        host.step((member, *address), ask).await.ok()
+        host.step((member, *address), request).await.ok()
     }
 
     /// The members that have joined, and have given their lease.
@@ -233,12 +235,12 @@ impl HeldLeases {
     }
 
     /// Keeps the leases, and with them the slot, for the next attempt. The schema may change meanwhile.
-    pub(super) async fn interrupt<H: Host>(&self, host: &H) {
+    pub(super) async fn interrupt<H: JoinHost>(&self, host: &H) {
         let _ = self.step_of_all(host, &MemberStep::AllowSchema).await;
     }
 
     /// Returns nothing when the member was removed, because this node takes its place.
-    async fn acquire_one<H: Host>(
+    async fn acquire_one<H: JoinHost>(
         &mut self,
         host: &H,
         roster: &Roster,
@@ -250,18 +252,18 @@ impl HeldLeases {
                 "{name} has never been reached; if it is lost: pgaa-agent node remove {member}"
             ))));
         };
-        let kind = match Way::of(host.stage()) {
-            Way::Fill | Way::Confirm => LeaseKind::Acquire,
-            Way::Resync => LeaseKind::AcquireAnew,
+        let kind = match JoinPreparation::of(host.stage()) {
+            JoinPreparation::Fill | JoinPreparation::Confirm => LeaseKind::Acquire,
+            JoinPreparation::Resync => LeaseKind::AcquireForResync,
         };
-        let ask = JoinLeaseRequest {
+        let request = JoinLeaseRequest {
             joiner: host.me(),
             epoch: 0,
             kind,
             ttl: TTL,
         };
         let address = record.endpoints.grpc;
-        match host.lease((member, address), ask).await {
+        match host.lease((member, address), request).await {
             Ok(answer) => match answer.verdict {
                 LeaseVerdict::Granted => {
                     self.epochs.insert(member, (address, answer.epoch));
@@ -289,12 +291,12 @@ impl HeldLeases {
     }
 
     /// Renews for as long as it is polled; ends with the reason when a lease is lost.
-    pub(super) async fn keep<H: Host>(&self, host: &H) -> JoinFailure {
+    pub(super) async fn renew_until_lost<H: JoinHost>(&self, host: &H) -> JoinFailure {
         let mut failures: BTreeMap<NodeId, u32> = BTreeMap::new();
         loop {
             host.sleep(RENEWAL).await;
             for (member, (address, epoch)) in &self.epochs {
-                let ask = JoinLeaseRequest {
+                let request = JoinLeaseRequest {
                     joiner: host.me(),
                     epoch: *epoch,
                     kind: LeaseKind::Renew,
@@ -304,7 +306,7 @@ impl HeldLeases {
                     JoinFailure(format!("the lease of {} is lost: {why}", member.short()))
                 };
                 let count = failures.entry(*member).or_default();
-                match host.lease((*member, *address), ask).await {
+                match host.lease((*member, *address), request).await {
                     Ok(answer) => match answer.verdict {
                         LeaseVerdict::Granted => *count = 0,
                         LeaseVerdict::Denied { reason, .. } => return lost(&reason),
@@ -317,22 +319,22 @@ impl HeldLeases {
     }
 
     /// Gives every lease back. One that can't be given back runs out by itself.
-    pub(super) async fn release<H: Host>(&self, host: &H) {
+    pub(super) async fn release<H: JoinHost>(&self, host: &H) {
         for (member, (address, epoch)) in &self.epochs {
-            let ask = JoinLeaseRequest {
+            let request = JoinLeaseRequest {
                 joiner: host.me(),
                 epoch: *epoch,
                 kind: LeaseKind::Release,
                 ttl: TTL,
             };
-            let _ = host.lease((*member, *address), ask).await;
+            let _ = host.lease((*member, *address), request).await;
         }
     }
 
     /// Has what was made for this node dropped, and gives each lease back where that was done.
     /// Without a lease nobody would drop it when this node never comes again; where it isn't done
     /// the lease runs out, and then the member does it by itself.
-    pub(super) async fn give_up<H: Host>(mut self, host: &H) {
+    pub(super) async fn give_up<H: JoinHost>(mut self, host: &H) {
         let failed = self.step_of_all(host, &MemberStep::DropSlots).await;
         self.epochs.retain(|member, _| !failed.contains(member));
         self.release(host).await;
@@ -340,13 +342,13 @@ impl HeldLeases {
 
     /// Takes back what members have committed, as long as not all have, and gives the leases back. What
     /// was made for this node stays: the next attempt goes on with it, and withdraws again if it fails.
-    pub(super) async fn withdraw<H: Host>(&self, host: &H) {
+    pub(super) async fn withdraw<H: JoinHost>(&self, host: &H) {
         let _ = self.step_of_all(host, &MemberStep::Withdraw).await;
         self.release(host).await;
     }
 
     /// Asks every member once for a step. Returns those that have not done it.
-    async fn step_of_all<H: Host>(&self, host: &H, step: &MemberStep) -> BTreeSet<NodeId> {
+    async fn step_of_all<H: JoinHost>(&self, host: &H, step: &MemberStep) -> BTreeSet<NodeId> {
         let mut failed = BTreeSet::new();
         for member in self.epochs.keys() {
             if self.try_step(host, *member, step.clone()).await.is_none() {
@@ -358,7 +360,7 @@ impl HeldLeases {
 
     /// Asks a member for one step. Each step may be done twice: when an answer is lost it is
     /// asked for again, under a new number.
-    pub(super) async fn step<H: Host>(
+    pub(super) async fn request_step<H: JoinHost>(
         &self,
         host: &H,
         member: &OtherMember,
@@ -370,14 +372,14 @@ impl HeldLeases {
         };
         let mut tries = 0;
         loop {
-            let ask = StepRequest {
+            let request = StepRequest {
                 joiner: host.me(),
                 epoch: *epoch,
                 sequence: self.sequence.fetch_add(1, Ordering::Relaxed) + 1,
                 step: step.clone(),
             };
             tries += 1;
-            match host.step((member.node, *address), ask).await {
+            match host.step((member.node, *address), request).await {
                 Ok(answer) => return Ok(answer),
                 Err(CallError::Unreachable(_)) if tries < STEP_TRIES => {
                     host.sleep(STEP_PAUSE).await;

@@ -1,6 +1,6 @@
 //! Joining a mesh that serves writes, without losing any of them.
 //!
-//! docs/design/join.md describes the protocol. It is written once, against [`Host`]: the agent runs it on real servers,
+//! docs/design/join.md describes the protocol. It is written once, against [`JoinHost`]: the agent runs it on real servers,
 //! the simulation in virtual time. The joiner reads the initial copy from its source's server. For all else it asks the
 //! members' agents, under a lease from every member that is up. Until it has committed, all that it has created on them
 //! can be dropped, so after a failure it starts over or resumes the copy.
@@ -14,11 +14,11 @@ mod preflight;
 mod resync;
 
 pub use host::{
-    CallError, Done, Forward, Host, JoinLeaseRequest, LeaseAnswer, LeaseKind, LeaseVerdict,
-    MemberStep, OtherMember, POINTS, POINTS_OF_RESYNC, StepAnswer, StepRequest,
+    CallError, Forward, JoinHost, JoinLeaseRequest, JoinResult, LeaseAnswer, LeaseKind,
+    LeaseVerdict, MemberStep, OtherMember, POINTS, POINTS_OF_RESYNC, StepAnswer, StepRequest,
 };
-pub use lease::{Fenced, Heard, Lease};
-pub use preflight::{JoinProblem, ServerFacts, judge, remarks};
+pub use lease::{Lease, RequesterState, StepRefusal};
+pub use preflight::{JoinProblem, ServerFacts, find_problems, find_remarks};
 pub use resync::UNSENT;
 
 use crate::ids::{NodeId, subscription_name};
@@ -35,7 +35,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 /// Between two looks at who takes part, while the edges are made.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// Round trips that differ by less are noise.
 const SAME_DISTANCE: Duration = Duration::from_millis(5);
@@ -61,33 +61,33 @@ impl fmt::Display for JoinFailure {
 /// One attempt, from wherever the last one ended. Returns when this node may declare itself
 /// ready: every edge is alive both ways, and every member has promised to keep its slot. A node whose
 /// contents were given up only becomes another database by it, and the next attempt joins that.
-pub async fn attempt<H: Host>(host: &H) -> Result<(), JoinFailure> {
-    let way = Way::of(host.stage());
-    if way == Way::Fill {
+pub async fn attempt_join<H: JoinHost>(host: &H) -> Result<(), JoinFailure> {
+    let way = JoinPreparation::of(host.stage());
+    if way == JoinPreparation::Fill {
         host.enter(JoinPhase::Leasing)?;
     }
     let mut held = HeldLeases::default();
     if let Err(failure) = held.acquire(host).await {
-        end(host, held).await;
+        finish_attempt(host, held).await;
         return Err(failure);
     }
     host.reached("leased").await;
     let ended = {
-        let work = pin!(work(host, &held, way));
-        let keep = pin!(held.keep(host));
+        let work = pin!(run_steps(host, &held, way));
+        let keep = pin!(held.renew_until_lost(host));
         match futures_util::future::select(work, keep).await {
             futures_util::future::Either::Left((done, _)) => done,
             futures_util::future::Either::Right((lost, _)) => Err(lost),
         }
     };
     // What failed for a reason that lasts must not keep others from joining meanwhile.
-    end(host, held).await;
+    finish_attempt(host, held).await;
     ended
 }
 
 /// What has to be done before the edges are made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum JoinPreparation {
     /// Everything: nothing here is anybody's.
     Fill,
     /// Nothing, if what was made on members so far is still there.
@@ -96,52 +96,58 @@ enum Way {
     Resync,
 }
 
-impl Way {
-    fn of(stage: Stage) -> Way {
+impl JoinPreparation {
+    fn of(stage: Stage) -> JoinPreparation {
         match stage {
-            Stage::Joining(JoinPhase::Linking | JoinPhase::Checking) => Way::Confirm,
-            Stage::Ready | Stage::Resyncing | Stage::Leaving | Stage::Left => Way::Resync,
-            Stage::Single | Stage::Founding | Stage::Joining(_) => Way::Fill,
+            Stage::Joining(JoinPhase::Linking | JoinPhase::Checking) => JoinPreparation::Confirm,
+            Stage::Ready | Stage::Resyncing | Stage::Leaving | Stage::Left => {
+                JoinPreparation::Resync
+            }
+            Stage::Single | Stage::Founding | Stage::Joining(_) => JoinPreparation::Fill,
         }
     }
 }
 
-async fn end<H: Host>(host: &H, held: HeldLeases) {
+async fn finish_attempt<H: JoinHost>(host: &H, held: HeldLeases) {
     // It could not be emptied, so it serves on, with what it lacks. When this can't be stored the
     // next attempt finds it as it is.
     if host.stage() == Stage::Resyncing {
         let _ = host.reopen();
     }
-    match Way::of(host.stage()) {
-        Way::Fill if host.resumable().is_some() => held.interrupt(host).await,
-        Way::Fill => held.give_up(host).await,
-        Way::Confirm if host.stage() == Stage::Joining(JoinPhase::Linking) => {
+    match JoinPreparation::of(host.stage()) {
+        JoinPreparation::Fill if host.resumable().is_some() => held.interrupt(host).await,
+        JoinPreparation::Fill => held.give_up(host).await,
+        JoinPreparation::Confirm if host.stage() == Stage::Joining(JoinPhase::Linking) => {
             held.withdraw(host).await;
         }
         // What this node has on members is a member's, or counts when the join goes on.
-        Way::Confirm | Way::Resync => held.release(host).await,
+        JoinPreparation::Confirm | JoinPreparation::Resync => held.release(host).await,
     }
 }
 
-async fn work<H: Host>(host: &H, held: &HeldLeases, way: Way) -> Result<(), JoinFailure> {
+async fn run_steps<H: JoinHost>(
+    host: &H,
+    held: &HeldLeases,
+    way: JoinPreparation,
+) -> Result<(), JoinFailure> {
     if host.is_witness() {
-        return commit(host, held).await;
+        return commit_membership(host, held).await;
     }
     if host.given_up() {
-        clear(host, held, &members(host)?).await?;
+        clear_previous_attempt(host, held, &participating_members(host)?).await?;
         return host.renew().await;
     }
-    if way == Way::Resync {
-        resync::prepare(host, held).await?;
+    if way == JoinPreparation::Resync {
+        resync::prepare_resync(host, held).await?;
     }
     let known = match way {
-        Way::Confirm => confirm(host, held).await?,
-        Way::Fill | Way::Resync => fill(host, held).await?,
+        JoinPreparation::Confirm => confirm_hand_over(host, held).await?,
+        JoinPreparation::Fill | JoinPreparation::Resync => copy_and_catch_up(host, held).await?,
     };
     host.reached("linking").await;
     {
         let edges = pin!(host.linked());
-        let grown = pin!(grown(host, &known));
+        let grown = pin!(await_new_member(host, &known));
         if let futures_util::future::Either::Right((failure, _)) =
             futures_util::future::select(edges, grown).await
         {
@@ -153,21 +159,21 @@ async fn work<H: Host>(host: &H, held: &HeldLeases, way: Way) -> Result<(), Join
         return Ok(());
     }
     if !host.absent().is_empty() {
-        held.tell_newer(host, MemberStep::SuspendAbsent).await?;
+        held.announce_newer(host, MemberStep::SuspendAbsent).await?;
     }
-    commit(host, held).await
+    commit_membership(host, held).await
 }
 
 /// Has the members count this node, and returns when it is ready.
-async fn commit<H: Host>(host: &H, held: &HeldLeases) -> Result<(), JoinFailure> {
+async fn commit_membership<H: JoinHost>(host: &H, held: &HeldLeases) -> Result<(), JoinFailure> {
     let roster = host.roster()?;
     let mut members = match host.is_witness() {
         true => held.voters(&roster),
-        false => members(host)?,
+        false => participating_members(host)?,
     };
     members.extend(held.witnesses(&roster));
     for member in members {
-        held.step(host, &member, MemberStep::Commit).await?;
+        held.request_step(host, &member, MemberStep::Commit).await?;
         host.reached("committed").await;
     }
     host.enter(JoinPhase::Checking)?;
@@ -178,33 +184,36 @@ async fn commit<H: Host>(host: &H, held: &HeldLeases) -> Result<(), JoinFailure>
 /// Ends when somebody takes part whom this join did not know as one that does: a member that had
 /// become ready just before it gave its lease, and whose record came late. No edge with it was
 /// made, and after [`JoinPhase::Linking`] none would ever be.
-async fn grown<H: Host>(host: &H, known: &[OtherMember]) -> JoinFailure {
+async fn await_new_member<H: JoinHost>(host: &H, known: &[OtherMember]) -> JoinFailure {
     loop {
         // One that is restarting is no reason to start over.
-        for member in members(host).unwrap_or_default() {
+        for member in participating_members(host).unwrap_or_default() {
             if !known.iter().any(|have| have.node == member.node) {
                 let text = format!("{} became ready when this join began", member.name);
                 return JoinFailure(text);
             }
         }
-        host.sleep(LOOK).await;
+        host.sleep(POLL_PERIOD).await;
     }
 }
 
 /// Brings every row here, up to a position on every member at which direct streams go on.
-async fn fill<H: Host>(host: &H, held: &HeldLeases) -> Result<Vec<OtherMember>, JoinFailure> {
-    let members = members(host)?;
-    let source = match resumed(host, held, &members).await? {
+async fn copy_and_catch_up<H: JoinHost>(
+    host: &H,
+    held: &HeldLeases,
+) -> Result<Vec<OtherMember>, JoinFailure> {
+    let members = participating_members(host)?;
+    let source = match resumable_source(host, held, &members).await? {
         Some(source) => source,
         None => {
-            let source = source(host, &members)?;
-            begin(host, held, &source, &members).await?;
+            let source = choose_source(host, &members)?;
+            copy_structure(host, held, &source, &members).await?;
             source
         }
     };
     {
-        let bring = pin!(bring(host, held, &source, &members));
-        let spoiled = pin!(spoiled(host, &source));
+        let bring = pin!(copy_rows_and_streams(host, held, &source, &members));
+        let spoiled = pin!(await_source_gap(host, &source));
         match futures_util::future::select(bring, spoiled).await {
             futures_util::future::Either::Left((done, _)) => done?,
             futures_util::future::Either::Right((failure, _)) => return Err(failure),
@@ -219,7 +228,7 @@ async fn fill<H: Host>(host: &H, held: &HeldLeases) -> Result<Vec<OtherMember>, 
 }
 
 /// Ends when changes that the join would wait for can't arrive on the source any more.
-async fn spoiled<H: Host>(host: &H, source: &OtherMember) -> JoinFailure {
+async fn await_source_gap<H: JoinHost>(host: &H, source: &OtherMember) -> JoinFailure {
     loop {
         let record = host
             .roster()
@@ -236,12 +245,12 @@ async fn spoiled<H: Host>(host: &H, source: &OtherMember) -> JoinFailure {
             let _ = host.discard_copy();
             return failure;
         }
-        host.sleep(LOOK).await;
+        host.sleep(POLL_PERIOD).await;
     }
 }
 
 /// Drops everything that this node has here and on members.
-async fn clear<H: Host>(
+async fn clear_previous_attempt<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     members: &[OtherMember],
@@ -249,13 +258,13 @@ async fn clear<H: Host>(
     host.clear().await?;
     let dropped = members
         .iter()
-        .map(|m| held.step(host, m, MemberStep::DropSlots));
+        .map(|m| held.request_step(host, m, MemberStep::DropSlots));
     try_join_all(dropped).await?;
     Ok(())
 }
 
 /// The source of an interrupted copy, if that can go on.
-async fn resumed<H: Host>(
+async fn resumable_source<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     members: &[OtherMember],
@@ -267,7 +276,7 @@ async fn resumed<H: Host>(
         let subscription =
             subscription_name((host.me(), host.epoch()?), (source.node, source.epoch));
         if held
-            .step(host, source, MemberStep::FindSlot { subscription })
+            .request_step(host, source, MemberStep::FindSlot { subscription })
             .await?
             != StepAnswer::Absent
         {
@@ -280,16 +289,16 @@ async fn resumed<H: Host>(
 }
 
 /// From an empty node to one that has the structure. The schema doesn't change meanwhile.
-async fn begin<H: Host>(
+async fn copy_structure<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
     members: &[OtherMember],
 ) -> Result<(), JoinFailure> {
-    held.tell_newer(host, MemberStep::FreezeSchema).await?;
+    held.announce_newer(host, MemberStep::FreezeSchema).await?;
     // First, so that what an earlier attempt has left does not count as taken.
-    clear(host, held, members).await?;
-    preflight::pass(host, held, source, members).await?;
+    clear_previous_attempt(host, held, members).await?;
+    preflight::run_preflight(host, held, source, members).await?;
     host.enter(JoinPhase::Copying)?;
     host.reached("copying").await;
     let snapshot = host.export_snapshot(source).await?;
@@ -310,12 +319,13 @@ async fn begin<H: Host>(
     {
         dump = Some(archive);
     }
-    hand_over::subscribe(host, source, &[members, &absent(host)?].concat()).await?;
+    hand_over::subscribe_disabled(host, source, &[members, &absent_members(host)?].concat())
+        .await?;
     host.copy_structure(source, dump).await
 }
 
 /// Rows and streams, up to the hand-over.
-async fn bring<H: Host>(
+async fn copy_rows_and_streams<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
@@ -323,14 +333,14 @@ async fn bring<H: Host>(
 ) -> Result<(), JoinFailure> {
     let (start, ()) = try_join(
         host.copy(source),
-        held.tell_newer(host, MemberStep::AllowSchema),
+        held.announce_newer(host, MemberStep::AllowSchema),
     )
     .await?;
     host.enter(JoinPhase::CatchingUp)?;
     host.reached("copied").await;
     hand_over::catch_up(host, held, source, start).await?;
     host.reached("caught_up").await;
-    held.tell_newer(host, MemberStep::FreezeSchema).await?;
+    held.announce_newer(host, MemberStep::FreezeSchema).await?;
     hand_over::hand_over(host, held, source, members).await?;
     host.reached("handed_over").await;
     Ok(())
@@ -339,13 +349,16 @@ async fn bring<H: Host>(
 /// After an interruption: is everything still there that the hand-over rests on? A member whose
 /// lease ran out has dropped its slot, and one that became ready meanwhile never had one: then
 /// the join starts over.
-async fn confirm<H: Host>(host: &H, held: &HeldLeases) -> Result<Vec<OtherMember>, JoinFailure> {
+async fn confirm_hand_over<H: JoinHost>(
+    host: &H,
+    held: &HeldLeases,
+) -> Result<Vec<OtherMember>, JoinFailure> {
     let me = (host.me(), host.epoch()?);
-    let members = members(host)?;
+    let members = participating_members(host)?;
     for member in &members {
         let subscription = subscription_name(me, (member.node, member.epoch));
         let answer = held
-            .step(host, member, MemberStep::FindSlot { subscription })
+            .request_step(host, member, MemberStep::FindSlot { subscription })
             .await?;
         if answer == StepAnswer::Absent {
             host.enter(JoinPhase::Leasing)?;
@@ -384,11 +397,12 @@ pub fn takes_part(record: &NodeRecord) -> Option<bool> {
 
 /// Every other member that takes part in the mesh now. All of them hold a lease for this node:
 /// what their records say can't change to less.
-fn members<H: Host>(host: &H) -> Result<Vec<OtherMember>, JoinFailure> {
+fn participating_members<H: JoinHost>(host: &H) -> Result<Vec<OtherMember>, JoinFailure> {
     let roster = host.roster()?;
     let mut members = Vec::new();
     let absent = host.absent();
-    for record in others(&roster, host.me()).filter(|record| !absent.contains(&record.node)) {
+    for record in other_records(&roster, host.me()).filter(|record| !absent.contains(&record.node))
+    {
         match takes_part(record) {
             Some(true) => members.push(OtherMember::of(record)),
             Some(false) => {}
@@ -408,7 +422,7 @@ fn members<H: Host>(host: &H) -> Result<Vec<OtherMember>, JoinFailure> {
 }
 
 /// The members that this node joins without.
-fn absent<H: Host>(host: &H) -> Result<Vec<OtherMember>, JoinFailure> {
+fn absent_members<H: JoinHost>(host: &H) -> Result<Vec<OtherMember>, JoinFailure> {
     let roster = host.roster()?;
     Ok(host
         .absent()
@@ -418,7 +432,7 @@ fn absent<H: Host>(host: &H) -> Result<Vec<OtherMember>, JoinFailure> {
         .collect())
 }
 
-fn others(roster: &Roster, me: NodeId) -> impl Iterator<Item = &NodeRecord> {
+fn other_records(roster: &Roster, me: NodeId) -> impl Iterator<Item = &NodeRecord> {
     roster
         .records
         .values()
@@ -427,7 +441,7 @@ fn others(roster: &Roster, me: NodeId) -> impl Iterator<Item = &NodeRecord> {
 
 /// Has this member everything of every other but `but`? What it lacks a copy of it lacks for ever.
 #[must_use]
-pub fn sound(record: &NodeRecord, but: NodeId) -> bool {
+pub fn has_all_changes(record: &NodeRecord, but: NodeId) -> bool {
     let mut edges = record.edges.iter().filter(|(node, _)| **node != but);
     takes_part(record) == Some(true) && edges.all(|(_, edge)| edge.state != EdgeState::NeedsResync)
 }
@@ -444,7 +458,7 @@ pub fn refused_member<'a>(roster: &'a Roster, but: &[NodeId]) -> Option<&'a Node
 }
 
 /// Fails while the lease is needed for the resynchronisation of a [`refused_member`].
-fn yield_to_refused<H: Host>(host: &H, roster: &Roster) -> Result<(), JoinFailure> {
+fn yield_to_refused<H: JoinHost>(host: &H, roster: &Roster) -> Result<(), JoinFailure> {
     let but: Vec<NodeId> = host.absent().into_iter().chain([host.me()]).collect();
     refused_member(roster, &but).map_or(Ok(()), |record| {
         Err(JoinFailure(format!(
@@ -462,7 +476,10 @@ pub fn relied_on(record: &NodeRecord) -> bool {
 }
 
 /// The member to copy from: the wanted one, or the nearest that lacks nothing and answers. Among equals, the first by UUID.
-fn source<H: Host>(host: &H, members: &[OtherMember]) -> Result<OtherMember, JoinFailure> {
+fn choose_source<H: JoinHost>(
+    host: &H,
+    members: &[OtherMember],
+) -> Result<OtherMember, JoinFailure> {
     let (reach, roster) = (host.reach(), host.roster()?);
     yield_to_refused(host, &roster)?;
     // What it still gets of a removed node after the hand-over would never reach this one.
@@ -474,7 +491,7 @@ fn source<H: Host>(host: &H, members: &[OtherMember]) -> Result<OtherMember, Joi
     }
     let sound = |member: &&OtherMember| {
         let record = roster.records.get(&member.node);
-        record.is_some_and(|record| sound(record, host.me()))
+        record.is_some_and(|record| has_all_changes(record, host.me()))
     };
     let up = |member: &&OtherMember| reach.get(&member.node) == Some(&Reach::Up);
     let wanted =

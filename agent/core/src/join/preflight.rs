@@ -1,7 +1,7 @@
 //! What must be right before rows are copied: everything that is wrong is told at once.
 
 use super::JoinFailure;
-use super::host::{Host, MemberStep, OtherMember, StepAnswer};
+use super::host::{JoinHost, MemberStep, OtherMember, StepAnswer};
 use super::leases::HeldLeases;
 use crate::untrusted;
 use futures_util::future::{try_join, try_join_all};
@@ -59,7 +59,7 @@ pub struct JoinProblem {
 const ROOM_PERCENT: u64 = 120;
 
 /// Asks every member, and goes on only when nothing is in the way.
-pub(super) async fn pass<H: Host>(
+pub(super) async fn run_preflight<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
@@ -67,10 +67,10 @@ pub(super) async fn pass<H: Host>(
 ) -> Result<(), JoinFailure> {
     let theirs = try_join_all(members.iter().map(|m| facts_of(host, held, m)));
     let (own, theirs) = try_join(host.facts(), theirs).await?;
-    let mut problems = judge(&own, source, &theirs);
+    let mut problems = find_problems(&own, source, &theirs);
     problems.extend(try_extensions(host, &own, source, &theirs).await?);
-    told(host, problems)?;
-    for remark in remarks(&own, source, &theirs) {
+    report_problems(host, problems)?;
+    for remark in find_remarks(&own, source, &theirs) {
         host.remark(remark);
     }
     Ok(())
@@ -78,7 +78,7 @@ pub(super) async fn pass<H: Host>(
 
 /// The same for a member that is synchronised anew: its edges, which are still there, go before
 /// their successors come.
-pub(super) async fn pass_anew<H: Host>(
+pub(super) async fn run_resync_preflight<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     source: &OtherMember,
@@ -96,7 +96,7 @@ pub(super) async fn pass_anew<H: Host>(
         facts.senders_free = facts.senders_free.saturating_add(edges);
         facts.workers_free = facts.workers_free.saturating_add(edges);
     }
-    let mut problems = judge(&own, source, &theirs);
+    let mut problems = find_problems(&own, source, &theirs);
     problems.extend(try_extensions(host, &own, source, &theirs).await?);
     for prepared in &own.prepared {
         problems.push(JoinProblem {
@@ -104,11 +104,11 @@ pub(super) async fn pass_anew<H: Host>(
             command: "COMMIT PREPARED or ROLLBACK PREPARED on this node".to_owned(),
         });
     }
-    told(host, problems)
+    report_problems(host, problems)
 }
 
 /// An extension that is installed may still need a preloaded library, or settings.
-async fn try_extensions<H: Host>(
+async fn try_extensions<H: JoinHost>(
     host: &H,
     own: &ServerFacts,
     source: &OtherMember,
@@ -139,7 +139,7 @@ async fn try_extensions<H: Host>(
 }
 
 /// A member must not be emptied unless it can be filled. The trial locks all tables, so clients must be blocked.
-pub(super) async fn try_structure<H: Host>(
+pub(super) async fn try_structure<H: JoinHost>(
     host: &H,
     source: &OtherMember,
 ) -> Result<(), JoinFailure> {
@@ -150,11 +150,11 @@ pub(super) async fn try_structure<H: Host>(
             source.name
         ),
     });
-    told(host, Vec::from_iter(problem))
+    report_problems(host, Vec::from_iter(problem))
 }
 
 /// Tells all of it at once, here and in `status`.
-fn told<H: Host>(host: &H, problems: Vec<JoinProblem>) -> Result<(), JoinFailure> {
+fn report_problems<H: JoinHost>(host: &H, problems: Vec<JoinProblem>) -> Result<(), JoinFailure> {
     host.show(problems.clone());
     if problems.is_empty() {
         return Ok(());
@@ -163,12 +163,12 @@ fn told<H: Host>(host: &H, problems: Vec<JoinProblem>) -> Result<(), JoinFailure
     Err(JoinFailure(texts.join("; ")))
 }
 
-pub(super) async fn facts_of<'a, H: Host>(
+pub(super) async fn facts_of<'a, H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     member: &'a OtherMember,
 ) -> Result<(&'a OtherMember, ServerFacts), JoinFailure> {
-    match held.step(host, member, MemberStep::Facts).await? {
+    match held.request_step(host, member, MemberStep::Facts).await? {
         StepAnswer::Facts(facts) => Ok((member, *facts)),
         StepAnswer::Done
         | StepAnswer::Absent
@@ -184,14 +184,14 @@ pub(super) async fn facts_of<'a, H: Host>(
 
 /// Everything in the way of a join from `source`.
 #[must_use]
-pub fn judge(
+pub fn find_problems(
     own: &ServerFacts,
     source: &OtherMember,
     members: &[(&OtherMember, ServerFacts)],
 ) -> Vec<JoinProblem> {
     let mut problems = Vec::new();
     for (member, facts) in members {
-        headroom(&member.name, facts, &mut problems);
+        check_headroom(&member.name, facts, &mut problems);
         if member.node == source.node {
             copied_from(own, &member.name, facts, &mut problems);
         }
@@ -211,13 +211,13 @@ pub fn judge(
             });
         }
     }
-    entering(members, &mut problems);
+    check_entering_tables(members, &mut problems);
     problems
 }
 
 /// What is in nobody's way, and should be known.
 #[must_use]
-pub fn remarks(
+pub fn find_remarks(
     own: &ServerFacts,
     source: &OtherMember,
     members: &[(&OtherMember, ServerFacts)],
@@ -241,7 +241,7 @@ pub fn remarks(
     differs.map(remark).collect()
 }
 
-fn headroom(name: &str, facts: &ServerFacts, problems: &mut Vec<JoinProblem>) {
+fn check_headroom(name: &str, facts: &ServerFacts, problems: &mut Vec<JoinProblem>) {
     for (setting, free) in [
         ("max_replication_slots", facts.slots_free),
         ("max_wal_senders", facts.senders_free),
@@ -356,7 +356,7 @@ fn copied_from(
 
 /// A table that has entered the replication set of some members only: rows of the others that
 /// have gone to the source would be copied by nobody.
-fn entering(members: &[(&OtherMember, ServerFacts)], problems: &mut Vec<JoinProblem>) {
+fn check_entering_tables(members: &[(&OtherMember, ServerFacts)], problems: &mut Vec<JoinProblem>) {
     let all: BTreeSet<&String> = members
         .iter()
         .flat_map(|(_, facts)| &facts.replicated)
@@ -411,7 +411,7 @@ mod tests {
     #[test]
     fn nothing_is_in_the_way_of_like_servers() {
         let (a, b) = (member(1), member(2));
-        assert!(judge(&sound(), &a, &[(&a, sound()), (&b, sound())]).is_empty());
+        assert!(find_problems(&sound(), &a, &[(&a, sound()), (&b, sound())]).is_empty());
     }
 
     #[test]
@@ -422,11 +422,14 @@ mod tests {
             collation_version: now.to_owned(),
             ..sound()
         };
-        let told = |own: ServerFacts, source: ServerFacts| {
+        let facts = |own: ServerFacts, source: ServerFacts| {
             let theirs = [(&a, source)];
-            (judge(&own, &a, &theirs), remarks(&own, &a, &theirs))
+            (
+                find_problems(&own, &a, &theirs),
+                find_remarks(&own, &a, &theirs),
+            )
         };
-        let (problems, remarked) = told(sorted_by("2.36", "2.36"), sorted_by("2.31", "2.36"));
+        let (problems, remarked) = facts(sorted_by("2.36", "2.36"), sorted_by("2.31", "2.36"));
         assert_eq!(problems.len(), 1);
         assert!(problems[0].text.contains("db1") && problems[0].text.contains("2.31"));
         assert!(
@@ -435,12 +438,13 @@ mod tests {
                 .contains("REFRESH COLLATION VERSION, on db1")
         );
         assert!(remarked.is_empty());
-        let (problems, remarked) = told(sorted_by("2.36", "2.36"), sorted_by("2.41", "2.41"));
+        let (problems, remarked) = facts(sorted_by("2.36", "2.36"), sorted_by("2.41", "2.41"));
         assert!(problems.is_empty());
         assert_eq!(remarked.len(), 1);
         // Text that sorts by its bytes has no version. An older agent tells of one alone.
         for (own, source) in [(("", ""), ("", "")), (("2.36", "2.36"), ("", "2.36"))] {
-            let (problems, remarked) = told(sorted_by(own.0, own.1), sorted_by(source.0, source.1));
+            let (problems, remarked) =
+                facts(sorted_by(own.0, own.1), sorted_by(source.0, source.1));
             assert!(problems.is_empty() && remarked.is_empty());
         }
     }
@@ -467,7 +471,7 @@ mod tests {
             replicated: BTreeSet::from(["public.items".to_owned()]),
             ..sound()
         };
-        let problems = judge(&own, &a, &[(&a, source), (&b, other)]);
+        let problems = find_problems(&own, &a, &[(&a, source), (&b, other)]);
         let texts: Vec<&str> = problems.iter().map(|p| p.text.as_str()).collect();
         let expected = [
             "max_replication_slots of db1 leaves no room for another node",

@@ -1,13 +1,13 @@
 //! A member that has lost what it needs next becomes a joiner again: under the leases, with its
 //! gate shut, and only after it is proven that every row of its own has arrived, for good, on every
-//! other member. What it held is exported before. Until [`prepare`] ends nothing is given up, and
+//! other member. What it held is exported before. Until [`prepare_resync`] ends nothing is given up, and
 //! whatever fails puts the node back as it was.
 //!
 //! A member whose schema has diverged goes the same way. What the others refuse of it is exported instead.
 
-use super::host::{Host, MemberStep, OtherMember, StepAnswer};
+use super::host::{JoinHost, MemberStep, OtherMember, StepAnswer};
 use super::leases::HeldLeases;
-use super::{JoinFailure, members, preflight, source};
+use super::{JoinFailure, choose_source, participating_members, preflight};
 use crate::ids::{Lsn, subscription_name};
 use crate::record::JoinPhase;
 use std::time::Duration;
@@ -20,26 +20,29 @@ const DRAIN_MAX: Duration = Duration::from_secs(120);
 pub const UNSENT: &str = ".unsent";
 
 /// Between two looks while waiting.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 /// From a ready node to one that has nothing to lose. Returns when it is a joiner.
-pub(super) async fn prepare<H: Host>(host: &H, held: &HeldLeases) -> Result<(), JoinFailure> {
-    let members = members(host)?;
+pub(super) async fn prepare_resync<H: JoinHost>(
+    host: &H,
+    held: &HeldLeases,
+) -> Result<(), JoinFailure> {
+    let members = participating_members(host)?;
     let (refusing, following): (Vec<_>, Vec<_>) = members
         .iter()
         .cloned()
-        .partition(|member| refuses(host, member));
+        .partition(|member| refuses_own_changes(host, member));
     if refusing.is_empty() && !host.has_diverged() {
         confirm_loss(host, held, &members).await?;
     }
-    let source = source(host, &members)?;
-    preflight::pass_anew(host, held, &source, &members).await?;
+    let source = choose_source(host, &members)?;
+    preflight::run_resync_preflight(host, held, &source, &members).await?;
     // Applications still write: members that can't follow them show before the gate is shut for it.
-    drain(host, held, &following).await?;
+    drain_own_changes(host, held, &following).await?;
     host.resync()?;
     host.reached("resyncing").await;
-    host.shut().await?;
-    drain(host, held, &following).await?;
+    host.block_applications().await?;
+    drain_own_changes(host, held, &following).await?;
     host.reached("drained").await;
     preflight::try_structure(host, &source).await?;
     host.export().await?;
@@ -51,7 +54,7 @@ pub(super) async fn prepare<H: Host>(host: &H, held: &HeldLeases) -> Result<(), 
 }
 
 /// Does a member apply nothing more of this node, because of a schema change that it can't run?
-fn refuses<H: Host>(host: &H, member: &OtherMember) -> bool {
+fn refuses_own_changes<H: JoinHost>(host: &H, member: &OtherMember) -> bool {
     host.roster().is_ok_and(|roster| {
         let record = roster.records.get(&member.node);
         record.is_some_and(|record| record.refuses(host.me()))
@@ -59,7 +62,7 @@ fn refuses<H: Host>(host: &H, member: &OtherMember) -> bool {
 }
 
 /// Members say themselves that the slot is gone: records may be late.
-async fn confirm_loss<H: Host>(
+async fn confirm_loss<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     members: &[OtherMember],
@@ -69,7 +72,7 @@ async fn confirm_loss<H: Host>(
     for member in members {
         let subscription = subscription_name(me, (member.node, member.epoch));
         let step = MemberStep::FindSlot { subscription };
-        lost |= held.step(host, member, step).await? == StepAnswer::Absent;
+        lost |= held.request_step(host, member, step).await? == StepAnswer::Absent;
     }
     if lost {
         Ok(())
@@ -82,7 +85,7 @@ async fn confirm_loss<H: Host>(
 
 /// Every member has applied everything that was ever written here so far, and has it on disk: a slot
 /// moves only when its reader has flushed what it read.
-async fn drain<H: Host>(
+async fn drain_own_changes<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     members: &[OtherMember],
@@ -90,21 +93,21 @@ async fn drain<H: Host>(
     let (heartbeat, position) = host.fence().await?;
     let began = host.now();
     for member in members {
-        while !arrived(host, held, member, heartbeat, position).await? {
+        while !has_confirmed_all(host, held, member, heartbeat, position).await? {
             // The next attempt exports what a member refuses by now.
-            if host.now().since(began) > DRAIN_MAX || refuses(host, member) {
+            if host.now().since(began) > DRAIN_MAX || refuses_own_changes(host, member) {
                 return Err(JoinFailure(format!(
                     "the last changes of this node do not arrive on {}",
                     member.name
                 )));
             }
-            host.sleep(LOOK).await;
+            host.sleep(POLL_PERIOD).await;
         }
     }
     Ok(())
 }
 
-async fn arrived<H: Host>(
+async fn has_confirmed_all<H: JoinHost>(
     host: &H,
     held: &HeldLeases,
     member: &OtherMember,
@@ -120,7 +123,7 @@ async fn arrived<H: Host>(
     if confirmed < position {
         return Ok(false);
     }
-    match held.step(host, member, MemberStep::Arrived).await? {
+    match held.request_step(host, member, MemberStep::Arrived).await? {
         StepAnswer::Heartbeat(number) => Ok(number >= heartbeat),
         StepAnswer::Done
         | StepAnswer::Absent

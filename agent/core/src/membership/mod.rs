@@ -81,7 +81,7 @@ pub struct MemberBallot {
 
 /// What a proposer asks every member that has joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MemberAsk {
+pub struct VoteRequest {
     /// The last link that the proposer knows; the change follows it.
     pub after: Option<LineageId>,
     /// Its attempt.
@@ -111,7 +111,7 @@ pub enum MemberVerdict {
 /// The members whose majority changes the membership: all that have ever finished joining. One that is
 /// being resynchronised stays among them, so that majorities before and after always overlap.
 #[must_use]
-pub fn voters(roster: &Roster) -> BTreeSet<NodeId> {
+pub fn membership_voters(roster: &Roster) -> BTreeSet<NodeId> {
     let decree = &roster.decree;
     let counts = |node: &NodeId| {
         let founding = !decree.founder_holds_data || *node == decree.founder;

@@ -1,9 +1,9 @@
 //! How a change of the membership is brought to a decision, by an operator's wish or to finish what
 //! another node began.
 //!
-//! The shell asks the members, waits for their answers or a time-out, and does what [`Step`] says.
+//! The shell asks the members, waits for their answers or a time-out, and does what [`ProposerStep`] says.
 
-use super::{MemberAsk, MemberBallot, MemberChange, MemberVerdict, voters};
+use super::{MemberBallot, MemberChange, MemberVerdict, VoteRequest, membership_voters};
 use crate::ids::NodeId;
 use crate::quorum::is_majority;
 use crate::roster::Roster;
@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What comes next.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
-    /// Ask all [`MemberAsk::members`] that may answer, this node among them.
-    Ask(MemberAsk),
+pub enum ProposerStep {
+    /// Ask all [`VoteRequest::members`] that may answer, this node among them.
+    Request(VoteRequest),
     /// Compare rosters with these members, and begin again.
     Compare(BTreeSet<NodeId>),
     /// Another proposer is ahead: begin again after a random pause.
@@ -42,62 +42,65 @@ pub struct TooFew {
 pub struct Proposer {
     me: NodeId,
     /// `None` only finishes what others began.
-    wish: Option<MemberChange>,
+    proposal: Option<MemberChange>,
     /// Is it enough when all that answer agree?
     force: bool,
     round: u64,
     /// Members that others have told of.
     also: BTreeSet<NodeId>,
-    asked: Option<MemberAsk>,
+    last_request: Option<VoteRequest>,
 }
 
 impl Proposer {
     /// A proposer with a wish, or one that finishes what others began.
     #[must_use]
-    pub fn new(me: NodeId, wish: Option<MemberChange>, force: bool) -> Proposer {
+    pub fn new(me: NodeId, proposal: Option<MemberChange>, force: bool) -> Proposer {
         Proposer {
             me,
-            wish,
+            proposal,
             force,
             round: 0,
             also: BTreeSet::new(),
-            asked: None,
+            last_request: None,
         }
     }
 
     /// Has the wish come true, as far as the roster shows?
     #[must_use]
-    pub fn fulfilled(&self, roster: &Roster) -> bool {
-        self.wish.as_ref().is_some_and(|wish| {
-            let removed = wish.removed.as_ref();
+    pub fn is_fulfilled(&self, roster: &Roster) -> bool {
+        self.proposal.as_ref().is_some_and(|proposal| {
+            let removed = proposal.removed.as_ref();
             let gone = removed.is_some_and(|(node, _)| roster.tombstones.contains_key(node));
-            roster.lineage.contains(&wish.link) || (gone && wish.keys.is_none())
+            roster.lineage.contains(&proposal.link) || (gone && proposal.keys.is_none())
         })
     }
 
     /// Have other settings been decided since the wish was derived? It would undo them.
     fn is_outdated(&self, roster: &Roster) -> bool {
-        let wished = self.wish.as_ref().and_then(|wish| wish.config.as_ref());
-        wished.is_some_and(|config| config.version <= roster.config.version)
+        let requested = self
+            .proposal
+            .as_ref()
+            .and_then(|proposal| proposal.config.as_ref());
+        requested.is_some_and(|config| config.version <= roster.config.version)
     }
 
-    /// Begins an attempt. `members`: those that this node has confirmed as joined, see [`voters`];
+    /// Begins an attempt. `members`: those that this node has confirmed as joined, see [`membership_voters`];
     /// `supported`: the latest ballot that it supports as a member.
     pub fn begin(
         &mut self,
         roster: &Roster,
         members: &BTreeSet<NodeId>,
         supported: Option<MemberBallot>,
-    ) -> Step {
-        if self.fulfilled(roster) || self.is_outdated(roster) {
-            return Step::Settled;
+    ) -> ProposerStep {
+        if self.is_fulfilled(roster) || self.is_outdated(roster) {
+            return ProposerStep::Settled;
         }
         let heard = supported.map_or(0, |ballot| ballot.round);
         self.round = self.round.max(heard).saturating_add(1);
-        let mut members = &voters(roster) | members;
+        let mut members = &membership_voters(roster) | members;
         members.extend(&self.also);
         members.retain(|node| !roster.tombstones.contains_key(node));
-        let ask = MemberAsk {
+        let request = VoteRequest {
             after: roster.lineage.last().copied(),
             ballot: MemberBallot {
                 round: self.round,
@@ -106,36 +109,40 @@ impl Proposer {
             members,
             change: None,
         };
-        self.asked = Some(ask.clone());
-        Step::Ask(ask)
+        self.last_request = Some(request.clone());
+        ProposerStep::Request(request)
     }
 
     /// Takes what the members have answered to the last question; whoever is missing did not.
-    pub fn take(&mut self, answers: &BTreeMap<NodeId, MemberVerdict>) -> Step {
-        let Some(asked) = self.asked.take() else {
-            return Step::Retry;
+    pub fn take(&mut self, answers: &BTreeMap<NodeId, MemberVerdict>) -> ProposerStep {
+        let Some(request) = self.last_request.take() else {
+            return ProposerStep::Retry;
         };
-        let counted = |node: &&NodeId| asked.members.contains(*node);
+        let counted = |node: &&NodeId| request.members.contains(*node);
         let yes = |node: &&NodeId| matches!(answers.get(*node), Some(MemberVerdict::Yes(_)));
         let agreed = answers.keys().filter(counted).filter(yes).count();
         let able = |verdict: &&MemberVerdict| **verdict != MemberVerdict::Unable;
         let unanimous = agreed > 0 && agreed == answers.values().filter(able).count();
-        if is_majority(agreed, asked.members.len()) || (self.force && unanimous) {
-            return self.agreed(asked, answers);
+        if is_majority(agreed, request.members.len()) || (self.force && unanimous) {
+            return self.after_agreement(request, answers);
         }
-        if let Some(step) = self.obstacle(answers) {
+        if let Some(step) = self.overcome_obstacle(answers) {
             return step;
         }
-        Step::Missing(TooFew {
+        ProposerStep::Missing(TooFew {
             agreed,
-            of: asked.members.len(),
-            open: asked.change.is_some(),
+            of: request.members.len(),
+            open: request.change.is_some(),
         })
     }
 
-    fn agreed(&mut self, asked: MemberAsk, answers: &BTreeMap<NodeId, MemberVerdict>) -> Step {
-        if let Some(change) = asked.change {
-            return Step::Decided(change);
+    fn after_agreement(
+        &mut self,
+        request: VoteRequest,
+        answers: &BTreeMap<NodeId, MemberVerdict>,
+    ) -> ProposerStep {
+        if let Some(change) = request.change {
+            return ProposerStep::Decided(change);
         }
         let accepted = answers.values().filter_map(|verdict| match verdict {
             MemberVerdict::Yes(accepted) => accepted.as_ref(),
@@ -146,19 +153,22 @@ impl Proposer {
         });
         let latest = accepted.max_by_key(|(ballot, _)| *ballot);
         let change = latest.map(|(_, change)| change.clone());
-        let Some(change) = change.or_else(|| self.wish.clone()) else {
-            return Step::Settled;
+        let Some(change) = change.or_else(|| self.proposal.clone()) else {
+            return ProposerStep::Settled;
         };
-        let ask = MemberAsk {
+        let question = VoteRequest {
             change: Some(change),
-            ..asked
+            ..request
         };
-        self.asked = Some(ask.clone());
-        Step::Ask(ask)
+        self.last_request = Some(question.clone());
+        ProposerStep::Request(question)
     }
 
     /// What keeps a majority from agreeing and can be overcome.
-    fn obstacle(&mut self, answers: &BTreeMap<NodeId, MemberVerdict>) -> Option<Step> {
+    fn overcome_obstacle(
+        &mut self,
+        answers: &BTreeMap<NodeId, MemberVerdict>,
+    ) -> Option<ProposerStep> {
         let (mut compare, mut outbid) = (BTreeSet::new(), false);
         for (node, verdict) in answers {
             match verdict {
@@ -177,8 +187,8 @@ impl Proposer {
             }
         }
         match compare.is_empty() {
-            false => Some(Step::Compare(compare)),
-            true => outbid.then_some(Step::Retry),
+            false => Some(ProposerStep::Compare(compare)),
+            true => outbid.then_some(ProposerStep::Retry),
         }
     }
 }

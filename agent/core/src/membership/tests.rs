@@ -1,6 +1,6 @@
 //! Single rules, by hand. Their schedules are searched by `tests/sim/membership`.
 
-use super::proposer::{Proposer, Step, TooFew};
+use super::proposer::{Proposer, ProposerStep, TooFew};
 use super::voter::{MemberVoterContext, Vote};
 use super::*;
 use crate::ids::{ClusterId, DataEpoch, Name, Ordinal};
@@ -44,33 +44,37 @@ fn removal(target: u128, link: u128) -> MemberChange {
     }
 }
 
-fn begin(proposer: &mut Proposer, roster: &Roster) -> MemberAsk {
+fn begin(proposer: &mut Proposer, roster: &Roster) -> VoteRequest {
     let step = proposer.begin(roster, &BTreeSet::new(), None);
-    let Step::Ask(ask) = step else {
+    let ProposerStep::Request(request) = step else {
         panic!("{step:?}");
     };
-    ask
+    request
 }
 
-fn answer(vote: &mut Vote, me: u128, roster: &Roster, ask: &MemberAsk) -> MemberVerdict {
-    let members = voters(roster);
+fn answer(vote: &mut Vote, me: u128, roster: &Roster, request: &VoteRequest) -> MemberVerdict {
+    let members = membership_voters(roster);
     let around = MemberVoterContext {
         me: id(me),
         roster,
         members: &members,
         able: true,
     };
-    let (verdict, next) = vote.answer(ask, &around);
+    let (verdict, next) = vote.answer(request, &around);
     *vote = next;
     verdict
 }
 
 /// Has these members vote until nothing more is asked.
-fn play(proposer: &mut Proposer, roster: &Roster, votes: &mut BTreeMap<u128, Vote>) -> Step {
-    let mut step = Step::Ask(begin(proposer, roster));
-    while let Step::Ask(ask) = step {
+fn play(
+    proposer: &mut Proposer,
+    roster: &Roster,
+    votes: &mut BTreeMap<u128, Vote>,
+) -> ProposerStep {
+    let mut step = ProposerStep::Request(begin(proposer, roster));
+    while let ProposerStep::Request(request) = step {
         let answers = votes.iter_mut();
-        let answers = answers.map(|(n, vote)| (id(*n), answer(vote, *n, roster, &ask)));
+        let answers = answers.map(|(n, vote)| (id(*n), answer(vote, *n, roster, &request)));
         step = proposer.take(&answers.collect());
     }
     step
@@ -86,59 +90,72 @@ fn what_was_accepted_is_decided_first() {
     let mut votes = fresh(&[1, 2, 3]);
     let mut first = Proposer::new(id(1), Some(removal(4, 40)), false);
     // It crashes when one member has accepted.
-    let ask = begin(&mut first, &roster);
+    let request = begin(&mut first, &roster);
     let answers = votes.iter_mut();
-    let answers = answers.map(|(n, vote)| (id(*n), answer(vote, *n, &roster, &ask)));
-    let Step::Ask(accept) = first.take(&answers.collect()) else {
+    let answers = answers.map(|(n, vote)| (id(*n), answer(vote, *n, &roster, &request)));
+    let ProposerStep::Request(accept) = first.take(&answers.collect()) else {
         panic!("no majority");
     };
     let vote = votes.get_mut(&3).unwrap();
     assert_eq!(answer(vote, 3, &roster, &accept), MemberVerdict::Yes(None));
     assert_eq!(vote.open(&roster), Some(removal(4, 40)));
-    assert!(!vote.confirms(&roster, None), "a joiner would not know");
+    assert!(
+        !vote.confirms_join(&roster, None),
+        "a joiner would not know"
+    );
 
     let mut second = Proposer::new(id(2), Some(removal(1, 10)), false);
     let outbid = play(&mut second, &roster, &mut votes);
-    assert_eq!(outbid, Step::Decided(removal(4, 40)));
+    assert_eq!(outbid, ProposerStep::Decided(removal(4, 40)));
 }
 
 #[test]
 fn half_of_the_members_remove_nobody_without_force() {
     let roster = roster(4);
     let mut votes = fresh(&[1, 2]);
-    let wish = Some(removal(4, 40));
+    let proposal = Some(removal(4, 40));
     let too_few = TooFew {
         agreed: 2,
         of: 4,
         open: false,
     };
     let step = play(
-        &mut Proposer::new(id(1), wish.clone(), false),
+        &mut Proposer::new(id(1), proposal.clone(), false),
         &roster,
         &mut votes,
     );
-    assert_eq!(step, Step::Missing(too_few));
+    assert_eq!(step, ProposerStep::Missing(too_few));
     assert_eq!(votes[&1].open(&roster), None, "nothing is left behind");
-    let step = play(&mut Proposer::new(id(2), wish, true), &roster, &mut votes);
-    assert_eq!(step, Step::Decided(removal(4, 40)));
+    let step = play(
+        &mut Proposer::new(id(2), proposal, true),
+        &roster,
+        &mut votes,
+    );
+    assert_eq!(step, ProposerStep::Decided(removal(4, 40)));
 }
 
 #[test]
 fn a_member_answers_for_its_own_link_and_members() {
     let (old, mut new) = (roster(3), roster(3));
-    let ask = begin(&mut Proposer::new(id(1), None, false), &old);
+    let request = begin(&mut Proposer::new(id(1), None, false), &old);
     let mut vote = Vote::default();
     new.apply(&removal(3, 30));
-    assert_eq!(answer(&mut vote, 2, &new, &ask), MemberVerdict::OtherLink);
+    assert_eq!(
+        answer(&mut vote, 2, &new, &request),
+        MemberVerdict::OtherLink
+    );
     let larger = roster(4);
-    let verdict = answer(&mut vote, 2, &larger, &ask);
+    let verdict = answer(&mut vote, 2, &larger, &request);
     assert_eq!(verdict, MemberVerdict::Uncounted(id(4)));
-    assert_eq!(answer(&mut vote, 7, &old, &ask), MemberVerdict::Unable);
-    assert_eq!(answer(&mut vote, 2, &old, &ask), MemberVerdict::Yes(None));
+    assert_eq!(answer(&mut vote, 7, &old, &request), MemberVerdict::Unable);
+    assert_eq!(
+        answer(&mut vote, 2, &old, &request),
+        MemberVerdict::Yes(None)
+    );
     // The same number again may stand for something else.
     assert_eq!(
-        answer(&mut vote, 2, &old, &ask),
-        MemberVerdict::Outbid(ask.ballot)
+        answer(&mut vote, 2, &old, &request),
+        MemberVerdict::Outbid(request.ballot)
     );
 }
 
@@ -155,7 +172,10 @@ fn settings_that_were_overtaken_are_not_proposed_and_the_newest_spread() {
     let (mut informed, absent) = (roster(3), roster(3));
     informed.apply(&change("first", 1));
     let mut late = Proposer::new(id(2), Some(change("second", 2)), false);
-    assert_eq!(late.begin(&informed, &BTreeSet::new(), None), Step::Settled);
+    assert_eq!(
+        late.begin(&informed, &BTreeSet::new(), None),
+        ProposerStep::Settled
+    );
 
     let update = absent.merge_from_peer(id(3), &informed, &BTreeMap::new());
     let update = update

@@ -2,7 +2,7 @@
 //!
 //! The shell stores the new [`Vote`] before the answer leaves.
 
-use super::{MemberAsk, MemberBallot, MemberChange, MemberVerdict};
+use super::{MemberBallot, MemberChange, MemberVerdict, VoteRequest};
 use crate::ids::{ClusterId, LineageId, NodeId};
 use crate::roster::Roster;
 use serde::{Deserialize, Serialize};
@@ -56,46 +56,50 @@ impl Vote {
         self.current(roster).accepted.map(|(_, change)| change)
     }
 
-    /// Does this member confirm a join? The joiner knows what was decided up to the link `told`. What this
+    /// Does this member confirm a join? The joiner knows what was decided up to the link `known_link`. What this
     /// member accepts afterwards can't leave it out.
     #[must_use]
-    pub fn confirms(&self, roster: &Roster, told: Option<LineageId>) -> bool {
-        self.open(roster).is_none() && roster.lineage.last().copied() == told
+    pub fn confirms_join(&self, roster: &Roster, known_link: Option<LineageId>) -> bool {
+        self.open(roster).is_none() && roster.lineage.last().copied() == known_link
     }
 
     /// Answers a proposer, with the vote to be stored before.
     #[must_use]
     pub fn answer(
         &self,
-        ask: &MemberAsk,
+        request: &VoteRequest,
         around: &MemberVoterContext<'_>,
     ) -> (MemberVerdict, Vote) {
         let mut vote = self.current(around.roster);
-        if let Some(refusal) = vote.refuses(ask, around) {
+        if let Some(refusal) = vote.refusal(request, around) {
             return (refusal, vote);
         }
         let before = vote.accepted.clone();
-        vote.supported = Some(ask.ballot);
-        if let Some(change) = &ask.change {
-            vote.accepted = Some((ask.ballot, change.clone()));
+        vote.supported = Some(request.ballot);
+        if let Some(change) = &request.change {
+            vote.accepted = Some((request.ballot, change.clone()));
         }
         (MemberVerdict::Yes(before), vote)
     }
 
-    fn refuses(&self, ask: &MemberAsk, around: &MemberVoterContext<'_>) -> Option<MemberVerdict> {
+    fn refusal(
+        &self,
+        request: &VoteRequest,
+        around: &MemberVoterContext<'_>,
+    ) -> Option<MemberVerdict> {
         // One that joins votes only when all members have confirmed that it has joined.
         if !around.able || !around.members.contains(&around.me) {
             return Some(MemberVerdict::Unable);
         }
-        if ask.after != self.after {
+        if request.after != self.after {
             return Some(MemberVerdict::OtherLink);
         }
-        if let Some(uncounted) = around.members.difference(&ask.members).next() {
+        if let Some(uncounted) = around.members.difference(&request.members).next() {
             return Some(MemberVerdict::Uncounted(*uncounted));
         }
         let later = self.supported?;
         // A proposer that was restarted may use the same number for something else.
-        let again = later == ask.ballot && ask.change.is_none();
-        (later > ask.ballot || again).then_some(MemberVerdict::Outbid(later))
+        let again = later == request.ballot && request.change.is_none();
+        (later > request.ballot || again).then_some(MemberVerdict::Outbid(later))
     }
 }

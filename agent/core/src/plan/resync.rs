@@ -5,7 +5,7 @@
 use super::slots::{SlotView, holders};
 use super::{Inputs, Plan, View, edge_reports};
 use crate::ids::NodeId;
-use crate::join::{UNSENT, refused_member, sound, takes_part};
+use crate::join::{UNSENT, has_all_changes, refused_member, takes_part};
 use crate::lifecycle::Stage;
 use crate::observed::Reach;
 use crate::record::{EdgeState, NodeRecord};
@@ -81,7 +81,7 @@ pub(super) fn loss(view: &View<'_>) -> Loss {
     if let Some(record) = refused_member(view.roster, &[view.inputs.me]) {
         return Loss::Waits(format!("{} has resynchronised", record.name));
     }
-    if !others().any(|record| sound(record, view.inputs.me)) {
+    if !others().any(|record| has_all_changes(record, view.inputs.me)) {
         return Loss::Waits("a member has all changes of the others".to_owned());
     }
     Loss::Curable

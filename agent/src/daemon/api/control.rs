@@ -177,9 +177,9 @@ async fn perform(node: &Arc<DaemonContext>, act: Act) -> anyhow::Result<ActOutco
                 .cluster
                 .roster()
                 .context("this node is in no cluster")?;
-            let target = membership::find(&roster, &wanted)?;
+            let target = membership::find_member(&roster, &wanted)?;
             let how = Removal { force, compromised };
-            let removed = membership::remove(&node.for_cluster, target, how).await;
+            let removed = membership::remove_member(&node.for_cluster, target, how).await;
             removed.map(ActOutcome::done)
         }
         Act::RotateKeys { force, routine, ca } => {
@@ -458,7 +458,7 @@ fn found_only_me(node: &DaemonContext, holder: Option<NodeId>) -> anyhow::Result
     let step = machine.found_only_me(now, holder, &mut Uuid::new_v4)?;
     if step.persist {
         node.store.set_founding(machine.durable())?;
-        machine.saved();
+        machine.note_saved();
     }
     drop(machine);
     node.for_cluster.formation.wake();
@@ -496,7 +496,7 @@ fn promise_release(node: &DaemonContext, candidate: NodeId) -> anyhow::Result<Ac
     let mut machine = node.for_cluster.formation.founding();
     let released = machine.release_promise(now, candidate)?;
     node.store.set_founding(machine.durable())?;
-    machine.saved();
+    machine.note_saved();
     drop(machine);
     node.for_cluster.formation.wake();
     let text = match released {

@@ -80,7 +80,7 @@ impl MeshHost for MeshService {
         have: BTreeMap<NodeId, u64>,
         mut offer: Roster,
     ) -> Result<(Roster, Vec<NodeId>), Refusal> {
-        clones::sift(&self.0, from, &mut offer).await?;
+        clones::drop_clone_records(&self.0, from, &mut offer).await?;
         let now = self.0.clocks.now();
         self.0
             .cluster
@@ -132,11 +132,11 @@ impl MeshHost for MeshService {
         ask: MembershipRequest,
         keys: Option<SentKeys>,
     ) -> Result<MembershipAnswer, Refusal> {
-        membership::answer(&self.0.for_cluster, &ask, keys)
+        membership::answer_request(&self.0.for_cluster, &ask, keys)
     }
 
     async fn fetch_keys(&self, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, Refusal> {
-        keys::answer(&self.0.for_cluster, from, csr_der)
+        keys::answer_request(&self.0.for_cluster, from, csr_der)
     }
 
     async fn exchange_tokens(
@@ -179,11 +179,11 @@ impl MeshHost for MeshService {
     }
 
     async fn lease(&self, from: NodeId, ask: JoinLeaseRequest) -> Result<LeaseAnswer, Refusal> {
-        crate::daemon::join::lease::answer(&self.0.for_join, from, ask).await
+        crate::daemon::join::lease::answer_request(&self.0.for_join, from, ask).await
     }
 
     async fn join_step(&self, from: NodeId, ask: StepRequest) -> Result<StepAnswer, Refusal> {
-        crate::daemon::join::lease::step(&self.0.for_join, from, ask).await
+        crate::daemon::join::lease::perform_step(&self.0.for_join, from, ask).await
     }
 
     async fn compare(
@@ -202,7 +202,7 @@ impl MeshHost for MeshService {
 
     async fn vouch(&self, from: NodeId, claim: Option<ProcessClaim>) -> Result<u64, Refusal> {
         if let Some(claim) = claim {
-            clones::judge(&self.0, from, claim).await?;
+            clones::check_claim(&self.0, from, claim).await?;
         }
         Ok(self.0.run)
     }

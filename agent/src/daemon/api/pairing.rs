@@ -39,14 +39,14 @@ impl PairingHost for PairingService {
         let now = node.clocks.mono();
         let mut machine = node.for_cluster.formation.founding();
         machine.set_me(hello);
-        let (response, persist) = machine.request(now, from, &request);
+        let (response, persist) = machine.answer_request(now, from, &request);
         // What was promised must be on disk before the promise leaves.
         if persist {
             if let Err(error) = node.store.set_founding(machine.durable()) {
                 log::error!("a vote could not be stored, so this node doesn't vote: {error}");
                 return refuse("this node can't store its vote; see its log");
             }
-            machine.saved();
+            machine.note_saved();
         }
         drop(machine);
         node.for_cluster.formation.wake();
@@ -90,7 +90,7 @@ impl PairingHost for PairingService {
             .keys()
             .map_err(|error| Refusal::new("no_keyring", &format!("{error:#}")))?;
         node.for_cluster.trust.count_token(token, from);
-        node.for_cluster.formation.founding().settled(from);
+        node.for_cluster.formation.founding().note_settled(from);
         node.event(
             EventKind::EnrolledMember,
             format!(

@@ -69,7 +69,7 @@ pub fn show_owner(node: &BackupContext) -> anyhow::Result<ActOutcome> {
 pub async fn move_to(node: &Arc<BackupContext>, wanted: &str) -> anyhow::Result<ActOutcome> {
     require_tool(node)?;
     let roster = require_roster(node)?;
-    let target = membership::find(&roster, wanted)?;
+    let target = membership::find_member(&roster, wanted)?;
     let name = roster.name_of(target);
     check_can_own(node, &roster, target)?;
     let report = node.backups.report().unwrap_or_default();

@@ -55,7 +55,7 @@ pub async fn keep_trust(node: Arc<ClusterContext>) {
                 && names != super::keys::own_names(&node)
         };
         if (node.credentials.needs_renewal(node.clocks.wall()) || renamed())
-            && let Err(error) = renew(&node).await
+            && let Err(error) = renew_certificate(&node).await
         {
             warn!("the certificate could not be renewed yet: {error:#}");
         }
@@ -102,42 +102,42 @@ async fn share_tokens(node: &ClusterContext, member: NodeId, address: SocketAddr
 }
 
 /// A new certificate for the same key: from the CA here, or by enrolling again.
-async fn renew(node: &ClusterContext) -> anyhow::Result<()> {
+async fn renew_certificate(node: &ClusterContext) -> anyhow::Result<()> {
     let Some(cluster) = node.credentials.cluster() else {
         bail!("there is none to renew")
     };
     let issued = node.trust.with_authority(|authority| {
-        let certificate = super::keys::issue(node, authority)?;
+        let certificate = super::keys::issue_own_certificate(node, authority)?;
         anyhow::Ok((certificate, authority.ca_der().clone()))
     });
     if let Some(issued) = issued {
         let (certificate, ca) = issued?;
         node.credentials
             .install(cluster, certificate.into(), vec![ca])?;
-        return renewed(node);
+        return report_renewal(node);
     }
     let csr = node.credentials.csr()?;
     let Some(hello) = node.hello() else {
         bail!("the database is not prepared")
     };
     for (_, address) in node.cluster.others() {
-        let ask = PairingQuestion::Enrol {
+        let request = PairingQuestion::Enrol {
             hello: hello.clone(),
             csr_der: csr.clone(),
         };
         if let Ok((_, crate::peer::PairingAnswer::Enrolled(enrolled))) =
-            node.formation.pairing.request(address, ask).await
+            node.formation.pairing.request(address, request).await
         {
             let ca = vec![enrolled.ca_der.into()];
             node.credentials
                 .install(cluster, enrolled.certificate_der.into(), ca)?;
-            return renewed(node);
+            return report_renewal(node);
         }
     }
     bail!("no member could be asked")
 }
 
-fn renewed(node: &AgentState) -> anyhow::Result<()> {
+fn report_renewal(node: &AgentState) -> anyhow::Result<()> {
     node.event(
         EventKind::CertificateRenewed,
         "the node's certificate was renewed",

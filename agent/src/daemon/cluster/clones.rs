@@ -29,7 +29,7 @@ const ANSWER_MAX: Duration = Duration::from_millis(700);
 const VOUCH_MAX: Duration = Duration::from_secs(2);
 
 /// Between two rounds of asking.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const REQUEST_RETRY: Duration = Duration::from_millis(50);
 
 /// Does `work` while this node may speak for its identity, and never again once it may not.
 pub async fn while_vouched(node: Arc<ClusterContext>, work: impl Future<Output = ()>) {
@@ -45,20 +45,20 @@ pub async fn while_vouched(node: Arc<ClusterContext>, work: impl Future<Output =
 
 /// Asks the members whether this identity answers anywhere else. A node that is in no mesh has
 /// nobody to ask; founding finds copies among those by itself.
-pub async fn prove(node: Arc<ClusterContext>) {
+pub async fn prove_unique(node: Arc<ClusterContext>) {
     if node.cluster.lifecycle().copied {
         warn!("this machine is a copy of another member and is quarantined; see pgaa-agent status");
         std::future::pending::<()>().await;
     }
     let others = node.cluster.others();
-    if others.is_empty() || ask_until_vouched(&node, &others).await {
+    if others.is_empty() || retry_until_vouched(&node, &others).await {
         node.trust.set_vouched(true);
     }
     std::future::pending().await
 }
 
 /// Returns whether this node may go on.
-async fn ask_until_vouched(node: &Arc<ClusterContext>, others: &[(NodeId, SocketAddr)]) -> bool {
+async fn retry_until_vouched(node: &Arc<ClusterContext>, others: &[(NodeId, SocketAddr)]) -> bool {
     let mut address = node.watch_address();
     // Without an address there is no network, and nobody who could be disturbed.
     if address.wait_for(Option::is_some).await.is_err() {
@@ -67,7 +67,7 @@ async fn ask_until_vouched(node: &Arc<ClusterContext>, others: &[(NodeId, Socket
     match timeout(VOUCH_MAX, first_answer(&node.agent, others)).await {
         Ok(Ok(())) => true,
         Ok(Err(refusal)) => {
-            quarantine(node, &refusal);
+            quarantine_clone(node, &refusal);
             false
         }
         Err(_) => {
@@ -85,17 +85,17 @@ async fn first_answer(
     loop {
         if let Some(endpoints) = node.endpoints() {
             let at = endpoints.grpc;
-            let answer = ask_all(node, others, ProcessClaim { run: node.run, at }).await;
+            let answer = request_all(node, others, ProcessClaim { run: node.run, at }).await;
             if let Some(answer) = answer {
                 return answer;
             }
         }
-        sleep(ASK_AGAIN).await;
+        sleep(REQUEST_RETRY).await;
     }
 }
 
 /// The first answer of any member: it vouches, or it knows a twin. `None` when none answers.
-async fn ask_all(
+async fn request_all(
     node: &Arc<AgentState>,
     others: &[(NodeId, SocketAddr)],
     claim: ProcessClaim,
@@ -121,7 +121,7 @@ async fn ask_all(
 
 /// Keeps this machine out of the mesh, for good: what it holds is what another node held when it
 /// was copied.
-pub fn quarantine(node: &ClusterContext, refusal: &Refusal) {
+pub fn quarantine_clone(node: &ClusterContext, refusal: &Refusal) {
     node.trust.set_vouched(false);
     let reason = refusal.message.clone();
     let kept = node.cluster.update_lifecycle(|lifecycle| {
@@ -135,26 +135,35 @@ pub fn quarantine(node: &ClusterContext, refusal: &Refusal) {
 }
 
 /// Judges a claim of `from`: is it the run that answers where `from` was last known to be?
-pub async fn judge(node: &AgentState, from: NodeId, claim: ProcessClaim) -> Result<(), Refusal> {
-    let Some((known, name)) = known(node, from).filter(|(known, _)| *known != claim.at) else {
+pub async fn check_claim(
+    node: &AgentState,
+    from: NodeId,
+    claim: ProcessClaim,
+) -> Result<(), Refusal> {
+    let Some((known, name)) = known_address(node, from).filter(|(known, _)| *known != claim.at)
+    else {
         return Ok(());
     };
     match run_at(node, from, known).await {
-        Some(run) if run != claim.run => Err(refuse(node, &name, known, claim.at)),
+        Some(run) if run != claim.run => Err(refuse_clone(node, &name, known, claim.at)),
         Some(_) | None => Ok(()),
     }
 }
 
 /// Takes the records out of an offer that would move a member away from where it still answers.
 /// Refuses the offer when its sender is the copy.
-pub async fn sift(node: &AgentState, from: NodeId, offer: &mut Roster) -> Result<(), Refusal> {
+pub async fn drop_clone_records(
+    node: &AgentState,
+    from: NodeId,
+    offer: &mut Roster,
+) -> Result<(), Refusal> {
     let offered = offer.all_records();
     let moved: Vec<(NodeId, SocketAddr)> = offered
         .map(|record| (record.node, record.endpoints.grpc))
-        .filter(|(member, at)| known(node, *member).is_some_and(|(known, _)| known != *at))
+        .filter(|(member, at)| known_address(node, *member).is_some_and(|(known, _)| known != *at))
         .collect();
     for (member, at) in moved {
-        let Some((before, name)) = known(node, member) else {
+        let Some((before, name)) = known_address(node, member) else {
             continue;
         };
         let (there, here) = tokio::join!(run_at(node, member, before), run_at(node, member, at));
@@ -166,13 +175,13 @@ pub async fn sift(node: &AgentState, from: NodeId, offer: &mut Roster) -> Result
         }
         offer.remove_record(member);
         if member == from && here.is_some() {
-            return Err(refuse(node, &name, before, at));
+            return Err(refuse_clone(node, &name, before, at));
         }
     }
     Ok(())
 }
 
-fn refuse(node: &AgentState, name: &str, known: SocketAddr, at: SocketAddr) -> Refusal {
+fn refuse_clone(node: &AgentState, name: &str, known: SocketAddr, at: SocketAddr) -> Refusal {
     let (known, at) = (known.ip(), at.ip());
     let text = format!(
         "{name} answers at {known}, and the machine at {at} has its identity: it is a copy"
@@ -182,7 +191,7 @@ fn refuse(node: &AgentState, name: &str, known: SocketAddr, at: SocketAddr) -> R
 }
 
 /// Where a member is by its record here, and what it is called.
-fn known(node: &AgentState, member: NodeId) -> Option<(SocketAddr, String)> {
+fn known_address(node: &AgentState, member: NodeId) -> Option<(SocketAddr, String)> {
     if member == node.id() {
         return None;
     }

@@ -43,19 +43,19 @@ pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
     let mut first = true;
     loop {
         let targets: Vec<(NodeId, SocketAddr)> = tokio::select! {
-            () = node.formation.enrolled() => everybody(&node),
+            () = node.formation.enrolled() => other_members(&node),
             () = node.cluster.record_changed.notified() => {
                 tokio::time::sleep(BUNDLE).await;
-                everybody(&node)
+                other_members(&node)
             }
             Some(hinted) = hints.recv() => match address_of(&node, hinted) {
                 Some(found) => vec![found],
                 // A node that calls itself takes itself for a copy.
                 None if hinted == node.id() => Vec::new(),
-                None => seeds(&node).map(|seed| (hinted, seed)).collect(),
+                None => seed_addresses(&node).map(|seed| (hinted, seed)).collect(),
             },
             _ = periodic.tick() => {
-                let mut all = everybody(&node);
+                let mut all = other_members(&node);
                 if !std::mem::take(&mut first) && !all.is_empty() {
                     let chosen = rand::rng().random_range(0..all.len());
                     all = vec![all.swap_remove(chosen)];
@@ -65,7 +65,7 @@ pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
                 all
             }
             Some(Ok((peer, done))) = running.join_next(), if !running.is_empty() => {
-                let again = count(&mut failures, peer, done);
+                let again = count_failures(&mut failures, peer, done);
                 let targets = again.then(|| address_of(&node, peer)).flatten();
                 targets.into_iter().collect()
             }
@@ -75,7 +75,7 @@ pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
             let node = Arc::clone(&node);
             running.spawn(async move {
                 tokio::time::sleep(pause).await;
-                (peer, exchange(node, peer, address).await)
+                (peer, exchange_rosters(node, peer, address).await)
             });
         }
     }
@@ -84,7 +84,7 @@ pub async fn run(node: Arc<ClusterContext>, mut hints: mpsc::Receiver<NodeId>) {
 /// Counts how often a member has failed in a row; says whether it is asked again soon. While a
 /// mesh forms a member may be a moment behind with its certificate; one that is gone comes back
 /// with a hint from gossip.
-fn count(failures: &mut BTreeMap<NodeId, u32>, peer: NodeId, done: bool) -> bool {
+fn count_failures(failures: &mut BTreeMap<NodeId, u32>, peer: NodeId, done: bool) -> bool {
     if done {
         failures.remove(&peer);
         return false;
@@ -96,7 +96,7 @@ fn count(failures: &mut BTreeMap<NodeId, u32>, peer: NodeId, done: bool) -> bool
 
 /// Every other member and where it is, as far as known: by its record, or, while it has none, by
 /// what the founding has seen.
-fn everybody(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
+fn other_members(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
     let members = node
         .cluster
         .with_roster(Roster::everyone)
@@ -109,7 +109,7 @@ fn everybody(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
 
 /// The addresses in `cluster.seeds`. TLS makes sure that the right node answers. Nodes that gossip sees but that are no
 /// members are called there as well: they may have removed this node, and then say so.
-fn seeds(node: &ClusterContext) -> impl Iterator<Item = SocketAddr> {
+fn seed_addresses(node: &ClusterContext) -> impl Iterator<Item = SocketAddr> {
     node.formation.founding().resolved().to_vec().into_iter()
 }
 
@@ -120,15 +120,16 @@ fn at_seeds(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
     if reach.is_empty() || reach.values().any(|reach| *reach != Reach::Down) {
         return Vec::new();
     }
-    let pairs = seeds(node).flat_map(|seed| reach.keys().map(move |member| (*member, seed)));
+    let pairs =
+        seed_addresses(node).flat_map(|seed| reach.keys().map(move |member| (*member, seed)));
     pairs.collect()
 }
 
 /// A removed node that calls may have removed this one too, and only says so when it is called. Gossip may never see it.
 fn removed_callers(node: &ClusterContext) -> Vec<(NodeId, SocketAddr)> {
     let callers = node.formation.take_removed_callers().into_iter();
-    let callers = callers.filter(|_| node.cluster.parted().is_none());
-    let pairs = callers.flat_map(|caller| seeds(node).map(move |seed| (caller, seed)));
+    let callers = callers.filter(|_| node.cluster.split_reason().is_none());
+    let pairs = callers.flat_map(|caller| seed_addresses(node).map(move |seed| (caller, seed)));
     pairs.collect()
 }
 
@@ -147,12 +148,16 @@ fn address_of(node: &ClusterContext, member: NodeId) -> Option<(NodeId, SocketAd
 
 /// One exchange: offers what the other may lack, takes what we lack, and answers what it wants.
 /// Returns whether the member answered.
-pub async fn exchange(node: Arc<ClusterContext>, peer: NodeId, address: SocketAddr) -> bool {
+pub async fn exchange_rosters(
+    node: Arc<ClusterContext>,
+    peer: NodeId,
+    address: SocketAddr,
+) -> bool {
     let Some(roster) = node.cluster.roster() else {
         return true;
     };
     let have = roster.versions();
-    let offer = only(&roster, &BTreeSet::from([node.id()]));
+    let offer = roster_subset(&roster, &BTreeSet::from([node.id()]));
     let answer = node.peers.exchange(peer, address, have, offer).await;
     let (mut theirs, want) = match answer {
         Ok(answer) => answer,
@@ -166,7 +171,7 @@ pub async fn exchange(node: Arc<ClusterContext>, peer: NodeId, address: SocketAd
         }
     };
     node.cluster.note_answer(peer, node.clocks.mono());
-    if let Err(refusal) = clones::sift(&node, peer, &mut theirs).await {
+    if let Err(refusal) = clones::drop_clone_records(&node, peer, &mut theirs).await {
         debug!("{} is not believed: {refusal}", peer.short());
         return true;
     }
@@ -179,7 +184,7 @@ pub async fn exchange(node: Arc<ClusterContext>, peer: NodeId, address: SocketAd
     let wanted: BTreeSet<NodeId> = want.into_iter().collect();
     if !wanted.is_empty() {
         let roster = node.cluster.roster().unwrap_or(roster);
-        let offer = only(&roster, &wanted);
+        let offer = roster_subset(&roster, &wanted);
         if let Err(error) = node
             .peers
             .exchange(peer, address, roster.versions(), offer)
@@ -207,13 +212,13 @@ fn note_refusal(node: &ClusterContext, peer: NodeId, address: SocketAddr, refusa
                 node.cluster.note_removed();
             }
         }
-        clones::TWIN => clones::quarantine(node, refusal),
+        clones::TWIN => clones::quarantine_clone(node, refusal),
         _ => debug!("{} refuses an exchange: {refusal}", peer.short()),
     }
 }
 
 /// The roster with the records of `nodes` alone.
-fn only(roster: &Roster, nodes: &BTreeSet<NodeId>) -> Roster {
+fn roster_subset(roster: &Roster, nodes: &BTreeSet<NodeId>) -> Roster {
     let mut some = roster.clone();
     some.retain_records(|record| nodes.contains(&record.node));
     some

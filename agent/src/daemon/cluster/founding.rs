@@ -49,22 +49,22 @@ type Reply = (
 pub async fn run(node: Arc<ClusterContext>) {
     let network = &node.settings.network;
     let mut resolver = Resolver::new(node.settings.seeds.clone(), network.grpc_port);
-    let mut asking: JoinSet<Reply> = JoinSet::new();
+    let mut pending: JoinSet<Reply> = JoinSet::new();
     let mut resolved_at = None;
     let (mut pause, mut resolve_period) = (TICK, RESOLVE_PERIOD);
     loop {
         let now = node.clocks.mono();
         if resolved_at.is_none_or(|at| now.since(at) >= resolve_period) {
-            resolve(&node, &mut resolver).await;
+            resolve_seeds(&node, &mut resolver).await;
             resolved_at = Some(now);
         }
-        let ticked = tick(&node, &mut asking).await;
+        let ticked = run_once(&node, &mut pending).await;
         note_problem(&node, ticked.as_ref().err());
         match ticked {
             Ok(true) => {
                 // Containers that are recreated together all get new addresses.
-                let is_isolated =
-                    node.cluster.answering(now).is_empty() && !node.cluster.others().is_empty();
+                let is_isolated = node.cluster.answering_addresses(now).is_empty()
+                    && !node.cluster.others().is_empty();
                 pause = TICK_OF_A_MEMBER;
                 resolve_period = if is_isolated {
                     RESOLVE_PERIOD
@@ -76,7 +76,7 @@ pub async fn run(node: Arc<ClusterContext>) {
             Err(_) => tokio::time::sleep(ENROL_PAUSE).await,
         }
         tokio::select! {
-            Some(Ok(reply)) = asking.join_next(), if !asking.is_empty() => take(&node, reply),
+            Some(Ok(reply)) = pending.join_next(), if !pending.is_empty() => note_reply(&node, reply),
             () = node.formation.woken() => {}
             () = node.clocks.pulse(pause) => {}
         }
@@ -97,7 +97,7 @@ fn note_problem(node: &ClusterContext, error: Option<&anyhow::Error>) {
 }
 
 /// Finds the seeds' addresses, and this node's own.
-async fn resolve(node: &ClusterContext, resolver: &mut Resolver) {
+async fn resolve_seeds(node: &ClusterContext, resolver: &mut Resolver) {
     let (addresses, errors) = resolver.resolve().await;
     for error in errors {
         warn!("{error}");
@@ -116,18 +116,21 @@ async fn resolve(node: &ClusterContext, resolver: &mut Resolver) {
 }
 
 /// One tick. True when there is nothing left to do.
-async fn tick(node: &Arc<ClusterContext>, asking: &mut JoinSet<Reply>) -> anyhow::Result<bool> {
+async fn run_once(
+    node: &Arc<ClusterContext>,
+    pending: &mut JoinSet<Reply>,
+) -> anyhow::Result<bool> {
     let Some(mut hello) = node.hello() else {
         return Ok(false);
     };
-    let ancestors = ancestors(node, &hello)?;
+    let ancestors = restored_ancestors(node, &hello)?;
     // The others have to copy a restored schema, even if it has no rows.
     if ancestors.is_some() && hello.data == DataHeld::Empty {
         hello.data = DataHeld::Rows;
     }
     let now = node.clocks.mono();
-    let (step, standing) = {
-        let answering = node.cluster.answering(now);
+    let (step, stage) = {
+        let answering = node.cluster.answering_addresses(now);
         let mut machine = node.formation.founding();
         machine.set_me(hello.clone());
         machine.set_ancestors(ancestors.unwrap_or_default());
@@ -136,18 +139,21 @@ async fn tick(node: &Arc<ClusterContext>, asking: &mut JoinSet<Reply>) -> anyhow
         if step.persist {
             let stored = node.store.set_founding(machine.durable());
             stored.context("the founding state can't be stored")?;
-            machine.saved();
+            machine.note_saved();
         }
-        (step, machine.standing(now))
+        (step, machine.stage(now))
     };
-    for ask in step.asks {
-        asking.spawn(carry(Arc::clone(node), ask));
+    for request in step.requests {
+        pending.spawn(send_request(Arc::clone(node), request));
     }
-    settle(node, standing).await
+    act_on_stage(node, stage).await
 }
 
 /// The ancestors of a restored database that is yet to found its mesh.
-fn ancestors(node: &ClusterContext, hello: &Hello) -> anyhow::Result<Option<Vec<ClusterId>>> {
+fn restored_ancestors(
+    node: &ClusterContext,
+    hello: &Hello,
+) -> anyhow::Result<Option<Vec<ClusterId>>> {
     if hello.cluster.is_some() {
         return Ok(None);
     }
@@ -157,25 +163,25 @@ fn ancestors(node: &ClusterContext, hello: &Hello) -> anyhow::Result<Option<Vec<
 }
 
 /// Turns a standing into membership. True when the founding is over for this node.
-async fn settle(node: &Arc<ClusterContext>, standing: FoundingStage) -> anyhow::Result<bool> {
+async fn act_on_stage(node: &Arc<ClusterContext>, stage: FoundingStage) -> anyhow::Result<bool> {
     let member = node.cluster.with_roster(|_| ()).is_some();
-    match standing {
+    match stage {
         FoundingStage::Founder(decree) => {
             if !member {
-                found(node, decree)?;
+                found_cluster(node, decree)?;
             }
             Ok(node.formation.founding().unaccepted().is_empty())
         }
         FoundingStage::Decreed(decree) => {
             if !member {
                 let via = addresses_of(node, &decree);
-                enrol(node, &via, decree.cluster).await?;
+                enrol_with_member(node, &via, decree.cluster).await?;
             }
             Ok(true)
         }
         FoundingStage::ClusterFound { cluster, via } => {
             if !member {
-                enrol(node, &via, cluster).await?;
+                enrol_with_member(node, &via, cluster).await?;
             }
             Ok(true)
         }
@@ -202,11 +208,14 @@ fn addresses_of(node: &ClusterContext, decree: &Decree) -> Vec<(NodeId, SocketAd
         .collect()
 }
 
-async fn carry(node: Arc<ClusterContext>, ask: founding::FoundingQuestion) -> Reply {
+async fn send_request(node: Arc<ClusterContext>, request: founding::FoundingQuestion) -> Reply {
     let answer = node
         .formation
         .pairing
-        .request(ask.to, PairingQuestion::Founding(ask.request.clone()))
+        .request(
+            request.to,
+            PairingQuestion::Founding(request.request.clone()),
+        )
         .await;
     node.formation
         .note_pairing(answer.as_ref().err(), node.clocks.mono());
@@ -215,19 +224,19 @@ async fn carry(node: Arc<ClusterContext>, ask: founding::FoundingQuestion) -> Re
         Ok((_, PairingAnswer::Enrolled(_))) => Err("it sent an unexpected answer".to_owned()),
         Err(error) => Err(error.to_string()),
     };
-    (ask, result)
+    (request, result)
 }
 
-fn take(node: &ClusterContext, (ask, result): Reply) {
+fn note_reply(node: &ClusterContext, (request, result): Reply) {
     let now = node.clocks.mono();
     let mut machine = node.formation.founding();
-    match (&ask.request, result) {
+    match (&request.request, result) {
         // A node that is still preparing itself says so instead of introducing itself.
         (founding::Request::Hello(_), Ok((_, founding::Response::PromiseHeld { reason, .. }))) => {
-            machine.unanswered(now, &ask, &reason);
+            machine.note_unanswered(now, &request, &reason);
         }
-        (_, Ok((from, response))) => machine.answered(now, &ask, from, response),
-        (_, Err(why)) => machine.unanswered(now, &ask, &why),
+        (_, Ok((from, response))) => machine.note_answered(now, &request, from, response),
+        (_, Err(why)) => machine.note_unanswered(now, &request, &why),
     }
     drop(machine);
     // What is waited for has changed, and status says what that is.
@@ -236,7 +245,7 @@ fn take(node: &ClusterContext, (ask, result): Reply) {
 
 /// The decree is on disk: makes the CA, our own certificate and the gossip key, and becomes the
 /// first member. Each part is kept if an earlier attempt made it.
-fn found(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
+fn found_cluster(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
     let now = node.clocks.now();
     let directory = &node.settings.paths.state_dir;
     let authority = match Authority::load(directory)? {
@@ -261,7 +270,7 @@ fn found(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
     node.trust.set_keyring(Some(mint_keyring(directory)?));
     node.trust
         .tokens
-        .founded(now.wall, &expected(node, &decree))?;
+        .founded(now.wall, &expected_machines(node, &decree))?;
     let stage = if decree.founder_holds_data {
         Stage::Ready
     } else {
@@ -278,8 +287,8 @@ fn found(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
         ..Roster::founded(decree)
     };
     // The stage first: a roster without a stage would look like a member that is ready.
-    node.cluster.enter(stage)?;
-    node.cluster.adopt(roster, now)?;
+    node.cluster.enter_stage(stage)?;
+    node.cluster.adopt_roster(roster, now)?;
     node.event(EventKind::Founded, text);
     node.formation.notify_enrolled();
     Ok(())
@@ -287,7 +296,7 @@ fn found(node: &ClusterContext, decree: Decree) -> anyhow::Result<()> {
 
 /// Who may join with the token of the token file: the founding members, machines that take the place
 /// of missing ones, and others only where the configuration says so.
-fn expected(node: &AgentState, decree: &Decree) -> Expected {
+fn expected_machines(node: &AgentState, decree: &Decree) -> Expected {
     let late_joins = node.settings.late_joins;
     let machines = u32::from(node.settings.policy.expect);
     Expected {
@@ -298,7 +307,7 @@ fn expected(node: &AgentState, decree: &Decree) -> Expected {
 }
 
 /// Fetches certificate, gossip keys and roster from the first member that gives them.
-async fn enrol(
+async fn enrol_with_member(
     node: &Arc<ClusterContext>,
     via: &[(NodeId, SocketAddr)],
     cluster: ClusterId,
@@ -309,7 +318,7 @@ async fn enrol(
         match enrol_with(node, *address, &hello).await {
             Ok(enrolled) => {
                 let text = format!("enrolled in cluster {cluster} by {}", member.short());
-                install(node, enrolled, cluster)?;
+                install_enrolment(node, enrolled, cluster)?;
                 node.event(EventKind::Enrolled, text);
                 return Ok(());
             }
@@ -328,11 +337,11 @@ async fn enrol_with(
     hello: &Hello,
 ) -> anyhow::Result<Enrolled> {
     let csr_der = node.credentials.csr()?;
-    let ask = PairingQuestion::Enrol {
+    let request = PairingQuestion::Enrol {
         hello: hello.clone(),
         csr_der,
     };
-    match node.formation.pairing.request(address, ask).await?.1 {
+    match node.formation.pairing.request(address, request).await?.1 {
         PairingAnswer::Enrolled(enrolled) => Ok(enrolled),
         PairingAnswer::Founding(founding::Response::PromiseHeld { reason, .. }) => {
             bail!("{reason}")
@@ -341,7 +350,11 @@ async fn enrol_with(
     }
 }
 
-fn install(node: &ClusterContext, enrolled: Enrolled, cluster: ClusterId) -> anyhow::Result<()> {
+fn install_enrolment(
+    node: &ClusterContext,
+    enrolled: Enrolled,
+    cluster: ClusterId,
+) -> anyhow::Result<()> {
     let now = node.clocks.now();
     if enrolled.roster.decree.cluster != cluster {
         bail!(
@@ -353,7 +366,7 @@ fn install(node: &ClusterContext, enrolled: Enrolled, cluster: ClusterId) -> any
     if decree.member(node.id()).is_some() {
         node.trust
             .tokens
-            .founded(now.wall, &expected(node, decree))?;
+            .founded(now.wall, &expected_machines(node, decree))?;
     }
     let ca = vec![enrolled.ca_der.into()];
     node.credentials
@@ -362,8 +375,8 @@ fn install(node: &ClusterContext, enrolled: Enrolled, cluster: ClusterId) -> any
     node.trust.set_keyring(Some(enrolled.keyring));
     // The stage first: a roster without a stage would look like a member that is ready.
     let stage = Stage::enrolled(&enrolled.roster.decree, node.id());
-    node.cluster.enter(stage)?;
-    node.cluster.adopt(enrolled.roster, now)?;
+    node.cluster.enter_stage(stage)?;
+    node.cluster.adopt_roster(enrolled.roster, now)?;
     node.formation.notify_enrolled();
     Ok(())
 }

@@ -55,16 +55,16 @@ pub fn blocked_finding(node: &AgentState) -> Option<Finding> {
 /// Runs gossip until the task is dropped.
 pub async fn run(node: Arc<ClusterContext>, hints: mpsc::Sender<NodeId>) {
     let mut generation = node.identity.generation();
-    let mut seals = seals(&node).await;
+    let mut seals = frame_seals(&node).await;
     loop {
         if node.identity.generation() != generation {
             generation = node.identity.generation();
-            seals = self::seals(&node).await;
+            seals = self::frame_seals(&node).await;
         }
         let Some((keyring, address)) = wait_for_membership(&node).await else {
             return;
         };
-        match once(&node, keyring, address, &mut seals, &hints).await {
+        match run_at_address(&node, keyring, address, &mut seals, &hints).await {
             Ok(()) => {}
             Err(error) => {
                 warn!("gossip can't run: {error:#}");
@@ -75,7 +75,7 @@ pub async fn run(node: Arc<ClusterContext>, hints: mpsc::Sender<NodeId>) {
 }
 
 /// What seals this start of the agent's frames.
-async fn seals(node: &AgentState) -> Seals {
+async fn frame_seals(node: &AgentState) -> Seals {
     loop {
         match rng_salt() {
             Ok(salt) => {
@@ -96,7 +96,7 @@ async fn wait_for_membership(node: &ClusterContext) -> Option<(Keyring, SocketAd
 }
 
 /// One life of gossip, under one address.
-async fn once(
+async fn run_at_address(
     node: &Arc<ClusterContext>,
     keyring: Keyring,
     address: SocketAddr,
@@ -127,7 +127,7 @@ async fn once(
     let mut own_address = node.watch_address();
     let mut published = node.cluster.published.subscribe();
     let mut rebind = node.clocks.ticker(REBIND_PERIOD);
-    tell(node, &commands).await;
+    send_expected_members(node, &commands).await;
     loop {
         tokio::select! {
             () = &mut gossip => return Ok(()),
@@ -135,7 +135,7 @@ async fn once(
                 if node.identity.generation() != generation {
                     return Ok(());
                 }
-                tell(node, &commands).await;
+                send_expected_members(node, &commands).await;
             }
             _ = rebind.tick() => {
                 if !node.cluster.tcp_only(REBIND_PERIOD, node.clocks.mono()).is_empty() {
@@ -175,7 +175,7 @@ fn rng_salt() -> anyhow::Result<[u8; SALT_BYTES]> {
 }
 
 /// Tells gossip who should be there, and where.
-async fn tell(node: &AgentState, commands: &mpsc::Sender<GossipCommand>) {
+async fn send_expected_members(node: &AgentState, commands: &mpsc::Sender<GossipCommand>) {
     let members = node.cluster.with_roster(|roster| {
         let others = roster
             .all_records()

@@ -20,13 +20,13 @@ const BEAT_FORMING: Duration = Duration::from_millis(50);
 const COMPACTION: Job = Job::every("compacting the heartbeat table", Duration::from_secs(30));
 
 /// For as long as the agent runs.
-pub async fn compact(node: Arc<AgentState>) {
+pub async fn compact_table(node: Arc<AgentState>) {
     let work = || async { Ok(node.postgres.replication.compact_heartbeats().await?) };
     COMPACTION.repeat(&node, work).await;
 }
 
 /// Writes heartbeats for as long as this node is a member.
-pub async fn beat(node: Arc<AgentState>) {
+pub async fn write_heartbeats(node: Arc<AgentState>) {
     let mut last_error = String::new();
     let mut forming = node.server.watch_forming();
     loop {
@@ -63,7 +63,7 @@ pub async fn beat(node: Arc<AgentState>) {
 
 /// Are edges being made, here or elsewhere, so that somebody waits for heartbeats? Not while a
 /// joiner copies, which may take hours.
-pub fn forming(node: &AgentState, stage: Stage) -> bool {
+pub fn is_forming(node: &AgentState, stage: Stage) -> bool {
     let links = |phase: Option<JoinPhase>| match phase {
         Some(JoinPhase::Leasing | JoinPhase::Copying | JoinPhase::CatchingUp) => false,
         Some(JoinPhase::Founding | JoinPhase::Linking | JoinPhase::Checking) | None => true,

@@ -32,7 +32,7 @@ const RELOAD: Duration = Duration::from_secs(1);
 
 /// Runs until the task is dropped.
 pub async fn run(node: Arc<ClusterContext>) {
-    let mut told = String::new();
+    let mut reported = String::new();
     loop {
         tokio::select! {
             () = node.trust.keys_changed() => {}
@@ -43,16 +43,16 @@ pub async fn run(node: Arc<ClusterContext>) {
         }
         if let Err(error) = take_decided(&node).await {
             let text = format!("{error:#}");
-            if text != told {
+            if text != reported {
                 warn!("the new keys of the cluster can't be used yet: {text}");
             }
-            told = text;
+            reported = text;
         }
     }
 }
 
 /// The CA that was decided on, if this node was not removed, and the one before it if that change is routine.
-fn decided(node: &AgentState) -> Option<(KeyPrint, Option<KeyPrint>)> {
+fn decided_authority(node: &AgentState) -> Option<(KeyPrint, Option<KeyPrint>)> {
     let decided = node.cluster.with_roster(|roster| {
         let member = !roster.tombstones.contains_key(&node.id());
         let keys = roster.keys.as_ref().filter(|_| member);
@@ -62,7 +62,7 @@ fn decided(node: &AgentState) -> Option<(KeyPrint, Option<KeyPrint>)> {
 }
 
 /// What becomes of the join tokens, for people.
-pub fn fate_of_tokens(routine: bool) -> &'static str {
+pub fn describe_token_effects(routine: bool) -> &'static str {
     match routine {
         true => "join tokens stay valid",
         false => "all join tokens are revoked",
@@ -70,7 +70,7 @@ pub fn fate_of_tokens(routine: bool) -> &'static str {
 }
 
 async fn take_decided(node: &Arc<ClusterContext>) -> anyhow::Result<()> {
-    let Some((ca, routine_after)) = decided(node) else {
+    let Some((ca, routine_after)) = decided_authority(node) else {
         return Ok(());
     };
     let state_dir = &node.settings.paths.state_dir;
@@ -79,10 +79,13 @@ async fn take_decided(node: &Arc<ClusterContext>) -> anyhow::Result<()> {
     let routine = routine_after.is_some() && routine_after == current;
     if current != Some(ca) {
         let (certificate_der, keys) = match KeySet::load(state_dir, ca)? {
-            Some(keys) => (issue(node, &keys.authority)?, SentKeys::of(&keys)),
-            None => fetch(node, ca).await?,
+            Some(keys) => (
+                issue_own_certificate(node, &keys.authority)?,
+                SentKeys::of(&keys),
+            ),
+            None => fetch_keys(node, ca).await?,
         };
-        install(node, certificate_der, keys, routine)?;
+        install_keys(node, certificate_der, keys, routine)?;
     } else if !KeySet::is_marked(state_dir, ca) {
         return Ok(());
     }
@@ -102,7 +105,7 @@ pub fn own_names(node: &AgentState) -> BTreeSet<String> {
 }
 
 /// This node's certificate by a CA that it holds.
-pub fn issue(node: &AgentState, authority: &Authority) -> anyhow::Result<Vec<u8>> {
+pub fn issue_own_certificate(node: &AgentState, authority: &Authority) -> anyhow::Result<Vec<u8>> {
     let cluster = node.credentials.cluster();
     let cluster = cluster.context("this node has no certificate yet")?;
     let csr = node.credentials.csr()?;
@@ -117,7 +120,7 @@ pub fn issue(node: &AgentState, authority: &Authority) -> anyhow::Result<Vec<u8>
 }
 
 /// Asks the members that have them.
-async fn fetch(node: &AgentState, ca: KeyPrint) -> anyhow::Result<(Vec<u8>, SentKeys)> {
+async fn fetch_keys(node: &AgentState, ca: KeyPrint) -> anyhow::Result<(Vec<u8>, SentKeys)> {
     let csr = node.credentials.csr()?;
     for (member, address) in node.cluster.others() {
         match node.peers.fetch_keys(member, address, &csr).await {
@@ -132,7 +135,7 @@ async fn fetch(node: &AgentState, ca: KeyPrint) -> anyhow::Result<(Vec<u8>, Sent
 }
 
 /// The certificate last: until it is there, all of this is done again.
-fn install(
+fn install_keys(
     node: &ClusterContext,
     certificate_der: Vec<u8>,
     keys: SentKeys,
@@ -159,7 +162,7 @@ fn install(
     node.trust.set_keyring(Some(keys.keyring));
     let text = format!(
         "the cluster has new keys: this node no longer accepts the old ones, and {}",
-        fate_of_tokens(routine)
+        describe_token_effects(routine)
     );
     let severity = match routine {
         true => Severity::Info,
@@ -199,7 +202,11 @@ async fn all_switched(node: &Arc<AgentState>) -> bool {
 
 /// Gives a member that is known by its own key a certificate and the keys that belong to it: the CA's own
 /// key only if it is ready.
-pub fn answer(node: &ClusterContext, from: NodeId, csr_der: &[u8]) -> Result<KeysAnswer, Refusal> {
+pub fn answer_request(
+    node: &ClusterContext,
+    from: NodeId,
+    csr_der: &[u8],
+) -> Result<KeysAnswer, Refusal> {
     let later = || Refusal::new("later", "this member doesn't have the new keys yet");
     let roster = node.cluster.roster().ok_or_else(later)?;
     let decided = roster.keys.as_ref().map(|keys| keys.ca);

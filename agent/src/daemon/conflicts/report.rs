@@ -62,8 +62,8 @@ fn pair(
     let roster = node.cluster.roster();
     let roster = roster.context("this node is in no cluster: there are no pairs of nodes")?;
     let pair = (
-        membership::find(&roster, one)?,
-        membership::find(&roster, other)?,
+        membership::find_member(&roster, one)?,
+        membership::find_member(&roster, other)?,
     );
     if pair.0 == pair.1 {
         bail!("a pair is two nodes; see pgaa-agent node list");

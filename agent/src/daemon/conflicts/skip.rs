@@ -31,7 +31,7 @@ pub async fn skip(
 ) -> anyhow::Result<ActOutcome> {
     let roster = node.cluster.roster();
     let roster = roster.context("this node is in no cluster: nothing is applied here")?;
-    let target = membership::find(&roster, provider)?;
+    let target = membership::find_member(&roster, provider)?;
     let name = roster.name_of(target);
     let (failure, commit) = stuck_at(node, target, &name, which)?;
     ensure!(

@@ -41,7 +41,7 @@ impl HomeElection {
         if node.settings.writes.has_lease() {
             return leased(node, inputs, HomeAnnouncement { able, ..said });
         }
-        let heard = node.cluster.exchanged();
+        let heard = node.cluster.exchanged_with();
         let pace = pings::pace(node);
         let answering = node
             .failover

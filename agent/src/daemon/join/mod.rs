@@ -6,7 +6,7 @@ pub mod lease;
 pub mod replacement;
 mod resync;
 
-pub use resync::exports;
+pub use resync::list_exports;
 
 use super::schema::{failed_statement, order};
 use super::state::context::JoinContext;
@@ -18,8 +18,8 @@ use log::{debug, info};
 use parking_lot::Mutex;
 use pgaa_core::ids::{DataEpoch, Lsn, NodeId, Ordinal, pglogical_node_name};
 use pgaa_core::join::{
-    CallError, Done, Forward, Host, JoinFailure, JoinLeaseRequest, JoinProblem, LeaseAnswer,
-    OtherMember, ServerFacts, StepAnswer, StepRequest, attempt,
+    CallError, Forward, JoinFailure, JoinHost, JoinLeaseRequest, JoinProblem, JoinResult,
+    LeaseAnswer, OtherMember, ServerFacts, StepAnswer, StepRequest, attempt_join,
 };
 use pgaa_core::lifecycle::Stage;
 use pgaa_core::observed::Reach;
@@ -50,7 +50,7 @@ const DOWN_AFTER: Duration = Duration::from_secs(10);
 const STARTED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Says that the plan wants this node to join.
-pub fn start(node: &JoinContext) {
+pub fn request_join(node: &JoinContext) {
     node.join.request();
 }
 
@@ -66,7 +66,7 @@ pub fn start_over(node: &JoinContext) {
 
 /// How far the join has come, while there is one.
 #[must_use]
-pub fn progress(node: &JoinContext) -> Option<Progress> {
+pub fn current_progress(node: &JoinContext) -> Option<Progress> {
     node.join.progress().clone()
 }
 
@@ -82,8 +82,8 @@ pub async fn run(node: Arc<JoinContext>) {
                 sleep(PAUSE).await;
             }
             if let Err(error) = resync::give_up(&node).await {
-                let failure = failed(error);
-                note(&node, "this node stays quarantined", &failure, &mut last);
+                let failure = join_failure(error);
+                report_failure(&node, "this node stays quarantined", &failure, &mut last);
                 continue;
             }
         }
@@ -98,7 +98,7 @@ pub async fn run(node: Arc<JoinContext>) {
         let joiner = Joiner(&node, Mutex::default());
         let ended = match outdated.flatten() {
             Some(obstacle) => Err(JoinFailure(obstacle)),
-            None => attempt(&joiner).await,
+            None => attempt_join(&joiner).await,
         };
         node.join.set_progress(None);
         match ended {
@@ -114,7 +114,7 @@ pub async fn run(node: Arc<JoinContext>) {
                 // shut again and again.
                 if node.cluster.lifecycle().stage == Stage::Ready {
                     let what = "this node can't resynchronise now, and still accepts clients";
-                    note(&node, what, &failure, &mut last);
+                    report_failure(&node, what, &failure, &mut last);
                     let has_failed_trial = joiner.1.lock().has_failed_trial;
                     sleep(if has_failed_trial {
                         PAUSE_AFTER_TRIAL
@@ -125,11 +125,11 @@ pub async fn run(node: Arc<JoinContext>) {
                     node.join.set_failure(None);
                     node.join.set_problems(Vec::new());
                 } else {
-                    let what = match copy::resumable(&node) {
+                    let what = match copy::resumable_source(&node) {
                         Some(_) => "the join is interrupted, and resumes",
                         None => "joining starts over",
                     };
-                    note(&node, what, &failure, &mut last);
+                    report_failure(&node, what, &failure, &mut last);
                     sleep(PAUSE).await;
                 }
             }
@@ -138,7 +138,7 @@ pub async fn run(node: Arc<JoinContext>) {
 }
 
 /// Tells of a failed attempt: once in the events, and in `status` for as long as it stays so.
-fn note(node: &JoinContext, what: &str, failure: &JoinFailure, last: &mut String) {
+fn report_failure(node: &JoinContext, what: &str, failure: &JoinFailure, last: &mut String) {
     let text = format!("{what}: {failure}");
     node.join.set_failure(Some(JoinProblem {
         text: text.clone(),
@@ -151,7 +151,7 @@ fn note(node: &JoinContext, what: &str, failure: &JoinFailure, last: &mut String
 }
 
 /// What the own server is like, as a joiner's or a member's.
-pub async fn facts(node: &JoinContext, joins: bool) -> anyhow::Result<ServerFacts> {
+pub async fn read_server_facts(node: &JoinContext, joins: bool) -> anyhow::Result<ServerFacts> {
     let mut facts = node.postgres.copier.join_facts(joins).await?;
     let data_dir = &node.settings.postgres.data_dir;
     // A number that can't be had is no reason against a join.
@@ -172,7 +172,7 @@ struct Attempt {
     has_failed_trial: bool,
 }
 
-fn failed(error: impl Into<anyhow::Error>) -> JoinFailure {
+fn join_failure(error: impl Into<anyhow::Error>) -> JoinFailure {
     JoinFailure(format!("{:#}", error.into()))
 }
 
@@ -187,17 +187,17 @@ fn call_error(error: &PeerError) -> CallError {
 }
 
 impl Joiner<'_> {
-    fn dsn(&self, member: &OtherMember) -> Done<String> {
-        super::local::providers::dsn(self.0, member.node, member.postgres).map_err(failed)
+    fn dsn(&self, member: &OtherMember) -> JoinResult<String> {
+        super::local::providers::dsn(self.0, member.node, member.postgres).map_err(join_failure)
     }
 }
 
-impl Host for Joiner<'_> {
+impl JoinHost for Joiner<'_> {
     fn me(&self) -> NodeId {
         self.0.id()
     }
 
-    fn epoch(&self) -> Done<DataEpoch> {
+    fn epoch(&self) -> JoinResult<DataEpoch> {
         let epoch = self.0.server.summary().epoch;
         epoch.ok_or_else(|| JoinFailure::new("the database is not prepared"))
     }
@@ -206,11 +206,11 @@ impl Host for Joiner<'_> {
         self.0.cluster.lifecycle().stage
     }
 
-    fn enter(&self, phase: JoinPhase) -> Done<()> {
+    fn enter(&self, phase: JoinPhase) -> JoinResult<()> {
         self.0
             .cluster
-            .enter(Stage::Joining(phase))
-            .map_err(failed)?;
+            .enter_stage(Stage::Joining(phase))
+            .map_err(join_failure)?;
         info!("joining: {}", phase.label());
         if phase > JoinPhase::Copying {
             self.0.join.set_progress(None);
@@ -221,22 +221,22 @@ impl Host for Joiner<'_> {
         Ok(())
     }
 
-    fn roster(&self) -> Done<Roster> {
+    fn roster(&self) -> JoinResult<Roster> {
         let roster = self.0.cluster.roster();
         roster.ok_or_else(|| JoinFailure::new("this node is in no cluster"))
     }
 
-    fn merge(&self, theirs: &Roster) -> Done<()> {
+    fn merge(&self, theirs: &Roster) -> JoinResult<()> {
         let merged = self.0.cluster.merge(theirs, self.0.clocks.now());
-        merged.map(|_| ()).map_err(failed)
+        merged.map(|_| ()).map_err(join_failure)
     }
 
-    fn take_ordinal(&self, free: Ordinal) -> Done<()> {
+    fn take_ordinal(&self, free: Ordinal) -> JoinResult<()> {
         let taken = self
             .0
             .cluster
             .update_lifecycle(|lifecycle| lifecycle.ordinal = Some(free));
-        taken.map(|_| ()).map_err(failed)
+        taken.map(|_| ()).map_err(join_failure)
     }
 
     fn ordinal(&self) -> Option<Ordinal> {
@@ -273,12 +273,12 @@ impl Host for Joiner<'_> {
         self.0.cluster.lifecycle().joined_without
     }
 
-    fn set_absent(&self, members: BTreeSet<NodeId>) -> Done<()> {
+    fn set_absent(&self, members: BTreeSet<NodeId>) -> JoinResult<()> {
         let stored = self
             .0
             .cluster
             .update_lifecycle(|lifecycle| lifecycle.joined_without = members);
-        stored.map(drop).map_err(failed)
+        stored.map(drop).map_err(join_failure)
     }
 
     fn replaces(&self) -> Option<String> {
@@ -319,9 +319,9 @@ impl Host for Joiner<'_> {
     async fn lease(
         &self,
         (member, address): (NodeId, SocketAddr),
-        ask: JoinLeaseRequest,
+        request: JoinLeaseRequest,
     ) -> Result<LeaseAnswer, CallError> {
-        let answer = self.0.peers.lease(member, address, ask).await;
+        let answer = self.0.peers.lease(member, address, request).await;
         if answer.is_ok() {
             self.0.join.note_answer(member);
         }
@@ -331,136 +331,168 @@ impl Host for Joiner<'_> {
     async fn step(
         &self,
         (member, address): (NodeId, SocketAddr),
-        ask: StepRequest,
+        request: StepRequest,
     ) -> Result<StepAnswer, CallError> {
         let began = self.0.clocks.mono();
-        let what = format!("{:?}", ask.step);
-        let answer = self.0.peers.join_step(member, address, ask).await;
+        let what = format!("{:?}", request.step);
+        let answer = self.0.peers.join_step(member, address, request).await;
         let took = self.0.clocks.mono().since(began);
         debug!("joining: {took:?} for {} on {}", what, member.short());
         answer.map_err(|error| call_error(&error))
     }
 
-    async fn forget(&self, member: NodeId) -> Done<()> {
-        let forgotten = super::cluster::membership::replace(&self.0.for_cluster, member).await;
-        let told = forgotten.map_err(failed)?;
-        self.0.event(EventKind::Replaced, told);
+    async fn forget(&self, member: NodeId) -> JoinResult<()> {
+        let forgotten =
+            super::cluster::membership::replace_member(&self.0.for_cluster, member).await;
+        let reported = forgotten.map_err(join_failure)?;
+        self.0.event(EventKind::Replaced, reported);
         Ok(())
     }
 
-    async fn facts(&self) -> Done<ServerFacts> {
-        facts(self.0, true).await.map_err(failed)
+    async fn facts(&self) -> JoinResult<ServerFacts> {
+        read_server_facts(self.0, true).await.map_err(join_failure)
     }
 
-    async fn clear(&self) -> Done<()> {
+    async fn clear(&self) -> JoinResult<()> {
         self.0
             .postgres
             .copier
             .drop_all_edges()
             .await
-            .map_err(failed)?;
-        order::start_over(&self.0.for_schema).await.map_err(failed)
+            .map_err(join_failure)?;
+        order::start_over(&self.0.for_schema)
+            .await
+            .map_err(join_failure)
     }
 
     fn given_up(&self) -> bool {
         self.0.cluster.lifecycle().renew
     }
 
-    async fn renew(&self) -> Done<()> {
-        resync::renew(self.0).await.map_err(failed)
+    async fn renew(&self) -> JoinResult<()> {
+        resync::begin_new_epoch(self.0).await.map_err(join_failure)
     }
 
-    async fn export_snapshot(&self, source: &OtherMember) -> Done<String> {
-        let plan = copy::plan(self.0, source).await.map_err(failed)?;
+    async fn export_snapshot(&self, source: &OtherMember) -> JoinResult<String> {
+        let plan = copy::plan_copy(self.0, source)
+            .await
+            .map_err(join_failure)?;
         Ok(self.1.lock().plan.insert(plan).snapshot.clone())
     }
 
-    async fn copy_structure(&self, source: &OtherMember, dump: Option<Vec<u8>>) -> Done<()> {
+    async fn copy_structure(&self, source: &OtherMember, dump: Option<Vec<u8>>) -> JoinResult<()> {
         let plan = self
             .1
             .lock()
             .plan
             .take()
             .ok_or_else(|| JoinFailure::new("the copy has no snapshot"))?;
-        copy::structure(self.0, source, plan, dump)
+        copy::copy_structure(self.0, source, plan, dump)
             .await
-            .map_err(failed)
+            .map_err(join_failure)
     }
 
-    async fn copy(&self, _source: &OtherMember) -> Done<Lsn> {
-        copy::complete(self.0).await.map_err(failed)
+    async fn copy(&self, _source: &OtherMember) -> JoinResult<Lsn> {
+        copy::complete_copy(self.0).await.map_err(join_failure)
     }
 
     fn resumable(&self) -> Option<NodeId> {
-        copy::resumable(self.0)
+        copy::resumable_source(self.0)
     }
 
-    fn discard_copy(&self) -> Done<()> {
-        copy::discard(self.0).map_err(failed)
+    fn discard_copy(&self) -> JoinResult<()> {
+        copy::discard_checkpoint(self.0).map_err(join_failure)
     }
 
-    async fn copy_positions(&self, source: &OtherMember) -> Done<()> {
-        copy::positions(self.0, source).await.map_err(failed)
+    async fn copy_positions(&self, source: &OtherMember) -> JoinResult<()> {
+        copy::copy_sequence_positions(self.0, source)
+            .await
+            .map_err(join_failure)
     }
 
-    async fn try_extensions(&self, names: &BTreeSet<String>) -> Done<BTreeMap<String, String>> {
+    async fn try_extensions(
+        &self,
+        names: &BTreeSet<String>,
+    ) -> JoinResult<BTreeMap<String, String>> {
         self.0
             .postgres
             .copier
             .try_extensions(names)
             .await
-            .map_err(failed)
+            .map_err(join_failure)
     }
 
-    async fn try_structure(&self, source: &OtherMember) -> Done<Option<String>> {
-        let obstacle = copy::try_structure(self.0, source).await.map_err(failed)?;
+    async fn try_structure(&self, source: &OtherMember) -> JoinResult<Option<String>> {
+        let obstacle = copy::try_structure(self.0, source)
+            .await
+            .map_err(join_failure)?;
         self.1.lock().has_failed_trial = obstacle.is_some();
         Ok(obstacle)
     }
 
-    async fn subscribe(&self, name: &str, to: &OtherMember, forward: Forward) -> Done<()> {
+    async fn subscribe(&self, name: &str, to: &OtherMember, forward: Forward) -> JoinResult<()> {
         let dsn = self.dsn(to)?;
         let sql = &self.0.postgres;
         let provider = pglogical_node_name(to.node, to.epoch);
         let made = sql
             .replication
             .create_subscription_disabled(name, &provider, &dsn, forward);
-        made.await.map(|_| ()).map_err(failed)
+        made.await.map(|_| ()).map_err(join_failure)
     }
 
-    async fn start(&self, name: &str, at: Lsn) -> Done<()> {
+    async fn start(&self, name: &str, at: Lsn) -> JoinResult<()> {
         let sql = &self.0.postgres;
         // It runs already if the join was interrupted while it caught up.
-        sql.replication.disable(&[name]).await.map_err(failed)?;
-        sql.copier.wait_until_stopped(name).await.map_err(failed)?;
-        sql.replication.enable_at(name, at).await.map_err(failed)?;
+        sql.replication
+            .disable(&[name])
+            .await
+            .map_err(join_failure)?;
+        sql.copier
+            .wait_until_stopped(name)
+            .await
+            .map_err(join_failure)?;
+        sql.replication
+            .enable_at(name, at)
+            .await
+            .map_err(join_failure)?;
         let started = sql.replication.start_workers(&[name], STARTED_WITHIN).await;
-        started.map(|_| ()).map_err(failed)
+        started.map(|_| ()).map_err(join_failure)
     }
 
-    async fn revive(&self, names: &[String]) -> Done<()> {
+    async fn revive(&self, names: &[String]) -> JoinResult<()> {
         let sql = &self.0.postgres;
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        for missing in sql.replication.wake_workers(&names).await.map_err(failed)? {
-            sql.replication.kick(&missing).await.map_err(failed)?;
+        for missing in sql
+            .replication
+            .wake_workers(&names)
+            .await
+            .map_err(join_failure)?
+        {
+            sql.replication.kick(&missing).await.map_err(join_failure)?;
         }
         Ok(())
     }
 
-    async fn stop(&self, name: &str) -> Done<Lsn> {
+    async fn stop(&self, name: &str) -> JoinResult<Lsn> {
         let sql = &self.0.postgres;
-        sql.replication.disable(&[name]).await.map_err(failed)?;
-        sql.copier.wait_until_stopped(name).await.map_err(failed)?;
-        sql.copier.origin_progress(name).await.map_err(failed)
+        sql.replication
+            .disable(&[name])
+            .await
+            .map_err(join_failure)?;
+        sql.copier
+            .wait_until_stopped(name)
+            .await
+            .map_err(join_failure)?;
+        sql.copier.origin_progress(name).await.map_err(join_failure)
     }
 
-    async fn origins(&self) -> Done<BTreeMap<String, Lsn>> {
+    async fn origins(&self) -> JoinResult<BTreeMap<String, Lsn>> {
         self.0
             .postgres
             .copier
             .applied_origins()
             .await
-            .map_err(failed)
+            .map_err(join_failure)
     }
 
     async fn hand_over(
@@ -468,12 +500,12 @@ impl Host for Joiner<'_> {
         through: &str,
         starts: &BTreeMap<String, Lsn>,
         relayed: &BTreeSet<String>,
-    ) -> Done<()> {
+    ) -> JoinResult<()> {
         let sql = &self.0.postgres;
         sql.copier
             .hand_over(through, starts, relayed)
             .await
-            .map_err(failed)?;
+            .map_err(join_failure)?;
         let streams: Vec<&str> = starts
             .keys()
             .filter(|name| !relayed.contains(*name))
@@ -484,23 +516,38 @@ impl Host for Joiner<'_> {
             .replication
             .start_workers(&streams, STARTED_WITHIN)
             .await;
-        started.map(|_| ()).map_err(failed)
+        started.map(|_| ()).map_err(join_failure)
     }
 
-    async fn heartbeats(&self) -> Done<BTreeMap<NodeId, (DataEpoch, u64)>> {
-        self.0.postgres.copier.heartbeats().await.map_err(failed)
+    async fn heartbeats(&self) -> JoinResult<BTreeMap<NodeId, (DataEpoch, u64)>> {
+        self.0
+            .postgres
+            .copier
+            .heartbeats()
+            .await
+            .map_err(join_failure)
     }
 
-    async fn adopt_tables(&self, tables: BTreeSet<String>) -> Done<()> {
+    async fn adopt_tables(&self, tables: BTreeSet<String>) -> JoinResult<()> {
         let names: Vec<&str> = tables.iter().map(String::as_str).collect();
         self.0
             .postgres
             .tables
             .adopt_tables(&names)
             .await
-            .map_err(failed)?;
-        self.0.postgres.ddl.note_owners().await.map_err(failed)?;
-        self.0.postgres.ddl.take_own_ranges().await.map_err(failed)
+            .map_err(join_failure)?;
+        self.0
+            .postgres
+            .ddl
+            .note_owners()
+            .await
+            .map_err(join_failure)?;
+        self.0
+            .postgres
+            .ddl
+            .take_own_ranges()
+            .await
+            .map_err(join_failure)
     }
 
     fn wanted_source(&self) -> Option<NodeId> {
@@ -513,50 +560,57 @@ impl Host for Joiner<'_> {
             || facts.is_some_and(|facts| facts.subscriptions.values().any(|it| it.order.has_gap))
     }
 
-    fn resync(&self) -> Done<()> {
-        self.0.cluster.enter(Stage::Resyncing).map_err(failed)?;
+    fn resync(&self) -> JoinResult<()> {
+        self.0
+            .cluster
+            .enter_stage(Stage::Resyncing)
+            .map_err(join_failure)?;
         let text = "this node lacks changes of another one, or its schema has diverged: client connections are \
              blocked, and the node resynchronises as soon as the others have all that they can apply of its changes";
         self.0.event(EventKind::Resyncing, text);
         Ok(())
     }
 
-    fn reopen(&self) -> Done<()> {
-        let ready = self.0.cluster.enter(Stage::Ready);
-        ready.map(|_| ()).map_err(failed)
+    fn reopen(&self) -> JoinResult<()> {
+        let ready = self.0.cluster.enter_stage(Stage::Ready);
+        ready.map(|_| ()).map_err(join_failure)
     }
 
-    async fn shut(&self) -> Done<()> {
-        resync::shut(self.0).await.map_err(failed)
+    async fn block_applications(&self) -> JoinResult<()> {
+        resync::block_applications(self.0)
+            .await
+            .map_err(join_failure)
     }
 
-    async fn fence(&self) -> Done<(u64, Lsn)> {
-        let number = self.0.beat(Flush::Now).await.map_err(failed)?;
+    async fn fence(&self) -> JoinResult<(u64, Lsn)> {
+        let number = self.0.beat(Flush::Now).await.map_err(join_failure)?;
         let position = self
             .0
             .postgres
             .copier
             .insert_position()
             .await
-            .map_err(failed)?;
+            .map_err(join_failure)?;
         Ok((number, position))
     }
 
-    async fn confirmed(&self, member: &OtherMember) -> Done<Option<Lsn>> {
-        let confirmed = resync::confirmed(self.0, (member.node, member.epoch)).await;
-        confirmed.map_err(failed)
+    async fn confirmed(&self, member: &OtherMember) -> JoinResult<Option<Lsn>> {
+        let confirmed = resync::confirmed_position(self.0, (member.node, member.epoch)).await;
+        confirmed.map_err(join_failure)
     }
 
-    async fn export(&self) -> Done<()> {
-        resync::export(self.0).await.map_err(failed)?;
+    async fn export(&self) -> JoinResult<()> {
+        resync::export_database(self.0)
+            .await
+            .map_err(join_failure)?;
         failed_statement::keep_discarded(&self.0.for_schema)
             .await
-            .map_err(failed)
+            .map_err(join_failure)
     }
 
-    async fn export_unsent(&self, member: &OtherMember) -> Done<()> {
+    async fn export_unsent(&self, member: &OtherMember) -> JoinResult<()> {
         let exported = resync::export_unsent(self.0, (member.node, member.epoch)).await;
-        exported.map_err(failed)
+        exported.map_err(join_failure)
     }
 
     async fn linked(&self) {

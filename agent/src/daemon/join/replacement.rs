@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use log::warn;
 use pgaa_core::ids::NodeId;
 use pgaa_core::lifecycle::Stage;
-use pgaa_core::membership::voters;
+use pgaa_core::membership::membership_voters;
 use pgaa_core::quorum::is_majority;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(super) async fn is_abandoned(node: &AgentState, member: NodeId) -> bool {
     let Some(voters) = node
         .cluster
-        .with_roster(voters)
+        .with_roster(membership_voters)
         .filter(|_| node.settings.policy.replace_after.is_some())
     else {
         return false;
@@ -39,7 +39,7 @@ pub(super) async fn is_abandoned(node: &AgentState, member: NodeId) -> bool {
 }
 
 /// This node was removed. Quarantines it if a new machine may have done that, and returns whether it has.
-pub fn quarantine(node: &AgentState) -> anyhow::Result<bool> {
+pub fn quarantine_if_replaced(node: &AgentState) -> anyhow::Result<bool> {
     let lifecycle = node.cluster.lifecycle();
     let is_unasked = lifecycle.joined && !matches!(lifecycle.stage, Stage::Leaving | Stage::Left);
     if node.settings.policy.replace_after.is_none()
@@ -60,25 +60,27 @@ pub fn quarantine(node: &AgentState) -> anyhow::Result<bool> {
 
 /// Exports what this node had not sent, when it learns that it was replaced.
 pub async fn export_when_replaced(node: Arc<JoinContext>) {
-    let mut told = String::new();
+    let mut reported = String::new();
     while node.settings.policy.replace_after.is_some() && !node.store.is_unsent_exported() {
         sleep(PERIOD).await;
-        if let Err(error) = export(&node).await {
+        if let Err(error) = export_unsent(&node).await {
             let text = format!("{error:#}");
-            if text != told {
+            if text != reported {
                 warn!("the unsent changes of this removed node are not exported yet: {text}");
-                told = text;
+                reported = text;
             }
         }
     }
     std::future::pending().await
 }
 
-async fn export(node: &Arc<JoinContext>) -> anyhow::Result<()> {
-    if !(node.cluster.lifecycle().replaced || node.cluster.is_removed() && quarantine(node)?) {
+async fn export_unsent(node: &Arc<JoinContext>) -> anyhow::Result<()> {
+    if !(node.cluster.lifecycle().replaced
+        || node.cluster.is_removed() && quarantine_if_replaced(node)?)
+    {
         return Ok(());
     }
-    resync::shut(node).await?;
+    resync::block_applications(node).await?;
     // The others have all that the furthest of them had received.
     let mut furthest = None;
     for record in node
@@ -88,14 +90,14 @@ async fn export(node: &Arc<JoinContext>) -> anyhow::Result<()> {
         .flat_map(|roster| roster.records.into_values())
     {
         let member = (record.node, record.epoch);
-        if let Some(confirmed) = resync::confirmed(node, member).await? {
+        if let Some(confirmed) = resync::confirmed_position(node, member).await? {
             furthest = furthest.max(Some((confirmed, member)));
         }
     }
     match furthest {
         Some((_, member)) => resync::export_unsent(node, member).await?,
         // Without a slot nobody can tell which changes these are.
-        None => resync::export(node).await?,
+        None => resync::export_database(node).await?,
     }
     Ok(node.store.set_unsent_exported()?)
 }

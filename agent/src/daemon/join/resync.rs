@@ -28,17 +28,17 @@ const GONE_WITHIN: Duration = Duration::from_secs(30);
 const KNOWN_WITHIN: Duration = Duration::from_secs(30);
 
 /// Between two looks.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_PERIOD: Duration = Duration::from_millis(50);
 
 /// Shuts the gate, and returns when no session of an application is left.
-pub(super) async fn shut(node: &Arc<JoinContext>) -> anyhow::Result<()> {
+pub(super) async fn block_applications(node: &Arc<JoinContext>) -> anyhow::Result<()> {
     set_gate(node, Gate::Shut).await?;
     let began = node.clocks.mono();
     while node.postgres.instance.end_application_sessions().await? > 0 {
         if node.clocks.mono().since(began) > GONE_WITHIN {
             bail!("application sessions have not ended; see pg_stat_activity");
         }
-        sleep(LOOK).await;
+        sleep(POLL_PERIOD).await;
     }
     let prepared = node.postgres.copier.join_facts(true).await?.prepared;
     if let Some(prepared) = prepared.first() {
@@ -53,8 +53,8 @@ pub(super) async fn give_up(node: &Arc<JoinContext>) -> anyhow::Result<()> {
     if node.cluster.lifecycle().quarantined.is_none() {
         return Ok(());
     }
-    shut(node).await?;
-    export(node).await?;
+    block_applications(node).await?;
+    export_database(node).await?;
     // Its state was put back as well, and others take no frame of a generation that they know.
     let seen = |roster: &Roster| roster.history.generation;
     let seen = node.cluster.with_roster(seen).unwrap_or_default();
@@ -71,7 +71,7 @@ pub(super) async fn give_up(node: &Arc<JoinContext>) -> anyhow::Result<()> {
 
 /// Makes this database another one, of which nobody has seen anything. Returns when this node
 /// speaks of it as that.
-pub(super) async fn renew(node: &JoinContext) -> anyhow::Result<()> {
+pub(super) async fn begin_new_epoch(node: &JoinContext) -> anyhow::Result<()> {
     let epoch = node.postgres.copier.renew_epoch().await?;
     let mut local = node.server.watch_summary();
     let known = local.wait_for(|known| known.epoch == Some(epoch));
@@ -85,7 +85,7 @@ pub(super) async fn renew(node: &JoinContext) -> anyhow::Result<()> {
 }
 
 /// Up to where a member has this node's WAL on disk, if its slot here is still whole.
-pub(super) async fn confirmed(
+pub(super) async fn confirmed_position(
     node: &JoinContext,
     member: (NodeId, DataEpoch),
 ) -> anyhow::Result<Option<Lsn>> {
@@ -111,7 +111,7 @@ async fn slot_of(node: &AgentState, member: (NodeId, DataEpoch)) -> anyhow::Resu
 
 /// The exports that nobody has removed yet.
 #[must_use]
-pub fn exports(node: &AgentState) -> Vec<String> {
+pub fn list_exports(node: &AgentState) -> Vec<String> {
     let directory = node.settings.paths.exports_dir();
     // There is none on a node that was never emptied.
     let Ok(entries) = std::fs::read_dir(directory) else {
@@ -127,7 +127,7 @@ pub fn exports(node: &AgentState) -> Vec<String> {
 }
 
 /// Writes everything this database holds to a file that stays until somebody removes it.
-pub(super) async fn export(node: &JoinContext) -> anyhow::Result<()> {
+pub(super) async fn export_database(node: &JoinContext) -> anyhow::Result<()> {
     let directory = export_directory(node)?;
     let file = directory.join(format!("{}.dump", node.clocks.wall().0));
     let needed = node.postgres.copier.join_facts(true).await?.database_bytes;
@@ -143,7 +143,7 @@ pub(super) async fn export(node: &JoinContext) -> anyhow::Result<()> {
     own_server(node)?
         .dump_everything(&directory.join(UNFINISHED))
         .await?;
-    finish(&directory, &file)?;
+    finish_export(&directory, &file)?;
     let text = format!(
         "this node is emptied and resynchronises; its former data is in {} (pg_restore)",
         file.display()
@@ -181,7 +181,7 @@ pub(super) async fn export_unsent(
     own_server(node)?
         .dump_unsent(&slot_of(node, member).await?, applied, part)
         .await?;
-    finish(&directory, &file)?;
+    finish_export(&directory, &file)?;
     let text = format!(
         "the changes of this node that the others lack are in {}",
         file.display()
@@ -203,7 +203,7 @@ pub(super) fn own_server(node: &AgentState) -> anyhow::Result<Source> {
 }
 
 /// Gives a complete export its name.
-fn finish(directory: &Path, file: &Path) -> anyhow::Result<()> {
+fn finish_export(directory: &Path, file: &Path) -> anyhow::Result<()> {
     let part = directory.join(UNFINISHED);
     File::open(&part)
         .and_then(|whole| whole.sync_all())

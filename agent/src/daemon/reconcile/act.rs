@@ -220,11 +220,11 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
         } => {
             crate::failpoint::reached("add_table").await;
             // No table enters the set of one member while another copies from it.
-            let _free = node.for_join.join_lease.free().await?;
+            let _free = node.for_join.join_lease.lock_unless_leased().await?;
             done(sql.tables.add_table(table, *send_existing).await)
         }
         Action::DeclareReady => {
-            node.cluster.enter(Stage::Ready)?;
+            node.cluster.enter_stage(Stage::Ready)?;
             node.event(EventKind::Ready, "this node is ready: it is in the mesh");
             Ok(())
         }
@@ -240,7 +240,7 @@ async fn one(node: &Arc<DaemonContext>, action: &Action, dsns: &Dsns) -> anyhow:
         }
         Action::ShutGate => set_gate(node, Gate::Shut).await,
         Action::StartJoin => {
-            join::start(&node.for_join);
+            join::request_join(&node.for_join);
             Ok(())
         }
         Action::StartResync => {
@@ -306,17 +306,17 @@ pub async fn upgrade_module(node: &AgentState) -> anyhow::Result<()> {
 
 /// Drops every edge of ours. Origins stay, so that their numbers are never given to another.
 async fn leave(node: &DaemonContext) -> anyhow::Result<()> {
-    if join::replacement::quarantine(node)? {
+    if join::replacement::quarantine_if_replaced(node)? {
         return Ok(());
     }
     if node.settings.policy.is_witness {
-        node.cluster.enter(Stage::Left)?;
+        node.cluster.enter_stage(Stage::Left)?;
         node.event(EventKind::Left, "this witness is no longer in the mesh");
         return Ok(());
     }
     node.postgres.copier.drop_all_edges().await?;
     node.postgres.ddl.drop_code_guard().await?;
-    node.cluster.enter(Stage::Left)?;
+    node.cluster.enter_stage(Stage::Left)?;
     let own_owner_request = node.cluster.with_roster(|roster| {
         let tombstone = roster.tombstones.get(&node.id())?;
         Some(tombstone.left)

@@ -318,7 +318,7 @@ impl Reconciler {
                 links: node.for_health.health.links.lock().clone(),
                 wal_disk: wal_disk(node),
                 peers: node.cluster.reach(now.mono),
-                exports: join::exports(node),
+                exports: join::list_exports(node),
                 clock: clock::view(&node.for_clock),
                 stuck: apply_failures(node, roster.as_ref()),
                 settled: *node.for_rows.rows.settled(),
@@ -336,7 +336,7 @@ impl Reconciler {
             &observation.observed,
             observation.now.mono,
         );
-        let forming = heartbeat::forming(&self.node, observation.lifecycle.stage);
+        let forming = heartbeat::is_forming(&self.node, observation.lifecycle.stage);
         self.node
             .server
             .update_forming(|was| std::mem::replace(was, forming) != forming);
@@ -383,7 +383,7 @@ impl Reconciler {
             backup: node.for_backup.backups.word.borrow().clone(),
             home,
             compares_lost: node.for_rows.rows.view().lost,
-            copied_percent: join::progress(&node.for_join)
+            copied_percent: join::current_progress(&node.for_join)
                 .and_then(|copy| copy.percent().try_into().ok()),
             findings: shared::to_send(report),
         };

@@ -26,7 +26,7 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
     let mut founding = (!member).then(|| founding(node, now, since));
     let mut founding_waiting = match (member, node.endpoints()) {
         (true, _) => Vec::new(),
-        (false, Some(_)) => node.for_cluster.formation.founding().waiting(now.mono),
+        (false, Some(_)) => node.for_cluster.formation.founding().waiting_on(now.mono),
         (false, None) => vec![WaitingOn::new(
             "address",
             "this node's own address is not known: no route leads to a seed, nor anywhere else; bring the \
@@ -55,7 +55,7 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
         },
         generation: node.identity.generation(),
         since,
-        ages_ms: node.cluster.ages(now.mono),
+        ages_ms: node.cluster.record_ages(now.mono),
         certificate_expires: node
             .credentials
             .current()
@@ -66,7 +66,7 @@ pub fn status_inputs(node: &DaemonContext, now: Now, since: Wall) -> StatusInput
         founding_waiting,
         findings: findings(node),
         rows: node.for_rows.rows.view().clone(),
-        progress: join::progress(&node.for_join),
+        progress: join::current_progress(&node.for_join),
         proofs: node.for_backup.backups.proofs().clone(),
         backup: node.for_backup.backups.report(),
         conflicts: node.for_conflicts.conflicts.report().clone(),
@@ -103,7 +103,7 @@ fn founding_obstacle(node: &DaemonContext) -> Option<(&'static str, WaitingOn)> 
 fn founding(node: &DaemonContext, now: Now, since: Wall) -> (FoundingReport, NodeState, String) {
     let machine = node.for_cluster.formation.founding();
     let mut promised_to = None;
-    let (state, because) = match machine.standing(now.mono) {
+    let (state, because) = match machine.stage(now.mono) {
         FoundingStage::Discovering => (NodeState::Discovering, "looking for peers".to_owned()),
         FoundingStage::Forming => (
             NodeState::Forming,
@@ -128,8 +128,12 @@ fn founding(node: &DaemonContext, now: Now, since: Wall) -> (FoundingReport, Nod
     };
     let report = FoundingReport {
         expect: node.settings.policy.expect,
-        present: machine.present(now.mono),
-        missing: machine.missing().iter().map(ToString::to_string).collect(),
+        present: machine.present_names(now.mono),
+        missing: machine
+            .missing_addresses()
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         since,
         promised_to,
     };
@@ -140,7 +144,7 @@ fn findings(node: &DaemonContext) -> Vec<Finding> {
     let mut findings = Vec::new();
     // A node that has left is refused by all members, as it should be.
     let left = node.cluster.lifecycle().stage == Stage::Left;
-    if let Some(reason) = node.cluster.parted().filter(|_| !left) {
+    if let Some(reason) = node.cluster.split_reason().filter(|_| !left) {
         findings.push(Finding {
             severity: Health::Critical,
             code: FindingCode::ClusterSplit.into(),

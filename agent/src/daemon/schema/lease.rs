@@ -171,7 +171,7 @@ impl<'a> LeaseKeeper<'a> {
     async fn run_once(&mut self) -> anyhow::Result<()> {
         // While the end of a transaction was awaited nobody has listened, and without these the lease runs out.
         while let Ok((from, asked, answer)) = self.answers.1.try_recv() {
-            self.claim.answered(from, asked, answer);
+            self.claim.note_answered(from, asked, answer);
         }
         let around = ClaimContext::of(self.node);
         self.observe(&around).await?;
@@ -250,7 +250,7 @@ impl<'a> LeaseKeeper<'a> {
             heard = self.answers.1.recv() => {
                 let more = std::iter::from_fn(|| self.answers.1.try_recv().ok());
                 for (from, asked, answer) in heard.into_iter().chain(more) {
-                    self.claim.answered(from, asked, answer);
+                    self.claim.note_answered(from, asked, answer);
                 }
             }
         }

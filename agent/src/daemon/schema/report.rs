@@ -27,7 +27,7 @@ const LONG: Duration = Duration::from_secs(30);
 pub fn allow_without(node: &SchemaContext, wanted: &str) -> anyhow::Result<ActOutcome> {
     let roster = node.cluster.roster();
     let roster = roster.context("this node is in no cluster")?;
-    let target = membership::find(&roster, wanted)?;
+    let target = membership::find_member(&roster, wanted)?;
     let name = roster.name_of(target);
     if target == node.id() {
         bail!("{name} is this node itself: name the one that is down");

@@ -123,7 +123,7 @@ impl ClusterState {
     }
 
     /// Enters a stage, durably.
-    pub fn enter(&self, stage: Stage) -> Result<Lifecycle, DurableError> {
+    pub fn enter_stage(&self, stage: Stage) -> Result<Lifecycle, DurableError> {
         self.update_lifecycle(|lifecycle| lifecycle.stage = stage)
     }
 
@@ -134,22 +134,22 @@ impl ClusterState {
     }
 
     /// Looks something up in the roster without copying it.
-    pub fn with_roster<T>(&self, look: impl FnOnce(&Roster) -> T) -> Option<T> {
-        self.lock().roster.as_ref().map(look)
+    pub fn with_roster<T>(&self, read: impl FnOnce(&Roster) -> T) -> Option<T> {
+        self.lock().roster.as_ref().map(read)
     }
 
     /// Every other node that has a record, and where its agent is.
     #[must_use]
     pub fn others(&self) -> Vec<(NodeId, SocketAddr)> {
-        let look = |roster: &Roster| {
+        let read = |roster: &Roster| {
             let others = roster.all_records().filter(|r| r.node != self.me);
             others.map(|r| (r.node, r.endpoints.grpc)).collect()
         };
-        self.with_roster(look).unwrap_or_default()
+        self.with_roster(read).unwrap_or_default()
     }
 
     /// Takes a first roster: at the founding, or with the certificate.
-    pub fn adopt(&self, roster: Roster, now: Now) -> Result<(), LearnError> {
+    pub fn adopt_roster(&self, roster: Roster, now: Now) -> Result<(), LearnError> {
         let mut known = self.lock();
         if let Some(own) = &known.roster
             && own.decree.cluster != roster.decree.cluster
@@ -214,7 +214,7 @@ impl ClusterState {
     }
 
     /// Changes the roster, durably: for removing a member.
-    pub fn amend<T>(&self, change: impl FnOnce(&mut Roster) -> T) -> Result<T, LearnError> {
+    pub fn amend_roster<T>(&self, change: impl FnOnce(&mut Roster) -> T) -> Result<T, LearnError> {
         let mut known = self.lock();
         let Some(mut roster) = known.roster.clone() else {
             return Err(LearnError::NoCluster);
@@ -255,7 +255,7 @@ impl ClusterState {
 
     /// Why another part of the cluster was refused, or refuses this node, if so.
     #[must_use]
-    pub fn parted(&self) -> Option<String> {
+    pub fn split_reason(&self) -> Option<String> {
         self.lock().parted.clone()
     }
 
@@ -291,7 +291,7 @@ impl ClusterState {
 
     /// Those peers.
     #[must_use]
-    pub fn exchanged(&self) -> BTreeSet<NodeId> {
+    pub fn exchanged_with(&self) -> BTreeSet<NodeId> {
         self.lock().exchanged.clone()
     }
 
@@ -324,7 +324,7 @@ impl ClusterState {
 
     /// Where the other members that are up take calls.
     #[must_use]
-    pub fn answering(&self, now: Mono) -> BTreeSet<SocketAddr> {
+    pub fn answering_addresses(&self, now: Mono) -> BTreeSet<SocketAddr> {
         let reach = self.reach(now);
         let up = |node: &NodeId| reach.get(node) == Some(&Reach::Up);
         let others = self.others().into_iter().filter(|(node, _)| up(node));
@@ -333,7 +333,7 @@ impl ClusterState {
 
     /// How long ago each record arrived, milliseconds.
     #[must_use]
-    pub fn ages(&self, now: Mono) -> BTreeMap<NodeId, u64> {
+    pub fn record_ages(&self, now: Mono) -> BTreeMap<NodeId, u64> {
         let age = |at: &Mono| u64::try_from(now.since(*at).as_millis()).unwrap_or(u64::MAX);
         self.lock()
             .arrived

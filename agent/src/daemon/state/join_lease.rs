@@ -31,26 +31,26 @@ impl JoinLease {
 
     /// Who has the lease, and the joiners whose slots are kept as a member's.
     #[must_use]
-    pub fn given(&self) -> (Option<NodeId>, BTreeSet<NodeId>) {
+    pub fn holder_and_committed(&self) -> (Option<NodeId>, BTreeSet<NodeId>) {
         let lease = self.given.borrow();
         (lease.holder, lease.committed.clone())
     }
 
     /// Keeps joiners away for as long as the guard lives; fails with the one that freezes the schema.
-    pub async fn idle(&self) -> Result<impl Drop + use<'_>, NodeId> {
+    pub async fn lock_unless_frozen(&self) -> Result<impl Drop + use<'_>, NodeId> {
         // A step of its join may hold the lock for long.
-        if let Some(joiner) = self.given.borrow().freezes() {
+        if let Some(joiner) = self.given.borrow().schema_frozen_for() {
             return Err(joiner);
         }
         let lease = self.lease.lock().await;
-        match lease.freezes() {
+        match lease.schema_frozen_for() {
             Some(joiner) => Err(joiner),
             None => Ok(lease),
         }
     }
 
     /// Keeps joiners away for as long as the guard lives; fails while one has the lease.
-    pub async fn free(&self) -> anyhow::Result<impl Drop + use<'_>> {
+    pub async fn lock_unless_leased(&self) -> anyhow::Result<impl Drop + use<'_>> {
         let lease = self.lease.lock().await;
         if let Some(joiner) = lease.holder {
             bail!(

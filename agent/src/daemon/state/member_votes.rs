@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use pgaa_core::ids::{LineageId, NodeId};
 use pgaa_core::membership::voter::{MemberVoterContext, Vote};
 use pgaa_core::membership::{
-    KeyChange, MemberAsk, MemberBallot, MemberChange, MemberVerdict, voters,
+    KeyChange, MemberBallot, MemberChange, MemberVerdict, VoteRequest, membership_voters,
 };
 use pgaa_core::roster::Roster;
 use std::collections::BTreeSet;
@@ -60,7 +60,7 @@ impl MemberVotes {
     pub fn answer(
         &self,
         node: &ClusterContext,
-        ask: &MemberAsk,
+        ask: &VoteRequest,
         keys: Option<SentKeys>,
     ) -> Result<MemberVerdict, Refusal> {
         let wanted = ask.change.as_ref().and_then(|change| change.keys.as_ref());
@@ -103,7 +103,7 @@ impl MemberVotes {
             .cluster
             .roster()
             .context("this node is in no cluster")?;
-        if !kept.confirms(&roster, told) {
+        if !kept.confirms_join(&roster, told) {
             return Err(UndecidedChange.into());
         }
         store()
@@ -131,10 +131,13 @@ fn store_sent_keys(
 /// The members that vote, as far as this node knows: also those whose join it has confirmed.
 #[must_use]
 pub fn members(node: &ClusterContext, roster: &Roster) -> BTreeSet<NodeId> {
-    let (_, confirmed) = node.join_lease.given();
+    let (_, confirmed) = node.join_lease.holder_and_committed();
     let all = roster.everyone();
     let confirmed = confirmed.into_iter().filter(|joiner| all.contains(joiner));
-    voters(roster).into_iter().chain(confirmed).collect()
+    membership_voters(roster)
+        .into_iter()
+        .chain(confirmed)
+        .collect()
 }
 
 /// Confirms a join by `store`, when the joiner knows what was decided until now.

@@ -171,7 +171,7 @@ pub fn without(node: &SchemaContext) -> BTreeSet<NodeId> {
 /// promised a joiner to count.
 #[must_use]
 pub fn members(node: &SchemaContext) -> BTreeSet<NodeId> {
-    let (_, promised) = node.join_lease.given();
+    let (_, promised) = node.join_lease.holder_and_committed();
     let known = node.cluster.with_roster(|roster| {
         let all = roster.everyone();
         let promised = promised.into_iter().filter(|joiner| all.contains(joiner));
@@ -188,7 +188,9 @@ pub async fn answer(node: &Arc<SchemaContext>, from: NodeId, ask: &Ask) -> Resul
         .ok_or_else(|| Refusal::new("not_a_member", "this node is in no cluster yet"))?;
     // No join begins while this is held.
     let joins = match ask.kind {
-        RequestKind::Take | RequestKind::Keep => node.join_lease.idle().await.map(Some),
+        RequestKind::Take | RequestKind::Keep => {
+            node.join_lease.lock_unless_frozen().await.map(Some)
+        }
         RequestKind::Return { .. } => Ok(None),
     };
     let around = VoterContext {

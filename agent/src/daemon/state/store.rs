@@ -7,7 +7,7 @@ use super::backups::BackupMemory;
 use super::progress::{BackgroundCheckpoints, VerifyCheckpoint};
 use crate::durable::{self, DurableError};
 use pgaa_core::clock::distrust::Distrust;
-use pgaa_core::founding::Durable;
+use pgaa_core::founding::StoredFounding;
 use pgaa_core::lifecycle::Lifecycle;
 use pgaa_core::roster::Roster;
 use pgaa_core::time::Wall;
@@ -145,12 +145,12 @@ impl Store {
     }
 
     /// Promise, ballots and decree; the default for a new node.
-    pub fn founding(&self) -> Result<Durable, DurableError> {
+    pub fn founding(&self) -> Result<StoredFounding, DurableError> {
         Ok(durable::read_json(&self.file("founding.json"))?.unwrap_or_default())
     }
 
     /// Stores promise, ballots and decree.
-    pub fn set_founding(&self, founding: &Durable) -> Result<(), DurableError> {
+    pub fn set_founding(&self, founding: &StoredFounding) -> Result<(), DurableError> {
         durable::write_json(&self.file("founding.json"), founding)
     }
 }

@@ -53,7 +53,7 @@ impl Engine {
         let removed = self
             .foca
             .handle_timer(foca::Timer::RemoveDown(holder), &mut self.runtime);
-        self.settle(now);
+        self.drain_runtime(now);
         Ok(downed.and(removed)?)
     }
 
@@ -67,11 +67,11 @@ impl Engine {
             return Ok(());
         };
         self.connected = false;
-        self.look_soon(now);
+        self.poll_soon(now);
         let result = self
             .foca
             .change_identity(GossipMember { claim, ..me }, &mut self.runtime);
-        self.settle(now);
+        self.drain_runtime(now);
         Ok(result?)
     }
 }

@@ -14,7 +14,7 @@ const PROBE_SLACK: Duration = Duration::from_millis(10);
 
 impl Engine {
     /// Carries what foca wants done over to timers and outputs.
-    pub(super) fn settle(&mut self, now: Mono) {
+    pub(super) fn drain_runtime(&mut self, now: Mono) {
         while let Some((to, bytes)) = self.runtime.to_send() {
             if !self.is_false_alarm(&to, &bytes) {
                 self.outputs.push_back(GossipOutput::Send {
@@ -31,7 +31,7 @@ impl Engine {
                 Duration::ZERO
             };
             self.timers
-                .push(tuning::coalesced(now.plus(after), slack), timer);
+                .push(tuning::coalesced_deadline(now.plus(after), slack), timer);
         }
         let mut changed = false;
         while let Some(notification) = self.runtime.to_notify() {
@@ -44,7 +44,7 @@ impl Engine {
         let backlog = self.foca.updates_backlog();
         let grown = backlog > std::mem::replace(&mut self.backlog, backlog);
         if changed || grown || self.outputs.len() > said {
-            self.hasten(now);
+            self.schedule_early_gossip(now);
         }
         if changed {
             self.report_changes();
@@ -54,7 +54,7 @@ impl Engine {
 
     /// Passes news on soon, instead of when the next round is due. Bounded, so that a hundred
     /// nodes that start together don't answer each datagram with three.
-    pub(super) fn hasten(&mut self, now: Mono) {
+    pub(super) fn schedule_early_gossip(&mut self, now: Mono) {
         let earliest = self.hasted.plus(tuning::haste_period(self.network));
         self.haste_at.get_or_insert(earliest.max(now));
     }
@@ -84,7 +84,7 @@ impl Engine {
 
     fn disconnected(&mut self, now: Mono, why: GossipOutput) {
         self.connected = false;
-        self.look_soon(now);
+        self.poll_soon(now);
         self.outputs.push_back(why);
     }
 
@@ -119,6 +119,8 @@ impl Engine {
     pub(super) fn resize(&mut self) {
         let members = self.up.len().max(self.roster.len()) + 1;
         // Neither periods nor switches differ, and only those can be refused.
-        let _ = self.foca.set_config(tuning::config(self.network, members));
+        let _ = self
+            .foca
+            .set_config(tuning::foca_config(self.network, members));
     }
 }

@@ -19,19 +19,19 @@ const ANNOUNCED_AT_ONCE_MAX: usize = 4;
 impl Engine {
     /// Looks for others soon. Not at once each time: two that refuse one another would turn that
     /// into a storm.
-    pub(super) fn look_soon(&mut self, now: Mono) {
-        let earliest = self.looked.plus(tuning::knock_period(self.network));
+    pub(super) fn poll_soon(&mut self, now: Mono) {
+        let earliest = self.checked_at.plus(tuning::knock_period(self.network));
         self.look_at = self.look_at.min(earliest.max(now));
     }
 
     /// Announces to members that should be there and are not. foca never repeats a join, and an
     /// isolated foca has no timers left.
     pub(super) fn look_around(&mut self, now: Mono) -> Result<(), GossipError> {
-        self.looked = now;
+        self.checked_at = now;
         let mut result = Ok(());
-        if let Some(rival) = self.entry_at(self.me().addr).map(|entry| *entry.id()) {
-            result = result.and(self.outclaim(now, &rival));
-            result = result.and(self.forget(now, rival));
+        if let Some(conflicting) = self.entry_at(self.me().addr).map(|entry| *entry.id()) {
+            result = result.and(self.outclaim(now, &conflicting));
+            result = result.and(self.forget(now, conflicting));
         }
         let missing = self.missing();
         let is_complete = self.connected && missing.is_empty();
@@ -45,7 +45,7 @@ impl Engine {
             result = result.and(announced.map_err(GossipError::from));
         }
         let period = if self.connected {
-            tuning::look_period(self.network)
+            tuning::poll_period(self.network)
         } else {
             tuning::knock_period(self.network)
         };
@@ -54,9 +54,9 @@ impl Engine {
         let spread_ms = self.rng.random_range(0..=period.as_millis() as u64 / 2);
         self.look_at = now.plus(period * 3 / 4 + Duration::from_millis(spread_ms));
         if is_complete {
-            self.look_at = tuning::coalesced(self.look_at.plus(period / 4), period / 2);
+            self.look_at = tuning::coalesced_deadline(self.look_at.plus(period / 4), period / 2);
         }
-        self.settle(now);
+        self.drain_runtime(now);
         result
     }
 

@@ -29,7 +29,7 @@ fn carry(now: Mono, engines: &mut [Engine]) -> Vec<GossipOutput> {
         for output in all {
             if let GossipOutput::Send { to, bytes } = output {
                 if let Some(engine) = engines.iter_mut().find(|engine| engine.me().addr == to) {
-                    engine.datagram(now, &bytes).unwrap();
+                    engine.receive_datagram(now, &bytes).unwrap();
                 }
             } else {
                 said.push(output);
@@ -61,7 +61,7 @@ fn random_and_bent_packets_are_errors_and_nothing_else() {
             bytes[at] ^= 1 << rng.random_range(0..8);
             bytes.extend((0..rng.random_range(0..60)).map(|_| rng.random::<u8>()));
         }
-        refused += u64::from(pair[1].datagram(Mono(round), &bytes).is_err());
+        refused += u64::from(pair[1].receive_datagram(Mono(round), &bytes).is_err());
         pair[1].advance(Mono(round)).ok();
         outputs(&mut pair[1]);
     }
@@ -252,7 +252,7 @@ fn two_that_have_nothing_to_say_wake_for_probes_alone() {
     assert!(wakes.len() < 30 * 2 + 5, "{} wakes in 30 s", wakes.len());
     assert!(pair.iter().all(|engine| engine.is_connected()));
     // News wakes at once.
-    pair[0].hint(now, 7).unwrap();
+    pair[0].send_hint(now, 7).unwrap();
     let soon = now.plus(Duration::from_millis(200));
     assert!(pair[0].next_deadline().unwrap() <= soon);
 }

@@ -1,6 +1,6 @@
 //! What a joiner and a member say to one another: leases and steps.
 
-use super::roster::{roster, roster_out};
+use super::roster::{decode_roster, encode_roster};
 use super::{
     TEXT_BYTES_MAX, Taken, bad, counted, node, node_out, optional_node, required, text, text_out,
 };
@@ -19,10 +19,12 @@ use wire::lease_request::Kind;
 const NAME_BYTES_MAX: usize = 63;
 
 /// A question for a lease.
-pub(in crate::peer) fn join_lease_request(request: wire::LeaseRequest) -> Taken<JoinLeaseRequest> {
+pub(in crate::peer) fn decode_join_lease_request(
+    request: wire::LeaseRequest,
+) -> Taken<JoinLeaseRequest> {
     let kind = match Kind::try_from(request.kind) {
         Ok(Kind::Acquire) => LeaseKind::Acquire,
-        Ok(Kind::AcquireAnew) => LeaseKind::AcquireAnew,
+        Ok(Kind::AcquireAnew) => LeaseKind::AcquireForResync,
         Ok(Kind::Renew) => LeaseKind::Renew,
         Ok(Kind::Release) => LeaseKind::Release,
         Err(_) => return bad("lease.kind", "is not a number this version knows"),
@@ -36,23 +38,23 @@ pub(in crate::peer) fn join_lease_request(request: wire::LeaseRequest) -> Taken<
 }
 
 /// A question for a lease for the wire.
-pub(in crate::peer) fn join_lease_request_out(ask: &JoinLeaseRequest) -> wire::LeaseRequest {
-    let kind = match ask.kind {
+pub(in crate::peer) fn encode_join_lease_request(request: &JoinLeaseRequest) -> wire::LeaseRequest {
+    let kind = match request.kind {
         LeaseKind::Acquire => Kind::Acquire,
-        LeaseKind::AcquireAnew => Kind::AcquireAnew,
+        LeaseKind::AcquireForResync => Kind::AcquireAnew,
         LeaseKind::Renew => Kind::Renew,
         LeaseKind::Release => Kind::Release,
     };
     wire::LeaseRequest {
-        joiner: node_out(ask.joiner),
-        epoch: ask.epoch,
-        ttl_s: u32::try_from(ask.ttl.as_secs()).unwrap_or(u32::MAX),
+        joiner: node_out(request.joiner),
+        epoch: request.epoch,
+        ttl_s: u32::try_from(request.ttl.as_secs()).unwrap_or(u32::MAX),
         kind: kind.into(),
     }
 }
 
 /// The answer to it.
-pub(in crate::peer) fn lease_answer(reply: wire::LeaseReply) -> Taken<LeaseAnswer> {
+pub(in crate::peer) fn decode_lease_answer(reply: wire::LeaseReply) -> Taken<LeaseAnswer> {
     let verdict = if reply.granted {
         LeaseVerdict::Granted
     } else {
@@ -64,12 +66,12 @@ pub(in crate::peer) fn lease_answer(reply: wire::LeaseReply) -> Taken<LeaseAnswe
     Ok(LeaseAnswer {
         verdict,
         epoch: reply.epoch,
-        roster: roster(reply.roster)?,
+        roster: decode_roster(reply.roster)?,
     })
 }
 
 /// The answer to it for the wire.
-pub(in crate::peer) fn lease_answer_out(answer: &LeaseAnswer) -> wire::LeaseReply {
+pub(in crate::peer) fn encode_lease_answer(answer: &LeaseAnswer) -> wire::LeaseReply {
     let (granted, holder, reason) = match &answer.verdict {
         LeaseVerdict::Granted => (true, None, ""),
         LeaseVerdict::Denied { holder, reason } => (false, *holder, reason.as_str()),
@@ -78,13 +80,13 @@ pub(in crate::peer) fn lease_answer_out(answer: &LeaseAnswer) -> wire::LeaseRepl
         granted,
         epoch: answer.epoch,
         holder: holder.map(node_out).unwrap_or_default(),
-        roster: Some(roster_out(&answer.roster)),
+        roster: Some(encode_roster(&answer.roster)),
         reason: text_out(reason, TEXT_BYTES_MAX),
     }
 }
 
 /// A step of a join.
-pub(in crate::peer) fn step_request(request: wire::JoinStepRequest) -> Taken<StepRequest> {
+pub(in crate::peer) fn decode_step_request(request: wire::JoinStepRequest) -> Taken<StepRequest> {
     let step = match required("step", request.step)? {
         WireStep::CreateSlot(create) => MemberStep::CreateSlot {
             subscription: object_name("step.subscription", create.subscription)?,
@@ -120,8 +122,8 @@ pub(in crate::peer) fn step_request(request: wire::JoinStepRequest) -> Taken<Ste
 }
 
 /// A step of a join for the wire.
-pub(in crate::peer) fn step_request_out(ask: &StepRequest) -> wire::JoinStepRequest {
-    let step = match &ask.step {
+pub(in crate::peer) fn encode_step_request(request: &StepRequest) -> wire::JoinStepRequest {
+    let step = match &request.step {
         MemberStep::CreateSlot { subscription } => WireStep::CreateSlot(wire::CreateSlot {
             subscription: subscription.clone(),
         }),
@@ -148,20 +150,20 @@ pub(in crate::peer) fn step_request_out(ask: &StepRequest) -> wire::JoinStepRequ
         }),
     };
     wire::JoinStepRequest {
-        joiner: node_out(ask.joiner),
-        epoch: ask.epoch,
-        sequence: ask.sequence,
+        joiner: node_out(request.joiner),
+        epoch: request.epoch,
+        sequence: request.sequence,
         step: Some(step),
     }
 }
 
 /// What came of a step.
-pub(in crate::peer) fn step_answer(reply: wire::JoinStepReply) -> Taken<StepAnswer> {
+pub(in crate::peer) fn decode_step_answer(reply: wire::JoinStepReply) -> Taken<StepAnswer> {
     Ok(match required("step.reply", reply.reply)? {
         Reply::Done(_) => StepAnswer::Done,
         Reply::Absent(_) => StepAnswer::Absent,
         Reply::Dump(archive) => StepAnswer::Dump(archive),
-        Reply::Facts(told) => StepAnswer::Facts(Box::new(facts(told)?)),
+        Reply::Facts(told) => StepAnswer::Facts(Box::new(decode_facts(told)?)),
         Reply::Position(position) => StepAnswer::Position(Lsn(position)),
         Reply::Heartbeat(number) => StepAnswer::Heartbeat(number),
         Reply::Origins(origins) => {
@@ -178,12 +180,12 @@ pub(in crate::peer) fn step_answer(reply: wire::JoinStepReply) -> Taken<StepAnsw
 }
 
 /// What came of a step, for the wire.
-pub(in crate::peer) fn step_answer_out(answer: &StepAnswer) -> wire::JoinStepReply {
+pub(in crate::peer) fn encode_step_answer(answer: &StepAnswer) -> wire::JoinStepReply {
     let reply = match answer {
         StepAnswer::Done => Reply::Done(wire::StepDone {}),
         StepAnswer::Absent => Reply::Absent(wire::StepDone {}),
         StepAnswer::Dump(archive) => Reply::Dump(archive.clone()),
-        StepAnswer::Facts(told) => Reply::Facts(facts_out(told)),
+        StepAnswer::Facts(facts) => Reply::Facts(encode_facts(facts)),
         StepAnswer::Position(position) => Reply::Position(position.0),
         StepAnswer::Heartbeat(number) => Reply::Heartbeat(*number),
         StepAnswer::Origins(origins) => {
@@ -211,14 +213,14 @@ fn object_name(field: &'static str, name: String) -> Taken<String> {
     }
 }
 
-fn words<T: FromIterator<String>>(field: &'static str, list: Vec<String>) -> Taken<T> {
+fn decode_words<T: FromIterator<String>>(field: &'static str, list: Vec<String>) -> Taken<T> {
     // Some have an entry for each table, so only the size of the message limits them.
     let list = list.into_iter();
     list.map(|word| text(field, word, TEXT_BYTES_MAX)).collect()
 }
 
 /// What a server is like.
-fn facts(told: wire::ServerFacts) -> Taken<ServerFacts> {
+fn decode_facts(told: wire::ServerFacts) -> Taken<ServerFacts> {
     Ok(ServerFacts {
         version_num: told.version_num,
         locale: text("facts.locale", told.locale, TEXT_BYTES_MAX)?,
@@ -229,20 +231,20 @@ fn facts(told: wire::ServerFacts) -> Taken<ServerFacts> {
         senders_free: told.senders_free,
         workers_free: told.workers_free,
         wal_can_be_read: told.wal_can_be_read,
-        replicated: words("facts.replicated", told.replicated)?,
-        blockers: words("facts.blockers", told.blockers)?,
-        prepared: words("facts.prepared", told.prepared)?,
-        extensions: words("facts.extensions", told.extensions)?,
+        replicated: decode_words("facts.replicated", told.replicated)?,
+        blockers: decode_words("facts.blockers", told.blockers)?,
+        prepared: decode_words("facts.prepared", told.prepared)?,
+        extensions: decode_words("facts.extensions", told.extensions)?,
         collation_recorded: text(
             "facts.collation_recorded",
             told.collation_recorded,
             TEXT_BYTES_MAX,
         )?,
-        untrusted_code: words("facts.untrusted_code", told.untrusted_code)?,
+        untrusted_code: decode_words("facts.untrusted_code", told.untrusted_code)?,
     })
 }
 
-fn facts_out(facts: &ServerFacts) -> wire::ServerFacts {
+fn encode_facts(facts: &ServerFacts) -> wire::ServerFacts {
     let said = |text: &String| text_out(text, TEXT_BYTES_MAX);
     wire::ServerFacts {
         version_num: facts.version_num,
@@ -273,6 +275,6 @@ mod tests {
             replicated: (0..10_000).map(|n| format!("public.t{n}")).collect(),
             ..ServerFacts::default()
         };
-        assert_eq!(facts(facts_out(&sent)).unwrap(), sent);
+        assert_eq!(decode_facts(encode_facts(&sent)).unwrap(), sent);
     }
 }

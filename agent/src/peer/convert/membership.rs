@@ -2,26 +2,26 @@
 
 use super::config::{mesh_config, mesh_config_out};
 use super::record::{key, key_out};
-use super::roster::{tombstone, tombstone_out};
+use super::roster::{decode_tombstone, encode_tombstone};
 use super::{Taken, bad, counted, node, node_out, optional_node, required, uuid, uuid_out};
 use crate::peer::{MembershipAnswer, MembershipQuestion, MembershipRequest};
 use pgaa_core::ids::{KeyPrint, LineageId};
-use pgaa_core::membership::{KeyChange, MemberAsk, MemberBallot, MemberChange, MemberVerdict};
+use pgaa_core::membership::{KeyChange, MemberBallot, MemberChange, MemberVerdict, VoteRequest};
 use pgaa_proto::v1 as wire;
 use wire::member_question::Question;
 
-fn link(field: &'static str, bytes: &[u8]) -> Taken<Option<LineageId>> {
+fn decode_link(field: &'static str, bytes: &[u8]) -> Taken<Option<LineageId>> {
     match bytes {
         [] => Ok(None),
         bytes => Ok(Some(LineageId(uuid(field, bytes)?))),
     }
 }
 
-fn link_out(link: Option<LineageId>) -> Vec<u8> {
+fn encode_link(link: Option<LineageId>) -> Vec<u8> {
     link.map(|link| uuid_out(link.0)).unwrap_or_default()
 }
 
-fn ballot(ballot: Option<wire::MemberBallot>) -> Taken<MemberBallot> {
+fn decode_ballot(ballot: Option<wire::MemberBallot>) -> Taken<MemberBallot> {
     let ballot = required("membership.ballot", ballot)?;
     Ok(MemberBallot {
         round: ballot.round,
@@ -29,7 +29,7 @@ fn ballot(ballot: Option<wire::MemberBallot>) -> Taken<MemberBallot> {
     })
 }
 
-fn ballot_out(ballot: MemberBallot) -> wire::MemberBallot {
+fn encode_ballot(ballot: MemberBallot) -> wire::MemberBallot {
     wire::MemberBallot {
         round: ballot.round,
         by: node_out(ballot.by),
@@ -41,7 +41,7 @@ fn known_key(bytes: &[u8]) -> Taken<KeyPrint> {
 }
 
 /// New keys of the cluster.
-pub(super) fn key_change(keys: wire::KeyChange) -> Taken<KeyChange> {
+pub(super) fn decode_key_change(keys: wire::KeyChange) -> Taken<KeyChange> {
     let members = counted("keys.members", keys.members)?.into_iter();
     let member = |member: wire::MemberKey| {
         let node = node("keys.member", &member.node)?;
@@ -55,7 +55,7 @@ pub(super) fn key_change(keys: wire::KeyChange) -> Taken<KeyChange> {
 }
 
 /// New keys of the cluster, for the wire.
-pub(super) fn key_change_out(keys: &KeyChange) -> wire::KeyChange {
+pub(super) fn encode_key_change(keys: &KeyChange) -> wire::KeyChange {
     let members = keys.members.iter();
     wire::KeyChange {
         ca: key_out(Some(keys.ca)),
@@ -69,92 +69,98 @@ pub(super) fn key_change_out(keys: &KeyChange) -> wire::KeyChange {
     }
 }
 
-fn change(change: wire::MemberChange) -> Taken<MemberChange> {
+fn decode_change(change: wire::MemberChange) -> Taken<MemberChange> {
     let removed = change.removed.map(|removed| {
         let node = node("membership.removed", &removed.node)?;
-        Ok((node, tombstone(removed)?))
+        Ok((node, decode_tombstone(removed)?))
     });
     Ok(MemberChange {
         link: LineageId(uuid("membership.link", &change.link)?),
         removed: removed.transpose()?,
-        keys: change.keys.map(key_change).transpose()?,
+        keys: change.keys.map(decode_key_change).transpose()?,
         config: change.config.map(mesh_config).transpose()?,
     })
 }
 
-fn change_out(change: &MemberChange) -> wire::MemberChange {
+fn encode_change(change: &MemberChange) -> wire::MemberChange {
     let removed = change.removed.as_ref();
     wire::MemberChange {
         link: uuid_out(change.link.0),
-        removed: removed.map(|(node, tombstone)| tombstone_out(*node, tombstone)),
-        keys: change.keys.as_ref().map(key_change_out),
+        removed: removed.map(|(node, tombstone)| encode_tombstone(*node, tombstone)),
+        keys: change.keys.as_ref().map(encode_key_change),
         config: change.config.as_ref().map(mesh_config_out),
     }
 }
 
-fn ask(ask: wire::MemberAsk) -> Taken<MemberAsk> {
-    let members = counted("membership.members", ask.members)?.into_iter();
-    Ok(MemberAsk {
-        after: link("membership.after", &ask.after)?,
-        ballot: ballot(ask.ballot)?,
+fn decode_request(request: wire::MemberAsk) -> Taken<VoteRequest> {
+    let members = counted("membership.members", request.members)?.into_iter();
+    Ok(VoteRequest {
+        after: decode_link("membership.after", &request.after)?,
+        ballot: decode_ballot(request.ballot)?,
         members: members
             .map(|bytes| node("membership.members", &bytes))
             .collect::<Taken<_>>()?,
-        change: ask.change.map(change).transpose()?,
+        change: request.change.map(decode_change).transpose()?,
     })
 }
 
-fn ask_out(ask: &MemberAsk) -> wire::MemberAsk {
+fn encode_request(request: &VoteRequest) -> wire::MemberAsk {
     wire::MemberAsk {
-        after: link_out(ask.after),
-        ballot: Some(ballot_out(ask.ballot)),
-        members: ask.members.iter().copied().map(node_out).collect(),
-        change: ask.change.as_ref().map(change_out),
+        after: encode_link(request.after),
+        ballot: Some(encode_ballot(request.ballot)),
+        members: request.members.iter().copied().map(node_out).collect(),
+        change: request.change.as_ref().map(encode_change),
     }
 }
 
 /// A question about the membership.
-pub(in crate::peer) fn membership_request(asked: wire::MemberQuestion) -> Taken<MembershipRequest> {
-    let question = match required("membership.question", asked.question)? {
-        Question::Ask(asked) => MembershipQuestion::Vote(ask(asked)?),
+pub(in crate::peer) fn decode_membership_request(
+    request: wire::MemberQuestion,
+) -> Taken<MembershipRequest> {
+    let question = match required("membership.question", request.question)? {
+        Question::Ask(request) => MembershipQuestion::Vote(decode_request(request)?),
         Question::Decided(decided) => MembershipQuestion::Decided {
-            after: link("membership.after", &decided.after)?,
-            change: change(required("membership.change", decided.change)?)?,
+            after: decode_link("membership.after", &decided.after)?,
+            change: decode_change(required("membership.change", decided.change)?)?,
         },
     };
     Ok(MembershipRequest {
         question,
-        about: optional_node("membership.about", &asked.about)?,
+        about: optional_node("membership.about", &request.about)?,
     })
 }
 
 /// A question about the membership, for the wire.
-pub(in crate::peer) fn membership_request_out(asked: &MembershipRequest) -> wire::MemberQuestion {
-    let question = match &asked.question {
-        MembershipQuestion::Vote(asked) => Question::Ask(ask_out(asked)),
+pub(in crate::peer) fn encode_membership_request(
+    request: &MembershipRequest,
+) -> wire::MemberQuestion {
+    let question = match &request.question {
+        MembershipQuestion::Vote(request) => Question::Ask(encode_request(request)),
         MembershipQuestion::Decided { after, change } => Question::Decided(wire::MemberDecision {
-            after: link_out(*after),
-            change: Some(change_out(change)),
+            after: encode_link(*after),
+            change: Some(encode_change(change)),
         }),
     };
     wire::MemberQuestion {
         question: Some(question),
-        about: asked.about.map(node_out).unwrap_or_default(),
+        about: request.about.map(node_out).unwrap_or_default(),
         keys: None,
     }
 }
 
 /// The answer.
-pub(in crate::peer) fn membership_answer(reply: wire::MemberReply) -> Taken<MembershipAnswer> {
+pub(in crate::peer) fn decode_membership_answer(
+    reply: wire::MemberReply,
+) -> Taken<MembershipAnswer> {
     let accepted = |accepted: wire::AcceptedChange| {
         let of = required("membership.change", accepted.change)?;
-        Ok((ballot(accepted.ballot)?, change(of)?))
+        Ok((decode_ballot(accepted.ballot)?, decode_change(of)?))
     };
     let verdict = match reply.verdict {
         1 => MemberVerdict::Yes(reply.accepted.map(accepted).transpose()?),
         2 => MemberVerdict::OtherLink,
         3 => MemberVerdict::Uncounted(node("membership.uncounted", &reply.uncounted)?),
-        4 => MemberVerdict::Outbid(ballot(reply.outbid)?),
+        4 => MemberVerdict::Outbid(decode_ballot(reply.outbid)?),
         5 => MemberVerdict::Unable,
         _ => return bad("membership.verdict", "is not a number this version knows"),
     };
@@ -165,7 +171,7 @@ pub(in crate::peer) fn membership_answer(reply: wire::MemberReply) -> Taken<Memb
 }
 
 /// The answer for the wire.
-pub(in crate::peer) fn membership_answer_out(answer: &MembershipAnswer) -> wire::MemberReply {
+pub(in crate::peer) fn encode_membership_answer(answer: &MembershipAnswer) -> wire::MemberReply {
     let mut reply = wire::MemberReply {
         answers: answer.answers,
         ..wire::MemberReply::default()
@@ -176,8 +182,8 @@ pub(in crate::peer) fn membership_answer_out(answer: &MembershipAnswer) -> wire:
             reply.accepted = accepted
                 .as_ref()
                 .map(|(ballot, change)| wire::AcceptedChange {
-                    ballot: Some(ballot_out(*ballot)),
-                    change: Some(change_out(change)),
+                    ballot: Some(encode_ballot(*ballot)),
+                    change: Some(encode_change(change)),
                 });
         }
         MemberVerdict::OtherLink => reply.verdict = 2,
@@ -187,7 +193,7 @@ pub(in crate::peer) fn membership_answer_out(answer: &MembershipAnswer) -> wire:
         }
         MemberVerdict::Outbid(ballot) => {
             reply.verdict = 4;
-            reply.outbid = Some(ballot_out(*ballot));
+            reply.outbid = Some(encode_ballot(*ballot));
         }
         MemberVerdict::Unable => reply.verdict = 5,
     }

@@ -28,16 +28,17 @@ pub(super) use compare::{
 pub(super) use config::{applied_config, applied_config_out, config_request, config_request_out};
 pub(super) use home::{home_answer, home_answer_out, home_ask, home_ask_out};
 pub(super) use join::{
-    join_lease_request, join_lease_request_out, lease_answer, lease_answer_out, step_answer,
-    step_answer_out, step_request, step_request_out,
+    decode_join_lease_request, decode_lease_answer, decode_step_answer, decode_step_request,
+    encode_join_lease_request, encode_lease_answer, encode_step_answer, encode_step_request,
 };
 pub(super) use keys::{keys_answer, keys_answer_out, sent_keys, sent_keys_out};
 pub(super) use membership::{
-    membership_answer, membership_answer_out, membership_request, membership_request_out,
+    decode_membership_answer, decode_membership_request, encode_membership_answer,
+    encode_membership_request,
 };
 pub(super) use mesh::{catalog, catalog_out, claim, claim_out, versions, versions_out};
 pub(super) use pairing::{answer, answer_out, ask, ask_out};
-pub(super) use roster::{roster, roster_out};
+pub(super) use roster::{decode_roster, encode_roster};
 pub(super) use schema::{schema_answer, schema_answer_out, schema_ask, schema_ask_out};
 pub(super) use tokens::{tokens, tokens_out};
 

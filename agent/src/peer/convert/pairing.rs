@@ -1,6 +1,6 @@
 //! The questions and answers of a pairing.
 
-use super::roster::{decree, decree_out, roster, roster_out};
+use super::roster::{decode_decree, decode_roster, encode_decree, encode_roster};
 use super::{
     TEXT_BYTES_MAX, Taken, bad, counted, endpoint, endpoint_out, endpoints, endpoints_out, name,
     node, node_out, optional_node, required, text, text_out, uuid, uuid_out,
@@ -29,7 +29,7 @@ pub(in crate::peer) fn ask(ask: wire::Ask) -> Taken<PairingQuestion> {
             ballot: ballot(release.ballot)?,
         }),
         WireAsk::Decree(announced) => {
-            PairingQuestion::Founding(Request::Decree(decree(announced.decree)?))
+            PairingQuestion::Founding(Request::Decree(decode_decree(announced.decree)?))
         }
         WireAsk::Enrol(enrol) => PairingQuestion::Enrol {
             hello: hello(required("enrol.hello", enrol.hello)?)?,
@@ -56,7 +56,7 @@ pub(in crate::peer) fn ask_out(ask: &PairingQuestion) -> wire::Ask {
         }
         PairingQuestion::Founding(Request::Decree(decree)) => {
             WireAsk::Decree(wire::AnnounceDecree {
-                decree: Some(decree_out(decree)),
+                decree: Some(encode_decree(decree)),
             })
         }
         PairingQuestion::Enrol { hello, csr_der } => WireAsk::Enrol(wire::Enrol {
@@ -235,7 +235,7 @@ fn enrolled(enrolled: wire::Enrolled) -> Taken<Enrolled> {
         certificate_der: der("enrolled.certificate_der", enrolled.certificate_der)?,
         ca_der: der("enrolled.ca_der", enrolled.ca_der)?,
         keyring: keyring(&enrolled.keyring)?,
-        roster: roster(Some(members))?,
+        roster: decode_roster(Some(members))?,
     })
 }
 
@@ -244,6 +244,6 @@ fn enrolled_out(enrolled: &Enrolled) -> wire::Enrolled {
         certificate_der: enrolled.certificate_der.clone(),
         ca_der: enrolled.ca_der.clone(),
         keyring: keyring_out(&enrolled.keyring),
-        roster: roster_out(&enrolled.roster).encode_to_vec(),
+        roster: encode_roster(&enrolled.roster).encode_to_vec(),
     }
 }

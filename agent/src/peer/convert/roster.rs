@@ -1,7 +1,7 @@
 //! Rosters and what they consist of.
 
 use super::config::{mesh_config, mesh_config_out};
-use super::membership::{key_change, key_change_out};
+use super::membership::{decode_key_change, encode_key_change};
 use super::record::{record, record_out};
 use super::{
     Taken, bad, counted, name, node, node_out, optional_ordinal, ordinal, required, uuid, uuid_out,
@@ -13,7 +13,7 @@ use pgaa_proto::v1 as wire;
 use std::collections::BTreeMap;
 
 /// A roster, with whatever records it carries.
-pub(in crate::peer) fn roster(roster: Option<wire::Roster>) -> Taken<Roster> {
+pub(in crate::peer) fn decode_roster(roster: Option<wire::Roster>) -> Taken<Roster> {
     let roster = required("roster", roster)?;
     let records = counted("roster.records", roster.records)?;
     let tombstones = counted("roster.tombstones", roster.tombstones)?;
@@ -25,7 +25,7 @@ pub(in crate::peer) fn roster(roster: Option<wire::Roster>) -> Taken<Roster> {
         .map(|record| (record.node, record))
         .partition(|(_, record)| record.epoch.is_witness());
     Ok(Roster {
-        decree: decree(roster.decree)?,
+        decree: decode_decree(roster.decree)?,
         lineage: lineage
             .iter()
             .map(|link| uuid("roster.lineage", link).map(LineageId))
@@ -34,9 +34,14 @@ pub(in crate::peer) fn roster(roster: Option<wire::Roster>) -> Taken<Roster> {
         witnesses,
         tombstones: tombstones
             .into_iter()
-            .map(|entry| Ok((node("tombstone.node", &entry.node)?, tombstone(entry)?)))
+            .map(|entry| {
+                Ok((
+                    node("tombstone.node", &entry.node)?,
+                    decode_tombstone(entry)?,
+                ))
+            })
             .collect::<Taken<BTreeMap<_, _>>>()?,
-        keys: roster.keys.map(key_change).transpose()?,
+        keys: roster.keys.map(decode_key_change).transpose()?,
         config: roster
             .config
             .map(mesh_config)
@@ -48,22 +53,22 @@ pub(in crate::peer) fn roster(roster: Option<wire::Roster>) -> Taken<Roster> {
 }
 
 /// A roster for the wire.
-pub(in crate::peer) fn roster_out(roster: &Roster) -> wire::Roster {
+pub(in crate::peer) fn encode_roster(roster: &Roster) -> wire::Roster {
     wire::Roster {
-        decree: Some(decree_out(&roster.decree)),
+        decree: Some(encode_decree(&roster.decree)),
         lineage: roster.lineage.iter().map(|link| uuid_out(link.0)).collect(),
         records: roster.all_records().map(record_out).collect(),
         tombstones: roster
             .tombstones
             .iter()
-            .map(|(node, t)| tombstone_out(*node, t))
+            .map(|(node, t)| encode_tombstone(*node, t))
             .collect(),
-        keys: roster.keys.as_ref().map(key_change_out),
+        keys: roster.keys.as_ref().map(encode_key_change),
         config: (!roster.config.is_initial()).then(|| mesh_config_out(&roster.config)),
     }
 }
 
-pub(super) fn decree(decree: Option<wire::Decree>) -> Taken<Decree> {
+pub(super) fn decode_decree(decree: Option<wire::Decree>) -> Taken<Decree> {
     let decree = required("decree", decree)?;
     let members = counted("decree.members", decree.members)?;
     if members.is_empty() {
@@ -74,7 +79,10 @@ pub(super) fn decree(decree: Option<wire::Decree>) -> Taken<Decree> {
         cluster_name: name("decree.cluster_name", &decree.cluster_name)?,
         founder: node("decree.founder", &decree.founder)?,
         founder_holds_data: decree.founder_holds_data,
-        members: members.into_iter().map(member).collect::<Taken<_>>()?,
+        members: members
+            .into_iter()
+            .map(decode_member)
+            .collect::<Taken<_>>()?,
         ancestors: counted("decree.ancestors", decree.ancestors)?
             .iter()
             .map(|id| uuid("decree.ancestors", id).map(ClusterId))
@@ -82,7 +90,7 @@ pub(super) fn decree(decree: Option<wire::Decree>) -> Taken<Decree> {
     })
 }
 
-pub(super) fn decree_out(decree: &Decree) -> wire::Decree {
+pub(super) fn encode_decree(decree: &Decree) -> wire::Decree {
     let member_out = |member: &FoundingMember| wire::FoundingMember {
         node: node_out(member.node),
         name: member.name.to_string(),
@@ -99,7 +107,7 @@ pub(super) fn decree_out(decree: &Decree) -> wire::Decree {
     }
 }
 
-fn member(member: wire::FoundingMember) -> Taken<FoundingMember> {
+fn decode_member(member: wire::FoundingMember) -> Taken<FoundingMember> {
     Ok(FoundingMember {
         node: node("member.node", &member.node)?,
         name: name("member.name", &member.name)?,
@@ -108,7 +116,7 @@ fn member(member: wire::FoundingMember) -> Taken<FoundingMember> {
     })
 }
 
-pub(super) fn tombstone(tombstone: wire::Tombstone) -> Taken<Tombstone> {
+pub(super) fn decode_tombstone(tombstone: wire::Tombstone) -> Taken<Tombstone> {
     Ok(Tombstone {
         name: name("tombstone.name", &tombstone.name)?,
         epoch: DataEpoch(uuid("tombstone.epoch", &tombstone.epoch)?),
@@ -118,7 +126,7 @@ pub(super) fn tombstone(tombstone: wire::Tombstone) -> Taken<Tombstone> {
     })
 }
 
-pub(super) fn tombstone_out(node: NodeId, tombstone: &Tombstone) -> wire::Tombstone {
+pub(super) fn encode_tombstone(node: NodeId, tombstone: &Tombstone) -> wire::Tombstone {
     wire::Tombstone {
         node: node_out(node),
         name: tombstone.name.to_string(),

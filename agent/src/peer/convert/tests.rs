@@ -363,7 +363,11 @@ fn rosters_and_questions_are_read_as_they_were_written() {
     for seed in 0..200 {
         let mut make = Maker::new(seed);
         let whole = make.roster();
-        assert_eq!(roster(Some(roster_out(&whole))), Ok(whole), "seed {seed}");
+        assert_eq!(
+            decode_roster(Some(encode_roster(&whole))),
+            Ok(whole),
+            "seed {seed}"
+        );
         let (hello, ballot) = (make.hello(), make.ballot());
         let asks = [
             PairingQuestion::Founding(Request::Hello(hello.clone())),
@@ -406,7 +410,7 @@ fn votes_on_the_membership_are_read_as_they_were_written() {
     for seed in 0..200 {
         let mut make = Maker::new(seed);
         let after = make.maybe(|make| LineageId(make.uuid()));
-        let vote = MembershipQuestion::Vote(membership::MemberAsk {
+        let vote = MembershipQuestion::Vote(membership::VoteRequest {
             after,
             ballot: make.attempt(),
             members: make.many(Maker::node).into_iter().collect(),
@@ -416,7 +420,7 @@ fn votes_on_the_membership_are_read_as_they_were_written() {
         for question in [vote, MembershipQuestion::Decided { after, change }] {
             let about = make.maybe(Maker::node);
             let asked = MembershipRequest { question, about };
-            let read = membership_request(membership_request_out(&asked));
+            let read = decode_membership_request(encode_membership_request(&asked));
             assert_eq!(read, Ok(asked), "seed {seed}");
         }
         for verdict in [
@@ -428,7 +432,7 @@ fn votes_on_the_membership_are_read_as_they_were_written() {
         ] {
             let answers = make.0.random();
             let answer = MembershipAnswer { verdict, answers };
-            let read = membership_answer(membership_answer_out(&answer));
+            let read = decode_membership_answer(encode_membership_answer(&answer));
             assert_eq!(read, Ok(answer), "seed {seed}");
         }
     }
@@ -561,21 +565,21 @@ type Decoder = fn(&[u8]) -> bool;
 #[test]
 fn garbage_never_panics() {
     let decoders: [Decoder; 9] = [
-        |b| wire::Roster::decode(b).is_ok_and(|m| roster(Some(m)).is_ok()),
+        |b| wire::Roster::decode(b).is_ok_and(|m| decode_roster(Some(m)).is_ok()),
         |b| wire::Ask::decode(b).is_ok_and(|m| ask(m).is_ok()),
         |b| wire::Answer::decode(b).is_ok_and(|m| answer(m).is_ok()),
         |b| wire::TokenSet::decode(b).is_ok_and(|m| tokens(m).is_ok()),
-        |b| wire::MemberQuestion::decode(b).is_ok_and(|m| membership_request(m).is_ok()),
-        |b| wire::MemberReply::decode(b).is_ok_and(|m| membership_answer(m).is_ok()),
-        |b| wire::LeaseReply::decode(b).is_ok_and(|m| lease_answer(m).is_ok()),
-        |b| wire::JoinStepRequest::decode(b).is_ok_and(|m| step_request(m).is_ok()),
-        |b| wire::JoinStepReply::decode(b).is_ok_and(|m| step_answer(m).is_ok()),
+        |b| wire::MemberQuestion::decode(b).is_ok_and(|m| decode_membership_request(m).is_ok()),
+        |b| wire::MemberReply::decode(b).is_ok_and(|m| decode_membership_answer(m).is_ok()),
+        |b| wire::LeaseReply::decode(b).is_ok_and(|m| decode_lease_answer(m).is_ok()),
+        |b| wire::JoinStepRequest::decode(b).is_ok_and(|m| decode_step_request(m).is_ok()),
+        |b| wire::JoinStepReply::decode(b).is_ok_and(|m| decode_step_answer(m).is_ok()),
     ];
     let mut make = Maker::new(4);
     let mut taken = BTreeSet::new();
     for round in 0..2_000 {
         let mut bytes = match round % 3 {
-            0 => roster_out(&make.roster()).encode_to_vec(),
+            0 => encode_roster(&make.roster()).encode_to_vec(),
             1 => ask_out(&PairingQuestion::Founding(Request::Hello(make.hello()))).encode_to_vec(),
             _ => (0..make.0.random_range(0..200))
                 .map(|_| make.0.random())

@@ -4,7 +4,7 @@ use super::*;
 use crate::peer::connect::connect;
 use crate::trust::verify::Unproven;
 use pgaa_core::ids::LineageId;
-use pgaa_core::membership::{MemberAsk, MemberBallot, MemberChange};
+use pgaa_core::membership::{MemberBallot, MemberChange, VoteRequest};
 use pgaa_core::rows::{Content, Repair, RepairOutcome, RightVersion, RowValues, ValuePart};
 use pgaa_core::verify::{Definition, Digest, ObjectName, Range};
 use pgaa_proto::v1 as wire;
@@ -75,7 +75,7 @@ async fn members_exchange_everything_there_is() {
         by: id(3),
     };
     let ask = MembershipRequest {
-        question: MembershipQuestion::Vote(MemberAsk {
+        question: MembershipQuestion::Vote(VoteRequest {
             after: None,
             ballot,
             members: [id(3)].into(),

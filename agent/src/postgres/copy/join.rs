@@ -16,7 +16,7 @@ use tokio_postgres::types::PgLsn;
 use uuid::Uuid;
 
 /// Between two looks at whether a worker has gone.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_PERIOD: Duration = Duration::from_millis(5);
 
 /// How long a worker may take to go after it was told to.
 const GONE_WITHIN: Duration = Duration::from_secs(30);
@@ -24,7 +24,7 @@ const GONE_WITHIN: Duration = Duration::from_secs(30);
 /// Transactions of this age and above, seconds, are told to a joiner: its slots wait for them.
 const BLOCKER_AGE_S: f64 = 60.0;
 
-fn lsn(position: PgLsn) -> Lsn {
+fn to_lsn(position: PgLsn) -> Lsn {
     Lsn(position.into())
 }
 
@@ -89,7 +89,7 @@ impl Copier {
         let find = sql!(shared "slot_find");
         let position = match session.maybe(&find, &[&name]).await? {
             Some(row) if column::<String>(find.name, &row, 4)? != "lost" => {
-                Some(lsn(column(find.name, &row, 2)?))
+                Some(to_lsn(column(find.name, &row, 2)?))
             }
             Some(_) | None => None,
         };
@@ -105,7 +105,7 @@ impl Copier {
             &self.pool.pooled(Purpose::Observe).row(&sql, &[]).await?,
             0,
         )?;
-        Ok(lsn(position))
+        Ok(to_lsn(position))
     }
 
     /// For each replication origin the last of its commits that was applied here in WAL between
@@ -130,7 +130,7 @@ impl Copier {
         let mut positions = BTreeMap::new();
         for row in &rows {
             let position: PgLsn = column(sql.name, row, 1)?;
-            positions.insert(column(sql.name, row, 0)?, lsn(position));
+            positions.insert(column(sql.name, row, 0)?, to_lsn(position));
         }
         Ok(positions)
     }
@@ -139,7 +139,7 @@ impl Copier {
     pub async fn applied_origins(&self) -> Result<BTreeMap<String, Lsn>, SqlError> {
         let sql = sql!("applied_origins");
         let rows = self.pool.pooled(Purpose::Change).rows(&sql, &[]).await?;
-        let pair = |row| Ok((column(sql.name, row, 0)?, lsn(column(sql.name, row, 1)?)));
+        let pair = |row| Ok((column(sql.name, row, 0)?, to_lsn(column(sql.name, row, 1)?)));
         rows.iter().map(pair).collect()
     }
 
@@ -207,7 +207,7 @@ impl Copier {
                 .await?,
             0,
         )?;
-        progress.map(lsn).ok_or_else(|| SqlError::Unexpected {
+        progress.map(to_lsn).ok_or_else(|| SqlError::Unexpected {
             what: sql.name,
             found: format!("nothing has been applied yet by subscription {subscription}"),
         })
@@ -227,8 +227,8 @@ impl Copier {
                     after: waited,
                 });
             }
-            sleep(LOOK).await;
-            waited += LOOK;
+            sleep(POLL_PERIOD).await;
+            waited += POLL_PERIOD;
         }
     }
 

@@ -319,7 +319,7 @@ impl LeaseClaim {
     }
 
     /// A member has answered the question for `term` that was asked at `asked`.
-    pub fn answered(&mut self, from: NodeId, (term, asked): (Term, Mono), answer: Answer) {
+    pub fn note_answered(&mut self, from: NodeId, (term, asked): (Term, Mono), answer: Answer) {
         self.newest = self.newest.max(answer.newest);
         match &mut self.phase {
             Phase::Asking(asking) if asking.term == term => {

@@ -67,7 +67,7 @@ impl Mesh {
             let answer = voter.answer(me, ask, &around, self.now);
             // The agent doesn't pass on the answers to a return either.
             if !matches!(ask.kind, RequestKind::Return { .. }) {
-                claim.answered(member, (ask.term, self.now), answer);
+                claim.note_answered(member, (ask.term, self.now), answer);
             }
         }
     }

@@ -142,11 +142,11 @@ impl Voter {
                 self.waiting.insert(from, (ask.last, now));
                 self.waiting
                     .retain(|_, (_, asked)| now.since(*asked) < WAITS);
-                self.judge(from, ask, around, now).err()
+                self.decide(from, ask, around, now).err()
             }
             RequestKind::Keep => {
                 self.waiting.remove(&from);
-                self.judge(from, ask, around, now).err()
+                self.decide(from, ask, around, now).err()
             }
         };
         Answer {
@@ -164,7 +164,7 @@ impl Voter {
         self.granted.term.max(returned.unwrap_or_default())
     }
 
-    fn judge(
+    fn decide(
         &mut self,
         from: NodeId,
         ask: &Ask,

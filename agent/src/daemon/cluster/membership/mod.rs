@@ -5,7 +5,7 @@
 
 mod propose;
 
-pub use propose::finish;
+pub use propose::finish_abandoned;
 
 use crate::daemon::local::providers;
 use crate::daemon::state::agent::AgentState;
@@ -19,12 +19,12 @@ use anyhow::{Context, bail};
 use pgaa_core::durability::last_received;
 use pgaa_core::ids::{LineageId, NodeId};
 use pgaa_core::membership::proposer::{Proposer, TooFew};
-use pgaa_core::membership::{KeyChange, MemberChange, MemberVerdict, voters};
+use pgaa_core::membership::{KeyChange, MemberChange, MemberVerdict, membership_voters};
 use pgaa_core::mesh_config::MeshConfig;
 use pgaa_core::observed::Reach;
 use pgaa_core::plan::unaware_of;
 use pgaa_core::roster::{Roster, Tombstone};
-use propose::{Outcome, RemovalTarget, propose};
+use propose::{Outcome, RemovalTarget, propose_change};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -32,19 +32,19 @@ const NEW_ROOT: &str =
     " Applications with sslmode=verify-full need the new root certificate: pgaa-agent connection.";
 
 /// Votes on a change of the membership, or takes over what was decided.
-pub fn answer(
+pub fn answer_request(
     node: &ClusterContext,
-    ask: &MembershipRequest,
+    request: &MembershipRequest,
     keys: Option<SentKeys>,
 ) -> Result<MembershipAnswer, Refusal> {
     let reach = node.cluster.reach(node.clocks.mono());
-    let answers = ask
+    let answers = request
         .about
         .is_some_and(|about| reach.get(&about) == Some(&Reach::Up));
-    let verdict = match &ask.question {
+    let verdict = match &request.question {
         MembershipQuestion::Vote(vote) => node.member_votes.answer(node, vote, keys)?,
         MembershipQuestion::Decided { after, change } => {
-            let carried_out = carry_out(node, *after, change);
+            let carried_out = apply_decided(node, *after, change);
             carried_out.map_err(|error| Refusal::new("store", &format!("{error:#}")))?;
             let known = |roster: &Roster| roster.lineage.contains(&change.link);
             match node.cluster.with_roster(known) {
@@ -58,14 +58,14 @@ pub fn answer(
 
 /// Carries out a change that was decided, where this node's lineage ends at `after`. Otherwise it learns
 /// of it with the next exchange of records.
-fn carry_out(
+fn apply_decided(
     node: &ClusterContext,
     after: Option<LineageId>,
     change: &MemberChange,
 ) -> anyhow::Result<()> {
     let lost = change.removed.as_ref().filter(|(_, of)| !of.left);
     let received = lost.and_then(|(lost, _)| last_words(node, *lost));
-    let applied = node.cluster.amend(|roster| {
+    let applied = node.cluster.amend_roster(|roster| {
         let follows = roster.lineage.last().copied() == after;
         follows && roster.apply(change)
     })?;
@@ -117,7 +117,7 @@ fn last_words(node: &AgentState, lost: NodeId) -> Option<String> {
 }
 
 /// Finds a member by name or UUID; an ambiguous name is an error that lists the UUIDs.
-pub fn find(roster: &Roster, wanted: &str) -> anyhow::Result<NodeId> {
+pub fn find_member(roster: &Roster, wanted: &str) -> anyhow::Result<NodeId> {
     if let Ok(node) = wanted.parse::<NodeId>() {
         if roster.everyone().contains(&node) {
             return Ok(node);
@@ -149,7 +149,7 @@ pub struct Removal {
 }
 
 /// Removes a member, from here, everywhere.
-pub async fn remove(
+pub async fn remove_member(
     node: &Arc<ClusterContext>,
     target: NodeId,
     how: Removal,
@@ -162,39 +162,39 @@ pub async fn remove(
         bail!("that is this node; to remove it, run pgaa-agent node leave");
     }
     let name = roster.name_of(target);
-    let mut wish = removal(&roster, target, false)?;
+    let mut proposal = removal_change(&roster, target, false)?;
     if how.compromised {
-        wish.keys = Some(new_keys(node, &roster, Some(target), None)?);
+        proposal.keys = Some(new_keys(node, &roster, Some(target), None)?);
     }
     let up = node.cluster.reach(node.clocks.mono()).get(&target) == Some(&Reach::Up);
     if up && !how.compromised {
-        bail!(answers(&name));
+        bail!(still_answers_text(&name));
     }
-    let proposer = Proposer::new(node.id(), Some(wish), how.force);
+    let proposer = Proposer::new(node.id(), Some(proposal), how.force);
     let about = RemovalTarget {
         node: target,
         alive: how.compromised,
     };
-    match propose(node, proposer, Some(about)).await? {
-        Outcome::Done if how.compromised => Ok(expelled(node, &name)),
+    match propose_change(node, proposer, Some(about)).await? {
+        Outcome::Done if how.compromised => Ok(expelled_text(node, &name)),
         Outcome::Done => Ok(format!(
             "{name} ({target}) is removed; its slots and subscriptions are being dropped. It still knows the \
              keys of the cluster: if somebody else has that machine, run pgaa-agent cluster rotate-keys"
         )),
-        Outcome::TargetAnswers => bail!(answers(&name)),
+        Outcome::TargetAnswers => bail!(still_answers_text(&name)),
         Outcome::Removed => bail!("the other members have removed this node: pgaa-agent status"),
-        Outcome::Missing(too_few) => bail!(missing(&too_few)),
+        Outcome::Missing(too_few) => bail!(no_majority_text(&too_few)),
     }
 }
 
-fn answers(name: &str) -> String {
+fn still_answers_text(name: &str) -> String {
     format!(
         "{name} answers: run pgaa-agent node leave there, or stop its agent and PostgreSQL first. If somebody \
          else controls it: pgaa-agent node remove {name} --compromised"
     )
 }
 
-fn missing(too_few: &TooFew) -> String {
+fn no_majority_text(too_few: &TooFew) -> String {
     let later = match too_few.open {
         true => ". It is done as soon as most members answer",
         false => "",
@@ -241,17 +241,17 @@ pub async fn rotate_keys(node: &Arc<ClusterContext>, how: Rotation<'_>) -> anyho
         bail!("the cluster uses this CA already; create one with a new key");
     }
     keys.routine_after = node.credentials.authority().filter(|_| how.routine);
-    let wish = MemberChange {
+    let proposal = MemberChange {
         link: LineageId(Uuid::new_v4()),
         removed: None,
         keys: Some(keys),
         config: None,
     };
-    let proposer = Proposer::new(node.id(), Some(wish), how.force);
-    match propose(node, proposer, None).await? {
+    let proposer = Proposer::new(node.id(), Some(proposal), how.force);
+    match propose_change(node, proposer, None).await? {
         Outcome::Done => Ok(format!(
             "the cluster has new keys, and {}.{} Members: {}",
-            super::keys::fate_of_tokens(how.routine),
+            super::keys::describe_token_effects(how.routine),
             if how.routine || how.ca.is_some() {
                 ""
             } else {
@@ -262,7 +262,7 @@ pub async fn rotate_keys(node: &Arc<ClusterContext>, how: Rotation<'_>) -> anyho
         Outcome::TargetAnswers | Outcome::Removed => {
             bail!("the other members have removed this node: pgaa-agent status")
         }
-        Outcome::Missing(too_few) => bail!(missing(&too_few)),
+        Outcome::Missing(too_few) => bail!(no_majority_text(&too_few)),
     }
 }
 
@@ -274,7 +274,7 @@ pub async fn change_config(node: &Arc<ClusterContext>, config: MeshConfig) -> an
         Some(MemberChange::of_config(config, link)),
         false,
     );
-    match propose(node, proposer, None).await? {
+    match propose_change(node, proposer, None).await? {
         Outcome::Done => {
             Ok(node.cluster.with_roster(|it| it.lineage.contains(&link)) == Some(true))
         }
@@ -331,7 +331,7 @@ fn member_names(node: &AgentState) -> String {
     node.cluster.with_roster(names).unwrap_or_default()
 }
 
-fn expelled(node: &AgentState, name: &str) -> String {
+fn expelled_text(node: &AgentState, name: &str) -> String {
     format!(
         "{name} is removed, the other members have new keys, and all join tokens are revoked. Members: {}. Remove \
          every one that you don't know in the same way. Also change the other secrets that {name} knew: passwords \
@@ -342,13 +342,15 @@ fn expelled(node: &AgentState, name: &str) -> String {
 
 /// Removes a member that this node replaces. Of two members one is no majority, but the operator has named
 /// it in the configuration.
-pub async fn replace(node: &Arc<ClusterContext>, dead: NodeId) -> anyhow::Result<String> {
-    let pair = node.cluster.with_roster(|roster| voters(roster).len() <= 2);
+pub async fn replace_member(node: &Arc<ClusterContext>, dead: NodeId) -> anyhow::Result<String> {
+    let pair = node
+        .cluster
+        .with_roster(|roster| membership_voters(roster).len() <= 2);
     let how = Removal {
         force: pair == Some(true),
         compromised: false,
     };
-    remove(node, dead, how).await
+    remove_member(node, dead, how).await
 }
 
 /// Leaves the mesh: the members remove this node. Client connections are blocked and everything is
@@ -358,26 +360,26 @@ pub async fn announce_leaving(node: &Arc<ClusterContext>, unsettled: bool) -> an
         .cluster
         .roster()
         .context("this node is in no cluster")?;
-    let alone = &voters(&roster) & &roster.members() == [node.id()].into();
+    let alone = &membership_voters(&roster) & &roster.members() == [node.id()].into();
     if alone && roster.members().len() > 1 {
         bail!(
             "the other nodes have not finished joining: this node leaves when one of them is ready"
         );
     }
-    let mut wish = removal(&roster, node.id(), true)?;
-    if let Some((_, tombstone)) = &mut wish.removed {
+    let mut proposal = removal_change(&roster, node.id(), true)?;
+    if let Some((_, tombstone)) = &mut proposal.removed {
         tombstone.unsettled = unsettled;
     }
     let force = node.cluster.lifecycle().leave_by_force;
-    let proposer = Proposer::new(node.id(), Some(wish.clone()), force);
+    let proposer = Proposer::new(node.id(), Some(proposal.clone()), force);
     let own = RemovalTarget {
         node: node.id(),
         alive: true,
     };
-    match propose(node, proposer, Some(own)).await? {
+    match propose_change(node, proposer, Some(own)).await? {
         Outcome::Done | Outcome::TargetAnswers => Ok(()),
         // It was decided, and this node crashed before it had noted that.
-        Outcome::Removed => carry_out(node, roster.lineage.last().copied(), &wish),
+        Outcome::Removed => apply_decided(node, roster.lineage.last().copied(), &proposal),
         Outcome::Missing(too_few) => bail!(
             "only {} of {} members agree that this node leaves; without the others: pgaa-agent node \
              leave --force",
@@ -390,12 +392,12 @@ pub async fn announce_leaving(node: &Arc<ClusterContext>, unsettled: bool) -> an
 /// Fails if this node can't be taken out of the mesh now.
 pub fn ensure_removable(node: &AgentState) -> anyhow::Result<()> {
     node.cluster
-        .with_roster(|roster| removal(roster, node.id(), true))
+        .with_roster(|roster| removal_change(roster, node.id(), true))
         .transpose()
         .map(drop)
 }
 
-fn removal(roster: &Roster, target: NodeId, left: bool) -> anyhow::Result<MemberChange> {
+fn removal_change(roster: &Roster, target: NodeId, left: bool) -> anyhow::Result<MemberChange> {
     let epoch = roster
         .epoch(target)
         .context("nothing is known of that node")?;

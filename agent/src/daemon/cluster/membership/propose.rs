@@ -2,7 +2,7 @@
 //!
 //! Must not decide: `pgaa_core::membership::proposer` does.
 
-use super::carry_out;
+use super::apply_decided;
 use crate::daemon::cluster::exchange;
 use crate::daemon::state::agent::AgentState;
 use crate::daemon::state::context::ClusterContext;
@@ -12,8 +12,8 @@ use crate::trust::keys::KeySet;
 use anyhow::{Context, bail};
 use log::{debug, info};
 use pgaa_core::ids::{LineageId, NodeId};
-use pgaa_core::membership::proposer::{Proposer, Step, TooFew};
-use pgaa_core::membership::{MemberAsk, MemberChange, MemberVerdict};
+use pgaa_core::membership::proposer::{Proposer, ProposerStep, TooFew};
+use pgaa_core::membership::{MemberChange, MemberVerdict, VoteRequest};
 use pgaa_core::quorum::is_majority;
 use pgaa_core::roster::Roster;
 use rand::RngExt;
@@ -64,17 +64,17 @@ struct MemberAnswers {
 }
 
 /// Tries until it is decided, or can't be.
-pub(super) async fn propose(
+pub(super) async fn propose_change(
     node: &Arc<ClusterContext>,
     mut proposer: Proposer,
     target: Option<RemovalTarget>,
 ) -> anyhow::Result<Outcome> {
     for tries in 1..=TRIES_MAX {
-        let roster = roster(node)?;
+        let roster = require_roster(node)?;
         let supported = node.member_votes.supported(&roster);
         let mut step = proposer.begin(&roster, &members(node, &roster), supported);
-        while let Step::Ask(ask) = step {
-            let answers = ask_all(node, &roster, &ask, target).await;
+        while let ProposerStep::Request(request) = step {
+            let answers = request_all(node, &roster, &request, target).await;
             if answers.removed {
                 return Ok(Outcome::Removed);
             }
@@ -84,57 +84,57 @@ pub(super) async fn propose(
             step = proposer.take(&answers.verdicts);
         }
         match step {
-            Step::Settled => return Ok(Outcome::Done),
-            Step::Missing(too_few) => return Ok(Outcome::Missing(too_few)),
-            Step::Decided(change) => decided(node, &roster, &change).await?,
-            Step::Compare(with) => compare(node, &roster, &with).await,
-            Step::Ask(_) | Step::Retry => {
+            ProposerStep::Settled => return Ok(Outcome::Done),
+            ProposerStep::Missing(too_few) => return Ok(Outcome::Missing(too_few)),
+            ProposerStep::Decided(change) => apply_decision(node, &roster, &change).await?,
+            ProposerStep::Compare(with) => exchange_lineages(node, &roster, &with).await,
+            ProposerStep::Request(_) | ProposerStep::Retry => {
                 let pause = rand::rng().random_range(0..PAUSE_MS * u64::from(tries));
                 sleep(Duration::from_millis(pause)).await;
             }
         }
     }
-    match node.cluster.parted() {
+    match node.cluster.split_reason() {
         Some(parted) => bail!("{parted}"),
         None => bail!("other changes of the membership are being decided; try again in a moment"),
     }
 }
 
-fn roster(node: &AgentState) -> anyhow::Result<Roster> {
+fn require_roster(node: &AgentState) -> anyhow::Result<Roster> {
     let roster = node.cluster.roster();
     roster.context("this node is in no cluster")
 }
 
 /// Members whose lineage is another one learn ours, or we learn theirs.
-async fn compare(node: &Arc<ClusterContext>, roster: &Roster, with: &BTreeSet<NodeId>) {
+async fn exchange_lineages(node: &Arc<ClusterContext>, roster: &Roster, with: &BTreeSet<NodeId>) {
     for member in with.iter().filter(|member| **member != node.id()) {
         if let Some(record) = roster.record(*member) {
-            exchange::exchange(Arc::clone(node), *member, record.endpoints.grpc).await;
+            exchange::exchange_rosters(Arc::clone(node), *member, record.endpoints.grpc).await;
         }
     }
 }
 
-async fn ask_all(
+async fn request_all(
     node: &Arc<ClusterContext>,
     roster: &Roster,
-    ask: &MemberAsk,
+    request: &VoteRequest,
     target: Option<RemovalTarget>,
 ) -> MemberAnswers {
     let question = MembershipRequest {
-        question: MembershipQuestion::Vote(ask.clone()),
+        question: MembershipQuestion::Vote(request.clone()),
         about: target.map(|target| target.node),
     };
     let target = target.map(|target| target.node);
-    let asked = ask.members.iter().copied();
+    let asked = request.members.iter().copied();
     let asked = asked.filter(|member| Some(*member) != target && *member != node.id());
     let mut answers = MemberAnswers::default();
     // First the own vote: no number is used twice, also after a restart.
-    if ask.members.contains(&node.id())
-        && let Ok(verdict) = node.member_votes.answer(node, ask, None)
+    if request.members.contains(&node.id())
+        && let Ok(verdict) = node.member_votes.answer(node, request, None)
     {
         answers.verdicts.insert(node.id(), verdict);
     }
-    let keys = kept_keys(node, ask);
+    let keys = kept_keys(node, request);
     for (member, answer) in call_all(&node.agent, roster, asked.collect(), (question, keys)).await {
         match answer {
             Ok(answer) => {
@@ -151,8 +151,8 @@ async fn ask_all(
 }
 
 /// The keys that a change brings go with it, so that most members have them when it is decided.
-fn kept_keys(node: &AgentState, ask: &MemberAsk) -> Option<SentKeys> {
-    let wanted = ask.change.as_ref()?.keys.as_ref()?;
+fn kept_keys(node: &AgentState, request: &VoteRequest) -> Option<SentKeys> {
+    let wanted = request.change.as_ref()?.keys.as_ref()?;
     let kept = KeySet::load(&node.settings.paths.state_dir, wanted.ca);
     Some(SentKeys::of(&kept.ok()??))
 }
@@ -173,8 +173,8 @@ async fn call_all(
         let (node, question) = (Arc::clone(node), question.clone());
         let address = record.endpoints.grpc;
         running.spawn(async move {
-            let (ask, keys) = (&question.0, question.1.as_ref());
-            let answer = node.peers.membership(member, address, ask, keys).await;
+            let (request, keys) = (&question.0, question.1.as_ref());
+            let answer = node.peers.membership(member, address, request, keys).await;
             (member, answer)
         });
     }
@@ -187,7 +187,7 @@ async fn call_all(
 
 /// Carries out what was decided, here and on all members that answer. The others learn of it with the
 /// next exchange of records.
-async fn decided(
+async fn apply_decision(
     node: &Arc<ClusterContext>,
     roster: &Roster,
     change: &MemberChange,
@@ -199,11 +199,11 @@ async fn decided(
     }
     // With the new keys in use this node would not be understood by those who haven't heard of them.
     if change.keys.is_some() {
-        let _ = tell(&node.agent, roster, change).await;
-        return carry_out(node, after, change);
+        let _ = announce_decision(&node.agent, roster, change).await;
+        return apply_decided(node, after, change);
     }
-    carry_out(node, after, change)?;
-    let _ = tell(&node.agent, roster, change).await;
+    apply_decided(node, after, change)?;
+    let _ = announce_decision(&node.agent, roster, change).await;
     Ok(())
 }
 
@@ -213,16 +213,20 @@ async fn announce_leave(
     roster: &Roster,
     change: &MemberChange,
 ) -> anyhow::Result<()> {
-    let told = tell(&node.agent, roster, change).await;
+    let reported = announce_decision(&node.agent, roster, change).await;
     let others = members(node, roster).len().saturating_sub(1);
-    if others > 0 && !is_majority(told, others) && !node.cluster.lifecycle().leave_by_force {
-        bail!("only {told} of {others} members know that this node leaves; it tries again");
+    if others > 0 && !is_majority(reported, others) && !node.cluster.lifecycle().leave_by_force {
+        bail!("only {reported} of {others} members know that this node leaves; it tries again");
     }
-    carry_out(node, roster.lineage.last().copied(), change)
+    apply_decided(node, roster.lineage.last().copied(), change)
 }
 
 /// Tells the members, and returns how many know it now.
-async fn tell(node: &Arc<AgentState>, roster: &Roster, change: &MemberChange) -> usize {
+async fn announce_decision(
+    node: &Arc<AgentState>,
+    roster: &Roster,
+    change: &MemberChange,
+) -> usize {
     let removed = change.removed.as_ref().map(|(node, _)| *node);
     let others = roster.everyone().into_iter();
     let others = others.filter(|member| Some(*member) != removed && *member != node.id());
@@ -244,7 +248,7 @@ async fn tell(node: &Arc<AgentState>, roster: &Roster, change: &MemberChange) ->
 }
 
 /// Finishes changes whose proposer is gone: until then their voters confirm no join.
-pub async fn finish(node: Arc<ClusterContext>) {
+pub async fn finish_abandoned(node: Arc<ClusterContext>) {
     let mut seen: Option<LineageId> = None;
     loop {
         let jitter = rand::rng().random_range(0..1_000);
@@ -257,7 +261,7 @@ pub async fn finish(node: Arc<ClusterContext>) {
         let link = undecided.flatten().map(|change| change.link);
         // One that was there at the last look as well is nobody's any more.
         if link.is_some() && link == seen {
-            match propose(&node, Proposer::new(node.id(), None, false), None).await {
+            match propose_change(&node, Proposer::new(node.id(), None, false), None).await {
                 Ok(outcome) => info!("a change of the membership was left undecided: {outcome:?}"),
                 Err(error) => debug!("a change of the membership stays undecided: {error:#}"),
             }

@@ -14,7 +14,7 @@ use pgaa_core::home_lease::{
 };
 use pgaa_core::ids::{Lsn, NodeId, pglogical_node_name};
 use pgaa_core::lifecycle::Stage;
-use pgaa_core::membership::voters;
+use pgaa_core::membership::membership_voters;
 use pgaa_core::roster::Roster;
 use pgaa_core::time::{Mono, Wall};
 use std::collections::BTreeMap;
@@ -44,7 +44,11 @@ const NO_LEASE: ServerLease = ServerLease {
 
 /// Does a witness vote?
 pub fn has_witness(node: &AgentState) -> bool {
-    let has = |roster: &Roster| voters(roster).iter().any(|voter| roster.is_witness(*voter));
+    let has = |roster: &Roster| {
+        membership_voters(roster)
+            .iter()
+            .any(|voter| roster.is_witness(*voter))
+    };
     node.cluster.with_roster(has) == Some(true)
 }
 
@@ -134,7 +138,7 @@ impl Host for LeaseHost<'_> {
 
     fn voters(&self) -> Vec<NodeId> {
         let ordered = |roster: &Roster| {
-            let mut voters: Vec<NodeId> = voters(roster).into_iter().collect();
+            let mut voters: Vec<NodeId> = membership_voters(roster).into_iter().collect();
             voters.sort_by_key(|voter| roster.records.get(voter).and_then(|record| record.ordinal));
             voters
         };

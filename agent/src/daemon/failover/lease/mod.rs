@@ -210,7 +210,7 @@ pub async fn move_to(node: &FailoverContext, wanted: &str) -> anyhow::Result<Act
         .cluster
         .roster()
         .context("this node is in no cluster")?;
-    let target = membership::find(&roster, wanted)?;
+    let target = membership::find_member(&roster, wanted)?;
     let home = node.home_lease.standing().0.home;
     let home = home.context("this node knows of no home now: see pgaa-agent status")?;
     let name = roster.name_of(target);

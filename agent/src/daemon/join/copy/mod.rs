@@ -50,7 +50,7 @@ struct Checkpoint {
     plan: CopyPlan,
 }
 
-fn file(node: &AgentState, extension: &str) -> PathBuf {
+fn join_file(node: &AgentState, extension: &str) -> PathBuf {
     node.settings
         .paths
         .state_dir
@@ -58,7 +58,7 @@ fn file(node: &AgentState, extension: &str) -> PathBuf {
         .with_extension(extension)
 }
 
-fn members(node: &AgentState) -> BTreeMap<NodeId, DataEpoch> {
+fn joined_members(node: &AgentState) -> BTreeMap<NodeId, DataEpoch> {
     let joined = |roster: &Roster| {
         roster
             .records
@@ -70,20 +70,20 @@ fn members(node: &AgentState) -> BTreeMap<NodeId, DataEpoch> {
     node.cluster.with_roster(joined).unwrap_or_default()
 }
 
-fn checkpoint(node: &AgentState) -> Option<Checkpoint> {
-    let stored: Checkpoint = durable::read_json(&file(node, "json")).ok()??;
-    (stored.members == members(node)).then_some(stored)
+fn load_checkpoint(node: &AgentState) -> Option<Checkpoint> {
+    let stored: Checkpoint = durable::read_json(&join_file(node, "json")).ok()??;
+    (stored.members == joined_members(node)).then_some(stored)
 }
 
 /// The source of a copy that can be resumed.
-pub fn resumable(node: &AgentState) -> Option<NodeId> {
-    checkpoint(node).map(|it| it.source)
+pub fn resumable_source(node: &AgentState) -> Option<NodeId> {
+    load_checkpoint(node).map(|it| it.source)
 }
 
 /// Makes the next copy start over.
-pub fn discard(node: &AgentState) -> anyhow::Result<()> {
-    durable::remove(&file(node, "json"))?;
-    Ok(durable::remove(&file(node, "dump"))?)
+pub fn discard_checkpoint(node: &AgentState) -> anyhow::Result<()> {
+    durable::remove(&join_file(node, "json"))?;
+    Ok(durable::remove(&join_file(node, "dump"))?)
 }
 
 /// After a schema change generated columns have another expression on a source with an older module, usually for some
@@ -115,7 +115,7 @@ pub async fn try_structure(
 ) -> anyhow::Result<Option<String>> {
     let server = providers::server(node, source.node)?;
     refuse_unconfined_code(node, &server).await?;
-    let dump = file(node, "dump");
+    let dump = join_file(node, "dump");
     durable::write(&dump, &server.dump_structure(None).await?, 0o600)?;
     let script = server.structure_script(&dump).await;
     durable::remove(&dump)?;
@@ -123,7 +123,7 @@ pub async fn try_structure(
 }
 
 /// Empties this database, copies the roles, and creates the slot on the source.
-pub async fn plan(node: &JoinContext, source: &OtherMember) -> anyhow::Result<CopyPlan> {
+pub async fn plan_copy(node: &JoinContext, source: &OtherMember) -> anyhow::Result<CopyPlan> {
     let epoch = node
         .server
         .summary()
@@ -141,7 +141,7 @@ pub async fn plan(node: &JoinContext, source: &OtherMember) -> anyhow::Result<Co
     node.postgres.copier.end_copy_sessions().await?;
     // Enrolment has counted only replicated tables, and may be long ago. A member has exported its data already.
     if !node.cluster.lifecycle().joined && node.postgres.copier.holds_foreign_data().await? {
-        super::resync::export(node).await?;
+        super::resync::export_database(node).await?;
     }
     node.postgres.copier.drop_user_objects().await?;
     if node
@@ -161,7 +161,7 @@ pub async fn plan(node: &JoinContext, source: &OtherMember) -> anyhow::Result<Co
 }
 
 /// Reads the structure and the roles, while the schema is frozen. `dump`: the structure, if the source has dumped it.
-pub async fn structure(
+pub async fn copy_structure(
     node: &JoinContext,
     source: &OtherMember,
     plan: CopyPlan,
@@ -175,7 +175,7 @@ pub async fn structure(
         }
     };
     let (dump, ()) = tokio::try_join!(dump, server.copy_roles())?;
-    durable::write(&file(node, "dump"), &dump, 0o600)?;
+    durable::write(&join_file(node, "dump"), &dump, 0o600)?;
     node.postgres
         .copier
         .finish_copy_step(&plan.snapshot, "settings", &plan.settings)
@@ -190,10 +190,10 @@ pub async fn structure(
     }
     let checkpoint = Checkpoint {
         source: source.node,
-        members: members(node),
+        members: joined_members(node),
         plan,
     };
-    Ok(durable::write_json(&file(node, "json"), &checkpoint)?)
+    Ok(durable::write_json(&join_file(node, "json"), &checkpoint)?)
 }
 
 /// Restores what precedes the rows. That can't be resumed.
@@ -206,18 +206,21 @@ async fn restore_structure(
     copier
         .finish_copy_step(&plan.snapshot, RESTORING, &[])
         .await?;
-    server.restore_tables(plan, &file(node, "dump")).await?;
+    server
+        .restore_tables(plan, &join_file(node, "dump"))
+        .await?;
     Ok(copier
         .finish_copy_step(&plan.snapshot, STRUCTURE, &[])
         .await?)
 }
 
 /// Does the steps that are left. Returns the position in the source's WAL from which changes go on.
-pub async fn complete(node: &JoinContext) -> anyhow::Result<Lsn> {
-    let Checkpoint { source, plan, .. } = checkpoint(node).context("the members have changed")?;
+pub async fn complete_copy(node: &JoinContext) -> anyhow::Result<Lsn> {
+    let Checkpoint { source, plan, .. } =
+        load_checkpoint(node).context("the members have changed")?;
     let completed = complete_steps(node, &providers::server(node, source)?, &plan).await;
     if completed.as_ref().is_err_and(|error| !is_transient(error)) {
-        discard(node)?;
+        discard_checkpoint(node)?;
     }
     completed.map(|()| plan.position)
 }
@@ -254,13 +257,16 @@ async fn complete_steps(
     }
     crate::failpoint::reached("rows_copied").await;
     // If that fails, the snapshot ends when the slot is read.
-    let (built, _) = tokio::join!(build(node, server, plan, &done), server.release_snapshot());
+    let (built, _) = tokio::join!(
+        build_post_data(node, server, plan, &done),
+        server.release_snapshot()
+    );
     built?;
     Ok(sql.copier.finish_copy_step(snapshot, COMPLETE, &[]).await?)
 }
 
 /// All that follows the rows, and that the schema changes in the stream need.
-async fn build(
+async fn build_post_data(
     node: &JoinContext,
     server: &Source,
     plan: &CopyPlan,
@@ -271,7 +277,9 @@ async fn build(
         .update_progress(|progress| "building indexes".clone_into(&mut progress.what));
     if !done.contains(INDEXES) {
         sql.copier.end_copy_sessions().await?;
-        server.restore_indexes(plan, &file(node, "dump")).await?;
+        server
+            .restore_indexes(plan, &join_file(node, "dump"))
+            .await?;
         sql.copier.finish_copy_step(snapshot, INDEXES, &[]).await?;
     }
     let statements: Vec<String> = plan
@@ -308,7 +316,10 @@ async fn build(
 }
 
 /// Notes how far the members have gone in their sequences by now.
-pub async fn positions(node: &JoinContext, source: &OtherMember) -> anyhow::Result<()> {
+pub async fn copy_sequence_positions(
+    node: &JoinContext,
+    source: &OtherMember,
+) -> anyhow::Result<()> {
     let statements = providers::server(node, source.node)?
         .sequence_positions()
         .await?;

@@ -11,8 +11,8 @@ use crate::peer::Refusal;
 use log::warn;
 use pgaa_core::ids::NodeId;
 use pgaa_core::join::{
-    Fenced, Heard, JoinLeaseRequest, Lease, LeaseAnswer, LeaseKind, LeaseVerdict, StepAnswer,
-    StepRequest, relied_on,
+    JoinLeaseRequest, Lease, LeaseAnswer, LeaseKind, LeaseVerdict, RequesterState, StepAnswer,
+    StepRefusal, StepRequest, relied_on,
 };
 use pgaa_core::lifecycle::Stage;
 use pgaa_core::roster::Roster;
@@ -24,11 +24,11 @@ use tokio::time::sleep;
 const EXPIRY_PERIOD: Duration = Duration::from_secs(2);
 
 /// How often a joiner's record is looked for while it asks for the lease, and the time between.
-const HEARD_LOOKS: u32 = 50;
-const HEARD_LOOK: Duration = Duration::from_millis(20);
+const RECORD_POLLS: u32 = 50;
+const RECORD_POLL: Duration = Duration::from_millis(20);
 
 /// A failure as a refusal; "later" where asking again may help.
-fn refusal(error: &anyhow::Error) -> Refusal {
+fn to_refusal(error: &anyhow::Error) -> Refusal {
     let sql = error.downcast_ref::<crate::postgres::SqlError>();
     let later = sql.is_some_and(crate::postgres::SqlError::retry)
         || error.is::<steps::InUse>()
@@ -39,18 +39,21 @@ fn refusal(error: &anyhow::Error) -> Refusal {
 }
 
 /// Answers a joiner that asks for the lease, renews it or gives it back.
-pub async fn answer(
+pub async fn answer_request(
     node: &Arc<JoinContext>,
     from: NodeId,
-    ask: JoinLeaseRequest,
+    request: JoinLeaseRequest,
 ) -> Result<LeaseAnswer, Refusal> {
-    if ask.joiner != from {
+    if request.joiner != from {
         return Err(Refusal::new(
             "not_yours",
             "a lease is only given to the node that asks",
         ));
     }
-    if matches!(ask.kind, LeaseKind::Acquire | LeaseKind::AcquireAnew) {
+    if matches!(
+        request.kind,
+        LeaseKind::Acquire | LeaseKind::AcquireForResync
+    ) {
         await_record(node, from).await;
     }
     let roster = node
@@ -62,12 +65,15 @@ pub async fn answer(
     if let Some(next) = lease.contested(from, now) {
         node.join_lease
             .store(&mut lease, next)
-            .map_err(|error| refusal(&error))?;
+            .map_err(|error| to_refusal(&error))?;
     }
     let me = (node.id(), stage_as_source(node, &roster));
-    let heard = Heard::of(from, &roster);
-    let mut verdict = lease.judge(me, (from, heard), &ask, now);
-    let begins = matches!(ask.kind, LeaseKind::Acquire | LeaseKind::AcquireAnew);
+    let heard = RequesterState::of(from, &roster);
+    let mut verdict = lease.decide(me, (from, heard), &request, now);
+    let begins = matches!(
+        request.kind,
+        LeaseKind::Acquire | LeaseKind::AcquireForResync
+    );
     if begins && let Some(reason) = pgaa_core::upgrade::join_obstacle(&roster, from) {
         verdict = LeaseVerdict::Denied {
             holder: None,
@@ -89,14 +95,16 @@ pub async fn answer(
         };
     }
     if verdict == LeaseVerdict::Granted {
-        let next = lease.after(from, &ask, now);
+        let next = lease.after_grant(from, &request, now);
         let (before, after) = (lease.holder, next.holder);
         // On disk before it is acted on, and the schema guarded before the joiner hears of it.
         node.join_lease
             .store(&mut lease, next)
-            .map_err(|error| refusal(&error))?;
-        guard(node, &lease).await.map_err(|error| refusal(&error))?;
-        tell(node, from, before, after);
+            .map_err(|error| to_refusal(&error))?;
+        guard_schema(node, &lease)
+            .await
+            .map_err(|error| to_refusal(&error))?;
+        report_holder_change(node, from, before, after);
     }
     Ok(LeaseAnswer {
         verdict,
@@ -118,18 +126,18 @@ fn stage_as_source(node: &JoinContext, roster: &Roster) -> Stage {
 
 /// Waits a moment for the record of the node that asks, which is on its way beside the question.
 async fn await_record(node: &AgentState, from: NodeId) {
-    let unheard = |roster: &Roster| Heard::of(from, roster) == Heard::Nothing;
-    for _ in 0..HEARD_LOOKS {
+    let unheard = |roster: &Roster| RequesterState::of(from, roster) == RequesterState::Nothing;
+    for _ in 0..RECORD_POLLS {
         if node.cluster.with_roster(unheard) != Some(true) {
             break;
         }
-        sleep(HEARD_LOOK).await;
+        sleep(RECORD_POLL).await;
     }
 }
 
 /// Refuses schema changes here for as long as the lease lasts, or no longer.
-async fn guard(node: &JoinContext, lease: &Lease) -> anyhow::Result<()> {
-    match lease.freezes() {
+async fn guard_schema(node: &JoinContext, lease: &Lease) -> anyhow::Result<()> {
+    match lease.schema_frozen_for() {
         _ if node.settings.policy.is_witness => {}
         Some(joiner) => {
             let name = node.cluster.with_roster(|roster| roster.name_of(joiner));
@@ -144,7 +152,12 @@ async fn guard(node: &JoinContext, lease: &Lease) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn tell(node: &AgentState, from: NodeId, before: Option<NodeId>, after: Option<NodeId>) {
+fn report_holder_change(
+    node: &AgentState,
+    from: NodeId,
+    before: Option<NodeId>,
+    after: Option<NodeId>,
+) {
     if before == after {
         return;
     }
@@ -156,34 +169,36 @@ fn tell(node: &AgentState, from: NodeId, before: Option<NodeId>, after: Option<N
 }
 
 /// Does one step for the joiner that holds the lease.
-pub async fn step(
+pub async fn perform_step(
     node: &Arc<JoinContext>,
     from: NodeId,
-    ask: StepRequest,
+    request: StepRequest,
 ) -> Result<StepAnswer, Refusal> {
     // Held throughout: the lease can't change hands while a step runs.
     let mut lease = node.join_lease.lock().await;
-    let fenced = lease.admit(from, &ask, node.clocks.wall());
+    let fenced = lease.admit_step(from, &request, node.clocks.wall());
     fenced.map_err(|why| match why {
-        Fenced::Lapsed => Refusal::new("fenced", "this lease has expired; start the join again"),
-        Fenced::Late => Refusal::new("late", "a newer step has superseded this one"),
+        StepRefusal::Lapsed => {
+            Refusal::new("fenced", "this lease has expired; start the join again")
+        }
+        StepRefusal::Late => Refusal::new("late", "a newer step has superseded this one"),
     })?;
-    let result = steps::carry_out(node, lease, from, ask.step).await;
-    result.map_err(|error| refusal(&error))
+    let result = steps::apply_decided(node, lease, from, request.step).await;
+    result.map_err(|error| to_refusal(&error))
 }
 
 /// Gives up joiners whose lease has run out.
-pub async fn expire(node: Arc<JoinContext>) {
+pub async fn expire_leases(node: Arc<JoinContext>) {
     loop {
         node.clocks.pulse(EXPIRY_PERIOD).await;
         let mut lease = node.join_lease.lock().await;
-        let Some(joiner) = lease.expired(node.clocks.wall()) else {
+        let Some(joiner) = lease.expired_joiner(node.clocks.wall()) else {
             continue;
         };
         let ready = node
             .cluster
             .with_roster(|roster| roster.record(joiner).is_some_and(relied_on));
-        let kept = lease.keeps(joiner, ready == Some(true));
+        let kept = lease.keeps_slots(joiner, ready == Some(true));
         if !kept && let Err(error) = steps::drop_slots(&node.agent, joiner).await {
             warn!("slots for a node that has stopped joining can't be dropped yet: {error:#}");
             continue;
@@ -195,7 +210,7 @@ pub async fn expire(node: Arc<JoinContext>) {
         };
         let stored = node.join_lease.store(&mut lease, next);
         let told = match stored {
-            Ok(()) => guard(&node, &lease).await,
+            Ok(()) => guard_schema(&node, &lease).await,
             Err(error) => Err(error),
         };
         match told {

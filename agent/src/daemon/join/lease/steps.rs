@@ -23,7 +23,7 @@ pub(super) struct InUse(String);
 #[error("{0}")]
 pub(super) struct NotYet(&'static str);
 
-pub(super) async fn carry_out(
+pub(super) async fn apply_decided(
     node: &Arc<JoinContext>,
     mut held: MutexGuard<'_, Lease>,
     joiner: NodeId,
@@ -59,7 +59,7 @@ pub(super) async fn carry_out(
         },
         MemberStep::Facts => {
             drop(held);
-            let facts = join::facts(node, false).await?;
+            let facts = join::read_server_facts(node, false).await?;
             Ok(StepAnswer::Facts(Box::new(facts)))
         }
         MemberStep::CreateSlot { subscription } => {
@@ -85,11 +85,11 @@ pub(super) async fn carry_out(
             // Its slots are gone, so what follows them starts anew as well. Only the joiner itself
             // can ask for this: a record that says so may be old.
             drop_subscription(&node.agent, joiner).await?;
-            withdraw(node, lease, joiner)
+            withdraw_commit(node, lease, joiner)
         }
-        MemberStep::Withdraw => withdraw(node, lease, joiner),
+        MemberStep::Withdraw => withdraw_commit(node, lease, joiner),
         MemberStep::Beat => Ok(StepAnswer::Heartbeat(node.beat(Flush::Now).await?)),
-        MemberStep::Arrived => Ok(StepAnswer::Heartbeat(arrived(node, joiner).await?)),
+        MemberStep::Arrived => Ok(StepAnswer::Heartbeat(newest_heartbeat(node, joiner).await?)),
         MemberStep::InsertPosition => Ok(StepAnswer::Position(sql.copier.insert_position().await?)),
         MemberStep::OriginPositions { since, until } => Ok(StepAnswer::Origins(
             sql.copier.origin_positions(since, until).await?,
@@ -117,7 +117,7 @@ async fn allow_schema(
         };
         node.join_lease.store(lease, next)?;
     }
-    super::guard(node, lease).await?;
+    super::guard_schema(node, lease).await?;
     Ok(StepAnswer::Done)
 }
 
@@ -143,7 +143,7 @@ fn are_suspended(node: &AgentState, joiner: NodeId) -> Option<bool> {
     Some(unaware_of(&roster, record).all(is_cut_off))
 }
 
-fn withdraw(
+fn withdraw_commit(
     node: &JoinContext,
     lease: &mut MutexGuard<'_, Lease>,
     joiner: NodeId,
@@ -156,7 +156,7 @@ fn withdraw(
 }
 
 /// The newest heartbeat of a joiner that has arrived here, of the contents that it has now.
-async fn arrived(node: &JoinContext, joiner: NodeId) -> anyhow::Result<u64> {
+async fn newest_heartbeat(node: &JoinContext, joiner: NodeId) -> anyhow::Result<u64> {
     let epoch = node.cluster.with_roster(|roster| roster.epoch(joiner));
     let heartbeats = node.postgres.copier.heartbeats().await?;
     let newest = heartbeats

@@ -35,7 +35,7 @@ macro_rules! again {
 const MESSAGES: [(&str, Again); 16] = [
     (
         "roster",
-        again!(wire::Roster, |m| roster(Some(m)), roster_out),
+        again!(wire::Roster, |m| decode_roster(Some(m)), encode_roster),
     ),
     ("tokens", again!(wire::TokenSet, tokens, tokens_out)),
     ("pairing", again!(wire::Ask, ask, ask_out)),
@@ -44,33 +44,41 @@ const MESSAGES: [(&str, Again); 16] = [
         "members",
         again!(
             wire::MemberQuestion,
-            membership_request,
-            membership_request_out
+            decode_membership_request,
+            encode_membership_request
         ),
     ),
     (
         "members-answer",
-        again!(wire::MemberReply, membership_answer, membership_answer_out),
+        again!(
+            wire::MemberReply,
+            decode_membership_answer,
+            encode_membership_answer
+        ),
     ),
     (
         "join",
         again!(
             wire::LeaseRequest,
-            join_lease_request,
-            join_lease_request_out
+            decode_join_lease_request,
+            encode_join_lease_request
         ),
     ),
     (
         "join-answer",
-        again!(wire::LeaseReply, lease_answer, lease_answer_out),
+        again!(wire::LeaseReply, decode_lease_answer, encode_lease_answer),
     ),
     (
         "step",
-        again!(wire::JoinStepRequest, step_request, step_request_out),
+        again!(
+            wire::JoinStepRequest,
+            decode_step_request,
+            encode_step_request
+        ),
     ),
     (
         "step-answer",
-        again!(wire::JoinStepReply, step_answer, step_answer_out),
+        again!(wire::JoinStepReply, decode_step_answer, encode_step_answer),
     ),
     (
         "schema",
@@ -147,7 +155,7 @@ fn record() -> String {
     };
     for seed in 0..5 {
         let mut make = Maker::new(seed);
-        note("roster", roster_out(&make.roster()).encode_to_vec());
+        note("roster", encode_roster(&make.roster()).encode_to_vec());
         for question in pairing(&mut make) {
             note("pairing", ask_out(&question).encode_to_vec());
         }
@@ -159,7 +167,7 @@ fn record() -> String {
             question: MembershipQuestion::Decided { after, change },
             about: make.maybe(Maker::node),
         };
-        note("members", membership_request_out(&asked).encode_to_vec());
+        note("members", encode_membership_request(&asked).encode_to_vec());
         let verdict = MemberVerdict::Yes(make.maybe(|make| (make.attempt(), make.change())));
         let told = MembershipAnswer {
             verdict,
@@ -167,7 +175,7 @@ fn record() -> String {
         };
         note(
             "members-answer",
-            membership_answer_out(&told).encode_to_vec(),
+            encode_membership_answer(&told).encode_to_vec(),
         );
         joins(&mut make, &mut note);
         schema_leases(&mut make, &mut note);
@@ -205,7 +213,7 @@ fn joins(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
         kind: LeaseKind::Acquire,
         ttl: Duration::from_secs(30),
     };
-    note("join", join_lease_request_out(&asked).encode_to_vec());
+    note("join", encode_join_lease_request(&asked).encode_to_vec());
     let reason = "another node joins".to_owned();
     let verdict = match make.maybe(Maker::node) {
         Some(holder) => LeaseVerdict::Denied {
@@ -219,7 +227,7 @@ fn joins(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
         epoch,
         roster: make.roster(),
     };
-    note("join-answer", lease_answer_out(&told).encode_to_vec());
+    note("join-answer", encode_lease_answer(&told).encode_to_vec());
     let subscription = "4642200_33ac98d8".to_owned();
     for step in [
         MemberStep::Facts,
@@ -244,7 +252,7 @@ fn joins(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
             sequence: 7,
             step,
         };
-        note("step", step_request_out(&asked).encode_to_vec());
+        note("step", encode_step_request(&asked).encode_to_vec());
     }
     for told in [
         StepAnswer::Done,
@@ -253,7 +261,7 @@ fn joins(make: &mut Maker, note: &mut impl FnMut(&str, Vec<u8>)) {
         StepAnswer::Heartbeat(make.0.random()),
         StepAnswer::Origins([("pgl_shop_a".to_owned(), Lsn(5))].into()),
     ] {
-        note("step-answer", step_answer_out(&told).encode_to_vec());
+        note("step-answer", encode_step_answer(&told).encode_to_vec());
     }
 }
 
